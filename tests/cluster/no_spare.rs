@@ -11,11 +11,12 @@ use testing::processes::{Builder, Cluster, Folder, Role, path, until};
 use crate::up::{interrupt, up};
 use crate::{DIFATO, difato};
 
-/// The last line of `difato status`, of a cluster that orders.
-fn verdict(folder: &Folder) -> String {
-    let said = folder.command("status", &[]);
-    assert_eq!(said.code, Some(0), "{said}");
-    said.lines().pop().unwrap_or_default().to_owned()
+/// Waits until `difato status` reports a working cluster and has `text` in its last line.
+fn await_verdict(folder: &Folder, text: &str) {
+    until(&format!("status succeeds and says `{text}`"), || {
+        let status = folder.command("status", &[]);
+        status.code == Some(0) && status.lines().pop().is_some_and(|line| line.contains(text))
+    });
 }
 
 /// Rings are as small as can be, so that a few hundred messages make a snapshot.
@@ -48,8 +49,7 @@ fn a_host_that_nobody_believes_is_named_though_the_others_go_on() {
             && said.contains("the host agent of server 1 is connected with no other")
     });
     assert!(!running.stdout().contains("serving"), "{}", running.stdout());
-    let said = verdict(&folder);
-    assert!(said.contains("server 1 is connected with no other"), "{said}");
+    await_verdict(&folder, "server 1 is connected with no other");
     interrupt(running);
 }
 
@@ -72,8 +72,8 @@ fn a_server_that_was_retired_is_called_so_and_one_at_work_not_without_a_word() {
     fs::remove_dir_all(empty).unwrap();
     cluster.start(Role::Host, 2);
     cluster.start(Role::Guest, 2);
+    await_verdict(&cluster.folder, "server 1 was retired");
     Caller::new(&cluster.folder, 0).invoke("it goes on");
-    until("the right one is missed", || verdict(&cluster.folder).contains("server 1 was retired"));
 }
 
 #[test]
