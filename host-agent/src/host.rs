@@ -14,7 +14,7 @@ use shared_registers::ids::{Micros, Seq, ServerId};
 use shared_registers::layout::{DropReason, is_retired, read};
 use shared_registers::limits::MAX_FRAMES_PER_TURN;
 use shared_registers::order::OrderKey;
-use shared_registers::record::Record;
+use shared_registers::record::{Checkpoint, Record};
 use shared_registers::words::{News, Words, WordsMut};
 
 use crate::admission::{Admission, Moment, Refusal};
@@ -110,9 +110,11 @@ pub struct Host<R: WordsMut, W: Words> {
     bytes: Vec<u8>,
     /// Per stream: its ring was found full, and the caller was told (R7).
     full: Vec<bool>,
-    /// The last stable checkpoint covers all that is reclaimed here, so that a peer may jump to it.
-    /// Not so only while a host that started again has yet to find the one before its end.
-    covers: bool,
+    /// R6: the last stable checkpoint whose claims are on the disk. Records are reclaimed, and peers
+    /// jump, no further than its cut: a power failure could undo a later checkpoint.
+    synced: Option<Checkpoint>,
+    /// The checkpoint that was stable when the running sync began.
+    syncing: Option<Checkpoint>,
     /// The guest's frames waited for a checkpoint, and it is stable.
     resumed: bool,
     /// What was published that a sleeping guest may act on.
@@ -135,7 +137,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             body: Vec::new(),
             bytes: Vec::new(),
             full: vec![false; n],
-            covers: false,
+            synced: None,
+            syncing: None,
             resumed: false,
             news: News::ALL,
         };
@@ -144,6 +147,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         this.registers.expose();
         this.checkpoints.look(&this.registers);
         this.reclaim();
+        // The file was synced when it was opened.
+        this.release(this.checkpoints.stable().cloned());
         this.expose();
         this.publish_hints(now);
         this
@@ -168,9 +173,13 @@ impl<R: WordsMut, W: Words> Host<R, W> {
                 self.heed();
                 self.peers.announce();
             }
-            Input::Greet => self.registers.greet(),
+            Input::Greet => {
+                self.registers.greet();
+                self.reclaim();
+            }
             Input::Synced(sync) => {
                 self.registers.end_sync(&sync);
+                self.release(self.syncing.clone());
                 self.news |= News::ELSE;
                 self.go_on();
             }
@@ -202,7 +211,9 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             };
             (self.registers.first(writer), exposed)
         };
-        let stable = self.checkpoints.stable().filter(|_| self.covers);
+        // After a restart or a jump, more may be reclaimed than that checkpoint covers.
+        let covers = |(writer, cut): (ServerId, &u64)| self.registers.first(writer).0 <= *cut;
+        let stable = self.synced.as_ref().filter(|s| ServerId::all(self.n).zip(&s.cut).all(covers));
         let unnamed = self.recovery.as_ref().is_some_and(Recovery::unnamed);
         if unnamed && !self.peers.owes_lengths(peer) {
             return false; // R6: nobody takes what comes from no incarnation.
@@ -271,6 +282,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     /// first](HostRegisters::syncs_first): at least now and then, and at once when it [wants
     /// one](HostRegisters::wants_sync).
     pub fn begin_sync(&mut self) -> Sync {
+        self.syncing = self.checkpoints.stable().cloned();
         self.registers.begin_sync()
     }
 
@@ -566,9 +578,17 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     fn reclaim(&mut self) {
         let Some(stable) = self.checkpoints.stable() else { return };
         self.registers.set_stable(&stable.cut);
-        let mut cut = ServerId::all(self.n).zip(&stable.cut);
-        self.covers = cut.all(|(writer, cut)| self.registers.first(writer).0 <= *cut);
+        if !self.registers.syncs_later() {
+            self.release(Some(stable.clone()));
+        }
         self.go_on();
+    }
+
+    /// R6: the claims of this stable checkpoint are on the disk.
+    fn release(&mut self, checkpoint: Option<Checkpoint>) {
+        let Some(checkpoint) = checkpoint else { return };
+        self.registers.release(&checkpoint.cut);
+        (self.synced, self.syncing) = (Some(checkpoint), None);
     }
 
     /// Whoever waited for room may find some now.

@@ -380,6 +380,9 @@ fn records_that_are_reclaimed_stay_until_the_disk_says_that_others_are_the_first
     read.sync().unwrap();
     host.set_stable(&[0, u64::MAX, 0]);
     host.begin_sync();
+    assert_eq!(host.first(OTHER), Seq(0), "the checkpoint's claims are not on the disk yet");
+    host.release(&[0, u64::MAX, 0]);
+    host.begin_sync();
     assert!(host.first(OTHER).0 > 0, "some are reclaimed");
     append(&mut host, last + 1);
     assert_eq!(host.forget_unexposed(), [OTHER]);

@@ -288,15 +288,23 @@ impl Hosts {
 
     /// What a host wants synced in the background is synced at once. Returns whether there was anything.
     pub fn sync(&mut self, i: usize) -> bool {
-        if !self.registers(i).wants_sync() {
-            return false;
+        let wanted = self.registers(i).wants_sync();
+        // Reclaiming takes two syncs: one for the claims, one for the new start of the stream.
+        for _ in 0..2 {
+            if self.registers(i).wants_sync() {
+                self.sync_now(i);
+            }
         }
+        wanted
+    }
+
+    /// Runs one background sync, as the host agent does every second.
+    pub fn sync_now(&mut self, i: usize) {
         let first = self.host(i).begin_sync();
         self.synced[i] = self.exposed(i);
         if self.servers[i].read.sync().is_ok() {
             self.tell(i, Input::Synced(first));
         }
-        true
     }
 
     /// A host takes all that its guest has written. Returns whether there was anything.

@@ -267,3 +267,75 @@ fn a_blackout_costs_what_came_after_the_last_sync_and_no_stream() {
     }
     assert!(blackouts == 300 && laps > 200, "{laps} of {blackouts} after rings had gone round");
 }
+
+/// Hosts 0 and 1 of three, with small rings. Host 2 is cut off and has no records.
+fn without_host_2() -> Hosts {
+    let mut shape = Shape::small(N);
+    shape.limits.ring_bytes = 1 << 13;
+    let mut world = Hosts::apart(shape);
+    world.connect(0, 1);
+    world.settle();
+    world
+}
+
+/// Guest 0 writes until its ring is almost full.
+fn fill_ring_0(world: &mut Hosts) {
+    while world.guest(0).room(id(0)) > 1200 {
+        world.write(0, &accept(1));
+        world.settle();
+    }
+}
+
+/// Guests 0 and 1 make a checkpoint of all records stable.
+fn make_stable(world: &mut Hosts, batch: u64) {
+    let cut = world.exposed(0);
+    (0..2).for_each(|i| world.write(i, &claim(batch, 7, &cut)));
+    world.settle();
+}
+
+/// The power fails everywhere. `written` says by host and page what reached the disk unsynced.
+fn assert_all_recover(mut world: Hosts, written: impl Fn(usize, usize) -> bool) {
+    for i in 0..N {
+        world.crash(i);
+        let mut pages = 0..;
+        world.files(i).0.power_failure(|| pages.next().is_some_and(|page| written(i, page)));
+    }
+    (0..N).for_each(|i| world.recover(i));
+    world.connect_all();
+    world.exchanges(10);
+    assert_one_history(&world);
+    for i in 0..N {
+        assert_eq!((i, world.waits(i), world.exposed(i)), (i, None, world.exposed(0)));
+    }
+}
+
+/// Otherwise the header can reach the disk without the claims. Host 2 then needs records that are
+/// reclaimed, and no host knows a checkpoint to which it could jump.
+#[test]
+fn records_are_reclaimed_only_after_the_claims_are_synced() {
+    let mut world = without_host_2();
+    fill_ring_0(&mut world);
+    (0..2).for_each(|i| world.sync_now(i));
+    make_stable(&mut world, 1);
+    (0..2).for_each(|i| drop(world.host(i).begin_sync()));
+    assert_all_recover(world, |_, page| page == 0);
+}
+
+/// Otherwise host 2 counts records that no disk has, and the others wait for them for ever.
+#[test]
+fn a_peer_jumps_only_to_a_checkpoint_whose_claims_are_synced() {
+    let mut world = without_host_2();
+    fill_ring_0(&mut world);
+    make_stable(&mut world, 1);
+    [0, 1, 0, 1].into_iter().for_each(|i| world.sync_now(i));
+    assert!(world.first(0)[0] > 0, "host 2 will have to jump");
+    world.write(0, &accept(2));
+    world.settle();
+    make_stable(&mut world, 2);
+    world.connect(0, 2);
+    world.send_all(2, 0);
+    while world.first(2)[0] == 0 {
+        assert!(world.send(0, 2), "host 0 sends a JUMP");
+    }
+    assert_all_recover(world, |host, _| host == 2);
+}

@@ -45,6 +45,8 @@ pub(super) struct Stream {
     pub(super) exposed: u64,
     /// So many records the last stable checkpoint covers.
     pub(super) stable: u64,
+    /// R6: the same for the last checkpoint whose claims are on the disk.
+    released: u64,
     /// R1: the highest term of the CHANGEs that are reclaimed, ...
     changed: Option<Term>,
     /// ... and of each CHANGE here and those before it, with its number.
@@ -66,6 +68,7 @@ impl Stream {
             counted: first,
             exposed: first,
             stable: first,
+            released: first,
             changed,
             changes: VecDeque::new(),
             waiting: VecDeque::new(),
@@ -406,8 +409,10 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// them.
     pub(super) fn reclaim(&mut self, writer: ServerId, len: u64) {
         let ring = self.geometry.stream_ring(writer);
+        let waits = self.syncs_later();
         let stream = &mut self.streams[writer.index()];
-        while stream.end() + len - stream.places[0] > ring.bytes && stream.first < stream.stable {
+        let upto = if waits { stream.released } else { stream.stable };
+        while stream.end() + len - stream.places[0] > ring.bytes && stream.first < upto {
             stream.pop();
         }
         self.show_first(writer);
@@ -447,6 +452,13 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             let cut = if broken(Canary::S6Reclaim) { u64::MAX } else { *cut };
             stream.stable = stream.stable.max(stream.exposed.min(cut));
             self.show_stable(writer);
+        }
+    }
+
+    /// R6: the claims that make `cut` stable are on the disk, so its records may be reclaimed.
+    pub fn release(&mut self, cut: &[u64]) {
+        for (stream, cut) in self.streams.iter_mut().zip(cut) {
+            stream.released = stream.stable.min(*cut);
         }
     }
 

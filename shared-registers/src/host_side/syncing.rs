@@ -88,6 +88,11 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.durable
     }
 
+    /// Whether records count at once and reach the disk with a later background sync.
+    pub fn syncs_later(&self) -> bool {
+        self.lasts && !self.durable
+    }
+
     /// R6, durability `disk`: syncs what waits for it to count, and what was promised, if there is any.
     /// Returns whether there was.
     ///
