@@ -348,7 +348,10 @@ impl Reader {
     /// The last batch that is committed by votes among the first `upto` records of each stream.
     pub fn committed_upto(&self, upto: &[u64]) -> Batch {
         // A later term takes over whatever earlier ones commit.
-        let f = self.f - usize::from(broken(Canary::R9Quorum));
+        let f = match broken(Canary::R9Proposal) || broken(Canary::R9OwnVote) {
+            false => self.f - usize::from(broken(Canary::R9Quorum)),
+            true => 0,
+        };
         let committed = |term: &Term| {
             let votes = self.writers.iter().zip(upto).map(|(w, upto)| w.vote_within(*term, *upto));
             quorum(votes, f)

@@ -63,6 +63,10 @@ canaries! {
     R7Room,
     /// R9: a guest answers for what no disk has.
     R9Memory,
+    /// R9: a guest answers once its disk has the proposal.
+    R9Proposal,
+    /// R9: a guest answers once its disk has the proposal and its own vote.
+    R9OwnVote,
     /// R9: a guest answers once its disk has `f` votes.
     R9Quorum,
     /// R9: a host says that records are synced whose past it lacks.
@@ -133,6 +137,8 @@ canaries! {
     P8Behind,
     /// P8: a guest that starts takes what an earlier one wrote back out of the write file.
     P8Emptied,
+    /// P8: a new guest writes before its host has drained the write file.
+    P8Undrained,
     /// Section 6: the cut at a term's base is what another term's opening had seen.
     S6Cut,
     /// Section 6: `f` equal claims make a checkpoint stable.

@@ -167,6 +167,11 @@ pub enum Event {
         /// Who.
         server: ServerId,
     },
+    /// A correct guest wrote a frame while frames of its predecessor were still in the write file.
+    WroteEarly {
+        /// The guest's server.
+        server: ServerId,
+    },
     /// A host agent starts.
     HostStarted {
         /// Which.

@@ -7,7 +7,7 @@ use protocol::{guest, replica};
 use rand::{Rng, RngExt};
 use rand_chacha::ChaCha8Rng;
 use shared_registers::ids::{Batch, ClientId, Micros, OrderNumber, ServerId};
-use shared_registers::layout::write;
+use shared_registers::layout::{read, write};
 use shared_registers::words::Words;
 
 use crate::clock::Clock;
@@ -63,6 +63,8 @@ pub(crate) struct Server {
     pub(crate) wiped: Option<u64>,
     /// Under what its guest began (R6).
     began_under: (u64, u64, u64),
+    /// P8: where the previous guest's frames end in the write file, until the host has taken them.
+    inherited: Option<u64>,
     /// What the history knows of its registers: records copied and exposed, per stream.
     pub(crate) copied: Vec<u64>,
     pub(crate) exposed: Vec<u64>,
@@ -127,6 +129,7 @@ impl Server {
             shown_before: None,
             wiped: None,
             began_under: (0, 0, 0),
+            inherited: None,
             copied: vec![0; plan.n],
             exposed: vec![0; plan.n],
             own_place: 0,
@@ -156,7 +159,7 @@ impl Server {
 
 /// A register file of a server.
 pub(crate) fn memory(bytes: u64, plan: &Plan) -> Memory {
-    let on_disk = plan.hosts.loss_every.is_some() || plan.hosts.durable;
+    let on_disk = plan.hosts.loss_every.is_some() || plan.hosts.durable || plan.hosts.blackouts;
     Memory::new(if on_disk { FaultyWords::on_disk(bytes) } else { FaultyWords::new(bytes) })
 }
 
@@ -219,6 +222,7 @@ impl Sim {
         let before = head(entry);
         entry.guest = Some(Guest::start(now, &entry.config, read_file, write_file));
         entry.began_under = entry.life();
+        entry.inherited = correct.then(|| head(entry));
         // What a lost file left in the other one may be no frames.
         let emptied = counts && entry.recoveries == 0 && head(entry) != before;
         self.history.push(self.now, Happened::GuestStarted { server, correct });
@@ -280,6 +284,11 @@ impl Sim {
         let Some(guest) = &mut entry.guest else { return };
         let mut out = Vec::new();
         guest.step(entry.guest_clock.show(self.now), input, &mut out);
+        entry.inherited.take_if(|end| entry.read.load(read::CONSUMED, Ordering::Relaxed) == *end);
+        let wrote = |end: &mut u64| entry.write.load(write::HEAD, Ordering::Relaxed) != *end;
+        if entry.inherited.take_if(wrote).is_some() {
+            self.history.push(self.now, Happened::WroteEarly { server });
+        }
         let mut rings = false;
         for output in out {
             match output {

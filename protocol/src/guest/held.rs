@@ -55,6 +55,12 @@ impl Held {
         let reader = replica.reader();
         let (taken, last) = (reader.taken().0, replica.last_delivered());
         let upto = match synced {
+            synced if self.waits && broken(Canary::R9OwnVote) => {
+                let me = registers.geometry().server.index();
+                let mut own = vec![0; synced.len()];
+                own[me] = synced[me];
+                reader.committed_upto(&own)
+            }
             // All that was ever shown is: the host syncs it first.
             synced if self.waits && synced.iter().any(|records| *records != SET) => {
                 reader.committed_upto(synced)

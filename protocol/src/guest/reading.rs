@@ -5,6 +5,7 @@
 //! away or too slow, or has just begun on a machine whose records are old, it gives its replica up and
 //! [catches up](super::catch_up). Who listens to it goes on listening.
 
+use shared_registers::canary::{Canary, broken};
 use shared_registers::ids::{Micros, OrderNumber, ServerId};
 use shared_registers::record::Record;
 use shared_registers::words::{Words, WordsMut};
@@ -69,7 +70,7 @@ impl Guest<'_> {
     ) -> Result<Read, NotRestored> {
         self.held.look(self.core.replica(), registers, out);
         // P6: whatever an earlier guest wrote is in the own stream, and will have been read.
-        let drained = !self.is_at_work() && registers.drained();
+        let drained = !self.is_at_work() && (registers.drained() || broken(Canary::P8Undrained));
         let read = match &self.core {
             Core::Replica { .. } => self.read_records(now, registers, watch, out),
             Core::CatchingUp(_) => self.catch_up(now, registers, out)?,

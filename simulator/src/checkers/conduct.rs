@@ -67,6 +67,9 @@ pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
         if let Event::Emptied { server } = event {
             return Err(format!("server {server} threw away frames that were counted (P8)"));
         }
+        if let Event::WroteEarly { server } = event {
+            return Err(format!("server {server} wrote before its write file was drained (P8)"));
+        }
         if let Event::KeptBack { server, id } = event {
             return Err(format!("server {server} did not forward the order of {id} (P3)"));
         }
@@ -116,6 +119,7 @@ mod tests {
         let id = crate::checkers::made_up::id(0, 1);
         rejected(check, &[Event::KeptBack { server: ServerId(1), id }], "did not forward");
         rejected(check, &[Event::Emptied { server: ServerId(1) }], "threw away");
+        rejected(check, &[Event::WroteEarly { server: ServerId(1) }], "was drained");
         // One that was broken into may write anything.
         let mut broken = wrote(1, &[vote(0, 1), vote(0, 1)]);
         let started = Event::GuestStarted { server: ServerId(1), correct: false };
