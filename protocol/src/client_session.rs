@@ -178,7 +178,7 @@ pub enum Failure {
 
 /// What one server said about an unanswered order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum ServerResponse {
     /// Nothing.
     Nothing,
     /// That it was delivered, in this place.
@@ -189,6 +189,10 @@ pub enum Said {
     Stale(u64),
 }
 
+// An alias that keeps existing callers compiling.
+#[doc(hidden)]
+pub use self::ServerResponse as Said;
+
 /// What the servers said about an unanswered order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unanswered {
@@ -197,7 +201,7 @@ pub struct Unanswered {
     /// What it is called at present.
     pub id: OrderId,
     /// By server.
-    pub said: Vec<Said>,
+    pub said: Vec<ServerResponse>,
     /// How many servers, at most, replied alike.
     pub alike: usize,
     /// Whether a copy went to any server, be it from an earlier process.
@@ -377,10 +381,10 @@ impl ClientSession {
     fn summary(&self, entry: &Entry) -> Unanswered {
         let said = entry.accounts.iter().zip(&self.stale).map(|(account, stale)| {
             match (account.vote, account.refused, stale) {
-                (Some((order, _)), _, _) => Said::Replied(order),
-                (None, Some(reason), _) => Said::Refused(reason),
-                (None, None, Some((session, _))) => Said::Stale(*session),
-                (None, None, None) => Said::Nothing,
+                (Some((order, _)), _, _) => ServerResponse::Replied(order),
+                (None, Some(reason), _) => ServerResponse::Refused(reason),
+                (None, None, Some((session, _))) => ServerResponse::Stale(*session),
+                (None, None, None) => ServerResponse::Nothing,
             }
         });
         let votes = entry.accounts.iter().filter_map(|a| a.vote);

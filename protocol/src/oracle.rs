@@ -14,7 +14,7 @@ use shared_registers::ids::{Batch, Micros, ServerId, Term};
 use shared_registers::record::{Accept, Body, Record};
 
 use crate::application::Application;
-use crate::reader::{Reader, Said, Start};
+use crate::reader::{Reader, RecordEffect, Start};
 use crate::replica::{Config, Input, Replica};
 use crate::snapshot::{Content, Manifest, Snapshot};
 
@@ -52,7 +52,7 @@ pub struct FullReading<'a> {
     application: MakeApplication<'a>,
     streams: &'a Streams,
     replica: Replica,
-    verdicts: Vec<Vec<Said>>,
+    verdicts: Vec<Vec<RecordEffect>>,
     snapshots: BTreeMap<(Term, Batch), Arc<Snapshot>>,
 }
 

@@ -71,7 +71,7 @@ pub struct Base {
 
 /// What a record said, as far as a replica has to act on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum RecordEffect {
     /// A live batch, or opening, of a term.
     Proposed(Term),
     /// A vote that counts.
@@ -81,6 +81,10 @@ pub enum Said {
     /// Nothing that counts: reading rules ignore it.
     Nothing,
 }
+
+// An alias that keeps existing callers compiling.
+#[doc(hidden)]
+pub use self::RecordEffect as Said;
 
 /// The reader of all streams of a cluster.
 pub struct Reader {
@@ -106,7 +110,7 @@ pub struct Reader {
     claims: Claims,
     /// The claim of the record that was read last, and what else it said.
     claim: Option<Checkpoint>,
-    said: Said,
+    said: RecordEffect,
     /// Weight of the history at the stable checkpoint.
     stable_history: u64,
     /// The checkpoint that everything is pruned to.
@@ -138,7 +142,7 @@ impl Reader {
             taken: (Batch(0), start),
             claims: Claims::new(n, None),
             claim: None,
-            said: Said::Nothing,
+            said: RecordEffect::Nothing,
             stable_history: 0,
             pruned: None,
         }
@@ -155,7 +159,7 @@ impl Reader {
     }
 
     /// Reads a record, for which [`Self::can_read`] must hold.
-    pub fn read(&mut self, record: &Record<'_>) -> Said {
+    pub fn read(&mut self, record: &Record<'_>) -> RecordEffect {
         let stamp = &record.stamp;
         assert!(self.can_read(stamp), "V0: a record was read before its causal past");
         self.writers[stamp.writer.index()].read = stamp.seq;
@@ -169,21 +173,21 @@ impl Reader {
             }
             Ok(Body::Change(change)) => self.read_change(stamp, change.term),
             // Hosts admit only well-formed bodies (R1); what is not says nothing.
-            Err(_) => Said::Nothing,
+            Err(_) => RecordEffect::Nothing,
         };
         self.said
     }
 
     /// What the record said that was read last.
-    pub fn said(&self) -> Said {
+    pub fn said(&self) -> RecordEffect {
         self.said
     }
 
     // V1: a CHANGE closes its writer's segments up to its term.
-    fn read_change(&mut self, stamp: &Stamp, term: Term) -> Said {
+    fn read_change(&mut self, stamp: &Stamp, term: Term) -> RecordEffect {
         let writer = &mut self.writers[stamp.writer.index()];
         if term < writer.segment {
-            return Said::Nothing; // R1 does not admit it.
+            return RecordEffect::Nothing; // R1 does not admit it.
         }
         let highest = writer.highest();
         writer.changes.insert(term, ChangeAt { seq: stamp.seq, highest });
@@ -196,19 +200,19 @@ impl Reader {
         if *writers == self.f + 1 {
             self.entered = self.entered.max(term.next());
         }
-        Said::Changed(term)
+        RecordEffect::Changed(term)
     }
 
     // V2: proposals of term t stand in segment t of its sequencer's stream.
-    fn read_propose(&mut self, stamp: &Stamp, propose: &Propose<'_>) -> Said {
+    fn read_propose(&mut self, stamp: &Stamp, propose: &Propose<'_>) -> RecordEffect {
         let term = propose.term;
         let in_segment =
             self.writers[stamp.writer.index()].segment == term || broken(Canary::V1Propose);
         if !in_segment || term.sequencer(self.n) != stamp.writer {
-            return Said::Nothing; // V1
+            return RecordEffect::Nothing; // V1
         }
         if term < self.oldest {
-            return Said::Nothing; // Nothing before a stable checkpoint's term counts any more.
+            return RecordEffect::Nothing; // Nothing before a stable checkpoint's term counts any more.
         }
         let reopens = broken(Canary::V2Reopened) && term.0 > 0 && propose.orders.is_empty();
         let known = self.terms.get(&term).filter(|_| !reopens);
@@ -219,7 +223,7 @@ impl Reader {
             self.terms.insert(term, opening);
         }
         if self.terms[&term].is_dead() {
-            return Said::Nothing;
+            return RecordEffect::Nothing;
         }
         let empty_opening = opens && propose.orders.is_empty();
         if !empty_opening && !self.extend(stamp, propose) {
@@ -229,7 +233,7 @@ impl Reader {
             } else {
                 self.terms.get_mut(&term).expect("inserted above").kill();
             }
-            return Said::Nothing;
+            return RecordEffect::Nothing;
         }
         if opens {
             self.bases.insert((self.terms[&term].base().batch, term));
@@ -239,7 +243,7 @@ impl Reader {
             let last = self.terms[&term].last();
             self.count_vote(stamp, term, last);
         }
-        Said::Proposed(term)
+        RecordEffect::Proposed(term)
     }
 
     // V2: the first proposal of a later term must cite f + 1 CHANGEs of the term before.
@@ -366,13 +370,13 @@ impl Reader {
     }
 
     // V3: whether an ACCEPT is a vote.
-    fn read_accept(&mut self, stamp: &Stamp, accept: &Accept) -> Said {
-        let (Some(vote), term) = (accept.vote, accept.term) else { return Said::Nothing };
+    fn read_accept(&mut self, stamp: &Stamp, accept: &Accept) -> RecordEffect {
+        let (Some(vote), term) = (accept.vote, accept.term) else { return RecordEffect::Nothing };
         let writer = &self.writers[stamp.writer.index()];
         if writer.segment != term && !broken(Canary::V1Vote) {
-            return Said::Nothing; // V1
+            return RecordEffect::Nothing; // V1
         }
-        let Some(state) = self.terms.get(&term) else { return Said::Nothing };
+        let Some(state) = self.terms.get(&term) else { return RecordEffect::Nothing };
         let seen = Seq(stamp.seen[term.sequencer(self.n).index()]);
         let stands = match state.opening() {
             Opening::At(opening) => {
@@ -385,10 +389,10 @@ impl Reader {
         let rising =
             writer.vote_within(term, stamp.seq.0) <= Some(vote.upto) || broken(Canary::V3Falling);
         if !(stands && chain && rising) {
-            return Said::Nothing;
+            return RecordEffect::Nothing;
         }
         self.count_vote(stamp, term, vote.upto);
-        Said::Voted(term)
+        RecordEffect::Voted(term)
     }
 
     // C1: f + 1 votes of one term commit its chain.

@@ -500,8 +500,14 @@ fn the_summary_says_who_said_what() {
     story.say(3, ToClient::Stale { session: SESSION + 2, count: 1 });
     story.reply(4, reply(1, 6, b"lie", Body::Elsewhere));
     let summary = story.session.unanswered().next().unwrap();
-    let replied = |order| Said::Replied(OrderNumber(order));
-    let said = [Said::Nothing, replied(4), replied(4), Said::Stale(SESSION + 2), replied(6)];
+    let replied = |order| ServerResponse::Replied(OrderNumber(order));
+    let said = [
+        ServerResponse::Nothing,
+        replied(4),
+        replied(4),
+        ServerResponse::Stale(SESSION + 2),
+        replied(6),
+    ];
     assert_eq!((summary.alike, &summary.said[..]), (2, &said[..]));
 }
 

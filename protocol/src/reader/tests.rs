@@ -33,7 +33,12 @@ impl World {
     }
 
     /// Appends a record whose writer had seen `seen`, and reads it.
-    fn append_seen(&mut self, writer: u16, body: Body<'_>, seen: &[u64]) -> (Said, Position) {
+    fn append_seen(
+        &mut self,
+        writer: u16,
+        body: Body<'_>,
+        seen: &[u64],
+    ) -> (RecordEffect, Position) {
         let stamp = self.stamp(writer, seen);
         let mut bytes = Vec::new();
         body.encode(&mut bytes);
@@ -43,7 +48,7 @@ impl World {
     }
 
     /// Appends a record whose writer had seen everything.
-    fn append(&mut self, writer: u16, body: Body<'_>) -> Said {
+    fn append(&mut self, writer: u16, body: Body<'_>) -> RecordEffect {
         let seen = self.lengths.clone();
         self.append_seen(writer, body, &seen).0
     }
@@ -54,20 +59,20 @@ impl World {
         self.append_seen(writer, Body::Change(change), &seen).1
     }
 
-    fn propose(&mut self, writer: u16, term: u64, batch: u64) -> Said {
+    fn propose(&mut self, writer: u16, term: u64, batch: u64) -> RecordEffect {
         self.append(writer, proposal(term, batch, &[]))
     }
 
-    fn open(&mut self, writer: u16, term: u64, batch: u64, evidence: &[Position]) -> Said {
+    fn open(&mut self, writer: u16, term: u64, batch: u64, evidence: &[Position]) -> RecordEffect {
         self.append(writer, proposal(term, batch, evidence))
     }
 
-    fn vote(&mut self, writer: u16, term: u64, upto: u64) -> Said {
+    fn vote(&mut self, writer: u16, term: u64, upto: u64) -> RecordEffect {
         let seen = self.lengths.clone();
         self.vote_seen(writer, term, upto, &seen)
     }
 
-    fn vote_seen(&mut self, writer: u16, term: u64, upto: u64, seen: &[u64]) -> Said {
+    fn vote_seen(&mut self, writer: u16, term: u64, upto: u64, seen: &[u64]) -> RecordEffect {
         let chain = self.chain(term, upto).unwrap_or_default();
         self.append_seen(writer, ballot(term, upto, chain), seen).0
     }
@@ -132,26 +137,30 @@ fn v1_a_change_closes_all_segments_up_to_its_term() {
     world.propose(0, 0, 1);
     world.change(1, 2);
     assert_eq!(world.reader.segment(ServerId(1)), Term(3), "a jump closes 0, 1 and 2");
-    assert_eq!(world.vote(1, 0, 1), Said::Nothing, "a vote of a closed segment");
-    assert_eq!(world.vote(2, 0, 1), Said::Voted(Term(0)));
+    assert_eq!(world.vote(1, 0, 1), RecordEffect::Nothing, "a vote of a closed segment");
+    assert_eq!(world.vote(2, 0, 1), RecordEffect::Voted(Term(0)));
 }
 
 #[test]
 fn v1_a_proposal_counts_only_in_the_segment_of_its_term() {
     let mut world = World::new(1);
     world.change(0, 0);
-    assert_eq!(world.propose(0, 0, 1), Said::Nothing, "its sequencer has left the term");
+    assert_eq!(world.propose(0, 0, 1), RecordEffect::Nothing, "its sequencer has left the term");
     let evidence = [at(0, 1), world.change(1, 0)];
-    assert_eq!(world.open(2, 2, 1, &evidence), Said::Nothing, "server 2 is still in segment 0");
-    assert_eq!(world.open(1, 1, 1, &evidence), Said::Proposed(Term(1)));
+    assert_eq!(
+        world.open(2, 2, 1, &evidence),
+        RecordEffect::Nothing,
+        "server 2 is still in segment 0"
+    );
+    assert_eq!(world.open(1, 1, 1, &evidence), RecordEffect::Proposed(Term(1)));
 }
 
 #[test]
 fn v2_only_the_sequencer_of_the_term_proposes() {
     let mut world = World::new(1);
-    assert_eq!(world.propose(1, 0, 1), Said::Nothing);
+    assert_eq!(world.propose(1, 0, 1), RecordEffect::Nothing);
     assert!(!world.is_dead(0));
-    assert_eq!(world.propose(0, 0, 1), Said::Proposed(Term(0)));
+    assert_eq!(world.propose(0, 0, 1), RecordEffect::Proposed(Term(0)));
 }
 
 #[test]
@@ -159,10 +168,10 @@ fn v2_batches_are_consecutive_and_never_empty() {
     for wrong in [1, 3, 0] {
         let mut world = World::new(1);
         world.propose(0, 0, 1);
-        assert_eq!(world.propose(0, 0, wrong), Said::Nothing);
+        assert_eq!(world.propose(0, 0, wrong), RecordEffect::Nothing);
         assert!(world.is_dead(0), "batch {wrong} after batch 1");
-        assert_eq!(world.propose(0, 0, 2), Said::Nothing, "dead from there on");
-        assert_eq!(world.vote(1, 0, 1), Said::Voted(Term(0)), "what was live stays so");
+        assert_eq!(world.propose(0, 0, 2), RecordEffect::Nothing, "dead from there on");
+        assert_eq!(world.vote(1, 0, 1), RecordEffect::Voted(Term(0)), "what was live stays so");
         assert_eq!(world.committed(), 1);
     }
 }
@@ -176,15 +185,15 @@ fn v2_no_batch_is_more_than_w_past_what_is_committed_within_its_own_past() {
     assert_eq!(world.committed(), 1);
     // The sequencer's host had not exposed that vote: for its next batch, nothing is committed.
     let seen = [2, 0, 0];
-    assert_eq!(world.append_seen(0, proposal(0, 3, &[]), &seen).0, Said::Nothing);
+    assert_eq!(world.append_seen(0, proposal(0, 3, &[]), &seen).0, RecordEffect::Nothing);
     assert!(world.is_dead(0));
 
     let mut world = World::with_window(1, 2);
     world.propose(0, 0, 1);
     world.propose(0, 0, 2);
     world.vote(1, 0, 1);
-    assert_eq!(world.propose(0, 0, 3), Said::Proposed(Term(0)));
-    assert_eq!(world.propose(0, 0, 4), Said::Nothing);
+    assert_eq!(world.propose(0, 0, 3), RecordEffect::Proposed(Term(0)));
+    assert_eq!(world.propose(0, 0, 4), RecordEffect::Nothing);
 }
 
 #[test]
@@ -227,7 +236,7 @@ fn v2_an_opening_with_a_wrong_batch_opens_nothing() {
     let evidence = world.all_change(0);
     world.open(1, 1, 2, &evidence[..2]);
     assert!(world.is_dead(1));
-    assert_eq!(world.vote(0, 1, 0), Said::Nothing);
+    assert_eq!(world.vote(0, 1, 0), RecordEffect::Nothing);
 }
 
 #[test]
@@ -235,14 +244,22 @@ fn v3_a_vote_needs_the_batch_and_the_opening_within_its_own_past() {
     let mut world = World::new(1);
     world.propose(0, 0, 1);
     world.propose(0, 0, 2);
-    assert_eq!(world.vote_seen(1, 0, 2, &[1, 0, 0]), Said::Nothing, "batch 2 was not exposed");
-    assert_eq!(world.vote_seen(1, 0, 1, &[1, 0, 0]), Said::Voted(Term(0)));
+    assert_eq!(
+        world.vote_seen(1, 0, 2, &[1, 0, 0]),
+        RecordEffect::Nothing,
+        "batch 2 was not exposed"
+    );
+    assert_eq!(world.vote_seen(1, 0, 1, &[1, 0, 0]), RecordEffect::Voted(Term(0)));
 
     let mut world = World::new(1);
     let evidence = world.all_change(0);
     world.open(1, 1, 0, &evidence[..2]);
-    assert_eq!(world.vote_seen(0, 1, 0, &[1, 1, 1]), Said::Nothing, "the opening was not exposed");
-    assert_eq!(world.vote_seen(0, 1, 0, &[1, 2, 1]), Said::Voted(Term(1)));
+    assert_eq!(
+        world.vote_seen(0, 1, 0, &[1, 1, 1]),
+        RecordEffect::Nothing,
+        "the opening was not exposed"
+    );
+    assert_eq!(world.vote_seen(0, 1, 0, &[1, 2, 1]), RecordEffect::Voted(Term(1)));
 }
 
 #[test]
@@ -251,11 +268,11 @@ fn v3_a_vote_names_the_terms_chain_and_does_not_go_down() {
     world.propose(0, 0, 1);
     world.propose(0, 0, 2);
     let wrong = ballot(0, 1, Digest([1; 32]));
-    assert_eq!(world.append(1, wrong), Said::Nothing);
-    assert_eq!(world.vote(1, 0, 3), Said::Nothing, "no such batch");
-    assert_eq!(world.vote(1, 0, 2), Said::Voted(Term(0)));
-    assert_eq!(world.vote(1, 0, 1), Said::Nothing, "below its earlier vote");
-    assert_eq!(world.vote(1, 0, 2), Said::Voted(Term(0)), "the same again");
+    assert_eq!(world.append(1, wrong), RecordEffect::Nothing);
+    assert_eq!(world.vote(1, 0, 3), RecordEffect::Nothing, "no such batch");
+    assert_eq!(world.vote(1, 0, 2), RecordEffect::Voted(Term(0)));
+    assert_eq!(world.vote(1, 0, 1), RecordEffect::Nothing, "below its earlier vote");
+    assert_eq!(world.vote(1, 0, 2), RecordEffect::Voted(Term(0)), "the same again");
 }
 
 #[test]
@@ -280,7 +297,7 @@ fn b1_the_base_is_the_highest_cited_vote_whoever_is_the_sequencer() {
     let base = world.reader.base_of(Term(1), &evidence[1..]).unwrap();
     assert_eq!((base.batch, base.parent), (Batch(2), Some(Term(0))));
     assert_eq!(base.chain, world.chain(0, 2).unwrap());
-    assert_eq!(world.open(1, 1, 3, &evidence[1..]), Said::Proposed(Term(1)));
+    assert_eq!(world.open(1, 1, 3, &evidence[1..]), RecordEffect::Proposed(Term(1)));
 }
 
 #[test]
@@ -347,7 +364,7 @@ fn c1_what_an_old_term_commits_late_is_in_every_later_chain() {
     let evidence = [world.change(1, 0), world.change(0, 0)];
     assert_eq!(world.reader.entered(), Term(1));
     // Server 2 has not left term 0: its vote is late, and counts.
-    assert_eq!(world.vote(2, 0, 1), Said::Voted(Term(0)));
+    assert_eq!(world.vote(2, 0, 1), RecordEffect::Voted(Term(0)));
     assert_eq!(world.committed(), 1);
     world.open(1, 1, 2, &evidence);
     world.change(2, 0);

@@ -7,7 +7,7 @@ use shared_registers::record::{Body, Change, Reason, Record};
 use super::{Action, Replica};
 use crate::application::Delivered;
 use crate::history::Kept;
-use crate::reader::{CommittedBatch, ReadOrder, Said};
+use crate::reader::{CommittedBatch, ReadOrder, RecordEffect};
 
 impl Replica {
     pub(super) fn on_record(&mut self, now: Micros, record: &Record<'_>, out: &mut Vec<Action>) {
@@ -19,17 +19,17 @@ impl Replica {
             if let Some(claim) = self.reader.claim() {
                 self.checkpoints.on_own_claim(claim);
             }
-            if matches!(said, Said::Changed(_)) && left_as_slow(record, self.config.n) {
+            if matches!(said, RecordEffect::Changed(_)) && left_as_slow(record, self.config.n) {
                 self.pace.on_left();
             }
         }
         match said {
-            Said::Changed(_) if self.reader.entered() > self.term => {
+            RecordEffect::Changed(_) if self.reader.entered() > self.term => {
                 self.term = self.reader.entered();
                 self.suspicion.on_term(now);
                 self.pace.on_term(now);
             }
-            Said::Proposed(term) if term == self.term => {
+            RecordEffect::Proposed(term) if term == self.term => {
                 if let Some(last) = self.reader.term(term).map(|state| state.last()) {
                     self.suspicion.on_proposal(now, last);
                     if !self.is_sequencer() {

@@ -76,7 +76,14 @@ fn an_order_fails_when_f_plus_one_hosts_refused_it() {
     story.say(1, refused(9));
     assert_eq!(story.failed(), []);
     let said = story.session.unanswered().nth(1).unwrap().said;
-    assert_eq!(said, [Said::Refused(Refusal::BadMac), Said::Nothing, Said::Nothing]);
+    assert_eq!(
+        said,
+        [
+            ServerResponse::Refused(Refusal::BadMac),
+            ServerResponse::Nothing,
+            ServerResponse::Nothing
+        ]
+    );
     story.say(2, refused(2));
     let why = Failure::Refused { servers: 2, reason: Refusal::BadMac };
     assert_eq!(story.failed(), [(2, why)]);
