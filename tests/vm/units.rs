@@ -1,4 +1,5 @@
-//! The units of `vm/systemd` on a host that is installed and upgraded as `docs/operations.md` says.
+//! Tests the units in `vm/systemd` on a host that is upgraded with the commands under "Upgrade" in
+//! `docs/virtual-machines.md`. The commands are read from that page.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -9,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::cluster::clean_image;
 
-/// What a unit runs that is in the folder of the installation.
+/// The installation folder, which holds the programs that the units run.
 const INSTALLED: &str = "/usr/lib/difato";
 
 fn sources() -> &'static Path {
@@ -25,13 +26,12 @@ fn commands() -> Vec<String> {
     lines.map(|line| line.split_once('=').unwrap().1.to_owned()).collect()
 }
 
-/// A host's `/usr` and `/etc`, to which the steps under "Upgrade" were applied: what was built is
-/// in
-/// `image`, and an earlier release was there, which had no programs beside its image but `difato`.
+/// Returns a host's `/usr` and `/etc` after the documented upgrade to the build in `image`. The
+/// host starts with an earlier release, whose only host program is `difato`.
 fn upgraded(image: &Path) -> TempDir {
     let host = tempfile::tempdir().unwrap();
-    let docs = fs::read_to_string(sources().join("docs/operations.md")).unwrap();
-    let (_, steps) = docs.split_once("```text\ncd /usr/lib/difato").expect("the steps");
+    let docs = fs::read_to_string(sources().join("docs/virtual-machines.md")).unwrap();
+    let (_, steps) = docs.split_once("```text\ncd /usr/lib/difato").expect("the upgrade commands");
     let (steps, _) = steps.split_once("```").unwrap();
     let steps = steps.replace("/etc/", "$host/etc/").replace("systemctl daemon-reload", "true");
     let script = format!(
@@ -68,22 +68,22 @@ fn units_start_what_an_upgrade_installs() {
     assert_eq!(fs::read_dir(host.path().join("etc/systemd/system")).unwrap().count(), 3);
 }
 
-/// Runs a unit's command for server 0 in a network namespace of its own, until it has said `words`.
+/// Runs a unit's command for server 0 in its own network namespace, until it logs `words`.
 #[track_caller]
-fn run_until_said(host: &Path, cluster: &Path, command: &str, words: &str) {
-    let said = host.join("said");
+fn run_until_logged(host: &Path, cluster: &Path, command: &str, words: &str) {
+    let log = host.join("log");
     let command = command.replace(INSTALLED, host.join(&INSTALLED[1..]).to_str().unwrap());
     let command = command.replace("/var/lib/difato", cluster.to_str().unwrap()).replace("%i", "0");
     let script = format!("ip link set lo up; exec {command}");
     let mut process = Command::new("unshare")
         .args(["--net", "bash", "-c", &script])
         .stdin(Stdio::null())
-        .stderr(File::create(&said).unwrap())
+        .stderr(File::create(&log).unwrap())
         .spawn()
         .unwrap();
     let start = Instant::now();
     let found = loop {
-        let text = fs::read_to_string(&said).unwrap();
+        let text = fs::read_to_string(&log).unwrap();
         if text.contains(words) || start.elapsed() > Duration::from_secs(20) {
             break text;
         }
@@ -94,8 +94,8 @@ fn run_until_said(host: &Path, cluster: &Path, command: &str, words: &str) {
     assert!(found.contains(words), "{command}: {found}");
 }
 
-/// As far as that goes without a network for the guest. The units of the release before start the
-/// same programs as subcommands of `difato`.
+/// Each program runs as far as it can without a network for the guest. The units of the previous
+/// release start the same programs as subcommands of `difato`.
 #[test]
 #[ignore = "needs root, QEMU and vm/build-image: see tests/vm/main.rs"]
 fn units_of_this_release_and_of_the_one_before_start_the_hosts_programs() {
@@ -112,7 +112,7 @@ fn units_of_this_release_and_of_the_one_before_start_the_hosts_programs() {
         let now = format!("{INSTALLED}/image/{program} ");
         let before = format!("{INSTALLED}/difato {program} ");
         let command = commands.iter().find(|command| command.starts_with(&now)).unwrap();
-        run_until_said(host.path(), &cluster, command, words);
-        run_until_said(host.path(), &cluster, &command.replace(&now, &before), words);
+        run_until_logged(host.path(), &cluster, command, words);
+        run_until_logged(host.path(), &cluster, &command.replace(&now, &before), words);
     }
 }
