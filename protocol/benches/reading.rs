@@ -1,5 +1,5 @@
-//! What it costs to read the streams: a batch from its PROPOSE to its delivery, by the reading rules
-//! alone and by a whole replica.
+//! Measures the cost of one batch from its PROPOSE to its delivery, for the reader alone and for a
+//! whole replica.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ use shared_registers::record::{Accept, Body, Propose, Record, Stamp, Vote};
 const CLUSTER: ClusterId = ClusterId([1; 32]);
 const SERVERS: usize = 3;
 const CLIENTS: u32 = 64;
-/// After so many batches whoever reads starts anew, as a checkpoint would have it forget them.
+/// The reader or replica is recreated after this many batches, to simulate a checkpoint.
 const BATCHES: u64 = 256;
 const NOW: Micros = Micros(1);
 
@@ -96,8 +96,8 @@ fn replica() -> Replica {
     Replica::new(config, Box::new(Log))
 }
 
-/// How long so many batches take, [`BATCHES`] at a time by somebody new. Who it was is dropped, and
-/// what it returned, outside of the measurement.
+/// Times `iterations` batches, with a new instance for every [`BATCHES`]. Instances and results are
+/// dropped outside the measurement.
 fn time<R, T>(
     iterations: u64,
     new: impl Fn() -> R,
@@ -117,11 +117,11 @@ fn time<R, T>(
     total
 }
 
-/// Orders per batch, and bytes of their payloads.
+/// Requests per batch, and bytes of their payloads.
 const SIZES: [(usize, usize); 3] = [(1, 0), (1, 4096), (64, 0)];
 
-/// The stream reader alone: a PROPOSE and its ACCEPTs by the rules V0 to C1, to the orders that are
-/// to be delivered. Every replica does this for every batch.
+/// The stream reader alone: a PROPOSE and its ACCEPTs by the rules V0 to C1, to the requests that
+/// are to be delivered. Every replica does this for every batch.
 fn reading(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("reader");
     for (orders, bytes) in SIZES {

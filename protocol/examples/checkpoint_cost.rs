@@ -1,5 +1,7 @@
-//! What a checkpoint costs: a table of so many megabytes of values, of which every checkpoint finds
-//! some thousands changed. `cargo run --release -p protocol --example checkpoint_cost [MiB]`.
+//! Measures the cost of a checkpoint for a key-value table of the given size. A few thousand values
+//! change between checkpoints. Prints times and snapshot sizes.
+//!
+//! Run `cargo run --release -p protocol --example checkpoint_cost [MiB]`.
 
 use std::time::Instant;
 
@@ -46,7 +48,7 @@ struct World {
 }
 
 impl World {
-    /// Proposes one batch that puts so many keys from `first` on, and returns how long it took.
+    /// Proposes one batch that puts this many keys from `first` on, and returns how long it took.
     fn put(&mut self, first: u64, count: u64) -> f64 {
         let value = vec![first as u8; VALUE_BYTES];
         let orders: Vec<_> = (first..first + count).map(|key| self.order(key, &value)).collect();

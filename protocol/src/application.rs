@@ -1,4 +1,7 @@
-//! What is replicated: a deterministic state machine that executes delivered messages in order.
+//! The [`Application`] trait and the built-in applications.
+//!
+//! An application is the deterministic state machine that the servers replicate. It takes delivered
+//! messages in order, and returns replies and snapshots of its state.
 
 mod kv;
 
@@ -11,9 +14,9 @@ pub use kv::KeyValue;
 /// A delivered message.
 #[derive(Clone, Copy, Debug)]
 pub struct Delivered<'a> {
-    /// Its place in the one order.
+    /// The order number.
     pub order: OrderNumber,
-    /// Who sent it, and which of theirs it is.
+    /// The request's id: client, session and count.
     pub id: OrderId,
     /// The delivery time: the same at every replica, and never going back (C2).
     pub time: Micros,
@@ -21,17 +24,18 @@ pub struct Delivered<'a> {
     pub payload: &'a [u8],
 }
 
-/// What the state of an application that does not [name itself](Application::application_name) is
-/// called.
+/// The default [application name](Application::application_name).
 pub const UNNAMED: &str = "an application of your own";
 
-/// A deterministic state machine: replicas that execute the same messages must give the same
-/// replies, so nothing but the arguments (no clock, no randomness) may decide them.
+/// A deterministic state machine. Replicas that execute the same messages must give the same
+/// replies, so an implementation must not read a clock or use randomness.
 pub trait Application: Send {
-    /// Whose state this is. A server notes the name beside its snapshots, and refuses to start an
-    /// application with another name on them: that one would take the state over. One that was
-    /// unnamed may take a name later. The same at all servers, and in every version that can
-    /// [restore](Self::restore) what earlier ones made.
+    /// The name of the application that owns the state.
+    ///
+    /// A server stores the name beside its snapshots. It refuses to start an application with
+    /// another name on them, because that application would take over the state. An unnamed
+    /// application may take a name later. The name must be the same on all servers, and in every
+    /// version that can [restore](Self::restore) the snapshots of earlier versions.
     fn application_name(&self) -> &str {
         UNNAMED
     }
@@ -40,18 +44,19 @@ pub trait Application: Send {
     /// `max_payload_bytes` is replaced by an empty one.
     fn execute(&mut self, message: &Delivered<'_>) -> Vec<u8>;
 
-    /// The state, in chunks of about 256 KiB or less (larger ones only make transfers start over
-    /// further back): equal states must give equal chunks, however they came about. It is taken
-    /// every few thousand messages (section 6), so a chunk that did not change since the last time
-    /// should be the same `Bytes`: that one is not hashed again.
+    /// Returns the state in chunks. Equal states must give equal chunks, whatever their history.
+    ///
+    /// Keep chunks to about 256 KiB. Larger ones work, but an interrupted transfer repeats more. A
+    /// snapshot is taken every few thousand messages (section 6). Return the same `Bytes` for an
+    /// unchanged chunk, so that it is not hashed again.
     fn snapshot(&mut self) -> Vec<Bytes>;
 
-    /// Takes the state that [`Self::snapshot`] gave. The chunks are as they were given; an
-    /// application that cannot make sense of them changes nothing.
+    /// Restores the state from the chunks that [`Self::snapshot`] returned. If the application
+    /// cannot decode them, it must leave its state unchanged.
     fn restore(&mut self, chunks: &[Bytes]) -> Result<(), Malformed>;
 }
 
-/// What [`Application::restore`] is to one without a state.
+/// [`Application::restore`] for a stateless application.
 fn no_state(chunks: &[Bytes]) -> Result<(), Malformed> {
     if chunks.is_empty() { Ok(()) } else { Err(Malformed) }
 }
@@ -78,9 +83,8 @@ impl Application for Log {
     }
 }
 
-/// The reply has the size that the request asks for, for benchmarks: a request that begins with
-/// [`EchoSized::MAGIC`] and a size (`u32`, little-endian) gets so many bytes; any other an empty
-/// reply.
+/// An application for benchmarks. A request that begins with [`EchoSized::MAGIC`] and a size
+/// (`u32`, little-endian) gets a reply of that size. Any other request gets an empty reply.
 #[derive(Debug, Default)]
 pub struct EchoSized;
 
@@ -120,7 +124,7 @@ impl Application for EchoSized {
     }
 }
 
-/// What makes the application that `cluster.toml` names.
+/// Returns the constructor of the built-in application with this name in `cluster.toml`.
 pub fn by_name(name: &str) -> Option<fn() -> Box<dyn Application>> {
     match name {
         "log" => Some(|| Box::new(Log)),

@@ -1,26 +1,30 @@
-//! A client's ordering side, as a pure state machine: what to send to which server, and when an
-//! order counts as delivered.
+//! The sending side of a client, as a state machine without I/O.
 //!
-//! An order goes to the *presumed sequencer* alone, and to every server once it has waited
-//! `T_resend` or the connection to that sequencer is lost (section 3). It is answered when `f + 1`
-//! servers sent the same order number and reply digest and bytes of that digest are there (P5): one
-//! of the `f + 1` is correct, so `f` liars can neither make up an answer nor, since the `f + 1`
-//! correct ones answer in the end, withhold it. Everything else that comes is counted and dropped.
+//! [`ClientSession::step`] takes an [`Input`]: a new request, a server's message, a connection
+//! event or a tick. It produces [`Output`]s: messages to send and the outcomes of requests.
 //!
-//! A session counts its orders 1, 2, 3, ... and servers deliver exactly the next (C2), so an order
-//! is never skipped: it is sent again until it is answered. Two things start a new session, in
-//! which the orders that are not yet answered get new counts, in their order: `f + 1` equal `STALE`
-//! (the client's clock went back, P1), and an order that `f + 1` servers refused, behind
-//! which the rest of its session would wait for ever (section 7). Whoever gives up waiting for an
-//! order need not tell the session: the order may still be delivered, and those behind it need it.
+//! **Routing** (section 3). A request goes only to the presumed sequencer. It goes to all servers
+//! after `T_resend`, or when the connection to that sequencer is lost.
 //!
-//! An order that may have been delivered under its old name never gets a new one: it would be
-//! delivered twice. What becomes of it instead, and how another process goes on with the session
-//! of one that ended, is in `outcomes`.
+//! **Answers** (P5). A request is answered when `f + 1` servers have sent the same order number and
+//! reply digest, and the matching bytes have arrived. At least one of these servers is correct, so
+//! `f` faulty servers cannot forge an answer. They cannot withhold it either, because the `f + 1`
+//! correct servers eventually reply. All other messages are counted and dropped.
 //!
-//! Orders carry a MAC for every host. Once a server, any one, has asked for signatures the session
-//! signs what it sends to all, since that was not answered in time: a liar among servers cannot make
-//! it pay for more (section 7).
+//! **Sessions** (C2). A session counts its requests 1, 2, 3, ... Servers deliver only the next
+//! count, so the session resends each request until it is answered. A caller that stops waiting
+//! need not tell the session: the request may still be delivered, and later requests depend on it.
+//! Two events move the unanswered requests to a new session, in the same order:
+//!
+//! * `f + 1` equal `STALE` messages show that the client's clock went back (P1).
+//! * `f + 1` servers refuse a request, which would block the session for ever (section 7).
+//!
+//! A request that may have been delivered never gets a new id, because it could be delivered twice.
+//! The module `outcomes` handles such requests, and resumes the session of an ended process.
+//!
+//! **Signatures** (section 7). Requests carry a MAC for every host. Once any server has asked for
+//! signatures, the session signs the requests that it sends to all servers because they were not
+//! answered in time. A faulty server cannot make it sign more than that.
 
 mod entry;
 mod ignoring;
@@ -51,7 +55,7 @@ use own_end::{Load, OwnEnd};
 use room::Replies;
 use sampling::Sampling;
 
-/// What a [`ClientSession`] is made with.
+/// The settings of a [`ClientSession`].
 pub struct SessionConfig {
     /// Who the client is.
     pub client: ClientId,
@@ -61,51 +65,51 @@ pub struct SessionConfig {
     pub f: usize,
     /// The cluster.
     pub cluster: ClusterId,
-    /// The order keys that the client shares with the hosts, by server: `n` of them.
+    /// The request keys that the client shares with the hosts, by server: `n` of them.
     pub order_keys: Vec<MacKey>,
-    /// What the client signs with,
+    /// The client's signing key.
     pub signing: SigningKey,
-    /// and whether it does from the start, or when it is asked to.
+    /// Whether the client signs from the start. Otherwise it waits until a server asks.
     pub signs: bool,
     /// The session's number, larger than the client's last: its clock, in microseconds.
     pub session: u64,
-    /// Drawn at random: how far past the newest session the client goes whose clock went back, so
-    /// that two lives of it whose clock did never mean two orders by one name. 24 bits are enough
-    /// for that, and are 17 seconds until the clock is past such a session.
+    /// A random offset, added to the newest session number if the client's clock went back. It
+    /// keeps two such processes from using one id for different requests. 24 bits are enough, and
+    /// the clock passes that offset within 17 seconds.
     pub leap: u32,
     /// `T_resend`.
     pub resend: Micros,
-    /// `T_fetch`: how long after the agreement bytes that are missing are asked for.
+    /// `T_fetch`: the delay between agreement on a reply and fetching its missing bytes.
     pub fetch: Micros,
-    /// The other servers hear of about one order in so much time (P7):
-    /// [`note_every`](crate::limits::note_every); of none if it is `u64::MAX`.
+    /// The approximate interval between `SENT` reports (P7); see
+    /// [`note_every`](crate::limits::note_every). `u64::MAX` disables them.
     pub note_every: Micros,
-    /// Orders a second that a server reads of a client (`client_rate`); 0 is no limit.
+    /// Requests a second that a server reads of a client (`client_rate`); 0 is no limit.
     pub rate: u64,
-    /// Most unanswered orders; [`MAX_IN_FLIGHT`] is a good number.
+    /// Most unanswered requests; [`MAX_IN_FLIGHT`] is a good number.
     pub max_in_flight: usize,
     /// Largest payload.
     pub max_payload_bytes: usize,
 }
 
-/// The caller's name for an order: it stays the same when the order changes its session. Each must
-/// be used once.
+/// The caller's handle for a request. It stays the same when the request moves to a new session.
+/// Use each ticket only once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket(pub u64);
 
 /// What happens to a session.
 #[derive(Debug)]
 pub enum Input {
-    /// The caller wants this ordered, after all that it gave before.
+    /// Submits a request, to be ordered after all that the caller submitted before.
     Broadcast {
-        /// The caller's name for it.
+        /// The caller's handle for the request.
         ticket: Ticket,
         /// The message.
         payload: Vec<u8>,
     },
     /// A message came, authenticated, from a server.
     FromServer(ServerId, ToClient),
-    /// A server can be sent to from now on.
+    /// The connection to a server is established.
     Connected(ServerId),
     /// A server's connection was lost, or could not be made.
     Disconnected(ServerId),
@@ -118,34 +122,34 @@ pub enum Input {
 pub enum Output {
     /// Send this to a connected server.
     Send(ServerId, ToServer),
-    /// An order was delivered and executed.
+    /// A request was delivered and executed.
     Done {
-        /// Which.
+        /// The caller's handle for the request.
         ticket: Ticket,
-        /// As which of the client's orders it was delivered.
+        /// The id under which the request was delivered.
         id: OrderId,
-        /// Its place in the one order.
+        /// The order number.
         order: OrderNumber,
         /// The reply, or `None` if `f + 1` servers keep it no longer.
         reply: Option<Vec<u8>>,
     },
-    /// An order will not be delivered.
+    /// A request failed. The [`Failure`] says whether it may still have been delivered.
     Failed {
-        /// Which.
+        /// The caller's handle for the request.
         ticket: Ticket,
-        /// Why.
+        /// The reason.
         why: Failure,
     },
 }
 
-/// Why an order failed.
+/// Why a request failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// So many servers, or their hosts, refused it: more than can lie.
+    /// More than `f` servers, or their hosts, refused the request.
     Refused {
-        /// How many.
+        /// The number of servers that refused.
         servers: usize,
-        /// What most of them said.
+        /// The most common reason.
         reason: Refusal,
     },
     /// Its payload is over the limit, in bytes. Nothing was sent.
@@ -155,37 +159,37 @@ pub enum Failure {
     },
     /// Too many are unanswered: ask [`ClientSession::has_room`] first. Nothing was sent.
     TooMany,
-    /// It was sent, and a later session of its client was delivered before its answer came. Servers
-    /// keep nothing of earlier sessions: whether it was delivered stays unknown.
+    /// The request was sent, but a later session of this client was delivered before the answer
+    /// arrived. Servers keep nothing of earlier sessions, so the outcome is unknown.
     Overtaken {
-        /// What it was called.
+        /// The request's id.
         id: OrderId,
         /// The later session.
         by: u64,
     },
-    /// It was sent, and the servers have lost an earlier one that they had answered: whether it was
-    /// delivered stays unknown.
+    /// The request was sent, but the servers lost an earlier request that they had answered. The
+    /// outcome is unknown.
     Lost {
-        /// What it was called.
+        /// The request's id.
         id: OrderId,
     },
     /// It was delivered so long ago that servers keep neither its order number nor its reply.
     Forgotten {
-        /// What it is called.
+        /// The request's id.
         id: OrderId,
     },
 }
 
-/// What one server said about an unanswered order.
+/// One server's response to an unanswered request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServerResponse {
-    /// Nothing.
+    /// The server has not responded.
     Nothing,
-    /// That it was delivered, in this place.
+    /// The server delivered the request with this order number.
     Replied(OrderNumber),
-    /// That it, or its host, refused it.
+    /// The server or its host refused the request.
     Refused(Refusal),
-    /// That the client already used this later session.
+    /// The server reports this later session of the client.
     Stale(u64),
 }
 
@@ -193,18 +197,18 @@ pub enum ServerResponse {
 #[doc(hidden)]
 pub use self::ServerResponse as Said;
 
-/// What the servers said about an unanswered order.
+/// What the servers said about an unanswered request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unanswered {
-    /// Which.
+    /// The caller's handle for the request.
     pub ticket: Ticket,
-    /// What it is called at present.
+    /// The request's current id.
     pub id: OrderId,
-    /// By server.
+    /// The responses, indexed by server.
     pub said: Vec<ServerResponse>,
-    /// How many servers, at most, replied alike.
+    /// The size of the largest group of matching replies.
     pub alike: usize,
-    /// Whether a copy went to any server, be it from an earlier process.
+    /// Whether this process or an earlier one sent a copy to any server.
     pub sent: bool,
     /// Its order number, if `f + 1` agree on it: only the bytes of the reply are missing.
     pub agreed: Option<OrderNumber>,
@@ -213,17 +217,17 @@ pub struct Unanswered {
 /// Counts of what a session did and saw.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Orders sent for the first time.
+    /// Requests sent for the first time.
     pub orders: u64,
     /// Copies sent after the first, to any server.
     pub resends: u64,
-    /// Requests for a reply's bytes.
+    /// Fetches of a reply's bytes.
     pub fetches: u64,
     /// Replies that counted.
     pub replies: u64,
     /// New sessions after the first.
     pub sessions: u64,
-    /// Orders that were signed.
+    /// Requests that were signed.
     pub signed: u64,
 }
 
@@ -247,7 +251,7 @@ pub struct ClientSession {
     terms: Vec<Term>,
     sequencer: ServerId,
     stale: Vec<Option<(u64, u64)>>,
-    /// Bytes in the accounts, by server.
+    /// Reply bytes held, by server.
     held: Vec<usize>,
     /// Bytes of the payloads of all entries.
     under_way: usize,
@@ -261,13 +265,13 @@ pub struct ClientSession {
     counters: Counters,
     /// What was ignored, by server.
     ignored: Vec<Ignored>,
-    /// By server, the latest of the orders that it replied to.
+    /// By server, the latest of the requests that it replied to.
     replied: Vec<(u64, u64)>,
-    /// What the last orders were answered, by session and count.
+    /// The most recent answers, by session and count.
     answered: Recent<((OrderNumber, Digest), usize)>,
     /// When the first input came: by then the client's clock showed `config.session`.
     began: Option<Micros>,
-    /// An order of the present session was delivered.
+    /// A request of the present session was delivered.
     heard_of: bool,
     lost: Lost,
     /// Set if it goes on with the session of a process that ended.
@@ -353,7 +357,7 @@ impl ClientSession {
         }
     }
 
-    /// When a [`Input::Tick`] is due; it may turn out to be too early, never too late.
+    /// When the next [`Input::Tick`] is due. The deadline may be early, but is never late.
     pub fn next_deadline(&self) -> Option<Micros> {
         (!self.entries.is_empty()).then_some(self.quiet_until)
     }
@@ -368,12 +372,12 @@ impl ClientSession {
         self.counters
     }
 
-    /// Bytes of replies that are kept from the server of which most are.
+    /// The largest number of reply bytes held for any one server.
     pub fn held_bytes(&self) -> usize {
         self.held.iter().copied().max().unwrap_or(0)
     }
 
-    /// What the servers said about each unanswered order, in their order.
+    /// What the servers said about each unanswered request, in their order.
     pub fn unanswered(&self) -> impl Iterator<Item = Unanswered> + '_ {
         self.entries.values().filter(|e| !e.failed).map(|entry| self.summary(entry))
     }
@@ -457,7 +461,8 @@ impl ClientSession {
                 entry.sent = left.map(|at| (at, self.sequencer));
             }
             Connection::Down => {
-                // P7: who refuses a client is no less slow for it. One of `f + 1` forwards at once.
+                // P7: a sequencer that refuses connections still counts as slow. At least one of
+                // `f + 1` servers forwards the request at once.
                 let told = entry.spread(&self.connections, out);
                 let left = left.filter(|_| told > self.config.f as u64);
                 entry.sent = left.map(|at| (at, self.sequencer));
@@ -474,7 +479,7 @@ impl ClientSession {
             return self.count_unexpected(server, &reply);
         };
         self.replied[server.index()] = key.max(self.replied[server.index()]);
-        // P5: bytes count only if they are what the server itself says they are.
+        // P5: the bytes must match the digest in the same reply.
         if matches!(&reply.body, Body::Here(bytes) if Digest::of(&[bytes]) != reply.digest) {
             ignored.wrong += 1;
             return;
@@ -517,7 +522,7 @@ impl ClientSession {
     ) {
         let (f, fetch) = (self.config.f, self.config.fetch);
         let Some(entry) = self.entries.get_mut(&key) else { return };
-        // An order that was agreed on and lost may have been ordered anew.
+        // A request that was agreed on and lost may have been ordered again.
         if entry.agreed.as_ref().is_none_or(|agreed| agreed.value != value) {
             if entry.support(value) <= f - usize::from(broken(Canary::P5Quorum)) {
                 return;
@@ -531,7 +536,8 @@ impl ClientSession {
         let of_value = |a: &&Account| a.vote.is_some_and(|vote| vote.1 == value.1);
         let here = entry.accounts.iter().filter(of_value).any(|a| a.bytes.is_some());
         let empty = value.1 == self.no_bytes;
-        // Gone: one of `f + 1` is correct, and all correct ones keep alike.
+        // `f + 1` times `Gone` includes a correct server, and all correct servers retain the same
+        // replies.
         if !here && !empty && entry.gone(value) <= f {
             return;
         }
@@ -562,10 +568,9 @@ impl ClientSession {
         Some(entry)
     }
 
-    /// Section 7: signs what all servers were sent and have not answered, and sends it again. The rest
-    /// is signed when it is sent to all: only then can it make anybody suspect the sequencer. So to be
-    /// asked without need costs an order that is answered in time nothing, and to be asked without end
-    /// nothing more.
+    /// Section 7: signs and resends the unanswered requests that went to all servers. Other
+    /// requests are signed when they go to all, because only then can they cause suspicion. A
+    /// needless or repeated `SIGN` therefore costs nothing for requests that are answered in time.
     fn on_sign(&mut self, server: ServerId, out: &mut Vec<Output>) {
         if std::mem::replace(&mut self.asked, true) {
             self.ignored[server.index()].stray += 1;

@@ -1,25 +1,53 @@
-//! The whole guest, without I/O: production, simulator, fuzzer and tests run this, each with a network,
-//! a clock and a disk of its own.
+//! The complete logic of a guest, without I/O.
 //!
-//! Whoever drives a [`Guest`] has it [read](Guest::read) the registers, tells it of everything else that
-//! happens ([`Event`]), and carries out what it wants ([`Action`]). A turn of a correct guest is: what
-//! came on the network, [`Guest::read`], [`Guest::act`], the actions, [`Guest::deliver`].
+//! Production, simulator, fuzzer and tests all run this [`Guest`]. Each supplies a *driver*, which
+//! owns the network, the clock and the snapshot store.
 //!
-//! | module | one job | rules |
+//! # Input
+//!
+//! * Records from the registers, through [`Guest::read`].
+//! * The host's drop notices, hints and free ring space, through [`Guest::act`].
+//! * [`Event`]s, through [`Guest::step`]: messages from clients and guests, closed connections, and
+//!   results from the store. The current time comes in as the argument `now`.
+//!
+//! # Output
+//!
+//! * [`Action`]s for the driver: write a frame, send a message, store or load a snapshot, log.
+//! * Deliveries for subscribers, through [`Guest::deliver`].
+//! * When to run again: [`Guest::next_deadline`] and [`Guest::wanted`].
+//!
+//! In each turn, the driver passes network events to `step`, calls `read` and `act`, carries out
+//! the actions, and calls `deliver`. After writing frames it calls [`Guest::count_written`].
+//!
+//! # Where each rule is
+//!
+//! `docs/protocol.md` defines the rules. Paths are relative to `protocol/src`. The host enforces R1
+//! to R9; the table shows only the guest's part in them.
+//!
+//! | rule | subject | module |
 //! |---|---|---|
-//! | `reading` | records, in the order in which they may be read, and when it may act | V0, P6 |
-//! | `catch_up` | the way back when records that it needs are reclaimed | P6, section 6 |
-//! | `wanted` | which snapshot it wants, and when it has it | section 6 |
-//! | `acting` | what its host dropped, knows of other hosts and has room for | R1, R7, R8 |
-//! | `frames` | frames for which the write file has no room | |
-//! | `answers` | what clients and other guests ask | P1, P5 |
-//! | `held` | answers that wait for the disk | R9 |
-//! | `status` | what it says of itself | |
-//! | `pulse` | whether its host moves | |
-//! | [`registers`] | the guest's side of its two register files | |
-//! | [`subscriptions`] | who listens to the deliveries, how far each has got, what it may be sent | P5 |
+//! | R1 | rewrite dropped frames | `guest/acting`, `replica/frames` |
+//! | R6 | only read while the host recovers | `guest/acting`, `guest/answers` |
+//! | R7 | keep room in the ring | `replica/room`, `replica/sequencing` |
+//! | R8 | use hints about other hosts | `guest/acting`, `replica/suspicion` |
+//! | R9 | hold answers until the disk sync | `guest/held` |
+//! | V0 | read in causal order | `guest/reading`, `reader` |
+//! | V1-V3, B1, C1 | validate records, commit batches | `reader` |
+//! | C2 | deliver each request once | `ledger` |
+//! | P1 | take and propose requests | `guest/answers`, `replica/intake`, `replica/sequencing` |
+//! | P2 | vote | [`replica`] |
+//! | P3 | suspect the sequencer | `replica/suspicion` |
+//! | P4 | change the term | `replica`, `replica/sequencing` |
+//! | P5 | execute and reply | `replica/reading`, `replica/answers`, `guest/subscriptions` |
+//! | P6 | restart | `guest/reading`, `guest/catch_up` |
+//! | P7 | detect a slow sequencer | `replica/pace` |
+//! | P8 | count the own vote early | `guest/acting`, `replica/frames` |
+//! | section 6 | checkpoints | `replica/checkpoints`, `reader/start`, `snapshot` |
+//! | section 6 | state transfer | `guest/catch_up`, `guest/wanted`, `transfer` |
+//! | section 7 | probation, signatures | `replica/probation`, `signing` |
 //!
-//! All other rules are kept by the [replica] inside.
+//! In addition, [`registers`] accesses the two register files, `frames` queues frames while the
+//! write file is full, `pulse` detects a stalled host, and `status` builds the status report.
 
 mod acting;
 mod answers;
@@ -56,58 +84,58 @@ pub use reading::{NotRestored, Read, Watch};
 use registers::{DropNotice, GuestRegisters, HostHint};
 use subscriptions::{Connections, Subscriptions};
 
-/// Names a connection that somebody else opened to this guest.
+/// Identifies an incoming connection.
 pub type Connection = u64;
 
-/// Makes the application: anew for each replica.
+/// Creates a new application instance for each replica.
 pub type Applications<'a> = Box<dyn FnMut() -> Box<dyn Application> + 'a>;
 
-/// What a guest is told of its cluster.
+/// The settings of a [`Guest`].
 #[derive(Clone)]
 pub struct Config {
-    /// What its replica is told.
+    /// The settings of the replica.
     pub replica: replica::Config,
-    /// What knows clients' signatures.
+    /// Verifies clients' signatures.
     pub verifier: Verifier,
-    /// So often its host shows something new.
+    /// The interval at which the host updates its hints.
     pub exchange: Micros,
-    /// Another guest that is asked for a piece of a snapshot and sends nothing for so long is left alone
-    /// for as long.
+    /// The time-out for a snapshot source. After a time-out, other sources are used for the same
+    /// length of time.
     pub silence: Micros,
-    /// Records that it reads at a time, give or take a pass over the streams.
+    /// Records per call of [`Guest::read`]. The last pass over the streams may exceed it.
     pub records_at_once: usize,
-    /// Whether it has a store. Without one, which is for tests, it claims checkpoints at once.
+    /// Whether the guest has a snapshot store. Without one (in tests) it claims checkpoints at
+    /// once.
     pub stores: bool,
 }
 
-/// Something that happens to a guest.
+/// An input to [`Guest::step`].
 pub enum Event<'a> {
-    /// A client's message, from a connection that proved to be its own.
+    /// A message from an authenticated client.
     Client(Connection, ClientId, ToServer),
-    /// An order, or a question for a piece of a snapshot, from a connection that proved to be this
-    /// guest's.
+    /// A forwarded request or a snapshot fetch from an authenticated guest.
     Guest(Connection, ServerId, ToGuest),
     /// This connection is gone.
     Closed(Connection),
-    /// What this guest answers to [`Action::Ask`].
+    /// Another guest's answer to [`Action::Ask`].
     Answer(ServerId, ToGuest),
-    /// The connection to a guest that was asked is gone, and with it what was still to come.
+    /// The connection to a snapshot source was lost. Its outstanding answers will not arrive.
     SourceLost(ServerId),
     /// [`Action::Store`] is done.
     Stored(Checkpoint),
-    /// [`Action::Load`] is done: what the store has under this name, if anything.
+    /// The result of [`Action::Load`]; `None` if the store lacks this digest.
     Loaded(Digest, Option<Bytes>),
     /// The host dropped a frame (R1).
     Dropped(DropNotice),
     /// What the host knows of all hosts (R8).
     Hints(&'a [HostHint]),
-    /// So many bytes of records the own stream still takes (R7).
+    /// The free bytes in the ring of this guest's stream (R7).
     Room(u64),
-    /// Nothing more is at hand, or [`Guest::next_deadline`] has come.
+    /// No more input is ready, or [`Guest::next_deadline`] has passed.
     Idle,
 }
 
-/// Something that a guest wants done.
+/// An output of the guest, for the driver to carry out.
 #[derive(Debug)]
 pub enum Action {
     /// Write this frame body, meant for position `seq` of the own stream: see [`Guest::write`].
@@ -117,88 +145,88 @@ pub enum Action {
         /// The encoded body.
         body: Vec<u8>,
     },
-    /// Send this to a client, on whichever connection it is heard.
+    /// Send this to a client. The driver chooses the connection.
     ToClient(ClientId, ToClient),
     /// Answer on the connection of the question.
     Reply(Connection, ToClient),
-    /// Forward this order to another guest.
+    /// Forward this request to another guest.
     Forward(ServerId, OrderMessage),
     /// Answer another guest on the connection of its question.
     Piece(Connection, ToGuest),
-    /// Answer it with what the store has of this, from a byte on: see
+    /// Answer another guest from the store, given a digest and a byte offset. See
     /// [`transfer::answer`](crate::transfer::answer).
     StoredPiece(Connection, Digest, u64),
     /// Ask another guest. It is answered with [`Event::Answer`] or [`Event::SourceLost`], or never.
     Ask(ServerId, ToGuest),
-    /// Store this snapshot, and say so: [`Event::Stored`]. One that still waits may be given up.
+    /// Store this snapshot and confirm with [`Event::Stored`]. An older snapshot that is still
+    /// queued may be discarded.
     Store(Arc<Snapshot>),
-    /// What the store has of checkpoints before this one may go, once a newer one is there.
+    /// The store may delete snapshots before this checkpoint, once it holds a newer one.
     Settle((Term, Batch)),
-    /// Look in the store for the manifest or part of this digest, and so many bytes if that is known.
-    /// It is always answered: [`Event::Loaded`].
+    /// Load a manifest or part from the store. The driver must answer with [`Event::Loaded`].
     Load {
-        /// What it is called.
+        /// The digest of the manifest or part.
         digest: Digest,
-        /// How long a part is.
+        /// The size in bytes, if known.
         size: Option<u64>,
     },
-    /// What was loaded is what its name says, or it is damaged.
+    /// The result of verifying loaded data against its digest.
     Checked {
-        /// What it is called.
+        /// The digest of the manifest or part.
         digest: Digest,
-        /// How long it was.
+        /// The number of bytes loaded.
         bytes: u64,
-        /// Whether it is whole.
+        /// Whether the data is intact.
         whole: bool,
     },
-    /// For a log.
+    /// Log this event.
     Note(Note),
 }
 
-/// What is worth a line in a log.
+/// An event for the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Note {
-    /// Everything is read, and it may act (P6).
+    /// The guest has read all exposed records and may act (P6).
     AtWork {
         /// The last delivery.
         delivered: OrderNumber,
         /// Nothing was ever delivered.
         fresh: bool,
     },
-    /// A record that it was to read is reclaimed: it needs a snapshot.
+    /// The host reclaimed an unread record, so the guest needs a snapshot.
     FellBehind {
-        /// Whose record.
+        /// The record's stream.
         writer: ServerId,
         /// The last delivery.
         delivered: OrderNumber,
     },
-    /// It wants the snapshot of this checkpoint.
+    /// The guest starts to fetch this checkpoint's snapshot.
     Wants(Box<Checkpoint>),
-    /// That is there: how much it was, and who sent something last.
+    /// The snapshot is complete. Holds the transfer's totals and the last source.
     Got(Progress, Option<ServerId>),
-    /// It goes on from a snapshot.
+    /// The guest restored a snapshot.
     Restored {
         /// The snapshot's checkpoint.
         checkpoint: Box<Checkpoint>,
         /// The last delivery.
         delivered: OrderNumber,
     },
-    /// It is done with a term's sequencer.
+    /// The guest left a term, for this reason.
     Left(Term, Reason),
 }
 
 /// What a guest counts, besides what its replica does.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counters {
-    /// Signed orders that were not what their clients had signed, whoever brought them.
+    /// Direct or forwarded requests with an invalid signature.
     pub orders_forged: u64,
-    /// Signed orders of other guests that were here already, or delivered.
+    /// Forwarded signed requests that were already held or delivered.
     pub forwards_known: u64,
-    /// Orders, and requests for replies, that came while this guest was not at work.
+    /// Requests and reply fetches that arrived while this guest was catching up.
     pub not_at_work: u64,
     /// Times that records to be read were reclaimed.
     pub times_behind: u64,
-    /// Times that this guest went on from a snapshot.
+    /// Snapshots that this guest restored.
     pub snapshots_restored: u64,
     /// Bytes of snapshots that were fetched.
     pub snapshot_bytes_fetched: u64,
@@ -206,14 +234,14 @@ pub struct Counters {
     pub snapshot_lies: u64,
     /// Frames written for the host.
     pub frames_written: u64,
-    /// Frames given up because too many waited for the host; they are written anew.
+    /// Frames given up because too many waited for the host; they are written again.
     pub frames_given_up: u64,
 }
 
-/// How far this guest is (P6).
+/// The guest's phase (P6).
 enum Core {
-    /// It has a replica, which acts once the host has taken what an earlier guest wrote and it has read
-    /// all that was exposed: its own stream tells it what it did before.
+    /// The guest has a replica. It acts (`at_work`) once the host has consumed all frames of an
+    /// earlier guest and all exposed records are read. Its own stream shows what it did before.
     Replica { replica: Box<Replica>, at_work: bool },
     /// Records that it needs are reclaimed, and it has no replica until it has a snapshot.
     CatchingUp(Box<CatchUp>),
@@ -225,7 +253,7 @@ pub struct Guest<'a> {
     limits: RegisterLimits,
     application: Applications<'a>,
     core: Core,
-    /// R6: the host recovers. All can be read, and nothing written.
+    /// R6: the host is recovering, so the guest may read but not write.
     reads_only: bool,
     /// There may be more to read.
     unread: bool,
@@ -234,17 +262,17 @@ pub struct Guest<'a> {
     subscriptions: Subscriptions<Connection>,
     pulse: Pulse,
     counters: Counters,
-    /// What the store was told last.
+    /// The checkpoint of the last [`Action::Settle`].
     settled: Option<(Term, Batch)>,
     settling: Option<Settling>,
 }
 
-/// What the store is to be told once so many records of each stream are synced.
+/// A pending [`Action::Settle`], and the record count per stream that must be synced first.
 type Settling = ((Term, Batch), Box<[u64]>);
 
 impl<'a> Guest<'a> {
-    /// A guest that has read nothing, on registers that it has just attached to. When their host begins to
-    /// recover, or is done with it, it is over, and another one starts (R6).
+    /// Creates a guest on newly attached registers. The driver must replace the guest when the host
+    /// begins or ends a recovery (R6).
     pub fn start<R: Words, W: WordsMut>(
         config: Config,
         mut application: Applications<'a>,
@@ -268,8 +296,8 @@ impl<'a> Guest<'a> {
         }
     }
 
-    /// Takes an event and appends what is to be done to `out`, in the order in which to do it. `out` holds
-    /// all that was not carried out yet: what is void by now is taken out of it.
+    /// Handles an event and appends actions to `out`, in execution order. `out` must hold all
+    /// pending actions, because this call removes those that became obsolete.
     pub fn step(&mut self, now: Micros, event: Event<'_>, out: &mut Vec<Action>) {
         let from = out.len();
         match event {
@@ -306,8 +334,8 @@ impl<'a> Guest<'a> {
         }
     }
 
-    /// Sends those who listen what they wait for, as far as their connections have room. Returns whether
-    /// there is more to do at once.
+    /// Sends pending deliveries to subscribers whose connections have room. Returns whether more
+    /// can be sent at once.
     pub fn deliver(&mut self, connections: &mut impl Connections<Connection>) -> bool {
         let Guest { core, held, subscriptions, .. } = self;
         let Some(replica) = core.replica() else {
@@ -319,7 +347,7 @@ impl<'a> Guest<'a> {
         subscriptions.pump(held.last(replica.last_delivered()), lookup, connections)
     }
 
-    /// Its replica, unless it catches up.
+    /// The replica; `None` while the guest needs a snapshot.
     pub fn replica(&self) -> Option<&Replica> {
         self.core.replica()
     }
@@ -329,12 +357,12 @@ impl<'a> Guest<'a> {
         matches!(self.core, Core::Replica { at_work: true, .. })
     }
 
-    /// R6: whether its host recovers, so that it can read all and write nothing.
+    /// R6: whether the host is recovering, so that the guest may read but not write.
     pub fn reads_only(&self) -> bool {
         self.reads_only
     }
 
-    /// How far the transfer of a snapshot is, and who sent something last; `None` if there is none.
+    /// The progress and last source of the snapshot transfer, if there is one.
     pub fn transfer(&self) -> Option<(Progress, Option<ServerId>)> {
         match &self.core {
             Core::CatchingUp(way) => way.progress(),
@@ -342,17 +370,18 @@ impl<'a> Guest<'a> {
         }
     }
 
-    /// What it has counted.
+    /// The guest's counters.
     pub fn counters(&self) -> &Counters {
         &self.counters
     }
 
-    /// Messages and bytes that each who listens has credit for.
+    /// Each subscriber's remaining credit, in messages and bytes.
     pub fn credits(&self) -> impl Iterator<Item = (u64, i64)> + '_ {
         self.subscriptions.credits()
     }
 
-    /// For which news its host is to ring. One that is on its way to work reads all that there is.
+    /// The events for which the host should ring the doorbell. A guest that is catching up wants
+    /// all.
     pub fn wanted(&self) -> News {
         match &self.core {
             Core::Replica { replica, at_work: true } if self.frames.is_empty() => replica.wanted(),
@@ -360,8 +389,7 @@ impl<'a> Guest<'a> {
         }
     }
 
-    /// When [`Event::Idle`] must be given even if nothing happens before. One that may not act yet cannot
-    /// act on what is due.
+    /// When the next [`Event::Idle`] is due. A replica that may not act yet has no deadline.
     pub fn next_deadline(&self) -> Option<Micros> {
         match &self.core {
             Core::Replica { replica, at_work: true } => {

@@ -1,10 +1,11 @@
-//! The deliveries that are kept for listeners: the newest, bounded by count and bytes. What is kept
-//! is decided by what was delivered alone, so it is the same at everyone and a part of snapshots
-//! (section 6).
+//! Retains the newest deliveries for listeners, bounded by count and bytes.
 //!
-//! They lie in segments that close after a fixed number of messages or bytes. A closed segment
-//! never changes: its part of a snapshot is made once, from digests that were known before. It is
-//! forgotten as soon as the last of its messages is. Its head, little-endian:
+//! Deliveries go in. They come out by order number, or as snapshot parts (section 6). Retention
+//! depends only on the deliveries, so it is the same on all replicas.
+//!
+//! A segment of the history closes after a fixed number of messages or bytes, and then never
+//! changes. Its snapshot part is built once, from known digests. It is dropped when its last
+//! message expires. The head of a segment is little-endian:
 //!
 //! ```text
 //! first order number u64 | messages u32 |
@@ -29,9 +30,9 @@ const ENTRY_BYTES: usize = 64;
 /// A delivery.
 #[derive(Clone, Debug)]
 pub struct Kept {
-    /// Whose, and which of theirs.
+    /// The request's id: client, session and count.
     pub id: OrderId,
-    /// The order's digest.
+    /// The request's digest.
     pub digest: Digest,
     /// Delivery time.
     pub time: Micros,
@@ -156,7 +157,7 @@ pub struct History {
 }
 
 impl History {
-    /// Keeps at most so many messages and so many bytes of payload, and the newest in any case.
+    /// Creates a history with these limits. The newest message is always kept.
     pub fn new(max_messages: usize, max_bytes: usize) -> History {
         let (first, segments) = (OrderNumber(1), VecDeque::new());
         History { first, next: first, segments, bytes: 0, max_messages, max_bytes }
@@ -214,7 +215,7 @@ impl History {
         self.forget();
     }
 
-    /// Forgets the oldest, as far as there are too many.
+    /// Drops the oldest deliveries until the history is within its limits.
     fn forget(&mut self) {
         while self.over() {
             self.bytes -= self.get(self.first).map_or(0, |kept| kept.payload.len());
@@ -240,7 +241,7 @@ impl History {
         self.bytes
     }
 
-    /// Whether none is.
+    /// Whether the history is empty.
     pub fn is_empty(&self) -> bool {
         self.first == self.next
     }

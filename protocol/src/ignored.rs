@@ -1,39 +1,39 @@
-//! What a client did not believe of a server, and why. It is kept by server, so that a liar can be
-//! named: nothing is decided by it but for how long a server that floods is not listened to.
+//! Counts the messages that a client ignored, by server and reason, and formats the counts.
+//!
+//! The counts help to identify a faulty server. Their only effect on behaviour is how long the
+//! client stops reading from a server that floods it.
 
 use std::fmt;
 use std::ops::AddAssign;
 
 use shared_registers::ids::Term;
 
-/// What was ignored of one server. Of a correct one that may be `late` and `stray`, and now and then
+/// Ignored messages from one server. A correct server can cause `late`, `stray`, and occasionally
 /// `unconfirmed`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ignored {
-    /// Said when `f + 1` others had said it: the last of the correct servers always are so late.
+    /// Answers that arrived after `f + 1` others agreed. This is normal for the slowest servers.
     pub late: u64,
-    /// Said before, or of an earlier subscription.
+    /// Duplicates, and messages of an earlier subscription.
     pub stray: u64,
-    /// Other than what `f + 1` servers say, or than its own earlier words; bytes that are not of
-    /// their digest.
+    /// Answers that contradict `f + 1` servers, the server's earlier answer, or their own digest.
     pub wrong: u64,
-    /// About nothing that the client sent or asked for.
+    /// Answers that match nothing that the client sent.
     pub unknown: u64,
     /// Refusals, and later sessions of the client, that too few others confirm.
     pub unconfirmed: u64,
-    /// Frames that are no messages.
+    /// Frames that could not be decoded.
     pub garbage: u64,
-    /// Connections that ended since a MAC of its did not verify.
+    /// Connections closed because of an invalid MAC.
     pub bad_macs: u64,
-    /// How often it was not listened to for a while, since it sent too much of all this.
+    /// How often the client paused reading because the server sent too many ignored messages.
     pub floods: u64,
     /// The term that it names, if that is far beyond what `f + 1` servers name.
     pub term: Option<Term>,
 }
 
 impl Ignored {
-    /// How many messages cost time and were of no use. One late word for each order is no more than
-    /// was to be expected.
+    /// The number of useless messages. One late answer per request is expected and does not count.
     pub fn useless(&self) -> u64 {
         self.stray + self.wrong + self.unknown + self.unconfirmed
     }
@@ -59,7 +59,7 @@ impl AddAssign for Ignored {
     }
 }
 
-/// As in "3 wrong answers, 1 frame that is no message".
+/// For example, "3 wrong answers, 1 malformed frame".
 impl fmt::Display for Ignored {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let counts = [
@@ -80,12 +80,11 @@ impl fmt::Display for Ignored {
     }
 }
 
-/// The last decisions, by what they are about and its number: to judge by them who says otherwise when
-/// it is too late to count.
+/// A ring of recently agreed values, used to detect late answers that contradict them.
 pub(crate) struct Recent<V>(Vec<Option<((u64, u64), V)>>);
 
 impl<V: PartialEq> Recent<V> {
-    /// Keeps so many.
+    /// Creates a ring for `count` values.
     pub(crate) fn new(count: usize) -> Recent<V> {
         Recent((0..count).map(|_| None).collect())
     }
@@ -94,7 +93,7 @@ impl<V: PartialEq> Recent<V> {
         (number % self.0.len() as u64) as usize
     }
 
-    /// This was decided.
+    /// Records an agreed value.
     pub(crate) fn note(&mut self, about: (u64, u64), value: V) {
         let slot = self.slot(about);
         self.0[slot] = Some((about, value));

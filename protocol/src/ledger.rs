@@ -1,10 +1,10 @@
-//! Delivery (C2): which orders of the committed batches are delivered, with which order number and
-//! time, and what their senders were answered. A pure function of the committed batches, so the
-//! same at every replica.
+//! Decides which committed requests are delivered, and caches their replies.
 //!
-//! In a snapshot (section 6) the client table is cut into groups of [`CLIENTS_PER_PART`], and only
-//! the groups that changed are made anew. A group's head, little-endian; the bodies are the
-//! replies:
+//! The requests of committed batches go in. Each is skipped, or gets an order number and a delivery
+//! time (C2). The result depends only on the batches, so it is the same on all replicas.
+//!
+//! A snapshot (section 6) splits the client table into groups of [`CLIENTS_PER_PART`]. Only changed
+//! groups are rebuilt. A group's bodies are the replies, and its head is little-endian:
 //!
 //! ```text
 //! first client u32 | clients u32 | per client: session u64, count u64, replies u32,
@@ -25,7 +25,7 @@ use crate::limits::{
 };
 use crate::snapshot::{Kind, Part};
 
-/// What C2 would do with an order now.
+/// What C2 would do with a request now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// Deliver it: it is its client's next.
@@ -40,10 +40,10 @@ pub enum Verdict {
     Unknown,
 }
 
-/// A client's last delivered order: `(session, count)`, `(0, 0)` before the first.
+/// A client's last delivered request: `(session, count)`, `(0, 0)` before the first.
 pub type Last = (u64, u64);
 
-/// C2: what an order is to a client whose last delivered one is `last`.
+/// C2: classifies a request, given its client's `last` delivered request.
 pub fn judge(last: Last, id: OrderId) -> Verdict {
     let (session, count) = last;
     if id.session < session {
@@ -64,13 +64,13 @@ pub fn judge(last: Last, id: OrderId) -> Verdict {
 /// A reply that is kept for a client that asks again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeptReply {
-    /// Which of the session's orders.
+    /// The request's count within the session.
     pub count: u64,
-    /// Its place in the one order.
+    /// The order number.
     pub order: OrderNumber,
     /// [`Digest::of`] the reply.
     pub digest: Digest,
-    /// The reply; `None` if its bytes are kept no longer.
+    /// The reply; `None` if its bytes are no longer kept.
     pub body: Option<Bytes>,
 }
 
@@ -90,13 +90,13 @@ struct Entry {
 }
 
 impl Entry {
-    /// Whether it has more than its share, and something else than its newest reply to let go.
+    /// Whether the client exceeds its share and has a large reply other than its newest.
     fn has_to_spare(&self) -> bool {
         self.large > KEPT_REPLY_BYTES
             && self.large > self.replies.back().map_or(0, KeptReply::large)
     }
 
-    /// Lets the bytes of its oldest large reply go; returns how many they were.
+    /// Drops the bytes of the oldest large reply. Returns their number.
     fn let_go(&mut self) -> usize {
         let oldest = self.replies.iter_mut().find(|reply| reply.large() > 0);
         let bytes = oldest.and_then(|reply| reply.body.take()).map_or(0, |body| body.len());
@@ -105,7 +105,7 @@ impl Entry {
     }
 }
 
-/// The bytes of a reply that has so many, if it is large.
+/// Returns `bytes` for a large reply, and 0 for a small one.
 pub(crate) fn large(bytes: usize) -> usize {
     if bytes > SMALL_REPLY_BYTES { bytes } else { 0 }
 }
@@ -118,8 +118,8 @@ pub(crate) fn head_bytes(part: &[u8]) -> Result<usize, Malformed> {
 }
 
 /// Takes a group's head off the front of `from`: its first client and all of them, with the length
-/// of each body in the place of the body.
-#[allow(clippy::type_complexity)] // Said in one place, and taken apart right away.
+/// of each body instead of the body.
+#[allow(clippy::type_complexity)] // The type appears once and is destructured at once.
 fn parse(
     from: &mut Reader<'_>,
 ) -> Result<(u32, Vec<(Last, Vec<(KeptReply, Option<usize>)>)>), Malformed> {
@@ -145,7 +145,7 @@ fn parse(
             Ok((KeptReply { count, order, digest, body: None }, len))
         };
         let replies = (0..count).map(|_| reply()).collect::<Result<Vec<_>, _>>()?;
-        // They are the last ones without a gap: that is how they are found.
+        // Lookup relies on consecutive counts that end at the last request.
         let dense = replies.iter().rev().zip(0..).all(|((reply, _), back)| {
             last.1.checked_sub(back).is_some_and(|count| reply.count == count)
         });
@@ -174,7 +174,7 @@ pub(crate) fn bodies(head: &[u8], rest: &Bytes) -> Result<Vec<Bytes>, Malformed>
     if at == rest.len() { Ok(bodies) } else { Err(Malformed) }
 }
 
-/// The client table and the counters of the one order.
+/// The client table and the delivery counters.
 pub struct Ledger {
     clients: Vec<Entry>,
     /// Bytes of all large replies that are kept.
@@ -199,7 +199,7 @@ impl Ledger {
         }
     }
 
-    /// What C2 would do with an order now.
+    /// What C2 would do with a request now.
     pub fn verdict(&self, id: OrderId) -> Verdict {
         match self.clients.get(id.client.index()) {
             Some(entry) => judge(entry.last, id),
@@ -207,12 +207,12 @@ impl Ledger {
         }
     }
 
-    /// A client's last delivered order.
+    /// A client's last delivered request.
     pub fn last(&self, client: ClientId) -> Last {
         self.clients.get(client.index()).map_or((0, 0), |entry| entry.last)
     }
 
-    /// C2: delivers an order of a batch proposed at `proposed`, or skips it. Returns its order
+    /// C2: delivers a request of a batch proposed at `proposed`, or skips it. Returns its order
     /// number and delivery time.
     pub fn deliver(&mut self, id: OrderId, proposed: Micros) -> Option<(OrderNumber, Micros)> {
         let wanted = match self.verdict(id) {
@@ -241,9 +241,9 @@ impl Ledger {
         Some((self.delivered, self.time))
     }
 
-    /// Keeps the reply to the order of `client` that was just delivered. Small replies stay as long as
-    /// they are among its last ones. Of large ones, when there are too many, whoever has most lets its
-    /// oldest go, but no client more than what is over its share.
+    /// Caches the reply to the request of `client` that was just delivered. Small replies stay
+    /// while they are among the client's newest. If large replies exceed the total limit, the
+    /// client with the most bytes loses its oldest one, provided that it exceeds its share.
     pub fn keep(&mut self, client: ClientId, digest: Digest, body: Bytes) {
         self.parts[client.index() / CLIENTS_PER_PART] = None;
         let entry = &mut self.clients[client.index()];
@@ -270,7 +270,7 @@ impl Ledger {
         }
     }
 
-    /// The kept reply to an order, if it still is.
+    /// The cached reply to a request, if any.
     pub fn reply(&self, id: OrderId) -> Option<&KeptReply> {
         let entry = self.clients.get(id.client.index())?;
         let first = entry.replies.front()?.count;
@@ -288,7 +288,7 @@ impl Ledger {
         groups.map(part).collect()
     }
 
-    /// A ledger of so many clients as a snapshot holds it.
+    /// Restores a ledger from snapshot parts.
     pub fn restore(
         clients: u32,
         (delivered, time, skipped): (OrderNumber, Micros, u64),
@@ -335,7 +335,7 @@ impl Ledger {
         self.time
     }
 
-    /// Orders that committed batches held and C2 skipped.
+    /// Requests that committed batches held and C2 skipped.
     pub fn skipped(&self) -> u64 {
         self.skipped
     }
@@ -397,7 +397,7 @@ mod tests {
         assert_eq!((time(1, 50), time(2, 40), time(3, 60)), (50, 50, 60));
     }
 
-    /// Has so many orders of a client delivered and answered with so many bytes each.
+    /// Has this many requests of a client delivered and answered with this many bytes each.
     fn answer(ledger: &mut Ledger, client: u32, counts: RangeInclusive<u64>, bytes: usize) {
         for count in counts {
             ledger.deliver(id(client, 1, count), Micros(0)).unwrap();

@@ -1,29 +1,34 @@
 //! The DifATo protocol as pure state machines: no sockets, files, threads, clocks or randomness.
 //!
-//! The reader turns stream prefixes into committed batches, the ledger turns those into deliveries,
-//! and the replica around them decides what a correct server writes. On the other side a client
-//! session broadcasts, and a listener follows the one order. Whoever drives them (the guest process,
-//! the client library, a simulator) brings the time and carries the bytes.
+//! A driver (the guest process, the client library or a simulator) passes in the time, messages and
+//! records. It gets back actions to carry out. Start reading at [`guest`].
 //!
-//! | module | one job | rules |
+//! On a server, the reader turns records into committed batches, and the ledger turns those into
+//! deliveries. The replica contains both and decides what to write. On a client, a session sends
+//! requests and a listener receives deliveries in order.
+//!
+//! Rule and section numbers refer to `docs/protocol.md`. In identifiers such as `OrderId` and
+//! `OrderMessage`, "order" means a request. An `OrderNumber` is its position in the total order.
+//!
+//! | module | purpose | rules |
 //! |---|---|---|
-//! | [`reader`] | what the streams say | V0-V3, B1, C1 |
-//! | [`ledger`] | which orders are delivered, and what was answered | C2 |
-//! | [`replica`] | what a correct server does | P1-P6 |
-//! | [`pool`] | orders held until they are delivered | P1, P3 |
-//! | [`guest`] | the whole guest, with a replica inside: start there | P6 |
-//! | [`history`] | deliveries kept for listeners | P5 |
-//! | [`application`] | what is replicated | |
-//! | [`snapshot`] | what a checkpoint's digest is of | section 6 |
-//! | [`oracle`] | whether one who starts from a snapshot concludes what all conclude | section 6 |
-//! | [`client_session`] | a client's ordering side | section 3, P1, P5 |
-//! | [`listener`] | a subscriber's side | section 3, P5 |
-//! | [`ignored`] | what neither of them believes of a server, and why | P5 |
-//! | [`messages`] | the payload network's messages | section 3 |
-//! | [`signing`] | signatures on orders: who makes them, and who has them checked | section 7 |
-//! | [`trace`] | what happened to a request when, for whoever measures | |
-//! | [`transfer`] | fetching a snapshot from the others | section 6 |
-//! | [`limits`] | every bound of a replica, by name | |
+//! | [`guest`] | connects a replica to registers, network and store | P6, R9 |
+//! | [`replica`] | proposes, votes, changes terms, executes | P1-P8 |
+//! | [`reader`] | finds committed batches in the streams | V0-V3, B1, C1 |
+//! | [`ledger`] | delivers requests and caches replies | C2 |
+//! | [`pool`] | holds requests until delivery | P1, P3 |
+//! | [`history`] | retains deliveries for listeners | P5 |
+//! | [`application`] | defines the replicated state machine | |
+//! | [`snapshot`] | encodes and verifies snapshots | section 6 |
+//! | [`transfer`] | fetches a snapshot from other guests | section 6 |
+//! | [`oracle`] | compares a restored replica with a full replay | section 6 |
+//! | [`client_session`] | sends requests and collects replies | section 3, P1, P5 |
+//! | [`listener`] | subscribes to deliveries | section 3, P5 |
+//! | [`ignored`] | counts messages that a client ignored | P5 |
+//! | [`messages`] | encodes the payload network's messages | section 3 |
+//! | [`signing`] | signs and verifies requests | section 7 |
+//! | [`trace`] | defines timestamps for latency measurements | |
+//! | [`limits`] | names every fixed bound | |
 
 #![forbid(unsafe_code)]
 

@@ -1,23 +1,23 @@
-//! A listener of the one order, as a pure state machine: messages 1, 2, 3, ... out of the words of
-//! servers of which `f` may lie.
+//! The receiving side of a client, as a state machine without I/O.
 //!
-//! Every server is asked for its deliveries from the next wanted one on. An order number counts
-//! when `f + 1` servers name the same order, digest and delivery time for it (P5); its payload must
-//! be of that digest, and is asked for from the agreeing servers in turn if it does not come by
-//! itself. What is complete leaves in order, as fast as the caller has room for it.
+//! [`Listener::step`] takes an [`Input`]: a server's message, a connection event, buffer space or a
+//! tick. It produces [`Output`]s: messages to send, and deliveries 1, 2, 3, ... as fast as the
+//! caller has room. Up to `f` servers may lie.
 //!
-//! A server may send as much as it has credit for: a window of messages and of bytes. It gets
-//! credit back, about half a window at a time, for what has left the listener. So correct servers
-//! never send what the listener cannot keep, however slow its caller is, and send everything once.
-//! They name one delivery after the other without holes, so the credit in messages is a limit to
-//! the order numbers that a server may name; what is beyond it is a liar's, and ignored. A server
-//! is asked to start again only on a new connection, after it left one out, and when it had nothing
-//! so old.
+//! **Agreement** (P5). The listener subscribes to every server. It accepts an order number when
+//! `f + 1` servers report the same request id, digest and delivery time. The payload must match the
+//! digest. A missing payload is fetched from the agreeing servers in turn.
 //!
-//! What earlier subscriptions on the same connection brought on their way needs no care: it is in
-//! order and is taken, or it is not and is ignored, and then the new run comes from its start. The
-//! worst of it is bytes of credit that are given back and were not taken; the next subscription
-//! sets that right, and memory is bounded by what is held, not by credit.
+//! **Flow control.** Each server has a window of credit in messages and bytes. The listener returns
+//! credit for what it has delivered, about half a window at a time. Correct servers thus send
+//! everything once and never overrun a slow caller. They leave no gaps, so the credit also bounds
+//! the order numbers; higher ones are ignored. The listener resubscribes only on a new connection,
+//! after a gap, or after `TOO_OLD`.
+//!
+//! **Earlier subscriptions.** Their messages may still arrive on the same connection. They are used
+//! if they are in sequence, and ignored otherwise. At worst the listener returns byte credit that
+//! was not spent, which the next subscription corrects. Held bytes have their own limit, so memory
+//! stays bounded.
 
 mod lost;
 mod start;
@@ -40,12 +40,12 @@ use lost::Lost;
 use start::Seeking;
 pub use start::Start;
 
-/// The time to the next request for the same payload doubles at most so often.
+/// The time to the next request for the same payload doubles at most this many times.
 const MAX_DOUBLINGS: u32 = 6;
-/// A server that left an order out is asked again after so long, and so often.
+/// The retry interval for a server that skipped a delivery.
 const ASK_AGAIN: Micros = Micros::from_ms(1000);
 
-/// What a [`Listener`] is made with.
+/// The settings of a [`Listener`].
 #[derive(Clone, Debug)]
 pub struct ListenerConfig {
     /// How many servers there are.
@@ -56,7 +56,7 @@ pub struct ListenerConfig {
     pub cluster: ClusterId,
     /// The first delivery that is wanted; the first of all is 1.
     pub from: OrderNumber,
-    /// `T_fetch`: how long after the agreement a payload that is missing is asked for.
+    /// `T_fetch`: the delay between agreement on a delivery and fetching its missing payload.
     pub fetch: Micros,
 }
 
@@ -65,16 +65,16 @@ pub struct ListenerConfig {
 pub enum Input {
     /// A message came, authenticated, from a server.
     FromServer(ServerId, ToClient),
-    /// A server can be sent to from now on.
+    /// The connection to a server is established.
     Connected(ServerId),
     /// A server's connection was lost.
     Disconnected(ServerId),
-    /// The caller can take more, on top of what it could before: deliveries leave while there is
-    /// room for a message and for a byte. At first there is none.
+    /// Adds to the caller's buffer space, which starts at zero. The listener delivers while there
+    /// is room for one message and one byte.
     Room {
-        /// So many messages.
+        /// Additional messages.
         messages: u64,
-        /// And so many bytes of payload.
+        /// Additional payload bytes.
         bytes: u64,
     },
     /// Time has passed.
@@ -88,26 +88,26 @@ pub enum Output {
     Send(ServerId, ToServer),
     /// The next delivery.
     Deliver(Delivered),
-    /// `f + 1` servers keep the next wanted delivery no longer, nor any before `first`. The
+    /// `f + 1` servers report that the next delivery and all before `first` have expired. The
     /// listener has ended.
     TooOld {
-        /// The oldest that may be had.
+        /// The oldest available order number.
         first: OrderNumber,
     },
-    /// The servers have lost messages that this listener had delivered, and others take their places. The
-    /// listener has ended.
+    /// The servers have lost messages that this listener had delivered, and others take their
+    /// places. The listener has ended.
     Lost {
-        /// Those before this one are as they were.
+        /// Messages before this order number are unchanged.
         first: OrderNumber,
     },
 }
 
-/// A message, at its place in the one order.
+/// A delivered message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delivered {
-    /// Its place.
+    /// The order number.
     pub order: OrderNumber,
-    /// Who sent it, and which of theirs it is.
+    /// The request's id: client, session and count.
     pub id: OrderId,
     /// The delivery time, by the trusted clock (C2): microseconds since 1970.
     pub time: Micros,
@@ -120,11 +120,11 @@ pub struct Delivered {
 pub struct Counters {
     /// Messages delivered.
     pub delivered: u64,
-    /// Requests for a payload.
+    /// Fetches of a payload.
     pub fetches: u64,
     /// Subscriptions after the first of each connection.
     pub resubscribed: u64,
-    /// Ignored: delivered already; the last servers' words always are.
+    /// Ignored: already delivered. This is normal for the slowest servers.
     pub late: u64,
     /// Ignored: said before by the same server, or out of date.
     pub duplicate: u64,
@@ -132,9 +132,9 @@ pub struct Counters {
     pub beyond_credit: u64,
     /// Ignored: the server left out the one before it, or it is of an earlier subscription.
     pub left_out: u64,
-    /// Payloads that were not kept, to be asked for later: more than one server may have here.
+    /// Payloads dropped because of the per-server limit. They are fetched later.
     pub beyond_hold: u64,
-    /// Ignored: contradicts the same server's earlier words, or a payload that does not match.
+    /// Ignored: contradicts the server's earlier message, or the payload does not match.
     pub wrong: u64,
     /// Ignored: not for a listener, or of a server that is not connected.
     pub unknown: u64,
@@ -148,7 +148,7 @@ struct Account {
     vote: Option<Vote>,
     payload: Option<Vec<u8>>,
     gone: bool,
-    /// What its deliveries of this order took of its credit.
+    /// The credit that the server spent on this order number.
     cost: u64,
 }
 
@@ -165,15 +165,15 @@ struct Slot {
 #[derive(Clone, Default)]
 struct Source {
     connected: bool,
-    /// What it will name next, if it leaves nothing out.
+    /// The order number that the server should send next.
     expected: OrderNumber,
-    /// What it has no credit to name any more.
+    /// The first order number beyond its credit.
     limit: OrderNumber,
     /// Bytes that it may be given credit for.
     returned: u64,
     /// It left something out, and will be asked again at this time.
     ask_again_at: Option<Micros>,
-    /// It had `expected` no longer, and nothing before this; its subscription has ended.
+    /// The server's oldest delivery, if `expected` has expired there. Its subscription has ended.
     too_old: Option<OrderNumber>,
     /// Bytes that are kept from it.
     held: usize,
@@ -189,7 +189,7 @@ pub struct Listener {
     sources: Vec<Source>,
     /// When to ask for which payload.
     fetches: BTreeSet<(Micros, OrderNumber)>,
-    /// When `f + 1` servers' word that the next is too old is passed on.
+    /// When to report that `f + 1` servers sent `TOO_OLD` for the next delivery.
     too_old_at: Option<Micros>,
     room_messages: u64,
     room_bytes: i64,
@@ -287,7 +287,7 @@ impl Listener {
         }
     }
 
-    /// What was ignored since `before` is this server's.
+    /// Attributes the messages ignored since `before` to this server.
     fn blame(&mut self, server: ServerId, before: Counters) {
         let now = self.counters;
         let stray = |of: Counters| of.duplicate + of.beyond_credit + of.left_out;
@@ -300,12 +300,12 @@ impl Listener {
         };
     }
 
-    /// What was ignored of a server.
+    /// The counts of ignored messages from a server.
     pub fn ignored(&self, server: ServerId) -> Ignored {
         self.ignored[server.index()]
     }
 
-    /// How much of it was of no use and not to be expected.
+    /// The number of useless and unexpected messages from a server.
     pub fn useless(&self, server: ServerId) -> u64 {
         self.ignored[server.index()].useless()
     }
@@ -314,7 +314,7 @@ impl Listener {
         self.sources.get(server.index()).is_some_and(|source| source.connected)
     }
 
-    /// When a [`Input::Tick`] is due; it may turn out to be too early, never too late.
+    /// When the next [`Input::Tick`] is due. The deadline may be early, but is never late.
     pub fn next_deadline(&self) -> Option<Micros> {
         if self.ended || self.looks_back() {
             return None;
@@ -330,14 +330,13 @@ impl Listener {
         self.next
     }
 
-    /// How many order numbers are kept track of, and how many bytes of payload are kept from the
-    /// server of which most are.
+    /// The number of tracked order numbers, and the most payload bytes held for any one server.
     pub fn fill(&self) -> (usize, usize) {
         let held = self.sources.iter().map(|source| source.held).max();
         (self.slots.len(), held.unwrap_or(0))
     }
 
-    /// Its collections: whoever drives a listener can see that none grows past its bound.
+    /// The length and bound of each collection, for the driver to check.
     pub fn queues(&self) -> [Queue; 3] {
         let queue = |name, length, bound| Queue { name, length, bound };
         let (window, (slots, held)) = (WINDOW_MESSAGES as usize, self.fill());
@@ -415,7 +414,7 @@ impl Listener {
         self.take(now, server, delivery);
     }
 
-    /// Takes the word of a server, which is within its credit and not late.
+    /// Records a delivery that is within the server's credit and not late.
     fn take(&mut self, now: Micros, server: ServerId, delivery: Delivery) {
         let cost = delivery.cost();
         let Delivery { order, id, digest, time, payload } = delivery;
@@ -465,8 +464,8 @@ impl Listener {
         }
     }
 
-    /// A server that comes back may have been cleaned since: what it said of orders that are not
-    /// agreed on is void, and what it sent before took nothing of its new credit.
+    /// Discards the unconfirmed votes of a server that reconnects, since it may have been restarted
+    /// clean. Its earlier messages do not count against its new credit.
     fn forget_words_of(&mut self, server: ServerId) {
         let source = &mut self.sources[server.index()];
         source.denies = None;
@@ -502,7 +501,7 @@ impl Listener {
         while self.room_messages > 0 && self.room_bytes > 0 && self.next_is_complete() {
             let order = self.next;
             let Some(slot) = self.slots.remove(&order) else { return };
-            // What has left in time must not wait there for the time to ask for it.
+            // Cancel the fetch timer.
             self.fetches.remove(&(slot.fetch_at, order));
             let Some((id, digest, time)) = slot.agreed else { return };
             let mut payload = None;
@@ -532,7 +531,7 @@ impl Listener {
         self.slots.get(&self.next).is_some_and(Slot::is_complete)
     }
 
-    /// Has servers start again that had nothing so old, now that the next is not too old for them.
+    /// Resubscribes to servers that sent `TOO_OLD`, once the listener has reached their history.
     fn rejoin(&mut self, out: &mut Vec<Output>) {
         for server in ServerId::all(self.config.n) {
             let too_old = self.sources[server.index()].too_old;
@@ -542,8 +541,8 @@ impl Listener {
         }
     }
 
-    /// Gives servers credit for what has left or was of no use, once it is worth a message. What a
-    /// server has not named it cannot have spent, so nobody gets more than a window.
+    /// Returns credit for delivered or useless messages, once enough has accumulated. Only messages
+    /// that the server sent count, so its credit never exceeds one window.
     fn give_credit(&mut self, out: &mut Vec<Output>) {
         for (server, source) in ServerId::all(self.config.n).zip(&mut self.sources) {
             if !source.connected || source.too_old.is_some() {
@@ -562,7 +561,7 @@ impl Listener {
     /// Passes on that the next wanted delivery is no longer kept, when `f + 1` servers say so: one
     /// of them is correct. The rest get `T_fetch` to say their `first`, for a better answer.
     fn judge_too_old(&mut self, now: Micros, out: &mut Vec<Output>) {
-        // Who named the next wanted one and has not the one after that says nothing of it.
+        // Ignore servers whose `TOO_OLD` concerns a later delivery.
         let there = self.sources.iter().filter(|source| source.expected <= self.next);
         let claims = there.filter_map(|source| source.too_old);
         let mut claims: Vec<_> = claims.filter(|first| *first > self.next).collect();
@@ -632,7 +631,7 @@ impl Listener {
         slot.fetches = slot.fetches.saturating_add(1);
         let gone = slot.accounts.iter().filter(|a| a.gone && a.vote == Some(agreed)).count();
         if order == self.next && gone > self.config.f {
-            // Then it is too old by now: let each say from where on it keeps them.
+            // The delivery has expired. Resubscribe to learn each server's oldest delivery.
             let gone = |a: &mut Account| std::mem::take(&mut a.gone);
             let gone: Vec<_> = slot.accounts.iter_mut().map(gone).collect();
             for (server, gone) in ServerId::all(n).zip(gone) {

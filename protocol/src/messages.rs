@@ -1,4 +1,4 @@
-//! What passes over the payload network (section 3), and its encoding.
+//! The messages of the payload network (section 3), and their conversion to and from bytes.
 //!
 //! Each message is one frame of an authenticated [channel](shared_registers::channel), so it needs
 //! no MAC of its own. The encoding (bincode over serde, fixed-size integers, every decode limited)
@@ -32,12 +32,12 @@ pub const fn max_frame_bytes(max_payload_bytes: usize) -> usize {
     max_payload_bytes + OVERHEAD_BYTES
 }
 
-/// A client's message on its way to be ordered, with a MAC for every host or a signature for all.
+/// A client's request, with one MAC per host or a single signature.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrderMessage {
-    /// Whose, and which of theirs.
+    /// The request's id: client, session and count.
     pub id: OrderId,
-    /// Its digest, see [`order::digest`]: as its client says, until a host has checked it (R1).
+    /// The request digest; see [`order::digest`]. It is unverified until a host checks it (R1).
     #[serde(with = "digest")]
     pub digest: Digest,
     /// The message.
@@ -50,7 +50,7 @@ pub struct OrderMessage {
 }
 
 impl OrderMessage {
-    /// An order with its MAC vector. `keys[i]` is the order key that the client shares with host
+    /// A request with its MAC vector. `keys[i]` is the request key that the client shares with host
     /// `i`.
     pub fn new(cluster: &ClusterId, id: OrderId, payload: Vec<u8>, keys: &[MacKey]) -> Self {
         let digest = order::digest(cluster, id, &payload);
@@ -58,18 +58,18 @@ impl OrderMessage {
         OrderMessage { id, digest, payload, macs, signature: None }
     }
 
-    /// The same order with a signature in the place of its MACs.
+    /// The same request with a signature instead of its MACs.
     pub fn signed(self, key: &SigningKey) -> Self {
         let signature = Some(ByteArray::new(key.sign(&order::to_sign(&self.digest))));
         OrderMessage { macs: Vec::new(), signature, ..self }
     }
 
-    /// Whether a signature stands in the place of its MACs.
+    /// Whether a signature replaces its MACs.
     pub fn is_signed(&self) -> bool {
         self.signature.is_some()
     }
 
-    /// The order as it stands in a PROPOSE of the guest of `server`.
+    /// The request as it stands in a PROPOSE of the guest of `server`.
     pub fn view(&self, server: ServerId) -> OrderView<'_> {
         let OrderMessage { id, digest, payload, macs, signature } = self;
         let proof = match signature {
@@ -83,53 +83,53 @@ impl OrderMessage {
 /// From a client to a guest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToServer {
-    /// Please put this in order.
+    /// Submits a request.
     Order(OrderMessage),
-    /// The bytes of a reply that this client knows by its digest alone.
+    /// Fetches the bytes of a reply for which the client has only the digest.
     FetchReply {
         /// The client's session.
         session: u64,
-        /// Which of its orders.
+        /// The request's count within the session.
         count: u64,
     },
-    /// Send me every delivery from `from` on, while there is [`Credit`]. It takes the place of what
-    /// this connection subscribed to before, and of its credit. With `messages: 0` nothing is sent
-    /// any more: that is how one unsubscribes, see [`Self::UNSUBSCRIBE`].
+    /// Subscribes to deliveries starting at `from`, limited by [`Credit`]. It replaces the
+    /// connection's previous subscription and credit. `messages: 0` unsubscribes; see
+    /// [`Self::UNSUBSCRIBE`].
     Subscribe {
         /// The first that is wanted.
         from: OrderNumber,
-        /// So many may be sent.
+        /// The initial message credit.
         messages: u64,
-        /// And about so many bytes of them: see [`Delivery::cost`].
+        /// The initial byte credit; see [`Delivery::cost`].
         bytes: u64,
     },
-    /// The subscription may go on for so much more. Means nothing without one.
+    /// Adds credit to the subscription. Ignored if there is none.
     Credit {
-        /// So many messages.
+        /// Additional messages.
         messages: u64,
-        /// And so many bytes.
+        /// Additional bytes.
         bytes: u64,
     },
-    /// The bytes of a delivery that this subscriber knows by its digest alone. They are sent even
-    /// if there is no credit, and taken from its bytes.
+    /// Fetches the payload of a delivery. It is charged to the byte credit, but sent even without
+    /// credit.
     FetchDelivery {
-        /// Which.
+        /// The delivery's order number.
         order: OrderNumber,
     },
-    /// How are you? The operator may ask this too.
+    /// Asks for the server's status. The operator may send this too.
     Status,
-    /// What happened when, from the point of this number on? Also: note it for a while. Only the
-    /// operator may ask. Too high a number is the next one's.
+    /// Fetches trace points and enables tracing for a while. Only the operator may send this. If
+    /// `from` is too high, the answer starts at the next point.
     Trace {
         /// The number of the first point that is wanted.
         from: u64,
     },
-    /// This client has the answer to an order that it sent to the sequencer: see how long that kept it
-    /// waiting (P7).
+    /// Reports when an answered request was sent, so that a backup can measure the sequencer's
+    /// delay (P7).
     Sent {
         /// The client's session.
         session: u64,
-        /// Which of its orders.
+        /// The request's count within the session.
         count: u64,
         /// How long ago it sent it first, in microseconds.
         ago: u64,
@@ -142,12 +142,12 @@ impl ToServer {
         ToServer::Subscribe { from: OrderNumber(1), messages: 0, bytes: 0 };
 }
 
-/// What a subscriber has allowed a server to send and was not sent yet. Only what is sent is
-/// limited by it; what it costs to keep is one number.
+/// How much a server may still send to a subscriber. Credit only limits sending and reserves no
+/// memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Credit {
     messages: u64,
-    /// Negative after the last delivery and after bytes that were asked for.
+    /// Can be negative after a large delivery or a fetch.
     bytes: i64,
 }
 
@@ -171,8 +171,8 @@ impl Credit {
         (self.messages, self.bytes)
     }
 
-    /// Whether a delivery may be sent: there is a message and a byte left, so that the last one may
-    /// take more bytes than there are.
+    /// Whether at least one message and one byte are left. The last delivery may overdraw the
+    /// bytes.
     pub fn allows(&self) -> bool {
         self.messages > 0 && self.bytes > 0
     }
@@ -192,31 +192,31 @@ impl Credit {
 /// From a guest to a guest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToGuest {
-    /// An order that its client sent to the first, for the sequencer (P3).
+    /// A client's request, forwarded to the sequencer (P3).
     Forward(OrderMessage),
-    /// A piece of a snapshot, please (section 6): see [`transfer`](crate::transfer).
+    /// Asks for a piece of a snapshot (section 6); see [`transfer`](crate::transfer).
     Fetch {
-        /// Of the manifest or part that has this digest.
+        /// The digest of the manifest or part.
         #[serde(with = "digest")]
         digest: Digest,
-        /// From this byte on.
+        /// The byte offset of the piece.
         from: u64,
     },
-    /// Here it is: as long as [`PIECE_BYTES`], or all that is left.
+    /// A piece of [`PIECE_BYTES`] bytes, or the remainder if that is shorter.
     Piece {
-        /// What was asked for.
+        /// The digest of the manifest or part.
         #[serde(with = "digest")]
         digest: Digest,
-        /// The first byte.
+        /// The byte offset of the piece.
         from: u64,
-        /// How long all of it is.
+        /// The total size of the manifest or part.
         total: u64,
         /// The bytes.
         bytes: Bytes,
     },
-    /// This server has no such thing, or no longer.
+    /// The server does not have this manifest or part.
     Gone {
-        /// What was asked for.
+        /// The digest of the manifest or part.
         #[serde(with = "digest")]
         digest: Digest,
     },
@@ -225,50 +225,51 @@ pub enum ToGuest {
 /// From a guest to a client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToClient {
-    /// An order of this client was delivered and executed.
+    /// A request of this client was delivered and executed.
     Reply(Reply),
     /// A delivery, for a subscriber.
     Delivery(Delivery),
-    /// A delivery that this client asked for, or is the next of its subscription, is no longer kept.
-    /// In the second case the subscription has ended.
+    /// A delivery that this client asked for, or is the next of its subscription, is no longer
+    /// kept. In the second case the subscription has ended.
     TooOld {
         /// That delivery.
         from: OrderNumber,
         /// The oldest that is kept.
         first: OrderNumber,
     },
-    /// The order is of an older session than the newest that was delivered, which is this.
+    /// The request belongs to an old session. Holds the client's last delivered request.
     Stale {
         /// The newest session.
         session: u64,
-        /// Its last delivered order.
+        /// Its last delivered request.
         count: u64,
     },
-    /// The server's host refused the order when it was proposed, or the server did before.
+    /// The server's host refused the request when it was proposed, or the server did before.
     Refused {
         /// The client's session.
         session: u64,
-        /// Which of its orders.
+        /// The request's count within the session.
         count: u64,
-        /// Why.
+        /// The reason.
         reason: Refusal,
     },
     /// The answer to [`ToServer::Status`].
     Status(Box<Status>),
     /// The answer to [`ToServer::Trace`].
     Trace(Points),
-    /// Please sign your orders: those with MACs make this server suspect nobody any more (section 7).
+    /// Asks the client to sign. Its requests with MACs no longer make this server suspect the
+    /// sequencer (section 7).
     Sign,
 }
 
-/// Why an order was refused.
+/// Why a request was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
     /// Its MAC does not verify.
     BadMac,
     /// Its payload is over the limit.
     TooLarge,
-    /// Its signature is not its client's. The server says this itself, and not its host.
+    /// The signature is invalid. The guest detects this, not the host.
     BadSignature,
 }
 
@@ -277,16 +278,16 @@ pub enum Refusal {
 pub struct Reply {
     /// The client's session.
     pub session: u64,
-    /// Which of its orders.
+    /// The request's count within the session.
     pub count: u64,
-    /// Its place in the one order.
+    /// The order number.
     pub order: OrderNumber,
     /// [`Digest::of`] the reply's bytes.
     #[serde(with = "digest")]
     pub digest: Digest,
-    /// The term that the server is in: a hint for where to send the next order.
+    /// The term that the server is in: a hint for where to send the next request.
     pub term: Term,
-    /// The bytes, from one server, whose job that is, or on request.
+    /// The bytes. One designated server sends them; the others do so when asked.
     pub body: Body,
 }
 
@@ -295,7 +296,7 @@ pub struct Reply {
 pub enum Body {
     /// Another server sends them; ask if it does not.
     Elsewhere,
-    /// Here they are.
+    /// The bytes.
     Here(Bytes),
     /// This server keeps them no longer.
     Gone,
@@ -304,16 +305,16 @@ pub enum Body {
 /// `DELIVERY`: believed when `f + 1` servers sent the same.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delivery {
-    /// Its place in the one order.
+    /// The order number.
     pub order: OrderNumber,
-    /// Who sent it, and which of theirs it is.
+    /// The request's id: client, session and count.
     pub id: OrderId,
-    /// The order's digest: see [`order::digest`].
+    /// The request's digest: see [`order::digest`].
     #[serde(with = "digest")]
     pub digest: Digest,
     /// The delivery time, by the trusted clock (C2).
     pub time: Micros,
-    /// The message, from one server, whose job that is, or on request.
+    /// The bytes. One designated server sends them; the others do so when asked.
     pub payload: Body,
 }
 
@@ -328,12 +329,12 @@ impl Delivery {
     }
 }
 
-/// What a server says of itself. All counters since its process started.
+/// A server's status report. Counters start at zero when its process starts.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Status {
     /// Which server.
     pub id: ServerId,
-    /// Whether its host agent is there. Without it a guest knows what it knew, and no more.
+    /// Whether the host agent is present. Without it, the guest reports its last known state.
     pub host_up: bool,
     /// The term that it is in.
     pub term: Term,
@@ -346,13 +347,13 @@ pub struct Status {
     pub chain: Digest,
     /// The last stable checkpoint that it knows of (section 6).
     pub stable: Option<StableAt>,
-    /// What the orders proposed since then weigh, and what they may weigh at most (R7).
+    /// The weight of the requests proposed since the stable checkpoint, and its limit (R7).
     pub window: (u64, u64),
     /// Per server, how many bytes of its stream's ring are in use, and how many there are.
     pub rings: Vec<(u64, u64)>,
     /// Bytes that it holds.
     pub held: Held,
-    /// Set while it is not at work: it only reads, or fetches a snapshot (P6).
+    /// Set while the server replays records or fetches a snapshot, and does not act (P6).
     pub catching_up: Option<CatchingUp>,
     /// Name and value of every counter, the guest's and its host's.
     pub counters: Vec<(String, u64)>,
@@ -377,24 +378,24 @@ pub struct Held {
     pub history: u64,
     /// The snapshot that others can start from.
     pub snapshot: u64,
-    /// Payloads of the orders that wait.
+    /// Payloads of the requests that wait.
     pub orders: u64,
 }
 
-/// How far a server is that is not at work.
+/// The progress of a server that is catching up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct CatchingUp {
-    /// What it does.
+    /// The current stage.
     pub stage: Stage,
-    /// Parts of the snapshot that are there, and all of them.
+    /// Snapshot parts: available and total.
     pub parts: (u64, u64),
-    /// Their bytes.
+    /// Snapshot bytes: available and total.
     pub bytes: (u64, u64),
     /// Who sent a piece of it last.
     pub from: Option<ServerId>,
 }
 
-/// What a server does that is not at work.
+/// The stages of catching up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Stage {
     /// It reads the records that its host has, before it acts.
@@ -443,7 +444,7 @@ pub fn decode<M: DeserializeOwned>(bytes: &[u8]) -> Result<M, Malformed> {
     }
 }
 
-/// Decodes a client's message; an order must be its own, and have a MAC for each host or a
+/// Decodes a client's message; a request must be its own, and have a MAC for each host or a
 /// signature.
 pub fn decode_to_server(bytes: &[u8], from: ClientId, n: usize) -> Result<ToServer, Malformed> {
     match decode(bytes)? {

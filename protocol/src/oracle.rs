@@ -1,11 +1,11 @@
-//! The sharpest test of section 6: whoever starts from a snapshot must conclude exactly what
-//! whoever has read everything concludes. For tests and simulators: give it whole streams.
+//! Checks that a replica restored from a snapshot reaches the same conclusions as one that read
+//! every record (section 6). Tests and simulators pass in whole streams, and get a [`Difference`]
+//! if the two disagree.
 //!
-//! A [`FullReading`] reads all records with the claims taken out, so that it never prunes, and
-//! keeps every snapshot that could be claimed on the way. [`FullReading::compare`] then starts from
-//! one of them, or from nothing, reads what lies after its cut in another order, and compares: the
-//! verdict on every record, what is committed and delivered, what every term is, where a next one
-//! would begin, and every later checkpoint's digest.
+//! A [`FullReading`] reads all records without their claims, so it never prunes. It keeps every
+//! claimable snapshot. [`FullReading::compare`] starts from one of them, or from the beginning, and
+//! reads the remaining records in another order. It compares the effect of each record, commits,
+//! deliveries, the state of each term, the next term's base, and all later checkpoint digests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,10 +21,10 @@ use crate::snapshot::{Content, Manifest, Snapshot};
 /// Streams: per server, its records from the first on, as hosts encode them.
 pub type Streams = [Vec<Vec<u8>>];
 
-/// Makes the application anew.
+/// Makes the application again.
 pub type MakeApplication<'a> = &'a dyn Fn() -> Box<dyn Application>;
 
-/// Picks one of so many: the order in which records are read.
+/// Picks an index below its argument. This decides the order in which records are read.
 pub type Choose<'a> = &'a mut dyn FnMut(usize) -> usize;
 
 /// Where the two disagree.
@@ -46,7 +46,7 @@ pub struct Compared {
     pub checkpoints: usize,
 }
 
-/// One who has read everything.
+/// The reference: a replica that has read every record.
 pub struct FullReading<'a> {
     config: Config,
     application: MakeApplication<'a>,
@@ -65,7 +65,7 @@ pub enum ClaimsAre {
     Read,
 }
 
-/// Reads all that can be read after `read`, and tells of each record.
+/// Feeds all remaining readable records to the replica, and calls `tell` after each.
 fn read_on(
     replica: &mut Replica,
     streams: &Streams,
@@ -99,7 +99,7 @@ fn without_claim(body: &[u8], n: usize) -> Vec<u8> {
         Ok(Body::Accept(accept)) if accept.vote.is_some() => {
             Body::Accept(Accept { checkpoint: None, ..accept }).encode(&mut out);
         }
-        // One that says nothing else says nothing.
+        // An ACCEPT with only a claim becomes an empty body.
         Ok(Body::Accept(_)) | Err(_) => {}
         Ok(_) => out.extend_from_slice(body),
     }
@@ -144,13 +144,13 @@ impl<'a> FullReading<'a> {
         self.snapshots.values()
     }
 
-    /// What it concludes.
+    /// The reference replica.
     pub fn replica(&self) -> &Replica {
         &self.replica
     }
 
-    /// Compares with one who starts from `snapshot`, or who reads everything from the first record
-    /// on. `choose` may pick another order.
+    /// Compares the reference with a replica that starts from `snapshot`, or from the first record.
+    /// `choose` may pick another reading order.
     pub fn compare(
         &mut self,
         snapshot: Option<&Snapshot>,

@@ -1,10 +1,12 @@
-//! The orders that a replica holds until they are delivered (P1, P3), by who sent them: a client
-//! its own, or another server those that it forwards. Signed ones are their client's, whoever brings
-//! them (section 7).
+//! Holds requests until they are delivered.
 //!
-//! Copies are limited per source, so no source can crowd out another. One identity may have several
-//! copies (a client can lie, a forwarder can alter); which of them is right only a host can say,
-//! unless one is signed.
+//! Copies go in with their [`Source`]: the client, or the server that forwarded them. A signed copy
+//! always counts as its client's (section 7). The pool returns each client's next request, for
+//! proposals (P1) and time-outs (P3).
+//!
+//! Limits apply per source, so no source can displace another. One request id may have different
+//! copies, because a client can lie and a forwarder can alter it. Only a host can tell which
+//! unsigned copy is authentic.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -25,22 +27,22 @@ pub enum Source {
     Client(ClientId),
     /// Its client, by its signature.
     Signed(ClientId),
-    /// This server.
+    /// The server that forwarded it.
     Server(ServerId),
 }
 
-/// A copy of an order.
+/// A copy of a request.
 #[derive(Clone, Debug)]
 pub struct Held {
-    /// The order, with its MAC vector.
+    /// The request, with its MAC vector.
     pub message: OrderMessage,
-    /// When it came.
+    /// When the copy first arrived.
     pub arrived: Micros,
-    /// When it came last.
+    /// When the copy last arrived.
     pub refreshed: Micros,
 }
 
-/// What became of an order that was offered.
+/// What became of a request that was offered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Offered {
     /// It is held now.
@@ -65,13 +67,12 @@ type MayGo<'a> = &'a dyn Fn(&Held) -> bool;
 struct Copies {
     orders: BTreeMap<OrderId, Held>,
     bytes: usize,
-    /// How many of its copies the own host refused.
+    /// How many of its copies the local host refused.
     failures: u64,
 }
 
 impl Copies {
-    /// Takes a copy within the limits. If they are reached, one that is its client's next takes the
-    /// place of one that `may_go`.
+    /// Adds a copy. At the limit, a client's next request evicts copies that match `may_go`.
     fn offer(&mut self, held: Held, limits: Limits, is_next: bool, may_go: MayGo<'_>) -> Offered {
         let (id, bytes) = (held.message.id, held.message.payload.len());
         if let Some(known) = self.orders.get_mut(&id) {
@@ -94,7 +95,7 @@ impl Copies {
         Some(held)
     }
 
-    /// The order of `client` that C2 would deliver next after `last`, if a copy is here.
+    /// The request of `client` that C2 would deliver next after `last`, if a copy is here.
     fn next_of(&self, client: ClientId, last: Last) -> Option<&Held> {
         let after = OrderId { client, session: last.0, count: last.1 };
         let end = OrderId { client, session: u64::MAX, count: u64::MAX };
@@ -113,7 +114,7 @@ impl Copies {
     }
 }
 
-/// All held orders.
+/// All held requests.
 pub struct Pool {
     direct: Vec<Copies>,
     signed: Vec<Copies>,
@@ -123,7 +124,7 @@ pub struct Pool {
 }
 
 impl Pool {
-    /// A pool for so many clients and servers.
+    /// A pool for this many clients and servers.
     pub fn new(clients: u32, n: usize) -> Pool {
         let copies = |_| Copies::default();
         Pool {
@@ -150,8 +151,8 @@ impl Pool {
         }
     }
 
-    /// Offers a copy. `verdict` says what C2 would do with an order: when the source's limit is
-    /// reached, its copies that are too early, or were long not sent again, make room for a next.
+    /// Offers a copy. `verdict` classifies requests by C2. At the source's limit, a client's next
+    /// request evicts copies that are too early or abandoned.
     pub fn offer(
         &mut self,
         source: Source,
@@ -186,7 +187,7 @@ impl Pool {
         self.copies(source)?.orders.get(&id)
     }
 
-    /// Drops a copy that the own host refused, and remembers it against its source.
+    /// Drops a copy that the local host refused, and remembers it against its source.
     pub fn fail(&mut self, source: Source, id: OrderId) {
         if let Some(copies) = self.copies_mut(source) {
             copies.remove(id);
@@ -195,7 +196,7 @@ impl Pool {
         self.tidy(id.client);
     }
 
-    /// Drops a copy that its source has long not sent again.
+    /// Drops an abandoned copy.
     pub fn expire(&mut self, source: Source, id: OrderId) {
         if let Some(copies) = self.copies_mut(source) {
             copies.remove(id);
@@ -203,7 +204,7 @@ impl Pool {
         self.tidy(id.client);
     }
 
-    /// Drops every copy of `client`'s orders up to `last`: they are delivered or void.
+    /// Drops every copy of `client`'s requests up to `last`: they are delivered or void.
     pub fn forget(&mut self, client: ClientId, last: Last) {
         for source in [Source::Client(client), Source::Signed(client)] {
             self.copies_mut(source).into_iter().for_each(|copies| copies.forget(client, last));
@@ -226,14 +227,14 @@ impl Pool {
         self.copies(source)?.next_of(client, last)
     }
 
-    /// The source of the copy that C2 would deliver next for `client` after `last`, of those that
-    /// the client itself stands for: a signed one if there is one.
+    /// The client's next request after `last` (C2) among its signed and direct copies, with its
+    /// source. A signed copy takes precedence.
     pub fn own_next_of(&self, client: ClientId, last: Last) -> Option<(Source, &Held)> {
         let own = [Source::Signed(client), Source::Client(client)];
         own.into_iter().find_map(|source| Some((source, self.next_of(source, client, last)?)))
     }
 
-    /// How many copies of a source the own host refused.
+    /// How many copies of a source the local host refused.
     pub fn failures(&self, source: Source) -> u64 {
         self.copies(source).map_or(0, |copies| copies.failures)
     }
@@ -243,12 +244,12 @@ impl Pool {
         self.holding.iter().copied()
     }
 
-    /// Those of them of which signed ones are.
+    /// Clients with signed copies in the pool.
     pub fn signing(&self) -> impl Iterator<Item = ClientId> + '_ {
         self.holding().filter(|client| !self.signed[client.index()].orders.is_empty())
     }
 
-    /// Whether just this copy of a signed order is held.
+    /// Whether just this copy of a signed request is held.
     pub fn holds_signed(&self, order: &OrderMessage) -> bool {
         let held = self.get(Source::Signed(order.id.client), order.id);
         held.is_some_and(|held| held.message == *order)
@@ -260,8 +261,7 @@ impl Pool {
         all.map(|copies| copies.bytes).sum()
     }
 
-    /// How much the source that holds most has, of clients, with MACs and signed, and of servers:
-    /// copies and their bytes.
+    /// The most copies and bytes held for one source, for direct, signed and forwarded copies.
     pub fn largest(&self) -> [(usize, usize); 3] {
         [&self.direct, &self.signed, &self.forwarded].map(|sources| {
             let orders = sources.iter().map(|copies| copies.orders.len()).max();
@@ -270,8 +270,7 @@ impl Pool {
         })
     }
 
-    /// The `nth` copy, from 0, of each client that has so many, in each client's order: signed ones
-    /// first.
+    /// Each client's `nth` copy, if any, counting from 0. Signed copies come first.
     pub fn direct_nth(&self, nth: usize) -> impl Iterator<Item = &Held> {
         self.holding.iter().filter_map(move |client| {
             let signed = self.signed[client.index()].orders.values();

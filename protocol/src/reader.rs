@@ -1,11 +1,14 @@
-//! Reading the streams (section 4): the rules V0 to V3, B1 and C1.
+//! Turns the records of all streams into committed batches.
 //!
-//! Everything here is a pure function of the stream prefixes that were read. Two readers that have
-//! read the same conclude the same, and reading more never retracts anything: each record is judged
-//! once, when it is read, by what lies within its own causal past.
+//! [`Reader::read`] takes a record and returns its [`RecordEffect`]. [`Reader::take_committed`]
+//! returns the committed batches in sequence. The rules are V0 to V3, B1 and C1 (section 4).
 //!
-//! A reader need not start at the beginning: `start` is how it starts from a checkpoint, and how
-//! one that has read everything forgets what such a one does not know (section 6).
+//! The result is a pure function of the stream prefixes read. Each record is evaluated once,
+//! against its own causal past. Readers of the same records therefore agree, and further records
+//! never retract a conclusion.
+//!
+//! The module `start` starts a reader from a checkpoint, and prunes a running reader to one
+//! (section 6).
 
 mod start;
 mod term;
@@ -27,10 +30,10 @@ use term::{LiveBatch, Opening};
 pub use term::{Mark, TermState};
 use writer::{ChangeAt, Writer};
 
-/// An order of a batch that was read.
+/// A request of a batch that was read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadOrder {
-    /// Whose, and which of theirs.
+    /// The request's id: client, session and count.
     pub id: OrderId,
     /// Its digest: see [`order::digest`].
     pub digest: Digest,
@@ -51,10 +54,10 @@ pub struct CommittedBatch {
     pub term: Term,
     /// When the host of its proposer admitted it.
     pub time: Micros,
-    /// Whether the weight of the history passes a multiple of `K` with it: then a checkpoint at it
-    /// is due in its term (section 6).
+    /// Whether this batch takes the history's weight past a multiple of `K`. If so, a checkpoint is
+    /// due here in its term (section 6).
     pub due: bool,
-    /// Its orders.
+    /// Its requests.
     pub orders: Arc<[ReadOrder]>,
 }
 
@@ -69,7 +72,7 @@ pub struct Base {
     pub chain: Digest,
 }
 
-/// What a record said, as far as a replica has to act on it.
+/// The effect of a record under the reading rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordEffect {
     /// A live batch, or opening, of a term.
@@ -78,7 +81,7 @@ pub enum RecordEffect {
     Voted(Term),
     /// A CHANGE.
     Changed(Term),
-    /// Nothing that counts: reading rules ignore it.
+    /// The reading rules ignore the record.
     Nothing,
 }
 
@@ -101,7 +104,7 @@ pub struct Reader {
     oldest: Term,
     /// Where open terms begin: with a base, a checkpoint of the term is due.
     bases: BTreeSet<(Batch, Term)>,
-    /// Terms that still hold the orders of undelivered batches.
+    /// Terms that still hold the requests of undelivered batches.
     holding: BTreeSet<Term>,
     committed: (Term, Batch),
     /// P8: a vote that is sure to be read.
@@ -172,13 +175,13 @@ impl Reader {
                 said
             }
             Ok(Body::Change(change)) => self.read_change(stamp, change.term),
-            // Hosts admit only well-formed bodies (R1); what is not says nothing.
+            // Hosts admit only well-formed bodies (R1). Anything else has no effect.
             Err(_) => RecordEffect::Nothing,
         };
         self.said
     }
 
-    /// What the record said that was read last.
+    /// The effect of the last record read.
     pub fn said(&self) -> RecordEffect {
         self.said
     }
@@ -212,7 +215,7 @@ impl Reader {
             return RecordEffect::Nothing; // V1
         }
         if term < self.oldest {
-            return RecordEffect::Nothing; // Nothing before a stable checkpoint's term counts any more.
+            return RecordEffect::Nothing; // The term precedes the stable checkpoint.
         }
         let reopens = broken(Canary::V2Reopened) && term.0 > 0 && propose.orders.is_empty();
         let known = self.terms.get(&term).filter(|_| !reopens);
@@ -286,7 +289,7 @@ impl Reader {
         })
     }
 
-    /// `f + 1` CHANGEs of the term before `term`, if so many were read.
+    /// `f + 1` CHANGEs of the term before `term`, if enough were read.
     pub fn evidence_for(&self, term: Term) -> Option<Vec<Position>> {
         let before = Term(term.0.checked_sub(1)?);
         let cited = ServerId::all(self.n).filter_map(|writer| {
@@ -316,7 +319,7 @@ impl Reader {
         for order in orders.iter() {
             digests.extend_from_slice(&order.digest.0);
         }
-        // C_b = H(C_{b-1} || digest of batch b), over its orders without their MACs.
+        // C_b = H(C_{b-1} || digest of batch b), over its requests without their MACs.
         let before = term.last_mark();
         let chain = Digest::of(&[&before.chain.0, &Digest::of(&[&digests]).0]);
         let weight: u64 = orders.iter().map(|o| order::weight(o.payload.len())).sum();
@@ -401,7 +404,7 @@ impl Reader {
         self.commit(term);
     }
 
-    /// P8: counts a vote for all that commits, though its record is still to be read.
+    /// P8: counts a vote towards commits before its record is read.
     pub fn foresee(&mut self, (writer, term, upto): (ServerId, Term, Batch)) {
         if self.segment(writer) == term || broken(Canary::P8Behind) {
             self.foreseen = Some((writer, term, upto));
@@ -453,7 +456,7 @@ impl Reader {
         term
     }
 
-    /// The orders of the batches of `term`'s chain that are not taken yet, in sequence.
+    /// The requests of the batches of `term`'s chain that are not taken yet, in sequence.
     pub fn untaken(&self, term: Term) -> impl Iterator<Item = &Arc<[ReadOrder]>> {
         let last = self.terms.get(&term).map_or(Batch(0), TermState::last);
         (self.taken.0.0 + 1..=last.0).filter_map(move |batch| {

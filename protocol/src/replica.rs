@@ -1,21 +1,24 @@
-//! What a correct replica does (section 5): the pure core of a guest.
+//! The replica: it proposes, votes, changes terms and executes requests.
 //!
-//! Everything goes through [`Replica::step`]: messages from clients and other guests, records of
-//! the streams, its host's word on dropped frames and on other hosts, and [`Input::Idle`], on which
-//! it acts. It owns no clock, socket or file: `now` is any clock that does not go back.
+//! [`Replica::step`] takes an [`Input`]: a message from a client or guest, a record, a drop notice
+//! or host hints. It produces [`Action`]s: frames, replies and forwarded requests. It writes frames
+//! on [`Input::Idle`]. It does no I/O, and `now` may come from any monotonic clock.
 //!
-//! | module | rules |
-//! |---|---|
-//! | `intake` | orders that come in, kept replies, STALE (P1, P5) |
-//! | `probation` | whose orders make it suspect nobody unless they are signed (section 7) |
-//! | `reading` | records, deliveries, replies (V0, C2, P5) |
-//! | `checkpoints` | snapshots, claims, pruning (section 6) |
-//! | `frames` | own frames in flight, and what becomes of them after a drop (R1) |
-//! | `sequencing` | batches, openings (P1, P4) |
-//! | `room` | what it leaves free of its own ring (R7) |
-//! | `suspicion` | time-outs and reasons for a CHANGE (P3, P4) |
-//! | `pace` | whether the sequencer keeps orders waiting (P7) |
-//! | `queues` | how long everything is that it keeps |
+//! The rules are in section 5. This file votes (P2) and follows term changes (P4).
+//!
+//! | module | purpose | rules |
+//! |---|---|---|
+//! | `intake` | holds and forwards incoming requests | P1, P3, P5 |
+//! | `answers` | sends replies and `STALE` | P1, P5 |
+//! | `probation` | decides which clients must sign | section 7 |
+//! | `reading` | reads records and executes deliveries | V0, C2, P5 |
+//! | `checkpoints` | takes snapshots, claims and prunes | section 6 |
+//! | `frames` | tracks frames in flight and handles drops | R1, P8 |
+//! | `sequencing` | builds batches and openings | P1, P4 |
+//! | `room` | reserves space in the own ring | R7 |
+//! | `suspicion` | decides when to write a CHANGE | P3, P4 |
+//! | `pace` | detects a slow sequencer | P7 |
+//! | `queues` | reports the sizes of collections | |
 
 mod answers;
 mod checkpoints;
@@ -53,7 +56,7 @@ use room::Room;
 use sequencing::Sequencing;
 use suspicion::Suspicion;
 
-/// What a replica is told of its cluster.
+/// The settings of the replica.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// Which server it is.
@@ -64,27 +67,27 @@ pub struct Config {
     pub clients: u32,
     /// The cluster.
     pub cluster: ClusterId,
-    /// Largest payload of an order, and largest reply.
+    /// Largest payload of a request, and largest reply.
     pub max_payload_bytes: usize,
     /// `W`: batches past the last that the term's own votes commit (V2).
     pub window: u64,
-    /// `K`: weight of orders from one checkpoint to the next (section 6): see
+    /// `K`: weight of requests from one checkpoint to the next (section 6): see
     /// [`checkpoint_weight`](shared_registers::limits::RegisterLimits::checkpoint_weight).
     pub checkpoint_weight: u64,
-    /// A batch takes no further order once its payloads are past so many bytes: see
+    /// A batch takes no further request once its payloads are past this many bytes: see
     /// [`soft_batch_bytes`](shared_registers::limits::RegisterLimits::soft_batch_bytes).
     pub soft_batch_bytes: usize,
-    /// Most orders of a batch that this replica proposes: as many as a record holds
+    /// Most requests of a batch that this replica proposes: as many as a record holds
     /// ([`MAX_ORDERS_PER_BATCH`](shared_registers::limits::MAX_ORDERS_PER_BATCH)), or fewer where
     /// rings are so small that such a batch would take most of one (R7).
     pub orders_per_batch: usize,
-    /// `T_change`, at first.
+    /// The initial `T_change`.
     pub change: Micros,
-    /// What it doubles up to.
+    /// The upper limit for `T_change` as it doubles.
     pub change_cap: Micros,
     /// How long the link to a host must be broken for it to count as down.
     pub host_down: Micros,
-    /// Whether clients sign all their orders (section 7).
+    /// Whether clients sign all their requests (section 7).
     pub signatures: bool,
     /// Messages kept for listeners.
     pub retain_messages: usize,
@@ -92,15 +95,16 @@ pub struct Config {
     pub retain_bytes: usize,
 }
 
-/// What a replica can be told.
+/// An input to [`Replica::step`].
 pub enum Input<'a> {
-    /// An order, from a channel that proved to be its client's.
+    /// A request from its authenticated client.
     Order(CheckedOrder),
-    /// [`ToServer::FetchReply`](crate::messages::ToServer::FetchReply), likewise.
+    /// An authenticated [`ToServer::FetchReply`](crate::messages::ToServer::FetchReply).
     FetchReply(OrderId),
-    /// [`ToServer::Sent`](crate::messages::ToServer::Sent), likewise: so long ago.
+    /// An authenticated [`ToServer::Sent`](crate::messages::ToServer::Sent), with the request's
+    /// age.
     Sent(OrderId, Micros),
-    /// An order that another guest forwards.
+    /// A request that another guest forwards.
     Forward(ServerId, CheckedOrder),
     /// A stream's next record, for which [`Replica::can_read`] must hold.
     Record(Record<'a>),
@@ -108,7 +112,7 @@ pub enum Input<'a> {
     Dropped(DropNotice),
     /// What the host knows of all hosts (R8).
     Hints(&'a [HostHint]),
-    /// Nothing more is at hand, or [`Replica::next_deadline`] has come: act.
+    /// Lets the replica act: no more input is ready, or [`Replica::next_deadline`] has passed.
     Idle,
 }
 
@@ -117,12 +121,12 @@ pub enum Input<'a> {
 pub enum Lookup {
     /// It has not happened yet.
     Future,
-    /// It is kept no longer.
+    /// It is no longer kept.
     TooOld {
-        /// The oldest that is.
+        /// The oldest available order number.
         first: OrderNumber,
     },
-    /// Here it is.
+    /// The delivery.
     Found(ToClient),
 }
 
@@ -160,11 +164,11 @@ pub struct Replica {
     pace: Pace,
     unasked: answers::Unasked,
     checkpoints: Checkpoints,
-    /// How much of the own ring is free; `None` if nobody said.
+    /// The free space in the own ring; `None` until it is reported.
     room: Option<Room>,
     /// The term that `f + 1` CHANGEs let it enter last.
     term: Term,
-    /// The term that it left last, and why, until somebody asks.
+    /// The last term left and the reason, until `take_left` returns them.
     left: Option<(Term, Reason)>,
     counters: Counters,
 }
@@ -264,7 +268,7 @@ impl Replica {
     fn follow(&mut self, now: Micros, out: &mut Vec<Action>) {
         if self.segment() < self.term {
             let left = Term(self.term.0 - 1);
-            // Who convicts its sequencer counts, also of those that come late.
+            // Report a dead term as dead, even if this replica only follows the others.
             let dead = self.reader.term(left).is_some_and(|state| state.is_dead());
             self.write_change(left, if dead { Reason::Dead } else { Reason::Follow }, out);
         }
@@ -306,14 +310,14 @@ impl Replica {
         self.write(What::Vote { term, upto, claim }, &Body::Accept(accept), out);
     }
 
-    /// Which term it left since it was asked last, and why: for a log.
+    /// The last term left since the previous call, and the reason, for logging.
     pub fn take_left(&mut self) -> Option<(Term, Reason)> {
         self.left.take()
     }
 
-    /// For which news its host is to ring: what may make it act or deliver. Of the rest it may learn
-    /// later, with the next that does: the sequencer need not see its own proposal come back, nor
-    /// anybody a vote when all that was proposed is committed. Each ring costs as much as a hop.
+    /// The events for which the host should ring: those that may make the replica act or deliver.
+    /// Each ring costs as much as a hop, so other records wait for the next wake-up. Examples are
+    /// the sequencer's own proposal, and votes when everything is already committed.
     pub fn wanted(&self) -> News {
         let Config { me, n, .. } = self.config;
         let term = self.term;
@@ -356,8 +360,8 @@ impl Replica {
         [hold, suspicion, self.remind_deadline()].into_iter().flatten().min()
     }
 
-    /// Whether it is this server's job to send subscribers the payloads (section 3): that of the sequencer,
-    /// unless answers wait `for_disks` (R9), where the others have them earlier.
+    /// Whether it is this server's job to send subscribers the payloads (section 3): that of the
+    /// sequencer, unless answers wait `for_disks` (R9), where the others have them earlier.
     pub fn sends_payloads(&self, for_disks: bool) -> bool {
         if for_disks { self.sends_bytes() } else { self.is_sequencer() }
     }
@@ -388,12 +392,12 @@ impl Replica {
         self.ledger.delivered()
     }
 
-    /// How many orders it has come to hold.
+    /// The total number of requests added to the pool.
     pub fn orders_taken(&self) -> u64 {
         self.counters.orders_taken
     }
 
-    /// What this replica says of itself.
+    /// The replica's status report.
     pub fn status(&self) -> Status {
         let c = &self.counters;
         let [round, wait, fair] = self.pace.measured();

@@ -1,8 +1,8 @@
-//! Signatures on orders (section 7): how a client makes them, and how a guest checks them.
+//! Signs and verifies requests (section 7). A [`Verifier`] turns a request into a [`CheckedOrder`],
+//! the only form that a replica accepts.
 //!
-//! MACs on an order are for hosts, and no guest can tell whether they are right. A signature is for
-//! everybody. So a replica may hold a client at its word if it signs, and whoever brings a signed
-//! order brings its client's own. Only a [`CheckedOrder`] reaches a replica.
+//! Only hosts can check a request's MACs, but anyone can check a signature. A signed request
+//! therefore counts as its client's own, whichever server forwards it.
 
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use shared_registers::crypto::{ClusterId, PublicKey, SIGNATURE_BYTES, Secret};
@@ -11,17 +11,17 @@ use shared_registers::order;
 
 use crate::messages::OrderMessage;
 
-/// What a client signs with.
+/// A client's private key.
 pub struct SigningKey(Ed25519KeyPair);
 
 impl SigningKey {
-    /// The key that grows from this seed.
+    /// Derives the key from a seed.
     pub fn new(seed: &Secret) -> SigningKey {
         // Any 32 bytes are a seed.
         SigningKey(Ed25519KeyPair::from_seed_unchecked(seed.bytes()).expect("a seed of 32 bytes"))
     }
 
-    /// What others know its signatures by.
+    /// The public key.
     pub fn public(&self) -> PublicKey {
         let encoded = self.0.public_key().as_ref().try_into().expect("a public key has 32 bytes");
         PublicKey::new(encoded).expect("no seed gives a key of small order")
@@ -33,8 +33,8 @@ impl SigningKey {
     }
 }
 
-/// An order that a guest has checked as far as anything depends on it: if it is signed, its client
-/// signed it, or the replica that it is for next has no use for it.
+/// A request that passed the guest's check. It has MACs or a valid signature, or the replica has no
+/// use for it.
 #[derive(Clone, Debug)]
 pub struct CheckedOrder(OrderMessage);
 
@@ -49,7 +49,7 @@ impl CheckedOrder {
     }
 }
 
-/// Checks orders.
+/// Verifies clients' signatures.
 #[derive(Clone)]
 pub struct Verifier {
     cluster: ClusterId,
@@ -63,8 +63,8 @@ impl Verifier {
         Verifier { cluster, keys }
     }
 
-    /// Refuses an order whose signature is not its client's, and one whose digest is not its own:
-    /// hosts would refuse that too. What has MACs passes; it costs nothing.
+    /// Rejects a signed request with an invalid signature or digest, as a host would. A request
+    /// with MACs passes unchecked.
     pub fn check(&self, order: OrderMessage) -> Result<CheckedOrder, Forged> {
         let Some(signature) = &order.signature else { return Ok(CheckedOrder(order)) };
         let ClientId(client) = order.id.client;
@@ -77,7 +77,7 @@ impl Verifier {
     }
 }
 
-/// A signature is not its order's client's.
+/// The request's signature or digest is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Forged;
 

@@ -1,8 +1,10 @@
-//! What a checkpoint's digest is of (section 6): everything that a replica concludes from the
-//! streams up to a batch, in one canonical encoding.
+//! The canonical encoding of a replica's state at a checkpoint (section 6).
 //!
-//! A snapshot is taken every few thousand orders and may hold hundreds of megabytes, so it is made
-//! of parts, and what has not changed since the last one is neither copied nor hashed again:
+//! A [`Start`] and a [`Content`] go in, and a [`Snapshot`] comes out. Received bytes are verified
+//! against the checkpoint's digest.
+//!
+//! A snapshot is taken every few thousand requests and may hold hundreds of megabytes. It consists
+//! of parts, so that unchanged data is neither copied nor hashed again:
 //!
 //! ```text
 //! manifest: tag | Start | delivered u64 | time u64 | skipped u64 | first kept u64 |
@@ -10,9 +12,9 @@
 //! part:     head | bodies
 //! ```
 //!
-//! The checkpoint's digest is that of the manifest, a part's digest that of its head alone: a head
-//! names every body behind it by a digest that was computed when the body came (an order's, a
-//! reply's). An application's chunk is all head.
+//! The checkpoint's digest covers the manifest. A part's digest covers only its head. The head
+//! lists the digest of each body (a request or reply), computed when that body arrived. An
+//! application chunk is a head without bodies.
 
 use std::sync::{Arc, OnceLock};
 
@@ -92,7 +94,7 @@ impl Part {
         Part { entry, head, bodies }
     }
 
-    /// A part that came as bytes: checks that it is the one that the manifest names, every body.
+    /// Decodes a received part, and verifies its head and every body against the manifest entry.
     pub fn verified(entry: Entry, bytes: Bytes, cluster: &ClusterId) -> Result<Part, Malformed> {
         if bytes.len() as u64 != entry.size {
             return Err(Malformed);
@@ -116,17 +118,17 @@ impl Part {
         Ok(Part { entry, head, bodies })
     }
 
-    /// As the manifest names it.
+    /// The part's manifest entry.
     pub fn entry(&self) -> Entry {
         self.entry
     }
 
-    /// What its digest is of.
+    /// The bytes that the part's digest covers.
     pub fn head(&self) -> &Bytes {
         &self.head
     }
 
-    /// What its head names.
+    /// The payloads or replies that the head lists.
     pub fn bodies(&self) -> &[Bytes] {
         &self.bodies
     }
@@ -158,7 +160,7 @@ pub struct Content {
     pub delivered: OrderNumber,
     /// The last delivery time (C2).
     pub time: Micros,
-    /// Orders that C2 has skipped.
+    /// Requests that C2 has skipped.
     pub skipped: u64,
     /// The oldest message that is kept.
     pub first: OrderNumber,
@@ -206,8 +208,8 @@ impl Manifest {
         out
     }
 
-    /// Reads the manifest of a cluster of `n` servers that `checkpoint` names. All else is
-    /// malformed, also one whose digest is right but that says something else of the checkpoint.
+    /// Decodes the manifest of `checkpoint`. Fails if its digest, term, batch or cut does not
+    /// match.
     pub fn decode(bytes: &[u8], checkpoint: &Checkpoint) -> Result<Manifest, Malformed> {
         if Manifest::digest(bytes) != checkpoint.digest && !broken(Canary::S6Manifest) {
             return Err(Malformed);
@@ -242,8 +244,8 @@ impl Manifest {
         Ok(Manifest { start, delivered, time, skipped, first, parts })
     }
 
-    /// Reads a manifest that was kept without its checkpoint, and says which that is. Whether it is
-    /// one that anybody claims is another matter.
+    /// Decodes a stored manifest and derives its checkpoint. This does not show that any server
+    /// claimed it.
     pub fn decode_kept(bytes: &[u8], n: usize) -> Result<(Checkpoint, Manifest), Malformed> {
         let mut from = Reader::new(bytes);
         if from.array()? != TAG {
@@ -257,7 +259,7 @@ impl Manifest {
     }
 }
 
-/// A snapshot: what a checkpoint names, whole.
+/// The complete state at a checkpoint.
 #[derive(Debug)]
 pub struct Snapshot {
     checkpoint: Checkpoint,
@@ -280,8 +282,8 @@ impl Snapshot {
         Snapshot { checkpoint, delivered, manifest: manifest.into(), parts, by_digest }
     }
 
-    /// A snapshot of an application with these chunks, and of nothing else, at a batch that is not 0:
-    /// for tests and fuzzers of those who store, send and fetch snapshots.
+    /// A snapshot of an application with these chunks, and of nothing else, at a batch that is not
+    /// 0: for tests and fuzzers of those who store, send and fetch snapshots.
     pub fn of_chunks(n: usize, batch: u64, chunks: impl IntoIterator<Item = Vec<u8>>) -> Snapshot {
         let (seq, chain) = (Seq(batch), Digest([1; 32]));
         let mark = Mark { seq, chain, history: batch };
@@ -301,8 +303,8 @@ impl Snapshot {
         Snapshot::new(&start, &Content { delivered, time: Micros(0), skipped: 0, first, parts })
     }
 
-    /// A snapshot that came in pieces: its manifest, which must be the one that `checkpoint` names,
-    /// and its parts in the manifest's order, each [verified](Part::verified).
+    /// Assembles a received snapshot. The manifest must match `checkpoint`. The parts must be
+    /// [verified](Part::verified) and in the manifest's order.
     pub fn assemble(
         checkpoint: Checkpoint,
         manifest: Bytes,
@@ -340,8 +342,8 @@ impl Snapshot {
         self.parts.iter().map(|part| part.entry.size).sum()
     }
 
-    /// A piece of what has this digest, the manifest or a part: how long all of it is, and at most
-    /// `max` bytes from byte `from` on. `None` if it holds no such thing.
+    /// Reads from the manifest or part with this digest. Returns its total size and up to `max`
+    /// bytes at offset `from`, or `None` if the snapshot does not contain it.
     pub fn read_at(&self, digest: &Digest, from: u64, max: usize) -> Option<(u64, Vec<u8>)> {
         if *digest == self.checkpoint.digest {
             let rest = self.manifest.get(usize::try_from(from).ok()?..)?;

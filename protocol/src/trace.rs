@@ -1,11 +1,11 @@
-//! What happened to a request when: points in time that a guest notes while somebody measures.
+//! Timestamps that a guest records along a request's path, for latency measurements.
 //!
-//! The operator asks a guest for its [`Points`] and thereby has it note more of them for a while; a
-//! guest that nobody asks notes none. No rule of the protocol reads them. What hosts did is not
-//! asked for: their [stamps](shared_registers::record::Stamp) are in the records that guests read.
+//! The operator asks a guest for its [`Points`], which also enables tracing for a while. Otherwise
+//! the guest records nothing. No protocol rule uses the points. Host times come from the
+//! [stamps](shared_registers::record::Stamp) on records.
 //!
-//! Times are wall clocks, so points of several servers can be compared where all of them run on one
-//! machine, and nowhere else.
+//! The times are wall-clock times. Points of different servers are comparable only if the servers
+//! run on one machine.
 
 use serde::{Deserialize, Serialize};
 use shared_registers::ids::{Micros, OrderId, Seq, ServerId};
@@ -16,15 +16,14 @@ pub struct Points {
     /// The number of the first of these points. Points are numbered from 0 on; what is older than
     /// the oldest that is kept is lost.
     pub first: u64,
-    /// The number that the next point will have that is noted. While that is more than this part
-    /// reaches to, there is more to ask for.
+    /// The number of the next point to be recorded. If this page ends before it, more pages follow.
     pub end: u64,
     /// At most [`TRACE_PAGE_POINTS`](crate::limits::TRACE_PAGE_POINTS), in the order in which they
     /// were noted.
     pub points: Vec<Point>,
 }
 
-/// Something happened.
+/// An event and its time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Point {
     /// When the guest woke up for the turn of its loop in which it happened, in nanoseconds since
@@ -32,30 +31,30 @@ pub struct Point {
     pub woke_ns: u64,
     /// When it happened.
     pub at_ns: u64,
-    /// What.
+    /// The event.
     pub moment: Moment,
 }
 
 /// What happened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Moment {
-    /// An order came from its client, and was opened.
+    /// A request arrived from its client and was decrypted.
     Received(OrderId),
-    /// The frame for this position of the own stream is in the write file; the host is not rung yet.
+    /// The frame for this position of the own stream is in the write file; the host is not rung
+    /// yet.
     Written(Seq),
     /// A record was found, and is read now.
     Read {
-        /// In whose stream.
+        /// The record's stream.
         writer: ServerId,
-        /// Its place there.
+        /// The record's position in the stream.
         seq: Seq,
-        /// What the writer's host stamped on it: when the turn of its loop began in which it
-        /// admitted the record.
+        /// The host's stamp: the start of the loop turn in which it admitted the record.
         time: Micros,
-        /// If it is a PROPOSE with orders, the first of them.
+        /// If it is a PROPOSE with requests, the first of them.
         order: Option<OrderId>,
     },
-    /// The record that was read last committed this order, which was delivered and executed.
+    /// The record that was read last committed this request, which was delivered and executed.
     Delivered(OrderId),
     /// The reply is sealed, and is given to the socket now.
     Replied(OrderId),

@@ -1,16 +1,18 @@
-//! State transfer (section 6): how a guest that finds the records it needs reclaimed gets the
-//! snapshot of the stable checkpoint from the others, over the payload network.
+//! Fetches the snapshot of a stable checkpoint from other guests, over the payload network.
 //!
-//! A manifest or a part is asked for by its digest and comes in [`Piece`](ToGuest::Piece)s. One
-//! source at a time sends all of one part, so a part that is not what its digest says is known for
-//! what it is: a lie of its sender, who is not asked again. A source that dies, falls silent or has
-//! let the part go is replaced by another; what was verified stays, also when a newer checkpoint
-//! becomes stable meanwhile and the transfer begins anew with its manifest. Every source works on a
-//! part of its own; when none is left for one, it races others for theirs. All race for
-//! the manifest, so that a slow one holds nobody up.
+//! A [`Fetch`] takes the checkpoint and the guests' answers. It produces messages to send, and
+//! finally a verified [`Snapshot`]. A guest uses it when unread records were reclaimed (section 6).
 //!
-//! What is held is bounded by the manifest, which `f + 1` claims vouch for, and one part (or
-//! manifest) per source.
+//! A manifest or part is requested by digest and arrives in [`Piece`](ToGuest::Piece)s. Each copy
+//! comes from a single source, so a wrong digest identifies a lying source, which is then excluded.
+//! A source that disconnects, times out or no longer has the part is replaced. Verified parts are
+//! kept, even if the transfer restarts for a newer checkpoint.
+//!
+//! Each source sends a different part. When no part is unassigned, idle sources race for the
+//! remaining ones. All sources race for the manifest, so a slow one cannot delay it.
+//!
+//! Memory is bounded by the sizes in the manifest, which `f + 1` claims vouch for, plus one part or
+//! manifest per source.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -25,8 +27,8 @@ use crate::limits::{MAX_MANIFEST_BYTES, PIECE_BYTES, PIECES_IN_FLIGHT};
 use crate::messages::ToGuest;
 use crate::snapshot::{Entry, Manifest, Part, Snapshot};
 
-/// The answer to a [`ToGuest::Fetch`] of one that has `found` this: how long all of it is, and a
-/// piece of it from byte `from` on.
+/// Builds the answer to a [`ToGuest::Fetch`]. `found` holds the total size and the piece at offset
+/// `from`.
 pub fn answer(digest: Digest, from: u64, found: Option<(u64, Vec<u8>)>) -> ToGuest {
     match found {
         Some((total, bytes)) => ToGuest::Piece { digest, from, total, bytes: bytes.into() },
@@ -34,7 +36,7 @@ pub fn answer(digest: Digest, from: u64, found: Option<(u64, Vec<u8>)>) -> ToGue
     }
 }
 
-/// What a transfer is told of its cluster.
+/// The settings of a [`Fetch`].
 #[derive(Clone, Copy, Debug)]
 pub struct FetchConfig {
     /// Which server it is for.
@@ -43,18 +45,19 @@ pub struct FetchConfig {
     pub n: usize,
     /// The cluster.
     pub cluster: ClusterId,
-    /// A source that sends nothing for so long is left alone for as long, and another is asked.
+    /// The time-out for a snapshot source. After a time-out, other sources are used for the same
+    /// length of time.
     pub silence: Micros,
 }
 
 /// How far a transfer is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Parts that are there, and all; 0 of 0 before the manifest is.
+    /// Snapshot parts: available and total. Both are 0 until the manifest arrives.
     pub parts: (usize, usize),
-    /// Their bytes.
+    /// Snapshot bytes: available and total.
     pub bytes: (u64, u64),
-    /// Times that a source sent what was not what its digest says.
+    /// How often a source sent data that did not match its digest.
     pub lies: u64,
 }
 
@@ -75,7 +78,7 @@ struct Download {
 impl Download {
     fn next_piece(&self) -> Option<u64> {
         let window = (self.got.len() + PIECE_BYTES * PIECES_IN_FLIGHT) as u64;
-        // The first piece says how long a manifest is; what is empty has one too.
+        // The first piece gives the manifest's size. An empty part also has one piece.
         let end = self.total.unwrap_or(0).max(1);
         (self.asked < window.min(end)).then_some(self.asked)
     }
@@ -91,13 +94,13 @@ pub struct Fetch {
     /// Parts of the manifest that are not held.
     missing: BTreeMap<Digest, Entry>,
     downloads: BTreeMap<ServerId, Download>,
-    /// Who lied, and who is left alone until when.
+    /// Sources that lied. `resting` holds those that are paused, and until when.
     liars: BTreeSet<ServerId>,
     resting: BTreeMap<ServerId, Micros>,
-    /// All others, those that were asked longest ago first: nobody is passed over for ever.
+    /// All other servers, least recently asked first, so that each gets a turn.
     turns: VecDeque<ServerId>,
     lies: u64,
-    /// A source has let go what it was asked for.
+    /// A source answered `GONE`.
     gone: bool,
 }
 
@@ -127,13 +130,13 @@ impl Fetch {
         &self.wanted
     }
 
-    /// Takes parts that are at hand: those that the manifest names are not fetched. To be called
-    /// before anything came.
+    /// Adds parts that are already in memory, so that they are not fetched. Call this before any
+    /// answer arrives.
     pub fn know(&mut self, parts: impl IntoIterator<Item = Arc<Part>>) {
         self.held.extend(parts.into_iter().map(|part| (part.entry().digest, part)));
     }
 
-    /// A newer checkpoint is stable: begins anew with it, with the parts that are there.
+    /// Restarts for a newer stable checkpoint, keeping the verified parts.
     pub fn restart(&mut self, wanted: Checkpoint) {
         if wanted == self.wanted {
             return;
@@ -146,12 +149,13 @@ impl Fetch {
         self.gone = false;
     }
 
-    /// Asks whoever is to be asked. To be called when [`Self::next_deadline`] comes, and after
-    /// every [`Self::on_message`].
+    /// Appends the fetches that are due. Call this at [`Self::next_deadline`] and after every
+    /// [`Self::on_message`].
     pub fn poll(&mut self, now: Micros, out: &mut Vec<(ServerId, ToGuest)>) {
         self.rest_the_silent(now);
         if self.turns.iter().all(|server| self.liars.contains(server)) {
-            // Somebody has it: they were compromised then, and may be restarted clean by now.
+            // All sources have lied, yet one has the snapshot. They may have been restarted clean
+            // since.
             let until = now.plus(self.config.silence);
             self.liars.clear();
             self.resting = self.turns.iter().map(|server| (*server, until)).collect();
@@ -199,8 +203,8 @@ impl Fetch {
             (self.wanted.digest, None)
         } else {
             let free = self.missing.values().find(|entry| sent(&entry.digest).is_empty());
-            // None is free: race for the one that fewest send, and of these that whoever is furthest
-            // still has most of to send. However many are slow on purpose, they hold nobody up.
+            // All parts are assigned. Race for the one with the fewest sources, then the most bytes
+            // left. Deliberately slow sources thus cannot delay the transfer.
             let raced = || {
                 let left = |entry: &&Entry| {
                     let sent = sent(&entry.digest);
@@ -227,7 +231,7 @@ impl Fetch {
         downloads.chain(self.resting.values().copied()).min()
     }
 
-    /// The link to a source is gone, and with it what it was still to send.
+    /// The connection to a snapshot source was lost. Its outstanding answers will not arrive.
     pub fn on_lost(&mut self, now: Micros, source: ServerId) {
         if self.downloads.remove(&source).is_some() {
             self.resting.insert(source, now.plus(self.config.silence));
@@ -266,7 +270,7 @@ impl Fetch {
         let known = download.total.unwrap_or(total);
         let expected = (PIECE_BYTES as u64).min(known.saturating_sub(from));
         let bound = download.entry.map_or(MAX_MANIFEST_BYTES, |entry| entry.size);
-        // A piece is as long as it can be, so that nobody can make a part last for ever.
+        // Require full-size pieces, so that a source cannot drag out a part for ever.
         if total != known || known > bound || bytes.len() as u64 != expected {
             return self.lied(source);
         }
@@ -304,7 +308,7 @@ impl Fetch {
         true
     }
 
-    /// Whether a source has said since the last call that it has let go what it was asked for.
+    /// Whether a source has answered `GONE` since the last call.
     pub fn take_gone(&mut self) -> bool {
         std::mem::take(&mut self.gone)
     }
@@ -355,7 +359,7 @@ impl Fetch {
         Snapshot::assemble(self.wanted.clone(), bytes.clone(), parts).ok()
     }
 
-    /// Times that a source sent what was not what its digest says.
+    /// How often a source sent data that did not match its digest.
     pub fn lies(&self) -> u64 {
         self.lies
     }

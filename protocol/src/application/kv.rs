@@ -1,5 +1,5 @@
-//! A table of keys and values, for tests of large states and as an example of an application with
-//! one.
+//! A key-value table. It is an example of a stateful application, and tests use it for large
+//! states.
 //!
 //! A request is a letter, the length of a key (`u16`, little-endian), the key, and after `P` the
 //! value:
@@ -10,8 +10,8 @@
 //! | `G` get | `V` and the value; `N`: there is none |
 //! | `D` delete | `K`: done; `N`: there was none |
 //!
-//! Anything else is answered `?`. Keys are spread over buckets by their digest; a bucket's chunk of
-//! a snapshot is made anew only if the bucket changed.
+//! Any other request gets the reply `?`. Keys are assigned to buckets by digest. A bucket's
+//! snapshot chunk is rebuilt only if the bucket changed.
 
 use std::collections::BTreeMap;
 
@@ -22,15 +22,15 @@ use shared_registers::crypto::Digest;
 use super::{Application, Delivered};
 use crate::limits::KV_BYTES;
 
-/// Buckets: so many that one change makes little anew, and so few that a manifest stays short.
+/// The number of buckets. More buckets make a change cheaper, and the manifest longer.
 const BUCKETS: u16 = 1 << 14;
-/// What a key costs on top of its bytes and its value's: a bound on how many there are.
+/// Bytes charged per entry in addition to key and value. This bounds the number of entries.
 const ENTRY_COST: usize = 64;
 
 #[derive(Default)]
 struct Bucket {
     entries: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// What a snapshot holds of it, until it changes.
+    /// The cached snapshot chunk, cleared when the bucket changes.
     chunk: Option<Bytes>,
 }
 

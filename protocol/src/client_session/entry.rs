@@ -1,4 +1,5 @@
-//! One order under way: what each server said of it, and what it is due for next.
+//! The state of one request in flight. It collects each server's response, and produces the
+//! messages that resend the request or fetch its reply.
 
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{Micros, OrderId, OrderNumber, ServerId};
@@ -7,10 +8,10 @@ use super::{Connection, Output, Ticket};
 use crate::messages::{OrderMessage, Refusal, ToServer};
 use crate::signing::SigningKey;
 
-/// The time to the next resend, and to the next fetch, doubles at most so often.
+/// The time to the next resend, and to the next fetch, doubles at most this many times.
 pub(super) const MAX_DOUBLINGS: u32 = 4;
 
-/// What one server said of one order.
+/// What one server said of one request.
 #[derive(Clone, Default)]
 pub(super) struct Account {
     pub(super) vote: Option<(OrderNumber, Digest)>,
@@ -26,7 +27,7 @@ pub(super) struct Agreed {
     pub(super) fetches: u32,
 }
 
-/// An unanswered order.
+/// An unanswered request.
 pub(super) struct Entry {
     pub(super) ticket: Ticket,
     pub(super) message: OrderMessage,
@@ -34,14 +35,14 @@ pub(super) struct Entry {
     pub(super) agreed: Option<Agreed>,
     pub(super) resend_at: Micros,
     pub(super) resends: u32,
-    /// When it had left the client first, and who was taken for the sequencer, if others may hear of
-    /// that (P7).
+    /// When the request first left the client, and the presumed sequencer at that time. `None` if
+    /// the request must not be reported in `SENT` (P7).
     pub(super) sent: Option<(Micros, ServerId)>,
-    /// Bytes of large replies to later orders that were answered before it.
+    /// Bytes of large replies to later requests that were answered before it.
     pub(super) outrun: u64,
     /// It was sent to everyone, not to the presumed sequencer alone.
     pub(super) spread: bool,
-    /// A server was sent a copy: it may be delivered under this name from then on.
+    /// A server was sent a copy: it may be delivered under this id from then on.
     pub(super) left: bool,
     /// The caller was told that it failed; it stays until those before it are answered.
     pub(super) failed: bool,
@@ -56,23 +57,23 @@ impl Entry {
         self.accounts.iter().filter(|a| a.gone && a.vote.is_none_or(|vote| vote == value)).count()
     }
 
-    /// Whether it makes sense to send the order to a server: one that replied has delivered it.
+    /// Whether it makes sense to send the request to a server: one that replied has delivered it.
     pub(super) fn open_to(&self, server: ServerId) -> bool {
         !self.failed && self.accounts[server.index()].vote.is_none()
     }
 
-    /// Puts a signature in the place of MACs; returns how many were made.
+    /// Replaces the MACs with a signature. Returns the number of signatures made (0 or 1).
     pub(super) fn sign(&mut self, key: &SigningKey) -> u64 {
         if self.message.is_signed() {
             return 0;
         }
         self.message = self.message.clone().signed(key);
-        // Whose host refused its MAC may like it now.
+        // A host that refused the MAC may accept the signature.
         self.accounts.iter_mut().for_each(|account| account.refused = None);
         1
     }
 
-    /// Sends the order to every server that may still act on it; returns to how many.
+    /// Sends the request to every server that may still act on it; returns to how many.
     pub(super) fn spread(&mut self, connections: &[Connection], out: &mut Vec<Output>) -> u64 {
         self.spread = true;
         let mut copies = 0;
@@ -86,8 +87,8 @@ impl Entry {
         copies
     }
 
-    /// Asks the next of the agreeing servers for the bytes, the sequencer `first`, who is the last to
-    /// have been expected to send them; returns how many were asked.
+    /// Asks the next agreeing server for the reply bytes. It starts at the sequencer, `first`,
+    /// which is last in line to send them unasked. Returns the number of servers asked.
     pub(super) fn fetch(
         &mut self,
         (now, interval): (Micros, Micros),
@@ -117,7 +118,7 @@ impl Entry {
     }
 }
 
-/// An interval once it has passed so many times without success.
+/// The back-off interval after `times` failed attempts.
 pub(super) fn doubled(interval: Micros, times: u32) -> Micros {
     Micros(interval.0.saturating_mul(1 << times.min(MAX_DOUBLINGS)))
 }

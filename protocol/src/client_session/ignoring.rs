@@ -1,4 +1,4 @@
-//! Who said what a session did not believe.
+//! Classifies the replies that a session did not use, and counts them per server in [`Ignored`].
 
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{OrderNumber, ServerId};
@@ -9,19 +9,19 @@ use crate::limits::TERMS_AHEAD;
 use crate::messages::{Body, Reply};
 
 impl ClientSession {
-    /// What was ignored of a server.
+    /// The counts of ignored messages from a server.
     pub fn ignored(&self, server: ServerId) -> Ignored {
         let named = self.terms[server.index()];
         let far = named.0 > self.agreed_term().0.saturating_add(TERMS_AHEAD);
         Ignored { term: far.then_some(named), ..self.ignored[server.index()] }
     }
 
-    /// How much of it was of no use and not to be expected.
+    /// The number of useless and unexpected messages from a server.
     pub fn useless(&self, server: ServerId) -> u64 {
         self.ignored[server.index()].useless()
     }
 
-    /// Counts a reply to no order that waits for one.
+    /// Counts a reply that matches no pending request.
     pub(super) fn count_unexpected(&mut self, server: ServerId, reply: &Reply) {
         let (key, last) = ((reply.session, reply.count), &mut self.replied[server.index()]);
         let ignored = &mut self.ignored[server.index()];
@@ -33,8 +33,8 @@ impl ClientSession {
             ignored.wrong += 1;
         } else if key > *last && bytes <= answered.map_or(self.replies.longest, |(_, bytes)| *bytes)
         {
-            // Each once, since replies come in the order of the orders. With the bytes too, for whoever
-            // was asked for some sends them with the next.
+            // One late reply per request is normal, and replies arrive in sequence. It may carry
+            // bytes, because a server sends them unasked after a fetch.
             *last = key;
             ignored.late += 1;
         } else {
@@ -42,8 +42,7 @@ impl ClientSession {
         }
     }
 
-    /// An order was answered with `value`, and so many bytes: whoever said otherwise was wrong, and
-    /// will be.
+    /// Records the agreed answer and its size. Replies that differ count as wrong, now and later.
     pub(super) fn judge(
         &mut self,
         key: (u64, u64),
@@ -57,7 +56,7 @@ impl ClientSession {
     }
 }
 
-/// What these servers said alone at first, others say too.
+/// Removes one `unconfirmed` count from each of these servers, because others now agree.
 pub(super) fn confirm(ignored: &mut [Ignored], who: impl Iterator<Item = bool>) {
     for (ignored, said) in ignored.iter_mut().zip(who) {
         ignored.unconfirmed -= u64::from(said);

@@ -1,14 +1,20 @@
-//! Servers that lost what they had answered. With durability `process` a power failure of more than `f`
-//! machines may cost the last seconds.
+//! Detects that servers have lost requests that they had answered.
 //!
-//! Servers deliver exactly the next order of a session (C2), and one that was answered is not sent again:
-//! what follows a lost one would wait for ever. So a session whose oldest order has no answer for long
-//! asks all servers for the client's last delivered one. A server that names one before the last that it
-//! replied to, and the same again the next time, has lost that, or lies. One that names one before the last
-//! that was answered may only lag: so it counts when it has named the same for long. If these are `f + 1`,
-//! the order is lost, and the session with it. What was sent fails: its outcome stays unknown, since whoever
-//! has copies of the lost orders could have them, and it, ordered again. The next orders go into a new
-//! session.
+//! The input is each server's last delivered request of this client. On a loss, all sent requests
+//! fail and a new session begins. Their outcome is unknown: anyone with copies of the lost requests
+//! could have those and their successors ordered again.
+//!
+//! With durability `process`, a power failure of more than `f` machines may lose the last seconds.
+//! Servers deliver only a session's next request (C2), and the client does not resend answered
+//! requests. Everything after a lost request would therefore wait for ever.
+//!
+//! When its oldest request stays unanswered for long, the session queries all servers. It concludes
+//! that a request is lost when `f + 1` servers meet one of these conditions:
+//!
+//! * The server twice reports the same request, older than one that it answered itself. It has
+//!   lost data or is lying.
+//! * The server keeps reporting the same request, older than one that others answered. This needs
+//!   more repeats, because the server may only be lagging.
 
 use shared_registers::ids::{Micros, ServerId};
 
@@ -16,16 +22,16 @@ use super::outcomes::LAST;
 use super::{ClientSession, Connection, Failure, Output};
 use crate::limits::{RESENDS_BEFORE_DOUBT, SAME_BEFORE_DOUBT};
 
-/// An order, by session and count.
+/// A request, by session and count.
 type Key = (u64, u64);
 
 /// What a session knows of losses.
 pub(super) struct Lost {
-    /// The last order that was answered.
+    /// The last request that was answered.
     answered: Key,
     /// By server.
     said: Vec<Word>,
-    /// How often the oldest order had been sent again when all were asked.
+    /// How often the oldest request had been sent again when all were asked.
     asked: u32,
 }
 
@@ -33,7 +39,7 @@ pub(super) struct Lost {
 #[derive(Clone, Copy, Default)]
 struct Word {
     last: Key,
-    /// It had replied to a later one by then, or somebody had.
+    /// Set if this server, or others, had already answered a later request.
     before: Option<Later>,
     /// How often in a row.
     times: u32,
@@ -56,7 +62,8 @@ impl Lost {
         self.answered = self.answered.max(order);
     }
 
-    /// A server that had `replied` to one order says what it delivered last. Returns whether it was asked.
+    /// Records the `last` delivered request that a server reports. `replied` is the newest request
+    /// that it has answered. Returns whether the server was queried.
     pub(super) fn on_last(&mut self, server: ServerId, last: Key, replied: Key) -> bool {
         let word = &mut self.said[server.index()];
         if word.asked != self.asked {
@@ -92,7 +99,7 @@ impl Lost {
 }
 
 impl ClientSession {
-    /// Orders were sent again. Sees whether the servers lost one that was answered.
+    /// Requests were sent again. Sees whether the servers lost one that was answered.
     pub(super) fn look_for_loss(&mut self, now: Micros, out: &mut Vec<Output>) {
         let oldest = self.entries.values().find(|entry| !entry.failed);
         let resends = oldest.map_or(0, |entry| entry.resends);
@@ -116,7 +123,7 @@ impl ClientSession {
     fn give_up_session(&mut self, now: Micros, out: &mut Vec<Output>) {
         // Also those of which only the reply's bytes were missing.
         self.fail_sent(|_| true, |id| Failure::Lost { id }, out);
-        // What its clock shows now, as if it began anew.
+        // Use the current clock value, as a new process would.
         let clock = self.config.session.saturating_add(now.since(self.began.unwrap_or(now)).0);
         self.new_session(now, clock.max(self.session.saturating_add(1)), out);
     }

@@ -1,14 +1,15 @@
-//! What becomes of orders whose answer did not come: a process gave up or ended, and another one of
-//! the same client began a later session.
+//! Resumes a session, and decides the outcome of requests that stay unanswered.
 //!
-//! An order that a server was sent may be delivered at any time, until a later session of its client
-//! is. So it is sent again under its old name, which is delivered once (C2), or not at all. A process
-//! can do that for one that ended: see [`ClientSession::resume`]. Once `f + 1` servers name a later
-//! session, nobody can say any more what became of the earlier one's last orders: they fail as
-//! [`Failure::Overtaken`].
+//! The input is each server's last delivered request of this client. The output is queries, and
+//! failures for requests that can no longer be answered.
 //!
-//! Servers tell a client its last delivered order when it asks for a reply of an older session
-//! (`STALE`). No session is numbered 0, so who asks for a reply of that one is told in any case.
+//! A sent request may be delivered at any time until a later session of its client is delivered. It
+//! is therefore resent only under its old id, which is delivered once (C2). A new process can do
+//! this for one that ended; see [`ClientSession::resume`]. Once `f + 1` servers report a later
+//! session, the outcome cannot be determined, and the request fails as [`Failure::Overtaken`].
+//!
+//! When a client fetches a reply of an older session, a server answers with `STALE` and the last
+//! delivered request. No session has the number 0, so a fetch for session 0 serves as the query.
 
 use shared_registers::ids::{Micros, OrderId, ServerId};
 
@@ -16,12 +17,12 @@ use super::{ClientSession, Connection, Entry, Failure, Output, SessionConfig, Ti
 use crate::limits::KEPT_REPLIES;
 use crate::messages::ToServer;
 
-/// Asks for the client's last delivered order.
+/// Asks for the client's last delivered request.
 pub(super) const LAST: ToServer = ToServer::FetchReply { session: 0, count: 1 };
 
-/// What a resumed session knows on top.
+/// The additional state of a resumed session.
 pub(super) struct Resumed {
-    /// By server: the client's last delivered order there, by session and count.
+    /// By server: the client's last delivered request there, by session and count.
     last: Vec<Option<(u64, u64)>>,
     /// By server: questions for it that were not answered.
     asked: Vec<u32>,
@@ -33,9 +34,11 @@ pub(super) struct Resumed {
 }
 
 impl ClientSession {
-    /// A session that another process began: `config.session` is its number. What is submitted gets
-    /// the counts from `first` on, and keeps them. So the orders that had no answer must be submitted
-    /// first, the same ones in the same order; those that were delivered meanwhile are answered.
+    /// Resumes the session `config.session`, which another process began.
+    ///
+    /// Submitted requests get counts from `first` on, and keep them. The caller must first submit
+    /// the unanswered requests again, unchanged and in the same order. Those that were delivered in
+    /// the meantime get their answers.
     ///
     /// # Panics
     ///
@@ -48,22 +51,22 @@ impl ClientSession {
         let (last, asked) = (vec![None; n], vec![0; n]);
         let resumed = Resumed { last, asked, ask_at: Micros(0), times: 0, overtaken: None };
         session.resumed = Some(resumed);
-        // All that had no answer was under way at once before. An order that had to wait, and was given
-        // up, would leave its count to the next one.
+        // Admit all unanswered requests at once, as they were in flight before. If one had to wait
+        // and was cancelled, the next would take its count.
         session.replies.typical = 0;
         session
     }
 
-    /// What `f + 1` servers say is the client's last delivered order, by session and count, or before
-    /// it. It is known of a [resumed](Self::resume) session alone.
+    /// The `f + 1`-th highest `(session, count)` that servers report as last delivered. Only a
+    /// [resumed](Self::resume) session knows it.
     pub fn last_delivered(&self) -> Option<(u64, u64)> {
         let mut last = self.resumed.as_ref()?.last.clone();
         last.sort_unstable_by(|a, b| b.cmp(a));
         last[self.config.f]
     }
 
-    /// Takes back an order that nobody was sent: it will not be delivered. Returns whether it was
-    /// one; the caller hears no more of it then.
+    /// Withdraws a request that was not sent to any server. Returns whether it succeeded. A
+    /// withdrawn request is never delivered and produces no further output.
     pub fn withdraw(&mut self, now: Micros, ticket: Ticket, out: &mut Vec<Output>) -> bool {
         let of_ticket = self.entries.iter().find(|(_, entry)| entry.ticket == ticket);
         let Some(key) = of_ticket.map(|(key, _)| *key) else { return false };
@@ -80,26 +83,26 @@ impl ClientSession {
         true
     }
 
-    /// Whether an order may be delivered under its name: somebody was sent it.
+    /// Whether the request was sent, and may therefore be delivered under its current id.
     pub(super) fn may_be_delivered(&self, entry: &Entry) -> bool {
         entry.left || self.resumed.is_some()
     }
 
-    /// Whether the later session that servers name was begun by another process while this one was at
-    /// work, and not before it by a clock that has gone back since. In the one case orders of this
-    /// session may have been delivered before that one began; in the other none was.
+    /// Whether another process began the session `newest` while this process was running. If so,
+    /// requests of this session may have been delivered. Otherwise `newest` began earlier and the
+    /// clock has gone back, so none was delivered.
     pub(super) fn is_of_another_process(&self, now: Micros, newest: u64) -> bool {
         let began = self.began.unwrap_or(now);
         let clock = self.config.session.saturating_add(now.since(began).0);
         self.heard_of || newest <= clock
     }
 
-    /// Fails the orders that were sent and are not agreed on, for a later session.
+    /// Fails the requests that were sent and are not agreed on, for a later session.
     pub(super) fn give_up_sent(&mut self, by: u64, out: &mut Vec<Output>) {
         self.fail_sent(|entry| entry.agreed.is_none(), |id| Failure::Overtaken { id, by }, out);
     }
 
-    /// Fails those of the orders that were sent, for this reason.
+    /// Fails the sent requests that match `which`.
     pub(super) fn fail_sent(
         &mut self,
         which: impl Fn(&Entry) -> bool,
@@ -116,7 +119,7 @@ impl ClientSession {
         }
     }
 
-    /// Why the next order of a resumed session cannot be sent any more, if it cannot.
+    /// Why the next request of a resumed session cannot be sent any more, if it cannot.
     pub(super) fn refuse_next(&mut self) -> Option<Failure> {
         let by = self.resumed.as_ref()?.overtaken?;
         self.last_count += 1;
@@ -125,7 +128,7 @@ impl ClientSession {
         Some(Failure::Overtaken { id, by })
     }
 
-    /// Has a server say what it delivered last of this client, if the session is a resumed one.
+    /// In a resumed session, asks a server for this client's last delivered request.
     pub(super) fn ask_for_last_of(&mut self, server: ServerId, out: &mut Vec<Output>) {
         if let Some(resumed) = &mut self.resumed {
             resumed.asked[server.index()] += 1;
@@ -147,7 +150,7 @@ impl ClientSession {
         }
     }
 
-    /// What a server that comes back said before is void.
+    /// Discards the earlier report of a server that reconnects.
     pub(super) fn forget_last_of(&mut self, server: ServerId) {
         if let Some(resumed) = &mut self.resumed {
             resumed.last[server.index()] = None;
@@ -159,7 +162,7 @@ impl ClientSession {
     pub(super) fn on_last(&mut self, server: ServerId, last: (u64, u64), out: &mut Vec<Output>) {
         let Some(resumed) = &mut self.resumed else { return };
         let (said, asked) = (&mut resumed.last[server.index()], &mut resumed.asked[server.index()]);
-        // Copies of orders are answered so too, once the session is over.
+        // Once the session is over, resent requests also get `STALE`.
         let news = said.is_none_or(|said| said < last);
         *said = (*said).max(Some(last));
         let ignored = &mut self.ignored[server.index()];
@@ -177,8 +180,8 @@ impl ClientSession {
         }
     }
 
-    /// Ends the wait for orders that were delivered so long ago that their replies are gone. Only a
-    /// caller who began too early in the session has any.
+    /// Ends the wait for requests that were delivered so long ago that their replies are gone. Only
+    /// a caller who began too early in the session has any.
     fn forget_long_delivered(&mut self, last: u64, out: &mut Vec<Output>) {
         let Some(gone) = last.checked_sub(KEPT_REPLIES as u64) else { return };
         let gone = self.entries.range((self.session, 0)..=(self.session, gone));

@@ -1,10 +1,12 @@
-//! What waits at a client's own end is no sequencer's fault (P7).
+//! Estimates the delay inside the client, so that P7 does not blame the sequencer for it.
 //!
-//! Orders leave a client one after the other: its line takes its time for each byte, and its processor
-//! for each signature. How long, nobody tells it. But what was answered has left it, so it is at least
-//! as fast as the most that was answered in a short while. Half of that is counted on: a sequencer
-//! that makes a client twice as slow as it was is told of, and a line that is not always the same is
-//! seldom taken for one.
+//! The input is the sizes and times of sent and answered requests. The output is the estimated time
+//! at which a request has left the client.
+//!
+//! Requests leave one by one: each byte takes link time, and each signature CPU time. The client
+//! cannot measure this directly, but its peak rate of answered requests is a lower bound on its
+//! speed. The estimate uses half that rate. A sequencer that halves the client's speed is then
+//! reported, while a link of varying speed rarely causes a false report.
 
 use shared_registers::ids::Micros;
 
@@ -13,7 +15,7 @@ use crate::limits::{
     SAMPLED_BEHIND_BYTES, SAMPLED_BEHIND_SIGNED,
 };
 
-/// So many orders, with so many signatures and bytes of payload.
+/// The signatures and payload bytes of a set of requests.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Load {
     pub(super) signatures: usize,
@@ -27,27 +29,26 @@ impl Load {
     }
 }
 
-/// How fast orders leave a client.
+/// How fast requests leave a client.
 #[derive(Default)]
 pub(super) struct OwnEnd {
     /// Until when what was sent may take to leave it.
     busy_until: Micros,
-    /// Since when it is watched how much is answered of what was sent after which order, and how much
-    /// that is, by how long it takes the slowest.
+    /// The current measurement began at `since` and covers requests after `after`. `answered` is
+    /// the time that the slowest client would need to send those that were answered.
     since: Micros,
     after: (u64, u64),
     answered: u64,
-    /// How many times as fast as the slowest it was at best, lately and before that.
+    /// Peak speed as a multiple of the slowest client's, in the current and the previous period.
     best: [u64; 2],
     lately: Micros,
-    /// By when the sequencer has read what it was sent, if it reads only so many orders a second of one
-    /// client.
+    /// When a rate-limited sequencer will have read all sent requests.
     read_by: Micros,
 }
 
 impl OwnEnd {
-    /// An order is sent behind others that are not answered. By when it has left the client, if others
-    /// may be told that: not if it waits at this end for nobody knows how long.
+    /// Records a request that is sent after the unanswered load `ahead`. Returns when it will have
+    /// left the client, or `None` if its local delay is unknown and it must not be reported.
     pub(super) fn sends(&mut self, now: Micros, order: Load, ahead: Load) -> Option<Micros> {
         let speed = (self.best[0].max(self.best[1]) / 2).max(1);
         // What is answered has left, however long it was thought to take.
@@ -58,14 +59,15 @@ impl OwnEnd {
         ((free == now || few) && self.read_by <= now).then_some(self.busy_until)
     }
 
-    /// So many orders went to the sequencer, copies too, which reads so many a second (`client_rate`).
-    /// One that reads faster for a while is not to be safe for long.
+    /// Records requests, including resends, that went to a sequencer with the `client_rate`
+    /// `per_second`. The backlog is capped, so that reading faster for a while does not excuse a
+    /// sequencer for long.
     pub(super) fn on_sent(&mut self, now: Micros, orders: usize, per_second: u64) {
         let takes = orders as u64 * 1_000_000u64.div_ceil(per_second);
         self.read_by = self.read_by.max(now).plus(Micros(takes)).min(now.plus(READ_WITHIN));
     }
 
-    /// An order, named by session and count, was answered; the last that was sent is `newest`.
+    /// A request, named by session and count, was answered; the last that was sent is `newest`.
     pub(super) fn on_answer(
         &mut self,
         now: Micros,
@@ -97,7 +99,7 @@ mod tests {
         Load { signatures: 0, bytes }
     }
 
-    /// Has orders of 4096 bytes sent and answered for so long, 64 under way, so many a second.
+    /// Has requests of 4096 bytes sent and answered for so long, 64 in flight, this many a second.
     /// Returns how many may be told of.
     fn serve(end: &mut OwnEnd, from: &mut (Micros, u64), seconds: u64, per_s: u64) -> u64 {
         let mut told = 0;
@@ -130,7 +132,7 @@ mod tests {
         let burst = [1, 2, 3].map(|_| sends(&mut end, 2_000, signed, ahead));
         assert_eq!(burst, [true, false, false]);
         assert!(sends(&mut end, 2_100, signed, ahead), "as many wait, but elsewhere");
-        // Few that are under way do not wait.
+        // Few that are in flight do not wait.
         let mut end = OwnEnd::default();
         assert!((0..10).all(|_| sends(&mut end, 0, bytes(4_000), bytes(60_000))));
     }
@@ -153,7 +155,8 @@ mod tests {
     #[test]
     fn what_is_over_the_clients_rate_waits_for_nobody_else() {
         let (mut end, mut now, nothing) = (OwnEnd::default(), Micros::from_ms(1), Load::default());
-        // How many of 100 may be told of, one sent each so many milliseconds, and 50 a second read.
+        // How many of 100 may be told of, one sent each this many milliseconds, and 50 a second
+        // read.
         let mut told = |ms| {
             let mut sends = |_: &u64| {
                 now = now.plus(Micros::from_ms(ms));
@@ -164,8 +167,8 @@ mod tests {
             (0..100).filter(|order| sends(order)).count()
         };
         assert_eq!([told(25), told(20)], [100, 100]);
-        // Seven hundred at once wait for 14 seconds, if they do; one that reads them sooner and is slow
-        // then is heard of after ten.
+        // Seven hundred at once wait for 14 seconds, if they do; one that reads them sooner and is
+        // slow then is heard of after ten.
         assert_eq!((0..7).map(|_| told(1)).sum::<usize>(), 0);
         assert_eq!(told(110), 0);
         assert!((80..95).contains(&told(110)));

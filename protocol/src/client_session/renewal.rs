@@ -1,5 +1,6 @@
-//! What has a session begin anew, and its open orders get new counts: a clock that went back (P1),
-//! and an order that is refused (section 7).
+//! Handles `STALE` and `REFUSED`. They can fail requests, or move the open requests to a new
+//! session with new counts. The causes are a clock that went back (P1) and a refused request
+//! (section 7).
 
 use shared_registers::canary::{Canary, broken};
 use shared_registers::ids::{Micros, ServerId};
@@ -25,15 +26,15 @@ impl ClientSession {
         {
             return;
         }
-        // A correct server that names our own session means an older one's late copy: nothing of
-        // this session is stale, and to number it anew could get it delivered twice.
+        // A correct server that reports our own session is answering a late copy from an older one.
+        // Renumbering our requests could deliver them twice.
         let ignored = &mut self.ignored[server.index()];
         if newest.0 <= self.session || self.stale[server.index()] == Some(newest) {
             ignored.stray += u64::from(!let_go);
             return;
         }
         let before = self.stale[server.index()].replace(newest);
-        // Its count may rise while the orders of that session are still delivered.
+        // Its count may rise while the requests of that session are still delivered.
         ignored.unconfirmed += u64::from(before.is_none_or(|said| said.0 != newest.0));
         let equal = self.stale.iter().filter(|s| **s == Some(newest)).count();
         if equal > self.config.f && newest.0 < u64::MAX {
@@ -48,8 +49,8 @@ impl ClientSession {
         }
     }
 
-    /// A server that delivered something of a later session keeps no replies of earlier ones: whoever
-    /// asked it for such bytes waits for them in vain. Returns whether that is news.
+    /// Marks this server's replies from sessions before `newest` as gone, since servers do not keep
+    /// them. Returns whether anything changed.
     fn let_go(
         &mut self,
         now: Micros,
@@ -110,20 +111,20 @@ impl ClientSession {
         self.pass_failed(now, out);
     }
 
-    /// Starts a new session once the oldest order that is not agreed on is one that failed: those
-    /// behind it can never be delivered in this one (C2), those before it still can.
+    /// Starts a new session if the oldest request without agreement has failed. Later requests
+    /// cannot be delivered in this session (C2). Earlier ones can, so this waits for them.
     pub(super) fn pass_failed(&mut self, now: Micros, out: &mut Vec<Output>) {
         let oldest = self.entries.values().find(|e| e.agreed.is_none());
         if self.resumed.is_some() {
-            return; // Those behind it may be delivered under their names if it is sent once more.
+            return; // Later requests may be delivered under their ids if this one is resent.
         }
         if oldest.is_some_and(|e| e.failed) {
             self.new_session(now, self.session.saturating_add(1), out);
         }
     }
 
-    /// Gives the orders that are not agreed on new counts, in their order, in a new session. An
-    /// order that is agreed on was delivered: it keeps its name, and only its bytes are missing.
+    /// Gives the requests that are not agreed on new counts, in their order, in a new session. A
+    /// request that is agreed on was delivered: it keeps its id, and only its bytes are missing.
     pub(super) fn new_session(&mut self, now: Micros, session: u64, out: &mut Vec<Output>) {
         if session <= self.session {
             return; // The last session that there can be has begun.

@@ -1,21 +1,21 @@
-//! How many orders a client may have under way: no more than servers keep the replies to, so that none
-//! is forgotten while its bytes are missing here.
+//! Decides from recent reply sizes whether a session may send another request. All replies in
+//! flight must fit into the servers' reply caches, so that none expires before it is fetched.
 
 use super::{ClientSession, MAX_IN_FLIGHT};
 use crate::ledger::large;
 use crate::limits::KEPT_REPLY_BYTES;
 
-/// A typical reply is the mean of about so many.
+/// A typical reply is the mean of about this many.
 const TYPICAL_OF: u64 = 8;
 
-/// A session begins with a few orders, until it is known how large the replies are.
+/// A session begins with a few requests, until it is known how large the replies are.
 const AT_FIRST: u64 = KEPT_REPLY_BYTES as u64 / 8;
 
 /// How large replies are, of those that are [not small](crate::limits::SMALL_REPLY_BYTES).
 pub(super) struct Replies {
-    /// How many bytes the next one has, probably.
+    /// The expected size of the next reply.
     pub(super) typical: u64,
-    /// How many one had at most, small or large.
+    /// The largest reply so far, including small ones.
     pub(super) longest: usize,
 }
 
@@ -26,7 +26,7 @@ impl Replies {
 }
 
 impl ClientSession {
-    /// An order was answered with so many bytes. Servers keep them behind those of the orders before it.
+    /// Records the size of a reply. It competes with earlier replies for the servers' cache.
     pub(super) fn note_reply(&mut self, key: (u64, u64), bytes: usize) {
         self.replies.longest = self.replies.longest.max(bytes);
         let (large, typical) = (large(bytes) as u64, self.replies.typical);
@@ -36,15 +36,15 @@ impl ClientSession {
         }
     }
 
-    /// Whether another order can be taken.
+    /// Whether another request can be taken.
     pub fn has_room(&self) -> bool {
         let open = self.entries.range((self.session, 0)..).next();
         let Some(((_, first), oldest)) = open else {
             return self.entries.len() < self.config.max_in_flight;
         };
         let span = self.last_count + 1 - first;
-        // How large a reply is to be nobody knows before: those that come by surprise are kept while
-        // there is room.
+        // Reply sizes are not known in advance. Servers keep unexpectedly large replies while they
+        // have room.
         let expected = self.replies.typical * (self.entries.len() as u64 + 1);
         self.entries.len() < self.config.max_in_flight
             && span < MAX_IN_FLIGHT as u64

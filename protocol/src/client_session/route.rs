@@ -1,4 +1,5 @@
-//! To whom orders go: to the presumed sequencer, and to all if that cannot be reached.
+//! Routes requests, based on reported terms and connection events. Requests go to the presumed
+//! sequencer, or to all servers if it is unreachable.
 
 use shared_registers::ids::{ServerId, Term};
 
@@ -20,7 +21,7 @@ impl ClientSession {
             return;
         }
         self.sequencer = sequencer;
-        // The new sequencer may know nothing of the orders that went to the old one alone.
+        // The new sequencer may know nothing of the requests that went to the old one alone.
         match self.connections[sequencer.index()] {
             Connection::Up => self.offer(sequencer, |entry| !entry.spread, out),
             Connection::Down => self.spread_all(out),
@@ -35,8 +36,8 @@ impl ClientSession {
         self.offer_due(server, out);
     }
 
-    /// A server that comes back may have been cleaned since, or have lost what it had answered: what it
-    /// said is void. It still has one voice.
+    /// Discards the responses of a server that reconnects. It may have been restarted clean, or
+    /// have lost data. It still has only one vote.
     fn forget_words_of(&mut self, server: ServerId) {
         let i = server.index();
         for entry in self.entries.values_mut() {
@@ -63,7 +64,7 @@ impl ClientSession {
         }
     }
 
-    /// Sends a server the orders, in their order, that it has not answered.
+    /// Sends a server the requests, in their order, that it has not answered.
     fn offer(&mut self, server: ServerId, which: impl Fn(&Entry) -> bool, out: &mut Vec<Output>) {
         for entry in self.entries.values_mut().filter(|e| e.open_to(server) && which(e)) {
             entry.left = true;

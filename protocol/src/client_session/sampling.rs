@@ -1,9 +1,10 @@
-//! Of which orders a client tells the other servers how long ago it sent them to the sequencer (P7).
+//! Samples answered requests and produces `SENT` reports for the backups (P7). A report says how
+//! long ago the request went to the sequencer.
 //!
-//! Of about one in every so much time that it waits for answers: so of few of those of a client that
-//! seldom sends any, unless they take long. It is drawn when the order is answered, with a key that
-//! no guest has: nobody can serve those better. What may have waited at the client's
-//! [own end](super::own_end) is left out.
+//! About one request is sampled per `note_every` spent waiting for answers. A mostly idle client
+//! therefore reports few requests, unless they are slow. The sample is drawn after the answer, with
+//! a key that no guest has, so a sequencer cannot favour sampled requests. Requests that may have
+//! waited [inside the client](super::own_end) are excluded.
 
 use shared_registers::crypto::MacKey;
 use shared_registers::ids::{Micros, OrderId, ServerId};
@@ -15,11 +16,11 @@ use crate::messages::ToServer;
 /// Draws that one MAC makes: two bytes each.
 const DRAWS: u64 = 16;
 
-/// Draws orders.
+/// Draws requests.
 pub(super) struct Sampling {
     every: u64,
     session: u64,
-    /// How many orders there were, when the last one was, and about how long one is waited for.
+    /// How many requests there were, when the last one was, and about how long one is waited for.
     count: u64,
     last: Micros,
     mean: u64,
@@ -35,15 +36,15 @@ impl Sampling {
         Sampling { every, session, count: 0, last, mean: 0, taken, drawn }
     }
 
-    /// Whether the order that is answered now is one. It was sent so long ago.
+    /// Decides whether to report the request that was just answered, `ago` after it was sent.
     pub(super) fn takes(&mut self, now: Micros, ago: Micros, key: &MacKey) -> bool {
         if self.every == u64::MAX {
             return false;
         }
-        // Whether it is taken must not depend on how long it took itself: only the next ones do.
+        // A request's latency must affect only the sampling of later requests, not its own.
         let waited = now.since(self.last).min(ago).0.min(self.every);
         let mean = self.mean;
-        // It rises fast, to see soon who has become slow, and falls slowly, to see who is now and then.
+        // The mean rises fast to detect a slowdown, and falls slowly to detect intermittent delays.
         let of = if waited > mean { 4 } else { 64 };
         self.mean = ((of - 1) * mean + waited) / of;
         self.last = now;
@@ -54,8 +55,8 @@ impl Sampling {
         }
         self.count += 1;
         let drawn = u16::from_le_bytes([self.drawn[draw], self.drawn[draw + 1]]);
-        // Answers that come many at a time make the mean too large. Who hears of two orders so soon after
-        // each other makes nothing of the second.
+        // Bursts of answers inflate the mean. Servers ignore a report that follows another too
+        // soon.
         let taken = now.since(self.taken) >= heard_every(Micros(self.every))
             && u64::from(drawn) * self.every < mean << 16;
         if taken {
@@ -66,11 +67,10 @@ impl Sampling {
 }
 
 impl ClientSession {
-    /// P7: of some orders that were answered the other servers are to see how long the sequencer kept
-    /// them waiting.
+    /// P7: if the answered request is sampled, reports its latency to the backups.
     pub(super) fn tell_others(&mut self, now: Micros, entry: &Entry, out: &mut Vec<Output>) {
         let Some((sent, to)) = entry.sent else { return };
-        // Who was no sequencer any more kept it waiting, not the one that is.
+        // Do not blame the current sequencer for a delay under an earlier one.
         if to != self.agreed_term().sequencer(self.config.n) {
             return;
         }
@@ -94,7 +94,7 @@ mod tests {
 
     const EVERY: Micros = Micros::from_ms(100);
 
-    /// Has an order answered every so often for 100 s, after `ago`; returns which were taken.
+    /// Has a request answered every so often for 100 s, after `ago`; returns which were taken.
     fn taken(sampling: &mut Sampling, from: Micros, each: u64, ago: u64) -> Vec<u64> {
         let key = Secret::new([3; 32]).mac_key();
         let orders = (1..=100_000_000 / each).map(|i| (i, Micros(from.0 + i * each)));

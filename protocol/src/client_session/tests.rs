@@ -17,7 +17,7 @@ const FETCH: Micros = Micros::from_ms(20);
 const SESSION: u64 = 1000;
 const LEAP: u32 = 6;
 
-/// A session among servers whose words the test makes up.
+/// A session with scripted servers.
 struct Story {
     session: ClientSession,
     now: Micros,
@@ -36,7 +36,7 @@ fn unconnected(f: usize, max_in_flight: usize) -> Story {
     telling(f, max_in_flight, Micros(u64::MAX))
 }
 
-/// One that tells others of its orders about so often (P7).
+/// One that tells others of its requests about so often (P7).
 fn telling(f: usize, max_in_flight: usize, note_every: Micros) -> Story {
     let n = 2 * f + 1;
     let session = ClientSession::new(SessionConfig {
@@ -105,7 +105,7 @@ impl Story {
         all.filter(|ignored| *ignored != T::default()).collect()
     }
 
-    /// Orders sent since the last look: to whom, and by which id; requests left out.
+    /// The destination and id of each request sent since the last call. Fetches are omitted.
     fn sent(&mut self) -> Vec<(u16, u64, u64)> {
         let mut sent = Vec::new();
         self.out.retain(|output| match output {
@@ -526,7 +526,7 @@ fn a_cleaned_servers_old_lies_do_not_hold_an_order_for_ever() {
     assert_eq!(story.session.sequencer, ServerId(0), "nor does the term it made up");
 }
 
-/// Whether each order that was sent since the last call is signed, and to whom it went.
+/// Whether each request that was sent since the last call is signed, and to whom it went.
 fn signed(story: &mut Story) -> Vec<(u16, u64, bool)> {
     let sent = story.out.drain(..).map(|output| match output {
         Output::Send(to, ToServer::Order(order)) => {
@@ -593,7 +593,7 @@ fn what_was_said_of_macs_does_not_fail_a_signed_order() {
 
 #[test]
 fn a_slow_honest_server_is_no_liar() {
-    // It tells of the first session's order when that of another session has the same number.
+    // It tells of the first session's request when that of another session has the same number.
     let mut story = story(1);
     story.broadcast(1);
     story.broadcast(2);

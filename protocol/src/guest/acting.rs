@@ -1,5 +1,7 @@
-//! What a guest tells its replica of its host before that acts, and the frames that it writes (R1, R7,
-//! R8).
+//! Lets the replica act, and writes its frames.
+//!
+//! The input is the host's drop notices (R1), free ring space (R7) and hints (R8). The output is
+//! actions, and frames in the write file.
 
 use shared_registers::ids::{Micros, Seq, ServerId};
 use shared_registers::words::{Words, WordsMut};
@@ -9,8 +11,8 @@ use super::{Action, Core, Guest, Note, Watch};
 use crate::replica::Input;
 
 impl Guest<'_> {
-    /// Tells the replica what the registers say of frames and hosts, and lets it act. To be called after
-    /// [`Guest::read`]; with `look` when the host rang, and now and then.
+    /// Passes the host's state to the replica and lets it act. Call this after [`Guest::read`]. Set
+    /// `look` to reread the hints, both when the host rang and periodically.
     pub fn act<R: Words, W: WordsMut>(
         &mut self,
         now: Micros,
@@ -21,7 +23,7 @@ impl Guest<'_> {
         if look {
             self.pulse.look(now, registers.hints());
         }
-        // P6: its own stream has to be whole before it goes on with it.
+        // P6: the guest must read all of its own stream before it appends to it.
         if self.is_at_work() && !self.reads_only {
             let mut notice = registers.drop_notice();
             if notice.is_none() {
@@ -42,8 +44,8 @@ impl Guest<'_> {
         }
     }
 
-    /// Frames behind a dropped one are void (R1), whether they were written or not: the replica writes
-    /// them anew.
+    /// Frames behind a dropped one are void (R1), whether they were written or not: the replica
+    /// writes them again.
     pub(super) fn on_dropped(&mut self, now: Micros, notice: DropNotice, out: &mut Vec<Action>) {
         self.forget_frames(out);
         self.inform(now, Input::Dropped(notice), out);
@@ -63,7 +65,7 @@ impl Guest<'_> {
         if let Some((term, reason)) = replica.take_left() {
             out.push(Action::Note(Note::Left(term, reason)));
         }
-        // On the way through old records it is past one checkpoint after the other.
+        // Do not store every checkpoint that is passed while replaying old records.
         if !*at_work && self.unread {
             return;
         }
@@ -72,8 +74,9 @@ impl Guest<'_> {
         }
     }
 
-    /// Section 6: lets the store forget what a stable checkpoint makes needless, once the own disk has the
-    /// claims that make it stable: without them nobody would believe the newer one after a power failure.
+    /// Section 6: lets the store delete older snapshots once the claims of the stable checkpoint
+    /// are on the local disk. After a power failure, the newer snapshot cannot be trusted without
+    /// them.
     fn settle<R: Words, W: WordsMut>(
         &mut self,
         registers: &GuestRegisters<R, W>,
@@ -98,15 +101,15 @@ impl Guest<'_> {
         }
     }
 
-    /// Tells the replica something that concerns nobody else.
+    /// Passes a local input to the replica, if it may act.
     pub(super) fn inform(&mut self, now: Micros, input: Input<'_>, out: &mut Vec<Action>) {
         if let Some(replica) = self.core.at_work() {
             replica.step(now, input, out);
         }
     }
 
-    /// Writes the frame of an [`Action::Write`], or keeps it until there is room. Whoever calls this sees
-    /// afterwards whether the host [must be rung](GuestRegisters::must_ring).
+    /// Writes the frame of an [`Action::Write`], or queues it until there is room. The caller must
+    /// then check [`GuestRegisters::must_ring`].
     pub fn write<R: Words, W: WordsMut>(
         &mut self,
         (seq, body): (Seq, Vec<u8>),
@@ -123,8 +126,8 @@ impl Guest<'_> {
         self.frames.pump(registers, &mut self.counters);
     }
 
-    /// P8: counts the own votes that are written, and delivers what they commit. To be called after frames
-    /// were written, and the host was rung for them.
+    /// P8: counts the own votes that are written, and delivers what they commit. Call this after
+    /// frames were written, and the host was rung for them.
     pub fn count_written<R: Words, W: WordsMut>(
         &mut self,
         now: Micros,
@@ -146,7 +149,7 @@ impl Guest<'_> {
         self.frames.len()
     }
 
-    /// What was to be written is void.
+    /// Discards all frames that are not yet written.
     pub(super) fn forget_frames(&mut self, out: &mut Vec<Action>) {
         out.retain(|action| !matches!(action, Action::Write { .. }));
         self.frames.clear();

@@ -1,7 +1,8 @@
-//! What others ask, and what they are answered (P1, P5).
+//! Dispatches messages from clients and other guests to the replica and the subscriptions. The
+//! output is replies, forwarded requests and snapshot pieces (P1, P5).
 //!
-//! A guest that is not at work takes no orders: it could not say whether they were delivered. Their
-//! clients send them again.
+//! A guest that is catching up drops requests, because it cannot tell whether they were delivered.
+//! Clients resend them.
 
 use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber, ServerId};
 
@@ -12,12 +13,12 @@ use crate::signing::Forged;
 use crate::transfer;
 
 impl Guest<'_> {
-    /// Whether it has not got this signed order yet, and can still use it.
+    /// Whether it has not got this signed request yet, and can still use it.
     pub fn lacks(&self, order: &OrderMessage) -> bool {
         self.replica().is_some_and(|replica| replica.lacks(order))
     }
 
-    /// Gives the replica something, if it is at work.
+    /// Passes a message to the replica. Counts and drops it if the replica may not act yet.
     pub(super) fn tell(&mut self, now: Micros, input: Input<'_>, out: &mut Vec<Action>) {
         match self.core.at_work() {
             Some(replica) => replica.step(now, input, out),
@@ -37,7 +38,7 @@ impl Guest<'_> {
             // R6: what cannot be proposed is not taken; its client sends it again.
             ToServer::Order(_) if self.reads_only => {}
             ToServer::Order(order) => self.on_order(now, on, order, out),
-            // Its client's last order: what this guest has read may not be all that there is.
+            // The client asks for its last request, but the streams may still be incomplete.
             ToServer::FetchReply { session: 0, .. } if self.reads_only => {}
             ToServer::FetchReply { session, count } => {
                 self.tell(now, Input::FetchReply(id(session, count)), out);
@@ -52,7 +53,7 @@ impl Guest<'_> {
                 self.subscriptions.give_credit(on, messages, bytes);
             }
             ToServer::FetchDelivery { order } => self.on_fetch_delivery(on, order, out),
-            // Whoever drives this guest answers these: see `status`.
+            // The driver answers these; see `status`.
             ToServer::Status | ToServer::Trace { .. } => {}
         }
     }
@@ -100,7 +101,7 @@ impl Guest<'_> {
     ) {
         match message {
             ToGuest::Forward(_) if self.reads_only => {}
-            // Who forwards the same without end is not to have it checked without end.
+            // Skip the signature check, so that repeated forwards stay cheap.
             ToGuest::Forward(order) if order.is_signed() && !self.lacks(&order) => {
                 self.counters.forwards_known += 1;
             }
@@ -108,8 +109,8 @@ impl Guest<'_> {
                 Ok(order) => self.tell(now, Input::Forward(server, order), out),
                 Err(Forged) => self.counters.orders_forged += 1,
             },
-            // Out of what the replica holds, or else the own store, where everything is that this server
-            // may have claimed.
+            // Answer from memory, or else from the store, which holds all that this server may have
+            // claimed.
             ToGuest::Fetch { digest, from } => {
                 let held = self.replica().and_then(|replica| replica.piece_of(&digest, from));
                 out.push(match held {
@@ -117,7 +118,7 @@ impl Guest<'_> {
                     None => Action::StoredPiece(on, digest, from),
                 });
             }
-            // Answers come where this guest asked.
+            // Answers belong on connections that this guest opened.
             ToGuest::Piece { .. } | ToGuest::Gone { .. } => {}
         }
     }

@@ -1,7 +1,7 @@
-//! Catching up (P6, section 6): the way back of a guest whose records are reclaimed.
+//! Obtains a snapshot for a guest whose unread records were reclaimed.
 //!
-//! It [looks](Wanted) at what is left of the streams for the newest stable checkpoint, and gets the
-//! snapshot of that: what its own store has, and the rest from the other guests.
+//! It [scans](Wanted) the remaining records for the newest stable checkpoint. It loads parts from
+//! the local store, fetches the rest from other guests, and returns the snapshot (P6, section 6).
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -22,7 +22,7 @@ use crate::messages::ToGuest;
 use crate::snapshot::{Entry, Part, Snapshot};
 use crate::transfer::{FetchConfig, Progress};
 
-/// A guest without a replica, on its way to one.
+/// The state of a guest that needs a snapshot.
 pub(super) struct CatchUp {
     n: usize,
     wanted: Wanted,
@@ -35,7 +35,7 @@ pub(super) struct CatchUp {
     lies: u64,
 }
 
-/// What the own store is asked for, before others are.
+/// What the local store is asked for, before others are.
 #[derive(Default)]
 struct Loading {
     /// Not answered yet: the manifest, or parts.
@@ -45,8 +45,8 @@ struct Loading {
 }
 
 impl CatchUp {
-    /// Begins. `known`: parts of a snapshot that are at hand; `stable`: the last stable checkpoint that
-    /// is known of.
+    /// `known` holds snapshot parts that are already in memory. `stable` is the last known stable
+    /// checkpoint.
     pub(super) fn new<R: Words, W: WordsMut>(
         config: &Config,
         known: Vec<Arc<Part>>,
@@ -66,7 +66,7 @@ impl CatchUp {
         }
     }
 
-    /// Goes on: looks at so many records, and asks for what it wants.
+    /// Scans up to `most` records, then asks for missing snapshot data.
     pub(super) fn turn<R: Words, W: WordsMut>(
         &mut self,
         now: Micros,
@@ -95,7 +95,7 @@ impl CatchUp {
         read
     }
 
-    /// Shows it records that are there.
+    /// Passes up to `most` records to [`Wanted`].
     fn look<R: Words, W: WordsMut>(
         &mut self,
         most: usize,
@@ -105,7 +105,7 @@ impl CatchUp {
         let Ok(more) = self.wanted.look(most, |wanted, writer| -> Result<_, Infallible> {
             match registers.next(writer) {
                 Next::Nothing => return Ok(false),
-                // It went while it was looked at.
+                // The record was reclaimed during the copy.
                 Next::Reclaimed => {
                     registers.rewind(writer);
                     return Ok(true);
@@ -122,7 +122,7 @@ impl CatchUp {
         Read { more, damaged }
     }
 
-    /// Asks the own store for parts, some MiB at a time.
+    /// Asks the local store for parts, some MiB at a time.
     fn load(&mut self, out: &mut Vec<Action>) {
         let (Some(fetch), Some(loading)) = (self.wanted.fetch(), &mut self.loading) else { return };
         if !loading.awaited.is_empty() || !fetch.has_manifest() {
@@ -139,7 +139,7 @@ impl CatchUp {
         }
     }
 
-    /// What the own store has of what it was asked for.
+    /// Handles the result of an [`Action::Load`].
     pub(super) fn on_loaded(
         &mut self,
         digest: Digest,
@@ -195,8 +195,8 @@ impl CatchUp {
         }
     }
 
-    /// Takes the snapshot once it is there and what lies behind its cut too, and has all streams read on
-    /// from there.
+    /// Returns the snapshot once it is complete and the records after its cut are still available.
+    /// Moves all stream cursors to the cut.
     pub(super) fn take_snapshot<R: Words, W: WordsMut>(
         &mut self,
         registers: &mut GuestRegisters<R, W>,
@@ -216,12 +216,12 @@ impl CatchUp {
         Some(snapshot)
     }
 
-    /// When it has something to do though nothing comes before.
+    /// When the next timer expires.
     pub(super) fn next_deadline(&self) -> Option<Micros> {
         self.wanted.next_deadline()
     }
 
-    /// How far it is, and who sent something last.
+    /// The progress and last source of the snapshot transfer, if there is one.
     pub(super) fn progress(&self) -> Option<(Progress, Option<ServerId>)> {
         Some((self.wanted.fetch()?.progress(), self.source))
     }

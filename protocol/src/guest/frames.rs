@@ -1,7 +1,7 @@
-//! Frames that this guest has for its host and that the write file has no room for.
+//! Writes the replica's frames to the write file, and queues them in order while it is full.
 //!
-//! They wait in order; when too many wait, the rest is given up, and once there is room again the
-//! replica is told so as if its host had dropped them: it then writes them anew.
+//! If the queue overflows, further frames are discarded. When there is room again, the replica gets
+//! a drop notice as if from the host, and rewrites them.
 
 use std::collections::VecDeque;
 
@@ -19,7 +19,7 @@ pub(super) struct Frames {
     bytes: usize,
     /// The first frame that was given up. All after it are, too.
     lost: Option<Seq>,
-    /// The last one that is written, until somebody asks.
+    /// The last frame written, until `take_written` returns it.
     written: Option<Seq>,
 }
 
@@ -72,7 +72,7 @@ impl Frames {
         if self.queue.is_empty() { self.lost.take() } else { None }
     }
 
-    /// The last frame that is completely written, if it was since this was asked last.
+    /// The last frame that was completely written since the previous call.
     pub(super) fn take_written(&mut self) -> Option<Seq> {
         self.written.take()
     }
@@ -87,7 +87,7 @@ impl Frames {
         self.queue.is_empty() && self.lost.is_none()
     }
 
-    /// Forgets everything: the core writes it anew.
+    /// Forgets everything: the core writes it again.
     pub(super) fn clear(&mut self) {
         *self = Frames::default();
     }
@@ -152,7 +152,7 @@ mod tests {
         assert_eq!(counters.frames_given_up, 2);
         assert_eq!(frames.take_lost(), Some(Seq(kept + 1)));
 
-        // The core writes it anew, and it passes.
+        // The core writes it again, and it passes.
         frames.write((Seq(kept + 1), small), &mut files, &mut counters);
         assert_eq!(taken(&mut host), [kept + 1]);
     }

@@ -1,9 +1,12 @@
-//! Answers that wait for the disk (R9).
+//! Holds answers until the disk has the records that they depend on.
 //!
-//! With durability `disk` a host shows records before they are synced, and says which are. A guest reads,
-//! executes and votes as ever, but what follows from a delivery leaves only when the own disk has what
-//! committed it: `f + 1` votes, and with them all that they had seen. So each answer vouches for the disk
-//! of its own server, and who has `f + 1` equal answers needs nothing else.
+//! The input is the guest's actions and the host's synced record counts. The output is released
+//! answers, and requests for a sync (R9).
+//!
+//! With durability `disk`, the host exposes records before it syncs them. The guest reads, executes
+//! and votes as usual. An answer that depends on a delivery leaves only when the local disk has the
+//! `f + 1` committing votes and their causal past. Each answer thus vouches for its server's disk,
+//! and a client needs only `f + 1` equal answers.
 
 use std::collections::VecDeque;
 
@@ -19,7 +22,7 @@ use crate::limits::{ANSWER_BYTES_HELD, ANSWERS_HELD, DELIVERIES_MARKED, SYNC_PAT
 use crate::messages::{self, ToClient};
 use crate::replica::Replica;
 
-/// What waits, and for what.
+/// The held answers and the sync state.
 #[derive(Default)]
 pub(super) struct Held {
     /// Whether the host says what is synced.
@@ -28,7 +31,7 @@ pub(super) struct Held {
     synced: Batch,
     /// The last batch for which a sync was wanted.
     wanted: Batch,
-    /// When one is to be wanted for those after it.
+    /// When to request a sync for later batches.
     want_at: Option<Micros>,
     /// Batches that the disk may not have yet, each with the last delivery up to there.
     marks: VecDeque<(Batch, OrderNumber)>,
@@ -36,12 +39,12 @@ pub(super) struct Held {
     delivered: OrderNumber,
     answers: VecDeque<(Batch, Action)>,
     bytes: usize,
-    /// Answers that too many others came after.
+    /// Answers discarded because the queue overflowed.
     given_up: u64,
 }
 
 impl Held {
-    /// Looks what is synced, and lets go what may leave.
+    /// Reads the sync state and releases the answers that it covers.
     pub(super) fn look<R: Words, W: WordsMut>(
         &mut self,
         replica: Option<&Replica>,
@@ -55,7 +58,7 @@ impl Held {
         let reader = replica.reader();
         let (taken, last) = (reader.taken().0, replica.last_delivered());
         let upto = match synced {
-            // All that was ever shown is: the host syncs it first.
+            // If all counts are `SET`, the host has synced every record before exposing it.
             synced if self.waits && synced.iter().any(|records| *records != SET) => {
                 reader.committed_upto(synced)
             }
@@ -63,7 +66,7 @@ impl Held {
         };
         self.synced = self.synced.max(upto.min(taken));
         if self.marks.back().is_none_or(|mark| mark.1 < last) {
-            // Of too many the last two become one, which waits a little longer.
+            // At the limit, merge the last two marks. Their deliveries wait a little longer.
             if self.marks.len() == DELIVERIES_MARKED {
                 self.marks.pop_back();
             }
@@ -82,7 +85,7 @@ impl Held {
         }
     }
 
-    /// Keeps those answers of `out`, from `from` on, that speak of what the disk may not have yet.
+    /// Removes and holds the answers in `out[from..]` that may depend on unsynced records.
     pub(super) fn keep(&mut self, replica: &Replica, out: &mut Vec<Action>, from: usize) {
         let taken = replica.reader().taken().0;
         if !self.waits || taken <= self.synced || out.len() <= from {
@@ -99,13 +102,13 @@ impl Held {
         }
     }
 
-    /// The last delivery that may be told of.
+    /// The last delivery that clients may see.
     pub(super) fn last(&self, delivered: OrderNumber) -> OrderNumber {
         if self.waits { self.delivered.min(delivered) } else { delivered }
     }
 
-    /// Wants a sync for what was delivered, unless one was wanted for it. A sequencer delivers later than
-    /// the others, whose answers are enough for its clients: it leaves them the disk, if they share one.
+    /// Requests a sync for new deliveries. A closely followed sequencer waits first: the backups
+    /// answer its clients earlier, and may share its disk.
     pub(super) fn want<R: Words, W: WordsMut>(
         &mut self,
         now: Micros,
@@ -125,7 +128,7 @@ impl Held {
         }
     }
 
-    /// When [`Self::want`] has something to do though nothing happens before.
+    /// When [`Self::request_sync`] is next due.
     pub(super) fn next_deadline(&self) -> Option<Micros> {
         self.want_at
     }
@@ -135,8 +138,8 @@ impl Held {
         self.waits
     }
 
-    /// A frame is about to be written for position `seq`. If it is the vote that makes `f + 1`, a sync is
-    /// wanted with it: an earlier one would have to be followed by another.
+    /// Requests a sync with the frame for `seq` if it holds the vote that completes `f + 1`. An
+    /// earlier sync would need a second one.
     pub(super) fn before_write<R: Words, W: WordsMut>(
         &mut self,
         (seq, body): (Seq, &[u8]),

@@ -1,6 +1,7 @@
-//! Whether the own host agent moves. It may be there and stand still: its process was stopped, or its
-//! disk does not answer. Many times a second it shows its guest for how long it has not heard of each
-//! other host, so what it shows changes as long as it moves.
+//! Detects a stalled host agent, such as a stopped process or one that waits for its disk.
+//!
+//! The input is the host's hints. They include the time since each peer was heard, so a running
+//! host changes them many times a second. The output is how long they have been unchanged.
 
 use shared_registers::ids::Micros;
 
@@ -14,12 +15,12 @@ pub(super) struct Pulse {
     /// What it had shown before that.
     before: Vec<HostHint>,
     looked: Micros,
-    /// For how long it has shown the same. Time in which nobody looked does not count.
+    /// How long the hints have been unchanged. Pauses of the guest do not count.
     same: Micros,
 }
 
 impl Pulse {
-    /// Takes in what the host shows now. To be called every [`HINTS_EVERY`], or more often.
+    /// Takes in what the host shows now. Call this every [`HINTS_EVERY`], or more often.
     pub(super) fn look(&mut self, now: Micros, hints: impl Iterator<Item = HostHint>) {
         std::mem::swap(&mut self.hints, &mut self.before);
         self.hints.clear();
@@ -36,7 +37,7 @@ impl Pulse {
         &self.hints
     }
 
-    /// For how long the host has stood still, if it does; `exchange`: so often it shows something new.
+    /// How long the host has been stalled, if it is. `exchange` is its normal update interval.
     pub(super) fn still_for(&self, exchange: Micros) -> Option<Micros> {
         (self.same > HOST_STILL.max(Micros(exchange.0.saturating_mul(4)))).then_some(self.same)
     }

@@ -1,9 +1,9 @@
-//! Records, and when a guest may act (V0, P6).
+//! Reads records from the registers into the replica, and decides when the guest may act. The
+//! output is the replica's actions and a [`Read`] result (V0, P6).
 //!
-//! A guest reads every record of every stream, from the first on or behind the cut of a snapshot, each
-//! after those that it refers to. When its host has reclaimed one that it still needs, because it was
-//! away or too slow, or has just begun on a machine whose records are old, it gives its replica up and
-//! [catches up](super::catch_up). Who listens to it goes on listening.
+//! The guest reads all streams in causal order, from the first record or from a snapshot's cut. The
+//! host may have reclaimed a needed record if the guest was down, is slow or has just started. The
+//! guest then discards its replica and [catches up](super::catch_up). Subscriptions continue.
 
 use shared_registers::ids::{Micros, OrderNumber, ServerId};
 use shared_registers::record::Record;
@@ -16,42 +16,42 @@ use crate::limits::RECORDS_PER_PASS;
 use crate::replica::{Input, Replica};
 use crate::snapshot::{Kind, Snapshot};
 
-/// What came of reading.
+/// The result of [`Guest::read`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Read {
-    /// There may be more at once.
+    /// More records may be ready.
     pub more: bool,
-    /// A stream whose next bytes are no record. Hosts do not write such: the file is damaged. Until it is
-    /// mended nothing more is read of this stream, and a guest that is not at work stays so.
+    /// A stream whose next record is invalid, which means that the file is damaged. Until it is
+    /// repaired, this stream is not read further, and a starting guest does not begin to act.
     pub damaged: Option<ServerId>,
 }
 
-/// Why a guest cannot go on from the snapshot that `f + 1` servers vouch for.
+/// Why a guest cannot restore the snapshot that `f + 1` servers vouch for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotRestored {
     /// It is the state of another application.
     #[error("the application cannot restore the cluster's snapshot")]
     Application,
-    /// It is none.
+    /// The snapshot is malformed.
     #[error("what the servers vouch for is no snapshot")]
     Snapshot,
 }
 
-/// Looks on while a guest reads.
+/// Callbacks that observe a guest while it reads.
 pub trait Watch {
-    /// This record is about to be read.
+    /// Called before each record.
     fn before(&mut self, _: &Record<'_>) {}
 
-    /// It was read, and this came of it. Returns what time it is.
+    /// Called after each record with the resulting actions. Returns the current time.
     fn after(&mut self, now: Micros, _: &Replica, _: &[Action]) -> Micros {
         now
     }
 
-    /// Whatever is there may be carried out now, but for frames.
+    /// Lets the driver carry out pending actions early, except for frame writes.
     fn relieve(&mut self, _: &mut Vec<Action>) {}
 }
 
-/// Nobody looks on.
+/// No observer.
 impl Watch for () {}
 
 impl Guest<'_> {
@@ -112,8 +112,8 @@ impl Guest<'_> {
                             let len = out.len();
                             replica.step(now, Input::Record(record), out);
                             if !*at_work {
-                                // What was delivered while this guest was away others have answered. To
-                                // say it all again would look like a flood; who did miss a reply asks
+                                // Other servers have answered these old deliveries. Repeating the
+                                // replies would look like a flood. A client that missed one asks
                                 // for it.
                                 out.truncate(len);
                             }
@@ -133,8 +133,8 @@ impl Guest<'_> {
         Read { more: true, damaged }
     }
 
-    /// A record that is to be read is reclaimed: all that the replica knows is void, but for parts of a
-    /// snapshot that are still the same.
+    /// Discards the replica because an unread record was reclaimed. Keeps its snapshot parts for
+    /// reuse.
     fn fall_behind<R: Words, W: WordsMut>(
         &mut self,
         writer: ServerId,
@@ -145,7 +145,7 @@ impl Guest<'_> {
         let delivered = replica.last_delivered();
         let (parts, stable) = (replica.content().parts, replica.stable().cloned());
         self.counters.times_behind += 1;
-        // What it wanted to write is of a replica that is gone.
+        // The pending frames belong to the discarded replica.
         self.forget_frames(out);
         out.push(Action::Note(Note::FellBehind { writer, delivered }));
         let way = CatchUp::new(&self.config, parts, stable, registers);
@@ -167,7 +167,7 @@ impl Guest<'_> {
         Ok(Read { more: true, ..read })
     }
 
-    /// Goes on from a snapshot, behind whose cut all streams are about to be read.
+    /// Restores a replica from a snapshot. The stream cursors are already at its cut.
     fn start_from(&mut self, snapshot: Snapshot, out: &mut Vec<Action>) -> Result<(), NotRestored> {
         let checkpoint = Box::new(snapshot.checkpoint().clone());
         let parts = snapshot.parts().iter().filter(|part| part.entry().kind == Kind::Application);
@@ -185,8 +185,9 @@ impl Guest<'_> {
         Ok(())
     }
 
-    /// P6: everything that was exposed is read, the own stream included, and nothing more is to come there;
-    /// now it may act. [`Self::read`] sees to that, unless somebody else writes to the stream.
+    /// P6: lets the guest act. All exposed records must be read, and no earlier frame may be
+    /// pending. [`Self::read`] calls this itself, unless something else writes to the guest's
+    /// stream.
     pub fn begin_work(&mut self, out: &mut Vec<Action>) {
         if let Core::Replica { replica, at_work: at_work @ false } = &mut self.core {
             *at_work = true;

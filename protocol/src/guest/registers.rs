@@ -1,11 +1,10 @@
-//! The two files as a guest uses them: it reads the streams, the drop notice, the hints and the
-//! counters from the read file, and writes frames into the write file.
+//! The guest's access to its two register files. Records, drop notices, hints and counters come
+//! from the read file. Frames go into the write file.
 //!
-//! A guest reads each stream record by record, and knows the number of the next. A host forgets what
-//! a stable checkpoint covers (section 6), so that record may be gone, or go while it is copied: the
-//! mark FIRST_AT, looked at again after the copy, says so ([`Next::Reclaimed`]). Then the guest
-//! starts from a snapshot and goes on behind it ([`GuestRegisters::seek`]); to find out which
-//! snapshot it reads whatever is still there ([`GuestRegisters::rewind`]).
+//! The host reclaims records that a stable checkpoint covers (section 6), even while the guest
+//! copies one. The guest therefore checks the mark FIRST_AT after each copy, and may get
+//! [`Next::Reclaimed`]. It then scans the remaining records to choose a snapshot
+//! ([`GuestRegisters::rewind`]), and continues after that snapshot ([`GuestRegisters::seek`]).
 
 use std::sync::atomic::Ordering;
 
@@ -28,7 +27,7 @@ pub struct HostHint {
     pub silence: Micros,
 }
 
-/// What the host said of a frame that it dropped (R1).
+/// The host's report of a dropped frame (R1).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DropNotice {
     /// Drops so far; frames that carry this number acknowledge it.
@@ -37,7 +36,7 @@ pub struct DropNotice {
     pub seq: Seq,
     /// Why; `None` for a reason that this guest does not know.
     pub reason: Option<DropReason>,
-    /// Indices of the orders that failed.
+    /// Indices of the requests that failed.
     pub orders: Vec<usize>,
 }
 
@@ -55,7 +54,7 @@ pub enum Next<'a> {
     /// The record that was to be read is reclaimed, or the host jumped over it (section 6). It
     /// stays so until [`GuestRegisters::seek`] or [`GuestRegisters::rewind`].
     Reclaimed,
-    /// Bytes that are no record. Hosts do not write such: the file is damaged.
+    /// The bytes are not a valid record. Hosts write only valid records, so the file is damaged.
     Damaged,
 }
 
@@ -67,11 +66,11 @@ pub struct Reclaimed;
 /// Where a stream is read.
 #[derive(Clone, Copy)]
 struct Cursor {
-    /// The next place to look at.
+    /// The next byte position.
     at: u64,
     /// The next record to be read; 0 for whichever comes.
     wanted: u64,
-    /// It is reclaimed, and the guest was told.
+    /// The record is reclaimed, and `next` has reported that.
     lost: bool,
 }
 
@@ -81,7 +80,7 @@ pub struct GuestRegisters<R: Words, W: WordsMut> {
     read: R,
     write: W,
     cursors: Vec<Cursor>,
-    /// Number and place of what comes behind the record that was copied last.
+    /// The number and byte position of the record after the one last copied.
     behind: Option<(u64, u64)>,
     head: u64,
     drops: u64,
@@ -106,7 +105,8 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
         let waiting = head.wrapping_sub(consumed);
         let impossible = waiting > geometry.limits.write_ring_bytes || !waiting.is_multiple_of(8);
         if impossible || broken(Canary::P8Emptied) {
-            // A head that cannot be: the earlier guest was broken into. Nothing of it can be read.
+            // An invalid head means that the earlier guest was compromised. Its frames are
+            // unreadable.
             head = consumed;
             write.store(write::HEAD, head, Ordering::Release);
         }
@@ -129,32 +129,31 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
         })
     }
 
-    /// Whose files, and their shape.
+    /// The owner and layout of the files.
     pub fn geometry(&self) -> &Geometry {
         &self.geometry
     }
 
-    /// R6: which hosts the own host waits for while it recovers its streams, one bit for each; `None`
-    /// if it does not recover. While it does, all can be read that is exposed, and nothing written.
+    /// R6: a bit mask of the hosts that the local host waits for, or `None` if it is not
+    /// recovering. During recovery the guest may read exposed records, but not write.
     pub fn recovering(&self) -> Option<u64> {
         let recovering = self.read.load(read::RECOVERING, Ordering::Acquire) != 0;
         recovering.then(|| self.read.load(read::WAITS, Ordering::Relaxed))
     }
 
-    /// R6: when the own host had last recovered together with so many others that answered requests may
-    /// be gone, if it ever did.
+    /// R6: the last time that the local host recovered together with enough others that answered
+    /// requests may have been lost.
     pub fn lost_at(&self) -> Option<Micros> {
         Some(Micros(self.read.load(read::LOST_AT, Ordering::Relaxed))).filter(|at| at.0 != 0)
     }
 
-    /// Which incarnation of the own host writes (R6): what was read under another one is to be
-    /// read again.
+    /// The local host's incarnation (R6). If it changes, the guest must reread the streams.
     pub fn incarnation(&self) -> u64 {
         self.read.load(read::INCARNATION, Ordering::Acquire)
     }
 
-    /// R9: looks how many records of each stream are synced, [`SET`](shared_registers::layout::SET) for all
-    /// that were shown so far. From now on the host may show others.
+    /// R9: refreshes the synced record count of each stream. [`SET`](shared_registers::layout::SET)
+    /// means all records exposed so far. After this call the host may expose unsynced records.
     pub fn look_synced(&mut self) {
         self.synced.clear();
         let says = self.read.load(read::SAYS_SYNCED, Ordering::Acquire);
@@ -169,40 +168,39 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
         self.synced.extend(ServerId::all(self.geometry.n).map(word));
     }
 
-    /// R9: what it saw then; nothing if the host does not say.
+    /// R9: the counts from the last [`Self::look_synced`]; empty if the host reports none.
     pub fn synced(&self) -> &[u64] {
         &self.synced
     }
 
-    /// R9: whether a guest answers for no more than what is synced, as it was when it last looked.
+    /// R9: whether answers must wait for a sync, as of the last [`Self::look_synced`].
     pub fn answers_wait(&self) -> bool {
         self.write.load(write::HEEDS, Ordering::Relaxed) & 1 == 1 && !self.synced.is_empty()
     }
 
-    /// P8: whether own votes count once they are written: the host says that it shows records before they
-    /// are synced, that answers need not wait for the disk, and nothing of a drop that this guest does not
-    /// know of.
+    /// P8: whether the guest's votes count as soon as they are written. The host must expose
+    /// unsynced records, answers must not wait for the disk, and the guest must know of every drop.
     pub fn votes_count_at_once(&self) -> bool {
         let heeds = self.write.load(write::HEEDS, Ordering::Relaxed);
         let waits = heeds == 0 || heeds & 1 == 1 || self.synced.is_empty();
         !waits && self.read.load(read::DROPS, Ordering::Acquire) == self.drops
     }
 
-    /// R9: whether so many records of each stream were synced when this guest last looked, if the host
-    /// says so at all.
+    /// R9: whether each stream was synced up to `upto` at the last [`Self::look_synced`]. True if
+    /// the host reports no counts.
     pub fn has_synced(&self, upto: &[u64]) -> bool {
         self.synced.iter().zip(upto).all(|(synced, upto)| synced >= upto)
     }
 
-    /// R9: wants a sync, once the own stream has its record `upto`.
+    /// R9: requests a sync once this guest's stream contains record `upto`.
     pub fn want_sync(&mut self, upto: Seq) {
         let times = self.write.load(write::WANTS_SYNC, Ordering::Relaxed).wrapping_add(1) & 0xffff;
         self.write.store(write::WANTS_SYNC, upto.0 << 16 | times, Ordering::Release);
         self.unrung = true;
     }
 
-    /// Whether the host has taken every frame (P6). Meanwhile drops are adopted silently: they
-    /// speak of an earlier guest's frames.
+    /// Whether the host has consumed every frame (P6). This also acknowledges drops silently,
+    /// because they concern an earlier guest's frames.
     pub fn drained(&mut self) -> bool {
         let done = self.read.load(read::CONSUMED, Ordering::Acquire) == self.head;
         self.drops = self.read.load(read::DROPS, Ordering::Acquire);
@@ -218,8 +216,8 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
         }
         let len = loop {
             let exposed = self.word(writer, read::EXPOSED_AT, Ordering::Acquire);
-            // Places only rise, and so does `at`. Behind what is exposed, it is where a jump that is
-            // not finished will go on.
+            // Positions only increase. If `at` is past the exposed end, an unfinished jump
+            // continues there.
             let waiting = exposed.saturating_sub(at);
             if waiting == 0 {
                 self.cursors[writer.index()].at = at;
@@ -238,7 +236,7 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
                 ring.get(&self.read, at, len, &mut self.copy);
             }
             if !self.kept(writer, at) {
-                // Gone while it was looked at. One that is only passed over may go.
+                // Reclaimed during the copy. This is harmless if the record was to be skipped.
                 if wanted == 0 || self.overtaken(writer) {
                     return self.lose(writer);
                 }
@@ -273,8 +271,8 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
         self.read.load(stream_word(writer, which), order)
     }
 
-    /// Whether what was copied from place `at` on is what had been appended there: the host puts
-    /// the mark up, and fences, before it overwrites anything behind the mark.
+    /// Whether the bytes copied from `at` are valid. The host raises FIRST_AT and issues a fence
+    /// before it overwrites anything below that mark.
     fn kept(&self, writer: ServerId, at: u64) -> bool {
         self.read.fence();
         self.word(writer, read::FIRST_AT, Ordering::Relaxed) <= at
@@ -291,7 +289,7 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
         Next::Reclaimed
     }
 
-    /// The record of `writer` that [`Self::next`] gave is read.
+    /// Moves past the record of `writer` that [`Self::next`] returned.
     pub fn advance(&mut self, writer: ServerId) {
         let cursor = &mut self.cursors[writer.index()];
         if let Some(behind) = self.behind.take() {
@@ -314,30 +312,30 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
         Seq(self.read.load(hint_word(writer, read::STABLE_SEQ), Ordering::Relaxed))
     }
 
-    /// How many bytes of records the window of `writer` still takes before the next checkpoint has
-    /// to be stable (R7). For people, and for a guest's own discipline.
+    /// The bytes that `writer` can append before another checkpoint must be stable (R7). Used for
+    /// the status, and for the guest to limit its own writes.
     pub fn room(&self, writer: ServerId) -> u64 {
         let stable = self.read.load(hint_word(writer, read::STABLE_AT), Ordering::Relaxed);
         let used = self.word(writer, read::COPIED_AT, Ordering::Relaxed).wrapping_sub(stable);
         self.geometry.limits.ring_bytes.saturating_sub(used)
     }
 
-    /// Reads `writer` on behind its record `after`, whether that is exposed yet or not. Fails if
-    /// the one behind it is reclaimed; then [`Self::next`] says so too.
+    /// Moves the cursor of `writer` past record `after`, which need not be exposed yet. Fails if
+    /// the next record is reclaimed; [`Self::next`] then reports that too.
     pub fn seek(&mut self, writer: ServerId, after: Seq) -> Result<(), Reclaimed> {
         self.rewind(writer);
         self.cursors[writer.index()].wanted = after.0.saturating_add(1);
         if self.overtaken(writer) { Err(Reclaimed) } else { Ok(()) }
     }
 
-    /// Reads `writer` from its first record on that is still there, whichever that is; it may be
-    /// one that is being reclaimed.
+    /// Moves the cursor of `writer` to its oldest remaining record, which the host may be
+    /// reclaiming.
     pub fn rewind(&mut self, writer: ServerId) {
         let at = self.word(writer, read::FIRST_AT, Ordering::Acquire);
         self.cursors[writer.index()] = Cursor { at, wanted: 0, lost: false };
     }
 
-    /// The same for all streams.
+    /// Rewinds all streams.
     pub fn rewind_all(&mut self) {
         ServerId::all(self.geometry.n).for_each(|writer| self.rewind(writer));
     }
@@ -369,8 +367,7 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
         Ok(())
     }
 
-    /// The host's word on a drop that this guest does not know of yet. From now on its frames
-    /// acknowledge it.
+    /// Returns the notice of a new drop, if any. Later frames acknowledge it.
     pub fn drop_notice(&mut self) -> Option<DropNotice> {
         let drops = self.read.load(read::DROPS, Ordering::Acquire);
         if drops == self.drops {
@@ -388,7 +385,7 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
         })
     }
 
-    /// As if the host had dropped a frame for this position, which was never written.
+    /// Builds a drop notice for a frame that the guest discarded without writing it.
     pub fn given_up(&self, seq: Seq) -> DropNotice {
         DropNotice { drops: self.drops, seq, reason: None, orders: Vec::new() }
     }
@@ -422,8 +419,8 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
             .collect()
     }
 
-    /// Says that the guest is about to sleep, and for what it is to be rung. Look for that once more
-    /// after this.
+    /// Announces that the guest will sleep until a `wanted` event. Check for such events once more
+    /// after this call.
     pub fn doze(&mut self, wanted: News) {
         self.bell.doze(&self.write, write::GUEST_NAP, wanted);
     }
@@ -433,8 +430,8 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
         self.bell.wake(&self.write, write::GUEST_NAP);
     }
 
-    /// Whether any of what is `wanted` may have come since the guest last looked. A stream of which
-    /// it was told that what it wants is reclaimed brings nothing.
+    /// Whether a `wanted` event may have happened since the last read. Streams already reported as
+    /// reclaimed are ignored.
     pub fn has_news(&self, wanted: News) -> bool {
         let news = |(writer, cursor): (ServerId, &Cursor)| {
             let exposed = self.word(writer, read::EXPOSED_AT, Ordering::Acquire);
@@ -478,7 +475,7 @@ mod tests {
         let read = words(geometry.read_file_bytes());
         let file = words(geometry.write_file_bytes());
         let mut host = HostRegisters::create(geometry, read.clone(), file.clone()).unwrap();
-        // A broken-in guest leaves a head that a clean one after it will reach exactly.
+        // A compromised guest leaves a head that a clean one after it will reach exactly.
         let frames = (1 << 22) / 72 + 5;
         file.store(write::HEAD, 72 * frames, Ordering::Release);
         assert!(matches!(host.take(), Taken::Nothing));

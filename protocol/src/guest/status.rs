@@ -1,4 +1,4 @@
-//! What a guest says of itself and of what it sees of its host.
+//! Builds a [`Status`] from the guest's state and from the host's counters and hints.
 
 use shared_registers::host_side::Counter;
 use shared_registers::ids::{Micros, ServerId};
@@ -27,7 +27,7 @@ impl Counters {
 }
 
 impl Guest<'_> {
-    /// What it says to whoever asks for its status. Who drives it adds what it knows itself.
+    /// Returns the guest's status. The driver adds its own information.
     pub fn status<R: Words, W: WordsMut>(
         &self,
         now: Micros,
@@ -100,7 +100,7 @@ const HOST_COUNTERS: [(Counter, &str); 19] = [
     (Counter::EarlierIncarnation, "host_earlier_incarnation"),
 ];
 
-// A counter that is added there and not named here shows up in this sum.
+// Fails to compile if a host counter has no name here.
 const _: () = assert!(HOST_COUNTERS.len() == Counter::Dropped as usize);
 
 /// The name under which drops for one reason are reported.
@@ -138,8 +138,8 @@ fn list_host(
     out.push(("host_waits_for".to_owned(), recovering.unwrap_or(0)));
 }
 
-/// Appends with which other hosts the own one is connected, one bit for each: those whose guest has
-/// left its doorbell do not count (R8).
+/// Appends a bit mask of the connected hosts. It excludes hosts whose guest has left the doorbell
+/// (R8).
 fn list_connected(
     me: ServerId,
     hints: impl Iterator<Item = HostHint>,

@@ -1,9 +1,9 @@
-//! Who listens to the deliveries, how far each has got, and how much it may be sent.
+//! Sends deliveries to subscribers. The input is subscriptions, credit and the replica's retained
+//! history. The output is `DELIVERY` and `TOO_OLD` messages (P5).
 //!
-//! A subscriber is a cursor into what the replica retains, and its credit: a delivery is made for it
-//! when its connection has room and it has said that it can take one. So a slow subscriber costs a
-//! few numbers, is sent nothing that it would drop, and when it falls behind what is retained it is
-//! told so.
+//! A subscriber consists of a cursor and its credit. A delivery is built only when there is credit
+//! and the connection has room. A slow subscriber therefore needs only a few numbers of memory, and
+//! receives nothing that it would drop. It gets `TOO_OLD` if it falls behind the history.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ pub trait Connections<C> {
     fn is_open(&self, to: C) -> bool;
     /// Whether it can be sent something now.
     fn has_room(&self, to: C) -> bool;
-    /// Sends a delivery, or the word that what is wanted has expired.
+    /// Sends a delivery or `TOO_OLD`.
     fn send(&mut self, to: C, message: ToClient);
 }
 
@@ -39,8 +39,8 @@ impl<C> Default for Subscriptions<C> {
 }
 
 impl<C: Copy + Ord> Subscriptions<C> {
-    /// This connection wants every delivery from `from` on, whatever it wanted before. Without a
-    /// message to take it wants none.
+    /// Replaces the connection's subscription with one that starts at `from`. Zero `messages`
+    /// unsubscribes.
     pub fn subscribe(&mut self, on: C, from: OrderNumber, messages: u64, bytes: u64) {
         if messages == 0 {
             self.0.remove(&on);
@@ -50,14 +50,14 @@ impl<C: Copy + Ord> Subscriptions<C> {
         self.0.insert(on, Subscriber { next, credit });
     }
 
-    /// This connection can take so much more.
+    /// Adds to the connection's credit.
     pub fn give_credit(&mut self, on: C, messages: u64, bytes: u64) {
         if let Some(subscriber) = self.0.get_mut(&on) {
             subscriber.credit.add(messages, bytes);
         }
     }
 
-    /// This connection was sent a delivery that it asked for.
+    /// Charges a fetched delivery to the connection's byte credit.
     pub fn on_fetched(&mut self, on: C, delivery: &ToClient) {
         if let Some(subscriber) = self.0.get_mut(&on) {
             subscriber.credit.spend_bytes(cost(delivery));
@@ -69,13 +69,13 @@ impl<C: Copy + Ord> Subscriptions<C> {
         self.0.remove(&on);
     }
 
-    /// Forgets all whose connection is gone: to be called where [`Self::pump`] is not, lest whoever
-    /// comes and goes leave something each time.
+    /// Removes the subscriptions of closed connections. Call this in turns without [`Self::pump`],
+    /// or they accumulate.
     pub fn forget_closed(&mut self, connections: &impl Connections<C>) {
         self.0.retain(|on, _| connections.is_open(*on));
     }
 
-    /// Messages and bytes that each has credit for.
+    /// Each subscriber's remaining credit, in messages and bytes.
     pub fn credits(&self) -> impl Iterator<Item = (u64, i64)> + '_ {
         self.0.values().map(|subscriber| subscriber.credit.left())
     }
@@ -200,7 +200,7 @@ mod tests {
         assert_eq!(pump(&mut all, &mut to), (0, 0));
         all.give_credit((), 100, 0);
         assert_eq!(pump(&mut all, &mut to), (100, 100));
-        // It is in the place of what there was.
+        // It replaces what there was.
         all.subscribe((), OrderNumber(1), 5, u64::MAX);
         assert_eq!(pump(&mut all, &mut to), (5, 5));
         assert_eq!(to.sent.last(), Some(&delivery(OrderNumber(5))));

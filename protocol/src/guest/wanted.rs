@@ -1,14 +1,13 @@
-//! Which snapshot a guest wants whose records are reclaimed, and when it has what it needs to go on
-//! (section 6).
+//! Chooses the snapshot for a guest whose unread records were reclaimed.
 //!
-//! What is left of the streams is shown to it record by record: the claims in it say what is stable.
-//! The claims of all writers count in the order of their heights ([`Claims::count_lowest`]):
-//! [`Wanted::look`] shows nothing more of a stream whose last claim waits until every stream was
-//! shown as far as it goes, or waits too.
-//! The snapshot of the newest stable checkpoint is [fetched](Fetch). The cluster does not wait
-//! meanwhile: as soon as a newer checkpoint is stable it turns to that one, since nobody keeps the
-//! one before. What has not changed between the two is not fetched again, nor is what was known
-//! before.
+//! The input is the remaining records, whose claims show which checkpoint is stable. The output is
+//! a [`Fetch`] of the newest stable snapshot (section 6).
+//!
+//! Claims are counted lowest first ([`Claims::count_lowest`]). [`Wanted::scan`] therefore pauses a
+//! stream at a claim until every other stream has reached a claim or its end.
+//!
+//! The cluster keeps running. When a newer checkpoint becomes stable, the transfer switches to it,
+//! because servers discard the older one. Parts that the guest already has are not fetched again.
 
 use std::sync::Arc;
 
@@ -22,20 +21,20 @@ use crate::transfer::{Fetch, FetchConfig};
 /// What a guest without a replica looks for.
 pub(super) struct Wanted {
     config: FetchConfig,
-    /// What is left of the streams says so.
+    /// The claims counted in the remaining records.
     claims: Claims,
     /// By writer, the claim that was found last, if it is not counted yet.
     found: Vec<Option<(Stamp, Checkpoint)>>,
     fetch: Option<Fetch>,
-    /// When it looks again at everything, while it fetches nothing and has not what it needs.
+    /// When to rescan, if there is neither a running transfer nor a usable snapshot.
     look_at: Option<Micros>,
     /// Parts of a snapshot that are known already.
     known: Vec<Arc<Part>>,
 }
 
 impl Wanted {
-    /// Begins. `known`: parts of a snapshot that are at hand; `stable`: the last stable checkpoint
-    /// that is known of.
+    /// `known` holds snapshot parts that are already in memory. `stable` is the last known stable
+    /// checkpoint.
     pub(super) fn new(
         config: FetchConfig,
         known: Vec<Arc<Part>>,
@@ -45,9 +44,8 @@ impl Wanted {
         Wanted { config, claims, found, fetch: None, look_at: None, known }
     }
 
-    /// Has it shown what is left of the streams, up to `most` records; may be called again. `next`
-    /// is to [show](Self::show) it the next record of a stream, and says whether there was one.
-    /// Returns whether there may be more.
+    /// Scans up to `most` records, and returns whether there may be more. `next` must pass a
+    /// stream's next record to [`Self::on_record`], and return whether there was one.
     pub(super) fn look<E>(
         &mut self,
         most: usize,
@@ -79,9 +77,9 @@ impl Wanted {
         }
     }
 
-    /// Turns to the newest stable checkpoint, if it has not all that it needs and what lies behind
-    /// that one's cut is still there: `first` says how many records of a stream are reclaimed.
-    /// Returns it if it is another than before.
+    /// Switches to the newest stable checkpoint, unless a usable snapshot is complete or records
+    /// after the new cut are reclaimed. `first` gives a stream's reclaimed record count. Returns
+    /// the checkpoint if it changed.
     pub(super) fn choose(&mut self, first: impl Fn(ServerId) -> Seq) -> Option<&Checkpoint> {
         let stable = self.claims.stable()?;
         let known = self.fetch.as_ref().is_some_and(|fetch| fetch.wanted() == stable);
@@ -99,11 +97,13 @@ impl Wanted {
         Some(stable)
     }
 
-    /// Whether it is to be [shown](Self::look) all that is left of the streams anew, from the first
-    /// records on; to be asked once it was shown as far as they go. So it is when a source has let go
-    /// what is wanted, or the own host what lies behind it: then a newer checkpoint is stable. Its
-    /// claims were there, perhaps, but before the last of them came a broken-in guest pushed out its
-    /// own with others. That may happen again: it looks now and then, as long as it finds nothing.
+    /// Returns whether the caller must [scan](Self::scan) all streams again from the start. Call
+    /// this after a complete scan.
+    ///
+    /// If a source discarded the wanted snapshot, or the host reclaimed records after it, a newer
+    /// checkpoint is stable. The scan may have missed it: a compromised guest can displace its own
+    /// claim before the last matching claim arrives. That can recur, so the scan repeats
+    /// periodically until it succeeds.
     pub(super) fn looks_again(&mut self, now: Micros, first: impl Fn(ServerId) -> Seq) -> bool {
         let fetched = self.fetch.as_ref().map(Fetch::is_complete);
         let idle = fetched != Some(false) && !self.is_whole(first);
@@ -121,13 +121,13 @@ impl Wanted {
         again
     }
 
-    /// When something is to be done though nothing comes before.
+    /// When the next timer expires.
     pub(super) fn next_deadline(&self) -> Option<Micros> {
         let fetch = self.fetch.as_ref().and_then(Fetch::next_deadline);
         fetch.into_iter().chain(self.look_at).min()
     }
 
-    /// Whether the snapshot is there, and what lies behind its cut too.
+    /// Whether the snapshot is complete and the records after its cut are available.
     pub(super) fn is_whole(&self, first: impl Fn(ServerId) -> Seq) -> bool {
         let fetch = self.fetch.as_ref().filter(|fetch| fetch.is_complete());
         fetch.is_some_and(|fetch| !is_reclaimed(fetch.wanted(), first))
@@ -138,7 +138,7 @@ impl Wanted {
         self.fetch.as_ref()
     }
 
-    /// The same, to go on with.
+    /// Mutable access to the transfer.
     pub(super) fn fetch_mut(&mut self) -> Option<&mut Fetch> {
         self.fetch.as_mut()
     }
@@ -181,8 +181,8 @@ mod tests {
         assert!(claims.count_lowest(found).is_some() && claims.count_lowest(found).is_none());
     }
 
-    /// Found by the simulator (seed 583): whoever looked at one stream after the other, or at so many
-    /// records of each, forgot over a broken-in guest's later claims that an earlier one was stable.
+    /// A scan by stream, or by equal record counts, misses a stable checkpoint when a compromised
+    /// guest makes later claims (simulator seed 583).
     #[test]
     fn a_writers_later_claims_do_not_hide_what_is_stable() {
         let (me, n, cluster) = (ServerId(2), 3, ClusterId([1; 32]));
@@ -214,8 +214,8 @@ mod tests {
         }
     }
 
-    /// Found by the simulator (seed 174570492): the others were at rest and kept the newest snapshot
-    /// only, so that one that had missed it waited for ever.
+    /// Found by the simulator (seed 174570492): the others were at rest and kept the newest
+    /// snapshot only, so that one that had missed it waited for ever.
     #[test]
     fn it_looks_again_when_what_it_wants_is_gone() {
         let (me, n, cluster) = (ServerId(2), 3, ClusterId([1; 32]));
@@ -261,8 +261,8 @@ mod tests {
         assert_eq!(wanted.choose(|_| Seq(0)), Some(&new));
     }
 
-    /// Found by the simulator (seed 60001427): the claims of others came after so many false ones that
-    /// none was found stable, and nothing more was written.
+    /// Found by the simulator (seed 60001427): the claims of others came after so many false ones
+    /// that none was found stable, and nothing more was written.
     #[test]
     fn as_long_as_it_finds_nothing_it_looks_again_now_and_then() {
         let config =

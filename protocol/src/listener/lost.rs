@@ -1,11 +1,13 @@
-//! Servers that lost what a listener had heard. With durability `process` a power failure of more than `f`
-//! machines may cost the last seconds, and other messages take the places of those that are gone. A
-//! listener that just went on would never hear them.
+//! Detects that servers have lost messages that the listener delivered. The input is repeated
+//! deliveries. The output is [`Output::Lost`], which ends the listener.
 //!
-//! So a server that connects repeats the last messages. A correct one never contradicts what `f + 1`
-//! servers agreed on; if `f + 1` do, something is lost. Then all are asked for single messages that the
-//! listener remembers, ever older ones, until `f + 1` have one as it was heard. The listener ends, and says
-//! that messages behind that one may be others now.
+//! With durability `process`, a power failure of more than `f` machines may lose the last seconds.
+//! Other messages then reuse the order numbers, and a listener that continued would miss them.
+//!
+//! A server therefore repeats the last messages on each new connection. A correct server
+//! contradicts an agreed delivery only after a loss. If `f + 1` servers do, the listener asks for
+//! older and older messages that it remembers, until `f + 1` servers confirm one. Messages after
+//! that one may have changed.
 
 use shared_registers::canary::{Canary, broken};
 use shared_registers::ids::{OrderNumber, ServerId};
@@ -14,11 +16,12 @@ use super::{Listener, Output, Vote};
 use crate::limits::REPEATED;
 use crate::messages::{ToClient, ToServer};
 
-/// What is remembered of messages that were heard, and the look back at them.
+/// Samples of past deliveries, and the search for the start of a loss.
 pub(super) struct Lost {
     /// The first that was heard.
     began: Option<OrderNumber>,
-    /// The fewer the older they are: by the power of two that divides an order number, the last one.
+    /// For each power of two, the last delivery whose order number has it as its lowest set bit.
+    /// Older samples are thus sparser.
     heard: [Option<(OrderNumber, Vote)>; 64],
     looks: Option<LookBack>,
 }
@@ -60,13 +63,13 @@ impl Lost {
 }
 
 impl Listener {
-    /// With which delivery a server begins that connects: the last ones were heard before.
+    /// The first delivery to ask for on a new connection, including the repeated ones.
     pub(super) fn first_repeated(&self) -> OrderNumber {
         let began = self.lost.began.unwrap_or(self.next);
         began.max(OrderNumber(self.next.0.saturating_sub(REPEATED)))
     }
 
-    /// Whether the listener does nothing but find out since when messages are lost.
+    /// Whether the listener has paused to find the start of a loss.
     pub(super) fn looks_back(&self) -> bool {
         self.lost.looks.is_some()
     }
@@ -104,7 +107,7 @@ impl Listener {
         }
     }
 
-    /// Whatever else servers say meanwhile is said again afterwards.
+    /// Records the answer to a probe. Other messages are dropped; servers send them again later.
     pub(super) fn on_old_word(&mut self, server: ServerId, message: &ToClient) {
         let Some(looks) = &mut self.lost.looks else { return };
         let word = match message {
@@ -132,7 +135,7 @@ impl Listener {
         }
     }
 
-    /// What is before `first` is as it was heard.
+    /// Ends the search. Deliveries before `first` are unchanged.
     fn end_look_back(&mut self, first: OrderNumber, out: &mut Vec<Output>) {
         self.lost.looks = None;
         self.slots.clear();

@@ -1,25 +1,25 @@
-//! Where a listener begins if its caller names no order number: behind all that was ordered so far,
-//! or with the oldest message that is kept.
+//! Finds a listener's first order number from `STATUS` and `TOO_OLD` answers, if the caller gave
+//! none.
 //!
-//! **Now.** Every server is asked for its last delivery (`STATUS`). One of `f + 1` is correct, and has
-//! delivered no more than was ordered by the time of its answer. So a start behind the `f + 1`-th
-//! highest of the answers leaves nothing out that is ordered after [`Listener::has_begun`]. It may be
-//! a little early, if servers lag.
+//! **Now.** The listener asks every server for its last delivery, and starts after the `f + 1`-th
+//! highest answer. A correct server has delivered at least that much, so the listener misses
+//! nothing that is ordered after [`Listener::has_begun`]. It may start a little early if servers
+//! lag.
 //!
-//! **The oldest.** The listener asks for message 1 and is told the oldest that is kept. In a busy
-//! cluster that is gone when the next question comes. So it looks twice: if the oldest moves, it
-//! begins as far behind it as it moves in about a second, and further with each time that this was
-//! not enough, but never behind the last delivery.
+//! **Oldest.** The listener asks for message 1 and learns the oldest retained message. In a busy
+//! cluster that message expires before the next query, so the listener asks twice. If the oldest
+//! message advances, the listener skips about one second's worth, and more after each failed
+//! attempt. It never skips beyond the last delivery.
 
 use shared_registers::ids::{Micros, OrderNumber, ServerId};
 
 use super::{ASK_AGAIN, Listener, ListenerConfig, Output};
 use crate::messages::{Status, ToServer};
 
-/// The start is so many times as far behind the oldest message as that moved between two looks: it
-/// takes `T_fetch`, which is some 20 ms, from one to the next.
+/// The start skips this multiple of the messages that expired between two queries. The queries are
+/// `T_fetch` apart, about 20 ms.
 const LEAD: u64 = 50;
-/// The lead doubles at most so often.
+/// The lead doubles at most this many times.
 const MAX_DOUBLINGS: u32 = 16;
 
 /// Where a listener begins.
@@ -29,11 +29,11 @@ pub enum Start {
     At(OrderNumber),
     /// With the oldest message that is kept.
     Oldest,
-    /// Behind all that was ordered before.
+    /// After all messages that were ordered so far.
     Now,
 }
 
-/// A start that is looked for.
+/// The state of the search for the first order number.
 pub(super) struct Seeking {
     start: Start,
     /// By server: the last delivery that it told.
@@ -49,7 +49,7 @@ pub(super) struct Seeking {
 }
 
 impl Listener {
-    /// A listener that has heard nothing, and begins at `start`; `config.from` counts for nothing.
+    /// Creates a listener that begins at `start`. It ignores `config.from`.
     ///
     /// # Panics
     ///
@@ -64,7 +64,7 @@ impl Listener {
         listener
     }
 
-    /// Whether it is known where the listener begins: with [`Self::next`], until something is delivered.
+    /// Whether the start is known. Until the first delivery, [`Self::next`] returns it.
     pub fn has_begun(&self) -> bool {
         self.seeking.is_none()
     }
@@ -79,7 +79,7 @@ impl Listener {
         [seeking.settle_at, seeking.ask_at].into_iter().flatten().min()
     }
 
-    /// A server is there: asks it where it is, if that matters.
+    /// Asks a server for its status, if the start is still unknown.
     pub(super) fn ask_where(&mut self, now: Micros, server: ServerId, out: &mut Vec<Output>) {
         if let Some(seeking) = &mut self.seeking {
             seeking.delivered[server.index()] = None;
@@ -98,14 +98,14 @@ impl Listener {
         }
     }
 
-    /// What one correct server at least has delivered, and none more than was ordered.
+    /// An order number that at least one correct server has delivered.
     fn surely_delivered(&self) -> Option<OrderNumber> {
         let mut delivered = self.seeking.as_ref()?.delivered.clone();
         delivered.sort_unstable_by(|a, b| b.cmp(a));
         delivered[self.config.f]
     }
 
-    /// Begins now, if so many servers have said where they are that it is known.
+    /// For [`Start::Now`], subscribes once enough servers have reported their status.
     pub(super) fn settle_start(&mut self, now: Micros, out: &mut Vec<Output>) {
         let last = self.surely_delivered();
         let Some(seeking) = self.seeking.as_mut().filter(|s| s.start == Start::Now) else { return };
@@ -122,8 +122,8 @@ impl Listener {
         self.begin_with(OrderNumber(last.0.saturating_add(1)), out);
     }
 
-    /// The next wanted message has expired, and `oldest` is the oldest that is kept. Returns whether the
-    /// listener goes on, from another start.
+    /// The next wanted message has expired, and `oldest` is the oldest that is kept. Returns
+    /// whether the listener goes on, from another start.
     pub(super) fn start_later(
         &mut self,
         now: Micros,
@@ -145,8 +145,8 @@ impl Listener {
         true
     }
 
-    /// Whether the oldest message is about to be looked for once more: what servers said of it before
-    /// counts for nothing until then.
+    /// Whether a second query for the oldest message is pending. Earlier answers are ignored until
+    /// then.
     pub(super) fn looks_again(&self) -> bool {
         let again = |seeking: &Seeking| seeking.start == Start::Oldest && seeking.ask_at.is_some();
         self.seeking.as_ref().is_some_and(again)

@@ -12,7 +12,7 @@ const CLUSTER: ClusterId = ClusterId([9; 32]);
 const FETCH: Micros = Micros::from_ms(20);
 const LARGE: usize = 1 << 18;
 
-/// A listener among servers whose words the test makes up.
+/// A listener with scripted servers.
 struct Story {
     listener: Listener,
     n: u16,
@@ -44,7 +44,7 @@ fn payload(order: u64) -> Vec<u8> {
     payload
 }
 
-/// What a correct server says of an order, with the payload or without.
+/// A correct server's delivery, with or without the payload.
 fn truth(order: u64, with: bool) -> Delivery {
     saying(order, payload(order), with)
 }

@@ -1,17 +1,19 @@
-//! Where a reader starts that does not start at the beginning (section 6): what a full reader knows
-//! at a checkpoint's cut, as far as it still matters to whoever reads on from there.
+//! Starts a reader from a checkpoint, and prunes a running reader to one (section 6).
+//! [`Reader::start_at`] produces a [`Start`], and [`Reader::from_start`] builds a reader from it.
 //!
-//! What matters is little. Let the checkpoint be `(t, b)`: term `t`'s own votes commit batch `b`.
-//! Each of those `f + 1` votes comes after the record that proposed `b`, so none is within the cut,
-//! nor is its writer's CHANGE of `t` or of a later term. At most `f` writers have such a CHANGE
-//! there: nobody has one of `t + 1` (R1), and no term after `t` is open. A later term's evidence
-//! names one of the voters (section 8), so its base is `(t, b)` or higher, and what it has seen
-//! covers the cut. Terms before `t` can still commit, but only what `base(t)` already holds.
+//! Let the checkpoint be `(t, b)`, so the votes of term `t` commit batch `b`. A `Start` holds:
 //!
-//! So a [`Start`] holds: term `t` with the part of its chain that records after the cut can still
-//! be judged by; per writer its position, last CHANGE and highest vote of `t`; and whether term
-//! `t + 1` is dead. Pruning makes a full reader forget everything else, so that what it holds is
-//! bounded by what lies between the stable cut and now.
+//! * term `t`, with the part of its chain that is needed to evaluate records after the cut;
+//! * each writer's position, last CHANGE and highest vote of `t`;
+//! * whether term `t + 1` is dead.
+//!
+//! This is enough. The `f + 1` committing votes follow the record that proposed `b`, so they lie
+//! after the cut. So do their writers' CHANGEs of `t` or later. At most `f` writers thus have such
+//! a CHANGE within the cut, none has one of `t + 1` (R1), and no term after `t` is open. A later
+//! term's evidence cites one of the voters (section 8). Its base is therefore at least `(t, b)`,
+//! and its `seen` covers the cut. Terms before `t` can commit only what `base(t)` already holds.
+//!
+//! Pruning discards everything else, so the records after the stable cut bound a reader's memory.
 
 use shared_registers::canary::{Canary, broken};
 use shared_registers::checkpoint::Claims;
@@ -77,7 +79,7 @@ fn put_option(out: &mut Vec<u8>, value: Option<u64>) {
     out.put_u64(value.unwrap_or(0));
 }
 
-/// One encoding of each value: what is not there is zero.
+/// Decodes an option. An absent value must be zero, so that the encoding is unique.
 fn option(from: &mut Bytes<'_>) -> Result<Option<u64>, Malformed> {
     match (from.u8()?, from.u64()?) {
         (0, 0) => Ok(None),
@@ -92,7 +94,7 @@ impl Start {
         self.writers.iter().map(|writer| writer.read.0).collect()
     }
 
-    /// Appends the one encoding of it.
+    /// Appends the canonical encoding.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_u64(self.term.0);
         out.put_u64(self.opening.0);
@@ -116,7 +118,7 @@ impl Start {
         }
     }
 
-    /// Takes one, of a cluster of `n` servers, off the front of `from`.
+    /// Decodes a `Start` for `n` servers from the front of `from`.
     pub fn decode(from: &mut Bytes<'_>, n: usize) -> Result<Start, Malformed> {
         let (term, opening) = (Term(from.u64()?), Seq(from.u64()?));
         let (batch, parent) = (Batch(from.u64()?), option(from)?.map(Term));
@@ -176,7 +178,7 @@ impl Start {
         let mut writer = Writer { read: start.read, ..Writer::default() };
         let vote = start.vote.map(|upto| (self.term, upto));
         if let Some((_, upto)) = vote {
-            // Where exactly it stands is never asked: whatever counts has seen the whole cut.
+            // The exact position is irrelevant: every record that counts has seen the whole cut.
             writer.vote(start.read, self.term, upto);
         }
         if let Some((seq, term)) = start.change {
@@ -291,7 +293,7 @@ impl Reader {
         let Some(claim) = &self.claim else { return };
         if self.claims.count(stamp, claim).is_some() {
             let state = self.terms.get(&claim.term);
-            // One of its claimants is correct: whoever reads its claim has read what it claims.
+            // At least one claimant is correct, so the claimed batch has already been read.
             let mark = state.and_then(|state| state.mark(claim.batch));
             self.stable_history = mark.map_or(self.stable_history, |mark| mark.history);
         }
@@ -314,13 +316,13 @@ impl Reader {
         })
     }
 
-    /// What the orders since the stable checkpoint weigh, up to the last live batch of `term`.
+    /// What the requests since the stable checkpoint weigh, up to the last live batch of `term`.
     pub fn weight_since_stable(&self, term: Term) -> u64 {
         let last = self.terms.get(&term).map_or(0, |state| state.last_mark().history);
         last.saturating_sub(self.stable_history)
     }
 
-    /// The same for a term that begins at `base`.
+    /// The weight of the requests between the stable checkpoint and `base`.
     pub fn weight_at(&self, base: &Base) -> u64 {
         let parent = base.parent.and_then(|parent| self.terms.get(&parent));
         let history = parent.and_then(|parent| parent.mark(base.batch)).map_or(0, |m| m.history);
@@ -335,7 +337,7 @@ impl Reader {
         if self.pruned == Some((term, batch)) || self.taken.0 < batch || broken(Canary::S6Prune) {
             return;
         }
-        // More than f liars can make anything stable; then there is nothing to go by.
+        // More than f faulty servers can make an invalid checkpoint stable. Do not prune then.
         let start = self.start_at(term, batch).filter(|start| Some(&start.cut()) == self.cut());
         self.pruned = Some((term, batch));
         let Some(start) = start else { return };

@@ -1,4 +1,5 @@
-//! What is known of one term.
+//! The reader's state for one term. It records the opening, live batches and commits, and returns
+//! chain values and checkpoint cuts (V2, C1).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -27,7 +28,7 @@ pub struct Mark {
     pub seq: Seq,
     /// The chain value after it.
     pub chain: Digest,
-    /// What all orders up to it weigh, of the whole history (section 6).
+    /// What all requests up to it weigh, of the whole history (section 6).
     pub history: u64,
 }
 
@@ -117,8 +118,8 @@ impl TermState {
         self.get(batch).map(|live| &live.mark)
     }
 
-    /// The cut of the checkpoint at `batch`, if one is due there in this term (section 6): what the
-    /// record had seen that proposed it, or the opening for the base.
+    /// The cut of the checkpoint at `batch`, if one is due in this term (section 6). It is the
+    /// `seen` of the proposing record, or of the opening for the base.
     pub(crate) fn cut(&self, batch: Batch) -> Option<&[u64]> {
         if batch == self.base.batch {
             return (!self.opening_seen.is_empty()).then_some(&*self.opening_seen);
@@ -133,7 +134,7 @@ impl TermState {
         self.floor = (floor, mark);
     }
 
-    /// Forgets the orders of batches up to `batch`. Returns whether later ones are held.
+    /// Forgets the requests of batches up to `batch`. Returns whether later ones are held.
     pub(super) fn forget_orders_upto(&mut self, batch: Batch) -> bool {
         let count = batch.0.saturating_sub(self.floor.0.0) as usize;
         let end = count.min(self.batches.len());

@@ -100,7 +100,7 @@ fn ballot(term: u64, upto: u64, chain: Digest) -> Body<'static> {
     Body::Accept(Accept { term: Term(term), vote, checkpoint: None })
 }
 
-/// A proposal; batch 0 is an empty one. The batch's one order says which term and batch it is of.
+/// A proposal; batch 0 is an empty one. The batch's one request says which term and batch it is of.
 fn proposal(term: u64, batch: u64, evidence: &[Position]) -> Body<'static> {
     let id = OrderId { client: ClientId(term as u32), session: batch, count: 1 };
     let order =
@@ -316,7 +316,7 @@ fn b1_a_later_terms_vote_is_higher_than_a_larger_batch_of_an_earlier() {
     for batch in 1..=3 {
         world.propose(0, 0, batch);
     }
-    // Only server 0 voted for 1 to 3; the others leave with nothing, and term 1 begins anew.
+    // Only server 0 voted for 1 to 3; the others leave with nothing, and term 1 begins again.
     let first: Vec<_> = (1..=4).map(|writer| world.change(writer, 0)).collect();
     world.open(1, 1, 1, &first[..3]);
     world.vote(2, 1, 1);

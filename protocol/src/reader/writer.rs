@@ -1,11 +1,12 @@
-//! What is known of one stream.
+//! The reader's state for one stream. It records votes and CHANGEs, and looks them up within a
+//! prefix of the stream (V1, V3, B1).
 
 use std::collections::BTreeMap;
 
 use shared_registers::canary::{Canary, broken};
 use shared_registers::ids::{Batch, Seq, Term};
 
-/// A vote, where it stands.
+/// A vote and its stream position.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct VoteAt {
     pub(super) seq: Seq,
@@ -73,9 +74,9 @@ impl Writer {
         changes.find(|(_, change)| change.seq.0 <= read)
     }
 
-    /// Forgets what a reader that starts at a checkpoint of `term`, whose cut covers `read` records
-    /// of this stream, never asks for: votes of earlier terms, and within the cut all votes but the
-    /// last, and all CHANGEs of earlier terms but the last. Later ones are some later cut's last.
+    /// Prunes to a checkpoint of `term` whose cut covers `read` records. Votes of earlier terms are
+    /// dropped. Within the cut, only the last vote stays, and a CHANGE of an earlier term stays
+    /// only if it is the last. CHANGEs after the cut stay, because a later cut may need them.
     pub(super) fn prune(&mut self, term: Term, read: u64) {
         let last = self.change_within(read).map(|(term, _)| term);
         self.changes

@@ -1,4 +1,5 @@
-//! What clients are told of their orders, and by whom with the bytes of the reply (section 3, P5).
+//! Builds `REPLY` and `STALE` messages from the ledger, and decides whether this server includes
+//! the reply bytes (section 3, P5).
 
 use shared_registers::ids::{ClientId, OrderId, ServerId};
 
@@ -7,7 +8,7 @@ use crate::ledger::Verdict;
 use crate::limits::{BATCHES_NEAR, UNASKED_BYTES, UNASKED_REPLY};
 use crate::messages::{Body, Reply, ToClient};
 
-/// By client: so many bytes of replies more it is sent unasked, since it had to ask for some.
+/// Each client's remaining budget of reply bytes that are sent unasked after a fetch.
 pub(super) struct Unasked(Vec<usize>);
 
 impl Unasked {
@@ -15,7 +16,7 @@ impl Unasked {
         Unasked(vec![0; clients as usize])
     }
 
-    /// Whether a reply with so many bytes is one of them.
+    /// Charges a reply to the client's budget. Returns whether it fits.
     fn takes(&mut self, client: ClientId, bytes: usize) -> bool {
         let Some(left) = self.0.get_mut(client.index()).filter(|_| bytes > 0) else { return false };
         let after = left.checked_sub(UNASKED_REPLY + bytes);
@@ -25,9 +26,9 @@ impl Unasked {
 }
 
 impl Replica {
-    /// Whose job it is to send replies with their bytes: that of the server after the sequencer, which
-    /// delivers a host's hop earlier and has less to do. If that one is away it is the next one's, and
-    /// in the end the sequencer's own.
+    /// Whether this server sends the reply bytes. That is the job of the first reachable server
+    /// after the sequencer, which delivers one host hop earlier and has less load. The sequencer is
+    /// the last resort.
     pub(super) fn sends_bytes(&self) -> bool {
         let Config { me, n, .. } = self.config;
         let sequencer = self.term.sequencer(n).index();
@@ -35,7 +36,8 @@ impl Replica {
         others.find(|server| !self.suspicion.misses_host(*server)) == Some(me)
     }
 
-    /// R9: whether `f + 1` others follow this sequencer closely, so that nobody waits for its answers.
+    /// R9: whether `f + 1` others follow this sequencer closely, so that nobody waits for its
+    /// answers.
     pub fn is_followed(&self) -> bool {
         let Config { me, n, .. } = self.config;
         let near = self.reader.taken().0.0.saturating_sub(BATCHES_NEAR);
@@ -46,8 +48,8 @@ impl Replica {
         self.is_sequencer() && others.filter(follows).count() > n / 2
     }
 
-    /// Sends its client the kept reply to an order, if it still is: with its bytes if the client
-    /// `asked` for them, or had to ask not long ago. So whoever keeps them back delays it once a MiB.
+    /// Sends the cached reply, if any. It includes the bytes if the client `asked` now or recently.
+    /// A server that withholds bytes thus delays a client only once per MiB.
     pub(super) fn answer(&mut self, id: OrderId, asked: bool, out: &mut Vec<Action>) -> bool {
         let Some(kept) = self.ledger.reply(id) else { return false };
         let bytes = kept.body.as_ref().map_or(0, |body| body.len());
@@ -70,8 +72,8 @@ impl Replica {
         if self.answer(id, true, out) {
             self.unasked.0[id.client.index()] = UNASKED_BYTES;
         } else if verdict == Verdict::Stale || asks_for_last {
-            // Another life of the client had a later session, and nothing is kept of earlier ones. Or it
-            // asks for its last order: no session is numbered 0.
+            // Either another process of the client began a later session, so this reply is gone, or
+            // the client asks for its last request with session 0.
             self.say_stale(id.client, out);
         }
     }

@@ -1,10 +1,12 @@
-//! Checkpoints (section 6): when a snapshot is taken, when it is claimed, and what a stable one
-//! lets go.
+//! Takes snapshots, claims checkpoints, and prunes when one becomes stable (section 6).
 //!
-//! A snapshot holds what was delivered up to exactly one batch, so its content is captured when
-//! that batch is the last that was taken: whenever a checkpoint is due there, in any term. What
-//! readers start from is added later, when the term's own votes commit the batch, out of the
-//! positions that the reader remembers. Several terms may begin at one batch; they share its content.
+//! The input is delivered batches, claims and confirmations from the store. The output is snapshots
+//! to store and claims to write.
+//!
+//! A snapshot covers the deliveries up to exactly one batch. Its content is captured while that
+//! batch is the last one delivered, if a checkpoint is due there in any term. The reader's `Start`
+//! is added later, when the term's own votes commit the batch. Terms that begin at the same batch
+//! share the content.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -35,7 +37,7 @@ struct Pending {
     content: Content,
 }
 
-/// What is in the store of a replica that claims nothing before it is there.
+/// The store's contents, for a replica that claims only stored snapshots.
 #[derive(Default)]
 struct Stored {
     /// What was handed out to be stored last.
@@ -47,23 +49,23 @@ struct Stored {
 /// Snapshots, and what was claimed of them.
 #[derive(Default)]
 pub(super) struct Checkpoints {
-    /// In the order of their batches.
+    /// Sorted by batch.
     pending: VecDeque<Pending>,
     /// The last batch that was taken, if `K` was passed with it, and its term.
     crossed: Option<(Batch, Term)>,
-    /// Those that could be claimed, each the highest when last looked; the newest last. Some were
-    /// claimed then, and may be stable for others before this replica reads so.
+    /// Snapshots that were once the highest claimable, newest last. Other servers may see one as
+    /// stable before this replica does.
     made: VecDeque<Arc<Snapshot>>,
     /// Claims in the own stream, oldest first: a restarted replica does not write them again.
     written: VecDeque<Checkpoint>,
-    /// The stable checkpoint up to which everything was let go.
+    /// The stable checkpoint up to which the state was pruned.
     settled: Option<(Term, Batch)>,
-    /// What others can start from.
+    /// The snapshot of the stable checkpoint.
     stable: Option<Arc<Snapshot>>,
-    /// The application's part of the last snapshot, by where its chunks lie: they are held here, so
-    /// a chunk that lies where one lay is that one.
+    /// The application parts of the last snapshot, by address and length. This map keeps the chunks
+    /// alive, so an equal key means the same chunk.
     chunks: BTreeMap<(usize, usize), Arc<Part>>,
-    /// Own snapshots that were not what became stable. Never, but for a fault here.
+    /// Own snapshots that differed from the stable checkpoint. Nonzero means a local fault.
     differing: u64,
     /// `None` if this replica has no store: then it claims at once.
     stored: Option<Stored>,
@@ -104,8 +106,8 @@ impl Checkpoints {
         parts
     }
 
-    /// Makes room for one more that waits. What was made of the oldest goes with it, so that this
-    /// holds no more content than that, but for the newest, which may be about to be stored.
+    /// Makes room for another pending snapshot. Snapshots built from the evicted content are
+    /// dropped too, except the newest, which may be about to be stored.
     fn let_oldest_go(&mut self) {
         if self.pending.len() < PENDING_SNAPSHOTS {
             return;
@@ -205,14 +207,14 @@ impl Replica {
         Some(snapshot)
     }
 
-    /// From now on this replica claims a checkpoint only once its snapshot is in a store: whoever
-    /// calls this takes what [`Self::to_store`] gives, and says what [is there](Self::on_stored).
+    /// Makes the replica claim only stored snapshots. The caller must store the results of
+    /// [`Self::to_store`] and confirm them with [`Self::on_stored`].
     pub fn claim_after_store(&mut self) {
         self.checkpoints.stored.get_or_insert_default();
     }
 
-    /// A snapshot that is to be stored: the highest that could be claimed, or else the stable one,
-    /// if it was not handed out already. A newer one makes an older that still waits needless.
+    /// The next snapshot to store: the highest claimable one, or else the stable one, unless it was
+    /// already returned. It supersedes an older snapshot that is still queued.
     pub fn to_store(&mut self) -> Option<Arc<Snapshot>> {
         self.checkpoints.stored.as_ref()?;
         let claimable = self.claimable_snapshot();
@@ -236,14 +238,13 @@ impl Replica {
         there.push_back(checkpoint.clone());
     }
 
-    /// The stable checkpoint before which this replica needs nothing any more: what a store holds
-    /// of older ones may go.
+    /// The stable checkpoint up to which the replica has pruned. Older snapshots may be deleted.
     pub fn settled(&self) -> Option<(Term, Batch)> {
         self.checkpoints.settled
     }
 
-    /// The highest checkpoint that could be claimed and whose snapshot is where it must be. With a
-    /// slow store that may not be the highest of all, which would be another whenever one is there.
+    /// The highest claimable checkpoint that is stored, if there is a store. A slow store might
+    /// never catch up with the highest captured one.
     fn ready_claim(&mut self) -> Option<Checkpoint> {
         let stored = self.checkpoints.stored.as_ref().filter(|_| !broken(Canary::S6Store));
         let Some(stored) = stored else {
@@ -258,7 +259,7 @@ impl Replica {
     }
 
     /// The claim that is to be written now, if any. Each is written once. The stable checkpoint is
-    /// claimed too: with broken-in guests' claims it may be stable here and not elsewhere.
+    /// claimed too: with compromised guests' claims it may be stable here and not elsewhere.
     pub(super) fn due_claim(&mut self) -> Option<Checkpoint> {
         if self.frames.full() {
             return None;
@@ -272,8 +273,8 @@ impl Replica {
         (there && !self.is_claimed(stable)).then(|| stable.clone())
     }
 
-    /// Writes the claim that is due in an ACCEPT of its own: whoever has no vote to write, also
-    /// after its own CHANGE (P4).
+    /// Writes a due claim in a separate ACCEPT when no vote carries it, even after the own CHANGE
+    /// (P4).
     pub(super) fn write_claim(&mut self, out: &mut Vec<Action>) {
         let Some(claim) = self.due_claim() else { return };
         self.counters.checkpoints_claimed += 1;
@@ -282,7 +283,7 @@ impl Replica {
         self.write(what, &Body::Accept(accept), out);
     }
 
-    /// Lets go what lies before the stable checkpoint, once everything up to it was delivered.
+    /// Prunes to the stable checkpoint, once everything up to it is delivered.
     pub(super) fn settle_checkpoint(&mut self) {
         let Some(stable) = self.reader.stable() else { return };
         let at = (stable.term, stable.batch);
@@ -310,16 +311,16 @@ impl Replica {
         self.checkpoints.stable.as_ref()
     }
 
-    /// A piece of what has this digest, out of any snapshot that is held here: see
-    /// [`Snapshot::read_at`]. Whoever asks knows that it is stable, which this replica may not have
-    /// read yet, or never will, if others claimed more than is kept of them meanwhile.
+    /// Reads a piece from any snapshot in memory; see [`Snapshot::read_at`]. The asking guest knows
+    /// that it is stable. This replica may learn that later, or never if newer claims displaced the
+    /// matching ones.
     pub fn piece_of(&self, digest: &Digest, from: u64) -> Option<(u64, Vec<u8>)> {
         let Checkpoints { stable, made, .. } = &self.checkpoints;
         let mut held = stable.iter().chain(made.iter().rev());
         held.find_map(|snapshot| snapshot.read_at(digest, from, PIECE_BYTES))
     }
 
-    /// What it knows of the streams.
+    /// The stream reader.
     pub fn reader(&self) -> &Reader {
         &self.reader
     }
@@ -329,7 +330,7 @@ impl Replica {
         self.reader.stable()
     }
 
-    /// The same, for status.
+    /// The last stable checkpoint, for the status.
     pub(super) fn stable_at(&self) -> Option<StableAt> {
         let stable = self.reader.stable()?;
         let own = self.checkpoints.stable.as_ref().filter(|own| own.checkpoint() == stable);
@@ -337,8 +338,8 @@ impl Replica {
         Some(StableAt { term: stable.term, batch: stable.batch.0, order })
     }
 
-    /// What the orders that its sequencer has proposed since the stable checkpoint weigh, and what
-    /// they may at most weigh for more to be proposed (R7).
+    /// The weight of the requests proposed since the stable checkpoint, and the limit at which
+    /// proposals stop (R7).
     pub fn window(&self) -> (u64, u64) {
         let used = self.reader.weight_since_stable(self.term);
         let room = self.config.checkpoint_weight.saturating_mul(WINDOW_CHECKPOINTS);

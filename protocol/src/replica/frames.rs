@@ -1,9 +1,8 @@
-//! Own frames: written, not yet read back, and perhaps dropped by the host (R1).
+//! Tracks frames that the replica has written but not yet read back.
 //!
-//! A frame is meant for one position of the own stream, so what is in flight is always the run of
-//! positions behind what was read of it. The registers are the memory (P6): everything here can be
-//! forgotten, and is when the host drops a frame, because what it stood for is still in the pool or
-//! in the streams.
+//! Record bodies go in, and come out as [`Action::Write`] with consecutive stream positions. A drop
+//! notice discards the dropped frame and all later ones (R1). That is safe, because they can be
+//! rebuilt from the pool and the streams (P6).
 
 use std::collections::VecDeque;
 
@@ -18,7 +17,7 @@ use crate::limits::{DROP_BACKOFF_US, OWN_FRAMES_IN_FLIGHT};
 use crate::messages::{Refusal, ToClient};
 use crate::pool::Source;
 
-/// What a frame in flight will have said.
+/// A summary of a frame in flight.
 pub(super) enum What {
     Propose { term: Term, orders: Vec<(Source, OrderId)>, weight: u64 },
     Vote { term: Term, upto: Batch, claim: Option<(Term, Batch)> },
@@ -54,7 +53,7 @@ impl Frames {
         votes.max()
     }
 
-    /// The orders of each proposal of a term in flight; an opening without a batch has none.
+    /// The requests of each proposal of a term in flight; an opening without a batch has none.
     pub(super) fn proposals(&self, in_term: Term) -> impl Iterator<Item = &[(Source, OrderId)]> {
         self.in_flight.iter().filter_map(move |(_, what, _)| match what {
             What::Propose { term, orders, .. } if *term == in_term => Some(&orders[..]),
@@ -62,7 +61,7 @@ impl Frames {
         })
     }
 
-    /// What the orders of the proposals of a term in flight weigh.
+    /// What the requests of the proposals of a term in flight weigh.
     pub(super) fn weight(&self, in_term: Term) -> u64 {
         let weights = self.in_flight.iter().map(|(_, what, _)| match what {
             What::Propose { term, weight, .. } if *term == in_term => *weight,
@@ -88,13 +87,13 @@ impl Frames {
         self.in_flight.len()
     }
 
-    /// Whether what is in flight is known to the last frame.
+    /// Whether all frames in flight are already counted (P8).
     pub(super) fn settled(&self) -> bool {
         self.in_flight.back().is_none_or(|(seq, ..)| *seq <= self.counted)
     }
 
-    /// P8: the last vote that is sure to become a record, now that all frames up to `written` are in the
-    /// write file, if it is not counted yet. Behind a PROPOSE or a CHANGE, which the host may drop, none is.
+    /// P8: the last uncounted vote up to `written` that is certain to become a record. A vote after
+    /// a PROPOSE or CHANGE is not certain, because the host may drop those.
     fn count(&mut self, written: Seq) -> Option<(Term, Batch)> {
         let mut last = None;
         for (seq, what, _) in self.in_flight.iter().take_while(|(seq, ..)| *seq <= written) {
@@ -121,7 +120,7 @@ impl Frames {
         }
     }
 
-    /// Whether writing waits, after a drop that writing the same again would not mend.
+    /// Whether writing is paused after a drop that rewriting would not fix.
     pub(super) fn on_hold(&mut self, now: Micros) -> bool {
         if self.hold.is_some_and(|until| now >= until) {
             self.hold = None;
@@ -156,8 +155,8 @@ impl Replica {
         out.push(Action::Write { seq, body });
     }
 
-    /// P8: all own frames up to `written` are in the write file. Counts the votes among them that the host
-    /// cannot drop, and delivers what they commit. Returns whether there were any.
+    /// P8: all own frames up to `written` are in the write file. Counts the votes among them that
+    /// the host cannot drop, and delivers what they commit. Returns whether there were any.
     pub fn count_written(&mut self, now: Micros, written: Seq, out: &mut Vec<Action>) -> bool {
         let Some((term, upto)) = self.frames.count(written) else { return false };
         self.reader.foresee((self.config.me, term, upto));
@@ -165,7 +164,7 @@ impl Replica {
         true
     }
 
-    // P1: when its host names an order whose MAC fails it drops that copy, not the identity, and
+    // P1: when its host names a request whose MAC fails it drops that copy, not the identity, and
     // proposes the rest. All frames behind the dropped one are lost with it (R1).
     pub(super) fn on_drop(&mut self, now: Micros, notice: &DropNotice, out: &mut Vec<Action>) {
         self.counters.drops_noticed += 1;
@@ -186,7 +185,7 @@ impl Replica {
         for (source, id) in failed {
             self.pool.fail(*source, *id);
             self.counters.orders_refused += 1;
-            // Of a signed one there is nothing to say: its client's key here is not the host's.
+            // Send no refusal for a signed copy: guest and host have different keys for its client.
             if let Source::Client(client) = source {
                 let (session, count) = (id.session, id.count);
                 let refused = ToClient::Refused { session, count, reason };

@@ -1,4 +1,6 @@
-//! Orders that come in: from their clients, or forwarded by other servers (P1, P3, P5).
+//! Handles requests from clients and forwarding servers. New requests go into the pool, and a
+//! backup forwards direct or signed ones to the sequencer. A client's old requests get the cached
+//! reply or `STALE` (P1, P3, P5).
 
 use shared_registers::canary::{Canary, broken};
 use shared_registers::ids::{Micros, OrderId, ServerId};
@@ -11,16 +13,16 @@ use crate::pool::{Offered, Source};
 use crate::signing::{CheckedOrder, Forged, Verifier};
 
 impl Replica {
-    /// Whether it could use this order: it is still to be delivered, not too far ahead, and no copy
-    /// just like it is held as its client's.
+    /// Whether the request is undelivered, not too far ahead, and not already held as an identical
+    /// signed copy.
     pub fn lacks(&self, order: &OrderMessage) -> bool {
         let verdict = self.ledger.verdict(order.id);
         let open = matches!(verdict, Verdict::Next | Verdict::Early) && !self.is_far(order.id);
         open && !self.pool.holds_signed(order)
     }
 
-    /// Checks an order of a client as far as anything depends on it: nothing does on the signature of
-    /// one that it does not [lack](Self::lacks).
+    /// Verifies a client's request. Skips the signature if the replica does not [lack](Self::lacks)
+    /// the request.
     pub fn check(&self, verifier: &Verifier, order: OrderMessage) -> Result<CheckedOrder, Forged> {
         match order.is_signed() && !self.lacks(&order) {
             true => Ok(CheckedOrder::known(order)),
@@ -43,7 +45,7 @@ impl Replica {
             }
             Verdict::Stale => self.say_stale(client, out),
             Verdict::Next | Verdict::Early => {
-                // Whoever sends an order to others than the sequencer may need to have it signed.
+                // A client on probation must sign what it sends to backups.
                 let backup = !self.is_sequencer();
                 if backup && !order.is_signed() && self.probation.holds(client) {
                     out.push(Action::ToClient(client, ToClient::Sign));
@@ -54,7 +56,7 @@ impl Replica {
         }
     }
 
-    /// Takes an order for which its client stands: one that it sent itself, or signed.
+    /// Holds and forwards a request that its client sent directly or signed.
     fn take(&mut self, now: Micros, order: OrderMessage, out: &mut Vec<Action>) {
         let client = order.id.client;
         let source =
@@ -87,7 +89,7 @@ impl Replica {
         }
     }
 
-    /// Holds an order, within its source's limits. Returns whether it is to be forwarded.
+    /// Holds a request, within its source's limits. Returns whether it is to be forwarded.
     fn hold(&mut self, now: Micros, source: Source, order: OrderMessage) -> bool {
         let id = order.id;
         let large = order.payload.len() > self.config.max_payload_bytes;
@@ -119,14 +121,14 @@ impl Replica {
         }
     }
 
-    /// P3: every order that its client sent directly goes to the new sequencer too.
+    /// P3: every request that its client sent directly goes to the new sequencer too.
     pub(super) fn forward_held(&mut self, out: &mut Vec<Action>) {
         if self.is_sequencer() || broken(Canary::P3Forward) {
             return;
         }
         let sequencer = self.term.sequencer(self.config.n);
         let (mut orders, mut bytes) = (0, 0);
-        // Every client's first, then every client's second: nobody's many keep out others' few.
+        // Round-robin, so that a busy client cannot displace the others.
         for nth in 0.. {
             let before = orders;
             for held in self.pool.direct_nth(nth) {

@@ -1,18 +1,17 @@
-//! Whether the sequencer keeps orders waiting (P7): slower than `T_change` would show, and slower
-//! than a correct one would be.
+//! Detects a sequencer that delays requests, but by less than `T_change` (P7).
 //!
-//! Clients send their orders to the sequencer alone. Of a few they tell the others afterwards, once
-//! they are answered, how long ago they sent them ([`Sent`]): nobody can serve those better. A
-//! backup then knows
+//! The input is clients' [`Sent`] reports and the times of proposals and votes. The output is
+//! whether to leave the term. Clients send requests only to the sequencer. They report a sample to
+//! the backups after the answer, so the sequencer cannot favour it. A backup measures:
 //!
-//! * the **wait**: from there to the PROPOSE with that order;
-//! * the **work** that was proposed meanwhile, which takes an honest sequencer its time;
-//! * the **round**: from a PROPOSE to the votes of `f` other backups and its own. No sequencer
-//!   can stretch it, and it grows with the load of the machines as everything does.
+//! * the **wait**, from sending the request to its PROPOSE;
+//! * the **work** proposed in the meantime, which takes time on a correct sequencer too;
+//! * the **round**, from a PROPOSE to the votes of this backup and `f` others. The sequencer
+//!   cannot stretch it, and it grows with the load on the machines.
 //!
-//! As long as waits are few times as long as rounds and work, nobody is suspected. Sums decide and
-//! not single stalls. And whoever has left terms for this reason wants to see more before the next:
-//! whatever clients say, and however odd the machines are, such changes become rare.
+//! Waits may be a small multiple of round plus work. The decision uses sums, so single stalls do
+//! not count. After leaving terms for this reason, a replica requires longer evidence. Such changes
+//! therefore become rare, even with lying clients or erratic machines.
 //!
 //! [`Sent`]: crate::messages::ToServer::Sent
 
@@ -34,7 +33,7 @@ pub(super) struct Done {
     last: OrderNumber,
     /// What it takes a slow machine, in microseconds.
     work: u64,
-    /// Signed orders, of which a batch holds few.
+    /// Signed requests, of which a batch holds few.
     signed: u64,
 }
 
@@ -42,9 +41,9 @@ pub(super) struct Done {
 struct Proposal {
     batch: Batch,
     read: Micros,
-    /// This replica read it with many others: it was away, and cannot say when it came.
+    /// The replica read the proposal in a burst after a pause, so its arrival time is unknown.
     late: bool,
-    /// What was delivered before it and with it, once it is.
+    /// The totals before and after this batch, once it is delivered.
     done: Option<(Done, Done)>,
 }
 
@@ -52,16 +51,16 @@ struct Proposal {
 struct Wait {
     client: ClientId,
     at: Micros,
-    /// In microseconds. Below zero if the client's word took longer than its order: as that is as
-    /// often so as the other way round, what the network does cancels out in sums.
+    /// In microseconds. Negative if the report travelled longer than the request. The reverse is
+    /// equally likely, so network jitter cancels out in sums.
     time: i64,
-    /// What a correct server does so much in.
+    /// The time that a correct sequencer may need.
     fair: u64,
 }
 
 /// How a client is served.
 struct Served {
-    /// How long its orders wait in sum, by what is fair.
+    /// The sum of its waits divided by the sum of the fair waits.
     times: u64,
     /// Most of them wait too long.
     mostly: bool,
@@ -72,11 +71,11 @@ struct Served {
 /// What this replica has measured of its sequencer.
 pub(super) struct Pace {
     f: usize,
-    /// `T_change`: who takes longer was away.
+    /// `T_change`. A longer round means that a server was paused.
     change: Micros,
-    /// When each client's last word came that counts.
+    /// When each client's last accepted report arrived.
     heard: Vec<Micros>,
-    /// Whether it signed its last order.
+    /// Whether it signed its last request.
     signs: Vec<bool>,
     /// Within how many batches a client's turn comes.
     turn_within: usize,
@@ -94,13 +93,14 @@ pub(super) struct Pace {
     most: usize,
     window: Micros,
     judged_every: Micros,
-    /// What was sent before this waited for no fault of the sequencer's.
+    /// Requests sent before this time do not count against the sequencer.
     excused: Micros,
     judged: Micros,
     /// Since when the sequencer has looked slow at every look.
     slow_since: Option<Micros>,
-    /// Terms that were left as slow, and when that was last: one is forgiven each [`PACE_FORGIVEN`]. In
-    /// the own host's time, which is `host_now`: the stream says the same after a restart.
+    /// The number of terms left as slow, and the time of the last. One is forgiven per
+    /// [`PACE_FORGIVEN`]. Times are the host's stamps (`host_now`), so a restart gives the same
+    /// result.
     left: (u64, Micros),
     host_now: Micros,
 }
@@ -137,8 +137,8 @@ impl Pace {
         }
     }
 
-    /// Another sequencer: nothing of the last counts against it, and no round that a backup has
-    /// stretched before its own reign counts for it.
+    /// Resets the measurements. The new sequencer is not blamed for earlier waits, and gains
+    /// nothing from rounds that it stretched as a backup.
     pub(super) fn on_term(&mut self, now: Micros) {
         self.excused = now;
         self.wants_round = true;
@@ -147,14 +147,14 @@ impl Pace {
         (self.round, self.timed, self.slow_since) = (None, None, None);
     }
 
-    /// An own record was read, be it an earlier guest's, that the host took at this time of its.
+    /// Records the host's timestamp of an own record, which may be from an earlier guest.
     pub(super) fn on_own_record(&mut self, at: Micros) {
         self.host_now = at;
         // The host's clock may have been ahead once.
         self.left.1 = self.left.1.min(at);
     }
 
-    /// It was a CHANGE for this reason.
+    /// Counts an own CHANGE with the reason `Slow`.
     pub(super) fn on_left(&mut self) {
         let left = (self.held_against() + 1).min(self.f as u64 + PACE_DOUBLINGS);
         self.left = (left, self.host_now);
@@ -166,8 +166,8 @@ impl Pace {
         left.saturating_sub(self.host_now.since(at).0 / PACE_FORGIVEN.0)
     }
 
-    /// How long the sequencer must have looked slow, besides the time that it takes to look so. The
-    /// first `f` may all be broken into, and one more is left at once; from there on it doubles.
+    /// How long the sequencer must keep looking slow after detection. The first `f + 1` are left at
+    /// once, since `f` may be compromised. After that the time doubles.
     fn patience(&self) -> Micros {
         let doublings = self.held_against().saturating_sub(self.f as u64);
         Micros(PACE_SPAN.0 * ((1 << doublings) - 1))
@@ -183,8 +183,7 @@ impl Pace {
         [(self.waits.len(), self.most), (self.proposals.len(), PROPOSALS_TIMED)]
     }
 
-    /// A typical round, and of the waits that are kept the mean, and what would be fair, in
-    /// microseconds.
+    /// The typical round, the mean wait and the mean fair wait, in microseconds.
     pub(super) fn measured(&self) -> [u64; 3] {
         let count = (self.waits.len() as u64).max(1);
         let sum: i64 = self.waits.iter().map(|wait| wait.time).sum();
@@ -192,7 +191,7 @@ impl Pace {
         [self.round.unwrap_or(0), sum.max(0) as u64 / count, fair / count]
     }
 
-    /// The replica acts: it has read all that was at hand.
+    /// The replica acts: it has read all that was available.
     pub(super) fn on_act(&mut self, now: Micros, window_full: bool) {
         self.unacted = 0;
         if window_full {
@@ -221,7 +220,7 @@ impl Pace {
         }
     }
 
-    /// A client's order with so many bytes is delivered, in this place.
+    /// Adds the work of the request that was delivered with order number `last`.
     pub(super) fn on_delivery(
         &mut self,
         client: ClientId,
@@ -242,7 +241,7 @@ impl Pace {
         self.done
     }
 
-    /// All of a batch is delivered, and this was before it.
+    /// Records a delivered batch. `before` holds the totals before it.
     pub(super) fn on_batch(&mut self, batch: Batch, before: Done) {
         if let Ok(mut index) = self.proposals.binary_search_by_key(&batch, |p| p.batch) {
             if index > 0 && self.proposals[index - 1].done.is_none() {
@@ -260,13 +259,13 @@ impl Pace {
         self.timed = None;
         let round = now.since(read).0.max(1);
         if round <= self.change.0 {
-            // One stall is not to blind it for long.
+            // Cap the sample, so that one stall does not inflate the mean for long.
             let next = |mean: u64| ((15 * mean + round.min(8 * mean)) / 16).max(1);
             self.round = Some(self.round.map_or(round, next));
         }
     }
 
-    /// A client's order that was delivered in this place was sent so long ago.
+    /// Handles a report that the request with this order number was sent `ago` before now.
     fn on_sent(&mut self, now: Micros, client: ClientId, order: OrderNumber, ago: Micros) {
         let every = note_every(self.heard.len());
         let Some(heard) = self.heard.get_mut(client.index()) else { return };
@@ -283,11 +282,12 @@ impl Pace {
         }
     }
 
-    /// When the proposal with this order was read, and how long one that its client sent then may take
-    /// to get there: a round, and what the work takes that was proposed meanwhile, its own batch
-    /// included. But who keeps others busy is not to be safe for that: a client's turn comes within some
-    /// batches, or more if it signs, as a batch holds few signatures. Nothing if that is not known any
-    /// more.
+    /// Returns when the request's proposal was read, and its fair wait; `None` if no longer known.
+    ///
+    /// The fair wait is a round plus the work proposed since `sent`, including the request's batch.
+    /// Only the batches within which the client's turn must come count, so work for others cannot
+    /// excuse starvation. That cap does not apply to a signing client, because a batch holds few
+    /// signatures.
     fn fair(&self, sent: Micros, client: ClientId, order: OrderNumber) -> Option<(Micros, u64)> {
         let round = self.round?;
         let before = |p: &Proposal| p.done.is_some_and(|(_, upto)| upto.last < order);
@@ -360,20 +360,19 @@ impl Pace {
     }
 }
 
-/// Whether so many waits, since the first of them, are enough to judge by.
+/// Whether there are enough waits, over a long enough time.
 fn enough(now: Micros, first: Option<&Wait>, count: usize) -> bool {
     count >= LEAST_WAITS && first.is_some_and(|first| now.since(first.at) >= PACE_SPAN)
 }
 
-/// How many times as long as is fair a client's orders waited, without the longest waits.
+/// The ratio of a client's waits to the fair waits, excluding the longest.
 fn times(mut waits: Vec<&Wait>) -> u64 {
     waits.sort_unstable_by_key(|wait| wait.time);
     let longest = LONGEST_WAITS.max(waits.len() / LONGEST_IN).min(waits.len() / 4);
     let kept = &waits[..waits.len() - longest];
     let time: i64 = kept.iter().map(|wait| wait.time).sum();
-    // Where messages take now so and now so long a sum can be large by chance: four times its
-    // standard error says nothing. The shorter half shows how much that is, since chance goes both
-    // ways, and what a sequencer adds does not.
+    // Jitter can inflate the sum, so subtract four standard errors. Estimate the error from the
+    // shorter half: jitter goes both ways, while a sequencer only adds delay.
     let (shorter, median) = (&kept[..kept.len() / 2], kept[kept.len() / 2].time);
     let square = |wait: &&Wait| (median - wait.time).unsigned_abs().saturating_pow(2);
     let variance = shorter.iter().map(square).fold(0, u64::saturating_add).saturating_mul(2);
@@ -383,8 +382,7 @@ fn times(mut waits: Vec<&Wait>) -> u64 {
 }
 
 impl Replica {
-    /// P7: a client's word that it sent this order so long ago, and has its answer. What is not
-    /// known here, or no longer, says nothing.
+    /// P7: handles a `SENT` report. Reports of unknown requests are ignored.
     pub(super) fn on_sent(&mut self, now: Micros, id: OrderId, ago: Micros) {
         if !self.is_sequencer()
             && let Some(reply) = self.ledger.reply(id)
@@ -408,7 +406,7 @@ impl Replica {
         }
     }
 
-    /// P7: whether the sequencer keeps orders waiting.
+    /// P7: whether the sequencer keeps requests waiting.
     pub(super) fn keeps_waiting(&mut self, now: Micros) -> bool {
         !self.is_sequencer() && self.pace.is_slow(now)
     }

@@ -1,11 +1,14 @@
-//! Clients on probation (section 7): whose orders make this replica suspect its sequencer only if
-//! they are signed.
+//! Decides which clients must sign their requests (section 7).
 //!
-//! MACs that are right for some hosts only make an honest sequencer look as if it starved a client,
-//! and no guest can tell. A signature is right for all hosts, or for none. So a client on whose
-//! account this replica has left `n` terms is asked for signatures: with `n` sequencers in a row one
-//! of whom is honest, that is more than an honest client needs as a rule, and if it does it pays for
-//! signatures and for nothing else. Nothing ends a probation but the end of this process.
+//! The input is the terms that this replica left because of each client. The output is `SIGN`
+//! messages, and signed requests that are forwarded again. Only the signed requests of a client on
+//! probation can cause suspicion.
+//!
+//! MACs that only some hosts accept make a correct sequencer appear to starve a client, and guests
+//! cannot check MACs. A signature is valid for all hosts or none. A client goes on probation after
+//! causing `n` changes here. An honest client rarely does, because `n` successive sequencers
+//! include a correct one. If it does, it pays only for signatures. Probation lasts until this
+//! process ends.
 
 use shared_registers::canary::{Canary, broken};
 use shared_registers::ids::{ClientId, Micros};
@@ -15,14 +18,14 @@ use crate::limits::REMIND_PART;
 use crate::messages::ToClient;
 use crate::pool::{Held, Source};
 
-/// What clients without signatures have cost.
+/// The term changes caused by unsigned requests.
 pub(super) struct Probation {
     /// By client: how many terms this replica has left on its account.
     changes: Vec<usize>,
     most: usize,
-    /// Who came on probation just now, and is to be told.
+    /// A client that just went on probation and still needs a `SIGN`.
     news: Option<ClientId>,
-    /// When the sequencer is sent signed orders again.
+    /// When the sequencer is sent signed requests again.
     remind_at: Micros,
 }
 
@@ -40,17 +43,17 @@ impl Probation {
             && self.changes.get(client.index()).is_some_and(|changes| *changes >= self.most)
     }
 
-    /// The most terms left on one client's account, and how many may be.
+    /// The most terms left because of one client, and the limit.
     pub(super) fn dearest(&self) -> (usize, usize) {
         (self.changes.iter().copied().max().unwrap_or(0), self.most)
     }
 
-    /// How many clients are.
+    /// The number of clients on probation.
     pub(super) fn len(&self) -> usize {
         self.changes.iter().filter(|changes| **changes >= self.most).count()
     }
 
-    /// This replica leaves a term because of an order of this source.
+    /// This replica leaves a term because of a request of this source.
     pub(super) fn on_change(&mut self, source: Source) {
         if let Source::Client(client) = source
             && let Some(changes) = self.changes.get_mut(client.index())
@@ -62,27 +65,29 @@ impl Probation {
 }
 
 impl Replica {
-    /// The order of a client that makes this replica suspect its sequencer if it is not delivered.
+    /// The request of a client that makes this replica suspect its sequencer if it is not
+    /// delivered.
     pub(super) fn arming(&self, client: ClientId) -> Option<(Source, &Held)> {
         let next = self.pool.own_next_of(client, self.ledger.last(client))?;
         (matches!(next.0, Source::Signed(_)) || !self.probation.holds(client)).then_some(next)
     }
 
-    /// Asks who came on probation to sign: what it sent before makes nobody suspect anybody any more.
+    /// Sends `SIGN` to a client that just went on probation. Its unsigned requests no longer cause
+    /// suspicion.
     pub(super) fn tell_probation(&mut self, out: &mut Vec<Action>) {
         let news = self.probation.news.take();
         out.extend(news.map(|client| Action::ToClient(client, ToClient::Sign)));
     }
 
-    /// When there is somebody to be reminded.
+    /// When to forward waiting signed requests again.
     pub(super) fn remind_deadline(&self) -> Option<Micros> {
         let signed = |client| matches!(self.arming(client), Some((Source::Signed(_), _)));
         let waits = !self.is_sequencer() && self.pool.signing().any(signed);
         waits.then_some(self.probation.remind_at)
     }
 
-    /// Sends the sequencer again what it is about to be suspected for, if it is signed. It may have had
-    /// no room for it: a liar can see to that, and does not send it again.
+    /// Forwards waiting signed requests again before they cause suspicion. A lying client can fill
+    /// the sequencer's pool so that the first copy is dropped, and then not resend it.
     pub(super) fn remind(&mut self, now: Micros, out: &mut Vec<Action>) {
         if now < self.probation.remind_at {
             return;

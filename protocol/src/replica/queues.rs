@@ -1,4 +1,4 @@
-//! How long everything is that a replica keeps, next to how long it may be.
+//! Reports the length and bound of each of a replica's collections, and the bytes that it holds.
 
 use shared_registers::limits::CLAIMS_HELD;
 
@@ -30,13 +30,13 @@ impl Replica {
         }
     }
 
-    /// Its collections: whoever drives a replica can see that none grows past its bound.
+    /// The length and bound of each collection, for the driver to check.
     pub fn queues(&self) -> [Queue; 17] {
         let queue = |name, length, bound| Queue { name, length, bound };
         let [snapshots, made, claims] = self.checkpoints.held();
         let [waits, proposals] = self.pace.held();
         let [direct, signed, forwarded] = self.pool.largest();
-        // A source's only order may be as large as any.
+        // A source's only request may be as large as any.
         let largest = self.config.max_payload_bytes;
         let clients = self.config.clients as usize;
         let (left, may_leave) = self.probation.dearest();

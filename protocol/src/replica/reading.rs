@@ -1,4 +1,5 @@
-//! Records that were read, and the deliveries that follow from them (C1, C2, P5).
+//! Passes records to the reader and executes the batches that they commit. The output is replies,
+//! and deliveries in the history (C1, C2, P5).
 
 use shared_registers::crypto::Digest;
 use shared_registers::ids::Micros;
@@ -91,7 +92,7 @@ impl Replica {
     }
 }
 
-/// P7: whether its writer says so in this CHANGE.
+/// P7: whether the record is a CHANGE with the reason `Slow`.
 fn left_as_slow(record: &Record<'_>, n: usize) -> bool {
     matches!(Body::decode(record.body, n), Ok(Body::Change(Change { reason: Reason::Slow, .. })))
 }

@@ -1,11 +1,13 @@
-//! What a replica leaves free of its own stream's ring (R7). Only its own stream is at stake, but
-//! if more than `f` correct servers filled theirs, no claim would get out and nothing be reclaimed.
+//! Decides from the free space in the own ring whether the replica may propose or vote (R7).
 //!
-//! The sequencer's window keeps a ring from filling as long as what is proposed is committed. What
-//! a term leaves behind uncommitted counts in no later term's window, though, and frames of an
-//! earlier guest may be such. So a batch is proposed only if behind it the last part of the ring is
-//! still free, and that part is for CHANGEs, empty openings, one vote per term, and checkpoints:
-//! enough for the checkpoint at the base of a new term, which makes room.
+//! A full ring blocks only its own stream. But if more than `f` correct servers filled theirs, no
+//! checkpoint could become stable and nothing would be reclaimed.
+//!
+//! The sequencer's window protects the ring while proposals commit. It does not count uncommitted
+//! batches of earlier terms, which may include an earlier guest's frames. A batch is therefore
+//! proposed only if a reserve stays free after it. The reserve is for CHANGEs, empty openings,
+//! claims and one vote per term. That is enough for the checkpoint at a new term's base, which
+//! frees space.
 
 use shared_registers::canary::{Canary, broken};
 use shared_registers::ids::Term;
@@ -38,8 +40,8 @@ impl Config {
 }
 
 impl Replica {
-    /// So many bytes of records the own stream still takes before a checkpoint has to be stable. To
-    /// be told before [`Input::Idle`](super::Input::Idle); whoever never is has room.
+    /// Sets the free bytes in the own ring. Call this before [`Input::Idle`](super::Input::Idle).
+    /// If it is never called, the replica assumes that there is room.
     pub fn on_room(&mut self, free: u64, limits: &RegisterLimits) {
         let last_part = limits.ring_bytes / LAST_PART;
         let largest = self.config.largest_batch(limits);

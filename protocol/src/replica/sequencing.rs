@@ -1,4 +1,5 @@
-//! What the sequencer of a term proposes (P1), and how a term is opened (P4).
+//! Builds the sequencer's PROPOSE frames from the requests in the pool (P1), including the opening
+//! of a term (P4).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -14,19 +15,19 @@ use crate::limits::{
 };
 use crate::pool::{Pool, Source};
 
-/// The state of one who sequences; all of it can be made anew from the streams and the pool.
+/// The sequencer's state. It can be rebuilt from the streams and the pool.
 #[derive(Default)]
 pub(super) struct Sequencing {
-    /// What the clients' last orders will be once everything proposed is delivered.
+    /// What the clients' last requests will be once everything proposed is delivered.
     projected: BTreeMap<ClientId, Last>,
-    /// Clients that may have an order to propose, in the order of their turns.
+    /// Clients that may have a request to propose, in the order of their turns.
     queue: VecDeque<ClientId>,
     queued: BTreeSet<ClientId>,
-    /// Whether the two above are to be made anew.
+    /// Whether the two above are to be rebuilt.
     stale: bool,
     /// Whether forwarded copies may hold something to propose.
     forwarded: bool,
-    /// Batches of forwarded copies, and whose orders the last of them ended with.
+    /// Batches of forwarded copies, and whose requests the last of them ended with.
     forwarded_turns: u64,
     last_forwarded: Option<ClientId>,
     batches: u64,
@@ -60,7 +61,7 @@ impl Sequencing {
         projected.max(ledger.last(client))
     }
 
-    /// Notes that an order is proposed, if C2 will deliver it.
+    /// Notes that a request is proposed, if C2 will deliver it.
     fn project(&mut self, ledger: &Ledger, id: OrderId) {
         if judge(self.last(ledger, id.client), id) == Verdict::Next {
             self.projected.insert(id.client, (id.session, id.count));
@@ -68,7 +69,7 @@ impl Sequencing {
     }
 }
 
-/// Orders that fill a batch, by their copies.
+/// Requests that fill a batch, by their copies.
 #[derive(Default)]
 struct Filling {
     orders: Vec<(Source, OrderId)>,
@@ -76,7 +77,7 @@ struct Filling {
     most: usize,
     soft_bytes: usize,
     signatures: usize,
-    /// Of clients whose turn ended before their orders did: how many of them are in.
+    /// Requests taken so far from each client whose turn ended with requests left.
     taken: BTreeMap<ClientId, usize>,
     /// One of these turns ended for its bytes.
     unfinished: bool,
@@ -87,7 +88,8 @@ impl Filling {
         self.orders.len() >= self.most || self.bytes >= self.soft_bytes
     }
 
-    /// Whether there is no room for more of this source: signatures are dear, and others go on.
+    /// Whether the batch is full for this source. Signatures are expensive and have their own
+    /// limit.
     fn full_for(&self, source: Source) -> bool {
         let signed = matches!(source, Source::Signed(_));
         self.full() || (signed && self.signatures >= SIGNATURES_PER_BATCH)
@@ -148,8 +150,8 @@ impl Replica {
             && self.frames.proposals(self.term).next().is_none()
     }
 
-    // P4: the opening cites f + 1 CHANGEs of the term before, and carries a batch if one waits and
-    // R7's window lets it. V2's does: it begins at the base.
+    // P4: the opening cites f + 1 CHANGEs of the previous term. It carries a batch if requests wait
+    // and R7's window allows. V2's window always allows it, since it begins at the base.
     fn open_term(&mut self, out: &mut Vec<Action>) {
         let Some(evidence) = self.reader.evidence_for(self.term) else { return };
         let Some(base) = self.reader.base_of(self.term, &evidence) else { return };
@@ -196,9 +198,9 @@ impl Replica {
         self.write_bytes(What::Propose { term, orders, weight }, bytes, out);
     }
 
-    /// Takes orders that wait into a batch: direct copies of trusted clients together; those of a
-    /// client, or forwarder, whose copies the host refused before in batches of their own, and
-    /// last, but every [`DISTRUSTED_TURN`] batches first (P1).
+    /// Fills a batch (P1). Direct copies of trusted clients share a batch. A forwarder, or a client
+    /// whose copies the host has refused, gets a separate batch. Such batches come last, except
+    /// once every [`DISTRUSTED_TURN`] batches.
     fn fill_batch(&mut self) -> Vec<(Source, OrderId)> {
         self.sequencing.batches += 1;
         let (most, soft_bytes) = (self.config.orders_per_batch, self.config.soft_batch_bytes);
@@ -220,8 +222,8 @@ impl Replica {
     }
 
     fn fill_direct(&mut self, filling: &mut Filling, distrusted: bool) {
-        // One round over the clients that wait now; who still has something comes again, and who had
-        // no turn for want of room for signatures is first in the next batch.
+        // One round over the waiting clients. A client with requests left is queued again. A client
+        // skipped because of the signature limit goes first in the next batch.
         let mut passed_over = Vec::new();
         for _ in 0..self.sequencing.queue.len() {
             if filling.full() {
@@ -255,8 +257,7 @@ impl Replica {
         passed_over.into_iter().rev().for_each(|client| queue.push_front(client));
     }
 
-    /// Distrusted clients and forwarders take turns at being first: neither's endless orders keep
-    /// out the others'.
+    /// Distrusted clients and forwarders alternate in going first, so neither can starve the other.
     fn fill_distrusted(&mut self, filling: &mut Filling) {
         let forwarded_first = (self.sequencing.batches / DISTRUSTED_TURN).is_multiple_of(2);
         if forwarded_first {
@@ -270,8 +271,8 @@ impl Replica {
         }
     }
 
-    /// Takes what one server forwarded: the one whose copies failed least, and every other time
-    /// whoever's turn it is. Its clients go on behind the one that was last.
+    /// Takes the copies of one forwarder, chosen alternately by fewest failures and by round-robin.
+    /// Starts after the client that was served last.
     fn fill_forwarded(&mut self, filling: &mut Filling) {
         if !self.sequencing.forwarded {
             return;
@@ -303,8 +304,8 @@ impl Replica {
         self.sequencing.forwarded = false;
     }
 
-    /// Takes a client's next orders, in its order, from one source. Returns whether its turn ended
-    /// before its orders did.
+    /// Takes a client's next requests, in its order, from one source. Returns whether its turn
+    /// ended before its requests did.
     fn fill_from(&mut self, source: Source, client: ClientId, filling: &mut Filling) -> bool {
         let Replica { sequencing, pool, ledger, .. } = self;
         let mut taken = filling.taken.get(&client).copied().unwrap_or(0);

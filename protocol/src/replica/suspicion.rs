@@ -1,4 +1,7 @@
-//! When a replica suspects its sequencer, itself included (P3), and how its patience grows (P4).
+//! Decides when a replica suspects the sequencer, which may be itself.
+//!
+//! The input is host hints and the times of requests, proposals and deliveries. The output is the
+//! [`Reason`] for a CHANGE (P3). This module also adapts `T_change` (P4).
 
 use std::collections::VecDeque;
 
@@ -33,17 +36,17 @@ pub(super) struct Suspicion {
     term_began: Micros,
     new_term: bool,
     deliveries_in_term: u64,
-    /// When each client's last order was delivered, so that another became its next.
+    /// When each client's last request was delivered, so that another became its next.
     delivered_at: Vec<Micros>,
     /// Live batches of the term that are not committed, and when they were read.
     uncommitted: VecDeque<(Batch, Micros)>,
-    /// No held order can be overdue before this.
+    /// No held request can be overdue before this.
     check_orders_at: Micros,
     /// Whether the sequencer may propose nothing until a checkpoint is stable (R7), and when that
     /// ended last.
     window_full: bool,
     window_opened: Micros,
-    /// Each host, as the own host last told of it.
+    /// Each host, as the local host last told of it.
     hosts: Vec<HostView>,
     started: Option<Micros>,
 }
@@ -89,8 +92,8 @@ impl Suspicion {
         std::mem::take(&mut self.new_term)
     }
 
-    /// The replica is about to act. The first time is the end of its replay (P6): what was read
-    /// till then does not count as waiting since it was read.
+    /// Called before the replica acts. Timers start at the first call, so the replay (P6) does not
+    /// count as waiting.
     pub(super) fn on_act(&mut self, now: Micros) {
         if self.started.is_none() {
             self.started = Some(now);
@@ -112,7 +115,7 @@ impl Suspicion {
         self.deliveries_in_term += 1;
         if self.deliveries_in_term.is_multiple_of(HALVE_AFTER_DELIVERIES) {
             self.patience = Micros(self.patience.0 / 2).max(self.change);
-            self.check_orders_at = now; // What was not due so soon may be now.
+            self.check_orders_at = now; // The shorter time-out may have expired.
         }
         if let Some(at) = self.delivered_at.get_mut(client.index()) {
             *at = now;
@@ -193,7 +196,7 @@ impl Replica {
         self.overdue_order(now).or_else(|| self.keeps_waiting(now).then_some(Reason::Slow))
     }
 
-    /// For how long nothing was delivered while there was an order that could have been.
+    /// For how long nothing was delivered while there was a request that could have been.
     pub fn stalled_for(&self, now: Micros) -> Micros {
         let waits = |client| {
             let (_, held) = self.arming(client)?;
@@ -204,7 +207,7 @@ impl Replica {
         now.since(oldest.max(last.unwrap_or_default()))
     }
 
-    /// An order that its client sent directly and that C2 would deliver next, not delivered
+    /// A request that its client sent directly and that C2 would deliver next, not delivered
     /// `T_change` after it came, became its client's next, and the term began.
     fn overdue_order(&mut self, now: Micros) -> Option<Reason> {
         if now < self.suspicion.check_orders_at {
@@ -216,7 +219,7 @@ impl Replica {
             return None;
         }
         let (mut abandoned, mut overdue) = (Vec::new(), None);
-        // Whatever arms after this look cannot be due before a whole patience from now.
+        // A timer that starts after this check cannot expire within `T_change`.
         let mut earliest = now.plus(patience);
         for client in self.pool.holding() {
             let Some((source, held)) = self.arming(client) else { continue };

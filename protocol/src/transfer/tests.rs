@@ -76,7 +76,7 @@ impl Story {
         }
     }
 
-    /// Runs for so many turns, or until everything is there.
+    /// Runs for this many turns, or until everything is there.
     fn run(&mut self, of: &Snapshot, turns: usize) -> bool {
         for _ in 0..turns {
             let mut out = Vec::new();

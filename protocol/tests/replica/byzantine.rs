@@ -1,4 +1,4 @@
-//! What a broken-in guest can write, and what comes of it.
+//! Tests the effect of records that a compromised guest writes.
 
 use protocol::messages::OrderMessage;
 use shared_registers::crypto::Digest;
@@ -9,7 +9,7 @@ use testing::bodies::propose;
 use testing::guests::{CHANGE_MS, Guests};
 use testing::keys::order;
 
-/// Server 0's guest proposes whatever orders it likes.
+/// Server 0's guest proposes whatever requests it likes.
 fn forge(cluster: &mut Guests, batch: u64, orders: &[OrderMessage]) {
     let next = Seq(cluster.hosts.copied(0, 0) + 1);
     cluster.forge_at(0, next, &propose(0, batch, orders));
@@ -81,7 +81,7 @@ fn p3_a_sequencer_that_breaks_v2_is_replaced_at_once() {
 fn p3_a_sequencer_that_starves_one_client_is_replaced() {
     let mut cluster = broken_in();
     cluster.send_all(&order(3, 1, 1, 1, b"starved"));
-    // It goes on proposing others' orders.
+    // It goes on proposing others' requests.
     for count in 1..=CHANGE_MS {
         forge(&mut cluster, count, &[order(3, 0, 1, count, b"favoured")]);
         cluster.pass(1);
@@ -146,8 +146,8 @@ fn an_opening_with_wrong_evidence_is_passed_over() {
     cluster.kill_guest(0);
     cluster.send(2, order(3, 0, 1, 1, b"x"));
     cluster.pass(CHANGE_MS - 5);
-    // Server 1 will be the next sequencer, and is broken into as well by now: two faulty servers
-    // of three, so nothing need go on, but nothing may break.
+    // Server 1 will be the next sequencer, and is compromised as well by now: two faulty servers of
+    // three, so nothing need go on, but nothing may break.
     cluster.kill_guest(1);
     cluster.forge(1, &Body::Change(Change { term: Term(0), reason: Reason::Batch }));
     let evidence = vec![Position { writer: ServerId(1), seq: Seq(1) }; 2];
@@ -195,8 +195,8 @@ fn c2_orders_that_a_base_holds_too_early_are_proposed_again() {
     let change = Body::Change(Change { term: Term(0), reason: Reason::Batch });
     let orders: Vec<_> = (1..=2).map(|count| order(5, 0, 1, count, &[count as u8])).collect();
     cluster.forge(2, &change);
-    // The broken-in sequencer proposes the second order first; server 1 votes, and loses patience
-    // with a batch that nobody else votes for.
+    // The compromised sequencer proposes the second request first; server 1 votes, and loses
+    // patience with a batch that nobody else votes for.
     forge(&mut cluster, 1, &orders[1..]);
     cluster.forge(0, &change);
     cluster.pass(CHANGE_MS + 5);

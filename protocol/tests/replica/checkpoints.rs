@@ -15,7 +15,7 @@ use testing::guests::{CHANGE_MS, Guests, config, roomy};
 use testing::hosts::Shape;
 use testing::keys::{CLUSTER, order};
 
-/// `K`: about eight orders.
+/// `K`: about eight requests.
 const WEIGHT: u64 = 8 * 512;
 /// The largest payload of a [`tight`] cluster.
 const LARGE: &[u8] = &[7; 512];
@@ -34,7 +34,7 @@ fn with_stores() -> Guests {
     Guests::with(shape, config)
 }
 
-/// One whose rings hold some forty orders of the largest size: checkpoints are eight apart.
+/// One whose rings hold some forty requests of the largest size: checkpoints are eight apart.
 fn tight() -> Guests {
     let limits = RegisterLimits {
         max_payload_bytes: LARGE.len(),
@@ -171,7 +171,7 @@ fn r7_a_sequencer_waits_for_checkpoints_and_nobody_suspects_it_for_that() {
     assert!(stable(&cluster, 0).unwrap().batch > Batch(24));
 }
 
-/// Whoever asks for a snapshot has read that it is stable; whom it asks may not have.
+/// The asking guest knows that the snapshot is stable, but the source may not.
 #[test]
 fn s6_a_guest_serves_what_it_claimed_though_nobody_else_has() {
     let mut cluster = cluster(1, WEIGHT);
@@ -228,7 +228,7 @@ fn r7_only_a_full_window_excuses_a_sequencer() {
 }
 
 /// Only what is left free keeps the rings from filling: no checkpoint is due but at bases. Every
-/// order is proposed by a sequencer that has room, and those who have none keep theirs for what
+/// request is proposed by a sequencer that has room, and those who have none keep theirs for what
 /// makes room.
 #[test]
 fn r7_no_ring_is_ever_full_and_a_sequencer_without_room_is_replaced() {
@@ -267,7 +267,8 @@ fn s6_a_guest_with_a_store_claims_what_is_stored() {
     assert!((0..3).all(|i| cluster.counter(i, "checkpoints_claimed") == 1));
 }
 
-/// Simulator, seed 5001254: what broken-in guests' claims made stable here may not be so elsewhere.
+/// Simulator, seed 5001254: what compromised guests' claims made stable here may not be so
+/// elsewhere.
 #[test]
 fn s6_what_is_stable_already_is_claimed_too_and_once() {
     let mut cluster = with_stores();

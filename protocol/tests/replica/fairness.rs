@@ -1,12 +1,12 @@
-//! P1: whose orders a batch takes when more wait than it holds. One batch after the other is looked
-//! at, since that is what a client that sends little waits for.
+//! Tests which requests a batch takes when more wait than fit (P1). Each batch is checked, because
+//! that determines the wait of a client that sends little.
 
 use shared_registers::ids::Term;
 use shared_registers::record::{Body, Record};
 use testing::guests::Guests;
 use testing::keys::{order, signed};
 
-/// Whose orders the batches of term 0 took, one list for each, in their order.
+/// Whose requests the batches of term 0 took, one list for each, in their order.
 fn batches(cluster: &Guests) -> Vec<Vec<u32>> {
     let clients = |(_, record): (u64, Vec<u8>)| {
         let record = Record::decode(&record, cluster.n()).unwrap();
@@ -58,7 +58,7 @@ fn p1_who_signs_keeps_nobody_out_of_a_batch_who_does_not() {
 #[test]
 fn p1_clients_share_a_batch_by_bytes() {
     let mut cluster = Guests::new(1);
-    // Two have more of the largest orders than a batch holds, and come first.
+    // Two have more of the largest requests than a batch holds, and come first.
     for client in [0, 1] {
         for n in 1..=128 {
             cluster.send(0, order(3, client, 1, n, &[7; 4096]));
@@ -69,7 +69,7 @@ fn p1_clients_share_a_batch_by_bytes() {
     }
     cluster.settle();
     let all = batches(&cluster);
-    // A batch of 256 KiB: 64 of these orders, of each client as many.
+    // A batch of 256 KiB: 64 of these requests, of each client as many.
     assert_eq!([0, 1, 2].map(|client| count(&all[0], client)), [32, 32, 3], "{all:?}");
     assert!(cluster.delivered(259));
 }

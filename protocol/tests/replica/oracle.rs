@@ -23,7 +23,7 @@ const CLIENTS: u32 = 3;
 
 fn config(n: usize) -> Config {
     let shape = Shape { clients: CLIENTS, ..roomy(n / 2) };
-    // Three orders or so.
+    // Three requests or so.
     let checkpoint_weight = 1600;
     Config { window: 3, checkpoint_weight, retain_messages: 5, ..guests::config(&shape).replica }
 }
@@ -61,7 +61,7 @@ struct World {
     /// What each guest concludes. Its `me` is of no matter: it never acts.
     guests: Vec<Replica>,
     last: [(u64, u64); CLIENTS as usize],
-    /// How often guests break rules: once in so many records.
+    /// How often guests break rules: once in this many records.
     mischief: usize,
     patience: usize,
 }
@@ -193,7 +193,7 @@ impl World {
 
     fn order_id(&mut self) -> OrderId {
         let client = self.random.below(CLIENTS as usize);
-        // Batches get lost, so a session goes on but seldom; some orders are skipped.
+        // Batches get lost, so a session goes on but seldom; some requests are skipped.
         let (session, count) = &mut self.last[client];
         (*session, *count) = match self.random.below(4) {
             0 => (*session, *count + 1),
@@ -209,7 +209,7 @@ impl World {
         let Some(state) = reader.term(term) else { return };
         let (base, last) = (state.base().batch.0, state.last().0);
         let voted = reader.vote(me, term);
-        // Often not for all that there is: late votes and low ones are what snapshots must bear.
+        // Often vote for an earlier batch, because snapshots must handle late and low votes.
         let mut upto = match voted {
             Some(voted) if !wrong => {
                 voted.0 + self.random.below((last - voted.0) as usize + 1) as u64
@@ -316,8 +316,8 @@ fn altered(snapshot: &Snapshot, start: &Start) -> Snapshot {
     Snapshot::new(start, &Content { delivered, time, skipped, first, parts })
 }
 
-/// Whether some world tells a start that `alter` has altered from the right one. `alter` returns
-/// whether there was anything to alter.
+/// Whether some random run detects the change that `alter` makes to a start. `alter` returns
+/// whether it changed anything.
 fn is_told(alter: impl Fn(&mut Start) -> bool) -> bool {
     for seed in 0..200 {
         let streams = World::new(1, seed).run(120);

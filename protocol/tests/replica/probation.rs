@@ -1,4 +1,4 @@
-//! Section 7: clients whose MACs please some hosts only, and what signatures change.
+//! Tests clients whose MACs only some hosts accept, and the effect of signatures (section 7).
 
 use protocol::messages::{OrderMessage, ToClient, ToGuest};
 use shared_registers::ids::{ClientId, ServerId, Term};
@@ -7,7 +7,7 @@ use testing::keys::{order, signed, signing_key};
 
 const LIAR: u32 = 1;
 
-/// An order whose MACs are right for these hosts only.
+/// A request whose MACs are right for these hosts only.
 fn pleasing(n: usize, session: u64, hosts: &[usize]) -> OrderMessage {
     let mut order = order(n, LIAR, session, 1, b"a lie");
     let wrong = (0..n).filter(|host| !hosts.contains(host));
@@ -19,7 +19,7 @@ fn term(cluster: &Guests) -> u64 {
     cluster.status(0).0.0
 }
 
-/// A liar whose every order pleases the host alone whose turn comes last.
+/// A lying client whose requests are valid only for the last host in turn.
 fn lie(cluster: &mut Guests, lies: u64) {
     let n = cluster.n();
     for session in 1..=lies {
@@ -50,7 +50,7 @@ fn s7_a_client_that_pleases_one_host_at_a_time_has_few_sequencers_changed() {
     assert_eq!(term(&cluster), changes);
 }
 
-/// To check a signature is dear: a client that repeats itself, or is far ahead, is not to have it done.
+/// Signature checks are expensive. Repeated requests and those far ahead must not cause one.
 #[test]
 fn s7_no_signature_is_checked_on_which_nothing_depends() {
     let mut cluster = Guests::new(1);
@@ -94,7 +94,7 @@ fn s7_on_probation_a_signed_order_still_convicts_a_sequencer_that_starves_its_cl
 #[test]
 fn s7_a_signed_copy_is_proposed_whatever_its_client_sent_the_sequencer() {
     let mut cluster = Guests::new(1);
-    // The same order and earlier ones with MACs that the sequencer's host refuses, without end.
+    // The same request and earlier ones with MACs that the sequencer's host refuses, without end.
     let flood = |cluster: &mut Guests| {
         (1..=20).for_each(|session| cluster.send(0, pleasing(3, session, &[1, 2])));
     };

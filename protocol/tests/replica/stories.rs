@@ -54,7 +54,7 @@ fn p5_who_sends_the_bytes_follows_who_is_there() {
     assert_eq!(with_bytes(&mut cluster, 3), [3]);
 }
 
-/// Whose job it is keeps them back: one reply in a MiB has to be asked for.
+/// The designated server withholds the bytes, so the client fetches one reply per MiB.
 #[test]
 fn p5_who_was_asked_for_bytes_sends_the_next_unasked() {
     let mut cluster = Guests::new(1);
@@ -95,8 +95,8 @@ fn a_guest_is_rung_for_what_it_acts_on_and_nothing_else() {
             cluster.turn(0); // A message is an event of its own.
             let looks = cluster.settle_by_ringing();
             assert!(cluster.delivered(count), "f = {f}: everyone was rung for what it lacked");
-            // Its votes alone; a proposal, and what commits it. With f = 1 that is the own vote (P8),
-            // and only who times a round (P7) looks once more.
+            // Its votes alone; a proposal, and what commits it. With f = 1 that is the own vote
+            // (P8), and only who times a round (P7) looks once more.
             let others = if f == 1 { 1..=2 } else { 2..=2 };
             assert!(looks[0] == 1 && looks[1..].iter().all(|l| others.contains(l)), "{looks:?}");
             sum += looks[1];
@@ -478,7 +478,7 @@ fn p4_patience_doubles_per_term_up_to_its_cap() {
     let mut cluster = Guests::new(1);
     cluster.kill_guest(0);
     cluster.kill_guest(1);
-    // Signed: one with MACs would make nobody leave so many terms (section 7).
+    // Signed: one with MACs would make nobody leave this many terms (section 7).
     cluster.send(2, signed(3, 0, 1, 1, b"never delivered: no vote but its own"));
     let waits = patiences(&mut cluster, 9);
     let grown: Vec<_> = waits.iter().map(|wait| (wait + 5) / CHANGE_MS).collect();
@@ -505,8 +505,8 @@ fn p4_patience_halves_only_after_m_deliveries_within_a_term() {
     }
 }
 
-/// A backup has read a proposal and voted for it, and its host has not looked yet. Returns whether the
-/// backup has delivered it.
+/// A backup has read a proposal and voted for it, and its host has not looked yet. Returns whether
+/// the backup has delivered it.
 fn delivers_before_its_host_looks(durable: bool) -> bool {
     let shape = Shape { durable, ..roomy(1) };
     let mut cluster = Guests::with(shape, config(&shape));

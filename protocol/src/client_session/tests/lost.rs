@@ -6,7 +6,7 @@ fn last(session: u64, count: u64) -> ToClient {
     ToClient::Stale { session, count }
 }
 
-/// A session whose first two orders were answered, and two others are under way.
+/// A session whose first two requests were answered, and two others are in flight.
 fn under_way() -> Story {
     let mut story = story(1);
     for ticket in 1..=4 {

@@ -1,7 +1,9 @@
-//! An attack on "ordered once": a caller wants a row of messages ordered. Its processes are killed at
-//! any time, and the next goes on with the session; connections are lost with what is on them; copies
-//! of orders are ordered long after they were sent; servers lag; one lies; another process of the same
-//! client may take over. Servers judge by the [`Ledger`] that they really have.
+//! Tests that each request is ordered exactly once.
+//!
+//! A caller submits a series of messages. Its processes are killed at random, and the next one
+//! resumes the session. Connections break and lose data, old copies are ordered late, servers lag,
+//! and one server lies. Another process of the client may take over. The servers use a real
+//! [`Ledger`].
 
 use proptest::prelude::*;
 
@@ -24,7 +26,7 @@ struct World {
     servers: Vec<Server>,
     /// Copies that some server was sent: any may be ordered at any time.
     pool: Vec<OrderMessage>,
-    /// The one order.
+    /// The total order.
     order: Vec<(OrderId, Vec<u8>)>,
     agreed: Ledger,
     session: ClientSession,
@@ -151,7 +153,7 @@ impl World {
                 self.step(Input::Tick);
             }
             235..=244 => self.restart(),
-            // Server 2 lies: that a later session was delivered, or an order elsewhere.
+            // Server 2 lies: that a later session was delivered, or a request elsewhere.
             245..=252 => {
                 let count = u64::from(number % 16);
                 let lie = match number % 2 {

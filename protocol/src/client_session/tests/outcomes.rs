@@ -1,4 +1,4 @@
-//! Orders whose answer did not come: taken back, overtaken, or sent again by another process.
+//! Requests whose answer did not come: taken back, overtaken, or sent again by another process.
 
 use super::*;
 use crate::limits::KEPT_REPLIES;
@@ -42,7 +42,7 @@ fn what_was_sent_before_another_process_took_over_gets_no_second_name() {
     story.say(0, OTHER);
     story.say(2, OTHER);
     assert_eq!(story.failed(), [(3, overtaken(3, 1050)), (4, overtaken(4, 1050))]);
-    // What was delivered stays delivered, under its name.
+    // What was delivered stays delivered, under its id.
     assert_eq!((story.done(), story.sent()), (vec![(2, 5, None)], vec![]));
     // The next ones are sent in a session of their own.
     story.broadcast(5);
@@ -51,7 +51,8 @@ fn what_was_sent_before_another_process_took_over_gets_no_second_name() {
 
 #[test]
 fn by_the_clock_it_is_seen_who_began_later() {
-    // Nothing was answered yet. A session of 1050 began while this one was at work, if that is for longer.
+    // Nothing was answered yet. Session 1050 belongs to another process if this one has run past
+    // that time.
     for (after, failed) in [(10, 0), (60, 1)] {
         let mut story = story(1);
         story.broadcast(1);
@@ -107,7 +108,7 @@ fn a_resumed_session_ends_when_f_plus_one_name_a_later_one() {
     story.say(0, last(SESSION + 900, 1));
     story.say(0, last(SESSION + 901, 1));
     assert_eq!(story.failed(), [], "one may lie");
-    // They need not agree on which: it may be at work.
+    // The servers need not agree on the count, since that session may be active.
     story.say(1, last(SESSION + 50, 7));
     assert_eq!(story.failed(), [(1, overtaken(5, 1050)), (2, overtaken(6, 1050))]);
     story.broadcast(3);

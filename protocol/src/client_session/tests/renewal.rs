@@ -1,4 +1,4 @@
-//! Clocks that went back, and orders that are refused.
+//! Clocks that went back, and requests that are refused.
 
 use super::*;
 
@@ -25,7 +25,7 @@ fn a_client_whose_clock_went_back_takes_the_next_session() {
     assert_eq!(story.done(), [(1, 6, Some(Vec::new()))]);
 }
 
-/// Simulator, seed 3877951539: an earlier life's order of a later session was delivered right after.
+/// A later session of an earlier process is delivered right afterwards (simulator seed 3877951539).
 #[test]
 fn a_reply_is_gone_when_f_plus_one_deliver_a_later_session() {
     let mut story = story(1);
@@ -44,7 +44,7 @@ fn a_reply_is_gone_when_f_plus_one_deliver_a_later_session() {
 
 #[test]
 fn the_session_of_stale_copies_is_not_left() {
-    // Late copies of an older session's orders make correct servers name the present one.
+    // Late copies of an older session's requests make correct servers name the present one.
     for session in [0, SESSION - 1, SESSION] {
         let mut story = story(1);
         story.broadcast(1);

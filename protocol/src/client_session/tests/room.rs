@@ -1,4 +1,4 @@
-//! How many orders are under way at a time.
+//! How many requests are in flight at a time.
 
 use super::*;
 use crate::limits::KEPT_REPLY_BYTES;
@@ -24,8 +24,8 @@ fn nobody_runs_too_far_ahead_of_an_order_whose_bytes_are_missing() {
     assert!(story.session.has_room());
 }
 
-/// Sends as many orders as there is room for, has all answered with so many bytes, and returns how many
-/// they were.
+/// Sends as many requests as there is room for, has all answered with this many bytes, and returns
+/// how many they were.
 fn answer_all(story: &mut Story, count: &mut u64, bytes: usize) -> usize {
     let (first, bytes) = (*count + 1, vec![7; bytes]);
     while story.session.has_room() {
@@ -61,7 +61,7 @@ fn no_more_large_replies_are_waited_for_than_servers_keep() {
             sent <= most && sent >= most - most / 8,
             "{sent} of {large} bytes, {most} are kept"
         );
-        // As many go on to be under way when one after the other is answered.
+        // As many go on to be in flight when one after the other is answered.
         let (mut first, bytes) = (count + 1, vec![7; large]);
         for _ in 0..100 {
             while story.session.has_room() {

@@ -1,4 +1,4 @@
-//! P7: what other servers are told of.
+//! Tests which requests are reported in `SENT` (P7).
 
 use super::*;
 
@@ -36,7 +36,7 @@ fn p7_nobody_hears_of_an_order_before_it_is_answered() {
 
 #[test]
 fn p7_no_sequencer_is_told_of_for_what_its_predecessor_did_not_take() {
-    // Others hear of most orders. The last one is answered after 300 ms, in this term.
+    // Others hear of most requests. The last one is answered after 300 ms, in this term.
     let told = |before: u64, term| {
         let mut story = telling(1, 8, Micros(10));
         (0..3).for_each(|server| story.step(Input::Connected(ServerId(server))));

@@ -9,7 +9,7 @@ fn another(order: u64) -> Delivery {
 }
 
 impl Story {
-    /// All servers are connected anew.
+    /// All servers are connected again.
     fn reconnect(&mut self) {
         for server in 0..self.n {
             self.step(Input::Disconnected(ServerId(server)));
@@ -39,7 +39,7 @@ impl Story {
     }
 }
 
-/// A listener that heard so many messages, from servers that are connected anew since.
+/// A listener that heard this many messages, from servers that are connected again since.
 fn heard(count: u64) -> Story {
     let mut story = story(1);
     (1..=count).for_each(|order| story.all_say(0..3, order));

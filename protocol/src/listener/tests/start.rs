@@ -97,7 +97,8 @@ fn without_need_nothing_is_left_out() {
     assert_eq!((story.delivered(), story.listener.has_begun()), (vec![1], true));
 }
 
-/// Servers that deliver so many messages a millisecond and keep the last 50,000; a question takes two.
+/// Servers that deliver this many messages a millisecond and keep the last 50,000; a question takes
+/// two.
 #[test]
 fn the_oldest_message_is_found_while_it_moves() {
     for per_ms in [0, 1, 20, 300, 5_000, 10_000] {

@@ -4,7 +4,7 @@ const ROUND: Micros = Micros(100);
 const LONG: Micros = Micros(100_000);
 const CHANGE: Micros = Micros::from_ms(600);
 
-/// What the only backup of three that is looked at makes of its sequencers.
+/// One backup of a three-server cluster, which judges its sequencers.
 struct Story {
     pace: Pace,
     now: Micros,
@@ -15,8 +15,8 @@ impl Story {
         Story { pace: Pace::of(1, 4, CHANGE), now: Micros::from_ms(1_000) }
     }
 
-    /// Each client's orders wait so long, four times a second, for so long. Whether the sequencer is
-    /// found to be slow; then another takes its place.
+    /// Each client's requests wait so long, four times a second, for so long. Whether the sequencer
+    /// is found to be slow; then another takes its place.
     fn is_slow_for(&mut self, waits: &[Micros], seconds: u64) -> bool {
         for _ in 0..4 * seconds {
             self.now = self.now.plus(Micros::from_ms(250));
@@ -37,7 +37,7 @@ impl Story {
         self.is_slow_for(waits, 20)
     }
 
-    /// An order of `bytes` that is sent, proposed `wait` later, and delivered at once. Its client
+    /// A request of `bytes` that is sent, proposed `wait` later, and delivered at once. Its client
     /// says so.
     fn order(&mut self, number: u64, wait: Micros, bytes: usize) {
         let sent = self.now;
@@ -121,8 +121,8 @@ fn p7_no_sequencer_may_hide_in_a_burst() {
     assert!(shared_registers::cluster::Limits::default().window <= PIPELINE);
 }
 
-/// One client that lies, most of them, all; always, or with calm terms between: the changes that they
-/// get out of it in six hours, and in the dearest of them.
+/// Counts the changes that lying clients cause in six hours, and in the worst hour. One, most or
+/// all clients lie, always or with calm terms in between.
 #[test]
 fn p7_whoever_lies_makes_few_changes() {
     for (lies, calm) in [(1, 0), (2, 0), (3, 0), (2, 3), (3, 20)] {
