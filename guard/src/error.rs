@@ -1,4 +1,4 @@
-//! Why a guard ends: one sentence each, and which exit code that makes.
+//! The errors that stop a guard, each with a one-line message and an exit code.
 
 use std::io;
 use std::time::Duration;
@@ -6,12 +6,12 @@ use std::time::Duration;
 use humantime::format_duration;
 use shared_registers::cluster::ConfigError;
 
-use crate::LEAST_TURN;
+use crate::MIN_TURN;
 
-/// The exit code of a command that could not be run, as shells have it.
+/// The exit code that shells use for a command that cannot be run.
 pub(crate) const CANNOT_RUN: u8 = 127;
 
-/// Why a guard ends, or a guest's command does not begin.
+/// Why a guard stops, or why the guest's command does not start.
 #[derive(Debug, thiserror::Error)]
 pub enum GuardError {
     /// `cluster.toml` is missing or wrong, or has no such server.
@@ -19,39 +19,39 @@ pub enum GuardError {
     Config(#[from] ConfigError),
     /// Turns would be too short.
     #[error(
-        "--rejuvenate {} leaves {servers} servers too little time each; it must be at least {}",
+        "--rejuvenate {} is too short for {servers} servers; it must be at least {}",
         format_duration(*period),
-        format_duration(LEAST_TURN * *servers)
+        format_duration(MIN_TURN * *servers)
     )]
     Period {
-        /// What was asked for.
+        /// The requested period.
         period: Duration,
-        /// Who share it.
+        /// The number of servers that share the period.
         servers: u32,
     },
-    /// There is no such command, or none that can be run. Its process has said why.
-    #[error("{program} cannot be run; see above")]
+    /// The command is missing or cannot be run. The child process has printed the reason.
+    #[error("cannot run the guest command {program}; see the error above")]
     NeverRan {
         /// The command's program.
         program: String,
     },
-    /// The same, as that process says it.
+    /// The child process cannot execute the command.
     #[error("cannot run {program}: {source}")]
     CannotRun {
         /// The command's program.
         program: String,
-        /// What the system says.
+        /// The system error.
         source: io::Error,
     },
-    /// Another process than the guard has started the guest's.
-    #[error("the parent process is not {0}")]
+    /// The parent of the guest's process is not the guard.
+    #[error("the parent process is not the guard (pid {0}); only a guard may run `guarded`")]
     Parent(i32),
-    /// The system refuses something that a guard cannot do without.
+    /// An essential system call failed.
     #[error("cannot {what}: {source}")]
     System {
-        /// What.
+        /// The operation that failed.
         what: &'static str,
-        /// What the system says.
+        /// The system error.
         source: io::Error,
     },
 }
@@ -61,7 +61,8 @@ impl GuardError {
         move |error| GuardError::System { what, source: error.into() }
     }
 
-    /// 2 for what cannot be, 1 for what failed, and 127 where a guest's command cannot be run.
+    /// Returns 2 for invalid usage or configuration, 1 for a system failure, and 127 for
+    /// [`Self::CannotRun`].
     pub fn exit_code(&self) -> u8 {
         match self {
             GuardError::System { .. } => 1,

@@ -1,16 +1,18 @@
-//! The guard runs the guest of one server, on its host, and replaces it by a clean one: in its turn
-//! (proactive rejuvenation), at once when others convict it, and when it ends by itself.
+//! The guard runs the guest of one server on its host. It replaces the guest with a clean one on a
+//! schedule (proactive rejuvenation), and when the guest exits. It does so at once when the guest
+//! is *convicted*: `f + 1` servers report that it made an invalid proposal.
 //!
-//! It is trusted as the host agent is, but nothing depends on it: it only reads the read file,
-//! which hosts alone write, and starts and kills. A guest has no say in when it is replaced.
+//! The inputs are the clock and the read file, which only hosts write. The guard only starts and
+//! kills processes. It is trusted like the host agent, but nothing depends on it. A guest has no
+//! control over when it is replaced.
 //!
-//! | module | its one job |
+//! | module | job |
 //! |---|---|
-//! | `turns` | when it is this server's turn |
-//! | `watch` | what the read file tells of guests: who writes, whom others convict |
-//! | [`read_file`] | that file, read from outside |
-//! | `life` | the guest's processes: one life after the other |
-//! | `error` | why a guard ends |
+//! | `turns` | the rejuvenation schedule |
+//! | `watch` | finds active and convicted guests in the read file |
+//! | [`read_file`] | read-only access to that file |
+//! | `life` | starts and kills the guest's processes |
+//! | `error` | errors and exit codes |
 
 #![forbid(unsafe_code)]
 
@@ -34,48 +36,49 @@ use signal_hook::iterator::Signals;
 
 pub use error::GuardError;
 pub use life::become_guest;
-use life::{Ended, Life};
+use life::{Ended, Process};
 use turns::Turns;
 use watch::Watch;
 
-/// How often it looks.
-const LOOK: Duration = Duration::from_millis(20);
-/// The least that a turn lasts: a guest needs a part of that to come back.
-const LEAST_TURN: Duration = Duration::from_secs(1);
-/// A guest that ends by itself is started again after this; twice that if it ends again soon, ...
+/// How often the guard checks the guest and the read file.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The minimum length of a turn. A guest needs part of its turn to restart.
+const MIN_TURN: Duration = Duration::from_secs(1);
+/// The delay before restarting a guest that exited. It doubles if the guest soon exits again.
 const PAUSE: Duration = Duration::from_millis(250);
-/// ... and so on up to this.
+/// The maximum restart delay.
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-/// A guest that ran so long has not ended again soon.
+/// The restart delay is reset after a guest has run this long.
 const SETTLED: Duration = Duration::from_secs(60);
 
-/// What a guard is told.
+/// The options of a guard.
 pub struct Options {
     /// The cluster's folder.
     pub dir: PathBuf,
-    /// Whose guest it runs.
+    /// The id of the server whose guest it runs.
     pub id: u16,
-    /// The guest is replaced once in each such period; never in its turn if there is none.
+    /// The guest is replaced once per period. `None` disables scheduled replacement.
     pub rejuvenate: Option<Duration>,
     /// The command that runs the guest from a clean image: a program and its arguments.
     pub command: Vec<OsString>,
 }
 
-/// How much a line matters.
+/// The severity of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
-    /// What it does.
+    /// Normal operation.
     Info,
-    /// What an operator may want to mend.
+    /// A problem that an operator may want to fix.
     Warn,
 }
 
-/// Takes lines for people.
+/// Receives log lines.
 type Log<'a> = dyn FnMut(Level, &str) + 'a;
 
-/// Guards a guest until SIGTERM or SIGINT. What the guest says on stderr goes to `stderr`. To be
-/// called on the main thread of a program that runs [`become_guest`] as `guarded --guard PID --
-/// COMMAND`.
+/// Guards a guest until SIGTERM or SIGINT. The guest's standard error goes to `stderr`.
+///
+/// Call this on the main thread. The program must run [`become_guest`] when it is started with
+/// `guarded --guard PID -- COMMAND`.
 pub fn run(options: &Options, stderr: OwnedFd, log: &mut Log<'_>) -> Result<(), GuardError> {
     explain_bus_errors().map_err(GuardError::system("handle SIGBUS"))?;
     let paths = Paths::new(&options.dir);
@@ -89,7 +92,7 @@ pub fn run(options: &Options, stderr: OwnedFd, log: &mut Log<'_>) -> Result<(), 
         }
         None => None,
     };
-    let signals = Signals::new([SIGTERM, SIGINT]).map_err(GuardError::system("take signals"))?;
+    let signals = Signals::new([SIGTERM, SIGINT]).map_err(GuardError::system("catch signals"))?;
     let watch = Watch::new(cluster.geometry(me), cluster.f, paths.read_file(me));
     let (begins, pause, command) = (Instant::now(), PAUSE, &options.command[..]);
     let (f, lasted, back) = (cluster.f, false, None);
@@ -104,18 +107,18 @@ struct Guard<'a> {
     f: usize,
     turns: Option<Turns>,
     watch: Watch,
-    /// None between one that ended by itself and the next, ...
-    life: Option<Life>,
-    /// ... which starts then.
+    /// The guest's process. `None` while the guard waits to restart it.
+    life: Option<Process>,
+    /// When the next guest starts.
     begins: Instant,
-    /// Before a guest that ends by itself is started again.
+    /// The next restart delay.
     pause: Duration,
-    /// There was a guest that ran.
+    /// Whether a guest has run before.
     lasted: bool,
     command: &'a [OsString],
-    /// The guest's, who may expect that it waits for its reader.
+    /// The guest's standard error. The guest may rely on blocking writes.
     stderr: OwnedFd,
-    /// When the guest was last started again, until it is seen to write.
+    /// When the guest was last started. Cleared when its first record appears.
     back: Option<Instant>,
     log: &'a mut Log<'a>,
 }
@@ -123,19 +126,19 @@ struct Guard<'a> {
 impl Guard<'_> {
     fn serve(mut self, mut signals: Signals) -> Result<(), GuardError> {
         while signals.pending().next().is_none() {
-            self.watch.look(Instant::now());
-            self.say_who_is_back();
-            let ended = self.life.as_mut().and_then(Life::ended);
+            self.watch.refresh(Instant::now());
+            self.log_if_active();
+            let ended = self.life.as_mut().and_then(Process::ended);
             if let Some(term) = self.watch.convicted() {
-                self.replace(&format!("others convict it of what it proposed in term {term}"))?;
+                self.replace(&format!("f + 1 servers report its invalid proposal in term {term}"))?;
             } else if let Some(ended) = ended {
-                self.wait_after(&ended)?;
+                self.schedule_restart(&ended)?;
             } else if self.life.is_none() && Instant::now() >= self.begins {
-                self.begin()?;
+                self.start_guest()?;
             } else {
                 self.take_turn()?;
             }
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
         if let Some(life) = self.life {
             life.stop();
@@ -144,21 +147,21 @@ impl Guard<'_> {
         Ok(())
     }
 
-    /// One server at a time: in its turn, and only if enough others are seen to be at work. Whoever
-    /// is silent is not: else an idle cluster might lose all that its guests have in memory, one
-    /// after the other. Who is not seen yet may be seen later in the turn's first half.
+    /// Replaces the guest in its turn, if enough other guests are active. A silent guest counts as
+    /// inactive. Otherwise an idle cluster could lose the in-memory state of one guest after
+    /// another. The check is repeated throughout the first half of the turn.
     fn take_turn(&mut self) -> Result<(), GuardError> {
         let Some(turns) = &mut self.turns else { return Ok(()) };
         let since = Instant::now().checked_sub(turns.since_all_are_back(wall()));
         let away = self.watch.away(since);
-        // With this one away too there are no more than f.
+        // At most f guests may be away, including this one.
         if turns.due(wall()) && away.count() < self.f {
-            turns.taken(wall());
+            turns.mark_taken(wall());
             return self.replace("it is its turn");
         }
         if turns.missed(wall()) {
             let me = self.me;
-            let line = format!("guest {me} was not replaced in its turn: {away} not seen at work");
+            let line = format!("guest {me} was not replaced in its turn: {away} may be down");
             (self.log)(Level::Warn, &line);
         }
         Ok(())
@@ -169,10 +172,10 @@ impl Guard<'_> {
         (self.log)(Level::Info, &line);
         (self.pause, self.lasted) = (PAUSE, true);
         self.life = None;
-        self.begin()
+        self.start_guest()
     }
 
-    fn wait_after(&mut self, ended: &Ended) -> Result<(), GuardError> {
+    fn schedule_restart(&mut self, ended: &Ended) -> Result<(), GuardError> {
         if !self.lasted && ended.was_never_run() {
             let program = self.command[0].display().to_string();
             return Err(GuardError::NeverRan { program });
@@ -180,29 +183,28 @@ impl Guard<'_> {
         self.lasted = true;
         let pause = if ended.lived > SETTLED { PAUSE } else { self.pause };
         let (me, ms) = (self.me, pause.as_millis());
-        (self.log)(Level::Warn, &format!("guest {me} {ended}; it starts again in {ms} ms"));
+        (self.log)(Level::Warn, &format!("guest {me} {ended}; restarting it in {ms} ms"));
         (self.life, self.begins) = (None, Instant::now() + pause);
         self.pause = (pause * 2).min(LONGEST_PAUSE);
         Ok(())
     }
 
-    fn begin(&mut self) -> Result<(), GuardError> {
-        self.life = Some(Life::start(self.command, &self.stderr)?);
+    fn start_guest(&mut self) -> Result<(), GuardError> {
+        self.life = Some(Process::start(self.command, &self.stderr)?);
         self.back = Some(Instant::now());
         Ok(())
     }
 
-    fn say_who_is_back(&mut self) {
+    fn log_if_active(&mut self) {
         if let Some(since) = self.back.filter(|since| self.watch.wrote(self.me) > Some(*since)) {
             let (me, ms) = (self.me, since.elapsed().as_millis());
-            (self.log)(Level::Info, &format!("guest {me} is back at work after {ms} ms"));
+            (self.log)(Level::Info, &format!("guest {me} is active again after {ms} ms"));
             self.back = None;
         }
     }
 }
 
-/// The time of day. Hosts' clocks are the machine's; that they differ by less than half a turn is
-/// all that is asked of them.
+/// The system's wall-clock time. The hosts' clocks only have to differ by less than half a turn.
 fn wall() -> Duration {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
 }

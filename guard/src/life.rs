@@ -1,5 +1,5 @@
-//! One life of a guest: a command and whatever it starts, in a process group of its own. It ends
-//! with the guard, however that ends, and all of it at once.
+//! Runs the guest's command in its own process group and reports how it exits. The group is killed
+//! as a whole. The command dies with the guard, however the guard exits.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -15,16 +15,16 @@ use nix::unistd::{Pid, getppid};
 
 use crate::error::{CANNOT_RUN, GuardError};
 
-/// A guest that is told to stop has so long before it is killed.
+/// The time between SIGTERM and SIGKILL.
 const STOP: Duration = Duration::from_secs(5);
 
-/// Has this process, which the guard `guard` has started, become the guest's command, and end when
-/// the guard ends, however that does. Returns why it cannot.
+/// Replaces this process with the guest's command, which is killed when the guard exits. `guard` is
+/// the pid of the guard, which must be the parent. Returns only on failure.
 pub fn become_guest(guard: i32, command: &[OsString]) -> GuardError {
     if let Err(error) = prctl::set_pdeathsig(Signal::SIGKILL) {
         return GuardError::system("tie the guest to its guard")(error);
     }
-    // It may have ended before that took hold.
+    // The guard may have exited before the death signal was set.
     if getppid() != Pid::from_raw(guard) {
         return GuardError::Parent(guard);
     }
@@ -32,8 +32,8 @@ pub fn become_guest(guard: i32, command: &[OsString]) -> GuardError {
     GuardError::CannotRun { program: command[0].display().to_string(), source }
 }
 
-/// A guest that runs, or was not yet found to have ended.
-pub(crate) struct Life {
+/// A guest's process whose exit the guard has not yet seen.
+pub(crate) struct Process {
     child: Child,
     began: Instant,
 }
@@ -45,7 +45,7 @@ pub(crate) struct Ended {
 }
 
 impl Ended {
-    /// Whether there is no such command, or none that can be run.
+    /// Whether the command was missing or could not be executed.
     pub(crate) fn was_never_run(&self) -> bool {
         self.status.code() == Some(CANNOT_RUN.into())
     }
@@ -57,12 +57,12 @@ impl fmt::Display for Ended {
     }
 }
 
-impl Life {
-    /// Starts the command. To be called on the main thread: it ends with the *thread* that started
-    /// it.
-    pub(crate) fn start(command: &[OsString], stderr: &OwnedFd) -> Result<Life, GuardError> {
+impl Process {
+    /// Starts the command. Call this on the main thread, because the child dies with the *thread*
+    /// that started it.
+    pub(crate) fn start(command: &[OsString], stderr: &OwnedFd) -> Result<Process, GuardError> {
         let stderr = stderr.try_clone().map_err(GuardError::system("share stderr"))?;
-        // This very program, also when another has taken its place on the disk.
+        // This path names the running program, even if its file has been replaced.
         let child = Command::new("/proc/self/exe")
             .args(["guarded", "--guard", &std::process::id().to_string(), "--"])
             .args(command)
@@ -71,18 +71,18 @@ impl Life {
             .process_group(0)
             .spawn()
             .map_err(GuardError::system("start the guest"))?;
-        Ok(Life { child, began: Instant::now() })
+        Ok(Process { child, began: Instant::now() })
     }
 
-    /// How it ended, if it did.
+    /// Returns how the process exited, or `None` if it is still running.
     pub(crate) fn ended(&mut self) -> Option<Ended> {
         let status = self.child.try_wait().ok().flatten()?;
-        // What it started may be there still.
+        // Its children may still be running.
         self.signal(Signal::SIGKILL);
         Some(Ended { status, lived: self.began.elapsed() })
     }
 
-    /// Has it stop, and kills it if it does not.
+    /// Sends SIGTERM, and SIGKILL if the guest does not exit in time.
     pub(crate) fn stop(mut self) {
         self.signal(Signal::SIGTERM);
         let start = Instant::now();
@@ -92,13 +92,13 @@ impl Life {
     }
 
     fn signal(&self, signal: Signal) {
-        // The group is there as long as its first process is not waited for, or others are in it.
+        // The group exists until its leader is reaped and all other members have exited.
         let _ = killpg(Pid::from_raw(self.child.id() as i32), signal);
     }
 }
 
-impl Drop for Life {
-    /// Kills all of it at once: a guest keeps nothing that is worth a farewell.
+impl Drop for Process {
+    /// Kills the whole group. A guest has no state that needs a graceful shutdown.
     fn drop(&mut self) {
         self.signal(Signal::SIGKILL);
         let _ = self.child.wait();

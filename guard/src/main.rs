@@ -1,5 +1,6 @@
-//! `guard --dir DIR --id I -- COMMAND`: the guard of one server's guest, and nothing else. The unit
-//! `difato-guest` starts it; `difato guard` does the same.
+//! The standalone program `guard --dir DIR --id I -- COMMAND`. It parses the arguments, runs the
+//! guard and logs to standard error. The unit `difato-guest` starts it. `difato guard` does the
+//! same job.
 
 use std::ffi::OsString;
 use std::io::{self, Write};
@@ -12,23 +13,23 @@ use host_agent::lines::Lines;
 use lexopt::{Arg, Error, Parser, ValueExt};
 use nix::unistd::dup2_stderr;
 
-// What is deployed keeps every rule.
+// A deployed program must contain no canaries.
 const _: () = assert!(!host_agent::canary::BUILT_IN, "`canaries` is for the simulator alone");
 
-const USAGE: &str = "usage: guard --dir DIR --id I [--rejuvenate PERIOD] -- COMMAND   (`difato \
-                     guard --help` says more)";
+const USAGE: &str = "usage: guard --dir DIR --id I [--rejuvenate PERIOD] -- COMMAND   (for \
+    details, see `difato guard --help`)";
 
-enum Wanted {
+enum Mode {
     Help,
     Guard(Options),
-    /// What a guard starts as its child (see `life.rs`).
+    /// The guard's child process (see `life.rs`).
     Guest {
         guard: i32,
         command: Vec<OsString>,
     },
 }
 
-fn parse(mut args: Parser) -> Result<Wanted, Error> {
+fn parse(mut args: Parser) -> Result<Mode, Error> {
     let guarded = args.raw_args()?.next_if(|word| word == "guarded").is_some();
     let (mut dir, mut id, mut rejuvenate, mut guard) = (None, None, None, None);
     let mut command: Vec<OsString> = Vec::new();
@@ -40,7 +41,7 @@ fn parse(mut args: Parser) -> Result<Wanted, Error> {
             Arg::Long("rejuvenate") => {
                 rejuvenate = Some(args.value()?.parse_with(humantime::parse_duration)?);
             }
-            Arg::Long("help") | Arg::Short('h') => return Ok(Wanted::Help),
+            Arg::Long("help") | Arg::Short('h') => return Ok(Mode::Help),
             Arg::Value(program) => {
                 command.push(program);
                 command.extend(args.raw_args()?);
@@ -53,16 +54,16 @@ fn parse(mut args: Parser) -> Result<Wanted, Error> {
         return Err(missing("COMMAND"));
     }
     if guarded {
-        return Ok(Wanted::Guest { guard: guard.ok_or_else(|| missing("--guard"))?, command });
+        return Ok(Mode::Guest { guard: guard.ok_or_else(|| missing("--guard"))?, command });
     }
     let dir = dir.ok_or_else(|| missing("--dir"))?;
     let id = id.ok_or_else(|| missing("--id"))?;
-    Ok(Wanted::Guard(Options { dir, id, rejuvenate, command }))
+    Ok(Mode::Guard(Options { dir, id, rejuvenate, command }))
 }
 
 fn main() -> ExitCode {
     let stderr = io::stderr();
-    // The guest's, who may expect that it waits for its reader.
+    // The guest gets the original stderr, because it may rely on blocking writes.
     let (Ok(for_guest), Ok(mut lines)) = (stderr.as_fd().try_clone_to_owned(), Lines::new(&stderr))
     else {
         return ExitCode::FAILURE;
@@ -72,17 +73,17 @@ fn main() -> ExitCode {
             lines.write(&format!("guard: {error}; {USAGE}"));
             return ExitCode::from(2);
         }
-        Ok(Wanted::Help) => {
+        Ok(Mode::Help) => {
             let _ = writeln!(io::stdout(), "{USAGE}");
             return ExitCode::SUCCESS;
         }
-        Ok(Wanted::Guest { guard, command }) => Err(become_guest(guard, &command)),
-        Ok(Wanted::Guard(options)) => {
-            // What the system or a panic says goes the same way as log lines.
+        Ok(Mode::Guest { guard, command }) => Err(become_guest(guard, &command)),
+        Ok(Mode::Guard(options)) => {
+            // Panics and system messages take the same path as log lines.
             let _ = dup2_stderr(&lines.to);
             run(&options, for_guest, &mut |level, line| {
                 let now = humantime::format_rfc3339_micros(SystemTime::now());
-                // As `difato guard` has them: somebody may look for these words.
+                // The same labels as in `difato guard`, because scripts may match them.
                 let level = if level == Level::Warn { "WARN" } else { "INFO" };
                 lines.write(&format!("{now}  {level} {line}"));
             })

@@ -1,4 +1,4 @@
-//! A host's read file, as somebody sees it who is not its guest: to be read, and nothing else.
+//! Gives programs other than the guest read-only access to the streams in a host's read file.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -14,15 +14,15 @@ use shared_registers::words::{MappedReadOnly, VecWords};
 /// The streams in the file.
 pub type Streams = GuestRegisters<Arc<MappedReadOnly>, VecWords>;
 
-/// The streams in a mapped read file, each from its oldest record that is left.
+/// Returns the streams in a mapped read file. Each starts at its oldest remaining record.
 pub fn attach(geometry: Geometry, read: Arc<MappedReadOnly>) -> Result<Streams, LayoutError> {
-    // Reading takes no write file: this one is nobody's.
+    // A reader needs no write file, so use a dummy.
     let write = VecWords::new((geometry.write_file_bytes() / 8) as usize);
     GuestRegisters::attach(geometry, read, write)
 }
 
-/// Opens a regular file for reading; anything else is an error. Whoever runs as root does so with
-/// files that another user owns, and a FIFO would wait for ever for somebody to write to it.
+/// Opens a regular file for reading, and rejects other file types. Root uses this on files of
+/// another user, where a FIFO would block forever.
 pub fn open_regular(path: &Path) -> io::Result<File> {
     let file = OpenOptions::new().read(true).custom_flags(O_NONBLOCK).open(path)?;
     if !file.metadata()?.is_file() {

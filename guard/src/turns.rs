@@ -1,69 +1,72 @@
-//! Whose turn it is to be replaced: time is cut into turns of a period's `n`-th part, which go round
-//! among the servers by the time of day. Nothing needs to be said between hosts for that; their
-//! clocks may differ by less than half a turn.
+//! The rejuvenation schedule. Takes the wall-clock time and decides whether this server's guest is
+//! due for replacement.
+//!
+//! A period is divided into `n` turns, one per server. Hosts exchange no messages for this. Their
+//! clocks must differ by less than half a turn.
 
 use std::time::Duration;
 
 use shared_registers::ids::ServerId;
 
-use crate::LEAST_TURN;
+use crate::MIN_TURN;
 
 /// The turns of one server.
 pub(crate) struct Turns {
     me: ServerId,
     n: usize,
     turn: Duration,
-    /// The last turn in which it was replaced, or that it missed and said so.
+    /// The last turn that was taken or reported as missed.
     last: u128,
 }
 
 impl Turns {
-    /// Those of a server that starts clean at `wall`, the time of day. `None` if the period leaves
-    /// them too short.
+    /// The schedule of a server whose guest starts clean at the time `wall`. Returns `None` if the
+    /// turns would be too short.
     pub(crate) fn new(me: ServerId, n: usize, period: Duration, wall: Duration) -> Option<Turns> {
         let turn = period / n as u32;
         let mut this = Turns { me, n, turn, last: 0 };
         this.last = this.at(wall);
-        (turn >= LEAST_TURN).then_some(this)
+        (turn >= MIN_TURN).then_some(this)
     }
 
     fn at(&self, wall: Duration) -> u128 {
         wall.as_nanos() / self.turn.as_nanos().max(1)
     }
 
-    fn mine(&self, turn: u128) -> bool {
+    fn is_pending(&self, turn: u128) -> bool {
         turn % self.n as u128 == u128::from(self.me.0) && turn != self.last
     }
 
-    /// Whether it is to be replaced now: in its turn's first half. The other half is for coming back.
+    /// Whether the guest is due for replacement. It is due in the first half of its turn. The
+    /// second half is for its restart.
     pub(crate) fn due(&self, wall: Duration) -> bool {
-        self.mine(self.at(wall)) && self.into(wall) * 2 < self.turn
+        self.is_pending(self.at(wall)) && self.elapsed_in_turn(wall) * 2 < self.turn
     }
 
-    /// How long ago the second half of the turn before began. Whoever has written since then is back
-    /// from its own turn.
+    /// The time since the middle of the previous turn. A guest that has written since then is back
+    /// from its own replacement.
     pub(crate) fn since_all_are_back(&self, wall: Duration) -> Duration {
-        self.into(wall) + self.turn / 2
+        self.elapsed_in_turn(wall) + self.turn / 2
     }
 
-    /// How far into the turn it is.
-    fn into(&self, wall: Duration) -> Duration {
+    /// The time since the current turn began.
+    fn elapsed_in_turn(&self, wall: Duration) -> Duration {
         let nanos = wall.as_nanos() % self.turn.as_nanos().max(1);
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 
-    /// Whether its turn passed without it; says so once a turn.
+    /// Whether the guest has missed its turn. Returns `true` at most once per turn.
     pub(crate) fn missed(&mut self, wall: Duration) -> bool {
         let turn = self.at(wall);
-        let missed = self.mine(turn) && !self.due(wall);
+        let missed = self.is_pending(turn) && !self.due(wall);
         if missed {
             self.last = turn;
         }
         missed
     }
 
-    /// It is replaced in this turn.
-    pub(crate) fn taken(&mut self, wall: Duration) {
+    /// Records that the guest was replaced in this turn.
+    pub(crate) fn mark_taken(&mut self, wall: Duration) {
         self.last = self.at(wall);
     }
 }
@@ -87,7 +90,7 @@ mod tests {
             let due: Vec<_> = (0..3).filter(|i| all[*i].due(at(tenth))).collect();
             assert!(due.len() <= 1);
             for i in due {
-                all[i].taken(at(tenth));
+                all[i].mark_taken(at(tenth));
                 replaced[i] += 1;
             }
         }

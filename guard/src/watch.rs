@@ -1,4 +1,5 @@
-//! What a read file tells of guests. Hosts alone write it, so it is true of what each guest wrote.
+//! Follows the read file, and reports which guests are active and whether the guarded one is
+//! convicted. Only hosts write the file, so it reliably shows what each guest wrote.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,24 +17,25 @@ use shared_registers::words::{MappedReadOnly, Spared, Words};
 
 use crate::read_file::{Streams, attach, open_regular};
 
-/// Terms of which votes to convict are kept: the newest.
+/// Votes to convict are kept for this many of the newest terms.
 const TERMS_HELD: usize = 16;
-/// How often it is looked whether there is a file, and the same one.
+/// How often to check whether the file has been created or replaced.
 const SAME_FILE: Duration = Duration::from_millis(200);
-/// Whoever was silent for so long when `f + 1` others wrote is not at work: those that are write within
-/// moments of each other. One that is merely slow is waited for, no more.
+/// A guest is inactive if `f + 1` others wrote this long after its last record. Active guests write
+/// within moments of each other. Mistaking a slow guest for an inactive one only delays a
+/// replacement.
 const LEFT_BEHIND: Duration = Duration::from_secs(10);
 
-/// Who convicts a sequencer, by term. Each CHANGE for `Dead` says that the term's sequencer proposed
-/// what it must not; `f + 1` of them are one correct server's at least.
+/// Votes to convict a sequencer, by term. A CHANGE with the reason `Dead` reports an invalid
+/// proposal. Of `f + 1` such votes, at least one is from a correct server.
 #[derive(Default)]
 pub(crate) struct Convictions {
     terms: BTreeMap<Term, Vec<ServerId>>,
 }
 
 impl Convictions {
-    /// `writer` left a term of which the guarded server was the sequencer. Returns whether `f + 1`
-    /// have said so now, for the first time.
+    /// Counts the vote of `writer` against a term of the guarded server. Returns whether this vote
+    /// brings the count to `f + 1`.
     fn add(&mut self, f: usize, writer: ServerId, term: Term) -> bool {
         let writers = self.terms.entry(term).or_default();
         if writers.contains(&writer) {
@@ -48,12 +50,12 @@ impl Convictions {
     }
 }
 
-/// Whose guests are not seen at work.
+/// The servers whose guests are not known to be active.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Away(Vec<ServerId>);
 
 impl Away {
-    /// How many.
+    /// The number of these servers.
     pub(crate) fn count(&self) -> usize {
         self.0.len()
     }
@@ -66,14 +68,14 @@ impl fmt::Display for Away {
     }
 }
 
-/// Reads a server's read file, and remembers what it tells.
+/// Reads a server's read file, and tracks activity and convictions.
 pub(crate) struct Watch {
     geometry: Geometry,
     f: usize,
     path: PathBuf,
     open: Option<Open>,
     looked: Option<Instant>,
-    /// When each was last seen to write.
+    /// When each guest was last seen to write.
     wrote: Vec<Option<Instant>>,
     convictions: Convictions,
     convicted: Option<Term>,
@@ -89,7 +91,8 @@ struct Open {
 }
 
 impl Watch {
-    /// Whoever begins to guard starts a clean guest: what is in the file by now is of earlier ones.
+    /// Ignores convictions that are already in the file. A new guard starts a clean guest, so they
+    /// concern earlier guests.
     pub(crate) fn new(geometry: Geometry, f: usize, path: PathBuf) -> Watch {
         let mut this = Watch {
             wrote: vec![None; geometry.n],
@@ -101,16 +104,16 @@ impl Watch {
             convictions: Convictions::default(),
             convicted: None,
         };
-        this.look(Instant::now());
+        this.refresh(Instant::now());
         this.convicted = None;
         this
     }
 
-    /// Reads what is new.
-    pub(crate) fn look(&mut self, now: Instant) {
+    /// Reads new records.
+    pub(crate) fn refresh(&mut self, now: Instant) {
         if self.looked.is_none_or(|at| now.duration_since(at) >= SAME_FILE) {
             self.looked = Some(now);
-            // The file was cut short; its host agent mends it when it starts.
+            // The file was truncated. The host agent repairs it when it starts.
             if self.open.as_ref().is_some_and(|open| open.spared.gave_way()) {
                 self.open = None;
             }
@@ -119,15 +122,15 @@ impl Watch {
                 // A process can have only one `Spared` at a time.
                 self.open = None;
                 self.open = self.open();
-                // When all this was written nobody knows.
+                // These records are of unknown age, so they do not count as activity.
                 ServerId::all(self.geometry.n).for_each(|writer| self.read(writer, None));
             }
         }
         ServerId::all(self.geometry.n).for_each(|writer| self.read(writer, Some(now)));
     }
 
-    /// Maps the file, if the host agent has made it. It is read from its start: of a term that is
-    /// known nobody is convicted again.
+    /// Maps the file, if the host agent has created it. The file is read from the start, but a
+    /// known term causes no second conviction.
     fn open(&self) -> Option<Open> {
         let file = open_regular(&self.path).ok()?;
         let inode = file.metadata().ok()?.ino();
@@ -144,7 +147,7 @@ impl Watch {
             match open.registers.next(writer) {
                 Next::Nothing => return,
                 Next::Reclaimed => open.registers.rewind(writer),
-                // The host recovers (R6): it is read again from its start.
+                // The host is recovering (R6). Reread the file from the start.
                 Next::Damaged => self.open = None,
                 Next::Record(record) => {
                     let left = match Body::decode(record.body, n) {
@@ -169,7 +172,7 @@ impl Watch {
         }
     }
 
-    /// The term for which the own guest was convicted since the last call.
+    /// The term for which the guarded guest was convicted since the last call.
     pub(crate) fn convicted(&mut self) -> Option<Term> {
         self.convicted.take()
     }
@@ -179,28 +182,29 @@ impl Watch {
         self.wrote[server.index()]
     }
 
-    /// Which other servers' guests are not seen at work: those that did not write since a moment, that
-    /// others left behind, or whose host is not connected. One that is retired (R6) is none that others
-    /// wait for.
+    /// The other servers whose guests are not known to be active: they have not written after
+    /// `since`, they were left behind, or their host is disconnected. Retired servers (R6) do not
+    /// count.
     pub(crate) fn away(&self, since: Option<Instant>) -> Away {
-        let at_work = |server: ServerId| {
+        let active = |server: ServerId| {
             let wrote = self.wrote(server).filter(|at| since.is_some_and(|since| *at >= since));
             wrote.is_some_and(|at| !self.left_behind(at)) && !self.is_cut_off(server)
         };
         let away = |server: &ServerId| {
-            *server != self.geometry.server && !at_work(*server) && !self.is_retired(*server)
+            *server != self.geometry.server && !active(*server) && !self.is_retired(*server)
         };
         Away(ServerId::all(self.geometry.n).filter(away).collect())
     }
 
-    /// Whether `f + 1` wrote long after `at`, when a guest wrote last: so many order without it, and
-    /// `f` compromised ones, of which the guarded one may be one, cannot make it look so.
+    /// Whether `f + 1` guests wrote long after `at`, the time of some guest's last record. That
+    /// many can order requests without it. `f` compromised guests, which may include the guarded
+    /// one, cannot fake this.
     fn left_behind(&self, at: Instant) -> bool {
         let later = |other: &&Instant| **other > at + LEFT_BEHIND;
         self.wrote.iter().flatten().filter(later).count() > self.f
     }
 
-    /// Whether the own host says that it is not connected to another (R8).
+    /// Whether the local host reports that its link to `server` is not up (R8).
     fn is_cut_off(&self, server: ServerId) -> bool {
         let hint = self.open.as_ref().and_then(|open| open.registers.hints().nth(server.index()));
         hint.is_some_and(|hint| hint.state != LinkState::Up)
@@ -252,9 +256,9 @@ mod tests {
         Geometry { n: 3, server: ME, cluster: ClusterId([1; 32]), limits }
     }
 
-    /// What `writer` has written, to a new file if there is none: that it leaves term 1, whose
-    /// sequencer is the guarded server, since it is dead.
-    fn leaves(host: &mut Option<Host>, path: &Path, writer: ServerId) {
+    /// Appends a vote of `writer` that term 1 is dead. The guarded server is that term's sequencer.
+    /// Creates the file if necessary.
+    fn vote_dead(host: &mut Option<Host>, path: &Path, writer: ServerId) {
         let host = host.get_or_insert_with(|| {
             let mut how = OpenOptions::new();
             let file = how.read(true).write(true).create_new(true).open(path).unwrap();
@@ -280,24 +284,24 @@ mod tests {
         let path = folder.path().join("read");
         let mut watch = Watch::new(geometry(), 1, path.clone());
         let mut host = None;
-        leaves(&mut host, &path, ServerId(0));
-        leaves(&mut host, &path, ServerId(2));
+        vote_dead(&mut host, &path, ServerId(0));
+        vote_dead(&mut host, &path, ServerId(2));
         let later = |times| Instant::now() + SAME_FILE * times;
-        watch.look(later(1));
+        watch.refresh(later(1));
         assert_eq!((watch.convicted(), watch.convicted()), (Some(Term(1)), None));
         assert_eq!(watch.away(Some(Instant::now())).count(), 2, "when is not known");
         // A host that has lost its file gets all of it again.
         std::fs::rename(&path, folder.path().join("old")).unwrap();
         let mut host = None;
-        leaves(&mut host, &path, ServerId(2));
-        watch.look(later(2));
-        leaves(&mut host, &path, ServerId(0));
-        watch.look(later(2));
+        vote_dead(&mut host, &path, ServerId(2));
+        watch.refresh(later(2));
+        vote_dead(&mut host, &path, ServerId(0));
+        watch.refresh(later(2));
         assert!(watch.wrote(ServerId(0)).is_some() && watch.wrote(ServerId(2)).is_none());
         assert_eq!(watch.convicted(), None);
-        // Whoever begins now starts a clean guest.
+        // A new guard starts a clean guest.
         let mut watch = Watch::new(geometry(), 1, path);
-        watch.look(later(1));
+        watch.refresh(later(1));
         assert!(watch.convicted().is_none() && watch.wrote(ME).is_none());
     }
 
@@ -337,7 +341,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("read");
         let mut host = None;
-        leaves(&mut host, &path, ServerId(0));
+        vote_dead(&mut host, &path, ServerId(0));
         let host = host.unwrap();
         let mut watch = Watch::new(geometry(), 1, path);
         let now = Instant::now();
@@ -345,7 +349,7 @@ mod tests {
         let mut away = |state: LinkState| {
             host.hint(ServerId(0), state, Micros(0));
             host.hint(ServerId(2), LinkState::Up, Micros(0));
-            watch.look(now);
+            watch.refresh(now);
             watch.away(Some(now)).0
         };
         assert_eq!(away(LinkState::Never), [ServerId(0)]);

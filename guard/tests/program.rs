@@ -12,10 +12,10 @@ use nix::unistd::Pid;
 use tempfile::TempDir;
 
 const GUARD: &str = env!("CARGO_BIN_EXE_guard");
-/// Nothing here takes longer, unless it never comes.
+/// The time-out of every wait.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// The folder of a cluster of three, as far as a guard looks at it.
+/// A folder with as much of a three-server cluster as a guard reads.
 fn cluster() -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     let mut text = format!("cluster_id = \"{}\"\nf = 1\nclients = 1\n", "09".repeat(32));
