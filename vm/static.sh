@@ -1,6 +1,7 @@
 # shellcheck shell=bash
-# Has cargo build programs that need no libraries, the same bytes in whatever folder: for $static_target,
-# from the sources in $root. To be sourced; .ci/run too builds like this, so that nothing is built twice.
+# Source this file to make cargo build static programs for $static_target from the sources in $root.
+# The build is reproducible in any folder. .ci/run uses the same settings, so that nothing is built
+# twice.
 
 # shellcheck disable=SC2034
 static_target=x86_64-unknown-linux-gnu
