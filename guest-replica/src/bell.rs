@@ -1,11 +1,12 @@
-//! The way to the host agent's doorbell: its unix socket, or in a virtual machine the port of a
-//! virtio console whose other end is that socket.
+//! The connection to the host agent's doorbell. It sends and receives rings, and reconnects. A ring
+//! is a byte that only means "check the registers".
 //!
-//! Either is a stream of bytes that mean "look" and nothing else. A port can be opened though
-//! nobody is at its other end, and says so only when asked.
+//! A process connects to the agent's Unix socket. A virtual machine opens a virtio console port
+//! that leads to this socket. A port opens even if its other end is disconnected; only polling
+//! shows that.
 //!
-//! A host agent rings whoever comes to its socket, once it is past opening its files. A port's other
-//! end came there long before: whoever opens one is not told.
+//! The host agent rings on each new connection once it has opened its files. A guest that uses a
+//! port misses this ring, because the port's other end connected long before.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Read, Write};
@@ -24,8 +25,8 @@ use crate::error::GuestError;
 use crate::limits::{BELL_RETRY, RING_READS, RINGS_READ, RINGS_UNREAD};
 use crate::net::{BELL, Poll};
 
-/// The way to a host agent that comes and goes.
-pub(crate) struct Door {
+/// A doorbell connection that survives restarts of the host agent.
+pub(crate) struct Doorbell {
     path: PathBuf,
     bell: Option<Bell>,
     /// The host agent has opened its files.
@@ -33,9 +34,9 @@ pub(crate) struct Door {
     retry_at: Micros,
 }
 
-impl Door {
-    pub(crate) fn new(path: &Path) -> Door {
-        Door { path: path.to_owned(), bell: None, answered: false, retry_at: Micros(0) }
+impl Doorbell {
+    pub(crate) fn new(path: &Path) -> Doorbell {
+        Doorbell { path: path.to_owned(), bell: None, answered: false, retry_at: Micros(0) }
     }
 
     /// Whether the host agent is there and has opened its files.
@@ -43,18 +44,18 @@ impl Door {
         self.answered
     }
 
-    /// Whether somebody is there, who may still be opening files.
+    /// Whether the host agent is connected. It may still be opening its files.
     pub(crate) fn is_connected(&self) -> bool {
         self.bell.is_some()
     }
 
-    /// When [`Self::tend`] has something to do next.
+    /// When [`Self::reconnect`] has something to do next.
     pub(crate) fn next_deadline(&self) -> Option<Micros> {
         self.bell.is_none().then_some(self.retry_at)
     }
 
-    /// Connects if it is time to. Returns whether the host agent has answered with that.
-    pub(crate) fn tend(&mut self, now: Micros, poll: &Poll) -> Result<bool, GuestError> {
+    /// Connects if a retry is due. Returns whether the host agent has just become ready.
+    pub(crate) fn reconnect(&mut self, now: Micros, poll: &Poll) -> Result<bool, GuestError> {
         if self.bell.is_some() || now < self.retry_at {
             return Ok(false);
         }
@@ -67,24 +68,24 @@ impl Door {
         Ok(self.answered)
     }
 
-    /// Takes in what epoll says. Returns whether the host agent has answered with that.
+    /// Handles an epoll event. Returns whether the host agent has just become ready.
     pub(crate) fn on_event(
         &mut self,
         now: Micros,
         flags: EpollFlags,
         counters: &mut Counters,
     ) -> bool {
-        let heard = self.bell.as_mut().map(|bell| bell.heard(flags));
-        self.take_in(heard, now, counters)
+        let heard = self.bell.as_mut().map(|bell| bell.on_event(flags));
+        self.update_state(heard, now, counters)
     }
 
-    /// Reads the rings that came. Returns whether the host agent has answered with one.
+    /// Reads pending rings. Returns whether the host agent has just become ready.
     pub(crate) fn drain(&mut self, now: Micros, counters: &mut Counters) -> bool {
         let heard = self.bell.as_mut().map(Bell::drain);
-        self.take_in(heard, now, counters)
+        self.update_state(heard, now, counters)
     }
 
-    fn take_in(
+    fn update_state(
         &mut self,
         heard: Option<io::Result<bool>>,
         now: Micros,
@@ -100,14 +101,14 @@ impl Door {
         }
     }
 
-    /// Whether an answer means that the host agent has opened its files: a port gives none.
-    pub(crate) fn tells(&self) -> bool {
+    /// Whether an answer proves that the host agent has opened its files. On a port it does not.
+    pub(crate) fn confirms_readiness(&self) -> bool {
         self.bell.as_ref().is_some_and(|bell| !bell.port)
     }
 
     fn lose(&mut self, now: Micros, counters: &mut Counters) {
         if std::mem::take(&mut self.answered) {
-            tracing::warn!("the host agent has gone away; waiting for it to come back");
+            tracing::warn!("lost the connection to the host agent; waiting for it to come back");
             counters.bells_lost += 1;
         }
         self.bell = None;
@@ -120,7 +121,7 @@ impl Door {
         counters.bells_rung += 1;
         match bell.stream.write(&[1]) {
             Ok(_) => {}
-            // A full pipe of rings says "look" already.
+            // If the buffer is full, the pending rings will wake the host agent.
             Err(error)
                 if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
             Err(_) => self.lose(now, counters),
@@ -130,9 +131,9 @@ impl Door {
 
 /// A doorbell that is connected.
 struct Bell {
-    /// It does not block.
+    /// Non-blocking.
     stream: File,
-    /// A port tells of a ring only once the one before was read. A socket tells of each.
+    /// A port signals a ring only after the previous one was read. A socket signals every ring.
     port: bool,
     rings: u64,
 }
@@ -148,7 +149,7 @@ impl Bell {
         Ok(Bell { stream, port, rings: 0 })
     }
 
-    /// For what to watch it.
+    /// The epoll events to watch for.
     fn flags(&self) -> EpollFlags {
         match self.port {
             true => EpollFlags::EPOLLIN,
@@ -156,23 +157,22 @@ impl Bell {
         }
     }
 
-    /// A ring came, or what else `flags` say. Each means "look" and nothing else, so those of a
-    /// socket are read only now and then, to make room for the next. Returns whether there was one.
-    /// Fails if the host is gone.
-    fn heard(&mut self, flags: EpollFlags) -> io::Result<bool> {
+    /// Handles an epoll event. Rings carry no data, so a socket is drained only occasionally, to
+    /// free its buffer. Returns whether there was a ring. Fails if the host is gone.
+    fn on_event(&mut self, flags: EpollFlags) -> io::Result<bool> {
         self.rings += 1;
         let plain = !self.port && flags == EpollFlags::EPOLLIN;
         if plain && !self.rings.is_multiple_of(RINGS_UNREAD) { Ok(true) } else { self.drain() }
     }
 
-    /// Reads the rings that came, as many as the socket can hold and no more. Returns whether there
-    /// were any. Fails if the host is gone.
+    /// Reads pending rings, at most as many as the socket can hold. Returns whether there were any.
+    /// Fails if the host is gone.
     fn drain(&mut self) -> io::Result<bool> {
         let mut any = false;
         for _ in 0..RING_READS {
             match self.stream.read(&mut [0; RINGS_READ]) {
                 Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
-                // The end of a stream is told apart from its being empty by reading once more.
+                // A socket needs another read to distinguish "closed" from "empty".
                 Ok(_) if self.port => return Ok(true),
                 Ok(_) => any = true,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(any),

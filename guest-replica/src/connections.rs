@@ -1,10 +1,10 @@
-//! The connections that others open to this guest: clients, other guests, the operator.
+//! Incoming connections from clients, other guests and the operator. Turns their bytes into
+//! authenticated [`Message`]s, and sends the replies.
 //!
-//! Whoever can reach the payload address can open a connection; what counts is the proof of a key
-//! that its channel makes at its start, and the seal of each frame after that. Everything here is
-//! bounded twice: in how much there may be of it ([`Bounds`]), and in how much of one turn of the
-//! loop it may take. What was read of a connection waits in its inbox; while anything is there,
-//! nothing more is read from it.
+//! Anyone who can reach the payload address can connect. The peer must prove a key in the
+//! handshake, and seal every later frame. Each resource is bounded in total ([`Bounds`]) and per
+//! turn of the event loop. Messages wait in their connection's inbox. A connection is read only
+//! when its inbox is empty.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -22,7 +22,7 @@ use crate::counters::Counters;
 use crate::limits;
 use crate::net::{FIRST_CONNECTION, Poll, Socket, Token, nonce};
 
-/// How many connections there may be.
+/// Limits on the number of connections, and the handshake time-out.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
     pub(crate) unproven: usize,
@@ -44,7 +44,7 @@ impl Default for Bounds {
     }
 }
 
-/// The keys that this guest shares with those who connect to it.
+/// The keys that this guest shares with clients, the operator and other guests.
 pub(crate) struct Keys {
     pub(crate) replies: Vec<MacKey>,
     pub(crate) operator: MacKey,
@@ -64,21 +64,21 @@ impl Keys {
     }
 }
 
-/// A message of somebody who may send it.
+/// An authenticated message that its sender is allowed to send.
 pub(crate) enum Message {
-    /// From a client, and its own.
+    /// From a client, in its own name.
     Client(ClientId, ToServer),
-    /// From another guest; an order is whose it says, or not.
+    /// From another guest. A forwarded request may be forged.
     Guest(ServerId, ToGuest),
     /// From a client or the operator.
     Status,
-    /// From the operator: its question for points in time, from this number on.
+    /// From the operator: a query for trace points, starting at this number.
     Trace(u64),
 }
 
-/// What of a message costs so much that a turn has time for few.
+/// Expensive work that a message can cause. Each kind has a budget per turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Dear {
+pub(crate) enum Cost {
     /// It asks for a piece of a snapshot.
     Piece,
     /// It brings a signature to be checked.
@@ -95,7 +95,7 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// What an authenticated frame says, if its sender may say it.
+    /// Decodes an authenticated frame. Returns `None` if it is malformed or not allowed.
     fn decode(&self, from: Party, bytes: &[u8]) -> Option<Message> {
         match from {
             Party::Client(client) => {
@@ -110,7 +110,7 @@ impl Identity {
                 let may = match &message {
                     ToGuest::Forward(order) => order.id.client.index() < self.keys.replies.len(),
                     ToGuest::Fetch { .. } => true,
-                    // Answers come on connections that this guest dials, where it asks.
+                    // Answers arrive only on outgoing connections.
                     ToGuest::Piece { .. } | ToGuest::Gone { .. } => false,
                 };
                 may.then_some(Message::Guest(server, message))
@@ -132,14 +132,15 @@ struct Connection {
     watched: EpollFlags,
     /// In the list of those to flush.
     unflushed: bool,
-    /// Its client is over its rate: it is not looked at for a while.
+    /// The connection is paused because its client exceeded a rate limit.
     rests: bool,
-    /// Nothing more comes or goes; what is in the inbox still counts.
+    /// No more I/O happens, but the messages in the inbox are still handled.
     over: bool,
 }
 
-/// Where a client's answers go: to the connection on which it spoke of an order last, or, as long as
-/// it did so on none (orders go to the sequencer alone), to all of its connections.
+/// Where a client's replies go: to the connection on which it last sent or mentioned a request.
+/// Only the sequencer receives requests, so there may be none. Replies then go to all of the
+/// client's connections.
 #[derive(Clone, Default)]
 struct Route {
     last: Option<Token>,
@@ -152,15 +153,15 @@ pub(crate) struct Connections {
     bounds: Bounds,
     table: BTreeMap<Token, Connection>,
     next: Token,
-    /// Those that have yet to prove who they are, and until when, oldest first.
+    /// Unauthenticated connections with their deadlines, oldest first.
     unproven: VecDeque<(Token, Micros)>,
-    /// Those with something in their inbox.
+    /// Connections with a non-empty inbox.
     ready: VecDeque<Token>,
-    /// Those of the last turn that come before them, in their order.
+    /// Connections that were skipped in the last turn. They come before `ready`, in this order.
     passed_over: Vec<Token>,
-    /// Those with something in it that has to wait until then.
+    /// Throttled connections, with the time when each resumes.
     resting: BTreeSet<(Micros, Token)>,
-    /// Those that may have something to flush.
+    /// Connections that may have output to flush.
     unflushed: Vec<Token>,
     /// By client, where its answers go.
     routes: Vec<Route>,
@@ -183,7 +184,7 @@ impl Connections {
             resting: BTreeSet::new(),
             unflushed: Vec::new(),
             scratch: vec![0; limits::READ_BYTES_PER_TURN],
-            // That it is a fault that there is was seen at the start.
+            // The fault's name was validated at startup.
             #[cfg(feature = "faulty-guest")]
             faulty: crate::faulty::Faulty::chosen().unwrap_or_default(),
         }
@@ -222,47 +223,46 @@ impl Connections {
         Ok(())
     }
 
-    /// When the next handshake is overdue, or a connection has rested.
+    /// When the next handshake times out or the next throttled connection resumes.
     pub(crate) fn next_deadline(&self) -> Option<Micros> {
         let handshake = self.unproven.front().map(|(_, until)| *until);
         let rested = self.resting.first().map(|(until, _)| *until);
         [handshake, rested].into_iter().flatten().min()
     }
 
-    /// The client whose order is the next message of a connection, if it is one.
-    pub(crate) fn next_orderer(&self, token: Token) -> Option<ClientId> {
+    /// Returns the client if the connection's next message is a client's request.
+    pub(crate) fn next_requester(&self, token: Token) -> Option<ClientId> {
         match self.table.get(&token)?.inbox.front()? {
             Message::Client(client, ToServer::Order(_)) => Some(*client),
             _ => None,
         }
     }
 
-    /// What a connection has sent waits until then, and nothing more is read of it. Whoever has hung
-    /// up does not wait.
-    pub(crate) fn rest(&mut self, token: Token, until: Micros) {
+    /// Stops reading and serving a connection until `until`. Closes it if the peer has hung up.
+    pub(crate) fn throttle(&mut self, token: Token, until: Micros) {
         match self.table.get_mut(&token) {
             Some(connection) if !connection.over => {
                 connection.rests = true;
                 self.resting.insert((until, token));
-                self.mark(token);
+                self.mark_unflushed(token);
             }
             _ => self.close(token),
         }
     }
 
-    /// Goes on with those that have rested.
-    pub(crate) fn wake(&mut self, now: Micros) {
+    /// Resumes the throttled connections whose pause is over.
+    pub(crate) fn resume_throttled(&mut self, now: Micros) {
         while self.resting.first().is_some_and(|(until, _)| *until <= now) {
             let Some((_, token)) = self.resting.pop_first() else { return };
             if let Some(connection) = self.table.get_mut(&token) {
                 connection.rests = false;
                 self.ready.push_back(token);
-                self.mark(token);
+                self.mark_unflushed(token);
             }
         }
     }
 
-    /// Closes those whose handshake is overdue.
+    /// Closes the connections whose handshake has timed out.
     pub(crate) fn expire(&mut self, now: Micros, counters: &mut Counters) {
         while let Some((token, until)) = self.unproven.front().copied() {
             if until > now {
@@ -273,14 +273,14 @@ impl Connections {
         }
     }
 
-    /// What epoll says of a connection.
+    /// Handles an epoll event for a connection.
     pub(crate) fn on_event(&mut self, token: Token, flags: EpollFlags, counters: &mut Counters) {
         if flags.contains(EpollFlags::EPOLLOUT) {
-            self.mark(token);
+            self.mark_unflushed(token);
         }
         let gone = flags.intersects(EpollFlags::EPOLLHUP | EpollFlags::EPOLLERR);
         if gone && self.table.get(&token).is_some_and(|connection| connection.rests) {
-            // Epoll would say so again and again.
+            // Otherwise epoll would keep reporting the event.
             return self.close(token);
         }
         if flags != EpollFlags::EPOLLOUT {
@@ -296,7 +296,7 @@ impl Connections {
         }
         let (mut party, inbox) = (connection.party, &mut connection.inbox);
         let mut bad = false;
-        connection.link.socket().allow();
+        connection.link.socket().reset_budget();
         let result = connection.link.read(scratch, &|p| identity.keys.of(p), |event| match event {
             Event::Established(peer) => party = Some(peer),
             Event::Frame(_) if bad => {}
@@ -322,10 +322,10 @@ impl Connections {
             Some(c) if c.over => self.close(token),
             _ => {}
         }
-        self.mark(token);
+        self.mark_unflushed(token);
     }
 
-    /// Keeps the bounds now that somebody has proved to be `party`.
+    /// Enforces the connection limits after a peer has authenticated as `party`.
     fn admit(&mut self, token: Token, party: Party, counters: &mut Counters) {
         if let Party::Client(client) = party {
             self.routes[client.index()].all.push(token);
@@ -346,7 +346,7 @@ impl Connections {
             }
         }
         if counts.values().sum::<usize>() > self.bounds.of_clients {
-            // Who has most gives one, so a single client cannot keep the others out.
+            // The client with the most connections loses one, so it cannot lock others out.
             let most = counts.into_iter().max_by_key(|(_, count)| *count).filter(|(_, c)| *c > 1);
             let victim = most.and_then(|(c, _)| self.of(Party::Client(c)).find(|t| *t != token));
             self.refuse(victim.unwrap_or(token), counters);
@@ -381,44 +381,44 @@ impl Connections {
     /// The connections whose messages are to be handled in this turn, at most
     /// [`limits::CONNECTIONS_PER_TURN`].
     pub(crate) fn take_ready(&mut self) -> Vec<Token> {
-        // Whoever was passed over comes first, and among them whoever was so first.
+        // Skipped connections come first, in the order in which they were skipped.
         self.passed_over.drain(..).rev().for_each(|token| self.ready.push_front(token));
         let count = self.ready.len().min(limits::CONNECTIONS_PER_TURN);
         self.ready.drain(..count).collect()
     }
 
-    /// The next message of a connection. Call [`Self::served`] when that is all or enough.
+    /// Takes a connection's next message. Call [`Self::served`] after the last one of this turn.
     pub(crate) fn next_message(&mut self, token: Token) -> Option<Message> {
         self.table.get_mut(&token)?.inbox.pop_front()
     }
 
-    /// What is dear about the next message of a connection, if anything is. Signed orders are only if
-    /// they are looked at; that may depend on who forwards them.
-    pub(crate) fn next_is_dear(
+    /// The expensive work that a connection's next message causes, if any. A signed request is
+    /// expensive only if its signature will be checked, which may depend on the forwarding guest.
+    pub(crate) fn next_cost(
         &self,
         token: Token,
-        looked_at: impl Fn(&OrderMessage, Option<ServerId>) -> bool,
-    ) -> Option<Dear> {
+        needs_check: impl Fn(&OrderMessage, Option<ServerId>) -> bool,
+    ) -> Option<Cost> {
         let signed = match self.table.get(&token)?.inbox.front()? {
-            Message::Guest(_, ToGuest::Fetch { .. }) => return Some(Dear::Piece),
+            Message::Guest(_, ToGuest::Fetch { .. }) => return Some(Cost::Piece),
             Message::Guest(from, ToGuest::Forward(order)) => {
-                order.is_signed() && looked_at(order, Some(*from))
+                order.is_signed() && needs_check(order, Some(*from))
             }
             Message::Client(_, ToServer::Order(order)) => {
-                order.is_signed() && looked_at(order, None)
+                order.is_signed() && needs_check(order, None)
             }
             _ => false,
         };
-        signed.then_some(Dear::Signature)
+        signed.then_some(Cost::Signature)
     }
 
-    /// Others have taken what there was in this turn for this connection: in the next it comes before
-    /// them, so that who asks without end does not keep it waiting.
+    /// Records that other connections used up this turn's budget. This connection goes first in the
+    /// next turn, so a flooding peer cannot starve it.
     pub(crate) fn passed_over(&mut self, token: Token) {
         self.passed_over.push(token);
     }
 
-    /// Enough of this connection for now.
+    /// Finishes serving a connection for this turn.
     pub(crate) fn served(&mut self, token: Token) {
         match self.table.get(&token) {
             Some(c) if !c.inbox.is_empty() => self.ready.push_back(token),
@@ -432,7 +432,7 @@ impl Connections {
         self.routes[client.index()].last = Some(token);
     }
 
-    /// Closes the connections on which clients order, so that they turn to everyone.
+    /// Closes the connections that carry requests, so that their clients resend to all servers.
     pub(crate) fn hang_up(&mut self) {
         let last: Vec<_> = self.routes.iter().filter_map(|route| route.last).collect();
         last.into_iter().for_each(|token| self.close(token));
@@ -452,17 +452,16 @@ impl Connections {
         self.table.get(&token).is_some_and(|c| !c.over)
     }
 
-    /// Whether a frame may be queued on the connection. One that does not read what it is sent
-    /// soon has no room.
+    /// Whether a frame may be queued on the connection. The queue soon fills up if the peer does
+    /// not read.
     pub(crate) fn has_room(&self, token: Token) -> bool {
         self.table.get(&token).is_some_and(|c| !c.over && c.link.has_room())
     }
 
-    /// Queues a message. Returns its bytes, or `None` if there is no such connection or no room in
-    /// it.
+    /// Queues a message. Returns its size, or `None` if the connection is gone or full.
     pub(crate) fn send(&mut self, token: Token, message: &ToClient) -> Option<u64> {
         #[cfg(feature = "faulty-guest")]
-        return self.send_wrongly(token, message);
+        return self.send_with_fault(token, message);
         #[cfg(not(feature = "faulty-guest"))]
         self.send_with(token, |out| messages::encode_into(message, out))
     }
@@ -479,8 +478,8 @@ impl Connections {
     ) -> Option<u64> {
         let connection = self.table.get_mut(&token)?;
         if !connection.over && !connection.link.has_room() {
-            // One batch may be answered with more than may wait here: as much as the socket takes goes
-            // at once. If that fails, so does the next try, which sees to it.
+            // The replies to one batch may exceed the queue, so flush now. If this fails, the next
+            // flush also fails and handles the error.
             let _ = connection.link.flush();
         }
         if connection.over || !connection.link.has_room() {
@@ -495,11 +494,11 @@ impl Connections {
         if !connection.link.send(write) {
             return None;
         }
-        self.mark(token);
+        self.mark_unflushed(token);
         Some(bytes)
     }
 
-    fn mark(&mut self, token: Token) {
+    fn mark_unflushed(&mut self, token: Token) {
         if let Some(connection) = self.table.get_mut(&token)
             && !connection.unflushed
         {
@@ -508,7 +507,7 @@ impl Connections {
         }
     }
 
-    /// Writes what the sockets take, and watches for room in those that do not take all.
+    /// Writes queued output, and watches for writability where some output remains.
     pub(crate) fn flush(&mut self, poll: &Poll) {
         for token in take(&mut self.unflushed) {
             let Some(connection) = self.table.get_mut(&token) else { continue };

@@ -1,4 +1,5 @@
-//! What is counted around the guest, and how status names it.
+//! The counters of the guest process. The event loop updates them, and status replies list them
+//! under their field names.
 
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident),* $(,)?) => {
@@ -18,27 +19,27 @@ macro_rules! counters {
 }
 
 counters! {
-    /// Orders that came from their clients.
+    /// Requests received directly from clients.
     orders_received,
-    /// Times that a connection was left alone because its client was over its rate.
+    /// Times that a connection was paused because its client exceeded a rate limit.
     rests,
-    /// Orders that came from other guests.
+    /// Requests forwarded by other guests.
     forwards_received,
-    /// Signed ones that were not looked at, since their guest had forwarded forged ones.
+    /// Signed forwards dropped unchecked, because their guest had forwarded forgeries.
     forwards_unheard,
-    /// Signatures on orders that were checked, whoever brought them.
+    /// Request signatures checked, from any source.
     signatures_checked,
-    /// Snapshots written to the own store.
+    /// Snapshots written to the local store.
     snapshots_stored,
-    /// Bytes of them that were not there before.
+    /// New bytes written for these snapshots.
     snapshot_bytes_stored,
-    /// Times that one could not be written.
+    /// Failed attempts to write a snapshot.
     snapshot_store_failures,
-    /// 1 if that is so now.
+    /// 1 if the last attempt failed.
     snapshots_fail,
-    /// Bytes of snapshots that were found in the own store.
+    /// Snapshot bytes loaded from the local store.
     snapshot_bytes_loaded,
-    /// Manifests and parts there that were not what their names say.
+    /// Stored manifests and parts that did not match their digests.
     snapshot_files_damaged,
     /// Pieces of snapshots sent to other guests.
     pieces_sent,
@@ -46,9 +47,9 @@ counters! {
     piece_bytes_sent,
     /// Pieces that were asked for on a connection without room.
     pieces_dropped,
-    /// Orders handed to a link to another guest.
+    /// Requests handed to a link to another guest.
     forwards_sent,
-    /// Orders that waited too long for another guest.
+    /// Requests dropped because they waited too long for another guest.
     forwards_dropped,
     /// Replies and other answers to single clients.
     replies_sent,
@@ -60,9 +61,9 @@ counters! {
     deliveries_sent,
     /// Their bytes.
     delivery_bytes_sent,
-    /// Status questions answered.
+    /// Status queries answered.
     status_sent,
-    /// Questions for points in time answered.
+    /// Trace queries answered.
     traces_sent,
     /// Connections accepted.
     connections_accepted,
@@ -70,7 +71,7 @@ counters! {
     refused_connections,
     /// Of these, the ones that did not authenticate in time.
     handshake_timeouts,
-    /// Connections closed after authentication because of what came on them.
+    /// Authenticated connections closed because of an invalid frame.
     bad_frames,
     /// Times that the host agent was rung.
     bells_rung,

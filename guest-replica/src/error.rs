@@ -1,4 +1,4 @@
-//! Why a guest process stops: one sentence each, that says what, where, and what to do.
+//! The errors that stop a guest process. Each message says what happened, where, and what to do.
 
 use std::fmt;
 use std::io;
@@ -9,28 +9,26 @@ use shared_registers::cluster::ConfigError;
 use shared_registers::ids::ServerId;
 use shared_registers::layout::LayoutError;
 
-/// Why a guest process stops. `Debug` says the same as `Display`: a program that returns the error
-/// from `main` prints that.
+/// Why a guest process stops. `Debug` prints the same text as `Display`, because an error returned
+/// from `main` is printed with `Debug`.
 #[derive(thiserror::Error)]
 pub enum GuestError {
-    /// `cluster.toml` or the key file; or the application is not the one that the state belongs to.
+    /// `cluster.toml` or the key file is invalid, or the state belongs to another application.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The key file is of another cluster.
+    /// The key file belongs to another cluster.
     #[error(
-        "the key file {path} does not fit cluster.toml: {why}; put back the two that `difato cluster \
-         init` made together"
+        "the key file {path} does not match cluster.toml: {why}; restore both files from the same \
+         run of `difato cluster init`"
     )]
     Keys {
         /// The key file.
         path: PathBuf,
-        /// What is missing or too much.
+        /// Which keys are missing or unexpected.
         why: String,
     },
-    /// The application's name means nothing.
-    #[error(
-        "unknown application = {name:?} in {path}: it can be \"log\", \"echo-sized\" or \"kv\""
-    )]
+    /// The application's name is unknown.
+    #[error("unknown application = {name:?} in {path}; use \"log\", \"echo-sized\" or \"kv\"")]
     Application {
         /// The name.
         name: String,
@@ -45,27 +43,28 @@ pub enum GuestError {
     Bind {
         /// The address.
         address: SocketAddr,
-        /// Whose.
+        /// The server that the address belongs to.
         server: ServerId,
         /// `cluster.toml`.
         path: PathBuf,
-        /// What the system says.
+        /// The system error.
         source: io::Error,
     },
     /// A register file cannot be opened or mapped.
     #[error(
-        "cannot map the register file {path}: {source}; run this guest as the user of its host agent"
+        "cannot map the register file {path}: {source}; run this guest as the user of its host \
+         agent"
     )]
     Map {
         /// The file.
         path: PathBuf,
-        /// What the system says.
+        /// The system error.
         source: io::Error,
     },
-    /// A register file is of another server, cluster or version.
+    /// A register file belongs to another server, cluster or version.
     #[error(
-        "the register file {path} {source}; host agent and guest need the release and the \
-         cluster.toml that it was made with"
+        "the register file {path} {source}; run the host agent and the guest with the release and \
+         the cluster.toml that created the file"
     )]
     Layout {
         /// The file.
@@ -75,38 +74,38 @@ pub enum GuestError {
     },
     /// The guest's own folder for snapshots cannot be used.
     #[error(
-        "cannot keep snapshots in {path}: {source}; it must be a folder that this user can read and \
-         write. Move away what is there if it is something else: this guest makes the folder"
+        "cannot keep snapshots in {path}: {source}; it must be a folder that this user can read \
+         and write. If it is not a folder, move it away; the guest then creates the folder"
     )]
     Store {
         /// The folder.
         path: PathBuf,
-        /// What the system says.
+        /// The system error.
         source: io::Error,
     },
-    /// What writes the snapshots is gone.
+    /// The thread that writes snapshots has died.
     #[error(
-        "the thread that keeps snapshots in {path} has died, and without it this server claims no \
-         checkpoint; start this guest again"
+        "the thread that writes snapshots to {path} has died, so this server cannot claim \
+         checkpoints; restart this guest"
     )]
     StoreThread {
         /// The folder.
         path: PathBuf,
     },
-    /// The snapshot that `f + 1` servers vouch for is none that this server can start from.
+    /// This server cannot start from the snapshot that `f + 1` servers vouch for.
     #[error(
-        "the cluster's stable snapshot does not fit {path}: nothing was changed. All servers need the \
-         same cluster.toml; copy that of the others, and start this guest again"
+        "the cluster's stable snapshot does not match {path}; nothing was changed. All servers \
+         need the same cluster.toml: copy it from another server and restart this guest"
     )]
     Snapshot {
         /// `cluster.toml`.
         path: PathBuf,
     },
-    /// The read file holds what no host agent writes. A guest says so, and waits until its host agent
-    /// has mended the file.
+    /// The read file is damaged. The guest logs this and waits for its host agent to repair it.
     #[error(
-        "the register file {path} holds a damaged record of stream {writer}; restart its host agent, \
-         which then checks the file and mends it from the other servers. This guest waits for that"
+        "the register file {path} holds a damaged record of stream {writer}; restart its host \
+         agent, which then checks the file and repairs it from the other servers. This guest waits \
+         for the repair"
     )]
     Damaged {
         /// The read file.
@@ -114,7 +113,7 @@ pub enum GuestError {
         /// Which stream.
         writer: ServerId,
     },
-    /// A guest that is to misbehave was not told how.
+    /// The fault selected for a faulty guest is unknown.
     #[cfg(feature = "faulty-guest")]
     #[error(
         "{variable} is `{value}`; it can be wrong-batches, slow:MS, starve:CLIENT, silent, liar, \
@@ -122,15 +121,15 @@ pub enum GuestError {
         variable = crate::FAULT_VARIABLE
     )]
     Fault {
-        /// What it was told.
+        /// The value of the environment variable.
         value: String,
     },
-    /// The system refuses something that a guest cannot do without.
+    /// An essential system call failed.
     #[error("cannot {what}: {source}")]
     System {
-        /// What.
+        /// The operation that failed.
         what: &'static str,
-        /// What the system says.
+        /// The system error.
         source: io::Error,
     },
 }

@@ -1,10 +1,12 @@
-//! A guest that misbehaves on purpose, for figures and tests: a correct one but for one fault.
+//! Fault injection for figures and tests. Alters, delays or drops the records and messages of an
+//! otherwise correct guest.
 //!
-//! Which one is chosen when the process starts, by the environment variable
-//! [`FAULT_VARIABLE`](crate::FAULT_VARIABLE); [`Fault`] has them all. What a guest does to the
-//! registers its host admits, since a host knows nothing of batches: it is for the others to notice.
+//! The environment variable [`FAULT_VARIABLE`](crate::FAULT_VARIABLE) selects one [`Fault`] at
+//! startup. The host admits the wrong records, because it knows nothing about batches. The other
+//! guests must detect them.
 //!
-//! Built in with the feature `faulty-guest` alone; `difato --version` of such a build says so.
+//! Only builds with the feature `faulty-guest` contain this module. `difato --version` identifies
+//! them.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -20,20 +22,19 @@ use crate::connections::{Connections, Message};
 use crate::error::GuestError;
 use crate::net::Token;
 
-/// One batch in so many is wrong.
+/// One in this many batches is wrong.
 pub(crate) const EVERY: u64 = 10;
 
-/// What it does wrong.
+/// The ways in which the guest can misbehave.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// `wrong-batches`, or nothing: every tenth batch that it proposes has a number that does not
-    /// follow the last. Whoever reads it takes the term for dead (V2) and leaves it at once (P3),
-    /// its writer too.
+    /// `wrong-batches` (the default): every tenth proposed batch has a number out of sequence.
+    /// Every reader, including the writer, considers the term dead (V2) and leaves it at once (P3).
     #[default]
     WrongBatches,
-    /// `slow:MS`: it sleeps for so long before each proposal.
+    /// `slow:MS`: it sleeps for `MS` milliseconds before each proposal.
     Slow(Duration),
-    /// `starve:CLIENT`: it never hears that client's orders.
+    /// `starve:CLIENT`: it ignores that client's requests.
     Starve(ClientId),
     /// `silent`: it reads, and neither writes a record nor answers a client.
     Silent,
@@ -41,7 +42,7 @@ pub(crate) enum Fault {
     Liar,
     /// `flood`: it repeats each answer until the client's connection takes no more.
     Flood,
-    /// `nag`: it asks whoever it answers to sign, without need (section 7).
+    /// `nag`: with every reply, it needlessly asks the client to sign (section 7).
     Nag,
 }
 
@@ -87,10 +88,10 @@ impl Faulty {
         self.batches / EVERY
     }
 
-    /// What is to be written in a frame's place, in a cluster of `n` servers, if anything.
+    /// Returns what to write instead of `frame`, if anything. `n` is the number of servers.
     pub(crate) fn write(&mut self, n: usize, frame: Vec<u8>) -> Option<Vec<u8>> {
         match self.fault {
-            Fault::WrongBatches => return Some(self.spoil(n, frame)),
+            Fault::WrongBatches => return Some(self.corrupt_batch(n, frame)),
             Fault::Silent => return None,
             Fault::Slow(delay) => {
                 if let Ok(Body::Propose(propose)) = Body::decode(&frame, n)
@@ -104,8 +105,8 @@ impl Faulty {
         Some(frame)
     }
 
-    /// The frame itself, unless it is the batch whose turn it is.
-    fn spoil(&mut self, n: usize, frame: Vec<u8>) -> Vec<u8> {
+    /// Gives every tenth batch a wrong number, and returns all other input unchanged.
+    fn corrupt_batch(&mut self, n: usize, frame: Vec<u8>) -> Vec<u8> {
         let Ok(Body::Propose(mut propose)) = Body::decode(&frame, n) else { return frame };
         if propose.batch == Batch(0) {
             return frame; // An opening without a batch has no number to be wrong.
@@ -120,7 +121,7 @@ impl Faulty {
         wrong
     }
 
-    /// Whether it does as if it had not heard this.
+    /// Whether the fault drops this message.
     pub(crate) fn ignores(&self, message: &Message) -> bool {
         let Fault::Starve(starved) = self.fault else { return false };
         match message {
@@ -130,7 +131,7 @@ impl Faulty {
         }
     }
 
-    /// What a liar says when it should say `truth`: another lie each time.
+    /// Encodes a false version of `truth`, cycling through several kinds of lies.
     fn lie(&mut self, truth: &ToClient) -> Vec<u8> {
         self.lies += 1;
         let (digest, here) = (Digest::of(&[b"a lie"]), Bytes::Here(b"a lie".as_slice().into()));
@@ -160,8 +161,8 @@ impl Faulty {
 }
 
 impl Connections {
-    /// [`Connections::send`], as the fault will have it. How it is, it says truly.
-    pub(crate) fn send_wrongly(&mut self, token: Token, message: &ToClient) -> Option<u64> {
+    /// [`Connections::send`] with the fault applied. Status and trace replies stay correct.
+    pub(crate) fn send_with_fault(&mut self, token: Token, message: &ToClient) -> Option<u64> {
         let bytes = messages::encode(message);
         if matches!(message, ToClient::Status(_) | ToClient::Trace(_)) {
             return self.send_with(token, |out| out.extend_from_slice(&bytes));

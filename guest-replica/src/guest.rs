@@ -1,9 +1,11 @@
-//! The loop.
+//! The guest's event loop.
 //!
-//! A turn takes what epoll says, hands messages and records to the [core](protocol::guest), lets it act,
-//! and carries out what it wants: frames for the host first, and the doorbell, since other servers wait
-//! for them; then answers, forwards and deliveries. Before it sleeps, the guest says so in its bell
-//! word and looks once more, so that no ring is missed.
+//! Each iteration, or *turn*, takes the epoll events, passes messages and records to the
+//! [core](protocol::guest), and executes the core's actions. Writes to the host and the doorbell
+//! come first, because other servers wait for them. Replies, forwards and deliveries follow.
+//!
+//! Before the guest sleeps, it sets its bell word and checks the registers again, so that it misses
+//! no ring.
 
 mod answers;
 mod carrying_out;
@@ -39,10 +41,10 @@ use crate::registers::Registers;
 use crate::setup::Setup;
 use crate::store::{Store, owner};
 use crate::trace::Trace;
-use looking_on::LookingOn;
+use looking_on::RecordHooks;
 use report::Transfer;
 
-/// The `now` of the core: since the process started.
+/// The core's monotonic clock. It starts at zero.
 struct Clock(Instant);
 
 impl Clock {
@@ -51,18 +53,18 @@ impl Clock {
     }
 }
 
-/// Why a guest's life ends.
+/// Why the event loop stopped.
 enum End {
     /// It was asked to stop.
-    Asked,
-    /// The host has recovered its streams or is about to, or has other files (R6).
-    Over,
-    /// A register file gave way: it was cut short, or its disk is full or broken.
-    GaveWay,
+    Stopped,
+    /// The host has started or finished recovery, or has new files (R6).
+    Stale,
+    /// A register file was truncated, or its disk is full or broken.
+    FileFailed,
 }
 
-/// Runs a guest until `stop` can be read, from the registers (P6); once more from the start whenever
-/// its host has recovered.
+/// Runs a guest until `stop` is readable. Builds the state from the registers (P6), and rebuilds it
+/// whenever the host has recovered.
 pub(crate) fn run(
     setup: Setup,
     mut application: Factory,
@@ -70,22 +72,22 @@ pub(crate) fn run(
 ) -> Result<(), GuestError> {
     #[cfg(feature = "faulty-guest")]
     crate::faulty::Faulty::chosen()?;
-    // Before anything of the server's is touched.
+    // Check this before changing any of the server's files.
     let name = owner::check(&setup, &mut application)?;
     if !places::find(&setup.place(setup.me), &stop)? {
         return Ok(());
     }
     let Some(listener) = waiting::listen(&setup, &stop)? else { return Ok(()) };
     loop {
-        match live(&setup, &mut application, &name, &stop, &listener)? {
-            End::Asked => return Ok(()),
-            End::Over => {
+        match run_once(&setup, &mut application, &name, &stop, &listener)? {
+            End::Stopped => return Ok(()),
+            End::Stale => {
                 tracing::warn!("register files were replaced or recovered; rereading all streams");
             }
-            End::GaveWay => {
+            End::FileFailed => {
                 tracing::error!(
-                    "a register file in {} was cut short, or its disk is full or broken; this guest \
-                     goes on when host agent {} has mended it, which it does when it starts",
+                    "a register file in {} was cut short, or its disk is full or broken; this \
+                     guest continues after host agent {} has restarted and repaired the file",
                     setup.paths.registers(setup.me).display(),
                     setup.me
                 );
@@ -97,7 +99,7 @@ pub(crate) fn run(
     }
 }
 
-fn live(
+fn run_once(
     setup: &Setup,
     application: &mut Factory,
     name: &str,
@@ -105,12 +107,12 @@ fn live(
     listener: &TcpListener,
 ) -> Result<End, GuestError> {
     let store = setup.store()?;
-    let mut poll = Poll::new().map_err(GuestError::system("make an epoll instance"))?;
+    let mut poll = Poll::new().map_err(GuestError::system("create an epoll instance"))?;
     poll.watch(&stop, STOP, EpollFlags::EPOLLIN)
-        .map_err(GuestError::system("watch for the end"))?;
+        .map_err(GuestError::system("watch for the stop signal"))?;
     let (clock, mut counters) = (Clock(Instant::now()), Counters::default());
     let Some(registers) = waiting::for_host(setup, &mut poll, &clock, &mut counters)? else {
-        return Ok(End::Asked);
+        return Ok(End::Stopped);
     };
     let listener = listener.try_clone().map_err(GuestError::system("share the listener"))?;
     poll.watch(&listener, LISTENER, EpollFlags::EPOLLIN)
@@ -142,7 +144,7 @@ fn live(
         status: None,
         poll,
     };
-    tracing::info!("guest {} serves on the payload network", setup.me);
+    tracing::info!("guest {} is listening on the payload network", setup.me);
     guest.run()
 }
 
@@ -151,21 +153,21 @@ struct Guest<'a> {
     clock: Clock,
     poll: Poll,
     core: core::Guest<'a>,
-    /// How long it looks for work before it sleeps.
+    /// How long to busy-poll before sleeping.
     spin: Micros,
-    /// When this turn began, or something was last executed in it: the rest is short against
-    /// whatever is timed.
+    /// The time at the start of this turn, or after the last request executed in it. All other work
+    /// is short compared with the time-outs.
     now: Micros,
     /// The application's name.
     name: &'a str,
     setup: &'a Setup,
     registers: Registers,
     connections: Connections,
-    /// Orders of each client,
+    /// Limits the requests of each client.
     rate: Rate,
-    /// ... and those of them that were of no use.
+    /// Limits each client's duplicate and excess requests.
     useless: Rate,
-    /// Forged orders that each other guest forwarded.
+    /// Limits the forged requests that each other guest forwards.
     forgeries: Rate,
     peers: Peers,
     store: Store,
@@ -175,11 +177,11 @@ struct Guest<'a> {
     /// Nothing is accepted before this; the listener is not watched meanwhile.
     accept_after: Option<Micros>,
     hints_at: Micros,
-    /// A snapshot is on its way.
+    /// The snapshot transfer in progress.
     transfer: Option<Transfer>,
-    /// What the core wants and is not carried out yet.
+    /// The core's pending actions.
     out: Vec<Action>,
-    /// This turn's answer to all who ask for status.
+    /// The status reply, cached for this turn.
     status: Option<ToClient>,
 }
 
@@ -187,20 +189,20 @@ impl Guest<'_> {
     fn run(mut self) -> Result<End, GuestError> {
         let mut ready = Vec::new();
         loop {
-            if self.registers.is_over() {
-                return Ok(if self.registers.gave_way() { End::GaveWay } else { End::Over });
+            if self.registers.is_stale() {
+                return Ok(if self.registers.gave_way() { End::FileFailed } else { End::Stale });
             }
             let more = self.turn(&ready)?;
             ready.clear();
             let more = more || self.spin(&mut ready)?;
-            let nap = if more { Micros(0) } else { self.doze() };
+            let nap = if more { Micros(0) } else { self.prepare_sleep() };
             if ready.is_empty() {
                 self.wait(nap, &mut ready)?;
             }
             self.registers.files.wake();
             if ready.iter().any(|(token, _)| *token == STOP) {
                 tracing::info!("asked to stop");
-                return Ok(End::Asked);
+                return Ok(End::Stopped);
             }
         }
     }
@@ -213,8 +215,7 @@ impl Guest<'_> {
         self.poll.wait(at_most, ready).map_err(GuestError::system("wait for events"))
     }
 
-    /// Looks for work for a while before it sleeps, if it is to: then nobody has to wake it.
-    /// Returns whether there is any.
+    /// Busy-polls for the configured time, which saves a wake-up. Returns whether there is work.
     fn spin(&mut self, ready: &mut Vec<(Token, EpollFlags)>) -> Result<bool, GuestError> {
         if self.spin == Micros(0) {
             return Ok(false);
@@ -230,8 +231,9 @@ impl Guest<'_> {
         Ok(true)
     }
 
-    /// Says that this guest is about to sleep, looks once more, and returns for how long it may.
-    fn doze(&mut self) -> Micros {
+    /// Tells the host that this guest is about to sleep, and checks for records again. Returns how
+    /// long the guest may sleep.
+    fn prepare_sleep(&mut self) -> Micros {
         let wanted = self.core.wanted();
         self.registers.files.doze(wanted);
         if self.registers.files.has_news(wanted) {
@@ -275,27 +277,27 @@ impl Guest<'_> {
                 }
             }
         }
-        self.tend(now)?;
+        self.run_timers(now)?;
         self.serve();
         let unread = self.read()?;
         self.act(rung);
-        self.carry_out();
+        self.execute_actions();
         let more = self.deliver();
         self.trace.end_turn();
         self.connections.flush(&self.poll);
         if !self.registers.has_bell() {
-            // What it is sent it cannot place: its clients are not to wait for `T_resend`.
+            // Without its host the guest cannot propose. Save its clients the wait for `T_resend`.
             self.connections.hang_up();
         }
         Ok(unread || more || self.connections.has_ready() || !self.out.is_empty())
     }
 
-    /// What is due by the clock.
-    fn tend(&mut self, now: Micros) -> Result<(), GuestError> {
+    /// Handles expired deadlines, and checks that the store's thread is alive.
+    fn run_timers(&mut self, now: Micros) -> Result<(), GuestError> {
         self.store.check()?;
         self.connections.expire(now, &mut self.counters);
-        self.connections.wake(now);
-        self.registers.tend_bell(now, &self.poll, &mut self.counters)?;
+        self.connections.resume_throttled(now);
+        self.registers.reconnect_bell(now, &self.poll, &mut self.counters)?;
         if self.accept_after.is_some_and(|at| now >= at) {
             self.accept_after = None;
             self.watch_listener(EpollFlags::EPOLLIN)?;
@@ -315,7 +317,7 @@ impl Guest<'_> {
                 Ok((stream, _)) => {
                     let opened = self.connections.open(stream, now, &self.poll, &mut self.counters);
                     if let Err(error) = opened {
-                        tracing::debug!(%error, "lost a connection as it came");
+                        tracing::debug!(%error, "cannot set up an accepted connection");
                         self.counters.refused_connections += 1;
                     }
                 }
@@ -333,20 +335,20 @@ impl Guest<'_> {
         Ok(())
     }
 
-    /// Has the core read what the registers show. Returns whether there may be more.
+    /// Lets the core read new records. Returns whether there may be more.
     fn read(&mut self) -> Result<bool, GuestError> {
-        for news in self.peers.take_news() {
+        for news in self.peers.take_events() {
             self.core.step(self.now, news, &mut self.out);
         }
         let was_at_work = self.core.is_at_work();
         let Guest { core, registers, out, connections, counters, trace, clock, now, .. } = self;
-        let mut looking_on = LookingOn { connections, counters, trace, clock, now };
+        let mut looking_on = RecordHooks { connections, counters, trace, clock, now };
         let read = core.read(*looking_on.now, &mut registers.files, &mut looking_on, out);
         let read = match read {
             Ok(read) => read,
             Err(why) => {
-                // Its log says how it came to that.
-                self.carry_out();
+                // The pending actions log what led to the failure.
+                self.execute_actions();
                 return Err(match why {
                     NotRestored::Application => owner::not_restored(self.setup, self.name),
                     NotRestored::Snapshot => {
@@ -364,8 +366,8 @@ impl Guest<'_> {
         Ok(read.more)
     }
 
-    /// Whether there is no record in the registers, though there are snapshots of what was delivered: the
-    /// first new one would delete them.
+    /// Whether the registers are empty although snapshots exist. If the guest continued, its first
+    /// new snapshot would delete them.
     fn has_lost_its_records(&self) -> bool {
         let files = &self.registers.files;
         let mut writers = ServerId::all(self.setup.cluster.n());

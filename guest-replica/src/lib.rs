@@ -1,42 +1,44 @@
 //! The guest process of a DifATo server.
 //!
-//! A guest runs in a virtual machine on its host and may be broken into; up to `f` of them may do
-//! anything. It holds no state of its own: registers and snapshots are its memory (P6). What it
-//! concludes and does is decided by the pure [core](protocol::guest); this crate gives the core what comes
-//! in and carries out what it says. One thread does it all, because each wake-up of another would
-//! cost more than the work, but for what waits for a disk:
+//! A guest runs in a virtual machine on its host. Up to `f` guests may be compromised and behave
+//! arbitrarily. A guest rebuilds all its state from registers and snapshots (P6).
+//!
+//! The pure [core](protocol::guest) makes all decisions. This crate passes messages and records to
+//! the core and executes its actions. One thread does everything except waiting for the disk,
+//! because waking another thread would cost more than the work itself.
 //!
 //! ```text
 //!   payload network                                              registers
-//!   clients   --orders-->  connections  --+                 +--  records, drop notices, hints
+//!   clients   -requests->  connections  --+                 +--  records, drop notices, hints
 //!   guests   --forwards->                 +-->  the core  <-+
 //!   clients   <-replies--                 +--            --+-->  frames, then the doorbell
-//!   listeners <-deliveries- subscriptions |                 +-->  snapshots, to the own store
+//!   listeners <-deliveries- subscriptions |                 +-->  snapshots, to the local store
 //!   guests   <-forwards--  peers        --+
 //! ```
 //!
-//! The payload network is hostile, and other guests and clients may be: whatever comes from there
-//! is authenticated, decoded in one place, bounded by a name in `limits`, and counted when it is
-//! dropped. The host is trusted, but it may go away and come back at any time.
+//! The payload network is hostile, and other guests and clients may be too. All their input is
+//! authenticated, decoded in one place, bounded by a constant in `limits`, and counted when it is
+//! dropped. The host is trusted, but it may stop and restart at any time.
 //!
-//! | module | one job |
+//! | module | job |
 //! |---|---|
-//! | `guest` | the loop: what comes in, what the core wants done, the log; before it, what is waited for |
+//! | `guest` | waiting at startup, the event loop and its log |
 //! | `setup` | cluster, keys, address |
-//! | `store` | snapshots on this guest's own disk, and whose they are |
-//! | `registers` | the mapped files and the doorbell, through restarts of the host agent |
-//! | `bell` | the way to the host agent's doorbell |
-//! | `connections` | who connects, bounds, inboxes, where answers go |
-//! | `subscriptions` | deliveries on their way to those who listen |
-//! | `peers` | links to other guests: orders for them, and questions |
-//! | `places` | addresses of guests, also of those that have names |
+//! | `store` | local snapshots, and which application owns them |
+//! | `registers` | the mapped files and the doorbell, across restarts of the host agent |
+//! | `bell` | the connection to the host agent's doorbell |
+//! | `connections` | incoming connections: limits, inboxes, routing of replies |
+//! | `subscriptions` | sends deliveries to subscribers |
+//! | `peers` | outgoing links to other guests, for forwards and snapshot queries |
+//! | `places` | resolves the addresses of guests |
+//! | `rate` | rate limits |
 //! | `net` | sockets and epoll |
-//! | `counters` | what is counted, and its names |
-//! | `trace` | points in time, for whoever measures |
-//! | `faulty` | misbehaviour on purpose, in builds for figures and tests alone |
-//! | [`program`] | what the program `guest-replica` does |
-//! | [`log`] | what it says on standard error |
-//! | [`vm`] | the guest as the one process of a virtual machine |
+//! | `counters` | status counters |
+//! | `trace` | timestamps for latency measurements |
+//! | `faulty` | fault injection, only in builds for figures and tests |
+//! | [`program`] | the entry point of the program `guest-replica` |
+//! | [`log`] | logging to standard error |
+//! | [`vm`] | the guest as the only process of a virtual machine |
 //! | `limits` | every bound |
 
 #![forbid(unsafe_code)]
@@ -76,8 +78,8 @@ pub use setup::raise_open_files;
 
 use setup::Setup;
 
-/// Whether this build's guest misbehaves on purpose (the feature `faulty-guest`). None that anybody
-/// deploys may.
+/// Whether this build's guest misbehaves on purpose (the feature `faulty-guest`). Never deploy such
+/// a build.
 pub const FAULTY_GUEST: bool = cfg!(feature = "faulty-guest");
 
 macro_rules! faulty_version {
@@ -86,18 +88,19 @@ macro_rules! faulty_version {
     };
 }
 
-/// What such a build says with `--version`.
+/// The label that a faulty build adds to `--version`.
 pub const FAULTY_VERSION: &str = faulty_version!();
 
-/// What a build says with `--version`. One for figures and tests must never pass for another.
+/// The version that `--version` prints. It is labelled in a faulty build, to prevent mix-ups.
 pub const VERSION: &str = if FAULTY_GUEST {
     concat!(env!("CARGO_PKG_VERSION"), " (", faulty_version!(), ")")
 } else {
     env!("CARGO_PKG_VERSION")
 };
 
-/// Names the fault of such a guest; no other looks at it. It can be `wrong-batches` (as without it),
-/// `slow:MS`, `starve:CLIENT`, `silent`, `liar`, `flood` or `nag`.
+/// The environment variable that selects the fault of a faulty build. Other builds ignore it. The
+/// values are `wrong-batches` (the default), `slow:MS`, `starve:CLIENT`, `silent`, `liar`, `flood`
+/// and `nag`.
 pub const FAULT_VARIABLE: &str = "DIFATO_FAULT";
 
 /// Which guest this process is.
@@ -109,8 +112,8 @@ pub struct Options {
     pub id: u16,
 }
 
-/// Makes the application as it is before the first message: at the start, and whenever the guest
-/// starts over from a snapshot.
+/// Creates the application in its initial state. Called at startup, and whenever the guest starts
+/// over from a snapshot.
 type Factory = Box<dyn FnMut() -> Box<dyn Application>>;
 
 /// Runs a guest with the application that `cluster.toml` names, until SIGTERM or SIGINT. Blocks
@@ -124,10 +127,13 @@ pub fn run(options: Options) -> Result<(), GuestError> {
     guest::run(setup, Box::new(make), signals()?)
 }
 
-/// As [`run`], with an application of the caller's own; the name in `cluster.toml` means nothing. Give
-/// it an [`application_name`](Application::application_name): that keeps others off its state.
-/// A guest that finds the records it needs reclaimed starts over from a snapshot of the others'
-/// (section 6), so this is how to make one that has executed nothing: `Log::default`, or a closure.
+/// Like [`run`], but with your own application. The name in `cluster.toml` is ignored. Give the
+/// application an [`application_name`](Application::application_name), so that no other application
+/// can start on its state.
+///
+/// `application` must return an instance that has executed nothing. Pass `Log::default`, for
+/// example, or a closure. The guest calls it again when records that it needs were reclaimed and it
+/// starts over from a snapshot (section 6).
 pub fn run_with<A: Application + 'static>(
     options: Options,
     application: impl FnMut() -> A + 'static,
@@ -135,8 +141,8 @@ pub fn run_with<A: Application + 'static>(
     guest::run(Setup::load(&options.dir, options.id)?, boxed(application), signals()?)
 }
 
-/// As [`run_with`], until `stop` can be read (one end of a pipe or socket whose other end is closed
-/// can be); leaves signals alone. For guests that share a process with others.
+/// Like [`run_with`], but runs until `stop` is readable and does not touch signals. Closing the
+/// other end of a pipe or socket makes it readable. Use this for a guest that shares its process.
 pub fn run_until<A: Application + 'static>(
     options: Options,
     application: impl FnMut() -> A + 'static,
@@ -149,7 +155,7 @@ fn boxed<A: Application + 'static>(mut make: impl FnMut() -> A + 'static) -> Fac
     Box::new(move || Box::new(make()))
 }
 
-/// A descriptor that can be read when the process is to end.
+/// Returns a descriptor that becomes readable on SIGTERM or SIGINT.
 fn signals() -> Result<SignalFd, GuestError> {
     explain_bus_errors().map_err(GuestError::system("handle SIGBUS"))?;
     let failed = |error: nix::errno::Errno| GuestError::system("wait for signals")(error.into());

@@ -1,123 +1,120 @@
-//! Every bound of the guest process, by name. What it protects against is a hostile payload
-//! network, lying clients and other guests that were broken into; what may be set per cluster
-//! stands in `cluster.toml`.
+//! The named bounds of the guest process. They protect against a hostile payload network, malicious
+//! clients and compromised guests. Configurable limits are in `cluster.toml`.
 
 use shared_registers::ids::Micros;
 use shared_registers::limits::{CLAIMS_HELD, MAX_CLIENTS, MAX_SERVERS};
 
-/// Connections that are open at once, whoever is at the other end.
+/// Open connections of all kinds.
 pub(crate) const MAX_CONNECTIONS: usize =
     MAX_CLIENT_CONNECTIONS + MAX_UNPROVEN + MAX_SERVERS * CONNECTIONS_PER_PEER;
-/// Those of them whose other end has not proved yet who it is. The oldest goes first.
+/// The maximum number of unauthenticated connections. The oldest is closed first.
 pub const MAX_UNPROVEN: usize = 64;
-/// Connections of one client. The oldest goes first.
+/// The maximum number of connections per client. The oldest is closed first.
 pub const CONNECTIONS_PER_CLIENT: usize = 8;
-/// Connections of one other guest, and of the operator. The oldest goes first.
+/// Connections per other guest, and of the operator. The oldest is closed first.
 pub(crate) const CONNECTIONS_PER_PEER: usize = 4;
-/// Connections of all clients. Past it the client with the most connections loses one; there is one
-/// for every client and some to spare, so no client can keep another out.
+/// Connections of all clients. Above this, the client with the most connections loses one. The
+/// limit exceeds the number of clients, so no client can lock another out.
 pub(crate) const MAX_CLIENT_CONNECTIONS: usize = MAX_CLIENTS + 256;
-/// Who connects has so long to prove who it is.
+/// The time that a peer has to authenticate.
 pub(crate) const HANDSHAKE: Micros = Micros::from_ms(5_000);
 
-/// Bytes that one connection may bring per turn of the loop.
+/// Bytes read from one connection per turn of the event loop.
 pub(crate) const READ_BYTES_PER_TURN: usize = 64 << 10;
 /// Messages of one connection that are handled per turn. The rest of what was read waits, and
 /// nothing more is read from that connection meanwhile.
 pub(crate) const MESSAGES_PER_TURN: usize = 64;
-/// Signatures on orders that are checked per turn: some 100 us of work each. The rest waits. (A thread
-/// of its own for them would win a tenth at most: the host checks each again, and has one thread.)
+/// Request signatures checked per turn, at about 100 us each. The rest wait. A separate thread
+/// would gain at most 10%, because the single-threaded host checks each signature again.
 pub(crate) const SIGNATURES_PER_TURN: usize = 2;
-/// A client whose rate is limited may send as many orders at once as it may in so long.
+/// A rate-limited client may send the requests of this much time in one burst.
 pub(crate) const RATE_BURST: Micros = Micros::from_ms(100);
-/// Orders of one client that are read a second although they are of no use,
+/// Duplicate or excess requests read per client and second.
 pub(crate) const USELESS_RATE: u64 = 1_000;
-/// ... and as many at once as come in so long: a client that sends all again that it has under way,
-/// and once more, is not kept waiting.
+/// The burst for [`USELESS_RATE`]. A client can resend all its outstanding requests twice without
+/// being throttled.
 pub(crate) const USELESS_BURST: Micros = Micros::from_ms(1_000);
-/// Forged orders that one other guest forwards and that are looked at, a second,
+/// Forged requests checked per forwarding guest and second.
 pub(crate) const FORGERIES_RATE: u64 = 1;
-/// ... and as many at once as come in so long: a correct guest forwards none, so this is for what
-/// nobody thought of. While it has used them up its signed forwards are dropped.
+/// The burst for [`FORGERIES_RATE`]. A correct guest forwards no forgeries, so this is only a
+/// safety margin. While a guest is over the limit, its signed forwards are dropped.
 pub(crate) const FORGERIES_BURST: Micros = Micros::from_ms(10_000);
 /// Connections whose messages are handled per turn; the others come first in the next.
 pub(crate) const CONNECTIONS_PER_TURN: usize = 64;
-/// Sockets that are looked at per turn.
+/// Epoll events handled per turn.
 pub(crate) const EVENTS_PER_TURN: usize = 64;
-/// Points in time that are noted per turn while the operator asks for them.
+/// Trace points recorded per turn while tracing is on.
 pub(crate) const TRACE_POINTS_PER_TURN: usize = 64;
-/// They are noted for so long after the operator asked last.
+/// Tracing stays on this long after the operator's last query.
 pub(crate) const TRACE_FOR: Micros = Micros::from_ms(10_000);
 /// Connections that are accepted per turn.
 pub(crate) const ACCEPTS_PER_TURN: usize = 64;
 /// Records that are read per turn, give or take one pass over the streams.
 pub(crate) const RECORDS_PER_TURN: usize = 1024;
 
-/// Orders that wait to be forwarded to one other guest. The oldest goes first.
+/// Requests queued for forwarding to one guest. The oldest is dropped first.
 pub(crate) const FORWARDS_QUEUED: usize = 1024;
-/// Bytes of such orders, give or take one order.
+/// Bytes of these requests, give or take one request.
 pub(crate) const FORWARD_BYTES_QUEUED: usize = 8 << 20;
-/// Questions that wait for a link to one other guest. The oldest goes first.
+/// Snapshot queries queued for one guest. The oldest is dropped first.
 pub(crate) const QUESTIONS_QUEUED: usize = 64;
-/// Pieces of snapshots that others are sent per turn, of 8 KiB: the work of a guest comes first.
+/// Snapshot pieces (8 KiB each) sent per turn. The guest's own work has priority.
 pub(crate) const PIECES_PER_TURN: usize = 64;
-/// Snapshots in a guest's own store: the stable one, and as many later ones as hosts count claims
-/// of. What is the same in two of them is there once.
+/// Snapshots in the local store: the stable one, and one for each later claim that hosts count.
+/// Shared parts are stored once.
 pub(crate) const SNAPSHOTS_STORED: usize = CLAIMS_HELD + 1;
-/// What a file of a store is buffered in as it is written: parts are made of many small pieces.
+/// The write buffer for a store file. Parts consist of many small pieces.
 pub(crate) const STORE_BUFFER_BYTES: usize = 256 << 10;
-/// Bytes of the index on a virtual machine's disk: enough for the files of two snapshots that have as
-/// many parts as can be and share none.
+/// The size of the index on a virtual machine's disk. It fits two snapshots that have the maximum
+/// number of parts and share none.
 pub(crate) const DISK_INDEX_BYTES: usize = 16 << 20;
 /// Bytes of the application's name in a guest's store.
 pub(crate) const OWNER_BYTES: usize = 200;
-/// It is synced once nothing was to be stored for so long: a disk that syncs holds up whoever writes
-/// to mapped files on it, and when a cluster starts its first clients are waiting.
+/// A pending sync of the application's name waits until the store has been idle this long. A sync
+/// blocks writers of mapped files on the same disk, which would delay a cluster's first clients.
 pub(crate) const STORE_QUIET_MS: u64 = 5_000;
-/// What could not be stored is tried again so often,
+/// The interval between retries of a failed write to the store.
 pub(crate) const STORE_RETRY_MS: u64 = 1_000;
-/// and that is said every so many times.
+/// One in this many consecutive failures is logged.
 pub(crate) const STORE_LOG_EVERY: u64 = 30;
-/// A guest that is asked for a piece of a snapshot and sends nothing for so long is left alone for
-/// as long.
+/// The time-out for a snapshot piece. A guest that misses it is not asked again for the same time.
 pub(crate) const SOURCE_SILENCE: Micros = Micros::from_ms(1_000);
-/// How far a transfer is, is said this often.
+/// The interval between progress logs of a snapshot transfer.
 pub(crate) const TRANSFER_LOG_EVERY: Micros = Micros::from_ms(1_000);
 /// The first pause before another guest is dialed again.
 pub(crate) const REDIAL_MIN: Micros = Micros::from_ms(50);
 /// The pause doubles up to this.
 pub(crate) const REDIAL_MAX: Micros = Micros::from_ms(1_000);
-/// A guest that acknowledges no byte for so long is dialed anew.
+/// A link to a guest is redialed if no byte is acknowledged for this long.
 pub(crate) const FORWARD_STALLED_MS: u32 = 10_000;
 
-/// A connection that others opened and on which nothing comes is asked whether its other end is still
-/// there after so many seconds,
+/// Idle seconds before the first TCP keepalive probe on an incoming connection.
 pub(crate) const PROBE_AFTER_S: u32 = 10;
-/// and then this often.
+/// Seconds between keepalive probes.
 pub(crate) const PROBE_EVERY_S: u32 = 5;
-/// One whose other end acknowledges nothing for so long, or takes nothing that waits for it, is
-/// closed: its machine is gone. Clients dial again and go on.
+/// A connection is closed if its peer acknowledges or accepts no data for this long. The peer's
+/// machine is presumed gone. Clients reconnect and continue.
 pub(crate) const GONE_MS: u32 = 20_000;
 
-/// The host agent's doorbell is tried again so often.
+/// The interval between attempts to connect to the doorbell.
 pub(crate) const BELL_RETRY: Micros = Micros::from_ms(100);
-/// No connection is accepted for so long when the system has no file descriptor left.
+/// How long to stop accepting connections when file descriptors run out.
 pub(crate) const ACCEPT_PAUSE: Micros = Micros::from_ms(100);
-/// How long a new guest waits for its port: a killed one keeps it until its memory is freed. Shorter
-/// than `difato cluster up` waits before it accepts that a server is missing.
+/// How long a new guest waits for its port: a killed one keeps it until its memory is freed.
+/// Shorter than `difato cluster up` waits before it accepts that a server is missing.
 pub(crate) const PORT_PATIENCE: Micros = Micros::from_ms(3_000);
-/// Register files that gave way are tried again so often.
-pub(crate) const GAVE_WAY_PAUSE: Micros = Micros::from_ms(1_000);
-/// While it waits for its host agent, or for its address, the guest looks so often,
+/// The interval between retries after a register file was truncated or its disk failed.
+pub(crate) const FILE_RETRY: Micros = Micros::from_ms(1_000);
+/// The polling interval while the guest waits for its host agent or its address.
 pub(crate) const WAIT_STEP: Micros = Micros::from_ms(20);
-/// and says so this often.
+/// The interval between log lines during that wait.
 pub(crate) const WAIT_LOG_EVERY: Micros = Micros::from_ms(30_000);
-/// Rings of the host's that are left unread at a time: each takes about 1 KiB of the socket's
-/// buffer, which holds 200, and a ring that finds no room there is none.
+/// Rings from the host that may stay unread. Each takes about 1 KiB of the socket's buffer, which
+/// holds 200. A ring that does not fit is lost.
 pub(crate) const RINGS_UNREAD: u64 = 64;
 /// Rings that are read at a time.
 pub(crate) const RINGS_READ: usize = 256;
-/// ... and how often in a row: a socket holds no more, unless more comes meanwhile.
+/// Consecutive reads of rings. This empties the socket, unless more rings arrive meanwhile.
 pub(crate) const RING_READS: usize = 4;
-/// How often a guest whose own address has a name looks whether it was found.
+/// How often a guest checks whether its own host name has been resolved.
 pub(crate) const NAMES_LOOK_MS: u8 = 100;

@@ -1,5 +1,5 @@
-//! What a process that serves says on standard error. It waits for nobody who reads that: lines
-//! that find no room are lost, and it is said how many.
+//! Writes the `tracing` events of a server process to standard error without blocking. If the
+//! reader is too slow, lines are dropped and their number is reported.
 
 use std::io::{self, Write};
 use std::sync::{LazyLock, Mutex, PoisonError};
@@ -11,12 +11,12 @@ use tracing::level_filters::LevelFilter;
 /// Sets how much is logged: `error`, `warn`, `info`, `debug`, `trace` or `off`.
 const LEVEL_VARIABLE: &str = "DIFATO_LOG";
 
-/// `DIFATO_LOG` has a value that means nothing.
+/// `DIFATO_LOG` has an unknown value.
 #[derive(Debug, thiserror::Error)]
 #[error("{LEVEL_VARIABLE} is `{0}`; it can be error, warn, info, debug, trace or off")]
 pub struct UnknownLevel(String);
 
-/// None if there is no descriptor left for them, so that they all are lost.
+/// `None` if no file descriptor was available. All lines are then lost.
 static LINES: LazyLock<Option<Mutex<Lines>>> =
     LazyLock::new(|| Lines::new(io::stderr()).ok().map(Mutex::new));
 
@@ -27,15 +27,15 @@ pub fn line(text: &str) {
     }
 }
 
-/// From now on nothing that this process writes to stderr waits for a reader, whoever writes it: a
-/// panic and a lost mapping say something too before they end it.
+/// Makes all later writes to stderr non-blocking. This includes the last message of a panic or of a
+/// lost mapping.
 pub fn never_wait() {
     if let Some(lines) = &*LINES {
         let _ = dup2_stderr(&lines.lock().unwrap_or_else(PoisonError::into_inner).to);
     }
 }
 
-/// Whatever is logged by `tracing` from now on becomes a line. To be called once.
+/// Starts logging `tracing` events. Call this once.
 pub fn start() -> Result<(), UnknownLevel> {
     let level = match std::env::var(LEVEL_VARIABLE) {
         Ok(level) => level.parse().map_err(|_| UnknownLevel(level))?,
@@ -51,7 +51,7 @@ pub fn start() -> Result<(), UnknownLevel> {
     Ok(())
 }
 
-/// Takes what is logged, an event at a time.
+/// Writes each event as one line.
 struct Events;
 
 impl Write for Events {

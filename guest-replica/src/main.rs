@@ -1,5 +1,5 @@
-//! `guest-replica --dir DIR --id I`: the guest of one server, and nothing else. With `--vm` it is
-//! the init of a guest's virtual machine, and the only program there.
+//! The standalone program `guest-replica --dir DIR --id I`. It parses the arguments and runs the
+//! guest of one server. With `--vm` it is the init, and the only program, of a virtual machine.
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -8,20 +8,20 @@ use guest_replica::{Options, VERSION, log, program};
 use lexopt::{Arg, Error, Parser, ValueExt};
 use shared_registers::canary;
 
-// What is deployed keeps every rule.
+// A deployed program must contain no canaries.
 const _: () = assert!(!canary::BUILT_IN, "the feature `canaries` is for the simulator alone");
 
 const USAGE: &str = "usage: guest-replica --dir DIR --id I   (DIR holds cluster.toml, I is a \
-                     server), or guest-replica --vm as the init of a virtual machine";
+    server id), or guest-replica --vm as the init of a virtual machine";
 
-enum Wanted {
+enum Mode {
     /// See [`program::run`].
     Guest(Option<Options>),
     Text(String),
 }
 
-fn parse(mut args: Parser) -> Result<Wanted, Error> {
-    // `vm/run-guest` starts every init as it starts `difato`.
+fn parse(mut args: Parser) -> Result<Mode, Error> {
+    // `vm/run-guest` passes this `difato` subcommand to every init.
     args.raw_args()?.next_if(|word| word == "guest-replica");
     let (mut dir, mut id, mut vm) = (None, None, false);
     while let Some(arg) = args.next()? {
@@ -29,31 +29,31 @@ fn parse(mut args: Parser) -> Result<Wanted, Error> {
             Arg::Long("dir") => dir = Some(args.value()?.into()),
             Arg::Long("id") => id = Some(args.value()?.parse()?),
             Arg::Long("vm") => vm = true,
-            Arg::Long("help") | Arg::Short('h') => return Ok(Wanted::Text(USAGE.to_owned())),
+            Arg::Long("help") | Arg::Short('h') => return Ok(Mode::Text(USAGE.to_owned())),
             Arg::Long("version") | Arg::Short('V') => {
-                return Ok(Wanted::Text(format!("guest-replica {VERSION}")));
+                return Ok(Mode::Text(format!("guest-replica {VERSION}")));
             }
             other => return Err(other.unexpected()),
         }
     }
     match (dir, id, vm) {
-        (Some(dir), Some(id), false) => Ok(Wanted::Guest(Some(Options { dir, id }))),
-        (None, None, true) => Ok(Wanted::Guest(None)),
-        (.., true) => Err("--vm goes without --dir and --id".into()),
+        (Some(dir), Some(id), false) => Ok(Mode::Guest(Some(Options { dir, id }))),
+        (None, None, true) => Ok(Mode::Guest(None)),
+        (.., true) => Err("--vm cannot be combined with --dir or --id".into()),
         (None, ..) => Err("--dir is missing".into()),
         (_, None, _) => Err("--id is missing".into()),
     }
 }
 
-/// What went wrong, and with which code to exit.
-fn run(wanted: Wanted) -> Result<(), (u8, String)> {
+/// Runs the command. An error holds the exit code and the message.
+fn run(wanted: Mode) -> Result<(), (u8, String)> {
     match wanted {
-        Wanted::Guest(options) => {
+        Mode::Guest(options) => {
             log::start().map_err(|error| (2, error.to_string()))?;
             program::run(options).map_err(|error| (error.exit_code(), error.to_string()))
         }
-        Wanted::Text(text) => {
-            // Nobody may read it.
+        Mode::Text(text) => {
+            // Standard output may be closed.
             let _ = writeln!(io::stdout(), "{text}");
             Ok(())
         }

@@ -1,4 +1,5 @@
-//! Sockets and epoll, as little of them as the loop needs.
+//! Thin wrappers around non-blocking sockets and epoll. They give the event loop readiness events
+//! by token, and limit the bytes that it reads per turn.
 
 use std::cell::Cell;
 use std::io::{self, ErrorKind, Read, Write};
@@ -17,8 +18,8 @@ use crate::limits::{
     EVENTS_PER_TURN, FORWARD_STALLED_MS, GONE_MS, PROBE_AFTER_S, PROBE_EVERY_S, READ_BYTES_PER_TURN,
 };
 
-/// What an event is about. Tokens of accepted connections are never used twice, so an event that
-/// outlives its connection means nothing.
+/// Identifies the source of an event. Connection tokens are never reused, so an event for a closed
+/// connection is harmless.
 pub(crate) type Token = u64;
 /// The payload address.
 pub(crate) const LISTENER: Token = 0;
@@ -26,7 +27,7 @@ pub(crate) const LISTENER: Token = 0;
 pub(crate) const STOP: Token = 1;
 /// The host agent's doorbell.
 pub(crate) const BELL: Token = 2;
-/// The store has something to say.
+/// The store has finished writing a snapshot.
 pub(crate) const STORE: Token = 3;
 const PEERS: Token = 16;
 /// The first token of an accepted connection.
@@ -60,7 +61,7 @@ impl Poll {
         Ok(self.epoll.add(fd, EpollEvent::new(flags, token))?)
     }
 
-    /// Watches for something else.
+    /// Changes the events to watch for.
     pub(crate) fn change(&self, fd: impl AsFd, token: Token, flags: EpollFlags) -> io::Result<()> {
         Ok(self.epoll.modify(fd, &mut EpollEvent::new(flags, token))?)
     }
@@ -82,16 +83,15 @@ impl Poll {
     }
 }
 
-/// A TCP stream that gives no more than an allowance of bytes per turn, so that who sends without
-/// end does not keep the loop from the others.
+/// A TCP stream with a read budget per turn, so that a flooding peer cannot starve the others.
 pub(crate) struct Socket {
     stream: TcpStream,
     allowance: Cell<usize>,
 }
 
 impl Socket {
-    /// Makes the stream non-blocking. An end that vanished without a word does not hold its place for
-    /// long: unless told otherwise the system waits for hours.
+    /// Makes the stream non-blocking, and sets time-outs that detect a vanished peer. By default
+    /// the system would wait for hours.
     pub(crate) fn new(stream: TcpStream) -> io::Result<Socket> {
         stream.set_nonblocking(true)?;
         stream.set_nodelay(true)?;
@@ -102,8 +102,8 @@ impl Socket {
         Ok(Socket { stream, allowance: Cell::new(0) })
     }
 
-    /// Begins a turn.
-    pub(crate) fn allow(&self) {
+    /// Resets the read budget for a new turn.
+    pub(crate) fn reset_budget(&self) {
         self.allowance.set(READ_BYTES_PER_TURN);
     }
 }

@@ -1,10 +1,11 @@
-//! Links to other guests: orders go to the sequencer on them (P3), and a guest that catches up asks
-//! for a snapshot on them (section 6).
+//! Outgoing links to other guests. Forwarded requests (P3) and snapshot queries (section 6) go out.
+//! Answers and link failures come back as events for the core.
 //!
-//! This guest dials another one when it has something for it, and not before, and what it asks is
-//! answered on the same connection; what others ask comes on connections that they dial. All of it
-//! is best effort: a client resends an order that stays unanswered, and a question is asked again,
-//! so whatever does not fit is dropped, the oldest first, and counted.
+//! This guest dials a peer only when it has something to send. A query is answered on the same
+//! connection. Other guests dial their own connections for their queries.
+//!
+//! Delivery is best effort, because clients resend unanswered requests and queries are repeated. A
+//! full queue drops its oldest entry. Dropped requests are counted.
 
 use std::collections::VecDeque;
 use std::io;
@@ -32,15 +33,15 @@ struct Peer {
     key: MacKey,
     link: Option<Link<Socket>>,
     watched: EpollFlags,
-    /// Orders, encoded.
+    /// Encoded requests.
     orders: VecDeque<Vec<u8>>,
     order_bytes: usize,
-    /// Questions, encoded. They go first.
+    /// Encoded queries. They are sent first.
     questions: VecDeque<Vec<u8>>,
-    /// Answers that may come on this connection: one for each question that went out on it.
+    /// The number of unanswered queries on this connection.
     due_answers: usize,
     backoff: Micros,
-    /// Not dialed before this; while a link is not established, its deadline.
+    /// The earliest time to redial or, during a handshake, its deadline.
     due: Micros,
 }
 
@@ -52,7 +53,7 @@ pub(crate) struct Peers {
     max_frame: usize,
     /// By server; none for this one.
     peers: Vec<Option<Peer>>,
-    /// What came of questions since it was taken last: what one turn reads, at most [`READ_BYTES_PER_TURN`] of each peer.
+    /// Pending events for the core. A turn adds at most [`READ_BYTES_PER_TURN`] per peer.
     news: Vec<Event<'static>>,
     scratch: Vec<u8>,
 }
@@ -94,7 +95,7 @@ impl Peers {
         self.peers.get_mut(id.index()).and_then(Option::as_mut)
     }
 
-    /// Queues an order for another guest.
+    /// Queues a request for another guest.
     pub(crate) fn forward(&mut self, to: ServerId, order: OrderMessage, counters: &mut Counters) {
         let Some(peer) = self.peer(to) else { return };
         let message = messages::encode(&ToGuest::Forward(order));
@@ -109,7 +110,7 @@ impl Peers {
         peer.orders.push_back(message);
     }
 
-    /// Queues a question for another guest.
+    /// Queues a snapshot query for another guest.
     pub(crate) fn ask(&mut self, of: ServerId, question: &ToGuest) {
         let Some(peer) = self.peer(of) else { return };
         if peer.questions.len() >= QUESTIONS_QUEUED {
@@ -118,17 +119,17 @@ impl Peers {
         peer.questions.push_back(messages::encode(question));
     }
 
-    /// What came of questions since the last time: answers, and that none will come.
-    pub(crate) fn take_news(&mut self) -> Vec<Event<'static>> {
+    /// Takes the answers and link failures since the last call.
+    pub(crate) fn take_events(&mut self) -> Vec<Event<'static>> {
         take(&mut self.news)
     }
 
-    /// What epoll says of the link to `peer`.
+    /// Handles an epoll event for the link to `peer`.
     pub(crate) fn on_event(&mut self, peer: ServerId, now: Micros) {
         let Peers { peers, news, scratch, n, .. } = self;
         let Some(peer) = peers.get_mut(peer.index()).and_then(Option::as_mut) else { return };
         let Some(link) = &mut peer.link else { return };
-        link.socket().allow();
+        link.socket().reset_budget();
         let (mut established, mut bad, mut left) = (false, false, peer.due_answers);
         let result = link.read(scratch, &|_| None, |event| match event {
             channel::Event::Established(_) => established = true,
@@ -137,7 +138,7 @@ impl Peers {
                     left -= 1;
                     news.push(Event::Answer(peer.id, answer));
                 }
-                // Who says what it was not asked means no good.
+                // Only a faulty peer sends unsolicited messages.
                 _ => bad = true,
             },
         });
@@ -150,11 +151,11 @@ impl Peers {
         }
     }
 
-    /// Dials, sends and gives up, as far as it is time to.
-    pub(crate) fn tend(&mut self, now: Micros, poll: &Poll, counters: &mut Counters) {
+    /// Dials the peers that are due, sends queued messages, and drops timed-out handshakes.
+    pub(crate) fn dial_and_send(&mut self, now: Micros, poll: &Poll, counters: &mut Counters) {
         let (me, cluster, max_frame) = (self.me, self.cluster, self.max_frame);
         for peer in self.peers.iter_mut().flatten() {
-            if peer.link.is_none() && peer.has_something() && now >= peer.due {
+            if peer.link.is_none() && peer.has_queued() && now >= peer.due {
                 match peer.dial((me, cluster, max_frame), poll) {
                     Ok(link) => {
                         peer.link = Some(link);
@@ -171,18 +172,18 @@ impl Peers {
         }
     }
 
-    /// When [`Self::tend`] has something to do next.
+    /// When [`Self::dial_and_send`] has something to do next.
     pub(crate) fn next_deadline(&self) -> Option<Micros> {
         let due = |peer: &Peer| match &peer.link {
             Some(link) => link.peer().is_none().then_some(peer.due),
-            None => peer.has_something().then_some(peer.due),
+            None => peer.has_queued().then_some(peer.due),
         };
         self.peers.iter().flatten().filter_map(due).min()
     }
 }
 
 impl Peer {
-    fn has_something(&self) -> bool {
+    fn has_queued(&self) -> bool {
         !self.orders.is_empty() || !self.questions.is_empty()
     }
 
@@ -204,7 +205,7 @@ impl Peer {
         self.link = None;
         self.due = now.plus(self.backoff);
         self.backoff = self.backoff.plus(self.backoff).min(REDIAL_MAX);
-        // Whoever asked asks again, here or elsewhere.
+        // The core repeats its queries, to this peer or another.
         if self.due_answers > 0 || !self.questions.is_empty() {
             news.push(Event::SourceLost(self.id));
         }

@@ -1,5 +1,6 @@
-//! Where guests are. What `cluster.toml` gives by name is looked up on threads of its own, as long as
-//! a guest runs: a name server may come later than this process, and a new machine has a new address.
+//! Resolves the payload addresses in `cluster.toml` to socket addresses. Background threads keep
+//! resolving host names while the guest runs. The name server may start after this process, and a
+//! replacement machine has a new address.
 
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
@@ -14,10 +15,10 @@ use shared_registers::ids::ServerId;
 use crate::error::GuestError;
 use crate::limits::NAMES_LOOK_MS;
 
-/// Where all guests are, as far as that is known.
+/// The currently known addresses of all guests.
 pub(crate) struct Places(Arc<Mutex<Vec<SocketAddr>>>);
 
-/// Where one guest is.
+/// A handle to the current address of one guest.
 #[derive(Clone)]
 pub(crate) struct Place {
     all: Arc<Mutex<Vec<SocketAddr>>>,
@@ -25,14 +26,14 @@ pub(crate) struct Place {
 }
 
 impl Place {
-    /// Its address by now; one that leads nowhere as long as its name was not found.
+    /// The current address, or an unreachable placeholder while the name is unresolved.
     pub(crate) fn address(&self) -> SocketAddr {
         self.all.lock().unwrap_or_else(PoisonError::into_inner)[self.id.index()]
     }
 }
 
 impl Places {
-    /// To be called once signals are blocked: those of a process are for its first thread.
+    /// Starts resolving. Block signals before calling this, so that only the main thread gets them.
     pub(crate) fn look_up(places: Vec<SocketAddr>) -> Places {
         let all = Arc::new(Mutex::new(places.clone()));
         let known = Arc::downgrade(&all);
@@ -66,7 +67,7 @@ pub(crate) fn find(place: &Place, stop: impl AsFd) -> Result<bool, GuestError> {
         match poll(&mut stop, PollTimeout::from(NAMES_LOOK_MS)) {
             Ok(0) | Err(Errno::EINTR) => {}
             Ok(_) => return Ok(false),
-            Err(error) => return Err(GuestError::system("wait for a name")(error.into())),
+            Err(error) => return Err(GuestError::system("wait for name resolution")(error.into())),
         }
     }
     Ok(true)

@@ -1,5 +1,6 @@
-//! What the program `guest-replica` does, and `difato guest-replica` too: a guest with an
-//! application that comes with DifATo, as a process or as all that runs in a virtual machine.
+//! The entry point of `guest-replica` and `difato guest-replica`. Takes the options and runs a
+//! guest with a built-in application, as an ordinary process or as the init of a virtual machine.
+//! Errors come with an exit code.
 
 use crate::vm::{self, VmError};
 use crate::{GuestError, Options, log};
@@ -16,7 +17,7 @@ pub enum ProgramError {
 }
 
 impl ProgramError {
-    /// 2 if it was asked for what cannot be, 1 if it failed while at it.
+    /// Returns 2 for invalid usage or configuration, and 1 for a failure at run time.
     pub fn exit_code(&self) -> u8 {
         use GuestError::{Damaged, StoreThread, System};
         match self {
@@ -27,25 +28,25 @@ impl ProgramError {
     }
 }
 
-/// Runs a guest until SIGTERM or SIGINT. Without options this process has to be the init of a
-/// virtual machine, whose host tells it everything; the machine ends with it.
+/// Runs a guest until SIGTERM or SIGINT. Without options, this process must be the init of a
+/// virtual machine. The host then supplies the configuration, and the machine powers off when the
+/// guest stops.
 pub fn run(options: Option<Options>) -> Result<(), ProgramError> {
     let Some(options) = options else { return run_machine() };
     log::never_wait();
     Ok(crate::run(options)?)
 }
 
-/// The init of a machine has nobody to return to: the machine ends with it, and its host's console
-/// says why.
+/// Runs as init. An init cannot exit, so this logs any error to the console and powers off.
 fn run_machine() -> Result<(), ProgramError> {
     let ended = match vm::boot() {
-        // Not before /proc is there.
+        // `run` needs /proc, which `boot` mounts.
         Ok(options) => run(Some(options)),
         Err(error @ VmError::NotInit) => return Err(error.into()),
         Err(error) => Err(error.into()),
     };
     if let Err(error) = &ended {
-        tracing::error!("this guest ends: {error}");
+        tracing::error!("this guest is shutting down: {error}");
     }
     vm::power_off();
     ended

@@ -1,17 +1,19 @@
-//! How many orders a second are read of one client: of all, `client_rate`; and of those that are of
-//! no use, because they are here already or are more than a replica holds of a client, as many as an
-//! honest one ever sends again.
+//! Token buckets. Given the time and a sender, they decide whether a request may be read now, or
+//! else when. Each guest enforces its limits independently.
 //!
-//! What is over that stays in its connection, unread: nothing is lost, the client feels that it is
-//! held back, and nobody comes to suspect a sequencer over an order that no replica has. The limit
-//! is each guest's own.
+//! A client has two limits. `client_rate` covers all its requests. A second limit covers duplicates
+//! and requests beyond what a replica holds per client. It allows as many as a correct client ever
+//! resends.
 //!
-//! Of another guest, how many forged orders are looked at: a correct one forwards none, so what it
-//! signs, or pretends to, is dropped after that.
+//! Requests over a limit stay unread in the connection. Nothing is lost, and the client sees
+//! backpressure. No replica holds such a request, so none suspects the sequencer because of it.
+//!
+//! A third limit covers forged requests from another guest. A correct guest forwards none. Above
+//! the limit, that guest's signed forwards are dropped.
 
 use shared_registers::ids::Micros;
 
-/// A bucket of tokens for each client, or guest, and one at least in each.
+/// One token bucket per client or guest. Each has a capacity of at least one token.
 pub(crate) struct Rate {
     /// Nanoseconds from one token to the next; 0 without a limit.
     each: u64,
@@ -22,15 +24,15 @@ pub(crate) struct Rate {
 }
 
 impl Rate {
-    /// So many orders a second of each of so many, and as many at once as come in `burst`; 0 is no
-    /// limit.
+    /// Creates `count` buckets that gain `per_second` tokens a second and fill up in `burst`. A
+    /// rate of 0 means no limit.
     pub(crate) fn new(per_second: u64, burst: Micros, count: usize) -> Rate {
         let each = 1_000_000_000u64.checked_div(per_second).unwrap_or(0);
         let count = if each == 0 { 0 } else { count };
         Rate { each, burst: burst.0 * 1000, full_at: vec![0; count] }
     }
 
-    /// Whether there is a token for an order of this one; else when there will be.
+    /// Checks that bucket `index` has a token. The error is the time when it will have one.
     pub(crate) fn check(&self, now: Micros, index: usize) -> Result<(), Micros> {
         let full_at = self.full_at.get(index).copied().unwrap_or(0);
         match full_at > now.0.saturating_mul(1000).saturating_add(self.burst) {
@@ -51,7 +53,7 @@ impl Rate {
 mod tests {
     use super::*;
 
-    /// Orders that are taken of a client in so many seconds, if it always has one more.
+    /// Counts the requests accepted in `seconds` from a client that sends continuously.
     fn taken(rate: &mut Rate, client: usize, seconds: u64) -> u64 {
         let (mut now, mut count) = (Micros(0), 0);
         while now < Micros(seconds * 1_000_000) {

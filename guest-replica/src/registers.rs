@@ -1,13 +1,13 @@
-//! This guest's two register files and its host agent's doorbell.
+//! Maps this guest's two register files, rings the doorbell, and reports when the mappings are
+//! stale. The read file is opened and mapped read-only.
 //!
-//! The host agent may come later than its guest, go away and come back: what is mapped stays
-//! valid as long as it goes on with the same files. If it has lost them, or records in them, and
-//! recovers (R6), its guest [starts over](Registers::is_over): once to read what there is, and once
-//! more, to take part, when the streams are whole. The read file is opened and mapped for reading
-//! alone.
+//! The host agent may start after its guest, and may restart. The mappings stay valid while it uses
+//! the same files. If it has lost files or records, it recovers (R6). The guest then [starts
+//! over](Registers::is_stale) twice: first to read the remaining records, and again to take part
+//! when the streams are complete.
 //!
-//! A host agent listens at its doorbell before it has looked at its files, and answers when they are
-//! checked and mended as far as it can do so alone. Nothing is read before that.
+//! The host agent listens on its doorbell before it checks its files. It answers after it has
+//! checked them and repaired what it can locally. The guest reads no records before that.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::ErrorKind;
@@ -22,7 +22,7 @@ use shared_registers::ids::{Micros, ServerId};
 use shared_registers::layout::{Geometry, LayoutError};
 use shared_registers::words::{MappedReadOnly, MappedReadWrite, Spared};
 
-use crate::bell::Door;
+use crate::bell::Doorbell;
 use crate::counters::Counters;
 use crate::error::GuestError;
 use crate::net::Poll;
@@ -30,17 +30,17 @@ use crate::net::Poll;
 /// The files as this guest maps them.
 pub(crate) type Files = GuestRegisters<Arc<MappedReadOnly>, MappedReadWrite>;
 
-/// Where the files lie.
+/// The paths of the register files and the doorbell.
 #[derive(Clone)]
-pub(crate) struct Places {
+pub(crate) struct RegisterPaths {
     pub(crate) read: PathBuf,
     pub(crate) write: PathBuf,
     pub(crate) bell: PathBuf,
 }
 
-impl Places {
-    pub(crate) fn new(paths: &Paths, server: ServerId) -> Places {
-        Places {
+impl RegisterPaths {
+    pub(crate) fn new(paths: &Paths, server: ServerId) -> RegisterPaths {
+        RegisterPaths {
             read: paths.read_file(server),
             write: paths.write_file(server),
             bell: paths.bell(server),
@@ -50,12 +50,12 @@ impl Places {
 
 /// Which file a path named when it was mapped.
 type Inode = (u64, u64);
-/// The host's incarnation, and whether it recovered.
-type Life = (u64, bool);
+/// The host's incarnation, and whether it is recovering.
+type HostState = (u64, bool);
 
-/// Both files, mapped, but not looked into yet.
+/// Both files, mapped but not yet read.
 struct Mapped {
-    /// Dropped before what it is about, as fields are: in their order.
+    /// Declared first, so that it is dropped before the mappings that it covers.
     spared: Spared,
     read: Arc<MappedReadOnly>,
     write: MappedReadWrite,
@@ -65,10 +65,10 @@ struct Mapped {
 /// Why there is nothing to read yet.
 #[derive(Debug)]
 pub(crate) enum Unready {
-    /// A file is not there, or not as large as it will be.
-    Unmade(PathBuf),
-    /// A file is another server's, cluster's or version's. Its host agent refuses it.
-    Misfit {
+    /// A file is missing or does not have its full size yet.
+    Incomplete(PathBuf),
+    /// A file belongs to another server, cluster or version. The host agent refuses it.
+    Mismatch {
         /// The file.
         path: PathBuf,
         /// What is wrong with it.
@@ -77,15 +77,18 @@ pub(crate) enum Unready {
 }
 
 impl Mapped {
-    /// Maps the files, if they are what `geometry` says.
-    fn open(geometry: &Geometry, places: &Places) -> Result<Result<Mapped, Unready>, GuestError> {
+    /// Maps the files if they match `geometry`.
+    fn open(
+        geometry: &Geometry,
+        places: &RegisterPaths,
+    ) -> Result<Result<Mapped, Unready>, GuestError> {
         let read = OpenOptions::new().read(true).open(&places.read);
         let write = OpenOptions::new().read(true).write(true).open(&places.write);
-        let Some((read, read_inode)) = there(read, &places.read)? else {
-            return Ok(Err(Unready::Unmade(places.read.clone())));
+        let Some((read, read_inode)) = non_empty_file(read, &places.read)? else {
+            return Ok(Err(Unready::Incomplete(places.read.clone())));
         };
-        let Some((write, write_inode)) = there(write, &places.write)? else {
-            return Ok(Err(Unready::Unmade(places.write.clone())));
+        let Some((write, write_inode)) = non_empty_file(write, &places.write)? else {
+            return Ok(Err(Unready::Incomplete(places.write.clone())));
         };
         let map = |path: &Path| {
             let path = path.to_owned();
@@ -100,33 +103,36 @@ impl Mapped {
             .and_then(|()| geometry.check_write(&mapped.write).map_err(|why| (&places.write, why)));
         Ok(match checked {
             Ok(()) => Ok(mapped),
-            // The host agent is about to write it, to give it its size again, or to recover it (R6).
+            // The host agent is about to write, resize or recover the file (R6).
             Err((path, LayoutError::Magic | LayoutError::Size { .. })) => {
-                Err(Unready::Unmade(path.clone()))
+                Err(Unready::Incomplete(path.clone()))
             }
-            Err((path, source)) => Err(Unready::Misfit { path: path.clone(), source }),
+            Err((path, source)) => Err(Unready::Mismatch { path: path.clone(), source }),
         })
     }
 }
 
-/// Why the files cannot be read, if they cannot; changes nothing in them.
-pub(crate) fn look(geometry: &Geometry, places: &Places) -> Result<Option<Unready>, GuestError> {
+/// Returns why the files are not ready, or `None` if they are. Does not change them.
+pub(crate) fn check_ready(
+    geometry: &Geometry,
+    places: &RegisterPaths,
+) -> Result<Option<Unready>, GuestError> {
     Ok(Mapped::open(geometry, places)?.err())
 }
 
 /// The register files and the doorbell.
 pub(crate) struct Registers {
-    /// Whoever cuts a file short under this guest does not kill it. First, as in [`Mapped`].
+    /// Keeps the guest alive if a file is truncated. Declared first, as in [`Mapped`].
     spared: Spared,
     pub(crate) files: Files,
     /// The read file once more, to check its header.
     header: Arc<MappedReadOnly>,
-    places: Places,
+    places: RegisterPaths,
     inodes: [Inode; 2],
-    /// R6: as what the host wrote when this guest began to read.
-    life: Life,
-    door: Door,
-    /// The files are not those of the host any more.
+    /// The host's state when this guest began to read (R6).
+    host_state: HostState,
+    door: Doorbell,
+    /// The host no longer uses these files.
     over: bool,
     said_stuck: bool,
     said_full: bool,
@@ -136,8 +142,8 @@ impl Registers {
     /// Maps the files of a host agent that has answered at `door`.
     pub(crate) fn map(
         geometry: Geometry,
-        places: &Places,
-        door: &mut Door,
+        places: &RegisterPaths,
+        door: &mut Doorbell,
     ) -> Result<Result<Registers, Unready>, GuestError> {
         let Mapped { read, write, spared, inodes } = match Mapped::open(&geometry, places)? {
             Ok(mapped) => mapped,
@@ -147,43 +153,43 @@ impl Registers {
         let files = match attached {
             Ok(files) => files,
             Err(source) => {
-                return Ok(Err(Unready::Misfit { path: places.read.clone(), source }));
+                return Ok(Err(Unready::Mismatch { path: places.read.clone(), source }));
             }
         };
         Ok(Ok(Registers {
-            life: (files.incarnation(), files.recovering().is_some()),
+            host_state: (files.incarnation(), files.recovering().is_some()),
             files,
             header: read,
             spared,
             places: places.clone(),
             inodes,
-            door: std::mem::replace(door, Door::new(&places.bell)),
+            door: std::mem::replace(door, Doorbell::new(&places.bell)),
             over: false,
             said_stuck: false,
             said_full: false,
         }))
     }
 
-    /// Whether the host agent is at its doorbell.
+    /// Whether the host agent is connected and ready.
     pub(crate) fn has_bell(&self) -> bool {
         self.door.is_answered()
     }
 
-    /// Goes to the doorbell again if the host agent has gone away and it is time to.
-    pub(crate) fn tend_bell(
+    /// Reconnects to the doorbell if the connection is lost and a retry is due.
+    pub(crate) fn reconnect_bell(
         &mut self,
         now: Micros,
         poll: &Poll,
         counters: &mut Counters,
     ) -> Result<(), GuestError> {
-        if self.door.tend(now, poll)? {
+        if self.door.reconnect(now, poll)? {
             self.on_answer(now, counters);
         }
         Ok(())
     }
 
-    /// Has the host agent look at the write file. It may have slept while frames came that it was not
-    /// rung for.
+    /// Makes the host agent check the write file. It may have slept through writes that had no
+    /// ring.
     pub(crate) fn ring(&mut self, now: Micros, counters: &mut Counters) {
         self.door.ring(now, counters);
     }
@@ -200,40 +206,40 @@ impl Registers {
         self.ring(now, counters);
     }
 
-    /// R6: whether nothing that was read holds any more: the host has begun to recover, or is done
-    /// with it, or has other files; or a file gave way.
-    pub(crate) fn is_over(&self) -> bool {
+    /// Whether the guest must discard what it has read (R6): the host has started or finished
+    /// recovery, the files were replaced, or a file has failed.
+    pub(crate) fn is_stale(&self) -> bool {
         self.over
             || self.gave_way()
-            || self.life != (self.files.incarnation(), self.files.recovering().is_some())
+            || self.host_state != (self.files.incarnation(), self.files.recovering().is_some())
     }
 
-    /// Whether a file was cut short, or lost its room on the disk.
+    /// Whether a file was truncated or lost its disk space.
     pub(crate) fn gave_way(&self) -> bool {
         self.spared.gave_way()
     }
 
-    /// What is read of a stream is no record. Either the host has cut it off (R6), and there is no
-    /// next turn, or the file was damaged after the host agent had checked it: then this guest reads
-    /// no further until that one has checked it again.
+    /// Handles an invalid record. If the host has truncated the stream (R6), the event loop is
+    /// about to restart. Otherwise the file was damaged after the host agent checked it. The guest
+    /// then reads no further until the agent has checked it again.
     pub(crate) fn on_damage(&mut self, writer: ServerId) {
-        if !self.is_over() && !std::mem::replace(&mut self.said_stuck, true) {
+        if !self.is_stale() && !std::mem::replace(&mut self.said_stuck, true) {
             let path = self.places.read.clone();
             tracing::error!("{}", GuestError::Damaged { path, writer });
         }
     }
 
-    /// R6: whether the host recovers: all can be read, and nothing written.
+    /// Whether the host is recovering (R6). The guest can then read but not write.
     pub(crate) fn reads_only(&self) -> bool {
-        self.life.1
+        self.host_state.1
     }
 
-    /// When [`Self::tend_bell`] has something to do next.
+    /// When [`Self::reconnect_bell`] has something to do next.
     pub(crate) fn next_deadline(&self) -> Option<Micros> {
         self.door.next_deadline()
     }
 
-    /// Whether the paths still name the mapped files, and the header is still right.
+    /// Marks the mappings as stale if the paths name other files or the header is invalid.
     fn check_files(&mut self) {
         for (path, mapped) in [&self.places.read, &self.places.write].into_iter().zip(self.inodes) {
             let now = fs::metadata(path).map(|m| (m.dev(), m.ino()));
@@ -242,14 +248,14 @@ impl Registers {
         self.over |= self.files.geometry().check_read(&self.header).is_err();
     }
 
-    /// Takes in what epoll says of the doorbell.
+    /// Handles an epoll event for the doorbell.
     pub(crate) fn on_bell(&mut self, now: Micros, flags: EpollFlags, counters: &mut Counters) {
         if self.door.on_event(now, flags, counters) {
             self.on_answer(now, counters);
         }
     }
 
-    /// Makes room for rings: a bell that is full is not heard.
+    /// Drains the doorbell, because a full one loses rings.
     pub(crate) fn drain_bell(&mut self, now: Micros, counters: &mut Counters) {
         if self.door.drain(now, counters) {
             self.on_answer(now, counters);
@@ -263,21 +269,24 @@ impl Registers {
         }
     }
 
-    /// Says so when the own stream's ring has become full (R7).
+    /// Logs a warning when the ring of this server's stream becomes full (R7).
     pub(crate) fn check_full(&mut self) {
         let full = self.files.stream_full();
         if full && !self.said_full {
             tracing::warn!(
-                "the ring of this server's stream is full: its host takes nothing more until a \
-                 checkpoint is stable, for which f + 1 guests have to be at work"
+                "the ring of this server's stream is full: the host accepts no more records until \
+                 a checkpoint is stable, which needs f + 1 active guests; check `difato status`"
             );
         }
         self.said_full = full;
     }
 }
 
-/// The file and which it is, unless it is not there or not yet as long as a header.
-fn there(file: std::io::Result<File>, path: &Path) -> Result<Option<(File, Inode)>, GuestError> {
+/// Returns the file and its inode, or `None` if it is missing or empty.
+fn non_empty_file(
+    file: std::io::Result<File>,
+    path: &Path,
+) -> Result<Option<(File, Inode)>, GuestError> {
     let failed = |source| GuestError::Map { path: path.to_owned(), source };
     match file {
         Ok(file) => {

@@ -1,4 +1,5 @@
-//! What a guest needs before it can begin: its cluster, its keys, its address.
+//! Loads `cluster.toml` and the guest's keys. Builds the listener, the store, the peer links and
+//! the core's configuration from them.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -20,7 +21,7 @@ use crate::peers::Peers;
 use crate::places::{Place, Places};
 use crate::store::Store;
 
-/// A guest's place in its cluster.
+/// A guest's id, configuration and keys.
 pub(crate) struct Setup {
     pub(crate) me: ServerId,
     pub(crate) paths: Paths,
@@ -42,7 +43,7 @@ impl Setup {
         Ok(Setup { me, paths, cluster, places: OnceLock::new(), keys })
     }
 
-    /// Where a guest is.
+    /// The address of a guest.
     pub(crate) fn place(&self, id: ServerId) -> Place {
         let addresses = self.cluster.servers.iter().map(|server| server.payload);
         self.places.get_or_init(|| Places::look_up(addresses.collect())).of(id)
@@ -50,10 +51,11 @@ impl Setup {
 
     /// Listens on the server's payload address, and on nothing else.
     pub(crate) fn listen(&self) -> Result<TcpListener, GuestError> {
-        // The rest is for register files, bell, links to other guests, and what the caller has open.
+        // The rest is for register files, bell, links to other guests, and what the caller has
+        // open.
         let allowed = raise_open_files(MAX_CONNECTIONS as u64 * 2);
         if allowed <= MAX_CONNECTIONS as u64 {
-            tracing::warn!("at most {allowed} open files: run with a higher `ulimit -Hn`");
+            tracing::warn!("the limit of {allowed} open files is too low; raise `ulimit -Hn`");
         }
         let address = self.place(self.me).address();
         let bind = || {
@@ -71,8 +73,8 @@ impl Setup {
 
     /// Opens this guest's own store of snapshots.
     pub(crate) fn store(&self) -> Result<Store, GuestError> {
-        // They are synced before they are claimed, whatever the durability (R6): they stand for records
-        // that are gone.
+        // Snapshots replace reclaimed records, so they are synced before they are claimed, whatever
+        // the durability setting (R6).
         Store::open(self.paths.snapshots(self.me), self.cluster.n(), true)
     }
 
@@ -142,7 +144,7 @@ impl Setup {
     }
 }
 
-/// Whether the key file has a key for each client and each other server; else what is wrong.
+/// Checks that the key file has a key for each client and each other server.
 fn check_keys(keys: &GuestKeys, cluster: &Cluster, me: ServerId) -> Result<(), String> {
     let (replies, publics, clients) = (keys.replies.len(), keys.publics.len(), cluster.clients);
     if [replies, publics] != [clients as usize; 2] {
@@ -155,17 +157,18 @@ fn check_keys(keys: &GuestKeys, cluster: &Cluster, me: ServerId) -> Result<(), S
     let others = ServerId::all(cluster.n()).filter(|s| *s != me).map(|s| s.0);
     if !others.eq(servers.iter().copied()) {
         return Err(format!(
-            "it holds forwarding keys for servers {servers:?}, not for each other one of {}",
+            "it holds forwarding keys for servers {servers:?}, but needs one for every other \
+             server in a cluster of {}",
             cluster.n()
         ));
     }
     Ok(())
 }
 
-/// Lets this process have so many files and connections open, or as many as the system's hard limit
-/// allows. Returns how many it may have now.
+/// Raises the limit of open files to `wanted`, or to the hard limit if that is lower. Returns the
+/// resulting limit.
 pub fn raise_open_files(wanted: u64) -> u64 {
-    // Where there are no limits to be read there are none to be raised.
+    // Treat an unreadable limit as no limit.
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return u64::MAX };
     let wanted = wanted.min(hard);
     if soft >= wanted || setrlimit(Resource::RLIMIT_NOFILE, wanted, hard).is_err() {

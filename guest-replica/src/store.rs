@@ -1,18 +1,21 @@
-//! The guest's own store of snapshots (section 6): what a guest claims is in its store before, so
-//! that whatever is stable outlives all processes.
+//! The guest's local snapshot store. Takes snapshots from the core, reports when they are stored,
+//! and loads their parts by digest. A guest stores a snapshot before it claims it, so a stable
+//! snapshot survives a crash of all processes (section 6).
 //!
-//! A thread of its own writes it, so that the loop never waits for a disk. Of what waits to be
-//! written only the newest is kept. Nothing in the store is trusted: a guest that starts from it
-//! checks everything against the digests that `f + 1` claims vouch for, and fetches from others
-//! what is missing or damaged. So the folder of one server may be deleted, of at most `f` at a time.
+//! A separate thread writes, so the event loop does not wait for the disk. Only the newest pending
+//! snapshot is kept.
 //!
-//! | module | one job |
+//! The store is untrusted. A guest checks what it loads against the digests that `f + 1` claims
+//! vouch for, and fetches missing or damaged parts from other guests. You may therefore delete the
+//! folders of up to `f` servers at a time.
+//!
+//! | module | job |
 //! |---|---|
-//! | `snapshots` | which snapshots are kept, and which of their files are written and deleted |
-//! | `owner` | whose state a folder holds |
-//! | `files` | what can be done with files, wherever they lie |
-//! | `folder` | files in a folder of the system |
-//! | `disk` | files on the raw disk of a virtual machine |
+//! | `snapshots` | decides which snapshots to keep, and writes and deletes their files |
+//! | `owner` | records which application owns the state |
+//! | `files` | the interface of both storage backends |
+//! | `folder` | the backend for a folder |
+//! | `disk` | the backend for the raw disk of a virtual machine |
 
 mod disk;
 mod files;
@@ -44,33 +47,33 @@ use disk::Disk;
 use files::Files;
 use folder::Folder;
 use owner::Owner;
-use snapshots::{Snapshots, Sure};
+use snapshots::{Snapshots, VerifiedParts};
 
-/// What the loop tells the thread. Of each the newest is enough.
+/// Work for the writer thread. In each field, a newer value replaces the older one.
 #[derive(Default)]
-struct Wanted {
+struct PendingWork {
     snapshot: Option<Arc<Snapshot>>,
     settled: Option<(Term, Batch)>,
     /// The application's name, and whether it is to be written at once.
     owner: Option<(String, bool)>,
 }
 
-impl Wanted {
-    fn is_something(&self) -> bool {
+impl PendingWork {
+    fn has_work(&self) -> bool {
         self.snapshot.is_some() || self.settled.is_some() || self.owner.is_some()
     }
 }
 
-/// Whatever is done under one of the locks here is done whole or not at all, so that one under which
-/// a thread has panicked is as good as any.
+/// Locks a mutex and ignores poisoning. This is safe because every update under these locks happens
+/// completely or not at all.
 fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
     of.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 struct Shared {
-    wanted: Mutex<Wanted>,
+    wanted: Mutex<PendingWork>,
     news: Condvar,
-    /// What is stored since the loop looked last: one for each that it told of.
+    /// The checkpoints stored since the event loop last checked, one per submitted snapshot.
     stored: Mutex<Vec<Checkpoint>>,
     /// The loop sleeps on this.
     wake: EventFd,
@@ -79,11 +82,11 @@ struct Shared {
     failures: AtomicU64,
     /// The last try failed.
     fails: AtomicBool,
-    sure: Sure,
+    sure: VerifiedParts,
 }
 
 impl Shared {
-    fn wanted(&self) -> MutexGuard<'_, Wanted> {
+    fn wanted(&self) -> MutexGuard<'_, PendingWork> {
         lock(&self.wanted)
     }
 
@@ -103,8 +106,8 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    /// Opens the store of a cluster of `n` servers: a folder, or a disk; `sync` if it must outlive
-    /// crashes of the machine.
+    /// Opens the store, a folder or a disk, for a cluster of `n` servers. Set `sync` if it must
+    /// survive a crash of the machine.
     pub(crate) fn open(path: PathBuf, n: usize, sync: bool) -> Result<Store, GuestError> {
         let failed = |source| GuestError::Store { path: path.clone(), source };
         let (files, owner): (Arc<dyn Files>, _) = if disk::is_disk(&path) {
@@ -115,7 +118,7 @@ impl Store {
         };
         let snapshots = Snapshots::open(files.clone(), owner, n).map_err(failed)?;
         let wake = EventFd::from_value_and_flags(0, EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC)
-            .map_err(|error| GuestError::system("make an event")(error.into()))?;
+            .map_err(|error| GuestError::system("create an eventfd")(error.into()))?;
         let shared = Arc::new(Shared {
             wanted: Mutex::default(),
             news: Condvar::new(),
@@ -129,13 +132,13 @@ impl Store {
         });
         let thread = thread::Builder::new().name("store".to_owned()).spawn({
             let (shared, path, files) = (shared.clone(), path.clone(), files.clone());
-            move || work(snapshots, (&path, files.remedy()), &shared)
+            move || run_writer(snapshots, (&path, files.remedy()), &shared)
         });
         let thread = thread.map_err(GuestError::system("start the store's thread"))?;
         Ok(Store { path, files, n, shared, thread: Some(thread) })
     }
 
-    /// Can be read when something is stored.
+    /// Becomes readable when a snapshot has been stored.
     pub(crate) fn event(&self) -> impl AsFd + '_ {
         self.shared.wake.as_fd()
     }
@@ -145,43 +148,42 @@ impl Store {
         snapshots::manifests(&*self.files, self.n).is_ok_and(|(whole, _)| !whole.is_empty())
     }
 
-    /// Has a snapshot stored; one that waits to be is given up.
+    /// Queues a snapshot for writing, in place of any snapshot that is still queued.
     pub(crate) fn put(&self, snapshot: Arc<Snapshot>) {
         self.shared.wanted().snapshot = Some(snapshot);
         self.shared.news.notify_one();
     }
 
-    /// This guest has begun to work with the application of this name, so the state here is that
-    /// one's. Where something was delivered before anybody wrote down whose state it is, one that
-    /// `cluster.toml` names may run by mistake: then this is written with its first snapshot.
-    pub(crate) fn own(&self, name: &str, fresh: bool) {
+    /// Records that the application `name` owns the state. If requests were delivered before an
+    /// owner was recorded, a built-in application may be running by mistake. Its name is then
+    /// written only with its first snapshot.
+    pub(crate) fn set_owner(&self, name: &str, fresh: bool) {
         let at_once = fresh || !owner::is_built_in(name);
         self.shared.wanted().owner = Some((name.to_owned(), at_once));
         self.shared.news.notify_one();
     }
 
-    /// Snapshots of checkpoints before this one may go.
+    /// Allows the snapshots before this checkpoint to be deleted.
     pub(crate) fn settle(&self, at: (Term, Batch)) {
         self.shared.wanted().settled = Some(at);
         self.shared.news.notify_one();
     }
 
-    /// What is stored since this was called last.
+    /// Takes the checkpoints stored since the last call.
     pub(crate) fn take_stored(&self, counters: &mut Counters) -> Vec<Checkpoint> {
-        // Nothing to be read is as good.
+        // An empty eventfd is not an error.
         let _ = self.shared.wake.read();
         let stored = std::mem::take(&mut *lock(&self.shared.stored));
         counters.snapshots_stored += stored.len() as u64;
         stored
     }
 
-    /// A piece of the manifest or the part of this digest, for another guest, which sees for itself
-    /// whether it is damaged.
+    /// Reads a piece of a manifest or part for another guest. The receiver verifies it.
     pub(crate) fn piece_of(&self, digest: &Digest, from: u64) -> Option<(u64, Vec<u8>)> {
         snapshots::read_piece(&*self.files, digest, from, PIECE_BYTES)
     }
 
-    /// Nothing is claimed any more once the thread is gone, which it never is but by a fault.
+    /// Fails if the writer thread has died. Only a fault causes that, and it stops all claims.
     pub(crate) fn check(&self) -> Result<(), GuestError> {
         match &self.thread {
             Some(thread) if !thread.is_finished() => Ok(()),
@@ -189,15 +191,15 @@ impl Store {
         }
     }
 
-    /// Brings what the thread counts into the counters.
+    /// Copies the writer thread's counts into `counters`.
     pub(crate) fn count(&self, counters: &mut Counters) {
         counters.snapshot_bytes_stored = self.shared.bytes.load(Ordering::Relaxed);
         counters.snapshot_store_failures = self.shared.failures.load(Ordering::Relaxed);
         counters.snapshots_fail = self.shared.fails.load(Ordering::Relaxed).into();
     }
 
-    /// The manifest of this digest, or the part, whose size is known, if it is here. Whoever checks what
-    /// it is tells of it: [`Self::on_checked`].
+    /// Loads a part (if `size` is given) or a manifest, without verifying it. Report the result of
+    /// the verification to [`Self::on_checked`].
     pub(crate) fn load(&self, digest: &Digest, size: Option<u64>) -> Option<Bytes> {
         let found = match size {
             Some(size) => snapshots::read_part(&*self.files, digest, size),
@@ -206,8 +208,8 @@ impl Store {
         found.map(Bytes::from)
     }
 
-    /// What was loaded is whole, or damaged: then it is written again when it comes with a snapshot that
-    /// is to be stored.
+    /// Records whether a loaded file was intact. A damaged file is rewritten with the next snapshot
+    /// that contains it.
     pub(crate) fn on_checked(&self, digest: Digest, whole: bool) {
         let mut sure = lock(&self.shared.sure);
         if whole {
@@ -220,7 +222,7 @@ impl Store {
 
 impl Drop for Store {
     fn drop(&mut self) {
-        // Under the lock, so that the thread does not fall asleep right after it has looked.
+        // Hold the lock, so that the thread cannot miss the wake-up between its check and its wait.
         let wanted = self.shared.wanted();
         self.shared.stop.store(true, Ordering::Relaxed);
         drop(wanted);
@@ -231,11 +233,11 @@ impl Drop for Store {
     }
 }
 
-/// The thread's work, on what lies there; with what to do when it cannot be written.
-fn work(mut snapshots: Snapshots, (path, remedy): (&Path, &str), shared: &Shared) {
+/// The writer thread's loop. `path` and `remedy` appear in the warning about a failed write.
+fn run_writer(mut snapshots: Snapshots, (path, remedy): (&Path, &str), shared: &Shared) {
     let mut failed = 0;
-    while let Some(wanted) = next(&mut snapshots, shared) {
-        let done = carry_out(&mut snapshots, &wanted, shared);
+    while let Some(wanted) = wait_for_work(&mut snapshots, shared) {
+        let done = write_pending(&mut snapshots, &wanted, shared);
         shared.fails.store(done.is_err(), Ordering::Relaxed);
         match done {
             Ok(()) => failed = 0,
@@ -243,8 +245,8 @@ fn work(mut snapshots: Snapshots, (path, remedy): (&Path, &str), shared: &Shared
                 if failed % STORE_LOG_EVERY == 0 {
                     tracing::warn!(
                         "cannot store a snapshot in {}: {error}; trying again. Without snapshots \
-                         this server claims no checkpoint, and once fewer than f + 1 servers do, \
-                         the cluster stops: {remedy}",
+                         this server cannot claim checkpoints, and the cluster stops once fewer \
+                         than f + 1 servers can. To fix this, {remedy}",
                         path.display()
                     );
                 }
@@ -257,13 +259,13 @@ fn work(mut snapshots: Snapshots, (path, remedy): (&Path, &str), shared: &Shared
 }
 
 /// Waits for something to do; `None` if the store is to be closed.
-fn next(snapshots: &mut Snapshots, shared: &Shared) -> Option<Wanted> {
+fn wait_for_work(snapshots: &mut Snapshots, shared: &Shared) -> Option<PendingWork> {
     let mut wanted = shared.wanted();
     loop {
         if shared.stopped() {
             return None;
         }
-        if wanted.is_something() {
+        if wanted.has_work() {
             return Some(std::mem::take(&mut *wanted));
         }
         let pause = Duration::from_millis(STORE_QUIET_MS);
@@ -271,7 +273,8 @@ fn next(snapshots: &mut Snapshots, shared: &Shared) -> Option<Wanted> {
         let (woken, late) = waited.unwrap_or_else(PoisonError::into_inner);
         wanted = woken;
         if late.timed_out() {
-            // The loop must not wait for the disk. What cannot be synced may be there all the same.
+            // Unlock, so that the event loop does not wait for the disk. The file may survive even
+            // if the sync fails.
             drop(wanted);
             let _ = snapshots.sync_owner();
             wanted = shared.wanted();
@@ -279,8 +282,12 @@ fn next(snapshots: &mut Snapshots, shared: &Shared) -> Option<Wanted> {
     }
 }
 
-fn carry_out(snapshots: &mut Snapshots, wanted: &Wanted, shared: &Shared) -> io::Result<()> {
-    let own = |(name, at_once): &(String, bool)| snapshots.own(name, *at_once);
+fn write_pending(
+    snapshots: &mut Snapshots,
+    wanted: &PendingWork,
+    shared: &Shared,
+) -> io::Result<()> {
+    let own = |(name, at_once): &(String, bool)| snapshots.set_owner(name, *at_once);
     let owned = wanted.owner.as_ref().map_or(Ok(()), own);
     let put = |snapshot: &Arc<Snapshot>| {
         let bytes = snapshots.put(snapshot, &shared.sure, || shared.stopped())?;
@@ -293,18 +300,18 @@ fn carry_out(snapshots: &mut Snapshots, wanted: &Wanted, shared: &Shared) -> io:
         Ok(())
     };
     let put = wanted.snapshot.as_ref().map_or(Ok(()), put);
-    // Not before the newer one is there, but also if there is no room for that one.
+    // Delete old snapshots after writing the new one, even if there was no space for it.
     let settled = wanted.settled.map_or(Ok(()), |at| snapshots.settle(at, &shared.sure));
     owned.and(put).and(settled)
 }
 
-/// Waits a while, whatever comes meanwhile (each try may fill a disk to its end), and puts back what
-/// could not be carried out, unless something newer came.
-fn retry(failed: Wanted, shared: &Shared) {
+/// Waits, then requeues the failed work unless newer work has replaced it. New work does not
+/// shorten the wait, because each attempt may fill the disk.
+fn retry(failed: PendingWork, shared: &Shared) {
     let pause = Duration::from_millis(STORE_RETRY_MS);
     let waiting = shared.news.wait_timeout_while(shared.wanted(), pause, |_| !shared.stopped());
     let (mut wanted, _) = waiting.unwrap_or_else(PoisonError::into_inner);
-    let Wanted { snapshot, settled, owner } = failed;
+    let PendingWork { snapshot, settled, owner } = failed;
     wanted.snapshot = wanted.snapshot.take().or(snapshot);
     wanted.settled = wanted.settled.max(settled);
     wanted.owner = wanted.owner.take().or(owner);
@@ -321,12 +328,12 @@ mod tests {
         let files = Arc::new(Folder::new(temp.path(), false));
         let mut snapshots = Snapshots::open(files.clone(), None, 3).unwrap();
         for snapshot in [&old, &new] {
-            snapshots.put(snapshot, &Sure::default(), || false).unwrap().unwrap();
+            snapshots.put(snapshot, &VerifiedParts::default(), || false).unwrap().unwrap();
         }
         // Nothing can take the place of a folder that is not empty.
         std::fs::create_dir_all(temp.path().join(owner::OWNER).join("in the way")).unwrap();
         let store = Store::open(temp.path().to_owned(), 3, false).unwrap();
-        store.own("counter", true);
+        store.set_owner("counter", true);
         store.settle((Term(0), Batch(2)));
         let until = std::time::Instant::now() + Duration::from_secs(10);
         let is_there = |snapshot: &Snapshot| {

@@ -1,4 +1,5 @@
-//! This guest's connections, as [`protocol::guest::subscriptions`] sends deliveries on them.
+//! Takes deliveries from [`protocol::guest::subscriptions`], queues them on this guest's
+//! connections, and counts them.
 
 use protocol::guest::subscriptions;
 use protocol::messages::ToClient;
@@ -7,7 +8,7 @@ use crate::connections::Connections;
 use crate::counters::Counters;
 use crate::net::Token;
 
-/// Connections, and what is counted of what they are sent.
+/// The connections, with the counters for what is sent on them.
 pub(crate) struct Counted<'a>(pub(crate) &'a mut Connections, pub(crate) &'a mut Counters);
 
 impl subscriptions::Connections<Token> for Counted<'_> {

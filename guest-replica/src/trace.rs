@@ -1,9 +1,10 @@
-//! Points in time, for whoever measures: see [`protocol::trace`].
+//! Records timestamps of events in the loop, and returns them to the operator in pages. See
+//! [`protocol::trace`].
 //!
-//! They are noted while the operator asks for them, and for [`TRACE_FOR`] after that. What it costs
-//! is bounded, whoever has the operator's key: so many are [kept](TRACE_POINTS), so many are noted in
-//! a turn, each for a look at the clock, and one page of them is given out in a turn. While nobody
-//! asks, nothing is noted and the clock is not looked at.
+//! Tracing starts with the operator's first query and ends [`TRACE_FOR`] after the last. Its cost
+//! is bounded even if an attacker has the operator's key. At most [`TRACE_POINTS`] points are kept.
+//! A turn records a limited number, at one clock read each, and returns one page. While tracing is
+//! off, this module does not read the clock.
 
 use std::collections::VecDeque;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -17,16 +18,16 @@ use shared_registers::record::{Body, Record};
 
 use crate::limits::{TRACE_FOR, TRACE_POINTS_PER_TURN};
 
-/// The points that are kept, and whether more are noted.
+/// The recorded points, and whether tracing is on.
 #[derive(Default)]
 pub(crate) struct Trace {
-    /// Until when points are noted, by the guest's clock.
+    /// When tracing ends, by the guest's clock.
     until: Option<Micros>,
     points: VecDeque<Point>,
     /// The number of the first of them.
     first: u64,
     woke_ns: u64,
-    /// So many may still be noted in this turn: none while nobody asks.
+    /// How many more points this turn may record. Zero while tracing is off.
     room: usize,
     /// A page was given out in this turn.
     paged: bool,
@@ -55,7 +56,7 @@ impl Trace {
         self.first + self.points.len() as u64
     }
 
-    /// Notes that this happens now. `moment` is asked after the look at the clock.
+    /// Records a point. Reads the clock before it calls `moment`.
     pub(crate) fn note(&mut self, moment: impl FnOnce() -> Moment) {
         if self.room > 0 {
             let at_ns = wall_ns();
@@ -72,7 +73,7 @@ impl Trace {
         self.points.push_back(Point { woke_ns: self.woke_ns, at_ns, moment });
     }
 
-    /// A record is read now.
+    /// Records that a record is being read.
     pub(crate) fn read(&mut self, record: &Record<'_>) {
         self.note(|| {
             let order = match Body::decode(record.body, record.stamp.seen.len()) {
@@ -84,7 +85,7 @@ impl Trace {
         });
     }
 
-    /// A record was read, and this came of it.
+    /// Records the deliveries that reading a record caused.
     pub(crate) fn delivered(&mut self, outputs: &[Action]) {
         if self.room == 0 {
             return;
@@ -119,8 +120,8 @@ impl Trace {
         self.sealed = sealed;
     }
 
-    /// What is kept from number `from` on, as far as it fits an answer; the second answer in a turn
-    /// holds nothing. More is noted from now on.
+    /// Returns one page of points starting at number `from`, and starts or extends tracing. Any
+    /// further page in the same turn is empty.
     pub(crate) fn page(&mut self, now: Micros, from: u64) -> Points {
         if self.until.is_none() {
             self.renew();
@@ -134,7 +135,7 @@ impl Trace {
     }
 }
 
-/// Which order a reply answers.
+/// The request that a reply answers.
 fn replied(client: ClientId, answer: &ToClient) -> Option<OrderId> {
     match answer {
         ToClient::Reply(reply) => {
@@ -144,7 +145,7 @@ fn replied(client: ClientId, answer: &ToClient) -> Option<OrderId> {
     }
 }
 
-/// The clock that hosts stamp records with, more finely.
+/// The clock that hosts stamp records with, in nanoseconds.
 fn wall_ns() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)

@@ -1,9 +1,9 @@
-//! A guest as the one process of a virtual machine.
+//! Boots a guest as the only process of a virtual machine. Takes the files and devices that the
+//! host provides, and arranges them in [`FOLDER`] as a cluster folder. From then on, the guest runs
+//! like an ordinary process.
 //!
-//! The machine's image holds a kernel, a few of its modules and this program, which is its init:
-//! no shell, no other process, nothing that a guest does not need, no secret, and the same for all
-//! guests. Everything else comes from the host, and is laid out in [`FOLDER`] as the folder of a
-//! cluster, so that from then on a guest is the same in a machine and as a plain process:
+//! All guests use the same image. It holds only a kernel, a few modules and this program, which is
+//! the init. It has no shell and no secret. Everything else comes from the host:
 //!
 //! | what | where the host puts it | where it is laid out |
 //! |---|---|---|
@@ -13,21 +13,21 @@
 //! | addresses of the names in `cluster.toml` | `/etc/hosts` | there |
 //! | write and read file | two `ivshmem-plain` devices, by slot | links in `registers/I` |
 //! | doorbell | a virtio port named `difato.bell` | a link in `run` |
-//! | disk for snapshots | a virtio disk with the serial number `difato.snapshots` | the link `snapshots/I` |
+//! | disk for snapshots | a virtio disk with serial `difato.snapshots` | the link `snapshots/I` |
 //!
-//! The files come in an archive of their own, which the kernel unpacks after the image's. (It reads
-//! one of fw_cfg again from its beginning for each page, byte by byte.)
+//! The files come in a second archive, which the kernel unpacks after the image's. They do not use
+//! fw_cfg, because the kernel rereads such a file from its start, byte by byte, for each page.
 //!
-//! The disk outlives the machine. An earlier guest wrote it, and may have been broken into: so there is
-//! no file system on it that this kernel would read, and the store trusts nothing that it finds there.
-//! Without a disk the snapshots lie in the machine's memory, and go with it.
+//! The disk outlives the machine, and the guest that wrote it may have been compromised. The kernel
+//! therefore reads no file system from it, and the store trusts none of its contents. Without a
+//! disk, snapshots stay in memory and are lost when the machine stops.
 //!
-//! | module | one job |
+//! | module | job |
 //! |---|---|
-//! | `devices` | kernel modules, and which device is which |
-//! | `given` | the files that the host gives |
-//! | `memory` | the register files' memory is cached |
-//! | `network` | an address for the network device |
+//! | `devices` | loads kernel modules and finds devices |
+//! | `given` | reads the files from the host |
+//! | `memory` | enables caching for the register files' memory |
+//! | `network` | configures the network device |
 
 mod devices;
 mod given;
@@ -54,28 +54,28 @@ pub use given::GuestConfig;
 /// Where a machine's cluster folder is laid out.
 pub const FOLDER: &str = "/run/difato";
 
-/// Why a machine cannot become a guest. It says what, and who has to do something about it.
+/// Why a virtual machine cannot boot as a guest.
 #[derive(Debug, thiserror::Error)]
 pub enum VmError {
     /// This is not a machine's first process.
-    #[error("--vm makes a whole machine of this process: it is for the init of a guest's image")]
+    #[error("--vm must run as process 1, the init of a guest's image; use --dir and --id instead")]
     NotInit,
-    /// The system refuses a step.
+    /// A system call failed.
     #[error("cannot {what}: {source}")]
     Step {
-        /// What.
+        /// The operation that failed.
         what: String,
-        /// What the system says.
+        /// The system error.
         source: io::Error,
     },
-    /// A device is not there.
+    /// A device or file is missing.
     #[error("there is no {what}: start this machine with `vm/run-guest`")]
     Missing {
-        /// Which.
+        /// What is missing.
         what: String,
     },
-    /// What the host gave cannot be read.
-    #[error("{item} from the host is wrong: {why}")]
+    /// A file from the host is invalid.
+    #[error("{item} from the host is invalid: {why}")]
     Config {
         /// Which file.
         item: String,
@@ -85,16 +85,16 @@ pub enum VmError {
 }
 
 impl VmError {
-    /// What makes of a system's error one that says what was being done.
+    /// Returns a function that adds the failed operation to a system error.
     fn step<E: Into<io::Error>>(what: impl Into<String>) -> impl FnOnce(E) -> VmError {
         let what = what.into();
         move |error| VmError::Step { what, source: error.into() }
     }
 }
 
-/// Makes a guest of the virtual machine whose init this process is: loads modules, finds the
-/// devices, takes configuration and keys from the host, and gives the network device its address.
-/// What it returns is for [`run`](crate::run).
+/// Prepares the virtual machine whose init this process is. Loads modules, finds the devices, reads
+/// configuration and keys from the host, and configures the network. Returns the options for
+/// [`run`](crate::run).
 pub fn boot() -> Result<Options, VmError> {
     if getpid() != Pid::from_raw(1) {
         return Err(VmError::NotInit);
@@ -105,8 +105,8 @@ pub fn boot() -> Result<Options, VmError> {
     raise_hard_limit()?;
     devices::load_modules()?;
     if let Err(error) = memory::cache() {
-        // Each look at a record goes past the processor's cache then, and finds the same.
-        tracing::warn!("{error}; this guest works all the same, and is much slower");
+        // Reads of records then bypass the processor's cache, but stay correct.
+        tracing::warn!("{error}; this guest still works, but much more slowly");
     }
     let guest = given::guest()?;
     let wrong = |why| VmError::Config { item: given::CLUSTER.to_owned(), why };
@@ -129,8 +129,8 @@ fn look_up(payload: &str) -> Result<IpAddr, String> {
     Err(format!("cannot look up this guest's own address, {payload}: {why}"))
 }
 
-/// Lets this process open as many files as the kernel lets any: the first one begins with a hard
-/// limit below the connections that a guest may have.
+/// Raises the hard limit of open files to the kernel's maximum. The initial limit of process 1 is
+/// lower than the number of connections that a guest may have.
 fn raise_hard_limit() -> Result<(), VmError> {
     let raise = || -> io::Result<()> {
         let most = fs::read_to_string("/proc/sys/fs/nr_open")?;
@@ -141,7 +141,7 @@ fn raise_hard_limit() -> Result<(), VmError> {
     raise().map_err(VmError::step("raise the hard limit of open files"))
 }
 
-/// Ends the machine.
+/// Powers the machine off.
 pub fn power_off() {
     sync();
     let Err(error) = reboot(RebootMode::RB_POWER_OFF);
@@ -166,7 +166,7 @@ fn mount_one(kind: &str, at: &Path) -> Result<(), VmError> {
 fn lay_out(paths: &Paths, me: ServerId) -> Result<(), VmError> {
     let registers = devices::registers()?;
     let bell = devices::bell()?;
-    let failed = || VmError::step(format!("lay out {}", paths.dir().display()));
+    let failed = || VmError::step(format!("set up {}", paths.dir().display()));
     let mut folders = DirBuilder::new();
     folders.recursive(true).mode(0o700);
     let snapshots = paths.snapshots(me);
@@ -174,8 +174,8 @@ fn lay_out(paths: &Paths, me: ServerId) -> Result<(), VmError> {
     for folder in [paths.keys(), paths.registers(me), paths.run(), all_snapshots] {
         folders.create(folder).map_err(failed())?;
     }
-    given::hand_over(given::CLUSTER, &paths.cluster_toml())?;
-    given::hand_over(given::KEYS, &paths.guest_keys(me))?;
+    given::move_to(given::CLUSTER, &paths.cluster_toml())?;
+    given::move_to(given::KEYS, &paths.guest_keys(me))?;
     given::remove()?;
     let links = [
         (registers.write, paths.write_file(me)),
@@ -189,9 +189,9 @@ fn lay_out(paths: &Paths, me: ServerId) -> Result<(), VmError> {
         return symlink(disk, snapshots).map_err(failed());
     }
     tracing::warn!(
-        "this machine has no disk for snapshots: they lie in its memory, and are lost with it"
+        "this machine has no disk for snapshots: they stay in memory and are lost when it stops"
     );
-    // Half of the memory at most, as is usual: a store that is full is one that claims nothing.
+    // By default tmpfs uses at most half of the memory. A full store only stops claims.
     mount_one("tmpfs", &snapshots)
 }
 

@@ -55,7 +55,7 @@ impl Bench {
         {
             let _ = link.flush();
             self.turn();
-            link.socket().allow();
+            link.socket().reset_budget();
             let _ = link.read(&mut [0; 1000], &|_| None, |_| {});
         }
         link
@@ -128,7 +128,7 @@ fn who_does_not_read_its_answers_loses_them_and_holds_up_nobody() {
     let mut came = 0;
     while came == 0 {
         bench.turn();
-        other.socket().allow();
+        other.socket().reset_budget();
         other.read(&mut [0; 1000], &|_| None, |_| came += 1).unwrap();
     }
 }

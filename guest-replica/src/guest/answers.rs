@@ -1,4 +1,5 @@
-//! What connections bring, of each as much as is fair, and who listens to the deliveries.
+//! Takes messages from the connections' inboxes and passes them to the core, within rate limits and
+//! per-turn budgets. Also answers status and trace queries, and sends deliveries to subscribers.
 
 use protocol::guest::Event;
 use protocol::messages::{OrderMessage, ToClient, ToGuest, ToServer};
@@ -7,39 +8,38 @@ use protocol::trace::Moment;
 use shared_registers::ids::{ClientId, Micros, ServerId};
 
 use super::Guest;
-use crate::connections::{Dear, Message};
+use crate::connections::{Cost, Message};
 use crate::limits::{MESSAGES_PER_TURN, PIECES_PER_TURN, SIGNATURES_PER_TURN};
 use crate::net::Token;
 use crate::subscriptions::Counted;
 
 impl Guest<'_> {
-    /// Handles what connections have sent: of each as much as is fair.
+    /// Handles a fair share of each connection's messages.
     pub(super) fn serve(&mut self) {
-        // Whoever catches up waits for those who are at work, not the other way round; and whoever
-        // signs, or pretends to, for those who do not.
+        // These budgets keep snapshot transfers and signature checks from delaying other requests.
         let mut left = [PIECES_PER_TURN, SIGNATURES_PER_TURN];
         for token in self.connections.take_ready() {
             let (before, mut passed_over, mut rests) = (left, false, None);
             let forged = self.core.counters().orders_forged;
             for _ in 0..MESSAGES_PER_TURN {
-                if let Some(client) = self.connections.next_orderer(token)
-                    && let Err(until) = self.may_order(client)
+                if let Some(client) = self.connections.next_requester(token)
+                    && let Err(until) = self.check_rate(client)
                 {
                     self.counters.rests += 1;
                     rests = Some(until);
                     break;
                 }
-                let looked_at = |order: &OrderMessage, from: Option<ServerId>| {
+                let needs_check = |order: &OrderMessage, from: Option<ServerId>| {
                     self.core.lacks(order) && from.is_none_or(|from| self.may_forward(from))
                 };
-                if let Some(dear) = self.connections.next_is_dear(token, looked_at) {
-                    let left = &mut left[dear as usize];
+                if let Some(cost) = self.connections.next_cost(token, needs_check) {
+                    let left = &mut left[cost as usize];
                     if *left == 0 {
-                        passed_over = before[dear as usize] == 0;
+                        passed_over = before[cost as usize] == 0;
                         break;
                     }
                     *left -= 1;
-                    self.counters.signatures_checked += u64::from(dear == Dear::Signature);
+                    self.counters.signatures_checked += u64::from(cost == Cost::Signature);
                 }
                 let Some(message) = self.connections.next_message(token) else { break };
                 self.handle(token, message);
@@ -48,20 +48,20 @@ impl Guest<'_> {
                 }
             }
             match rests {
-                Some(until) => self.connections.rest(token, until),
+                Some(until) => self.connections.throttle(token, until),
                 None if passed_over => self.connections.passed_over(token),
                 None => self.connections.served(token),
             }
         }
     }
 
-    /// Whether another order of this client is read now; else when.
-    fn may_order(&self, client: ClientId) -> Result<(), Micros> {
+    /// Checks the client's rate limits. The error is the time when its next request may be read.
+    fn check_rate(&self, client: ClientId) -> Result<(), Micros> {
         self.rate.check(self.now, client.index())?;
         self.useless.check(self.now, client.index())
     }
 
-    /// Whether signed orders are taken of this guest, or it has forwarded forged ones.
+    /// Whether signed forwards from this guest are accepted. Too many forgeries block them.
     fn may_forward(&self, from: ServerId) -> bool {
         self.forgeries.check(self.now, from.index()).is_ok()
     }
@@ -81,13 +81,14 @@ impl Guest<'_> {
 
     fn handle_guest(&mut self, token: Token, from: ServerId, message: ToGuest) {
         match &message {
-            // Who forwards what is forged is not heard: a correct guest has checked it itself.
+            // A correct guest checks signatures before it forwards, so ignore a source of
+            // forgeries.
             ToGuest::Forward(order) if order.is_signed() && !self.may_forward(from) => {
                 self.counters.forwards_unheard += 1;
                 return;
             }
             ToGuest::Forward(_) => self.counters.forwards_received += 1,
-            // One that has no room for its answer asks again.
+            // The peer will ask again.
             ToGuest::Fetch { .. } if !self.connections.has_room(token) => {
                 self.counters.pieces_dropped += 1;
                 return;
@@ -122,14 +123,14 @@ impl Guest<'_> {
                 if matches!(message, ToServer::FetchReply { .. }) {
                     self.connections.route(client, token);
                 }
-                // Whoever does not read its answers is not given more of them to hold.
+                // Queue nothing more for a client that does not read its replies.
                 if !self.connections.has_room(token) {
                     self.counters.dropped_replies += 1;
                     return;
                 }
             }
             ToServer::Subscribe { from, messages, bytes } => {
-                tracing::debug!(%client, %from, messages, bytes, "a subscriber");
+                tracing::debug!(%client, %from, messages, bytes, "a client subscribed");
             }
             _ => {}
         }
@@ -140,7 +141,7 @@ impl Guest<'_> {
         let before = self.out.len();
         self.core.step(self.now, event, &mut self.out);
         if self.out.len() > before {
-            self.pass_answers(before);
+            self.execute_replies(before);
         }
     }
 
@@ -150,7 +151,7 @@ impl Guest<'_> {
     }
 
     fn answer_trace(&mut self, token: Token, from: u64) {
-        // Whoever does not read its answers is not given more of them to hold.
+        // Queue nothing more for a peer that does not read its replies.
         if !self.connections.has_room(token) {
             self.counters.dropped_replies += 1;
             return;

@@ -1,4 +1,4 @@
-//! What the core wants done.
+//! Executes the core's actions as register writes, messages, store operations and log lines.
 
 use protocol::guest::{Action, Event, Note};
 use protocol::messages::{ToClient, ToGuest};
@@ -7,13 +7,13 @@ use protocol::transfer;
 use shared_registers::ids::{ClientId, Micros};
 
 use super::Guest;
-use super::looking_on::LookingOn;
+use super::looking_on::RecordHooks;
 use crate::connections::Connections;
 use crate::counters::Counters;
 use crate::net::Token;
 use crate::trace::Trace;
 
-/// Sends a client an answer, wherever it is heard.
+/// Sends a reply on every connection of the client's route.
 pub(super) fn answer(
     connections: &mut Connections,
     counters: &mut Counters,
@@ -50,9 +50,9 @@ fn send(
 }
 
 impl Guest<'_> {
-    /// Carries out all that the core wants: frames and the bell before all else, since every other
-    /// server waits for them.
-    pub(super) fn carry_out(&mut self) {
+    /// Executes all pending actions. Register writes and the doorbell come first, because every
+    /// other server waits for them.
+    pub(super) fn execute_actions(&mut self) {
         let mut actions = std::mem::take(&mut self.out);
         for action in &mut actions {
             if let Action::Write { seq, body } = action {
@@ -70,36 +70,36 @@ impl Guest<'_> {
         self.registers.ring_if_needed(now, &mut self.counters);
         self.count_written(&mut actions);
         for action in actions.drain(..) {
-            self.carry_out_one(now, action);
+            self.execute_action(now, action);
         }
-        self.peers.tend(now, &self.poll, &mut self.counters);
-        // What came of that is for the next turn.
+        self.peers.dial_and_send(now, &self.poll, &mut self.counters);
+        // Any new actions wait for the next turn.
         actions.append(&mut self.out);
         self.out = actions;
     }
 
     fn count_written(&mut self, out: &mut Vec<Action>) {
         let Guest { core, registers, connections, counters, trace, clock, now, .. } = self;
-        let mut looking_on = LookingOn { connections, counters, trace, clock, now };
+        let mut looking_on = RecordHooks { connections, counters, trace, clock, now };
         core.count_written(*looking_on.now, &registers.files, &mut looking_on, out);
     }
 
-    /// Passes on what came of one message at once: thus how much that may take is bounded by the room in
-    /// its connection. Frames wait for the end of the turn.
-    pub(super) fn pass_answers(&mut self, from: usize) {
+    /// Executes the actions of one message at once, so that the connection's queue bounds their
+    /// memory. Register writes wait for the end of the turn.
+    pub(super) fn execute_replies(&mut self, from: usize) {
         let now = self.now;
         for action in self.out.split_off(from) {
             match action {
                 Action::Write { .. } => self.out.push(action),
-                action => self.carry_out_one(now, action),
+                action => self.execute_action(now, action),
             }
         }
     }
 
-    fn carry_out_one(&mut self, now: Micros, action: Action) {
+    fn execute_action(&mut self, now: Micros, action: Action) {
         let Guest { connections, counters, trace, store, .. } = self;
         match action {
-            // They went first.
+            // Writes have already been executed.
             Action::Write { .. } => {}
             Action::ToClient(client, message) => {
                 answer(connections, counters, trace, client, &message);
@@ -129,7 +129,7 @@ impl Guest<'_> {
             }
             Action::Note(note) => {
                 if let Note::AtWork { fresh, .. } = note {
-                    store.own(self.name, fresh);
+                    store.set_owner(self.name, fresh);
                 }
                 self.log(now, &note);
             }
@@ -146,7 +146,7 @@ impl Guest<'_> {
         }
     }
 
-    /// Something is stored: it may be claimed.
+    /// Tells the core which snapshots are now stored, so that it can claim them.
     pub(super) fn on_stored(&mut self, now: Micros) {
         for checkpoint in self.store.take_stored(&mut self.counters) {
             self.core.step(now, Event::Stored(checkpoint), &mut self.out);

@@ -1,5 +1,5 @@
-//! What happens around each record that the core reads: points in time, the clock, and answers when there
-//! are too many to wait for the end of the turn.
+//! Hooks that the core calls around each record that it reads. They record trace points, update the
+//! time, and send replies early when too many are pending.
 
 use protocol::guest::{Action, Watch};
 use protocol::limits::ACTIONS_HELD;
@@ -13,8 +13,8 @@ use crate::connections::Connections;
 use crate::counters::Counters;
 use crate::trace::Trace;
 
-/// The parts of a guest's process that are needed for it.
-pub(super) struct LookingOn<'a> {
+/// The parts of the guest that the hooks need.
+pub(super) struct RecordHooks<'a> {
     pub(super) connections: &'a mut Connections,
     pub(super) counters: &'a mut Counters,
     pub(super) trace: &'a mut Trace,
@@ -22,7 +22,7 @@ pub(super) struct LookingOn<'a> {
     pub(super) now: &'a mut Micros,
 }
 
-impl Watch for LookingOn<'_> {
+impl Watch for RecordHooks<'_> {
     fn before(&mut self, record: &Record<'_>) {
         self.trace.read(record);
     }
@@ -30,7 +30,7 @@ impl Watch for LookingOn<'_> {
     fn after(&mut self, _: Micros, _: &Replica, out: &[Action]) -> Micros {
         if !out.is_empty() {
             self.trace.delivered(out);
-            // Something was executed, which takes what the application takes.
+            // The application ran, and may have taken any amount of time.
             *self.now = self.clock.now();
         }
         *self.now
@@ -38,7 +38,7 @@ impl Watch for LookingOn<'_> {
 
     fn relieve(&mut self, out: &mut Vec<Action>) {
         if out.len() >= ACTIONS_HELD {
-            let LookingOn { connections, counters, trace, .. } = self;
+            let RecordHooks { connections, counters, trace, .. } = self;
             out.retain(|action| match action {
                 Action::ToClient(client, message) => {
                     answer(connections, counters, trace, *client, message);

@@ -1,4 +1,4 @@
-//! What a guest says of itself: in its log, and to whoever asks for its status.
+//! Turns the core's notes into log lines, and its state and the counters into status replies.
 
 use protocol::guest::Note;
 use protocol::messages::Status;
@@ -9,7 +9,7 @@ use shared_registers::record::Reason;
 use super::Guest;
 use crate::limits::TRANSFER_LOG_EVERY;
 
-/// A snapshot that is on its way.
+/// A snapshot transfer in progress.
 pub(super) struct Transfer {
     began: Micros,
     log_at: Micros,
@@ -28,7 +28,7 @@ impl Guest<'_> {
         status
     }
 
-    /// Says now and then how far a transfer is.
+    /// Periodically logs the progress of a transfer.
     pub(super) fn log_transfer(&mut self, now: Micros) {
         let Some(transfer) = self.transfer.as_mut().filter(|transfer| now >= transfer.log_at)
         else {
@@ -36,23 +36,23 @@ impl Guest<'_> {
         };
         transfer.log_at = now.plus(TRANSFER_LOG_EVERY);
         let Some((progress, source)) = self.core.transfer() else { return };
-        transfer.log(now, "getting a snapshot", progress, source);
+        transfer.log(now, "fetching a snapshot", progress, source);
     }
 
     /// Logs what the core noted.
     pub(super) fn log(&mut self, now: Micros, note: &Note) {
         match note {
-            Note::AtWork { delivered, .. } => tracing::info!(%delivered, "all is read; at work"),
+            Note::AtWork { delivered, .. } => tracing::info!(%delivered, "caught up; now active"),
             Note::FellBehind { writer, delivered } => {
                 self.transfer = Some(Transfer { began: now, log_at: now.plus(TRANSFER_LOG_EVERY) });
                 tracing::warn!(
                     %writer,
                     %delivered,
-                    "records to read are reclaimed: a snapshot is needed"
+                    "fell behind: unread records were reclaimed; catching up from a snapshot"
                 );
             }
             Note::Wants(stable) => {
-                tracing::info!(term = %stable.term, batch = %stable.batch.0, "a snapshot is wanted");
+                tracing::info!(term = %stable.term, batch = %stable.batch.0, "need a snapshot");
             }
             Note::Got(progress, source) => {
                 if let Some(transfer) = self.transfer.take() {
@@ -63,7 +63,7 @@ impl Guest<'_> {
                 tracing::info!(
                     batch = %checkpoint.batch.0,
                     %delivered,
-                    "restored from a snapshot; reading on"
+                    "restored from a snapshot; reading the records that follow it"
                 );
             }
             Note::Left(term, reason) => {
@@ -87,16 +87,15 @@ impl Transfer {
     }
 }
 
-/// Logs why this guest is done with a term's sequencer: the first thing an operator asks when
-/// service paused.
+/// Logs why this guest left a term. It is an operator's first question after a pause in service.
 fn log_left(term: Term, sequencer: ServerId, reason: Reason) {
     let why = match reason {
-        Reason::Order(digest) => format!("order {digest:?} was not delivered in time"),
+        Reason::Order(digest) => format!("request {digest:?} was not delivered in time"),
         Reason::Batch => "a batch was not committed in time".to_owned(),
-        Reason::Dead => "it proposed what no correct sequencer does".to_owned(),
-        Reason::Slow => "it kept orders waiting".to_owned(),
-        Reason::HostDown => "its host, or its guest, is gone".to_owned(),
-        Reason::Follow => "f + 1 servers have left it".to_owned(),
+        Reason::Dead => "it made an invalid proposal".to_owned(),
+        Reason::Slow => "it kept requests waiting".to_owned(),
+        Reason::HostDown => "its host or its guest is down".to_owned(),
+        Reason::Follow => "f + 1 servers have left its term".to_owned(),
     };
-    tracing::warn!(%term, "leaves sequencer {sequencer}: {why}");
+    tracing::warn!(%term, "voting to replace sequencer {sequencer}: {why}");
 }

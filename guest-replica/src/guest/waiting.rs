@@ -1,8 +1,10 @@
-//! What a guest waits for before it can begin: its payload address and its host agent.
+//! Waits at startup for the payload address and the host agent. Returns the listener and the mapped
+//! registers.
 //!
-//! Both may be there a moment later: the guest before this one is still ending, the machine has just
-//! been started, the host agent makes or mends its files. Whatever passes is waited for, with a
-//! sentence that says for what. A mistake ends the guest, unless its host agent is about to find it.
+//! Both can be briefly unavailable: the previous guest is still exiting, the machine has just
+//! booted, or the host agent is creating or repairing its files. The guest logs such a temporary
+//! condition and waits. A permanent error stops the guest, unless the host agent is about to detect
+//! it.
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
@@ -13,22 +15,23 @@ use nix::sys::epoll::EpollFlags;
 use shared_registers::ids::Micros;
 
 use super::Clock;
-use crate::bell::Door;
+use crate::bell::Doorbell;
 use crate::counters::Counters;
 use crate::error::GuestError;
-use crate::limits::{GAVE_WAY_PAUSE, PORT_PATIENCE, WAIT_LOG_EVERY, WAIT_STEP};
+use crate::limits::{FILE_RETRY, PORT_PATIENCE, WAIT_LOG_EVERY, WAIT_STEP};
 use crate::net::{BELL, Poll, STOP};
-use crate::registers::{Places, Registers, Unready, look};
+use crate::registers::{RegisterPaths, Registers, Unready, check_ready};
 use crate::setup::Setup;
 
-/// What was said last, and when: the same is not said all the time.
+/// The last log line and its time. Used to suppress repeats.
 #[derive(Default)]
-struct Said(Option<(String, Micros)>);
+struct LastLogged(Option<(String, Micros)>);
 
-impl Said {
-    fn is_news(&mut self, now: Micros, what: &str) -> bool {
+impl LastLogged {
+    fn should_log(&mut self, now: Micros, what: &str) -> bool {
         let known = self.0.as_ref();
-        let known = known.is_some_and(|(said, at)| said == what && now.since(*at) < WAIT_LOG_EVERY);
+        let known =
+            known.is_some_and(|(logged, at)| logged == what && now.since(*at) < WAIT_LOG_EVERY);
         if !known {
             self.0 = Some((what.to_owned(), now));
         }
@@ -36,26 +39,26 @@ impl Said {
     }
 }
 
-fn for_stop(stop: impl AsFd) -> Result<Poll, GuestError> {
-    let poll = Poll::new().map_err(GuestError::system("make an epoll instance"))?;
-    poll.watch(stop, STOP, EpollFlags::EPOLLIN).map_err(GuestError::system("watch for the end"))?;
+fn poll_for_stop(stop: impl AsFd) -> Result<Poll, GuestError> {
+    let poll = Poll::new().map_err(GuestError::system("create an epoll instance"))?;
+    poll.watch(stop, STOP, EpollFlags::EPOLLIN)
+        .map_err(GuestError::system("watch for the stop signal"))?;
     Ok(poll)
 }
 
-/// Waits a while before a file that gave way is tried again. Returns whether the process is to end.
+/// Waits before retrying a failed register file. Returns whether the process must stop.
 pub(super) fn pause(stop: impl AsFd) -> Result<bool, GuestError> {
     let mut ready = Vec::new();
-    for_stop(stop)?
-        .wait(GAVE_WAY_PAUSE, &mut ready)
+    poll_for_stop(stop)?
+        .wait(FILE_RETRY, &mut ready)
         .map_err(GuestError::system("wait for events"))?;
     Ok(!ready.is_empty())
 }
 
-/// Listens on the payload address, as soon as that can be. Returns `None` if the process is to end
-/// first.
+/// Listens on the payload address as soon as possible. Returns `None` if stopped first.
 pub(super) fn listen(setup: &Setup, stop: impl AsFd) -> Result<Option<TcpListener>, GuestError> {
-    let mut poll = for_stop(stop)?;
-    let (clock, mut said, mut ready) = (Clock(Instant::now()), Said::default(), Vec::new());
+    let mut poll = poll_for_stop(stop)?;
+    let (clock, mut logged, mut ready) = (Clock(Instant::now()), LastLogged::default(), Vec::new());
     loop {
         let error = match setup.listen() {
             Ok(listener) => return Ok(Some(listener)),
@@ -68,17 +71,17 @@ pub(super) fn listen(setup: &Setup, stop: impl AsFd) -> Result<Option<TcpListene
             if why != ErrorKind::AddrInUse {
                 free_at = now;
             }
-            let Some(waits) = passing(setup, *address, why, now.since(free_at)) else {
+            let Some(waits) = wait_message(setup, *address, why, now.since(free_at)) else {
                 return Err(error);
             };
-            if said.is_news(now, &waits) {
+            if logged.should_log(now, &waits) {
                 tracing::warn!("{waits}");
             }
             poll.wait(WAIT_STEP, &mut ready).map_err(GuestError::system("wait for events"))?;
             if !ready.is_empty() {
                 return Ok(None);
             }
-            // Its name may lead elsewhere by now.
+            // The name may resolve to another address by now.
             match TcpListener::bind(setup.place(setup.me).address()) {
                 Ok(_) => break,
                 Err(error) => why = error.kind(),
@@ -87,16 +90,21 @@ pub(super) fn listen(setup: &Setup, stop: impl AsFd) -> Result<Option<TcpListene
     }
 }
 
-/// For what a guest waits that cannot have its address for this reason; `None` if that does not pass.
-/// `taken`: for how long another program has had its port.
-fn passing(setup: &Setup, address: SocketAddr, why: ErrorKind, taken: Micros) -> Option<String> {
+/// The log line for a temporary bind error, or `None` for a permanent one. `taken` is how long
+/// another program has held the port.
+fn wait_message(
+    setup: &Setup,
+    address: SocketAddr,
+    why: ErrorKind,
+    taken: Micros,
+) -> Option<String> {
     match why {
         ErrorKind::AddrInUse if taken < PORT_PATIENCE => {
-            Some(format!("{address} is in use; waiting for the guest before this one to end"))
+            Some(format!("{address} is in use; waiting for the previous guest to exit"))
         }
         ErrorKind::AddrNotAvailable => Some(format!(
-            "this machine does not have the address of {address} yet, which {} names as server {}'s \
-             payload address; waiting for it",
+            "this machine does not have the address of {address} yet, which {} names as server \
+             {}'s payload address; waiting for it",
             setup.paths.cluster_toml().display(),
             setup.me
         )),
@@ -104,8 +112,7 @@ fn passing(setup: &Setup, address: SocketAddr, why: ErrorKind, taken: Micros) ->
     }
 }
 
-/// Waits until the host agent is there and has opened its files. Returns `None` if the process is to
-/// end first.
+/// Waits until the host agent is running and has opened its files. Returns `None` if stopped first.
 pub(super) fn for_host(
     setup: &Setup,
     poll: &mut Poll,
@@ -113,11 +120,12 @@ pub(super) fn for_host(
     counters: &mut Counters,
 ) -> Result<Option<Registers>, GuestError> {
     let geometry = setup.cluster.geometry(setup.me);
-    let places = Places::new(&setup.paths, setup.me);
-    let (mut door, mut said, mut ready) = (Door::new(&places.bell), Said::default(), Vec::new());
+    let places = RegisterPaths::new(&setup.paths, setup.me);
+    let (mut door, mut logged, mut ready) =
+        (Doorbell::new(&places.bell), LastLogged::default(), Vec::new());
     loop {
         let now = clock.now();
-        door.tend(now, poll)?;
+        door.reconnect(now, poll)?;
         let unready = if door.is_answered() {
             match Registers::map(geometry, &places, &mut door)? {
                 Ok(mut registers) => {
@@ -129,14 +137,16 @@ pub(super) fn for_host(
                 Err(unready) => Some(unready),
             }
         } else {
-            look(&geometry, &places)?
+            check_ready(&geometry, &places)?
         };
         match unready {
-            // The host agent is at work with this very file.
-            Some(Unready::Misfit { path, source }) if door.tells() && door.is_answered() => {
+            // The host agent has accepted this file, so waiting will not help.
+            Some(Unready::Mismatch { path, source })
+                if door.confirms_readiness() && door.is_answered() =>
+            {
                 return Err(GuestError::Layout { path, source });
             }
-            unready => say(setup, unready, &door, now, &mut said),
+            unready => log_wait(setup, unready, &door, now, &mut logged),
         }
         poll.wait(WAIT_STEP, &mut ready).map_err(GuestError::system("wait for events"))?;
         for (token, flags) in ready.drain(..) {
@@ -151,12 +161,18 @@ pub(super) fn for_host(
     }
 }
 
-fn say(setup: &Setup, unready: Option<Unready>, door: &Door, now: Micros, said: &mut Said) {
+fn log_wait(
+    setup: &Setup,
+    unready: Option<Unready>,
+    door: &Doorbell,
+    now: Micros,
+    logged: &mut LastLogged,
+) {
     let me = setup.me;
     let folder = setup.paths.registers(me);
     let folder = folder.display();
     let (text, mistake) = match unready {
-        Some(Unready::Misfit { path, source }) => {
+        Some(Unready::Mismatch { path, source }) => {
             let misfit = GuestError::Layout { path, source };
             let text =
                 format!("{misfit}. Waiting until host agent {me} refuses or replaces the file");
@@ -165,18 +181,18 @@ fn say(setup: &Setup, unready: Option<Unready>, door: &Door, now: Micros, said: 
         _ if door.is_connected() && !door.is_answered() => {
             (format!("waiting for host agent {me} to check its register files in {folder}"), false)
         }
-        Some(Unready::Unmade(path)) => {
+        Some(Unready::Incomplete(path)) => {
             let path = path.display();
             let text =
-                format!("waiting for host agent {me} to make or mend the register file {path}");
-            // It looks at its files when it starts.
-            let is_past_that = door.tells() && door.is_answered();
-            (text + if is_past_that { ": restart it" } else { "" }, is_past_that)
+                format!("waiting for host agent {me} to create or repair the register file {path}");
+            // The host agent checks its files only at startup.
+            let is_past_that = door.confirms_readiness() && door.is_answered();
+            (text + if is_past_that { "; restart the host agent" } else { "" }, is_past_that)
         }
-        None => (format!("waiting for host agent {me}, which does not run: start it"), false),
+        None => (format!("waiting for host agent {me}, which is not running; start it"), false),
     };
-    // Most often the host agent is there and answers at once.
-    if (!mistake && now < WAIT_STEP) || !said.is_news(now, &text) {
+    // Skip the first log line, because the host agent usually answers at once.
+    if (!mistake && now < WAIT_STEP) || !logged.should_log(now, &text) {
         return;
     }
     match mistake {

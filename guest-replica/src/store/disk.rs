@@ -1,16 +1,18 @@
-//! Files on the raw disk of a virtual machine, in a format of our own.
+//! Stores snapshot files on the raw disk of a virtual machine, in a custom format.
 //!
-//! A broken-in guest may have written the disk, so no kernel reads a file system there: this does,
-//! and takes whatever bytes it finds. Files lie in blocks; an [index](index) says which:
+//! A compromised guest may have written the disk, so the kernel must not mount it. This module
+//! reads the disk itself and tolerates any contents. An [index](index) maps files to blocks:
 //!
 //! ```text
-//! 1 MiB that is left alone | index | index | blocks
+//! 1 MiB unused | index | index | blocks
 //! ```
 //!
-//! (The host empties the beginning before each start: there kernels look for partitions.) The index is
-//! written to the two places in turn, once everything that it names is on the disk. Blocks that the last
-//! one names are not written to before the next one is there. So a power failure costs what came after
-//! the last index, and nothing before. A disk without a good index is an empty one.
+//! Kernels look for partitions in the first MiB, so the host zeroes it before each start.
+//!
+//! The index alternates between two slots. It is written after all its files are on the disk.
+//! Blocks in the last index are not overwritten until the next index is stored. A power failure
+//! therefore loses only the changes since the last index. A disk without a valid index counts as
+//! empty.
 
 mod index;
 
@@ -24,13 +26,13 @@ use std::sync::Mutex;
 use super::files::{Files, Name};
 use super::lock;
 use crate::limits::{DISK_INDEX_BYTES, STORE_BUFFER_BYTES};
-use index::{HEAD_BYTES, Head, Index, Place, Run, gaps};
+use index::{Allocation, HEAD_BYTES, Head, Index, Run, gaps};
 
 /// Bytes of a block.
 const BLOCK: u64 = 4096;
-/// What is left alone at the beginning.
+/// Unused bytes at the start of the disk.
 const START: u64 = 1 << 20;
-/// Where an index is written, in turns.
+/// The offsets of the two index slots.
 const INDEX_AT: [u64; 2] = [START, START + DISK_INDEX_BYTES as u64];
 /// The first block for files.
 const FIRST_BLOCK: u32 = ((START + 2 * DISK_INDEX_BYTES as u64) / BLOCK) as u32;
@@ -40,13 +42,13 @@ pub(super) fn is_disk(path: &Path) -> bool {
     fs::metadata(path).is_ok_and(|file| file.file_type().is_block_device())
 }
 
-/// What a disk can do.
+/// The operations of a block device.
 pub(super) trait Device: Send + Sync {
-    /// Reads so many bytes from there on.
+    /// Fills `bytes` from offset `at`.
     fn read_at(&self, bytes: &mut [u8], at: u64) -> io::Result<()>;
-    /// Writes them.
+    /// Writes `bytes` at offset `at`.
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()>;
-    /// Has all that was written outlive a power failure.
+    /// Makes all earlier writes survive a power failure.
     fn sync(&self) -> io::Result<()>;
 }
 
@@ -64,28 +66,28 @@ impl Device for File {
     }
 }
 
-/// What there is, as far as this process has come.
+/// This process's view of the disk.
 struct State {
-    files: BTreeMap<Name, Place>,
-    /// Written since the last index: lost if the next cannot be.
+    files: BTreeMap<Name, Allocation>,
+    /// Files written since the last index. They are lost if the next index cannot be written.
     fresh: BTreeSet<Name>,
-    /// The last index is not of these files.
+    /// Whether `files` differs from the last index.
     changed: bool,
-    /// What the last index names.
+    /// The blocks that the last index uses.
     indexed: Vec<Run>,
-    /// What neither that nor a file here names, lowest first.
+    /// The blocks that neither the last index nor `files` uses, lowest first.
     free: Vec<Run>,
     generation: u64,
-    /// Which of the two places has the last index.
+    /// The slot that holds the last index.
     side: usize,
 }
 
 /// A disk with files.
 pub(super) struct Disk<D = File> {
     device: D,
-    /// Where it ends.
+    /// The number of blocks.
     end: u32,
-    /// Changed by the thread that writes, which does not hold it while it waits for the disk.
+    /// The writer thread changes this. It does not hold the lock during I/O.
     state: Mutex<State>,
 }
 
@@ -98,12 +100,12 @@ impl Disk {
 }
 
 impl<D: Device> Disk<D> {
-    /// The disk on a device of so many bytes.
+    /// Reads the newest valid index from a device of size `bytes`.
     pub(super) fn on(device: D, bytes: u64) -> Disk<D> {
         let end = u32::try_from(bytes / BLOCK).unwrap_or(u32::MAX);
         let found =
             (0..INDEX_AT.len()).filter_map(|side| Some((read_index(&device, side, end)?, side)));
-        let newest = found.max_by(|((a, _), _), ((b, _), _)| a.age(b));
+        let newest = found.max_by(|((a, _), _), ((b, _), _)| a.cmp_generation(b));
         let ((index, free), side) = newest.unwrap_or_else(|| {
             let empty = Index { generation: 0, files: BTreeMap::new() };
             let free = gaps(Vec::new(), end).unwrap_or_default();
@@ -126,7 +128,7 @@ impl<D: Device> Disk<D> {
             (index::encode(state.generation.wrapping_add(1), &state.files), 1 - state.side)
         };
         if bytes.len() > DISK_INDEX_BYTES {
-            return Err(full("its index has no room for so many files".to_owned()));
+            return Err(full("too many files for the disk's index".to_owned()));
         }
         self.device.sync()?;
         self.device.write_at(&bytes, INDEX_AT[side])?;
@@ -141,8 +143,8 @@ impl<D: Device> Disk<D> {
         Ok(())
     }
 
-    /// Blocks for so many bytes. What was deleted makes room once there is an index without it.
-    fn find_room(&self, bytes: u64) -> io::Result<Vec<Run>> {
+    /// Allocates blocks for `bytes` bytes. A deleted file's blocks become free with the next index.
+    fn allocate(&self, bytes: u64) -> io::Result<Vec<Run>> {
         let blocks = bytes.div_ceil(BLOCK);
         if let Some(found) = lock(&self.state).take(blocks) {
             return Ok(found);
@@ -151,7 +153,7 @@ impl<D: Device> Disk<D> {
         lock(&self.state).take(blocks).ok_or_else(|| {
             let mib = |bytes: u64| bytes.div_ceil(1 << 20);
             let all = mib(u64::from(self.end) * BLOCK);
-            full(format!("a file of {} MiB finds no room on this disk of {all} MiB", mib(bytes)))
+            full(format!("a file of {} MiB does not fit on this disk of {all} MiB", mib(bytes)))
         })
     }
 
@@ -159,7 +161,7 @@ impl<D: Device> Disk<D> {
         let to = Runs { device: &self.device, runs: runs.iter(), at: 0, end: 0 };
         let mut to = BufWriter::with_capacity(STORE_BUFFER_BYTES, to);
         pieces.iter().try_for_each(|piece| to.write_all(piece))?;
-        // Whole blocks, so that nobody has to read what was there before.
+        // Pad to whole blocks to avoid a read-modify-write.
         let size: usize = pieces.iter().map(|piece| piece.len()).sum();
         let rest = size.next_multiple_of(BLOCK as usize) - size;
         to.write_all(&[0; BLOCK as usize][..rest])?;
@@ -168,7 +170,7 @@ impl<D: Device> Disk<D> {
 }
 
 impl State {
-    /// Forgets what was written since the last index: nobody knows how much of it the disk has.
+    /// Forgets the files written since the last index, because they may be incomplete on the disk.
     fn forget_fresh(&mut self, end: u32) {
         for name in std::mem::take(&mut self.fresh) {
             self.files.remove(&name);
@@ -183,7 +185,7 @@ impl State {
         self.free = gaps(taken, end).expect("what was free is taken once");
     }
 
-    /// Takes so many free blocks: the first that lie together, or else the lowest.
+    /// Takes free blocks from the first run that is large enough, or else the lowest ones.
     fn take(&mut self, blocks: u64) -> Option<Vec<Run>> {
         let free: u64 = self.free.iter().map(|run| u64::from(run.blocks)).sum();
         let mut missing = u32::try_from(blocks).ok().filter(|_| blocks <= free)?;
@@ -205,11 +207,11 @@ fn full(why: String) -> io::Error {
     io::Error::new(ErrorKind::StorageFull, why)
 }
 
-fn runs(files: &BTreeMap<Name, Place>) -> Vec<Run> {
+fn runs(files: &BTreeMap<Name, Allocation>) -> Vec<Run> {
     files.values().flat_map(|place| &place.runs).copied().collect()
 }
 
-/// The index in one of the two places, and the blocks that it leaves free; `None` if there is no good one.
+/// Returns the index in one slot and its free blocks, or `None` if the index is invalid.
 fn read_index(device: &impl Device, side: usize, end: u32) -> Option<(Index, Vec<Run>)> {
     let mut head = [0; HEAD_BYTES];
     device.read_at(&mut head, INDEX_AT[side]).ok()?;
@@ -228,7 +230,7 @@ impl<D: Device> Files for Disk<D> {
         lock(&self.state).files.get(&name).map(|place| place.size)
     }
 
-    /// What cannot be read is damaged, and comes short.
+    /// An I/O error counts as damage and gives a short result.
     fn read(&self, name: Name, from: u64, max: u64) -> io::Result<Vec<u8>> {
         let place = lock(&self.state).files.get(&name).cloned();
         let place = place.ok_or(ErrorKind::NotFound)?;
@@ -253,14 +255,14 @@ impl<D: Device> Files for Disk<D> {
 
     fn write(&self, name: Name, pieces: &[&[u8]]) -> io::Result<()> {
         let size = pieces.iter().map(|piece| piece.len() as u64).sum();
-        let runs = self.find_room(size)?;
+        let runs = self.allocate(size)?;
         let written = self.write_to(&runs, pieces);
         let mut state = lock(&self.state);
         if let Err(error) = written {
             state.count_free(self.end);
             return Err(error);
         }
-        state.files.insert(name, Place { size, runs });
+        state.files.insert(name, Allocation { size, runs });
         state.fresh.insert(name);
         state.changed = true;
         Ok(())
@@ -278,18 +280,18 @@ impl<D: Device> Files for Disk<D> {
     }
 
     fn remedy(&self) -> &'static str {
-        "start its machine with a larger --disk (see vm/run-guest --help), or make room on its host"
+        "start the VM with a larger --disk (see vm/run-guest --help), or free space on its host"
     }
 }
 
 /// Writes to runs of blocks, one after the other.
 struct Runs<'a, D> {
     device: &'a D,
-    /// Those to come.
+    /// The remaining runs.
     runs: std::slice::Iter<'a, Run>,
-    /// Where it is on the disk,
+    /// The current offset on the disk.
     at: u64,
-    /// ... and where this run ends.
+    /// The offset at which the current run ends.
     end: u64,
 }
 

@@ -1,10 +1,11 @@
-//! What a store is made of: files that are there whole or not at all, wherever they lie.
+//! The interface of a storage backend: it reads, lists, deletes and atomically writes files that
+//! are named by digest.
 
 use std::io;
 
 use shared_registers::crypto::Digest;
 
-/// A file's name: what it holds, and the digest that this should have.
+/// A file's name: its kind and the expected digest of its contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Name {
     /// A snapshot's manifest.
@@ -13,7 +14,7 @@ pub(super) enum Name {
     Part(Digest),
 }
 
-/// Where files lie. One thread writes them; others read meanwhile, and check what they read.
+/// A storage backend. One thread writes. Others may read concurrently, and verify what they read.
 pub(super) trait Files: Send + Sync {
     /// The names of all files.
     fn names(&self) -> io::Result<Vec<Name>>;
@@ -21,7 +22,7 @@ pub(super) trait Files: Send + Sync {
     /// How long a file is, if it is there.
     fn size(&self, name: Name) -> Option<u64>;
 
-    /// At most `max` bytes of a file, from byte `from` on. Fewer may come of one that is damaged.
+    /// Reads at most `max` bytes from offset `from`. A damaged file may give fewer.
     fn read(&self, name: Name, from: u64, max: u64) -> io::Result<Vec<u8>>;
 
     /// Writes a file, in place of one that has this name.
@@ -30,9 +31,9 @@ pub(super) trait Files: Send + Sync {
     /// Deletes a file, unless it is gone already.
     fn delete(&self, name: Name) -> io::Result<()>;
 
-    /// Has all files outlive a crash of the machine, if they are to.
+    /// Makes all files survive a crash of the machine, if syncing is enabled.
     fn sync(&self) -> io::Result<()>;
 
-    /// What somebody has to do when nothing can be written.
+    /// Advice for the operator when writes fail.
     fn remedy(&self) -> &'static str;
 }

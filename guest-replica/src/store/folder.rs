@@ -1,7 +1,7 @@
-//! Files in a folder of the system, named by their digests.
+//! Stores snapshot files in a folder, named by their digests.
 //!
-//! Every file is written under another name and then renamed, so that it is there whole or not at all.
-//! What a crash left under that other name is written over by the next.
+//! Each file is written under a temporary name and then renamed, so the write is atomic. The next
+//! write overwrites a temporary file that a crash left behind.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, BufWriter, ErrorKind, Read, Seek, SeekFrom, Write};
@@ -25,7 +25,7 @@ pub(super) fn file_name(name: Name) -> String {
     }
 }
 
-/// What such a name says; `None` if the file is none of ours.
+/// Parses a file name. Returns `None` if it is not the name of a manifest or part.
 fn parse(file_name: &str) -> Option<Name> {
     let digest = |text: &str| {
         let mut bytes = [0; DIGEST_BYTES];
@@ -73,23 +73,23 @@ impl Folder {
         self.sync
     }
 
-    /// Has a file and its name outlive a crash of the machine, whether others are to or not.
+    /// Syncs a file and its directory entry, even if syncing is disabled.
     pub(super) fn sync_file(&self, file_name: &str) -> io::Result<()> {
         File::open(self.path.join(file_name))?.sync_all()?;
         self.sync_folders()
     }
 
-    /// The folder may be new, and that of all guests' stores too.
+    /// Syncs the ancestors too, because both this folder and its parent may be new.
     fn sync_folders(&self) -> io::Result<()> {
         self.path.ancestors().take(3).try_for_each(sync_folder)
     }
 
     /// Writes a file of any name.
     pub(super) fn write_file(&self, file_name: &str, pieces: &[&[u8]]) -> io::Result<()> {
-        // Somebody may have deleted it, too. It is for this user alone.
+        // The folder may be new or may have been deleted. Only this user may access it.
         DirBuilder::new().recursive(true).mode(0o700).create(&self.path)?;
         let unfinished = self.path.join(UNFINISHED);
-        // Half a file helps nobody, and a disk that is full is full for others too.
+        // Delete a partial file, because others may need the space.
         let written = self.write_through(&unfinished, file_name, pieces);
         written.inspect_err(|_| drop(delete(&unfinished)))
     }
@@ -148,7 +148,7 @@ impl Files for Folder {
     }
 
     fn remedy(&self) -> &'static str {
-        "make room there, or let this user write there"
+        "free disk space or give this user write access to the folder"
     }
 }
 

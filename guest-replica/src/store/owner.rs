@@ -1,8 +1,10 @@
-//! Whose state a server has: the application's name, in a file beside its snapshots.
+//! Records which application owns a server's state, in a file beside the snapshots. At startup,
+//! compares this name with the started application's and refuses a mismatch.
 //!
-//! A snapshot does not say which application made it, and another one that runs on its messages makes
-//! its own and lets the old ones go. So the name is looked at before anything else is touched. State
-//! without a name is as good as its snapshots: whoever can restore one of them may have it.
+//! A snapshot does not name its application. A different application would run on the same
+//! messages, write its own snapshots and delete the old ones. The name is therefore checked before
+//! any file is changed. State without a name may be used by any application that can restore one of
+//! its snapshots.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
@@ -22,15 +24,15 @@ use crate::error::GuestError;
 use crate::limits::OWNER_BYTES;
 use crate::setup::Setup;
 
-/// The file that names the application whose state a folder of snapshots is.
+/// The file that names the application that owns a folder of snapshots.
 pub(super) const OWNER: &str = "application";
 
-/// Who writes that file.
+/// Writes the [`OWNER`] file.
 pub(super) struct Owner {
     folder: Folder,
-    /// Whose state this is from the next snapshot on.
+    /// The owner from the next snapshot on.
     name: Option<String>,
-    /// That was written, and a crash of the machine may undo it.
+    /// The file has been written but not yet synced.
     unsynced: bool,
 }
 
@@ -39,14 +41,14 @@ impl Owner {
         Owner { folder, name: None, unsynced: false }
     }
 
-    /// Notes whose state this is: `at_once`, or when it is next [signed](Self::sign).
+    /// Sets the owner. It is written `at_once`, or by the next call of [`Self::write_name`].
     pub(super) fn set(&mut self, name: &str, at_once: bool) -> io::Result<()> {
         self.name = Some(name.to_owned());
-        if at_once { self.sign() } else { Ok(()) }
+        if at_once { self.write_name() } else { Ok(()) }
     }
 
-    /// Writes down whose state this is, unless that stands there.
-    pub(super) fn sign(&mut self) -> io::Result<()> {
+    /// Writes the owner's name, unless the file already has it.
+    pub(super) fn write_name(&mut self) -> io::Result<()> {
         let Some(name) = &self.name else { return Ok(()) };
         if read(self.folder.path()).is_ok_and(|found| found.as_ref() == Some(name)) {
             return Ok(());
@@ -56,32 +58,32 @@ impl Owner {
         if self.folder.syncs() { self.sync() } else { Ok(()) }
     }
 
-    /// Has what says whose state this is outlive a crash of the machine, whether snapshots do or not:
-    /// it is written once, for good.
+    /// Syncs the file even if snapshots are not synced, because it is written only once.
     pub(super) fn sync(&mut self) -> io::Result<()> {
         if std::mem::take(&mut self.unsynced) { self.folder.sync_file(OWNER) } else { Ok(()) }
     }
 }
 
-/// The name of the application that this guest runs, once it may run it: checks that the state in
-/// the guest's store is that application's, or may become so. Changes nothing.
+/// Checks that the application owns the stored state or may take it over, and returns the
+/// application's name. Changes nothing.
 pub(crate) fn check(setup: &Setup, make: &mut Factory) -> Result<String, GuestError> {
     let path = setup.paths.snapshots(setup.me);
     let application = make();
-    let started = as_kept(application.application_name());
+    let started = normalize_name(application.application_name());
     drop(application);
     if disk::is_disk(&path) {
-        // A broken-in guest may have written it, and may keep no clean one from starting. What the
-        // application cannot restore stops this guest later, once f + 1 servers vouch for it.
+        // A compromised guest may have written the disk, and must not be able to block a clean
+        // guest. A snapshot that cannot be restored stops this guest later, once f + 1 servers
+        // vouch for it.
         return Ok(started);
     }
     let failed = |source| GuestError::Store { path: path.clone(), source };
     match read(&path).map_err(failed)? {
-        Some(found) if !may_follow(&found, &started) => {
-            return Err(refusal(setup, &path, &found, &started));
+        Some(found) if !may_use_state(&found, &started) => {
+            return Err(wrong_owner(setup, &path, &found, &started));
         }
         Some(found) if found != UNNAMED => return Ok(started),
-        // Those without a name may be different ones.
+        // Two unnamed applications may be different programs.
         _ => {}
     }
     let (n, cluster) = (setup.cluster.n(), setup.cluster.id());
@@ -91,8 +93,8 @@ pub(crate) fn check(setup: &Setup, make: &mut Factory) -> Result<String, GuestEr
     }
 }
 
-/// A name as the file has it: on one line, and no longer than [`OWNER_BYTES`].
-fn as_kept(name: &str) -> String {
+/// Reduces a name to its stored form: one line of at most [`OWNER_BYTES`].
+fn normalize_name(name: &str) -> String {
     let mut kept = String::new();
     for c in name.trim().chars().filter(|c| !c.is_control()) {
         if kept.len() + c.len_utf8() > OWNER_BYTES {
@@ -103,30 +105,31 @@ fn as_kept(name: &str) -> String {
     if kept.is_empty() { UNNAMED.to_owned() } else { kept }
 }
 
-/// The name in a store. A file that says nothing is as good as none.
+/// Reads the owner's name. An empty file counts as missing.
 pub(super) fn read(store: &Path) -> io::Result<Option<String>> {
     let file = match File::open(store.join(OWNER)) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         file => file?,
     };
     let mut bytes = Vec::new();
-    // People may have written it, with blanks around the name.
+    // An edited file may have white space around the name.
     file.take(4 * OWNER_BYTES as u64).read_to_end(&mut bytes)?;
     let text = String::from_utf8_lossy(&bytes);
-    Ok(Some(text.trim()).filter(|text| !text.is_empty()).map(as_kept))
+    Ok(Some(text.trim()).filter(|text| !text.is_empty()).map(normalize_name))
 }
 
-/// An application of the user's own may take a name when its state has none.
-fn may_follow(found: &str, started: &str) -> bool {
+/// Whether `started` may use the state of `found`. A custom application may adopt unnamed state.
+fn may_use_state(found: &str, started: &str) -> bool {
     found == started || (found == UNNAMED && !is_built_in(started))
 }
 
-/// Whether `cluster.toml` can name it: these start by mistake, where somebody forgot to start another.
+/// Whether `cluster.toml` can select this application. Such an application may be started by
+/// mistake in place of a custom one.
 pub(super) fn is_built_in(name: &str) -> bool {
     by_name(name).is_some()
 }
 
-/// Whether a fresh application can restore a snapshot in the store, or none there is whole.
+/// Whether a fresh application can restore a stored snapshot. Also true if none is intact.
 fn is_restorable(
     files: &dyn Files,
     n: usize,
@@ -157,11 +160,11 @@ fn chunks(files: &dyn Files, manifest: &Manifest, cluster: &ClusterId) -> Option
     parts.map(chunk).collect()
 }
 
-fn in_words(name: &str) -> String {
+fn describe(name: &str) -> String {
     if name == UNNAMED { name.to_owned() } else { format!("the application `{name}`") }
 }
 
-fn refusal(setup: &Setup, store: &Path, found: &str, started: &str) -> GuestError {
+fn wrong_owner(setup: &Setup, store: &Path, found: &str, started: &str) -> GuestError {
     let toml = setup.paths.cluster_toml();
     let instead = match is_built_in(found) {
         true => format!(
@@ -169,41 +172,43 @@ fn refusal(setup: &Setup, store: &Path, found: &str, started: &str) -> GuestErro
              guest-replica`",
             toml.display()
         ),
-        false => "Start that program as each server's guest, beside `difato host-agent`, and not \
-                  `difato cluster up` or `difato guest-replica`"
-            .to_owned(),
+        false => {
+            "Start that program as each server's guest, together with `difato host-agent`; do \
+                  not use `difato cluster up` or `difato guest-replica`"
+                .to_owned()
+        }
     };
     GuestError::Config(ConfigError(format!(
-        "the state in {} belongs to {}, but {} was started: nothing was changed. {instead}. (To give \
-         the state to the one that was started for good, remove {}/*/{OWNER}: with its first snapshot \
-         it deletes what the other one had)",
+        "the state in {} belongs to {}, but {} was started: nothing was changed. {instead}. (To \
+         switch applications permanently, remove {}/*/{OWNER}. The new application's first \
+         snapshot then deletes the old application's state)",
         store.display(),
-        in_words(found),
-        in_words(started),
+        describe(found),
+        describe(started),
         store.parent().unwrap_or(store).display(),
     )))
 }
 
-/// What is said when there are snapshots of what was ordered, and no record behind them.
+/// The error for a server that has snapshots but no records.
 pub(crate) fn records_lost(setup: &Setup) -> GuestError {
     let (registers, snapshots) = (setup.paths.registers(setup.me), setup.paths.snapshots(setup.me));
     GuestError::Config(ConfigError(format!(
-        "{} holds snapshots of what this cluster ordered, but {} holds no record: the register files of \
-         all servers were lost or removed. Nothing was changed. If there are copies of them, stop all \
-         servers and put those back. To begin with an empty cluster, move the snapshots of all servers \
-         away",
+        "{} holds snapshots of what this cluster ordered, but {} holds no record: the register \
+         files of all servers were lost or removed. Nothing was changed. If you have copies of the \
+         register files, stop all servers and restore them. To start with an empty cluster, move \
+         the snapshots of all servers away",
         snapshots.display(),
         registers.display(),
     )))
 }
 
-/// What is said when the application cannot start from a snapshot: the own store's, or the cluster's.
+/// The error for an application that cannot restore a local or fetched snapshot.
 pub(crate) fn not_restored(setup: &Setup, started: &str) -> GuestError {
     GuestError::Config(ConfigError(format!(
-        "{} cannot restore the snapshot of the cluster in {}, which another application made, or \
-         another version of it: nothing was changed. Start the one that made it (`application` in {} \
-         names it, unless it is a program of your own)",
-        in_words(started),
+        "{} cannot restore the snapshot of the cluster in {}: a different application or version \
+         created it; nothing was changed. Start the application that created it (`application` in \
+         {} names it, unless it is a program of your own)",
+        describe(started),
         setup.paths.dir().display(),
         setup.paths.cluster_toml().display(),
     )))
@@ -215,11 +220,11 @@ mod tests {
 
     #[test]
     fn a_name_is_kept_on_one_short_line() {
-        assert_eq!(as_kept(" a\nb\u{1b}[1m "), "ab[1m");
-        assert_eq!(as_kept("\n"), UNNAMED);
-        let long = as_kept(&"\u{e9}".repeat(OWNER_BYTES));
+        assert_eq!(normalize_name(" a\nb\u{1b}[1m "), "ab[1m");
+        assert_eq!(normalize_name("\n"), UNNAMED);
+        let long = normalize_name(&"\u{e9}".repeat(OWNER_BYTES));
         assert_eq!(long.len(), OWNER_BYTES / 2 * 2);
-        assert_eq!(as_kept(&long), long);
+        assert_eq!(normalize_name(&long), long);
     }
 
     #[test]
@@ -234,7 +239,7 @@ mod tests {
             ("log", UNNAMED, false),
         ];
         for (found, started, may) in cases {
-            assert_eq!(may_follow(found, started), may, "{found}, then {started}");
+            assert_eq!(may_use_state(found, started), may, "{found}, then {started}");
         }
     }
 }

@@ -1,8 +1,8 @@
-//! Which snapshots a store keeps: a file for each part and one for each manifest.
+//! Writes each snapshot as one file per part and a manifest, and decides which snapshots to keep.
 //!
-//! A snapshot's manifest comes after its parts. What no manifest names is deleted, but not before there
-//! is something to store: until then the application may still turn out to be one that this state does
-//! not belong to.
+//! The manifest is written after the parts. Parts that no manifest lists are deleted, but only once
+//! there is something to store. Until then, the state may still turn out to belong to another
+//! application.
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
@@ -19,11 +19,11 @@ use super::lock;
 use super::owner::Owner;
 use crate::limits::SNAPSHOTS_STORED;
 
-/// Parts that this process has written, or read and found right: the others are written again.
-pub(super) type Sure = Mutex<BTreeSet<Digest>>;
+/// Parts that this process has written or verified. All other parts are written again.
+pub(super) type VerifiedParts = Mutex<BTreeSet<Digest>>;
 
 /// A snapshot whose manifest is there.
-struct Kept {
+struct StoredSnapshot {
     at: (Term, Batch),
     digest: Digest,
     parts: Vec<Digest>,
@@ -31,25 +31,25 @@ struct Kept {
     found: bool,
 }
 
-/// The snapshots of a store, for whoever writes them.
+/// The writer thread's view of the stored snapshots.
 pub(super) struct Snapshots {
     files: Arc<dyn Files>,
-    /// Whose state this is, where that is written down.
+    /// The owner file, if this backend has one.
     owner: Option<Owner>,
     /// In the order of their checkpoints; at most [`SNAPSHOTS_STORED`].
-    kept: Vec<Kept>,
-    /// The latest that this process was to store.
+    kept: Vec<StoredSnapshot>,
+    /// The latest checkpoint that this process was asked to store.
     newest: Option<(Term, Batch)>,
     /// There may be parts of a snapshot that could not be stored whole.
     leftovers: bool,
-    /// Damaged manifests. `None` once what was of no use at the start is deleted.
+    /// Damaged manifests found at startup. `None` after the first cleanup.
     untidy: Option<Vec<Name>>,
 }
 
-/// A manifest, and the checkpoint that it is of.
+/// A manifest and its checkpoint.
 type Named = (Checkpoint, Manifest);
 
-/// The snapshots whose manifests are there, and the names of those manifests that are damaged.
+/// Returns the intact manifests, and the names of the damaged ones.
 pub(super) fn manifests(files: &dyn Files, n: usize) -> io::Result<(Vec<Named>, Vec<Name>)> {
     let (mut whole, mut damaged) = (Vec::new(), Vec::new());
     for name in files.names()? {
@@ -64,14 +64,14 @@ pub(super) fn manifests(files: &dyn Files, n: usize) -> io::Result<(Vec<Named>, 
 }
 
 impl Snapshots {
-    /// Looks at what there is.
+    /// Reads the existing manifests.
     pub(super) fn open(
         files: Arc<dyn Files>,
         owner: Option<Owner>,
         n: usize,
     ) -> io::Result<Snapshots> {
         let (whole, damaged) = manifests(&*files, n)?;
-        let kept = whole.into_iter().map(|(checkpoint, manifest)| Kept {
+        let kept = whole.into_iter().map(|(checkpoint, manifest)| StoredSnapshot {
             at: (checkpoint.term, checkpoint.batch),
             digest: checkpoint.digest,
             parts: manifest.parts.iter().map(|entry| entry.digest).collect(),
@@ -83,8 +83,8 @@ impl Snapshots {
         Ok(Snapshots { files, owner, kept, newest: None, leftovers: false, untidy })
     }
 
-    /// Deletes what an earlier process left and is of no use, when this one first stores something.
-    fn tidy(&mut self) -> io::Result<()> {
+    /// Deletes useless files of an earlier process. Runs once, before the first write.
+    fn clean_up(&mut self) -> io::Result<()> {
         let Some(damaged) = &self.untidy else { return Ok(()) };
         for name in damaged {
             self.files.delete(*name)?;
@@ -93,16 +93,17 @@ impl Snapshots {
             let gone = self.kept.remove(1);
             self.files.delete(Name::Manifest(gone.digest))?;
         }
-        // The parts that a damaged manifest named are of use still, once another has sent it.
+        // The parts of a damaged manifest become useful again when another guest sends the
+        // manifest.
         if damaged.is_empty() {
-            self.delete_unnamed(&[], &Sure::default())?;
+            self.delete_unnamed(&[], &VerifiedParts::default())?;
         }
         self.untidy = None;
         Ok(())
     }
 
-    /// Notes whose state this is: `at_once`, or with the next snapshot.
-    pub(super) fn own(&mut self, name: &str, at_once: bool) -> io::Result<()> {
+    /// Records the owner `at_once`, or with the next snapshot.
+    pub(super) fn set_owner(&mut self, name: &str, at_once: bool) -> io::Result<()> {
         self.owner.as_mut().map_or(Ok(()), |owner| owner.set(name, at_once))
     }
 
@@ -111,26 +112,27 @@ impl Snapshots {
         self.owner.as_mut().map_or(Ok(()), Owner::sync)
     }
 
-    /// Notes that a manifest is there. If that makes one too many, the oldest goes, but for this
-    /// one and for the very first, which is the stable one: nobody counts a claim of it any more.
-    fn keep(&mut self, new: Kept) -> io::Result<()> {
+    /// Registers a stored manifest. If there are too many, deletes the oldest, whose claim no host
+    /// counts any more. The new snapshot and the first one, which is stable, are exempt.
+    fn keep(&mut self, new: StoredSnapshot) -> io::Result<()> {
         if let Some(kept) = self.kept.iter_mut().find(|kept| kept.digest == new.digest) {
             kept.found = false;
             return Ok(());
         }
         let place = self.kept.partition_point(|kept| kept.at <= new.at);
         self.kept.insert(place, new);
-        if self.kept.len() > SNAPSHOTS_STORED && !self.drop_beyond()? {
+        if self.kept.len() > SNAPSHOTS_STORED && !self.drop_future()? {
             let gone = self.kept.remove(if place == 1 { 2 } else { 1 });
             self.files.delete(Name::Manifest(gone.digest))?;
         }
         Ok(())
     }
 
-    /// Deletes the latest snapshot, if an earlier process left it and it lies beyond all that this one
-    /// was to store. This one has read what that one had read before it stores anything, so nobody waits
-    /// for such a snapshot. A broken-in guest can leave some that no checkpoint ever passes.
-    fn drop_beyond(&mut self) -> io::Result<bool> {
+    /// Deletes the latest snapshot if an earlier process left it and it is newer than all that this
+    /// process was asked to store. No server needs it, because this process catches up with the
+    /// earlier one before it stores anything. A compromised guest can leave snapshots so far ahead
+    /// that no checkpoint ever passes them.
+    fn drop_future(&mut self) -> io::Result<bool> {
         let newest = self.newest;
         let Some(gone) = self.kept.pop_if(|last| last.found && Some(last.at) > newest) else {
             return Ok(false);
@@ -144,18 +146,18 @@ impl Snapshots {
         self.files.size(Name::Part(entry.digest)) == Some(entry.size)
     }
 
-    /// Stores a snapshot. Returns how many bytes that took, or `None` if it was told to stop.
+    /// Stores a snapshot. Returns the bytes written, or `None` if `stopped` interrupted it.
     pub(super) fn put(
         &mut self,
         snapshot: &Snapshot,
-        sure: &Sure,
+        sure: &VerifiedParts,
         stopped: impl Fn() -> bool,
     ) -> io::Result<Option<u64>> {
         let checkpoint = snapshot.checkpoint();
         self.newest = self.newest.max(Some((checkpoint.term, checkpoint.batch)));
         loop {
             match self.try_put(snapshot, sure, &stopped) {
-                Err(error) if error.kind() == ErrorKind::StorageFull && self.drop_beyond()? => {}
+                Err(error) if error.kind() == ErrorKind::StorageFull && self.drop_future()? => {}
                 done => return done,
             }
         }
@@ -164,13 +166,13 @@ impl Snapshots {
     fn try_put(
         &mut self,
         snapshot: &Snapshot,
-        sure: &Sure,
+        sure: &VerifiedParts,
         stopped: &impl Fn() -> bool,
     ) -> io::Result<Option<u64>> {
         let parts: Vec<_> = snapshot.parts().iter().map(|part| part.entry().digest).collect();
-        self.tidy()?;
-        self.owner.as_mut().map_or(Ok(()), Owner::sign)?;
-        // On a full disk they might stand in the way of this one for ever.
+        self.clean_up()?;
+        self.owner.as_mut().map_or(Ok(()), Owner::write_name)?;
+        // On a full disk, leftover parts could block this snapshot forever.
         if std::mem::replace(&mut self.leftovers, true) {
             self.delete_unnamed(&parts, sure)?;
         }
@@ -196,7 +198,7 @@ impl Snapshots {
         bytes += snapshot.manifest().len() as u64;
         let at = (checkpoint.term, checkpoint.batch);
         let full = self.kept.len() == SNAPSHOTS_STORED;
-        self.keep(Kept { at, digest: checkpoint.digest, parts, found: false })?;
+        self.keep(StoredSnapshot { at, digest: checkpoint.digest, parts, found: false })?;
         self.leftovers = false;
         if full {
             self.delete_unnamed(&[], sure)?;
@@ -204,9 +206,9 @@ impl Snapshots {
         Ok(Some(bytes))
     }
 
-    /// Deletes the snapshots of checkpoints before this one, and what no other names.
-    pub(super) fn settle(&mut self, at: (Term, Batch), sure: &Sure) -> io::Result<()> {
-        self.tidy()?;
+    /// Deletes the snapshots before this checkpoint, and the parts that no other snapshot uses.
+    pub(super) fn settle(&mut self, at: (Term, Batch), sure: &VerifiedParts) -> io::Result<()> {
+        self.clean_up()?;
         let old = self.kept.partition_point(|kept| kept.at < at);
         for gone in self.kept.drain(..old) {
             self.files.delete(Name::Manifest(gone.digest))?;
@@ -214,8 +216,8 @@ impl Snapshots {
         self.delete_unnamed(&[], sure)
     }
 
-    /// Deletes the parts that no manifest here names, but for those of `coming`.
-    fn delete_unnamed(&self, coming: &[Digest], sure: &Sure) -> io::Result<()> {
+    /// Deletes the parts that are neither in a manifest nor in `coming`.
+    fn delete_unnamed(&self, coming: &[Digest], sure: &VerifiedParts) -> io::Result<()> {
         let named = self.kept.iter().flat_map(|kept| &kept.parts);
         let named: BTreeSet<_> = named.chain(coming).copied().collect();
         lock(sure).retain(|digest| named.contains(digest));
@@ -230,7 +232,7 @@ impl Snapshots {
     }
 }
 
-/// The bytes of a file, if they are no more than so many; nothing else of it is read.
+/// Reads a file. Returns no bytes if the file is larger than `max`.
 fn read_at_most(files: &dyn Files, name: Name, max: u64) -> io::Result<Vec<u8>> {
     match files.size(name) {
         Some(size) if size > max => Ok(Vec::new()),
@@ -239,18 +241,18 @@ fn read_at_most(files: &dyn Files, name: Name, max: u64) -> io::Result<Vec<u8>> 
     }
 }
 
-/// The manifest with this digest, as far as its name says so.
+/// Reads the manifest stored under this digest, without verifying it.
 pub(super) fn read_manifest(files: &dyn Files, digest: &Digest) -> Option<Vec<u8>> {
     read_at_most(files, Name::Manifest(*digest), MAX_MANIFEST_BYTES).ok()
 }
 
-/// The part with this digest, as far as its name says so, of at most so many bytes.
+/// Reads the part stored under this digest, of at most `size` bytes, without verifying it.
 pub(super) fn read_part(files: &dyn Files, digest: &Digest, size: u64) -> Option<Vec<u8>> {
     read_at_most(files, Name::Part(*digest), size).ok()
 }
 
-/// At most `max` bytes, from byte `from` on, of the manifest or the part with this digest, as far as
-/// their names say so, and how long all of it is.
+/// Returns the size of the manifest or part stored under this digest, and at most `max` bytes from
+/// offset `from`. Does not verify them.
 pub(super) fn read_piece(
     files: &dyn Files,
     digest: &Digest,

@@ -1,4 +1,5 @@
-//! Which device is which, and the kernel modules that drive them.
+//! Loads the image's kernel modules, and searches sysfs for the register memory, the doorbell and
+//! the disk. Returns their paths.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -24,7 +25,7 @@ const BELL_NAME: &str = "difato.bell";
 const DISKS: &str = "/sys/block";
 /// The serial number of the disk for snapshots.
 const DISK_NAME: &str = "difato.snapshots";
-/// A device that is not there after so long will not come.
+/// How long to wait for a device to appear.
 const PATIENCE: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
@@ -44,7 +45,7 @@ pub(super) fn load_modules() -> Result<(), VmError> {
     for module in modules {
         let failed = || format!("load the module {}", module.display());
         let file = File::open(&module).map_err(VmError::step(failed()))?;
-        // The kernel warns whoever writes such registers, unless it is told that this is wanted.
+        // Without this option, the kernel warns about writes to model-specific registers.
         let sets_registers = module.to_string_lossy().ends_with("-msr.ko");
         let options = if sets_registers { c"allow_writes=on" } else { c"" };
         match finit_module(file, options, ModuleInitFlags::empty()) {
@@ -65,14 +66,14 @@ pub(super) fn registers() -> Result<Registers, VmError> {
             return Err(VmError::Missing { what });
         }
         fs::write(device.join("enable"), "1")
-            .map_err(VmError::step(format!("turn on the {name} file's memory")))?;
+            .map_err(VmError::step(format!("enable the {name} file's memory")))?;
         // Not resource2_wc: stores must be seen in the order in which they are done.
         Ok(device.join("resource2"))
     };
     Ok(Registers { write: find(WRITE_SLOT, "write")?, read: find(READ_SLOT, "read")? })
 }
 
-/// Finds the doorbell's port. The console driver learns of its ports little by little.
+/// Finds the doorbell's port. The console driver discovers ports asynchronously.
 pub(super) fn bell() -> Result<PathBuf, VmError> {
     let look = || {
         let mut ports = fs::read_dir(PORTS).ok()?.filter_map(Result::ok);
@@ -86,8 +87,8 @@ pub(super) fn bell() -> Result<PathBuf, VmError> {
     wait_for(look).ok_or_else(|| VmError::Missing { what: format!("virtio port {BELL_NAME}") })
 }
 
-/// Finds the disk for snapshots, if there is one that can be written. Its driver has found it as it was
-/// loaded.
+/// Finds the snapshot disk, if there is a writable one. Its driver detects it while loading, so
+/// there is no need to wait.
 pub(super) fn disk() -> Option<PathBuf> {
     let disk = fs::read_dir(DISKS).ok()?.filter_map(Result::ok).find(|disk| {
         let serial = fs::read_to_string(disk.path().join("serial")).unwrap_or_default();
@@ -97,7 +98,7 @@ pub(super) fn disk() -> Option<PathBuf> {
     File::options().read(true).write(true).open(&path).ok().map(|_| path)
 }
 
-/// Looks until there is something to see.
+/// Polls `look` until it returns a value or the time is up.
 pub(super) fn wait_for<T>(look: impl Fn() -> Option<T>) -> Option<T> {
     let end = Instant::now() + PATIENCE;
     loop {

@@ -1,4 +1,5 @@
-//! What the host gives this machine: files that the kernel unpacked beside those of the image.
+//! Reads the configuration and keys from the host, which the kernel has unpacked into `/given`, and
+//! moves them into the cluster folder.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -11,7 +12,7 @@ use shared_registers::cluster::decode;
 use super::VmError;
 
 const FOLDER: &str = "/given";
-/// `cluster.toml`, as everybody has it.
+/// The cluster's shared configuration.
 pub(super) const CLUSTER: &str = "cluster.toml";
 /// This guest's keys.
 pub(super) const KEYS: &str = "guest.key";
@@ -23,7 +24,7 @@ const GUEST: &str = "guest.toml";
 pub struct GuestConfig {
     /// Its server's id.
     pub id: u16,
-    /// Bits of its payload address in `cluster.toml` that name the network.
+    /// The network prefix length of its payload address in `cluster.toml`.
     pub prefix: u8,
     /// The router to other payload networks, if there is one.
     #[serde(default)]
@@ -48,14 +49,14 @@ pub(super) fn read(name: &str) -> Result<String, VmError> {
     decode(&bytes).map_err(|why| VmError::Config { item: name.to_owned(), why })
 }
 
-/// Moves one of the files to where it belongs. So a key is never there twice.
-pub(super) fn hand_over(name: &str, to: &Path) -> Result<(), VmError> {
+/// Moves one of the files to `to`. Moving leaves no second copy of a key.
+pub(super) fn move_to(name: &str, to: &Path) -> Result<(), VmError> {
     let from = path(name);
     let failed = format!("move {} to {}", from.display(), to.display());
     fs::rename(from, to).map_err(VmError::step(failed))
 }
 
-/// Removes what is left of it.
+/// Removes the folder with the remaining files.
 pub(super) fn remove() -> Result<(), VmError> {
     fs::remove_dir_all(FOLDER).map_err(VmError::step(format!("remove {FOLDER}")))
 }

@@ -1,10 +1,12 @@
-//! Has the processor cache the register files' memory.
+//! Enables caching for the register files' memory, by changing each processor's page attribute
+//! table.
 //!
-//! Linux maps a device's memory as uncached. That of the register files is ordinary memory of the
-//! host's, which everybody else who has it mapped caches. KVM heeds what the guest says of it on AMD
-//! processors (on Intel's it does not): there each word of a record would be an access to the bus.
-//! So in this machine the type that Linux gives such memory is made to mean "write-back", which keeps
-//! stores in their order too. All its other devices are programs, for which the type means nothing.
+//! Linux maps device memory as uncached. The register files are ordinary host memory, which all
+//! their other users cache. On AMD processors, unlike on Intel's, KVM honours the guest's memory
+//! type. Every word of a record would then cost a bus access.
+//!
+//! This module redefines that memory type as write-back, which also keeps stores in order. All
+//! other devices of the machine are emulated, so the type does not affect them.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -21,7 +23,7 @@ const PAGE_ATTRIBUTES: u64 = 0x277;
 const UNCACHED: u8 = 7;
 const WRITE_BACK: u8 = 6;
 
-/// From now on what is mapped as a device's memory is cached.
+/// Makes device memory cached from now on.
 pub(super) fn cache() -> Result<(), VmError> {
     let all = || -> io::Result<()> {
         for processor in fs::read_dir(PROCESSORS)? {
@@ -29,7 +31,7 @@ pub(super) fn cache() -> Result<(), VmError> {
         }
         Ok(())
     };
-    all().map_err(VmError::step("have the register files' memory cached"))
+    all().map_err(VmError::step("enable caching for the register files' memory"))
 }
 
 fn cache_on(processor: &Path) -> io::Result<()> {

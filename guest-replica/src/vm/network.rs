@@ -1,4 +1,5 @@
-//! An address for the machine's network device, by a few messages to the kernel (rtnetlink).
+//! Configures the machine's network device. Turns an address, a prefix length and an optional
+//! gateway into rtnetlink messages.
 
 use std::io;
 use std::net::IpAddr;
@@ -18,26 +19,26 @@ const DEVICE: &str = "eth0";
 const HEADER_BYTES: usize = 16;
 const UP: u32 = libc::IFF_UP as u32;
 
-/// Gives the device its address, turns it on, and says where the router is.
+/// Sets the device's address, brings it up, and adds the default route.
 pub(super) fn set_up(ip: IpAddr, prefix: u8, gateway: Option<IpAddr>) -> Result<(), VmError> {
     let index = wait_for(|| if_nametoindex(DEVICE).ok())
         .ok_or_else(|| VmError::Missing { what: format!("network device {DEVICE}") })?;
-    let mut kernel = Kernel::open().map_err(VmError::step("speak to the kernel's network"))?;
+    let mut kernel = Kernel::open().map_err(VmError::step("open an rtnetlink socket"))?;
     kernel
         .ask(libc::RTM_NEWADDR, &new_address(index, ip, prefix))
         .map_err(VmError::step(format!("give {DEVICE} the address {ip}/{prefix}")))?;
     kernel
         .ask(libc::RTM_NEWLINK, &link_up(index))
-        .map_err(VmError::step(format!("turn {DEVICE} on")))?;
+        .map_err(VmError::step(format!("bring {DEVICE} up")))?;
     if let Some(gateway) = gateway {
         kernel
             .ask(libc::RTM_NEWROUTE, &default_route(index, gateway))
-            .map_err(VmError::step(format!("reach other networks through {gateway}")))?;
+            .map_err(VmError::step(format!("add a default route through {gateway}")))?;
     }
     Ok(())
 }
 
-/// A socket to the kernel's network.
+/// An rtnetlink socket.
 struct Kernel {
     socket: OwnedFd,
     seq: u32,
@@ -51,7 +52,7 @@ impl Kernel {
         Ok(Kernel { socket, seq: 0 })
     }
 
-    /// Asks for something and waits for the kernel's word that it is done.
+    /// Sends a message and waits for the kernel's acknowledgement.
     fn ask(&mut self, kind: u16, body: &[u8]) -> io::Result<()> {
         self.seq += 1;
         let flags = libc::NLM_F_REQUEST | libc::NLM_F_ACK | libc::NLM_F_CREATE;
@@ -65,7 +66,7 @@ impl Kernel {
         send(self.socket.as_raw_fd(), &message, MsgFlags::empty())?;
         let mut answer = [0; 4096];
         let len = recv(self.socket.as_raw_fd(), &mut answer, MsgFlags::empty())?;
-        // The answer to what wants one is an error's number, negative, or 0.
+        // The acknowledgement holds 0 or a negative error number.
         let number = answer[..len].get(HEADER_BYTES..).and_then(|body| body.first_chunk());
         match number.map(|bytes| i32::from_ne_bytes(*bytes)) {
             Some(0) => Ok(()),
@@ -93,7 +94,7 @@ fn link_up(index: u32) -> Vec<u8> {
     body
 }
 
-/// `struct rtmsg` and its attributes: what has no other way goes to the router.
+/// `struct rtmsg` and its attributes, for a default route through `gateway`.
 fn default_route(index: u32, gateway: IpAddr) -> Vec<u8> {
     let scope = libc::RT_SCOPE_UNIVERSE;
     let (table, protocol) = (libc::RT_TABLE_MAIN, libc::RTPROT_BOOT);

@@ -1,4 +1,4 @@
-//! Guests whose records are reclaimed: they start over from a snapshot of the others' (section 6).
+//! Tests of guests that catch up from a snapshot after records were reclaimed (section 6).
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use crate::cluster::{Cluster, Shape};
 use crate::liar::{Liar, Lie};
 use crate::{delivery, subscribe};
 
-/// Orders that are on their way at once.
+/// The number of outstanding requests.
 const AT_ONCE: u64 = 64;
 
 /// Puts so many bytes at so many keys, `AT_ONCE` at a time, through one server.
@@ -57,7 +57,7 @@ fn await_status(cluster: &Cluster, server: u16, what: impl Fn(&Status) -> bool) 
     }
 }
 
-/// Waits until a server is at work and has delivered as much as another.
+/// Waits until a server is active and has delivered as much as another.
 fn await_same(cluster: &Cluster, server: u16, as_server: u16) -> Status {
     let wanted = cluster.status(as_server);
     let status = await_status(cluster, server, |status| {
@@ -67,7 +67,7 @@ fn await_same(cluster: &Cluster, server: u16, as_server: u16) -> Status {
     status
 }
 
-/// The digests of two servers' replies to one order of client 1.
+/// The digests of two servers' replies to one request of client 1.
 fn replies(cluster: &Cluster, servers: [u16; 2], number: u64, payload: &[u8]) -> [Digest; 2] {
     let order = cluster.order(1, number, payload);
     let mut peers = servers.map(|server| cluster.client(1, server));
@@ -202,7 +202,7 @@ fn when_all_guests_stopped_they_start_from_what_they_stored() {
     }
 }
 
-/// How fast it is, with a state of so many MiB: `DIFATO_STATE_MIB`, 200 if it is not set.
+/// Measures catching up with a state of `DIFATO_STATE_MIB` MiB (default 200).
 #[test]
 #[ignore = "measures, and takes a minute: docs/testing.md says how it is run"]
 fn a_large_state_is_transferred() {

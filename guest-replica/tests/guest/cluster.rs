@@ -1,4 +1,4 @@
-//! Three guests in threads, or processes, at real host agents.
+//! A test cluster: three guests, as threads or processes, with real host agents.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -26,13 +26,12 @@ const CLIENTS: u32 = 4;
 /// The program that a guest's machine starts.
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_guest-replica");
 
-/// Longer than anybody waits here. Clients send an order to one server alone: should that one
-/// suspect the sequencer, or itself, on a machine that is busy, nobody else would know of the order
-/// and change with it, as they do when clients turn to everyone (P3). And a guest that is stopped for a
-/// while is to be the sequencer still.
+/// Longer than any wait in these tests. Test clients send a request to one server only, and do not
+/// resend to all (P3). If that server suspected the sequencer on a busy machine, no other server
+/// would follow it. A guest that is paused must also remain the sequencer.
 const CHANGE_MS: u64 = 60_000;
 
-/// What a cluster shall be.
+/// The settings of a test cluster.
 #[derive(Clone, Copy)]
 pub(crate) struct Shape {
     pub(crate) application: &'static str,
@@ -59,7 +58,7 @@ impl Shape {
     };
 }
 
-/// What ends a guest when it is dropped, and how it ended.
+/// A handle that stops a guest when dropped, and the guest's result.
 type Thread = (UnixStream, JoinHandle<Result<(), GuestError>>);
 
 pub(crate) struct Cluster {
@@ -72,7 +71,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// A cluster's folder, and nobody at work in it yet.
+    /// Creates a cluster's folder without starting anything.
     pub(crate) fn idle(shape: Shape) -> Cluster {
         let folder = Folder::made(1, CLIENTS, |cluster| {
             cluster.application = shape.application.to_owned();
@@ -146,7 +145,7 @@ impl Cluster {
         let _ = fs::remove_dir_all(self.paths().snapshots(ServerId(id as u16)));
     }
 
-    /// Starts a guest as a process of its own, which can be made to stand still.
+    /// Starts a guest as a separate process, which can be paused.
     pub(crate) fn start_child(&mut self, id: usize) {
         let line = Line::new(PROGRAM, ["--dir", self.folder.dir.to_str().unwrap()]);
         self.children[id] = Some(line.args(["--id", &id.to_string()]).spawn());

@@ -6,7 +6,7 @@ use shared_registers::ids::OrderNumber;
 use crate::cluster::{Cluster, N};
 use crate::reply;
 
-/// So many orders one at a time are that many batches: some of each server's turns are over.
+/// Each request is sent alone and makes one batch. This many span several terms of each server.
 const ORDERS: u64 = 50;
 
 #[test]

@@ -1,4 +1,4 @@
-//! A guest that was broken into, as others see it that ask it for a snapshot.
+//! A fake compromised guest that mishandles the snapshot queries of other guests.
 
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Guests at work, and under attack from the payload network.
+//! Tests of guests in normal operation and under attack from the payload network.
 
 mod catch_up;
 mod cluster;
@@ -48,14 +48,14 @@ fn reply(peer: &mut Peer) -> Reply {
     }
 }
 
-/// Has everything from `from` on sent.
+/// Subscribes to all deliveries starting at `from`.
 fn subscribe(peer: &mut Peer, from: u64) {
     let (from, messages, bytes) = (OrderNumber(from), u64::MAX, u64::MAX);
     peer.send(&ToServer::Subscribe { from, messages, bytes });
 }
 
-/// Nothing more is on its way to it.
-fn hears_nothing(peer: &mut Peer) {
+/// Asserts that no more messages are on their way to `peer`.
+fn assert_no_message(peer: &mut Peer) {
     // The guest sends deliveries after the turn's answers, so the second one tells.
     for _ in 0..2 {
         peer.send(&ToServer::Status);
@@ -86,7 +86,7 @@ fn orders_are_delivered_answered_and_followed_by_subscribers() {
             client.send(&ToServer::Order(cluster.order(0, count, b"hello")));
         }
         for client in &mut clients {
-            // An order that comes after its delivery is answered once more.
+            // A request that arrives after its delivery is answered again.
             let mut answers = std::iter::repeat_with(|| reply(client));
             let answer = answers.find(|answer| answer.count >= count).unwrap();
             assert_eq!((answer.count, answer.order), (count, OrderNumber(count)));
@@ -98,7 +98,7 @@ fn orders_are_delivered_answered_and_followed_by_subscribers() {
             assert_eq!(bytes, server == 0, "the sequencer alone sends the bytes");
         }
     }
-    // Who missed the bytes asks for them.
+    // A client that missed the bytes fetches them.
     listeners[2].send(&ToServer::FetchDelivery { order: OrderNumber(3) });
     assert_eq!(delivery(&mut listeners[2]).payload, Body::Here(b"hello".to_vec().into()));
     clients[2].send(&ToServer::FetchReply { session: 1, count: 5 });
@@ -166,7 +166,7 @@ fn a_guest_that_forwards_forged_signatures_is_soon_not_heard() {
     }
     cluster.await_count(0, "forwards_unheard", 400);
     assert!(cluster.count(0, "signatures_checked") < 100, "each costs as much as an order");
-    // What carries MACs is taken as ever.
+    // Requests with MACs are still accepted.
     liar.tell(&ToGuest::Forward(cluster.order(0, 1, b"good")));
     broadcast(&cluster, 1, 1..=1, b"another's");
     until("a forwarded order is delivered", || cluster.status(0).delivered >= OrderNumber(2));
@@ -215,11 +215,11 @@ fn a_forged_party_is_refused() {
 #[test]
 fn nobody_may_say_what_is_not_its_to_say() {
     let cluster = Cluster::start();
-    // Another client's order, though its MACs are right.
+    // Another client's request, with valid MACs.
     let mut client = cluster.client(1, 0);
     client.send(&ToServer::Order(cluster.order(0, 1, b"not mine")));
     client.await_closed();
-    // The operator may only ask how it is, and what happened when.
+    // The operator may only query status and trace points.
     let mut operator = cluster.operator(0);
     subscribe(&mut operator, 1);
     operator.await_closed();
@@ -279,23 +279,23 @@ fn a_subscriber_is_sent_what_it_has_credit_for() {
     let (from, bytes) = (OrderNumber(1), 1 << 20);
     listener.send(&ToServer::Subscribe { from, messages: 3, bytes });
     (1..=3).for_each(|order| assert_eq!(delivery(&mut listener).order.0, order));
-    hears_nothing(&mut listener);
+    assert_no_message(&mut listener);
     assert_eq!(cluster.count(0, "deliveries_sent"), 3);
     listener.send(&ToServer::Credit { messages: 2, bytes: 0 });
     (4..=5).for_each(|order| assert_eq!(delivery(&mut listener).order.0, order));
-    hears_nothing(&mut listener);
+    assert_no_message(&mut listener);
     // Bytes are counted as well; the last delivery may go over.
     listener.send(&ToServer::Subscribe { from, messages: 100, bytes: 1 });
     let cost = delivery(&mut listener).cost();
-    hears_nothing(&mut listener);
+    assert_no_message(&mut listener);
     listener.send(&ToServer::Credit { messages: 0, bytes: 2 * cost });
     (2..=3).for_each(|order| assert_eq!(delivery(&mut listener).order.0, order));
-    hears_nothing(&mut listener);
-    // Who unsubscribes is sent nothing, and credit does not change that.
+    assert_no_message(&mut listener);
+    // A client that unsubscribes receives nothing, even with credit.
     listener.send(&ToServer::UNSUBSCRIBE);
     listener.send(&ToServer::Credit { messages: u64::MAX, bytes: u64::MAX });
     broadcast(&cluster, 0, 11..=12, b"hello");
-    hears_nothing(&mut listener);
+    assert_no_message(&mut listener);
     assert_eq!(cluster.count(0, "deliveries_sent"), 8);
 }
 
@@ -325,13 +325,13 @@ fn a_restarted_guest_does_not_answer_all_again_that_was_answered() {
     cluster.start_guest(1);
     // This client is there before all is read, and has nothing to ask.
     let _client = cluster.client(0, 1);
-    until_it_is_at_work(&cluster, 1);
+    wait_until_active(&cluster, 1);
     let repeated = cluster.count(1, "replies_sent");
     println!("{repeated} answers were repeated");
     assert!(repeated <= 256, "{repeated}");
 }
 
-fn until_it_is_at_work(cluster: &Cluster, id: u16) {
+fn wait_until_active(cluster: &Cluster, id: u16) {
     until("the guest is at work", || cluster.status(id).catching_up.is_none());
 }
 
@@ -360,8 +360,8 @@ fn a_guest_that_loses_its_host_hangs_up_on_those_who_ordered_and_on_nobody_else(
     assert_eq!(delivery(&mut listener).order, OrderNumber(1));
     cluster.stop_hosts();
     client.await_closed();
-    hears_nothing(&mut listener);
-    // Whoever comes back meanwhile is not kept waiting for ever either.
+    assert_no_message(&mut listener);
+    // A client that reconnects meanwhile does not wait forever either.
     let mut client = cluster.client(0, 0);
     client.send(&ToServer::Order(cluster.order(0, 2, b"y")));
     client.await_closed();
@@ -437,8 +437,8 @@ fn the_program_says_in_one_sentence_what_it_cannot_do() {
         (&["--dir", dir, "--id", "1", "--loud"], "'--loud'"),
         (&["--dir", dir, "--id", "9"], "unknown server 9"),
         (&["--dir", "/no/such", "--id", "1"], "cannot read /no/such/cluster.toml"),
-        (&["--vm", "--id", "1"], "--vm goes without"),
-        (&["guest-replica", "--vm"], "it is for the init of a guest's image"),
+        (&["--vm", "--id", "1"], "--vm cannot be combined with"),
+        (&["guest-replica", "--vm"], "must run as process 1, the init of a guest's image"),
     ];
     for (args, words) in cases {
         let said = Command::new(PROGRAM).args(args).output().unwrap();

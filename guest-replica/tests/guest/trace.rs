@@ -1,4 +1,4 @@
-//! Points in time, as a guest that is asked for them notes them.
+//! Tests of the trace points that a guest records for the operator.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -13,7 +13,7 @@ use testing::processes::peer::Peer;
 use crate::broadcast;
 use crate::cluster::Cluster;
 
-/// An order is delivered everywhere long before.
+/// Much longer than a request needs to be delivered everywhere.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn ask(operator: &mut Peer, from: u64) -> Points {

@@ -1,4 +1,4 @@
-//! What a disk says of its files: where each one lies.
+//! Encodes and decodes the disk's index, which maps each file to its blocks.
 //!
 //! ```text
 //! tag | bytes behind the digest u32 | digest of them | generation u64 | files u32 |
@@ -6,8 +6,8 @@
 //!          per run: first block u32, blocks u32
 //! ```
 //!
-//! The digest tells a whole index from one that was being written. Whoever had the disk may have made
-//! it, so it vouches for nothing else.
+//! The digest only detects a partly written index. It does not authenticate the index, because
+//! anyone who can write the disk can compute it.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use super::{BLOCK, FIRST_BLOCK};
 use crate::limits::{DISK_INDEX_BYTES, SNAPSHOTS_STORED};
 use crate::store::files::Name;
 
-/// How an index begins. Another layout gets another number.
+/// The first bytes of an index. A new layout needs a new number.
 const TAG: &[u8; 16] = b"difato disk 0001";
 /// Its tag, length and digest.
 pub(super) const HEAD_BYTES: usize = TAG.len() + 4 + DIGEST_BYTES;
@@ -28,7 +28,7 @@ const RUN_BYTES: usize = 8;
 const MANIFEST: u8 = 1;
 const PART: u8 = 2;
 
-/// Blocks that lie together.
+/// Contiguous blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Run {
     pub(super) first: u32,
@@ -36,7 +36,7 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// Takes so many blocks off its front, or all if it has fewer.
+    /// Removes and returns up to `blocks` blocks from the front.
     pub(super) fn split_off(&mut self, blocks: u32) -> Run {
         let taken = Run { first: self.first, blocks: blocks.min(self.blocks) };
         self.first += taken.blocks;
@@ -45,9 +45,9 @@ impl Run {
     }
 }
 
-/// Where a file lies.
+/// A file's size and blocks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct Allocation {
     pub(super) size: u64,
     pub(super) runs: Vec<Run>,
 }
@@ -55,20 +55,20 @@ pub(super) struct Place {
 /// All files of a disk.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Index {
-    /// Each index has the number after that of the one before; after the highest comes 0.
+    /// Increases by one with each index, and wraps around.
     pub(super) generation: u64,
-    pub(super) files: BTreeMap<Name, Place>,
+    pub(super) files: BTreeMap<Name, Allocation>,
 }
 
 impl Index {
-    /// Which of two on a disk was written later: `Greater` if this one was.
-    pub(super) fn age(&self, other: &Index) -> Ordering {
+    /// Returns `Greater` if this index was written after `other`.
+    pub(super) fn cmp_generation(&self, other: &Index) -> Ordering {
         (self.generation.wrapping_sub(other.generation) as i64).cmp(&0)
     }
 }
 
 /// An index, head included.
-pub(super) fn encode(generation: u64, files: &BTreeMap<Name, Place>) -> Vec<u8> {
+pub(super) fn encode(generation: u64, files: &BTreeMap<Name, Allocation>) -> Vec<u8> {
     let mut out = vec![0; HEAD_BYTES];
     out.put_u64(generation);
     out.put_u32(files.len() as u32);
@@ -94,9 +94,9 @@ pub(super) fn encode(generation: u64, files: &BTreeMap<Name, Place>) -> Vec<u8> 
     out
 }
 
-/// The front of an index.
+/// The header of an index.
 pub(super) struct Head {
-    /// How many bytes follow: no more than there is room for.
+    /// The number of bytes that follow. They always fit the slot.
     pub(super) len: usize,
     digest: Digest,
 }
@@ -115,8 +115,8 @@ impl Head {
     }
 }
 
-/// Reads what follows a head, on a disk that ends before the block `end`. Returns the blocks that it
-/// leaves free, too: so no block belongs to two files.
+/// Decodes the bytes after the header, for a disk of `end` blocks. Also returns the free blocks,
+/// and checks that no block belongs to two files.
 pub(super) fn decode(head: &Head, bytes: &[u8], end: u32) -> Result<(Index, Vec<Run>), Malformed> {
     if Digest::of(&[bytes]) != head.digest {
         return Err(Malformed);
@@ -132,7 +132,7 @@ pub(super) fn decode(head: &Head, bytes: &[u8], end: u32) -> Result<(Index, Vec<
         let (name, place) = decode_file(&mut from)?;
         manifests += usize::from(matches!(name, Name::Manifest(_)));
         let in_order = files.last_key_value().is_none_or(|(last, _)| *last < name);
-        // One more than are kept, while the newest comes in.
+        // There is one extra manifest while a new snapshot is being stored.
         if !in_order || manifests > SNAPSHOTS_STORED + 1 {
             return Err(Malformed);
         }
@@ -144,7 +144,7 @@ pub(super) fn decode(head: &Head, bytes: &[u8], end: u32) -> Result<(Index, Vec<
     Ok((Index { generation, files }, free))
 }
 
-fn decode_file(from: &mut Reader<'_>) -> Result<(Name, Place), Malformed> {
+fn decode_file(from: &mut Reader<'_>) -> Result<(Name, Allocation), Malformed> {
     let (kind, digest) = (from.u8()?, Digest(*from.array()?));
     let name = match kind {
         MANIFEST => Name::Manifest(digest),
@@ -163,11 +163,11 @@ fn decode_file(from: &mut Reader<'_>) -> Result<(Name, Place), Malformed> {
     if blocks != size.div_ceil(BLOCK) {
         return Err(Malformed);
     }
-    Ok((name, Place { size, runs }))
+    Ok((name, Allocation { size, runs }))
 }
 
-/// What lies between these runs on a disk that ends before the block `end`, lowest first. Malformed if
-/// one of them is empty, lies elsewhere, or has a block of another's.
+/// Returns the gaps between the runs on a disk of `end` blocks, lowest first. Fails if a run is
+/// empty, is out of range, or overlaps another.
 pub(super) fn gaps(mut taken: Vec<Run>, end: u32) -> Result<Vec<Run>, Malformed> {
     taken.sort_unstable();
     let (mut free, mut next) = (Vec::new(), FIRST_BLOCK);

@@ -9,10 +9,10 @@ use shared_registers::ids::{Batch, Term};
 
 use super::*;
 use crate::limits::SNAPSHOTS_STORED;
-use crate::store::snapshots::{Snapshots, Sure, manifests, read_part};
+use crate::store::snapshots::{Snapshots, VerifiedParts, manifests, read_part};
 
 const N: usize = 3;
-/// What a disk writes whole or not at all.
+/// The unit that a disk writes atomically.
 const SECTOR: usize = 512;
 /// Room for so many blocks of files.
 const ROOM: u64 = 64;
@@ -46,7 +46,7 @@ impl Platter {
         Snapshots::open(Arc::new(self.disk()), None, N).unwrap()
     }
 
-    /// The power is back. Of what was not synced each sector is as it was, or as it was to be.
+    /// Simulates a power failure. Each unsynced sector has either its old or its new contents.
     fn power_failure(&self, draw: &mut ChaCha8Rng) {
         let contents = &mut *self.contents();
         for (at, sector) in contents.unsynced.drain(..) {
@@ -139,7 +139,7 @@ fn snapshot(batch: u64) -> Snapshot {
     )
 }
 
-/// Whether a snapshot is there whole, as whoever starts from it checks it.
+/// Whether a snapshot passes the checks that a starting guest makes.
 fn is_whole(files: &dyn Files, snapshot: &Snapshot) -> bool {
     let (found, _) = manifests(files, N).unwrap();
     let found = found.iter().find(|(checkpoint, _)| checkpoint == snapshot.checkpoint());
@@ -159,7 +159,7 @@ fn is_whole(files: &dyn Files, snapshot: &Snapshot) -> bool {
     true
 }
 
-fn put(store: &mut Snapshots, sure: &Sure, batch: u64) -> io::Result<()> {
+fn put(store: &mut Snapshots, sure: &VerifiedParts, batch: u64) -> io::Result<()> {
     store.put(&snapshot(batch), sure, || false).map(drop)
 }
 
@@ -200,7 +200,7 @@ fn a_file_finds_room_in_what_was_deleted_and_in_several_places() {
     }
     let full = disk.write(name(200), &[&block(200)]).unwrap_err();
     assert_eq!(full.kind(), ErrorKind::StorageFull);
-    assert!(full.to_string().contains("finds no room on this disk of"), "{full}");
+    assert!(full.to_string().contains("does not fit on this disk of"), "{full}");
     for number in [1, 5, 6, 9] {
         disk.delete(name(number)).unwrap();
     }
@@ -225,7 +225,7 @@ fn a_power_failure_costs_at_most_the_snapshot_that_was_being_written() {
         let platter = Platter::default();
         let (mut last, mut batch) = (None, 0);
         for _ in 0..4 {
-            let (mut store, sure) = (platter.store(), Sure::default());
+            let (mut store, sure) = (platter.store(), VerifiedParts::default());
             platter.contents().left = Some(draw.random_range(0..40));
             loop {
                 batch += 1;
@@ -246,14 +246,15 @@ fn a_power_failure_costs_at_most_the_snapshot_that_was_being_written() {
     assert!(whole > 0, "none was there although nobody was told so");
 }
 
-/// Any bytes may be on the disk. What is damaged is missing, the rest is right, and the store goes on.
+/// Any bytes may be on the disk. What is damaged is missing, the rest is right, and the store goes
+/// on.
 #[test]
 fn damage_is_never_taken_for_a_snapshot_and_never_stops_the_store() {
     let (mut whole, mut damaged) = (0, 0);
     for seed in 0..400 {
         let draw = &mut draws(seed);
         let platter = Platter::default();
-        let (mut store, sure) = (platter.store(), Sure::default());
+        let (mut store, sure) = (platter.store(), VerifiedParts::default());
         (1..6).for_each(|batch| put(&mut store, &sure, batch).unwrap());
         platter.damage(draw);
         let disk = platter.disk();
@@ -261,7 +262,7 @@ fn damage_is_never_taken_for_a_snapshot_and_never_stops_the_store() {
             let is_whole = is_whole(&disk, &snapshot(batch));
             *if is_whole { &mut whole } else { &mut damaged } += 1;
         }
-        let (mut store, sure) = (platter.store(), Sure::default());
+        let (mut store, sure) = (platter.store(), VerifiedParts::default());
         (6..9).for_each(|batch| put(&mut store, &sure, batch).unwrap());
         store.settle((Term(0), Batch(8)), &sure).unwrap();
         put(&mut store, &sure, 9).unwrap();
@@ -270,7 +271,7 @@ fn damage_is_never_taken_for_a_snapshot_and_never_stops_the_store() {
     assert!(whole > 0 && damaged > 0, "{whole} and {damaged}");
 }
 
-/// As the one before, but whoever had the disk made the digest of its index right.
+/// Like the previous test, but the damaged index has a valid digest.
 #[test]
 fn an_index_that_somebody_made_up_is_read_without_harm() {
     let (mut good, mut refused) = (0, 0);
@@ -286,7 +287,7 @@ fn an_index_that_somebody_made_up_is_read_without_harm() {
             let blocks: u32 = runs.iter().map(|run| run.blocks).sum();
             files.insert(
                 Name::Part(Digest([number; 32])),
-                Place { size: blocks as u64 * BLOCK, runs },
+                Allocation { size: blocks as u64 * BLOCK, runs },
             );
         }
         let generation = [1, u64::MAX, i64::MAX as u64][draw.random_range(0..3)];
@@ -306,7 +307,7 @@ fn an_index_that_somebody_made_up_is_read_without_harm() {
         for name in names {
             assert!(disk.read(name, 0, u64::MAX).unwrap().len() as u64 <= ROOM * BLOCK);
         }
-        put(&mut platter.store(), &Sure::default(), 1).unwrap();
+        put(&mut platter.store(), &VerifiedParts::default(), 1).unwrap();
         assert!(is_whole(&platter.disk(), &snapshot(1)), "seed {seed}");
     }
     assert!(good > 100 && refused > 100, "{good} and {refused}");
@@ -327,7 +328,7 @@ fn an_index_names_as_many_manifests_as_a_store_has_and_no_more() {
     assert_eq!(indexed(SNAPSHOTS_STORED + 2), 0);
 }
 
-/// A disk that was full of what an earlier guest left is the next one's.
+/// A new guest can use a disk that an earlier guest filled.
 #[test]
 fn a_full_disk_gives_room_to_who_comes_next() {
     let platter = Platter::default();
@@ -336,9 +337,9 @@ fn a_full_disk_gives_room_to_who_comes_next() {
         Snapshot::of_chunks(N, batch, [vec![byte; blocks]])
     };
     let left = big(1_000_000, 1);
-    platter.store().put(&left, &Sure::default(), || false).unwrap();
+    platter.store().put(&left, &VerifiedParts::default(), || false).unwrap();
     let new = big(5, 2);
-    let (mut store, sure) = (platter.store(), Sure::default());
+    let (mut store, sure) = (platter.store(), VerifiedParts::default());
     store.put(&new, &sure, || false).unwrap();
     assert!(is_whole(&platter.disk(), &new) && !is_whole(&platter.disk(), &left));
     // This one is its own: it stays, and the next has to wait.

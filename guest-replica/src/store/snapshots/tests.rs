@@ -41,7 +41,7 @@ fn manifest_name(digest: &Digest) -> String {
     file_name(Name::Manifest(*digest))
 }
 
-fn put(snapshots: &mut Snapshots, sure: &Sure, snapshot: &Snapshot) -> u64 {
+fn put(snapshots: &mut Snapshots, sure: &VerifiedParts, snapshot: &Snapshot) -> u64 {
     snapshots.put(snapshot, sure, || false).unwrap().unwrap()
 }
 
@@ -49,7 +49,7 @@ fn put(snapshots: &mut Snapshots, sure: &Sure, snapshot: &Snapshot) -> u64 {
 fn what_two_snapshots_share_is_written_once_and_goes_with_the_last_that_names_it() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("a").join("b");
-    let (mut snapshots, sure) = (open(&path), Sure::default());
+    let (mut snapshots, sure) = (open(&path), VerifiedParts::default());
     let (one, two) = (snapshot(1, &[1, 2, 3]), snapshot(2, &[2, 3, 4]));
     let manifest = one.manifest().len() as u64;
     assert_eq!(put(&mut snapshots, &sure, &one), 3000 + manifest);
@@ -77,7 +77,7 @@ fn what_two_snapshots_share_is_written_once_and_goes_with_the_last_that_names_it
 #[test]
 fn others_are_given_whatever_is_there_piece_by_piece() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut snapshots, sure) = (open(dir.path()), Sure::default());
+    let (mut snapshots, sure) = (open(dir.path()), VerifiedParts::default());
     let kept = snapshot(1, &[1, 2]);
     put(&mut snapshots, &sure, &kept);
     put(&mut snapshots, &sure, &snapshot(2, &[3]));
@@ -104,7 +104,7 @@ fn others_are_given_whatever_is_there_piece_by_piece() {
 #[test]
 fn the_first_work_deletes_leftovers_but_for_the_parts_of_a_damaged_manifest() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut snapshots, sure) = (open(dir.path()), Sure::default());
+    let (mut snapshots, sure) = (open(dir.path()), VerifiedParts::default());
     let (one, two) = (snapshot(1, &[1, 2]), snapshot(2, &[3]));
     put(&mut snapshots, &sure, &one);
     put(&mut snapshots, &sure, &two);
@@ -121,20 +121,20 @@ fn the_first_work_deletes_leftovers_but_for_the_parts_of_a_damaged_manifest() {
     *bytes.last_mut().unwrap() ^= 1;
     fs::write(&damaged, bytes).unwrap();
     let mut snapshots = open(dir.path());
-    snapshots.tidy().unwrap();
+    snapshots.clean_up().unwrap();
     assert_eq!(counts(dir.path()), (1, 3), "its parts may be of use still");
     let mut snapshots = open(dir.path());
     settle(&mut snapshots);
     assert_eq!(counts(dir.path()), (1, 1));
     // Another process has written this, so it is written again.
-    let bytes = put(&mut snapshots, &Sure::default(), &two);
+    let bytes = put(&mut snapshots, &VerifiedParts::default(), &two);
     assert_eq!(bytes, 1000 + two.manifest().len() as u64);
 }
 
 #[test]
 fn what_could_not_be_stored_leaves_no_more_than_the_next_try_needs() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut snapshots, sure) = (open(dir.path()), Sure::default());
+    let (mut snapshots, sure) = (open(dir.path()), VerifiedParts::default());
     put(&mut snapshots, &sure, &snapshot(1, &[1]));
     // Its manifest cannot be written.
     let (two, three) = (snapshot(2, &[2, 3, 4]), snapshot(3, &[4, 5]));
@@ -148,7 +148,7 @@ fn what_could_not_be_stored_leaves_no_more_than_the_next_try_needs() {
     fs::remove_dir(&manifest).unwrap();
     put(&mut snapshots, &sure, &three);
     assert_eq!(counts(dir.path()), (2, 3));
-    // And what it then is thought to have is there.
+    // The parts that the store lists really exist.
     put(&mut snapshots, &sure, &two);
     for part in two.parts().iter().chain(three.parts()) {
         let entry = part.entry();
@@ -159,7 +159,7 @@ fn what_could_not_be_stored_leaves_no_more_than_the_next_try_needs() {
 #[test]
 fn as_many_snapshots_are_kept_as_may_be_claimed_and_the_first_of_them() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut snapshots, sure) = (open(dir.path()), Sure::default());
+    let (mut snapshots, sure) = (open(dir.path()), VerifiedParts::default());
     for batch in 1..=SNAPSHOTS_STORED as u64 + 3 {
         put(&mut snapshots, &sure, &snapshot(batch, &[0, batch as u8]));
     }
@@ -185,7 +185,7 @@ fn files_that_are_longer_than_they_can_be_are_not_read() {
 fn what_somebody_deletes_meanwhile_is_stored_again() {
     let temp = tempfile::tempdir().unwrap();
     let path = temp.path().join("1");
-    let (mut snapshots, sure) = (open(&path), Sure::default());
+    let (mut snapshots, sure) = (open(&path), VerifiedParts::default());
     put(&mut snapshots, &sure, &snapshot(1, &[1, 2, 3]));
     let before = names(&path, PART);
     fs::remove_file(path.join(&before[0])).unwrap();
@@ -201,9 +201,9 @@ fn whose_state_it_is_stands_there_as_long_as_there_are_snapshots() {
     let temp = tempfile::tempdir().unwrap();
     let path = temp.path().join("snapshots").join("1");
     let owner = || owner::read(&path).unwrap();
-    let (mut snapshots, sure) = (open(&path), Sure::default());
+    let (mut snapshots, sure) = (open(&path), VerifiedParts::default());
     assert!(!path.exists(), "it only looked");
-    snapshots.own("counter", false).unwrap();
+    snapshots.set_owner("counter", false).unwrap();
     assert_eq!(owner(), None);
     put(&mut snapshots, &sure, &snapshot(1, &[1]));
     assert_eq!(owner().as_deref(), Some("counter"));
@@ -211,7 +211,7 @@ fn whose_state_it_is_stands_there_as_long_as_there_are_snapshots() {
     put(&mut snapshots, &sure, &snapshot(2, &[1]));
     assert_eq!(owner().as_deref(), Some("counter"), "somebody deleted the folder");
     let mut snapshots = open(&path);
-    snapshots.own("renamed", true).unwrap();
+    snapshots.set_owner("renamed", true).unwrap();
     assert_eq!(owner().as_deref(), Some("renamed"));
     snapshots.sync_owner().unwrap();
     assert_eq!((counts(&path), names(&path, UNFINISHED).len()), ((1, 1), 0));
@@ -219,11 +219,11 @@ fn whose_state_it_is_stands_there_as_long_as_there_are_snapshots() {
     assert_eq!(owner(), None, "a file that says nothing");
 }
 
-/// Whoever had the store before may have left what no checkpoint ever passes.
+/// An earlier guest may have left snapshots that no checkpoint ever passes.
 #[test]
 fn what_an_earlier_guest_left_beyond_everything_makes_room_for_what_is_new() {
     let dir = tempfile::tempdir().unwrap();
-    let sure = Sure::default();
+    let sure = VerifiedParts::default();
     let mut earlier = open(dir.path());
     for batch in 0..SNAPSHOTS_STORED as u64 {
         put(&mut earlier, &sure, &snapshot(1_000_000 + batch, &[batch as u8]));
