@@ -1,9 +1,9 @@
-//! R1: what may enter a stream. One function, [`Admission::admit`], makes an admitted record out of
-//! a guest's frame, or says why not; nothing else in this crate makes records.
+//! Decides what may enter a stream. [`Admission::admit`] takes a guest's frame and returns a
+//! stamped record or the reason for refusing it (R1). Nothing else in this crate creates records.
 //!
-//! A guest may be anything, so a frame may be anything. What is checked is only what the protocol's
-//! safety rests on: the frame's number (R3), its shape, each order's MAC or signature, and the rule on
-//! CHANGE. Whether a record makes sense in the protocol is for its readers to judge.
+//! A frame is untrusted. The host checks only what safety depends on: the frame's number (R3), its
+//! format, each request's MAC or signature, and the rule on CHANGE. The readers of a record decide
+//! whether it is valid in the protocol.
 
 use shared_registers::canary::{Canary, broken};
 use shared_registers::crypto::ClusterId;
@@ -13,21 +13,21 @@ use shared_registers::layout::{DropReason, Geometry};
 use shared_registers::order::{self, OrderKey, OrderView, Proof};
 use shared_registers::record::{Body, Record, Stamp};
 
-/// What the host knows when it looks at a frame.
+/// The host's state when it checks a frame.
 pub(crate) struct Moment {
-    /// Drops that the guest was told of.
+    /// The number of drops reported to the guest.
     pub(crate) drops: u64,
     /// Per stream, how many records are exposed (R4). All own records are.
     pub(crate) seen: Box<[u64]>,
     /// The host's clock.
     pub(crate) time: Micros,
-    /// R6.
+    /// The host's incarnation (R6).
     pub(crate) incarnation: u32,
 }
 
-/// R1: whether `writer` may write `CHANGE(term)`, where the guest may see, or could have seen,
-/// CHANGEs up to these terms.
-fn allows(exposed: &[Option<Term>], writer: ServerId, term: Term) -> bool {
+/// R1: whether `writer` may write `CHANGE(term)`. `exposed` holds, per server, the term of the last
+/// CHANGE that is or was visible to the guest.
+fn may_change(exposed: &[Option<Term>], writer: ServerId, term: Term) -> bool {
     if exposed[writer.index()].is_some_and(|last| term <= last) {
         return false;
     }
@@ -46,11 +46,11 @@ pub(crate) enum Refusal {
     Stale,
     /// It follows a drop and does not acknowledge it.
     Unacknowledged,
-    /// Its guest must be told.
+    /// The frame is dropped, and the guest must be notified.
     Drop {
-        /// Why; of an order, the reason of the first that failed.
+        /// The reason. If several requests failed, this is the reason of the first.
         reason: DropReason,
-        /// Indices of all orders that failed.
+        /// Indices of all requests that failed.
         orders: Vec<usize>,
         /// How many of them failed by their MAC.
         bad_macs: u64,
@@ -84,9 +84,9 @@ impl Admission {
         }
     }
 
-    /// R1: a frame that may enter the stream becomes a record, stamped with its writer (R2), its
-    /// place and what the guest could have seen (R4). Also says which counter counts it. `changes`
-    /// says of each writer up to which term the guest may see CHANGEs.
+    /// R1: checks a frame and turns it into a record. The stamp holds the writer (R2), the sequence
+    /// number and what the guest could have seen (R4). Also returns the counter to increment.
+    /// `changes` gives, per writer, the term of the last CHANGE visible to the guest.
     pub(crate) fn admit<'a>(
         &self,
         frame: &Frame<'a>,
@@ -113,7 +113,7 @@ impl Admission {
             }
             Ok(Body::Accept(_)) => Counter::Accepts,
             Ok(Body::Change(change)) => {
-                if !allows(&changes(), self.me, change.term) {
+                if !may_change(&changes(), self.me, change.term) {
                     return Err(DropReason::Change.into());
                 }
                 Counter::Changes
@@ -124,7 +124,7 @@ impl Admission {
         Ok((Record { stamp, body: frame.body }, counter))
     }
 
-    /// Every order is looked at, so that the guest learns of all that fail at once.
+    /// Checks every request, so that the guest learns of all failures at once.
     fn check_orders(&self, orders: &[OrderView<'_>]) -> Result<(), Refusal> {
         let (mut failed, mut first, mut bad_macs) = (Vec::new(), None, 0);
         for (i, order) in orders.iter().enumerate() {
@@ -145,7 +145,7 @@ impl Admission {
         if order.payload.len() > self.max_payload_bytes {
             return Err(DropReason::TooLarge);
         }
-        // What the guest says of the digest is checked with the MAC: readers go by it.
+        // Readers trust the digest that the guest wrote, so check it together with the MAC.
         let digest = order::digest(&self.cluster, order.id, order.payload);
         let named = order.digest == digest || broken(Canary::R1OrderDigest);
         let unchecked = match order.proof {
@@ -165,7 +165,7 @@ mod tests {
     fn changes_of_distinct_writers_allow_a_change() {
         let me = ServerId(0);
         let allowed = |exposed: [Option<u64>; 3], term| {
-            allows(&exposed.map(|term| term.map(Term)), me, Term(term))
+            may_change(&exposed.map(|term| term.map(Term)), me, Term(term))
         };
         assert!(allowed([None; 3], 0) && !allowed([None; 3], 1));
         assert!(!allowed([None, Some(1), None], 1), "one writer");

@@ -1,9 +1,15 @@
-//! The process around a [`Host`]: one thread that waits for its guest's bell, its peers' links and
-//! its signals, and never for anything else. (Names of hosts are looked up on another one.)
+//! The event loop around a [`Host`]. [`run`] takes a cluster folder and a server id, opens the
+//! register files, and serves until a signal arrives. It produces records in the read file, frames
+//! for the peers, and log lines.
 //!
-//! The order of a turn is the order of what others wait for: the guest is rung at once if it waits
-//! for its own records, then its frames go out to the peers, then what came from peers is taken in,
-//! and the guest is rung if it waits for any of that.
+//! The loop runs on one thread and blocks only to wait for events: the guest's doorbell, the peers'
+//! links, signals and completed syncs. Name lookups and background syncs have their own threads.
+//!
+//! Each iteration does the most urgent work first:
+//!
+//! * Admit the guest's frames, and wake the guest if it waits for its own records.
+//! * Send the new records to the peers.
+//! * Read from the peers, and wake the guest if it waits for what arrived.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
@@ -32,20 +38,20 @@ use shared_registers::words::explain_bus_errors;
 use crate::files;
 use crate::host::{Host, HostConfig, Input, Now, PeerFault};
 use crate::limits::{
-    ADDRESS_LOOK_MS, BELL_BYTES, BELL_READS, EVENTS_PER_TURN, FULL_LOG_MS, LINK_DEAD_HEARTBEATS,
-    LINK_DEAD_MS, LOOKS_PER_LINE, MAX_INCARNATION, PORT_LOOKS, RECOVERY_LOG_MS, RETIRED_LOOK_MS,
-    RINGS_UNREAD,
+    BELL_BYTES, BELL_READS, EVENTS_PER_TURN, FULL_LOG_MS, LINK_DEAD_HEARTBEATS, LINK_DEAD_MS,
+    LISTEN_RETRY_MS, MAX_INCARNATION, PORT_TRIES, RECOVERY_LOG_MS, RETIRED_POLL_MS, RINGS_UNREAD,
+    TRIES_PER_LINE,
 };
 use crate::net::{FIRST_TOKEN, Level, Log, MappedHost, Net, NetConfig};
 use crate::syncs::Syncs;
 
-/// What to say after a power failure of more than `f` machines (R6, durability `process`).
-const MAY_BE_GONE: &str = "more servers than may be faulty lost what their machines' memory held. What \
-                           clients were told in the last seconds before that may be missing";
+/// The log line after a power failure of more than `f` machines (R6, durability `process`).
+const MAY_BE_GONE: &str = "more than f servers lost their unsynced records; requests that were \
+    answered in the last seconds before that failure may be missing";
 
-/// Each server says what to do about itself alone, and all may say it at once.
+/// A caution for errors that advise removing files. All servers may print that advice at once.
 const REMOVE_FEW: &str =
-    "of at most f servers at a time, while all others are at work: else messages are lost";
+    "do this on at most f servers at a time, with all others serving, or messages are lost";
 
 /// Which host agent to run.
 #[derive(Clone, Debug)]
@@ -56,7 +62,7 @@ pub struct Options {
     pub id: u16,
 }
 
-/// Why a host agent does not run. Each is one sentence: what, where, what to do.
+/// Why a host agent cannot run. Each message says what happened, where, and what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
     /// `cluster.toml` or the key file is missing or wrong.
@@ -64,8 +70,8 @@ pub enum AgentError {
     Config(#[from] ConfigError),
     /// The key file belongs to another cluster or server.
     #[error(
-        "the key file {} does not fit cluster.toml: {why}; use those that `difato cluster init` made \
-         together",
+        "the key file {} does not match cluster.toml: {why}; use files from the same run of \
+         `difato cluster init`",
         path.display()
     )]
     Keys {
@@ -74,29 +80,29 @@ pub enum AgentError {
         /// What is missing.
         why: String,
     },
-    /// Another agent has the registers.
+    /// Another agent has locked the register files.
     #[error(
         "another host agent of server {id} is running on {}; stop it first",
         folder.display()
     )]
     Running {
-        /// Whose.
+        /// The server.
         id: ServerId,
         /// Where the registers are.
         folder: PathBuf,
     },
     /// A file or folder cannot be used.
-    #[error("cannot use {}: {error}; mend that and start again", path.display())]
+    #[error("cannot use {}: {error}; fix the cause and start again", path.display())]
     File {
-        /// Which.
+        /// The file or folder.
         path: PathBuf,
-        /// What the system says.
+        /// The operating system's error.
         error: io::Error,
     },
-    /// A register file is another's.
+    /// A register file belongs to another server, cluster, version or configuration.
     #[error(
-        "the register file {} {why}; it is left as it is: start the release of DifATo that wrote it, \
-         with the cluster.toml that it was made with",
+        "the register file {} {why}; it was not changed; start the release of DifATo that wrote \
+         it, with the original cluster.toml",
         path.display()
     )]
     Registers {
@@ -105,14 +111,14 @@ pub enum AgentError {
         /// What is wrong.
         why: ReopenError,
     },
-    /// The server was retired, or goes on elsewhere (R6).
+    /// The server was retired, or now runs with other files (R6).
     #[error(
-        "server {id} was retired, or goes on with other files: nobody listens to what is in {} any \
-         more; to bring it back remove that folder and start it again ({REMOVE_FEW})",
+        "server {id} was retired or now runs with other files, so the other hosts ignore the files \
+         in {}; to bring it back, remove that folder and start it again ({REMOVE_FEW})",
         folder.display()
     )]
     Over {
-        /// Which.
+        /// The server.
         id: ServerId,
         /// Where its registers are.
         folder: PathBuf,
@@ -120,44 +126,45 @@ pub enum AgentError {
     /// The trusted address cannot be bound.
     #[error(
         "host agent {id} cannot listen on {address} (server {id}'s trusted address in {}): \
-         {error}; choose another there",
+         {error}; set another address in that file",
         path.display()
     )]
     Listen {
-        /// Whose.
+        /// The server.
         id: ServerId,
         /// The address.
         address: SocketAddr,
         /// `cluster.toml`.
         path: PathBuf,
-        /// What the system says.
+        /// The operating system's error.
         error: io::Error,
     },
-    /// A peer has more of the own stream than there is here: the own file was lost or replaced.
+    /// A peer holds more of this server's stream than this host. The read file was lost or
+    /// replaced.
     #[error(
-        "host {peer} holds {theirs} records of server {id}, and only {ours} are in {}: it is an \
-         older copy; remove the folder that it is in, and the host recovers it from the others \
+        "host {peer} holds {theirs} records of server {id}, but {} holds only {ours}, so it is an \
+         outdated copy; remove its folder and start again to recover from the other hosts \
          ({REMOVE_FEW})",
         path.display()
     )]
     Rollback {
-        /// Who has more.
+        /// The peer that holds more records.
         peer: ServerId,
-        /// Whose stream.
+        /// The server that owns the stream.
         id: ServerId,
-        /// What the peer has.
+        /// The peer's record count.
         theirs: Seq,
-        /// What is here.
+        /// This host's record count.
         ours: Seq,
         /// The read file.
         path: PathBuf,
     },
-    /// The system refuses what a process needs.
-    #[error("host agent cannot go on: {what}: {error}")]
+    /// A system call failed.
+    #[error("host agent cannot continue: {what} failed: {error}")]
     System {
-        /// What was asked of it.
+        /// The operation.
         what: &'static str,
-        /// What it said.
+        /// The operating system's error.
         error: io::Error,
     },
 }
@@ -182,17 +189,17 @@ fn system<E: Into<io::Error>>(what: &'static str) -> impl FnOnce(E) -> AgentErro
 ///
 /// # Errors
 ///
-/// Every error is a sentence for whoever started it; a process exits with code 2 on it.
+/// Every error is a message for the operator. The caller prints it and exits with code 2.
 pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), AgentError> {
     let paths = Paths::new(&options.dir);
     let mut cluster = Cluster::load(&paths)?;
     let (me, addresses) = cluster.server(options.id)?;
-    let (order_keys, links) = keys(&paths.host_keys(me), &cluster, me)?;
-    // While signals still end the process: this may take long.
+    let (order_keys, links) = load_host_keys(&paths.host_keys(me), &cluster, me)?;
+    // These steps may take long, so do them before signals are blocked.
     let lock = files::lock(&paths, me, log)?;
     let (listener, address) = listen(&addresses.trusted, &paths, me, log)?;
     cluster.servers[me.index()].trusted = address;
-    let signals = signals()?;
+    let signals = block_signals()?;
     explain_bus_errors().map_err(system("SIGBUS"))?;
 
     let net =
@@ -212,8 +219,8 @@ pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), Ag
         log(
             Level::Error,
             &format!(
-                "host agent {me} recovers: {} {wrong}; it takes nothing of its guest until all other \
-                 hosts have said where its stream ends",
+                "host agent {me} is recovering: {} {wrong}; it admits no records from its guest \
+                 until all other hosts have reported where its stream ends",
                 path.display()
             ),
         );
@@ -247,15 +254,15 @@ pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), Ag
 
 type Links = Vec<Option<MacKey>>;
 
-/// What a host knows orders by, by client, and its link keys by server.
+/// A host's request keys, by client, and its link keys, by server.
 type Keys = (Vec<OrderKey>, Links);
 
-fn keys(path: &Path, cluster: &Cluster, me: ServerId) -> Result<Keys, AgentError> {
+fn load_host_keys(path: &Path, cluster: &Cluster, me: ServerId) -> Result<Keys, AgentError> {
     let keys: HostKeys = load_keys(path)?;
     let misfit = |why| AgentError::Keys { path: path.to_owned(), why };
     let (orders, publics, clients) = (keys.orders.len(), keys.publics.len(), cluster.clients);
     if [orders, publics] != [clients as usize; 2] {
-        let why = format!("{orders} order keys and {publics} public keys for {clients} clients");
+        let why = format!("{orders} request keys and {publics} public keys for {clients} clients");
         return Err(misfit(why));
     }
     let mut links = vec![None; cluster.n()];
@@ -275,8 +282,8 @@ fn keys(path: &Path, cluster: &Cluster, me: ServerId) -> Result<Keys, AgentError
     Ok((orders.collect(), links))
 }
 
-/// Listens on the own trusted address as soon as that can be: perhaps its name is unknown so far, the
-/// machine does not have the address yet, or another program has the port for a moment.
+/// Listens on this host's trusted address. Retries if the name does not resolve yet, the machine
+/// does not have the address yet, or another program holds the port briefly.
 fn listen(
     trusted: &SocketAddr,
     paths: &Paths,
@@ -294,9 +301,9 @@ fn listen(
                         AgentError::Listen { id: me, address, path: paths.cluster_toml(), error };
                     match kind {
                         ErrorKind::AddrNotAvailable => {
-                            format!("{error}, or give it to this machine")
+                            format!("{error}, or assign this address to the machine")
                         }
-                        ErrorKind::AddrInUse if taken < PORT_LOOKS => {
+                        ErrorKind::AddrInUse if taken < PORT_TRIES => {
                             taken += 1;
                             String::new()
                         }
@@ -306,11 +313,11 @@ fn listen(
             },
             Err(why) => why,
         };
-        if !why.is_empty() && looks % LOOKS_PER_LINE == 0 {
+        if !why.is_empty() && looks % TRIES_PER_LINE == 0 {
             log(Level::Error, &why);
         }
         looks += 1;
-        thread::sleep(Duration::from_millis(ADDRESS_LOOK_MS));
+        thread::sleep(Duration::from_millis(LISTEN_RETRY_MS));
     }
 }
 
@@ -326,7 +333,7 @@ fn net_config(cluster: &Cluster, me: ServerId, links: Links) -> NetConfig {
     }
 }
 
-fn signals() -> Result<SignalFd, AgentError> {
+fn block_signals() -> Result<SignalFd, AgentError> {
     let mut mask = SigSet::empty();
     mask.add(Signal::SIGTERM);
     mask.add(Signal::SIGINT);
@@ -348,11 +355,11 @@ const BELL: u64 = 3;
 const SYNCED: u64 = 4;
 const _: () = assert!(SYNCED < FIRST_TOKEN);
 
-/// The doorbell: one guest at a time, the newest.
+/// The doorbell socket. Only the newest guest connection is kept.
 struct Bell {
     listener: UnixListener,
     guest: Option<UnixStream>,
-    /// The host was told that there is one, and is told of another change from then on.
+    /// Whether a guest is connected, as last reported to the [`Host`].
     attended: bool,
     quiet_until: Micros,
     rings: u64,
@@ -366,10 +373,10 @@ impl Bell {
         Ok(Bell { listener, guest: None, attended: false, quiet_until: Micros(0), rings: 0 })
     }
 
-    /// Takes a guest in, in place of the one before, and rings it: it may have slept for long.
+    /// Accepts a guest in place of the previous one, and rings it because it may have missed work.
     fn accept(&mut self, epoll: &Epoll) {
         let Ok((guest, _)) = self.listener.accept() else { return };
-        // See `heard`.
+        // Edge-triggered: see `on_ring`.
         let event = EpollEvent::new(EpollFlags::EPOLLIN | EpollFlags::EPOLLET, BELL);
         if guest.set_nonblocking(true).is_ok() && epoll.add(&guest, event).is_ok() {
             self.guest = Some(guest);
@@ -379,22 +386,23 @@ impl Bell {
 
     fn ring(&mut self) {
         let rung = self.guest.as_mut().map(|guest| guest.write(&[1]));
-        // A full socket has rings in it that are about to be heard.
+        // If the socket is full, its unread bytes will wake the guest.
         if rung.is_some_and(|rung| rung.is_err_and(|error| error.kind() != ErrorKind::WouldBlock)) {
             self.guest = None;
         }
     }
 
-    /// A ring means "look", and the loop looks anyway. Each is an event, read or not, so they are
-    /// discarded only now and then, to leave room for the next.
-    fn heard(&mut self, flags: EpollFlags) {
+    /// Handles a ring from the guest. The loop checks for frames anyway, and each ring causes an
+    /// event even if it is not read. So the socket is drained only occasionally, to keep space in
+    /// it.
+    fn on_ring(&mut self, flags: EpollFlags) {
         self.rings += 1;
         if flags != EpollFlags::EPOLLIN || self.rings.is_multiple_of(RINGS_UNREAD) {
             self.drain();
         }
     }
 
-    /// Reads as much as the socket can hold and no more: who writes without end is not read so.
+    /// Discards pending rings. The reads are bounded, so an endless writer cannot stall the loop.
     fn drain(&mut self) {
         for _ in 0..BELL_READS {
             match self.guest.as_mut().map(|guest| guest.read(&mut [0; BELL_BYTES])) {
@@ -411,20 +419,20 @@ struct Agent {
     paths: Paths,
     host: MappedHost,
     net: Net,
-    /// Where hosts are that `cluster.toml` gives by name.
+    /// Lookup results for the hosts that `cluster.toml` gives by name.
     names: Receiver<(ServerId, Result<SocketAddr, String>)>,
     bell: Bell,
     signals: SignalFd,
     start: Instant,
     exchange: Micros,
-    /// How long it looks for work before it sleeps.
+    /// How long the loop polls for work before it sleeps.
     spin: Micros,
     tick_at: Micros,
     /// When a full ring was logged last.
     full_logged: Option<Micros>,
-    /// For whom it waits, if it recovers, and when that was logged.
+    /// During recovery: the awaited hosts that were last logged, and when.
     waits_logged: Option<(u64, Micros)>,
-    /// What the registers say of it ([`read::LOST_AT`]), as far as that was logged.
+    /// The last value of [`read::LOST_AT`] that was logged.
     lost_at: u64,
     /// When to look for retired servers.
     retired_at: Micros,
@@ -432,18 +440,18 @@ struct Agent {
 }
 
 impl Agent {
-    /// Turns until a signal comes.
+    /// Runs the event loop until a signal arrives.
     fn serve(&mut self, log: &mut Log<'_>) -> Result<(), AgentError> {
         let mut events = [EpollEvent::empty(); EVENTS_PER_TURN];
         let mut more = true;
         loop {
             let count = self.sleep(&mut events, more)?;
             let now = now(self.start);
-            self.guest(now, log);
-            self.syncs.look(now, &mut self.host, log);
-            // A guest that wants to be rung for its own records has one that makes a quorum whole.
+            self.admit_frames(now, log);
+            self.syncs.poll(now, &mut self.host, log);
+            // A guest waits for its own records only if one of them completes a quorum.
             self.ring();
-            more = self.net.pump(now, &mut self.host, log);
+            more = self.net.send(now, &mut self.host, log);
             for event in &events[..count] {
                 match event.data() {
                     SIGNALS => {
@@ -456,14 +464,14 @@ impl Agent {
                         self.host.step(now, Input::Greet).expect("only a frame can be at fault");
                         self.bell.accept(&self.net.epoll);
                     }
-                    // It was looked at above.
+                    // `self.syncs` was polled above.
                     SYNCED => {}
-                    BELL => self.bell.heard(event.events()),
-                    token => self.peer(token, now, log)?,
+                    BELL => self.bell.on_ring(event.events()),
+                    token => self.read_peer(token, now, log)?,
                 }
             }
-            self.look_at_bell(now);
-            self.look_for_retired(now, log)?;
+            self.report_guest_presence(now);
+            self.refresh_servers(now, log)?;
             self.log_recovery(now.mono, log);
             if now.mono >= self.tick_at {
                 self.tick_at = now.mono.plus(self.exchange);
@@ -472,7 +480,7 @@ impl Agent {
             }
             self.net.expire(now, &mut self.host, log);
             self.net.dial(now.mono);
-            more |= self.net.pump(now, &mut self.host, log);
+            more |= self.net.send(now, &mut self.host, log);
             self.ring();
         }
     }
@@ -498,7 +506,7 @@ impl Agent {
             }
         }
         if !more {
-            // The guest rings only those who say that they sleep: so look once more after that.
+            // The guest rings only a host that has announced its sleep, so check again afterwards.
             self.host.registers_mut().doze();
         }
         let wait = next.since(self.mono()).0.div_ceil(1000);
@@ -518,7 +526,7 @@ impl Agent {
         }
     }
 
-    fn guest(&mut self, now: Now, log: &mut Log<'_>) {
+    fn admit_frames(&mut self, now: Now, log: &mut Log<'_>) {
         if !self.host.has_frames() {
             return;
         }
@@ -528,10 +536,10 @@ impl Agent {
         }
     }
 
-    /// R8: tells the host when its guest comes to its doorbell, and when it leaves.
-    fn look_at_bell(&mut self, now: Now) {
+    /// R8: notifies the host when its guest connects to the doorbell or disconnects.
+    fn report_guest_presence(&mut self, now: Now) {
         let here = self.bell.guest.is_some();
-        // One that comes and goes all the time makes no more noise than the exchange.
+        // Report at most one change per exchange period, in case the guest keeps reconnecting.
         if here != self.bell.attended && now.mono >= self.bell.quiet_until {
             self.bell.attended = here;
             self.bell.quiet_until = now.mono.plus(self.exchange);
@@ -539,7 +547,7 @@ impl Agent {
         }
     }
 
-    fn peer(&mut self, token: u64, now: Now, log: &mut Log<'_>) -> Result<(), AgentError> {
+    fn read_peer(&mut self, token: u64, now: Now, log: &mut Log<'_>) -> Result<(), AgentError> {
         match self.net.read(token, now, &mut self.host, log) {
             Ok(turn) => {
                 if let Some(full) = turn.full {
@@ -551,22 +559,23 @@ impl Agent {
                 let path = self.paths.read_file(self.me);
                 Err(AgentError::Rollback { peer, id: self.me, theirs, ours, path })
             }
-            Err((_, PeerFault::Over { .. })) => Err(self.over()),
+            Err((_, PeerFault::Over { .. })) => Err(self.retired_error()),
             Err((_, PeerFault::Malformed(_))) => Ok(()),
         }
     }
 
-    fn over(&self) -> AgentError {
+    fn retired_error(&self) -> AgentError {
         AgentError::Over { id: self.me, folder: self.paths.registers(self.me) }
     }
 
-    /// R6: an operator may retire a server at any time.
-    fn look_for_retired(&mut self, now: Now, log: &mut Log<'_>) -> Result<(), AgentError> {
+    /// Applies name lookups and rereads `retired.toml`, which an operator may change at any time
+    /// (R6).
+    fn refresh_servers(&mut self, now: Now, log: &mut Log<'_>) -> Result<(), AgentError> {
         if now.mono < self.retired_at {
             return Ok(());
         }
         let first = self.retired_at == Micros(0);
-        self.retired_at = now.mono.plus(Micros::from_ms(RETIRED_LOOK_MS));
+        self.retired_at = now.mono.plus(Micros::from_ms(RETIRED_POLL_MS));
         for (id, found) in self.names.try_iter() {
             match found {
                 Ok(address) => self.net.config.hosts[id.index()].0 = address,
@@ -586,15 +595,15 @@ impl Agent {
             if below > MAX_INCARNATION || below <= self.host.registers().floor(id) {
                 continue;
             }
-            self.host.step(now, Input::Floor(id, below)).map_err(|_| self.over())?;
+            self.host.step(now, Input::Floor(id, below)).map_err(|_| self.retired_error())?;
             if first || self.host.registers().floor(id) >= below {
-                log(Level::Info, &format!("server {id} is retired: nobody waits for it any more"));
+                log(Level::Info, &format!("server {id} is retired; recovery does not wait for it"));
             }
         }
         Ok(())
     }
 
-    /// R6: says for whom a host that recovers waits, and that it has recovered.
+    /// R6: logs which hosts a recovery waits for, and when it is complete.
     fn log_recovery(&mut self, now: Micros, log: &mut Log<'_>) {
         let (me, waits) = (self.me, self.host.waits_for());
         let Some(hosts) = waits else {
@@ -615,10 +624,10 @@ impl Agent {
         }
         self.waits_logged = Some((hosts, now));
         let whom = waits_in_words(hosts);
-        log(Level::Info, &format!("host agent {me} recovers and waits for {whom}"));
+        log(Level::Info, &format!("host agent {me} is recovering and waits for {whom}"));
     }
 
-    /// R7: nothing else tells an operator why a server has come to a stand. It goes on by itself.
+    /// R7: logs a full ring, since nothing else shows why the server stalls. It resumes by itself.
     fn log_full(&mut self, full: StreamFull, log: &mut Log<'_>) {
         let (StreamFull(writer), now) = (full, now(self.start).mono);
         if self.full_logged.is_some_and(|at| now.since(at) < Micros::from_ms(FULL_LOG_MS)) {
@@ -626,21 +635,21 @@ impl Agent {
         }
         self.full_logged = Some(now);
         let what = if writer == self.me {
-            format!("its guest's frames wait from record {} on", self.next(writer))
+            format!("the guest's writes wait from record {} on", self.next_seq(writer))
         } else {
-            format!("it takes nothing of server {writer} from record {} on", self.next(writer))
+            format!("copying from server {writer} waits from record {} on", self.next_seq(writer))
         };
         log(
             Level::Info,
-            &format!("host agent {}: {full}, and {what}, for the next checkpoint", self.me),
+            &format!("host agent {}: {full}; {what}, until the next checkpoint", self.me),
         );
     }
 
-    fn next(&self, writer: ServerId) -> Seq {
+    fn next_seq(&self, writer: ServerId) -> Seq {
         self.host.registers().copied(writer).next()
     }
 
-    /// A clean stop. The doorbell's socket goes, so that nobody waits at it.
+    /// Shuts down cleanly. Removes the doorbell socket, so that no guest waits on it.
     fn close(&mut self, read_file: &File) -> Result<(), AgentError> {
         // It may be gone already; the next start removes it anyway.
         let _ = std::fs::remove_file(self.paths.bell(self.me));
@@ -667,7 +676,7 @@ mod tests {
         bell.drain();
         let left = bell.guest.as_mut().unwrap().read(&mut [0; 3 * BELL_READS * BELL_BYTES]);
         assert_eq!(left.unwrap(), rings - BELL_READS * BELL_BYTES);
-        // Who has left is noticed once all that it wrote is read.
+        // A disconnect is noticed once all of the guest's bytes are read.
         drop(other);
         bell.drain();
         assert!(bell.guest.is_none());

@@ -1,8 +1,8 @@
-//! Section 6 at a host: which checkpoint is stable, so that what it covers may be reclaimed.
+//! Finds the stable checkpoint, so that the host can reclaim the records it covers. The input is
+//! the checkpoint claims in the exposed records (section 6).
 //!
-//! Claims count when their records are exposed. Nothing is kept of a record that claims nothing,
-//! and a host that starts again looks at all the records it has: the claims of the last stable
-//! checkpoint lie behind its cut, so they are among them.
+//! Nothing is kept for records without a claim. After a restart, the host rescans all its records.
+//! They include the claims of the last stable checkpoint, because those claims come after its cut.
 
 use shared_registers::checkpoint::Claims;
 use shared_registers::host_side::HostRegisters;
@@ -13,11 +13,11 @@ use shared_registers::words::{Words, WordsMut};
 /// The claims of the exposed records.
 pub(crate) struct Checkpoints {
     claims: Claims,
-    /// Per stream, how many records were looked at.
+    /// Per stream, the number of records scanned.
     looked: Vec<u64>,
     /// Per stream, the claim that was found last, if it is not counted yet.
     found: Vec<Option<(Stamp, Checkpoint)>>,
-    /// A record that is being looked at.
+    /// Buffer for the record being scanned.
     bytes: Vec<u8>,
 }
 
@@ -32,14 +32,13 @@ impl Checkpoints {
         self.claims.stable()
     }
 
-    /// A peer found this checkpoint stable, and hosts do not lie. Returns whether it is news.
+    /// Adopts a checkpoint that a peer found stable; hosts are trusted. Returns whether it is new.
     pub(crate) fn adopt(&mut self, checkpoint: &Checkpoint) -> bool {
         self.claims.adopt(checkpoint)
     }
 
-    /// Counts the claims of records that were exposed since. Returns how many checkpoints became
-    /// stable.
-    pub(crate) fn look<R: WordsMut, W: Words>(&mut self, registers: &HostRegisters<R, W>) -> u64 {
+    /// Counts the claims in newly exposed records. Returns how many checkpoints became stable.
+    pub(crate) fn scan<R: WordsMut, W: Words>(&mut self, registers: &HostRegisters<R, W>) -> u64 {
         let mut stable = 0;
         loop {
             for (k, found) in self.found.iter_mut().enumerate() {

@@ -1,15 +1,14 @@
-//! The register files of a server: made on its first start, gone on with later, recovered if they
-//! are not what they were (R6).
+//! Creates, reopens or recovers a server's register files. Takes the cluster's paths and the file
+//! geometry. Returns the mapped registers and, if the host must recover, the reason (R6).
 //!
-//! The read file is the cluster's memory of this server's stream. So one that is missing, damaged or
-//! cut short is not simply made anew, and one is not simply gone on with where a power failure may
-//! have eaten its last records: then the host recovers. That a server never had files is said by
-//! another file, `fresh`, which whoever made the cluster put there, and which goes with the first
-//! start. A file of another server, cluster, version or configuration is somebody's mistake, and
-//! refused as it is.
+//! The read file is the cluster's memory of this server's stream. The host therefore recovers if
+//! the file is missing, damaged or truncated, or if a power failure may have lost its last records.
+//! It starts with an empty file only if the marker file `fresh` exists. That marker is created with
+//! the cluster and removed on the first start. A file of another server, cluster, version or
+//! configuration is refused and left unchanged.
 //!
-//! A file that is recovered stays where it is, its guest may have it mapped: it is neither cut off
-//! nor replaced.
+//! A file is recovered in place, because the guest may have it mapped. It is neither emptied nor
+//! replaced.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;
@@ -29,13 +28,13 @@ use shared_registers::layout::{Geometry, HEADER_BYTES, LayoutError, SET, SYNC_FA
 use shared_registers::words::{MappedReadOnly, MappedReadWrite, Words};
 
 use crate::agent::AgentError;
-use crate::limits::{LOCK_LOOK_MS, LOCK_LOOKS, LOCK_LOOKS_AT_END};
+use crate::limits::{LOCK_RETRY_MS, LOCK_TRIES, LOCK_TRIES_AT_END};
 use crate::net::{Level, Log};
 
 /// The registers as a process maps them.
 pub(crate) type MappedRegisters = HostRegisters<MappedReadWrite, MappedReadOnly>;
 
-/// The lock that makes a server's registers this process's own, as long as it lives.
+/// An exclusive lock on a server's register folder, held until it is dropped.
 pub(crate) struct Lock(#[expect(dead_code, reason = "held, not used")] Flock<File>);
 
 /// Takes the lock on `server`'s registers; makes their folder if there is none.
@@ -50,28 +49,28 @@ pub(crate) fn lock(paths: &Paths, server: ServerId, log: &mut Log<'_>) -> Result
             Err((same, Errno::EWOULDBLOCK)) => file = same,
             Err((_, error)) => return Err(AgentError::file(&folder)(error.into())),
         }
-        // A clean stop begins with the end of the doorbell.
+        // A clean shutdown removes the doorbell socket first.
         let ends = !paths.bell(server).exists();
-        if looks >= if ends { LOCK_LOOKS_AT_END } else { LOCK_LOOKS } {
+        if looks >= if ends { LOCK_TRIES_AT_END } else { LOCK_TRIES } {
             return Err(AgentError::Running { id: server, folder });
         }
-        if looks == LOCK_LOOKS {
-            let why = "another host agent has its files, and is not at work; waiting for that one";
+        if looks == LOCK_TRIES {
+            let why = "another host agent has locked its files but is not serving; waiting for it";
             log(Level::Info, &format!("host agent {server}: {why}"));
         }
         looks += 1;
-        thread::sleep(Duration::from_millis(LOCK_LOOK_MS));
+        thread::sleep(Duration::from_millis(LOCK_RETRY_MS));
     }
 }
 
-/// A clean stop: whatever happens to the machine from now on, the file on disk is whole.
+/// Syncs the read file and marks it clean. After this, the file survives a power failure.
 pub(crate) fn close(registers: &MappedRegisters, read: &File) -> io::Result<()> {
     read.sync_all()?;
     registers.set_header(read::CLEAN, SET);
     read.sync_all()
 }
 
-/// How a server's files were found.
+/// A server's opened register files.
 pub(crate) struct Opened {
     pub(crate) registers: MappedRegisters,
     /// The read file, to sync and close it.
@@ -89,12 +88,12 @@ pub(crate) fn open(
     let durable = durability == Durability::Disk;
     let path = paths.write_file(geometry.server);
     let write = || {
-        let file = sized(&path, geometry).map_err(AgentError::file(&path))?;
+        let file = open_write_file(&path, geometry).map_err(AgentError::file(&path))?;
         let write = MappedReadOnly::map(&file).map_err(AgentError::file(&path))?;
         geometry.check_write(&write).map_err(|why| AgentError::registers(&path, why.into()))?;
         Ok::<_, AgentError>(write)
     };
-    let boot = boot().map_err(AgentError::file(Path::new(BOOT_ID)))?;
+    let boot = boot_id().map_err(AgentError::file(Path::new(BOOT_ID)))?;
     let (read, fresh) = (paths.read_file(geometry.server), paths.fresh(geometry.server));
     let exists = |path: &Path| path.try_exists().map_err(AgentError::file(path));
     let opened = match (exists(&read)?, exists(&fresh)?) {
@@ -106,14 +105,14 @@ pub(crate) fn open(
         Ok(opened) => opened,
         Err(wrong) => recover(&read, geometry, write()?, boot, wrong)?,
     };
-    // After what is in the file, and before anything new is shown: the next start on another boot goes
-    // by this mark, and by the file's name.
+    // Set the mark after the file's contents and before anything new is exposed. The next start
+    // after a reboot relies on this mark and on the file's directory entry.
     opened.registers = opened.registers.durable(durable);
     opened.read.sync_all().map_err(AgentError::file(&read))?;
     let folder = paths.registers(geometry.server);
     let sync = |folder: &Path| File::open(folder).and_then(|folder| folder.sync_all());
     sync(&folder).map_err(AgentError::file(&folder))?;
-    // Those above it may be new too; if they are not this user's to read, it has not made them.
+    // The parent folders may be new too. If this user cannot read them, it did not create them.
     folder.ancestors().skip(1).take(2).for_each(|above| drop(sync(above)));
     match fs::remove_file(&fresh) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -123,7 +122,7 @@ pub(crate) fn open(
     }
 }
 
-/// Makes a folder, and those above it, for this user alone.
+/// Creates a folder and its parents with mode 0700.
 pub(crate) fn make_folder(path: &Path) -> Result<(), AgentError> {
     DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(AgentError::file(path))
 }
@@ -133,34 +132,33 @@ fn open_file(path: &Path) -> io::Result<File> {
     how.read(true).write(true).create(true).truncate(false).mode(0o600).open(path)
 }
 
-/// Opens the write file, and gives it its size. Whoever may write it may also cut it short or make it
-/// longer, and has then lost the frames that were in it, as if it had not written them: no reason to
-/// refuse it.
-fn sized(path: &Path, geometry: Geometry) -> io::Result<File> {
+/// Opens the write file and sets its size. A wrong size is not an error: a guest that resizes the
+/// file only loses its own frames, as if it had never written them.
+fn open_write_file(path: &Path, geometry: Geometry) -> io::Result<File> {
     let (file, bytes) = (open_file(path)?, geometry.write_file_bytes());
     let found = file.metadata()?.len();
     if found != bytes {
         file.set_len(bytes)?;
     }
-    // Others may need what room there is.
+    // On failure, release the space for other programs.
     reserve(&file, geometry.write_bytes()).inspect_err(|_| drop(file.set_len(found)))?;
     Ok(file)
 }
 
-/// Has the disk keep room for all that is used of a file. A store into a mapped file that finds the
-/// disk full kills the process: better to say so before it begins. Not every file system can do this.
+/// Reserves disk space for the used part of a file, if the file system supports it. A store into a
+/// mapped file on a full disk kills the process, so it is better to fail at startup.
 fn reserve(file: &File, bytes: u64) -> io::Result<()> {
     match fallocate(file, FallocateFlags::empty(), 0, bytes as i64) {
         Err(Errno::EOPNOTSUPP) | Ok(()) => Ok(()),
         Err(error) => {
             let (error, mib) = (io::Error::from(error), bytes.div_ceil(1 << 20));
-            let why = format!("there must be room for its {mib} MiB on the disk ({error})");
+            let why = format!("cannot reserve {mib} MiB on the disk ({error})");
             Err(io::Error::new(error.kind(), why))
         }
     }
 }
 
-/// The file gets its name when it is whole: a read file that exists was made to the end.
+/// Creates the read file under a temporary name and renames it, so it never exists half-made.
 fn create(
     path: &Path,
     geometry: Geometry,
@@ -171,7 +169,7 @@ fn create(
     let make = || {
         let file = open_file(&new)?;
         file.set_len(0)?;
-        // Others may need what room there is.
+        // On failure, release the space for other programs.
         reserve(&file, geometry.read_bytes()).inspect_err(|_| drop(file.set_len(0)))?;
         file.set_len(geometry.read_file_bytes())?;
         Ok((MappedReadWrite::map(&file)?, file))
@@ -210,7 +208,7 @@ fn reopen(
         Ok(registers) => registers,
         Err(why) => return Ok(Err(why.to_string())),
     };
-    // R6: memory that went down with the machine may have held records that others have seen.
+    // R6: the unsynced pages may have held records that other hosts have seen.
     if registers.may_lack_records(boot) {
         let why = "was in use when the machine went down, so its last records may be lost";
         return Ok(Err(why.to_owned()));
@@ -239,14 +237,14 @@ fn recover(
     let (words, read) = open().map_err(AgentError::file(path))?;
     let word = |which| words.load(which, Ordering::Relaxed);
     if word(read::RECOVERING) == SYNC_FAILED && word(read::BOOT) == boot {
-        let why = "its disk failed while it was in use, and may lack what this file shows. Once the disk \
-                   is mended, remove the folder that the file is in";
+        let why = "its disk failed while it was in use, so records may be missing on disk; repair \
+            the disk, then remove the folder that the file is in";
         return Err(AgentError::file(path)(io::Error::other(why)));
     }
     let registers = HostRegisters::recover(geometry, words, write)
         .map_err(|why| AgentError::registers(path, why.into()))?;
     registers.set_header(read::BOOT, boot);
-    // What was cut off must not come back with the next power failure.
+    // Discarded records must not reappear after the next power failure.
     read.sync_all().map_err(AgentError::file(path))?;
     Ok(Opened { registers, read, wrong: Some(wrong) })
 }
@@ -254,7 +252,7 @@ fn recover(
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 /// A word that names this boot of the machine.
-fn boot() -> io::Result<u64> {
+fn boot_id() -> io::Result<u64> {
     let digest = Digest::of(&[fs::read(BOOT_ID)?.trim_ascii()]);
     Ok(digest.0[..8].iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte)))
 }

@@ -1,11 +1,10 @@
-//! The host of a server, without I/O and without a clock: it admits its guest's frames, stamps
-//! them, exposes records to its guest, spreads them to its peers, and reclaims what a stable
-//! checkpoint covers.
+//! The host's state machine, without I/O or a clock. It admits and stamps the guest's frames,
+//! exposes records to the guest, sends them to the peers, and reclaims what a stable checkpoint
+//! covers.
 //!
-//! Whoever drives it (the agent's event loop, or a simulator) tells it what happened through
-//! [`Host::step`], and asks through [`Host::next_frame`] what goes to each peer, one frame at a
-//! time and only while there is room for it: there is no queue of records anywhere but the
-//! registers themselves.
+//! The driver (the agent's event loop or a simulator) passes events to [`Host::step`]. It fetches
+//! each peer's outgoing frames from [`Host::next_frame`], one at a time, while the link has room.
+//! The registers are the only queue of records.
 
 use shared_registers::canary::{Canary, broken};
 use shared_registers::codec::Malformed;
@@ -20,81 +19,80 @@ use shared_registers::words::{News, Words, WordsMut};
 use crate::admission::{Admission, Moment, Refusal};
 use crate::checkpoints::Checkpoints;
 use crate::limits::MAX_BYTES_PER_TURN;
-use crate::peers::{Jump, Lengths, Owed, Own, PeerFrame, Peers, RECORD};
+use crate::peers::{Jump, Lengths, Owed, OwnLengths, PeerFrame, Peers, RECORD};
 use crate::recovery::{Recovery, Step};
 
-/// The two clocks of one moment.
+/// The current time on both clocks.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Now {
     /// Microseconds since 1970, to stamp records. It may jump.
     pub wall: Micros,
-    /// Microseconds since any fixed start, never going back, for silences and exchanges.
+    /// Monotonic microseconds since any fixed start, for silence detection and exchanges.
     pub mono: Micros,
 }
 
-/// What a host is told besides its registers.
+/// The configuration of a [`Host`].
 pub struct HostConfig {
-    /// What it knows orders by, by client.
+    /// The keys that authenticate requests, by client.
     pub order_keys: Vec<OrderKey>,
     /// How often [`Input::Tick`] comes: the period of the exchange of lengths.
     pub exchange: Micros,
 }
 
-/// Something that happened.
+/// An event for [`Host::step`].
 pub enum Input<'a> {
     /// The guest may have written frames.
     Guest,
-    /// The guest is at its doorbell, or has left it (R8).
+    /// The guest has connected to the doorbell (`true`) or disconnected (R8).
     AtDoorbell(bool),
-    /// The link to a peer is up; an earlier one, if any, is over.
+    /// The link to a peer is up. It replaces any earlier link.
     PeerUp(ServerId),
-    /// It is down.
+    /// The link to a peer is down.
     PeerDown(ServerId),
     /// A frame came from a peer, authenticated by its link.
     PeerFrame(ServerId, &'a [u8]),
-    /// The exchange's period is over.
+    /// One exchange period has passed.
     Tick,
-    /// An operator says that incarnations of this server below this one are over (R6).
+    /// An operator has retired the given server's incarnations below this number (R6).
     Floor(ServerId, u32),
-    /// A guest comes, perhaps another than before: to be told before it is rung.
+    /// A guest has connected, possibly a new one. Pass this before ringing it.
     Greet,
-    /// The read file was synced in the background, after [`Host::begin_sync`] had returned this.
+    /// A background sync has finished. The value comes from [`Host::begin_sync`].
     Synced(Sync),
 }
 
 /// What a step asks of its caller.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Turn {
-    /// The guest's frames were not all looked at, or those that waited for room find some now:
-    /// step with [`Input::Guest`] again.
+    /// More guest frames can be processed now. Step with [`Input::Guest`] again.
     pub more: bool,
-    /// A stream's ring has become full, and waits for a checkpoint. Told once each time.
+    /// A stream's ring has become full and waits for a checkpoint. Reported once each time.
     pub full: Option<StreamFull>,
 }
 
 /// What is wrong with a peer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerFault {
-    /// It sent what no host sends: close the link.
-    #[error("sent a frame that no host sends")]
+    /// The peer sent a malformed frame. Close the link.
+    #[error("sent a malformed frame")]
     Malformed(#[from] Malformed),
-    /// This host has lost records of its own stream. To go on would fork its history (R3): stop.
-    #[error("holds {theirs} records of this server's stream, and {ours} are here")]
+    /// This host has lost records of its own stream. It must stop, or its history would fork (R3).
+    #[error("holds {theirs} records of this server's stream, but this host has only {ours}")]
     Rollback {
-        /// What the peer has.
+        /// The peer's record count.
         theirs: Seq,
-        /// What is here.
+        /// This host's record count.
         ours: Seq,
     },
-    /// Nobody listens to this incarnation of this host any more (R6): stop.
-    #[error("incarnations of this server below {floor} are over")]
+    /// The other hosts no longer accept this incarnation (R6). This host must stop.
+    #[error("incarnations of this server below {floor} are no longer accepted")]
     Over {
-        /// The least that is listened to; odd if the server was retired.
+        /// The lowest accepted incarnation; odd if the server was retired.
         floor: u32,
     },
 }
 
-/// A host.
+/// The state machine of one host.
 pub struct Host<R: WordsMut, W: Words> {
     me: ServerId,
     n: usize,
@@ -102,16 +100,16 @@ pub struct Host<R: WordsMut, W: Words> {
     admission: Admission,
     checkpoints: Checkpoints,
     peers: Peers,
-    /// R6: it recovers.
+    /// Present while the host is recovering (R6).
     recovery: Option<Recovery>,
     /// The guest's frame, copied out.
     body: Vec<u8>,
     /// A record, encoded.
     bytes: Vec<u8>,
-    /// Per stream: its ring was found full, and the caller was told (R7).
+    /// Per stream: its ring is full, and this was reported to the caller (R7).
     full: Vec<bool>,
-    /// The last stable checkpoint covers all that is reclaimed here, so that a peer may jump to it.
-    /// Not so only while a host that started again has yet to find the one before its end.
+    /// Whether the last stable checkpoint covers all reclaimed records, so that a peer may jump to
+    /// it. False only until a restarted host has found its previous stable checkpoint again.
     covers: bool,
     /// The guest's frames waited for a checkpoint, and it is stable.
     resumed: bool,
@@ -120,7 +118,7 @@ pub struct Host<R: WordsMut, W: Words> {
 }
 
 impl<R: WordsMut, W: Words> Host<R, W> {
-    /// A host that starts, or goes on, with what the registers hold.
+    /// Starts or resumes a host from the contents of its registers.
     pub fn new(config: HostConfig, registers: HostRegisters<R, W>, now: Now) -> Self {
         let (me, n) = (registers.geometry().server, registers.geometry().n);
         let keeps = ServerId::all(n).any(|writer| registers.copied(writer) > Seq(0));
@@ -142,17 +140,17 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         this.registers.set_stream_full(false);
         // What is here was exposed and counted before, or could have been.
         this.registers.expose();
-        this.checkpoints.look(&this.registers);
+        this.checkpoints.scan(&this.registers);
         this.reclaim();
         this.expose();
         this.publish_hints(now);
         this
     }
 
-    /// Takes in what happened. Only [`Input::PeerFrame`] and [`Input::Floor`] can fail.
+    /// Handles one event. Only [`Input::PeerFrame`] and [`Input::Floor`] can fail.
     pub fn step(&mut self, now: Now, input: Input<'_>) -> Result<Turn, PeerFault> {
         match input {
-            Input::Guest => return Ok(self.guest(now)),
+            Input::Guest => return Ok(self.admit_frames(now)),
             Input::PeerUp(peer) => {
                 self.peers.up(peer, now.mono);
                 self.registers.count(Counter::LinkUps, 1);
@@ -162,31 +160,31 @@ impl<R: WordsMut, W: Words> Host<R, W> {
                 self.peers.down(peer);
                 self.news |= News::ELSE;
             }
-            Input::PeerFrame(peer, bytes) => return self.peer_frame(now, peer, bytes),
-            Input::AtDoorbell(here) => self.peers.desert(!here),
+            Input::PeerFrame(peer, bytes) => return self.on_peer_frame(now, peer, bytes),
+            Input::AtDoorbell(here) => self.peers.set_guest_absent(!here),
             Input::Tick => {
-                self.heed();
+                self.check_sync_mode();
                 self.peers.announce();
             }
             Input::Greet => self.registers.greet(),
             Input::Synced(sync) => {
                 self.registers.end_sync(&sync);
                 self.news |= News::ELSE;
-                self.go_on();
+                self.resume_full_streams();
             }
             Input::Floor(server, floor) => {
                 match &mut self.recovery {
-                    None => self.raise(server, floor)?,
+                    None => self.raise_floor(server, floor)?,
                     Some(recovery) => {
                         recovery.retire(server, floor);
-                        self.believe_operator()?;
+                        self.apply_retirements()?;
                     }
                 }
-                self.recover();
+                self.advance_recovery();
             }
         }
         self.publish_hints(now);
-        Ok(self.resumed())
+        Ok(self.take_resumed())
     }
 
     /// The next frame for `peer` replaces what is in `out`; false if there is none now. The frame
@@ -194,7 +192,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     pub fn next_frame(&mut self, peer: ServerId, out: &mut Vec<u8>) -> bool {
         self.commit();
         out.clear();
-        // R6: what is not exposed may name what is lost. It is neither counted nor handed on.
+        // R6: an unexposed record may depend on lost ones, so it is neither counted nor forwarded.
         let held = |writer| {
             let exposed = match broken(Canary::R6Unexposed) {
                 false => self.registers.exposed(writer),
@@ -205,7 +203,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         let stable = self.checkpoints.stable().filter(|_| self.covers);
         let unnamed = self.recovery.as_ref().is_some_and(Recovery::unnamed);
         if unnamed && !self.peers.owes_lengths(peer) {
-            return false; // R6: nobody takes what comes from no incarnation.
+            return false; // R6: peers ignore a host without an incarnation.
         }
         match self.peers.owed(peer, held, stable.map(|stable| &stable.cut[..])) {
             None => return false,
@@ -216,9 +214,9 @@ impl<R: WordsMut, W: Words> Host<R, W> {
                 };
                 let floors = self.registers.floors();
                 let recovering = self.recovery.is_some();
-                let own = Own { held: &held, floors: &floors, recovering, unnamed };
-                // R6: as long as it takes nothing, all rings are as good as full.
-                let oriented = self.recovery.as_ref().is_none_or(Recovery::oriented);
+                let own = OwnLengths { held: &held, floors: &floors, recovering, unnamed };
+                // R6: while the host accepts no records, it reports all rings as full.
+                let oriented = self.recovery.as_ref().is_none_or(Recovery::knows_floors);
                 let full: Vec<bool> = self.full.iter().map(|full| *full || !oriented).collect();
                 self.peers.encode_lengths(peer, &own, &full, out);
             }
@@ -249,44 +247,45 @@ impl<R: WordsMut, W: Words> Host<R, W> {
 
     /// Whether the guest has written frames that this host could take.
     pub fn has_frames(&self) -> bool {
-        !self.waits() && self.registers.has_frames()
+        !self.guest_must_wait() && self.registers.has_frames()
     }
 
-    /// R9: whatever waited for a sync counts, once the guest heeds what is synced.
-    fn heed(&mut self) {
+    /// R9: exposes the records that waited for a sync, once the guest has agreed to hold back its
+    /// own replies until they are synced.
+    fn check_sync_mode(&mut self) {
         if self.registers.heed() {
             self.expose();
         }
     }
 
-    /// R6, durability `disk`: one sync for all that waits, before anything of it is exposed or sent.
+    /// R6, durability `disk`: syncs all pending records at once, before any is exposed or sent.
     fn commit(&mut self) {
         if self.registers.commit() {
             self.expose();
-            self.recover();
+            self.advance_recovery();
         }
     }
 
-    /// Begins a sync of the read file in the background, unless this host [syncs
-    /// first](HostRegisters::syncs_first): at least now and then, and at once when it [wants
-    /// one](HostRegisters::wants_sync).
+    /// Begins a background sync of the read file. Call it periodically, and at once when the host
+    /// [wants one](HostRegisters::wants_sync). Do not call it if the host [syncs
+    /// first](HostRegisters::syncs_first).
     pub fn begin_sync(&mut self) -> Sync {
         self.registers.begin_sync()
     }
 
-    /// R7, R6: a frame that found no room finds none until a checkpoint is stable, and none is taken
-    /// for a stream whose end is not known.
-    fn waits(&self) -> bool {
+    /// Whether guest frames must wait, because the ring is full until the next stable checkpoint
+    /// (R7) or because the end of the stream is unknown (R6).
+    fn guest_must_wait(&self) -> bool {
         let recovers = self.recovery.is_some() && !broken(Canary::R6Early);
         self.full[self.me.index()] || recovers
     }
 
-    /// R6: for which hosts this one waits, one bit for each, if it recovers.
+    /// R6: during recovery, a bit mask of the hosts that this one waits for.
     pub fn waits_for(&self) -> Option<u64> {
         self.recovery.is_some().then(|| self.registers.header(read::WAITS))
     }
 
-    /// The registers, to look at.
+    /// The registers, for reading.
     pub fn registers(&self) -> &HostRegisters<R, W> {
         &self.registers
     }
@@ -296,7 +295,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         &mut self.registers
     }
 
-    /// What it keeps besides the registers: how long each is, and how long it may be.
+    /// The name, length and bound of each collection that the host keeps outside the registers.
     pub fn queues(&self) -> [(&'static str, usize, usize); 5] {
         let (geometry, [here, waiting, changes]) =
             (self.registers.geometry(), self.registers.longest());
@@ -310,11 +309,11 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         ]
     }
 
-    fn guest(&mut self, now: Now) -> Turn {
-        if self.waits() {
+    fn admit_frames(&mut self, now: Now) -> Turn {
+        if self.guest_must_wait() {
             return Turn::default();
         }
-        self.heed();
+        self.check_sync_mode();
         let mut bytes = 0;
         for _ in 0..MAX_FRAMES_PER_TURN {
             if bytes > MAX_BYTES_PER_TURN {
@@ -335,8 +334,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
                 }
             };
             bytes += self.body.len();
-            if let Err(full) = self.frame(now, seq, drops) {
-                // R7: this guest waits, its frame stays where it is, and nobody else notices.
+            if let Err(full) = self.admit_frame(now, seq, drops) {
+                // R7: only this guest waits. Its frame stays in the write file.
                 self.registers.set_stream_full(true);
                 return Turn { more: false, full: self.note_full(full) };
             }
@@ -347,7 +346,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     }
 
     /// R1: admits the frame whose body was copied out, or drops it.
-    fn frame(&mut self, now: Now, seq: Seq, drops: u64) -> Result<(), StreamFull> {
+    fn admit_frame(&mut self, now: Now, seq: Seq, drops: u64) -> Result<(), StreamFull> {
         let mut seen = match broken(Canary::R4Stamp) {
             false => self.registers.exposed_all(),
             true => self.copied_all(),
@@ -383,7 +382,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             }
             Err(Refusal::Drop { reason, orders, bad_macs }) => {
                 self.registers.count(Counter::OrderMacFailed, bad_macs);
-                // What is lost begins at the place that is still free, whatever the frame said.
+                // The loss begins at the next free sequence number, whatever the frame claimed.
                 let next = self.registers.appended(self.me).next();
                 self.registers.notify_drop(next, reason, &orders);
                 self.news |= News::ELSE;
@@ -392,21 +391,21 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         Ok(())
     }
 
-    fn peer_frame(&mut self, now: Now, peer: ServerId, bytes: &[u8]) -> Result<Turn, PeerFault> {
+    fn on_peer_frame(&mut self, now: Now, peer: ServerId, bytes: &[u8]) -> Result<Turn, PeerFault> {
         if !self.peers.is_up(peer) {
             return Ok(Turn::default());
         }
-        let oriented = self.recovery.as_ref().is_none_or(Recovery::oriented);
-        let listens = oriented && self.peers.listens(peer, self.registers.floor(peer));
+        let oriented = self.recovery.as_ref().is_none_or(Recovery::knows_floors);
+        let listens = oriented && self.peers.accepts_from(peer, self.registers.floor(peer));
         let done = match PeerFrame::decode(bytes, self.n) {
-            Ok(PeerFrame::Lengths(lengths)) => return self.lengths(now, peer, &lengths),
-            // R6: it may know of records that this host has promised to take from nobody.
+            Ok(PeerFrame::Lengths(lengths)) => return self.on_lengths(now, peer, &lengths),
+            // R6: the peer may hold records that this host has promised not to accept.
             Ok(_) if !listens => {
                 self.registers.count(Counter::EarlierIncarnation, 1);
                 return Ok(Turn::default());
             }
-            Ok(PeerFrame::Jump(jump)) => return self.jump(now, peer, &jump),
-            Ok(PeerFrame::Record(bytes)) => self.record(now, peer, bytes),
+            Ok(PeerFrame::Jump(jump)) => return self.on_jump(now, peer, &jump),
+            Ok(PeerFrame::Record(bytes)) => self.on_record(now, peer, bytes),
             Err(error) => Err(error),
         };
         if done.is_err() {
@@ -415,18 +414,18 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         Ok(done?)
     }
 
-    fn lengths(&mut self, now: Now, peer: ServerId, said: &Lengths) -> Result<Turn, PeerFault> {
+    fn on_lengths(&mut self, now: Now, peer: ServerId, said: &Lengths) -> Result<Turn, PeerFault> {
         for (server, floor) in ServerId::all(self.n).zip(&said.floors) {
-            self.raise(server, *floor)?;
+            self.raise_floor(server, *floor)?;
         }
         let (theirs, ours) = (Seq(said.counts[self.me.index()]), self.registers.copied(self.me));
         let floor = self.registers.floor(peer);
-        let lives = self.peers.meet(peer, said, floor);
+        let lives = self.peers.note_incarnation(peer, said, floor);
         match &mut self.recovery {
             Some(recovery) => {
-                let before = recovery.oriented();
+                let before = recovery.knows_floors();
                 recovery.answer(peer, said, now.wall);
-                if recovery.oriented() != before {
+                if recovery.knows_floors() != before {
                     self.peers.announce();
                 }
             }
@@ -436,9 +435,9 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             }
             None => {}
         }
-        self.believe_operator()?;
+        self.apply_retirements()?;
         if lives {
-            self.peers.heard(peer, now.mono);
+            self.peers.note_activity(peer, now.mono);
             let before = self.peers.hint(peer, now.mono).0;
             self.peers.lengths(peer, said, self.registers.exposed_all(), now.mono);
             if self.peers.hint(peer, now.mono).0 != before {
@@ -446,12 +445,12 @@ impl<R: WordsMut, W: Words> Host<R, W> {
                 self.news |= News::ELSE;
             }
         }
-        self.recover();
-        Ok(self.resumed())
+        self.advance_recovery();
+        Ok(self.take_resumed())
     }
 
-    /// R6: adopts a floor that somebody has heard of, and tells everyone.
-    fn raise(&mut self, server: ServerId, floor: u32) -> Result<(), PeerFault> {
+    /// R6: adopts a higher floor and announces it to all peers.
+    fn raise_floor(&mut self, server: ServerId, floor: u32) -> Result<(), PeerFault> {
         if floor <= self.registers.floor(server) {
             return Ok(());
         }
@@ -463,7 +462,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         // What was appended and not synced yet counts first.
         self.commit();
         self.registers.set_floor(server, floor);
-        // R6: who answers counts what is exposed, and then takes nothing else of what was lost.
+        // R6: an answer counts exposed records only. No other lost record may be accepted later.
         for writer in self.registers.forget_unexposed() {
             self.peers.refuse(writer);
         }
@@ -471,22 +470,22 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         Ok(())
     }
 
-    /// R6: takes in which servers were retired, once that is known for news.
-    fn believe_operator(&mut self) -> Result<(), PeerFault> {
+    /// R6: applies the operator's retirements, once the host can tell whether they are current.
+    fn apply_retirements(&mut self) -> Result<(), PeerFault> {
         let retired = self.recovery.as_mut().map(Recovery::take_retired).unwrap_or_default();
-        retired.into_iter().try_for_each(|(server, floor)| self.raise(server, floor))
+        retired.into_iter().try_for_each(|(server, floor)| self.raise_floor(server, floor))
     }
 
-    /// R6: looks how far the recovery has come, if there is one.
-    fn recover(&mut self) {
+    /// R6: advances the recovery, if there is one.
+    fn advance_recovery(&mut self) {
         let (registers, me) = (&self.registers, self.me);
         let Some(recovery) = &mut self.recovery else { return };
         match recovery.step(&registers.floors(), registers.copied(me), &registers.exposed_all()) {
             Step::Wait(hosts) => self.registers.set_waits(hosts),
             Step::Ask(incarnation) => {
                 self.registers.set_floor(me, incarnation);
-                self.peers.start_over();
-                self.recover();
+                self.peers.reset_sessions();
+                self.advance_recovery();
             }
             Step::Done(incarnation) => {
                 self.registers.recovered(incarnation, recovery.lost_at(&registers.floors()));
@@ -498,20 +497,20 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         }
     }
 
-    /// A record from a peer, whoever wrote it.
-    fn record(&mut self, now: Now, peer: ServerId, bytes: &[u8]) -> Result<Turn, Malformed> {
+    /// Handles a record from a peer. It may belong to any stream.
+    fn on_record(&mut self, now: Now, peer: ServerId, bytes: &[u8]) -> Result<Turn, Malformed> {
         let record = Record::decode(bytes, self.n)?;
-        self.peers.heard(peer, now.mono);
+        self.peers.note_activity(peer, now.mono);
         self.registers.count(Counter::RecordFramesReceived, 1);
         let (writer, seq) = (record.stamp.writer, record.stamp.seq);
         let next = self.registers.appended(writer).next();
         if seq < next {
             self.registers.count(Counter::RecordsDuplicate, 1);
         } else if seq > next || (writer == self.me && self.recovery.is_none()) {
-            // The own stream grows by admission alone, once it is whole (R6).
+            // Outside recovery, this host's stream grows only by admission (R6).
             self.registers.count(Counter::RecordsOutOfOrder, 1);
         } else if let Err(full) = self.registers.append(&record, bytes) {
-            // R7: it is gone; its sender is told, and sends it again when there is room.
+            // R7: drop the record and notify the peers. It is resent when there is room.
             let full = self.note_full(full);
             if full.is_some() {
                 self.peers.refuse(writer);
@@ -519,14 +518,15 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             return Ok(Turn { more: false, full });
         } else {
             self.expose();
-            self.recover();
+            self.advance_recovery();
         }
-        Ok(self.resumed())
+        Ok(self.take_resumed())
     }
 
-    /// Section 6: a peer has reclaimed what this host lacks, and says where it goes on.
-    fn jump(&mut self, now: Now, peer: ServerId, jump: &Jump) -> Result<Turn, PeerFault> {
-        self.peers.heard(peer, now.mono);
+    /// Section 6: jumps to a peer's stable checkpoint, because the peer has reclaimed records that
+    /// this host lacks.
+    fn on_jump(&mut self, now: Now, peer: ServerId, jump: &Jump) -> Result<Turn, PeerFault> {
+        self.peers.note_activity(peer, now.mono);
         let cut = &jump.checkpoint.cut;
         let (theirs, ours) = (Seq(cut[self.me.index()]), self.registers.copied(self.me));
         if theirs > ours && self.recovery.is_none() {
@@ -544,14 +544,14 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             self.expose();
             self.reclaim();
         }
-        self.recover();
-        Ok(self.resumed())
+        self.advance_recovery();
+        Ok(self.take_resumed())
     }
 
     fn expose(&mut self) {
         let exposed = self.registers.expose();
         self.news |= exposed;
-        let stable = self.checkpoints.look(&self.registers);
+        let stable = self.checkpoints.scan(&self.registers);
         if stable > 0 {
             self.registers.count(Counter::Checkpoints, stable);
             self.reclaim();
@@ -561,18 +561,18 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         assert!(whole, "own records see nothing that is not exposed");
     }
 
-    /// Section 6: what the last stable checkpoint covers may be reclaimed, so nobody waits for room
-    /// any more (R7).
+    /// Section 6: frees the records that the last stable checkpoint covers, and resumes full
+    /// streams (R7).
     fn reclaim(&mut self) {
         let Some(stable) = self.checkpoints.stable() else { return };
         self.registers.set_stable(&stable.cut);
         let mut cut = ServerId::all(self.n).zip(&stable.cut);
         self.covers = cut.all(|(writer, cut)| self.registers.first(writer).0 <= *cut);
-        self.go_on();
+        self.resume_full_streams();
     }
 
-    /// Whoever waited for room may find some now.
-    fn go_on(&mut self) {
+    /// Lets the streams that waited for room try again.
+    fn resume_full_streams(&mut self) {
         if self.full.contains(&true) {
             self.resumed |= self.full[self.me.index()];
             self.full.fill(false);
@@ -581,13 +581,12 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         }
     }
 
-    /// What a frame from a peer asks of the caller: to look at the guest's frames that wait, if
-    /// they waited for a checkpoint until now.
-    fn resumed(&mut self) -> Turn {
+    /// Returns a [`Turn`] that asks for the guest's frames again, if they have just been unblocked.
+    fn take_resumed(&mut self) -> Turn {
         Turn { more: std::mem::take(&mut self.resumed), full: None }
     }
 
-    /// Notes that a ring is full; what it returns is to be told, once.
+    /// Marks a ring as full. Returns it only the first time, for the caller to report.
     fn note_full(&mut self, full: StreamFull) -> Option<StreamFull> {
         let told = std::mem::replace(&mut self.full[full.0.index()], true);
         (!told).then_some(full)
@@ -597,9 +596,9 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         ServerId::all(self.n).map(|writer| self.registers.copied(writer).0).collect()
     }
 
-    /// R8.
+    /// R8: shows the guest each peer's link state and silence.
     fn publish_hints(&self, now: Now) {
-        // That of this host itself tells its guest that it moves.
+        // The hint about this host itself shows the guest that its host is running.
         for peer in ServerId::all(self.n) {
             let (state, silence) = self.peers.hint(peer, now.mono);
             self.registers.hint(peer, state, silence);

@@ -1,5 +1,6 @@
-//! Lines for people. Whoever reads them may be slow, stand still or be gone, and a disk may be full:
-//! then lines are lost, and it is said how many. Whoever writes them never waits and never fails.
+//! Writes log lines to a file descriptor without blocking or failing. If the reader is slow,
+//! stopped or gone, or the disk is full, lines are dropped. The next successful write reports how
+//! many.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -11,19 +12,19 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use crate::limits::MAX_LINE_BYTES;
 
-/// Where lines go.
+/// A non-blocking log writer.
 pub struct Lines {
-    /// A descriptor of their own.
+    /// The writer's own file descriptor.
     pub to: File,
     /// Lines that were lost since the last one that came through.
     lost: u64,
 }
 
 impl Lines {
-    /// Lines for whoever reads `to`.
+    /// Creates a writer for `to`.
     pub fn new(to: impl AsFd) -> io::Result<Lines> {
-        // A pipe or terminal is opened anew, so that it waits for nobody here, and goes on doing so
-        // for all others who have it. What is no file or another user's cannot be.
+        // Reopen a pipe or terminal, so that `O_NONBLOCK` does not affect its other users.
+        // Reopening fails for a socket or for another user's file.
         let flags = OFlag::O_NONBLOCK | OFlag::O_NOCTTY;
         let path = format!("/proc/self/fd/{}", to.as_fd().as_raw_fd());
         let anew = OpenOptions::new().write(true).custom_flags(flags.bits()).open(path);
@@ -33,12 +34,12 @@ impl Lines {
         }
     }
 
-    /// Writes a line, cut to what a pipe takes whole, if there is room for it now.
+    /// Writes a line if there is room now. Truncates it to what a pipe writes atomically.
     pub fn write(&mut self, line: &str) {
         let mut text = match self.lost {
             0 => line.as_bytes().to_vec(),
             // The last of them may have come through in part.
-            lost => format!("\n(here {lost} lines were lost)\n{line}").into_bytes(),
+            lost => format!("\n({lost} log lines were dropped here)\n{line}").into_bytes(),
         };
         text.truncate(MAX_LINE_BYTES - 1);
         text.push(b'\n');

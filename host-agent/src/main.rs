@@ -8,7 +8,7 @@ use host_agent::lines::Lines;
 use host_agent::{Options, run};
 use nix::unistd::dup2_stderr;
 
-// What is deployed keeps every rule.
+// A deployed binary must not contain canaries.
 const _: () = assert!(!host_agent::canary::BUILT_IN, "the feature `canaries` is for the simulator");
 
 const USAGE: &str = "usage: host-agent --dir DIR --id I   (DIR holds cluster.toml, I is a server)";
@@ -25,7 +25,7 @@ fn parse(mut args: impl Iterator<Item = std::ffi::OsString>) -> Result<Options, 
             dir = Some(PathBuf::from(value));
         } else {
             let text = value.to_string_lossy();
-            let number = text.parse().map_err(|_| format!("--id {text} is no server; {USAGE}"))?;
+            let number = text.parse().map_err(|_| format!("invalid --id {text}; {USAGE}"))?;
             id = Some(number);
         }
     }
@@ -38,7 +38,7 @@ fn parse(mut args: impl Iterator<Item = std::ffi::OsString>) -> Result<Options, 
 
 fn main() -> ExitCode {
     let Ok(mut lines) = Lines::new(std::io::stderr()) else { return ExitCode::FAILURE };
-    // What the system or a panic says goes the same way.
+    // Send panics and other stderr output through the same descriptor.
     let _ = dup2_stderr(&lines.to);
     let outcome = parse(std::env::args_os().skip(1)).and_then(|options| {
         run(&options, &mut |level, line| lines.write(&format!("{level:?}: {line}")))

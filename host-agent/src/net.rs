@@ -1,8 +1,9 @@
-//! The trusted network: one authenticated link to every other host.
+//! The trusted network: one authenticated link to every other host. Passes received frames and link
+//! events to the [`Host`], and sends the frames that the host produces.
 //!
-//! Of two hosts the one with the higher id dials. A connection is a stranger's until its handshake
-//! is done; strangers are few and have little time. Nothing here blocks: a connection that is
-//! being made is a link whose socket does not take bytes yet.
+//! The host with the higher id dials. An accepted connection is a *stranger* until its handshake is
+//! complete. Strangers are limited in number and time. Nothing here blocks: a pending connection is
+//! a link whose socket is not yet writable.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -27,12 +28,12 @@ use crate::limits::{
 
 /// The host over mapped files.
 pub(crate) type MappedHost = Host<MappedReadWrite, MappedReadOnly>;
-/// How much a log line matters.
+/// The severity of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
-    /// It tells what happens.
+    /// Information only.
     Info,
-    /// Whoever operates this must do something.
+    /// The operator must act.
     Error,
 }
 
@@ -42,13 +43,13 @@ pub(crate) type Log<'a> = dyn FnMut(Level, &str) + 'a;
 /// Connections' tokens in the event loop begin here.
 pub(crate) const FIRST_TOKEN: u64 = 16;
 
-/// What a network is made of.
+/// The configuration of a [`Net`].
 pub(crate) struct NetConfig {
     pub(crate) me: ServerId,
     pub(crate) cluster: ClusterId,
     /// The longest frame.
     pub(crate) max_frame: usize,
-    /// A link that is silent for so long is dead.
+    /// A link is closed after this much silence.
     pub(crate) dead: Micros,
     /// Per server: where its host listens, and the link key with it (none with oneself).
     pub(crate) hosts: Vec<(SocketAddr, Option<MacKey>)>,
@@ -59,9 +60,9 @@ struct Conn {
     link: Link<TcpStream>,
     /// The other end, once it has proved who it is.
     peer: Option<ServerId>,
-    /// Whom this host dialed.
+    /// The peer, if this host dialed it.
     dialed: Option<ServerId>,
-    /// Without a handshake, or anything heard, until then, it is closed.
+    /// When the connection is closed, unless the handshake completes or data arrives.
     deadline: Micros,
     /// Whether the event loop waits for room in the socket.
     writing: bool,
@@ -78,7 +79,7 @@ struct Remote {
     backoff: Micros,
 }
 
-/// Refusals are logged now and then only: who makes them makes many.
+/// Rate-limits log lines about refused connections, which tend to come in bulk.
 #[derive(Default)]
 struct Refusals {
     logged: Option<Micros>,
@@ -99,8 +100,7 @@ pub(crate) struct Net {
 }
 
 impl Net {
-    /// Takes in who connects to the own trusted address, and to nothing else. Event `token` says that
-    /// somebody does.
+    /// Accepts connections on `listener` only. The epoll event `token` signals a new connection.
     pub(crate) fn new(config: NetConfig, listener: TcpListener, token: u64) -> io::Result<Net> {
         listener.set_nonblocking(true)?;
         let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?;
@@ -120,19 +120,19 @@ impl Net {
         })
     }
 
-    /// When something is to be done though nothing happens.
+    /// The time of the next timeout or redial.
     pub(crate) fn next_deadline(&self) -> Micros {
         let deadlines = self.conns.values().map(|conn| conn.deadline);
         let dials = self.undialed().map(|to| self.remotes[to.index()].redial_at);
         deadlines.chain(dials).min().unwrap_or(Micros(u64::MAX))
     }
 
-    /// The hosts that this one dials and has not.
+    /// The hosts that this one must dial and has no connection to.
     fn undialed(&self) -> impl Iterator<Item = ServerId> + '_ {
         ServerId::all(self.config.me.index()).filter(|to| !self.remotes[to.index()].dialed)
     }
 
-    /// Dials who is due.
+    /// Dials the hosts whose backoff has expired.
     pub(crate) fn dial(&mut self, now: Micros) {
         let due = |to: &ServerId| self.remotes[to.index()].redial_at <= now;
         for to in self.undialed().filter(due).collect::<Vec<_>>() {
@@ -155,7 +155,7 @@ impl Net {
         self.add(Link::new(socket, channel, hello), Some(to), now)
     }
 
-    /// A dialed connection came to nothing, or is over: wait a little, and longer each time.
+    /// Schedules the next dial after a connection failed or closed, with exponential backoff.
     fn redial(&mut self, to: ServerId, now: Micros) {
         let remote = &mut self.remotes[to.index()];
         remote.dialed = false;
@@ -163,10 +163,10 @@ impl Net {
         remote.backoff = Micros(remote.backoff.0 * 2).min(Micros::from_ms(REDIAL_MAX_MS));
     }
 
-    /// Takes in who connects, as strangers.
+    /// Accepts pending connections, as strangers.
     pub(crate) fn accept(&mut self, now: Micros) {
         for _ in 0..MAX_ACCEPTS_PER_TURN {
-            // Nobody waits, or the system is short of something: the event comes again.
+            // No connection is pending, or a resource is short and the event will repeat.
             let Ok((socket, _)) = self.listener.accept() else { return };
             let mut strangers = self.conns.iter().filter(|(_, conn)| conn.is_stranger());
             let oldest = strangers.next().map(|(token, _)| *token);
@@ -199,7 +199,7 @@ impl Net {
         Ok(())
     }
 
-    /// Reads what came on a connection and hands it to the host. Returns what the host wants told.
+    /// Reads from a connection and passes the frames to the host. Returns what the host reports.
     /// Fails only if the host must stop.
     pub(crate) fn read(
         &mut self,
@@ -246,23 +246,23 @@ impl Net {
                 return Err((id, fault));
             }
             (Some(fault), ..) => {
-                self.refused(token, &fault.to_string(), now, log);
+                self.log_refusal(token, &fault.to_string(), now, log);
                 self.close(token, &fault.to_string(), now, host, log);
             }
             (None, Err(error), _) => {
                 if let LinkError::Channel(_) = error {
                     host.registers().count(Counter::LinkRefused, 1);
-                    self.refused(token, &error.to_string(), now, log);
+                    self.log_refusal(token, &error.to_string(), now, log);
                 }
                 self.close(token, &error.to_string(), now, host, log);
             }
-            (None, Ok(_), peer) => self.extend(token, peer, now.mono),
+            (None, Ok(_), peer) => self.extend_deadline(token, peer, now.mono),
         }
         Ok(turn)
     }
 
-    /// A link on which something came lives on.
-    fn extend(&mut self, token: u64, peer: Option<ServerId>, now: Micros) {
+    /// Extends the deadline of an authenticated link that received data.
+    fn extend_deadline(&mut self, token: u64, peer: Option<ServerId>, now: Micros) {
         if let (Some(conn), Some(_)) = (self.conns.get_mut(&token), peer) {
             conn.deadline = now.plus(self.config.dead);
         }
@@ -270,7 +270,7 @@ impl Net {
 
     /// Sends what the host owes its peers, as far as links and sockets have room. Returns whether
     /// there may be more for a socket that has room.
-    pub(crate) fn pump(&mut self, now: Now, host: &mut MappedHost, log: &mut Log<'_>) -> bool {
+    pub(crate) fn send(&mut self, now: Now, host: &mut MappedHost, log: &mut Log<'_>) -> bool {
         let (mut more, mut over) = (false, Vec::new());
         for (token, conn) in &mut self.conns {
             let mut sent = true;
@@ -285,7 +285,7 @@ impl Net {
                 Ok(bytes) if sent => {
                     host.registers().count(Counter::LinkBytesSent, bytes as u64);
                 }
-                Ok(_) => over.push((*token, "a frame was too long for it".to_owned())),
+                Ok(_) => over.push((*token, "a frame exceeded the length limit".to_owned())),
                 Err(error) => over.push((*token, error.to_string())),
             }
             more |= filled && conn.link.has_room();
@@ -310,9 +310,9 @@ impl Net {
         for token in self.conns.iter().filter_map(due).collect::<Vec<_>>() {
             if self.conns[&token].is_stranger() {
                 host.registers().count(Counter::LinkRefused, 1);
-                self.refused(token, "did not say in time who it is", now, log);
+                self.log_refusal(token, "the handshake timed out", now, log);
             }
-            self.close(token, "nothing came for too long", now, host, log);
+            self.close(token, "timed out waiting for data", now, host, log);
         }
     }
 
@@ -329,14 +329,14 @@ impl Net {
     }
 
     /// Logs a refusal, unless one was logged just now.
-    fn refused(&mut self, token: u64, why: &str, now: Now, log: &mut Log<'_>) {
+    fn log_refusal(&mut self, token: u64, why: &str, now: Now, log: &mut Log<'_>) {
         let Refusals { logged, unlogged } = &mut self.refusals;
         if logged.is_some_and(|at| now.mono.since(at) < Micros::from_ms(REFUSAL_LOG_MS)) {
             *unlogged += 1;
             return;
         }
         let from = self.conns.get(&token).and_then(|conn| conn.link.socket().peer_addr().ok());
-        let from = from.map_or("somebody".to_owned(), |address| address.to_string());
+        let from = from.map_or("an unknown address".to_owned(), |address| address.to_string());
         let others = match std::mem::take(unlogged) {
             0 => String::new(),
             count => format!(" ({count} more since the last such line)"),
@@ -357,7 +357,7 @@ fn connect(from: SocketAddr, to: SocketAddr) -> io::Result<TcpStream> {
     let family = if to.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
     let flags = SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC;
     let socket = socket::socket(family, SockType::Stream, flags, None)?;
-    // Even as a caller a host is on its trusted address only.
+    // Outgoing connections also use only the trusted address.
     socket::bind(socket.as_raw_fd(), &SockaddrStorage::from(from))?;
     match socket::connect(socket.as_raw_fd(), &SockaddrStorage::from(to)) {
         Ok(()) | Err(Errno::EINPROGRESS) => Ok(socket.into()),

@@ -1,35 +1,36 @@
-//! R5: what a host owes each of its peers, and R8: what it tells its guest of them.
+//! Tracks what each peer host has. Takes link events and the peers' LENGTHS. Returns the next frame
+//! to send to each peer (R5) and the link hints for the guest (R8).
 //!
-//! Nothing waits here. Per peer and stream there is one number, how far the peer is known to have
-//! it or was sent it on this connection, and the next record to send is looked up when the link
-//! has room for it. A slow peer thus holds back nothing but its own numbers.
+//! Nothing is queued here. One number per peer and stream says how many records the peer has, or
+//! was sent on this connection. The next record is looked up when the link has room. So a slow peer
+//! delays only itself.
 //!
 //! Three kinds of frames pass between hosts:
 //!
 //! ```text
 //! LENGTHS  1 u8 | linked u32, one bit per host the sender is connected to; its own bit says that
 //!               its guest was at its doorbell and has left (R8)
-//!               | full u32, one bit per stream of which it takes nothing
-//!               | recovering u8: 1 if it lacks records of its own stream, 2 if it is no
+//!               | full u32, one bit per stream whose ring is full
+//!               | recovering u8: 1 if it lacks records of its own stream, 2 if it has no
 //!               incarnation yet either (R6)
-//!               | n x (its records u64 | the least incarnation that it listens to u32, its own
-//!               of itself)
+//!               | n x (its records u64 | the lowest accepted incarnation u32; for the sender,
+//!               its own incarnation)
 //! RECORD   2 u8 | a record
 //! JUMP     3 u8 | a stable checkpoint: term u64 | batch u64 | digest 32 u8
 //!               | n x (cut u64 | term + 1 of the last CHANGE at the cut u64, 0 for none)
 //! ```
 //!
-//! Own records go to every peer at once. A third party's go only to a peer that will not get them
-//! from their writer: one that says it is not connected to the writer, or that lacks what this host
-//! already had a whole exchange earlier. So in the normal case no record is sent to anyone twice.
+//! A host sends its own records to every peer at once. It forwards a third host's records only if
+//! the peer reports no connection to their writer, or lacks records that this host already had one
+//! exchange earlier. Normally no peer receives a record twice.
 //!
-//! A peer whose ring is full refuses a record (R7) and says so: LENGTHS with the stream's bit mean
-//! that what was sent beyond them is lost, and that nothing more is taken until LENGTHS without it.
-//! A peer that lacks what is reclaimed here jumps (section 6), and so does one that stays full: it may
-//! have missed which checkpoint is stable.
+//! A peer whose ring is full refuses records (R7) and sets the stream's `full` bit in LENGTHS.
+//! Records sent beyond that length are lost, and the peer accepts no more until it clears the bit.
+//! A peer that lacks reclaimed records gets a JUMP (section 6). So does a peer that stays full,
+//! because it may have missed the stable checkpoint.
 //!
-//! LENGTHS carry all of R6 too: see `recovery`. A connection begins with them, and nothing else that
-//! comes on it counts if they were those of an incarnation that is over.
+//! LENGTHS also carry everything that recovery needs (R6, see `recovery`). A connection begins with
+//! LENGTHS. If they come from an obsolete incarnation, its other frames are ignored.
 
 use shared_registers::canary::{Canary, broken};
 use shared_registers::codec::{Malformed, Put, Reader};
@@ -45,29 +46,30 @@ const LENGTHS: u8 = 1;
 /// First byte of a RECORD frame.
 pub(crate) const RECORD: u8 = 2;
 const JUMP: u8 = 3;
-/// A peer whose ring is full for so many exchanges is told which checkpoint is stable here.
+/// A peer whose ring stays full for this many exchanges is sent the stable checkpoint.
 const FULL_FOR: u32 = 8;
-/// To be handed over as long as there is anything.
+/// No limit: send every record of the stream.
 const ALL: u64 = u64::MAX;
 
-/// What a peer says of itself.
+/// A peer's LENGTHS frame.
 pub(crate) struct Lengths {
     /// Per stream, how many records it has.
     pub(crate) counts: Box<[u64]>,
-    /// R6: per host, the least incarnation that it listens to; its own one of itself.
+    /// R6: per host, the lowest incarnation that the peer accepts. Its own entry is its
+    /// incarnation.
     pub(crate) floors: Box<[u32]>,
-    /// R6: it recovers.
+    /// R6: the peer is recovering.
     pub(crate) recovering: bool,
-    /// R6: it is no incarnation yet.
+    /// R6: the peer has not chosen its incarnation yet.
     pub(crate) unnamed: bool,
     /// One bit per host that it is connected to, and its own if its guest has left.
     linked: u32,
-    /// One bit per stream of which it takes nothing, its ring being full.
+    /// One bit per stream whose ring is full at the peer.
     full: u32,
 }
 
-/// What this host says of itself.
-pub(crate) struct Own<'a> {
+/// The contents of this host's LENGTHS frame.
+pub(crate) struct OwnLengths<'a> {
     /// As [`Lengths::counts`].
     pub(crate) held: &'a [u64],
     /// As [`Lengths::floors`].
@@ -78,10 +80,10 @@ pub(crate) struct Own<'a> {
     pub(crate) unnamed: bool,
 }
 
-/// Where a peer that lacks reclaimed records goes on.
+/// A JUMP frame: where a peer that lacks reclaimed records continues.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Jump {
-    /// It is stable.
+    /// The stable checkpoint.
     pub(crate) checkpoint: Checkpoint,
     /// R1: per writer, the term of its last CHANGE at the cut.
     pub(crate) changes: Vec<Option<Term>>,
@@ -131,7 +133,7 @@ impl<'a> PeerFrame<'a> {
                 let (counts, floors): (Vec<u64>, Vec<u32>) =
                     each.collect::<Result<Vec<_>, Malformed>>()?.into_iter().unzip();
                 from.end()?;
-                if (linked | full) >> n != 0 || recovering > 2 || !floors.iter().all(possible) {
+                if (linked | full) >> n != 0 || recovering > 2 || !floors.iter().all(in_range) {
                     return Err(Malformed);
                 }
                 let (counts, floors) = (counts.into(), floors.into());
@@ -150,8 +152,8 @@ impl<'a> PeerFrame<'a> {
     }
 }
 
-/// Whether there is a floor above this one for ever: so many incarnations no host has.
-fn possible(floor: &u32) -> bool {
+/// Whether a floor leaves room for a higher one. No real host reaches the limit.
+fn in_range(floor: &u32) -> bool {
     *floor <= MAX_INCARNATION
 }
 
@@ -169,13 +171,13 @@ struct Session {
     /// Per stream, the records that the peer has or was sent on this connection. Only grows,
     /// unless the peer refuses what was sent.
     has: Box<[u64]>,
-    /// Per stream, how far it is to be handed over.
+    /// Per stream, the last record to send.
     upto: Box<[u64]>,
-    /// One bit per stream of which the peer takes nothing now.
+    /// One bit per stream whose ring is full at the peer.
     full: u32,
-    /// How often it was judged in a row while there was one.
+    /// The number of consecutive exchanges in which the peer had a full ring.
     filled: u32,
-    /// When the peer was last judged to be behind or not, and what this host had then.
+    /// When the peer's lag was last checked, and this host's record counts at that time.
     judged: Micros,
     held: Box<[u64]>,
     /// The stream of which a record was sent last: the others come first now.
@@ -185,13 +187,13 @@ struct Session {
 struct Peer {
     state: LinkState,
     heard: Micros,
-    /// R8: its guest has left its doorbell, as it says.
+    /// R8: the peer reports that its guest has disconnected from the doorbell.
     deserted: bool,
     owes_lengths: bool,
-    /// One bit per stream of which it was refused a record since it was last sent LENGTHS: they
-    /// must say so, though there may be room by then.
+    /// One bit per stream in which this host refused a record since its last LENGTHS to the peer.
+    /// The next LENGTHS must report the refusal, even if there is room by then.
     refused: u32,
-    /// R6: which incarnation of it is at the other end of this connection, once it has said so.
+    /// R6: the peer's incarnation on this connection, once it is known.
     incarnation: Option<u32>,
     session: Option<Session>,
 }
@@ -200,7 +202,7 @@ struct Peer {
 pub(crate) struct Peers {
     me: ServerId,
     exchange: Micros,
-    /// R8: the own guest has left its doorbell.
+    /// R8: this host's guest has disconnected from the doorbell.
     deserted: bool,
     peers: Vec<Peer>,
 }
@@ -232,8 +234,8 @@ impl Peers {
         self.announce();
     }
 
-    /// R8: the own guest has come to its doorbell, or left it.
-    pub(crate) fn desert(&mut self, deserted: bool) {
+    /// R8: records whether this host's guest has disconnected, and announces it.
+    pub(crate) fn set_guest_absent(&mut self, deserted: bool) {
         self.deserted = deserted;
         self.announce();
     }
@@ -245,7 +247,7 @@ impl Peers {
         }
     }
 
-    /// R7: a record of `writer` was not taken, for want of room. Whoever sent it, all are told.
+    /// R7: notifies all peers that a record of `writer` was refused for lack of room.
     pub(crate) fn refuse(&mut self, writer: ServerId) {
         for peer in &mut self.peers {
             peer.refused |= 1 << writer.index();
@@ -257,21 +259,21 @@ impl Peers {
         self.peers[peer.index()].state == LinkState::Up
     }
 
-    /// R6: this host is another incarnation from now on: what it sent before was perhaps not taken.
-    pub(crate) fn start_over(&mut self) {
+    /// R6: resets all sessions for a new incarnation. Peers may have ignored what was sent before.
+    pub(crate) fn reset_sessions(&mut self) {
         self.peers.iter_mut().for_each(|peer| peer.session = None);
         self.announce();
     }
 
-    /// R6: whether what comes from `peer` comes from an incarnation that is listened to.
-    pub(crate) fn listens(&self, peer: ServerId, floor: u32) -> bool {
+    /// R6: whether the incarnation of `peer` is known and at least `floor`.
+    pub(crate) fn accepts_from(&self, peer: ServerId, floor: u32) -> bool {
         self.peers[peer.index()].incarnation.is_some_and(|incarnation| incarnation >= floor)
     }
 
-    /// R6: a peer said which incarnation it is, if any. Of one that is over nothing is taken, and it
-    /// is sent nothing but LENGTHS, which tell it so. Returns whether it is not over; of one that
-    /// has yet to find out which it is nothing is taken either.
-    pub(crate) fn meet(&mut self, peer: ServerId, said: &Lengths, floor: u32) -> bool {
+    /// R6: records a peer's incarnation, and returns false if it is obsolete. An obsolete peer is
+    /// ignored and gets only LENGTHS, which inform it. A peer without an incarnation is not
+    /// obsolete, but its records are ignored too.
+    pub(crate) fn note_incarnation(&mut self, peer: ServerId, said: &Lengths, floor: u32) -> bool {
         let entry = &mut self.peers[peer.index()];
         entry.incarnation = (!said.unnamed).then_some(said.floors[peer.index()]);
         let over = entry.incarnation.is_some_and(|incarnation| incarnation < floor);
@@ -281,12 +283,12 @@ impl Peers {
         !over
     }
 
-    pub(crate) fn heard(&mut self, peer: ServerId, now: Micros) {
+    pub(crate) fn note_activity(&mut self, peer: ServerId, now: Micros) {
         self.peers[peer.index()].heard = now;
     }
 
-    /// R8: state of a peer's link, and how long nothing was heard from it. One whose guest has left
-    /// is as good as lost.
+    /// R8: a peer's link state and how long it has been silent. A peer whose guest has disconnected
+    /// counts as lost.
     pub(crate) fn hint(&self, peer: ServerId, now: Micros) -> (LinkState, Micros) {
         let peer = &self.peers[peer.index()];
         let deserted = peer.deserted && peer.state == LinkState::Up;
@@ -294,7 +296,7 @@ impl Peers {
         (state, now.since(peer.heard))
     }
 
-    /// A peer said what it has; `held` is what this host has.
+    /// Handles a peer's LENGTHS. `held` holds this host's record counts.
     pub(crate) fn lengths(
         &mut self,
         peer: ServerId,
@@ -330,7 +332,7 @@ impl Peers {
                 // Whatever it still lacks of what was here at the last exchange.
                 *upto = if *count < session.held[k] { session.held[k] } else { 0 };
             } else if *upto == ALL {
-                *upto = 0; // It has found its writer again.
+                *upto = 0; // The peer is connected to the writer again.
             }
         }
         if judge {
@@ -344,9 +346,8 @@ impl Peers {
         self.peers[peer.index()].owes_lengths
     }
 
-    /// What this host owes `peer` next. Of each stream it has `held`: so many records were
-    /// reclaimed, and so many are here or were; and `cut` is a stable one that covers all that is
-    /// reclaimed. What is returned counts as sent.
+    /// The next frame to send to `peer`, which then counts as sent. `held` gives each stream's
+    /// reclaimed and total record counts. `cut` is a stable cut that covers all reclaimed records.
     pub(crate) fn owed(
         &mut self,
         peer: ServerId,
@@ -387,16 +388,16 @@ impl Peers {
         None
     }
 
-    /// Writes the LENGTHS for `peer` of a host that has `held`, listens to `floors`, and takes
-    /// nothing of the streams that are `full`. They count as sent.
+    /// Encodes this host's LENGTHS for `peer`, which then count as sent. `full` marks the streams
+    /// that accept no records.
     pub(crate) fn encode_lengths(
         &mut self,
         peer: ServerId,
-        own: &Own<'_>,
+        own: &OwnLengths<'_>,
         full: &[bool],
         out: &mut Vec<u8>,
     ) {
-        let Own { held, floors, recovering, unnamed } = *own;
+        let OwnLengths { held, floors, recovering, unnamed } = *own;
         let bits = |of: &dyn Fn(usize) -> bool| {
             (0..held.len()).filter(|k| of(*k)).fold(0, |bits, k| bits | 1_u32 << k)
         };
@@ -405,7 +406,7 @@ impl Peers {
         let full = bits(&|k| full[k]);
         let peer = &mut self.peers[peer.index()];
         let refused = std::mem::take(&mut peer.refused);
-        // What was refused and would be taken now takes two: go back, and go on.
+        // If a refused record fits now, two LENGTHS are needed: one to rewind and one to resume.
         peer.owes_lengths |= refused & !full != 0;
         out.push(LENGTHS);
         out.put_u32(linked);
@@ -502,7 +503,7 @@ mod tests {
             while peers.owed(ServerId(1), held, None) == Some(Owed::Lengths) {
                 let mut out = Vec::new();
                 let (recovering, unnamed) = (false, false);
-                let own = Own { held: &[0; 3], floors: &[0; 3], recovering, unnamed };
+                let own = OwnLengths { held: &[0; 3], floors: &[0; 3], recovering, unnamed };
                 peers.encode_lengths(ServerId(1), &own, full, &mut out);
                 match PeerFrame::decode(&out, 3) {
                     Ok(PeerFrame::Lengths(lengths)) => bits.push(lengths.full),

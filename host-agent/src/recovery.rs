@@ -1,38 +1,42 @@
-//! R6: where a host's own stream ends, if its own file does not say so any more.
+//! Finds the end of a host's own stream when its file can no longer be trusted (R6). Takes the
+//! peers' LENGTHS and returns the next [`Step`]: wait, ask as a new incarnation, or resume.
 //!
-//! Whoever lost, or may have lost, records that others have seen must not write others in their
-//! places. So it asks **all** other hosts, and takes nothing of its guest before it has what the
-//! longest answer names. There is no question and no answer as such: hosts exchange LENGTHS anyway,
-//! and these carry the sender's **floors**, the least incarnation of each host that it listens to.
-//! Floors never fall and everyone adopts the highest that it hears of. So LENGTHS that carry floors
-//! at least as high as the asker's are an answer, and a promise: how many records of the asker's
-//! stream there are, and that none will come from those who may know of more:
+//! A host that may have lost records must not write different ones under the same numbers. So it
+//! asks **all** other hosts, and admits nothing from its guest until it has as many records as the
+//! longest answer reports.
 //!
-//! * the asker itself, in its earlier life (a process that hangs, bytes that are still on their
-//!   way): the asker raises its own floor, and becomes that incarnation;
-//! * a third host's earlier life, which had more of the stream than the third host has found again:
-//!   that one has raised its floor too, and an answer that does not know of that does not count;
-//!   nor does one of a host that has not yet found out what to raise it to;
-//! * a host that was retired, which nobody asks: its floor is one above its last incarnation.
+//! There are no separate question and answer frames. Hosts exchange LENGTHS anyway, and these carry
+//! the sender's **floors**: the lowest incarnation that it accepts from each host. Floors never
+//! fall, and every host adopts the highest it sees. LENGTHS whose floors are at least the asker's
+//! count as an answer. They report the length of the asker's stream. They also promise that no more
+//! records will be accepted from the three sources that may have more:
 //!
-//! So there are two passes: in the first the asker learns which incarnations there were, from
-//! whatever all others say; in the second it asks as the next one.
+//! * The asker's earlier incarnation (a hung process, or bytes in transit). The asker raises its
+//!   own floor and becomes that incarnation.
+//! * A third host's earlier incarnation, which held more of the stream than that host has
+//!   recovered. That host has raised its floor too, and an answer without the new floor does not
+//!   count. Neither does an answer from a host that has not chosen its new floor yet.
+//! * A retired host, which is not asked. Its floor is one above its last incarnation.
 //!
-//! A host that has lost its file has lost the floors that it promised to keep, too. So it takes no
-//! records before it has heard of them again: from `f` hosts that are past their first pass, one of
-//! which at least has not lost them. (No floor was raised since without this host: whoever raises
-//! one waits for its answer, past its first pass.) Nor does it believe its operator that a
-//! server was retired before it has heard from `f` others: that server may have come back since.
+//! Recovery has two passes. In the first, the asker learns its earlier incarnations from all other
+//! hosts. In the second, it asks as the next incarnation.
 //!
-//! **After a power failure of all** every host lacks something else. What it has is made complete in
-//! itself at the start: a record that names one that is not there goes, with all behind it. Answers
-//! count exposed records alone, so each is complete too, and so is all of them together: it is what the
-//! cluster goes on with. A host is done when it has everything that the answers count. Whatever else
-//! hosts hold back, for want of what it names, they forget when a floor rises: it may be nowhere.
+//! A host that lost its file has also lost the floors that it promised to keep. It accepts no
+//! records until it has learned them again from `f` hosts that are past their first pass. At least
+//! one of those still has the floors. No floor was raised in the meantime without this host,
+//! because a host that raises one waits for this host's second-pass answer. The host also applies
+//! an operator's retirement only after it has heard from `f` others, because the retired server may
+//! have come back since.
 //!
-//! Records that come from third hosts are taken all the while: whoever sends them has answered with
-//! them, or will. Incarnations are even; an odd floor says that its host is retired, and that nobody
-//! needs to wait for it. It comes back as the next incarnation above, as all do that recover.
+//! **After a power failure of all hosts**, each lacks different records. At startup, each discards
+//! every record that depends on a missing one, and all records after it. Answers count only exposed
+//! records, so each answer is causally complete, and so is their union. The cluster continues with
+//! that union. A host is done when it has every record that the answers count. When a floor rises,
+//! hosts discard their unexposed records, whose dependencies may no longer exist anywhere.
+//!
+//! Records from third hosts are accepted throughout, because the sender's answer counts them or
+//! will. Incarnations are even. An odd floor means that the host is retired and need not be waited
+//! for. It comes back as the next higher incarnation, like any recovering host.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +46,7 @@ use shared_registers::layout::is_retired;
 
 use crate::peers::Lengths;
 
-/// What a peer said last.
+/// A peer's latest LENGTHS.
 struct Answer {
     unnamed: bool,
     floors: Box<[u32]>,
@@ -50,30 +54,29 @@ struct Answer {
     counts: Box<[u64]>,
 }
 
-/// A host that recovers.
+/// The state of a recovering host.
 pub(crate) struct Recovery {
     me: ServerId,
     /// It found records in its file when it started.
     pub(crate) keeps: bool,
-    /// Which incarnation it asks as, once it knows of all that there were.
+    /// The new incarnation, once all earlier ones are known.
     incarnation: Option<u32>,
     answers: Vec<Option<Answer>>,
-    /// Which others recover too, or did, one bit for each; and when somebody last answered.
+    /// A bit mask of the other hosts that are or were recovering, and the time of the last answer.
     others: (u64, Micros),
-    /// The floors of servers that its operator gave up, as long as it cannot tell whether they have
-    /// come back since.
+    /// The floors of retired servers, held back until it is known whether they have come back.
     retired: BTreeMap<ServerId, u32>,
 }
 
-/// What a host that recovers is to do.
+/// What a recovering host does next.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Wait for these hosts, one bit for each: for their answers, or for the records that they
-    /// have. None: for records of other streams, which the last of its own has seen.
+    /// Wait for answers or records from the hosts in this bit mask. If it is 0, wait for records of
+    /// other streams that this host's last record depends on.
     Wait(u64),
     /// Ask everyone (again), as this incarnation.
     Ask(u32),
-    /// Go on, as this incarnation.
+    /// Resume service as this incarnation.
     Done(u32),
 }
 
@@ -92,37 +95,39 @@ impl Recovery {
         self.answers[peer.index()] = Some(answer);
     }
 
-    /// Whether this host has yet to learn which incarnations of it there were.
+    /// Whether this host has not chosen its new incarnation yet.
     pub(crate) fn unnamed(&self) -> bool {
         self.incarnation.is_none()
     }
 
-    /// Whether it knows the floors that there are, so that it may take records.
-    pub(crate) fn oriented(&self) -> bool {
+    /// Whether this host knows the current floors, so that it may accept records.
+    pub(crate) fn knows_floors(&self) -> bool {
         let named = self.answers.iter().flatten().filter(|answer| !answer.unnamed).count();
         !self.unnamed() || named >= self.answers.len() / 2
     }
 
-    /// Its operator gave a server up.
+    /// Records that the operator has retired a server.
     pub(crate) fn retire(&mut self, server: ServerId, floor: u32) {
         self.retired.insert(server, floor);
     }
 
-    /// What its operator said, once it has heard from so many others that one at least knows all floors.
+    /// Takes the pending retirements, once enough hosts have answered that one of them knows all
+    /// floors.
     pub(crate) fn take_retired(&mut self) -> BTreeMap<ServerId, u32> {
         let informed = self.answers.iter().flatten().count() >= self.answers.len() / 2;
         if informed { std::mem::take(&mut self.retired) } else { BTreeMap::new() }
     }
 
-    /// When more than `f` had lost what their machines' memory held, if they had: then records may be
-    /// gone that clients had answers from.
+    /// The time of the last answer, if more than `f` hosts lost their unsynced records. In that
+    /// case, answered requests may be lost.
     pub(crate) fn lost_at(&self, floors: &[u32]) -> Option<Micros> {
         let lost = |k: &usize| self.others.0 >> k & 1 == 1 || is_retired(floors[*k]);
         let others = (0..floors.len()).filter(lost).count();
         (others >= floors.len() / 2).then_some(self.others.1)
     }
 
-    /// What to do, with these floors, so many own records here, and so many of each stream exposed.
+    /// The next step, given the floors, this host's own record count, and each stream's exposed
+    /// count.
     pub(crate) fn step(&mut self, floors: &[u32], copied: Seq, exposed: &[u64]) -> Step {
         let own = self.me.index();
         let (mut silent, mut longer) = (0_u64, 0);

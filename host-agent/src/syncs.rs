@@ -1,6 +1,6 @@
-//! Syncs of the read file in the background (R6): so a power failure of all machines costs the last
-//! seconds, and no stream. With durability `disk` the guest keeps its answers until one is done (R9), and
-//! says when it waits for one.
+//! Syncs the read file on a background thread, and reports each completed sync to the host. A power
+//! failure of all machines then loses only the last seconds, not a whole stream (R6). With
+//! durability `disk`, the guest asks for syncs and holds back its replies until they finish (R9).
 
 use std::fs::File;
 use std::io;
@@ -17,19 +17,19 @@ use crate::host::{Input, Now};
 use crate::limits::{SYNC_FAILURE_LOG_MS, SYNC_MS};
 use crate::net::{Level, Log, MappedHost};
 
-/// The thread that syncs, and what it is asked.
+/// The sync thread and its channels.
 pub(crate) struct Syncs {
     ask: SyncSender<()>,
     done: Receiver<io::Result<()>>,
-    /// What the host said when the sync began that is under way.
+    /// The host's state at the start of the running sync.
     under_way: Option<Sync>,
     next_at: Micros,
     failure_logged: Option<Micros>,
 }
 
 impl Syncs {
-    /// Starts the thread, for so many bytes of the read file. It ends when this is dropped. Each sync that
-    /// is done is an event with this token.
+    /// Starts a thread that syncs the first `bytes` of the read file, until this value is dropped.
+    /// Each completed sync raises the epoll event `token`.
     pub(crate) fn start(
         (read, bytes): (&File, u64),
         epoll: &Epoll,
@@ -50,17 +50,17 @@ impl Syncs {
     }
 
     /// Tells the host when a sync is done, and begins the next if it is time to.
-    pub(crate) fn look(&mut self, now: Now, host: &mut MappedHost, log: &mut Log<'_>) {
+    pub(crate) fn poll(&mut self, now: Now, host: &mut MappedHost, log: &mut Log<'_>) {
         if self.under_way.is_some() {
             let result = match self.done.try_recv() {
                 Err(TryRecvError::Empty) => return,
-                Err(TryRecvError::Disconnected) => Err(io::Error::other("its thread is gone")),
+                Err(TryRecvError::Disconnected) => Err(io::Error::other("sync thread ended")),
                 Ok(result) => result,
             };
             if let Err(error) = result {
                 host.registers().fail(&error);
-                // Nobody was promised more than the machine's memory: service goes on.
-                self.complain(now.mono, &error, log);
+                // Durability `process` promises nothing about the disk, so service continues.
+                self.log_failure(now.mono, &error, log);
             }
             let sync = self.under_way.take().unwrap_or_default();
             host.step(now, Input::Synced(sync)).expect("only a frame can be at fault");
@@ -76,15 +76,15 @@ impl Syncs {
         }
     }
 
-    fn complain(&mut self, now: Micros, error: &io::Error, log: &mut Log<'_>) {
+    fn log_failure(&mut self, now: Micros, error: &io::Error, log: &mut Log<'_>) {
         let often = Micros::from_ms(SYNC_FAILURE_LOG_MS);
         if self.failure_logged.is_none_or(|at| now.since(at) >= often) {
             self.failure_logged = Some(now);
             log(
                 Level::Error,
                 &format!(
-                    "the read file cannot be written to its disk ({error}). Service goes on; after a \
-                     power failure this server may have lost its records"
+                    "cannot sync the read file to disk ({error}); service continues, but this \
+                     server may lose its records in a power failure; check the disk"
                 ),
             );
         }

@@ -1,4 +1,4 @@
-//! Log lines may be lost; whoever writes them never waits, and never dies of it.
+//! Tests that the log writer drops lines instead of blocking or failing.
 
 use std::fs::{File, OpenOptions};
 use std::io::{PipeReader, Read, pipe};
@@ -32,7 +32,7 @@ fn lines_that_find_no_room_are_lost_and_counted() {
             lines.write("last");
         }
     }
-    assert_eq!(all, format!("\n(here {} lines were lost)\nlast\n", 100 - came));
+    assert_eq!(all, format!("\n({} log lines were dropped here)\nlast\n", 100 - came));
 }
 
 #[test]

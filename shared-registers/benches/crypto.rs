@@ -1,4 +1,4 @@
-//! What it costs to authenticate: orders by their digest and MACs, frames by their seal.
+//! What it costs to authenticate: requests by their digest and MACs, frames by their seal.
 
 use std::hint::black_box;
 
@@ -13,7 +13,7 @@ const CLUSTER: ClusterId = ClusterId([7; 32]);
 const ORDER: OrderId = OrderId { client: ClientId(3), session: 1, count: 1 };
 const KIB: usize = 1 << 10;
 
-/// An order's digest: a client computes it once for all its MACs, and the proposer's host again.
+/// A request's digest: a client computes it once for all its MACs, and the proposer's host again.
 fn digests(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("order digest");
     for bytes in [0, 4 * KIB] {
@@ -26,7 +26,7 @@ fn digests(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// A client's MAC vector, one MAC for each of n hosts over an order's digest: the part of its work
+/// A client's MAC vector, one MAC for each of n hosts over a request's digest: the part of its work
 /// that grows with the cluster, and that a payload's size does not change.
 fn mac_vectors(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("MAC vector");
@@ -43,8 +43,9 @@ fn mac_vectors(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// A signature in place of a MAC vector (section 7): its client makes one, and the guests that it comes
-/// to and the proposer's host check it. Of MACs the proposer's host checks one, and nobody another (R1).
+/// A signature in place of a MAC vector (section 7): its client makes one, and the guests that it
+/// comes to and the proposer's host check it. Of MACs the proposer's host checks one, and nobody
+/// another (R1).
 fn signatures(criterion: &mut Criterion) {
     let pair = Ed25519KeyPair::from_seed_unchecked(&[1; 32]).expect("a seed");
     let public = pair.public_key().as_ref().try_into().expect("32 bytes");
@@ -93,7 +94,7 @@ fn no_key(_: Party) -> Option<MacKey> {
 }
 
 /// A frame sealed at one end of a channel and opened at the other, as both networks do with
-/// whatever passes over them: an ACCEPT or an empty order, a payload of 4 KiB, a batch of some.
+/// whatever passes over them: an ACCEPT or an empty request, a payload of 4 KiB, a batch of some.
 fn frames(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("frame");
     for bytes in [0, 4 * KIB, 64 * KIB] {

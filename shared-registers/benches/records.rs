@@ -17,7 +17,7 @@ fn stamp() -> Stamp {
     Stamp { writer: ServerId(0), seq: Seq(9), time: Micros(1), incarnation: 0, seen }
 }
 
-/// A PROPOSE of so many orders with payloads of so many bytes.
+/// A PROPOSE of this many requests with payloads of this many bytes.
 fn propose(orders: usize, payload: &[u8]) -> Body<'_> {
     let order = |i: usize| {
         let id = OrderId { client: ClientId(i as u32), session: 1, count: 1 };
@@ -88,7 +88,7 @@ fn rings(criterion: &mut Criterion) {
     let writes = MappedReadWrite::map(&file).expect("a file that can be mapped");
     let reads = MappedReadOnly::map(&file).expect("a file that can be mapped");
     ring.put(&writes, 0, &vec![0; ring.bytes as usize]);
-    // An ACCEPT, a PROPOSE of one empty order, one of 4 KiB, and one of 16 of these.
+    // An ACCEPT, a PROPOSE of one empty request, one of 4 KiB, and one of 16 of these.
     for bytes in [114, 176, 4272, 67032] {
         let (record, mut copy) = (vec![5; bytes], Vec::new());
         group.throughput(Throughput::Bytes(bytes as u64));

@@ -1,8 +1,9 @@
-//! The doorbell's socket: a unix stream on which one byte means "look". The host agent listens, its
-//! guest connects; what the byte is means nothing, and either side may find the other gone.
+//! The doorbell socket: a Unix stream on which any byte means "check the registers". Given a path,
+//! the host agent gets a listener and its guest a connection. Either side may disappear at any
+//! time.
 //!
-//! A unix socket's address holds about a hundred bytes of path, and a cluster's folder may lie
-//! deeper: so the socket is named through an open descriptor of its folder.
+//! A Unix socket address holds only about 100 bytes of path, and a cluster's path may be longer. So
+//! the socket is addressed through an open descriptor of its folder.
 
 use std::fs::{self, File, Permissions};
 use std::io;
@@ -11,10 +12,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 
-/// Listens at `path`, without blocking, for this user and the socket's group: who may enter its
-/// folder decides, and that is this user alone until somebody opens it (to a virtual machine's
-/// group). A socket that an earlier run left there is replaced: the caller makes sure that no other
-/// process listens on it.
+/// Listens at `path` without blocking. The socket is open to this user and its group, so the
+/// folder's permissions control access. The folder is private until it is opened to a virtual
+/// machine's group. An existing socket is replaced; the caller must ensure that no process listens
+/// on it.
 pub fn listen(path: &Path) -> io::Result<UnixListener> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),

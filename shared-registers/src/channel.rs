@@ -1,11 +1,13 @@
-//! Authenticated frames over a byte stream, without I/O.
+//! Authenticated frames over a byte stream, without I/O. A [`Channel`] turns received bytes into
+//! verified frames, and outgoing frames into sealed bytes.
 //!
-//! Both networks use it: hosts among each other with link keys, clients and guests with reply keys.
-//! A three-way handshake (HMAC-SHA256) proves to each end that the other holds their key and makes a
-//! fresh key per direction; from then on every frame is sealed under its number with AES-256-GCM, so
-//! that nothing can be altered, replayed, reordered or brought over from another connection. GCM's
-//! tag is the MAC that the protocol asks for; that it also encrypts comes with the fastest way to
-//! compute it, and nothing rests on it. A channel that fails stays failed: close the connection.
+//! Hosts use it with link keys; clients and guests use it with reply keys. A three-way handshake
+//! (HMAC-SHA256) proves that both ends hold the key, and derives a fresh key per direction. Each
+//! frame is then sealed under its number with AES-256-GCM. It cannot be altered, replayed,
+//! reordered or copied from another connection.
+//!
+//! The GCM tag is the MAC that the protocol requires. Encryption is a side effect of the fastest
+//! way to compute it, and nothing depends on it. A failure is permanent: close the connection.
 //!
 //! ```text
 //! dialer   -> acceptor  magic, who dials, whom it means, 16 random bytes
@@ -25,7 +27,7 @@ pub const NONCE_BYTES: usize = 16;
 const HELLO_BYTES: usize = MAGIC.len() + 2 * PARTY_BYTES + NONCE_BYTES;
 const ANSWER_BYTES: usize = NONCE_BYTES + MAC_BYTES;
 
-/// Who can stand at an end of a channel.
+/// The identity of one end of a channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Party {
     /// A host agent, on the trusted network.
@@ -34,7 +36,7 @@ pub enum Party {
     Guest(ServerId),
     /// A client.
     Client(ClientId),
-    /// Whoever asks for status; can do nothing else.
+    /// An operator, who can only query status.
     Operator,
 }
 
@@ -69,20 +71,20 @@ pub enum ChannelError {
     /// The bytes are not of this protocol.
     #[error("not a DifATo peer")]
     NotOurs,
-    /// The other end is nobody that this end talks to, or means somebody else.
-    #[error("a party that is not known here")]
+    /// The handshake names an unknown sender or the wrong receiver.
+    #[error("the handshake names an unknown sender or the wrong receiver")]
     Unknown,
     /// A MAC does not verify: the ends hold different keys, or somebody altered the bytes.
     #[error("a MAC does not verify")]
     BadMac,
     /// A frame longer than the limit.
-    #[error("a frame over the length limit")]
+    #[error("a frame exceeds the length limit")]
     TooLong,
 }
 
 /// What a channel has received.
 pub enum Event<'a> {
-    /// The handshake is done; the other end is who it says.
+    /// The handshake is complete, and the other end is authenticated.
     Established(Party),
     /// A frame.
     Frame(&'a [u8]),
@@ -178,7 +180,7 @@ impl Channel {
         self.peer.filter(|_| self.is_open())
     }
 
-    /// Takes received bytes. They wait, at most a frame and a read of them, for [`Self::next`].
+    /// Buffers received bytes for [`Self::next`]. The buffer holds at most one frame plus one read.
     pub fn receive(&mut self, bytes: &[u8]) {
         if matches!(self.state, State::Failed(_)) {
             return; // Nobody will ever take them.
@@ -187,8 +189,8 @@ impl Channel {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// What the received bytes say next; `None` when more bytes are needed. `keys` finds the key
-    /// for a party that dials; the handshake's answers are appended to `out`.
+    /// Returns the next event, or `None` if more bytes are needed. `keys` finds the key of a
+    /// dialing party. Handshake responses are appended to `out`.
     pub fn next(
         &mut self,
         keys: &dyn Fn(Party) -> Option<MacKey>,

@@ -1,8 +1,10 @@
-//! Which checkpoint is stable (section 6): the one thing of the protocol that hosts count.
+//! Counts checkpoint claims and returns the stable checkpoint (section 6). Hosts do not count the
+//! protocol's votes, only these claims.
 //!
-//! Replicas claim checkpoints in their ACCEPTs. `f + 1` equal claims make one stable: one of the
-//! claimants is correct, so the snapshot of that digest exists and holds what the records before
-//! the cut say. Hosts may then forget those records, and whoever needs them starts from the snapshot.
+//! Replicas claim checkpoints in their ACCEPTs. `f + 1` equal claims make a checkpoint stable. At
+//! least one claimant is correct, so a snapshot with that digest exists and reflects the records
+//! before the cut. Hosts may then discard those records. A guest that needs them starts from the
+//! snapshot.
 
 use std::collections::VecDeque;
 
@@ -11,21 +13,21 @@ use crate::ids::ServerId;
 use crate::limits::CLAIMS_HELD;
 use crate::record::{Checkpoint, Stamp};
 
-/// Claims that are not stable yet, and the last checkpoint that is.
+/// The pending claims and the last stable checkpoint.
 pub struct Claims {
     needed: usize,
     stable: Option<Checkpoint>,
     /// Per writer, its newest claims, oldest first.
     held: Vec<VecDeque<Checkpoint>>,
-    /// Per writer, the [height](Checkpoint::height) of its last claim. Claims only rise: one that does
-    /// not says nothing. So whoever counts them by height, from wherever in the streams, finds all
-    /// claims of one checkpoint together, however many others a writer makes. No height is past what
-    /// its writer has seen, so one that was broken into is soon heard again.
+    /// Per writer, the [height](Checkpoint::height) of its last claim. A claim that is not higher
+    /// is ignored. So counting by height, from any starting point, finds all claims of one
+    /// checkpoint together, however many others a writer makes. A height cannot exceed what its
+    /// writer has seen, so a once-compromised writer's claims soon count again.
     last: Vec<u64>,
 }
 
 impl Claims {
-    /// No claim was read, in a cluster of `n` servers; `stable` is the checkpoint to start from.
+    /// Starts counting for `n` servers from the checkpoint `stable`.
     pub fn new(n: usize, stable: Option<Checkpoint>) -> Claims {
         Claims { needed: n / 2 + 1, stable, held: vec![VecDeque::new(); n], last: vec![0; n] }
     }
@@ -41,7 +43,7 @@ impl Claims {
             return None;
         }
         self.last[stamp.writer.index()] = claim.height();
-        if !self.is_news(claim) {
+        if !self.is_newer(claim) {
             return None;
         }
         let held = &mut self.held[stamp.writer.index()];
@@ -57,11 +59,12 @@ impl Claims {
         self.stable()
     }
 
-    /// Counts the lowest of the claims that were `found`, one of a writer at most. A writer's newer
-    /// claims push out its older ones, so whoever counts many records at a time looks at each stream
-    /// until it finds a claim that [says something](Self::says_something), counts the lowest of all
-    /// streams, and looks on there. Returns whether that one is stable from now on; `None` if there
-    /// is no claim.
+    /// Counts the lowest claim in `found`, which holds at most one per writer. Returns whether it
+    /// became stable, or `None` if there is no claim.
+    ///
+    /// A writer's newer claims evict its older ones. To count many records, scan each stream up to
+    /// its next [valid claim](Self::says_something), call this, and continue in the stream whose
+    /// claim was taken.
     pub fn count_lowest(&mut self, found: &mut [Option<(Stamp, Checkpoint)>]) -> Option<bool> {
         let claims = found.iter_mut().filter(|found| found.is_some());
         let lowest = claims.min_by_key(|found| found.as_ref().map(|(_, claim)| claim.height()));
@@ -69,22 +72,21 @@ impl Claims {
         Some(self.count(&stamp, &claim).is_some())
     }
 
-    /// Whether a claim speaks of what its own record has seen, and of more than its writer's last.
+    /// Whether a claim covers only what its record has seen, and is higher than its writer's last.
     pub fn says_something(&self, stamp: &Stamp, claim: &Checkpoint) -> bool {
         let seen = claim.cut.iter().zip(&stamp.seen).all(|(cut, seen)| cut <= seen);
         let rises = claim.height() > self.last[stamp.writer.index()];
         (seen || broken(Canary::S6Seen)) && rises
     }
 
-    /// Takes a checkpoint for stable that somebody who never lies has found to be, if it lies after
-    /// the one that is. Returns whether it does.
+    /// Adopts a stable checkpoint from a trusted source, if it is newer. Returns whether it was.
     pub fn adopt(&mut self, checkpoint: &Checkpoint) -> bool {
-        if !self.is_news(checkpoint) {
+        if !self.is_newer(checkpoint) {
             return false;
         }
         self.stable = Some(checkpoint.clone());
         let mut held = std::mem::take(&mut self.held);
-        held.iter_mut().for_each(|held| held.retain(|claim| self.is_news(claim)));
+        held.iter_mut().for_each(|held| held.retain(|claim| self.is_newer(claim)));
         self.held = held;
         true
     }
@@ -95,7 +97,7 @@ impl Claims {
     }
 
     /// Whether a claim's cut lies after the stable one.
-    fn is_news(&self, claim: &Checkpoint) -> bool {
+    fn is_newer(&self, claim: &Checkpoint) -> bool {
         match &self.stable {
             None => true,
             Some(stable) => {

@@ -1,14 +1,14 @@
-//! What every process of a cluster must be told: `cluster.toml`, its own key file, and where in the
-//! cluster's folder things lie.
+//! Reads and validates a cluster's folder: `cluster.toml`, the key files and `retired.toml`.
+//! Returns typed settings or a [`ConfigError`]. [`Paths`] names the files:
 //!
 //! ```text
 //! DIR/cluster.toml            the same for everyone, no secrets
-//! DIR/keys/host-0.key ...     link keys and order keys of a host, clients' public keys
+//! DIR/keys/host-0.key ...     link keys and request keys of a host, clients' public keys
 //! DIR/keys/guest-0.key ...    reply keys and forwarding keys of a guest, clients' public keys
-//! DIR/keys/client-0.key ...   order keys, reply keys and signing key of a client
+//! DIR/keys/client-0.key ...   request keys, reply keys and signing key of a client
 //! DIR/keys/operator.key       for `difato status`
 //! DIR/registers/0/read|write  the two register files of server 0
-//! DIR/registers/0/fresh       says that there were none yet
+//! DIR/registers/0/fresh       marks a server that has never started
 //! DIR/retired.toml            servers that are gone for good, if there are any
 //! DIR/snapshots/0/            the snapshots of guest 0
 //! DIR/run/bell-0              its doorbell socket
@@ -34,12 +34,12 @@ use crate::limits::{MAX_CLIENTS, MAX_PAYLOAD_BYTES, MAX_SERVERS, RegisterLimits}
 
 pub use text::decode;
 
-/// A client waits at most 16 times `resend_ms` before it sends an order again, and a server takes
-/// one that was not sent again for a minute for abandoned.
+/// A client waits at most 16 times `resend_ms` before it resends a request. A server treats a
+/// request as abandoned if it is not resent for a minute.
 const MAX_RESEND_MS: u64 = 3000;
-/// Longest of the other times.
+/// The upper bound of the other timeouts.
 const MAX_MS: u64 = 1_000_000_000;
-/// Largest `spin_us`: who looks for longer keeps a core for nothing.
+/// The largest `spin_us`. Polling for longer wastes a core.
 pub const MAX_SPIN_US: u64 = 10_000;
 
 /// What is wrong with the cluster's files: a sentence that says what, where, and what to do.
@@ -60,7 +60,7 @@ pub struct Cluster {
     pub clients: u32,
     /// Which application the guests run: `log` or `echo-sized`.
     pub application: String,
-    /// What clients put on their orders.
+    /// How clients authenticate their requests.
     #[serde(default, deserialize_with = "any_case")]
     pub client_auth: ClientAuth,
     /// Time-outs.
@@ -74,12 +74,12 @@ pub struct Cluster {
     pub servers: Vec<ServerAddresses>,
 }
 
-/// One of a few words, in upper or lower case.
+/// Parses an enumerated value, ignoring case.
 fn any_case<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<T, D::Error> {
     T::deserialize(String::deserialize(from)?.to_ascii_lowercase().into_deserializer())
 }
 
-/// What clients put on their orders (section 7).
+/// How clients authenticate their requests (section 7).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ClientAuth {
@@ -94,18 +94,18 @@ pub enum ClientAuth {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Timing {
-    /// `T_resend`: a client sends an order to all servers when it is unanswered for so long.
+    /// `T_resend`: a client sends a request to all servers when it is unanswered for this long.
     pub resend_ms: u64,
-    /// `T_change`: a replica suspects a sequencer that leaves an order undelivered for so long.
+    /// `T_change`: a replica suspects a sequencer that leaves a request undelivered for this long.
     pub change_ms: u64,
     /// `T_change` doubles per term up to this.
     pub change_cap_ms: u64,
-    /// A sequencer whose host's link is broken for so long is suspected.
+    /// A sequencer whose host's link is broken for this long is suspected.
     pub host_down_ms: u64,
-    /// Hosts exchange their stream lengths so often.
+    /// The interval at which hosts exchange their stream lengths.
     pub exchange_ms: u64,
-    /// For how many microseconds host agents and guests look for work before they sleep: waking
-    /// one up costs more than that where there is a core for each.
+    /// How long host agents and guests poll for work before they sleep, in microseconds. If each
+    /// has its own core, polling is cheaper than waking up.
     pub spin_us: u64,
 }
 
@@ -126,7 +126,7 @@ impl Default for Timing {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Limits {
-    /// Largest payload of one order.
+    /// Largest payload of one request.
     pub max_payload_bytes: usize,
     /// Ring of each server in a read file: a power of two. It holds the records since the last
     /// stable checkpoint and, as long as there is room, those before.
@@ -139,21 +139,21 @@ pub struct Limits {
     pub retain_messages: usize,
     /// How many bytes of payload it keeps for them.
     pub retain_bytes: usize,
-    /// What a host's records outlive before others see them (R6).
+    /// Which failures an answered request survives (R6, R9).
     #[serde(deserialize_with = "any_case")]
     pub durability: Durability,
-    /// How many orders a second a guest takes of one client; 0 is no limit.
+    /// Requests per second that a guest accepts from one client; 0 means no limit.
     pub client_rate: u64,
 }
 
-/// What a host's records outlive before others see them (R6).
+/// Which failures an answered request survives (R6, R9).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Durability {
-    /// Its process. When the machine goes down, all other hosts are asked.
+    /// Records survive a process crash. After a machine failure, the host recovers from all others.
     #[default]
     Process,
-    /// Its machine: they are synced first.
+    /// Records survive a machine failure: they are synced before the client gets a reply.
     Disk,
 }
 
@@ -172,7 +172,7 @@ impl Default for Limits {
     }
 }
 
-/// `[[server]]` of `cluster.toml`. What is given by name there is a stand-in here, see [`names`].
+/// `[[server]]` of `cluster.toml`. A host name is held as a placeholder address; see [`names`].
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ServerAddresses {
@@ -200,7 +200,7 @@ pub struct PeerKey {
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HostKeys {
-    /// Order keys, by client.
+    /// Request keys, by client.
     pub orders: Vec<Secret>,
     /// Public keys, by client.
     #[serde(default)]
@@ -209,7 +209,7 @@ pub struct HostKeys {
     pub links: Vec<PeerKey>,
 }
 
-/// A guest's key file. No order key is in it.
+/// A guest's key file. No request key is in it.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GuestKeys {
@@ -218,9 +218,9 @@ pub struct GuestKeys {
     /// Public keys, by client.
     #[serde(default)]
     pub publics: Vec<PublicKey>,
-    /// For the operator's questions.
+    /// The key for the operator's queries.
     pub operator: Secret,
-    /// For forwarding orders to the other guests.
+    /// For forwarding requests to the other guests.
     pub forwards: Vec<PeerKey>,
 }
 
@@ -228,9 +228,9 @@ pub struct GuestKeys {
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClientKeys {
-    /// What it signs with: an Ed25519 seed.
+    /// The signing key: an Ed25519 seed.
     pub signing: Secret,
-    /// Order keys, by server.
+    /// Request keys, by server.
     pub orders: Vec<Secret>,
     /// Reply keys, by server.
     pub replies: Vec<Secret>,
@@ -272,7 +272,7 @@ impl Cluster {
             let in_use = fs::read_dir(paths.dir()).is_ok_and(|mut files| files.next().is_some());
             let help = match error.kind() {
                 ErrorKind::NotFound if in_use => {
-                    "; put back a copy: all servers and clients have the same"
+                    "; put back a copy from any server or client of this cluster"
                 }
                 ErrorKind::NotFound => "; make a cluster with `difato cluster init`",
                 _ => "",
@@ -280,13 +280,13 @@ impl Cluster {
             ConfigError(format!("cannot read {}: {error}{help}", path.display()))
         })?;
         let cluster = Cluster::parse(&text)
-            .map_err(|why| ConfigError(format!("{}: {why}; mend it there", path.display())))?;
+            .map_err(|why| ConfigError(format!("{}: {why}; correct the file", path.display())))?;
         Ok(cluster)
     }
 
     /// Reads and checks the text of a `cluster.toml`.
     pub fn parse(text: &str) -> Result<Cluster, String> {
-        let mut cluster: Cluster = toml::from_str(text).map_err(|error| name_key(text, &error))?;
+        let mut cluster: Cluster = toml::from_str(text).map_err(|error| describe(text, &error))?;
         cluster.servers.sort_by_key(|server| server.id);
         cluster.check()?;
         Ok(cluster)
@@ -309,21 +309,21 @@ impl Cluster {
         if let Some((name, value, least, most)) =
             bounds.into_iter().find(|(_, value, least, most)| !(least..=most).contains(&value))
         {
-            return Err(format!("{name} = {value} is not from {least} to {most}"));
+            return Err(format!("{name} = {value} is outside the range {least} to {most}"));
         }
         let ids = self.servers.iter().map(|server| server.id);
         if !ids.clone().eq(0..self.n() as u16) {
             let (f, n, ids) = (self.f, self.n(), Vec::from_iter(ids));
             return Err(format!(
-                "f = {f} needs {n} [[server]] tables with id = 0 to {}, and there are {ids:?}",
+                "f = {f} needs {n} [[server]] tables with id = 0 to {}, but the ids are {ids:?}",
                 n - 1
             ));
         }
         if t.change_ms < 4 * t.exchange_ms {
             let (change, exchange) = (t.change_ms, t.exchange_ms);
             return Err(format!(
-                "change_ms = {change} is less than four times exchange_ms = {exchange}: hosts that \
-                 are well would look silent"
+                "change_ms = {change} is less than four times exchange_ms = {exchange}, so healthy \
+                 hosts would appear silent"
             ));
         }
         self.geometry(ServerId(0)).check()
@@ -372,8 +372,8 @@ impl Cluster {
     }
 }
 
-/// What is wrong with the text, in a sentence that names the line and its key.
-fn name_key(text: &str, error: &toml::de::Error) -> String {
+/// Describes a parse error with its line number and key.
+fn describe(text: &str, error: &toml::de::Error) -> String {
     let what = error.message();
     let Some(before) = error.span().and_then(|span| text.get(..span.start)) else {
         return what.to_owned();
@@ -403,7 +403,7 @@ pub struct Retired {
 pub struct RetiredServer {
     /// Which server.
     pub id: u16,
-    /// Its incarnations below this are over. Odd: no host ever is the incarnation of this number.
+    /// Incarnations below this number are obsolete. It is odd, so no host ever has it.
     pub below: u32,
 }
 
@@ -415,10 +415,10 @@ impl Retired {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
             text => text.map_err(|error| error.to_string()),
         };
-        let parse = |text: String| toml::from_str(&text).map_err(|error| name_key(&text, &error));
+        let parse = |text: String| toml::from_str(&text).map_err(|error| describe(&text, &error));
         let check = |list: Retired| match list.retired.iter().all(|one| is_retired(one.below)) {
             true => Ok(list),
-            false => Err("a `below` in it is even".to_owned()),
+            false => Err("every value of `below` must be odd".to_owned()),
         };
         text.and_then(parse).and_then(check).map_err(|why| {
             let at = path.display();
@@ -427,7 +427,7 @@ impl Retired {
     }
 }
 
-/// Where things lie in a cluster's folder.
+/// The paths in a cluster's folder.
 #[derive(Clone, Debug)]
 pub struct Paths(PathBuf);
 
@@ -482,8 +482,8 @@ impl Paths {
         self.registers(id).join("read")
     }
 
-    /// What says that a server has not had register files yet (R6): without it, and without them,
-    /// they were lost.
+    /// The marker of a server that never had register files (R6). If the marker and the files are
+    /// both missing, the files were lost.
     pub fn fresh(&self, id: ServerId) -> PathBuf {
         self.registers(id).join("fresh")
     }
@@ -498,7 +498,7 @@ impl Paths {
         self.registers(id).join("write")
     }
 
-    /// The folder where a guest keeps its snapshots: in its own memory, if it is a virtual machine.
+    /// The folder in which a guest process keeps its snapshots.
     pub fn snapshots(&self, id: ServerId) -> PathBuf {
         self.0.join("snapshots").join(id.to_string())
     }
@@ -536,13 +536,13 @@ pub fn load_keys<K: DeserializeOwned>(path: &Path) -> Result<K, ConfigError> {
     })
 }
 
-/// Reads the text of a key file. What it says of a wrong one quotes nothing of it.
+/// Parses a key file. An error never quotes a key.
 pub fn parse_keys<K: DeserializeOwned>(text: &str) -> Result<K, String> {
     // A parse error would quote the line, and the line holds a key.
     toml::from_str(text).map_err(|error: toml::de::Error| hide_keys(error.message()))
 }
 
-/// The message without its long words: what it quotes of a damaged file may be a key.
+/// Removes long words from a message, because they may be keys from a damaged file.
 fn hide_keys(message: &str) -> String {
     let words = message.split_inclusive(|c: char| !c.is_ascii_alphanumeric());
     words.map(|word| if word.len() > 15 { "..." } else { word }).collect()

@@ -1,8 +1,8 @@
-//! Fixed little-endian reading and writing of bytes: the few lines that register records need
-//! instead of a serialisation library in the trusted base.
+//! Converts between bytes and fixed-width little-endian numbers. Records use this to keep a
+//! serialisation library out of their path in the trusted base.
 
-/// Why bytes were not what they should be. Deliberately without detail: the sender is hostile or
-/// broken, and a counter is all that it gets.
+/// The bytes could not be decoded. There is deliberately no detail: the sender is hostile or
+/// broken, and the failure is only counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed bytes")]
 pub struct Malformed;

@@ -1,7 +1,8 @@
-//! Digests, MACs, signatures and the sealing of frames (section 3): BLAKE3 for digests, HMAC-SHA256
-//! for MACs, Ed25519 for signatures, AES-256-GCM for frames between two ends. Keys never print
-//! themselves and are wiped when dropped (but for frame keys, which are worth no more than their
-//! connection), and MACs are compared in constant time.
+//! Computes and verifies digests (BLAKE3), MACs (HMAC-SHA256) and sealed frames (AES-256-GCM), and
+//! verifies signatures (Ed25519), from keys and bytes (section 3).
+//!
+//! Secret keys cannot be printed and are wiped when dropped. Frame keys are not wiped, because they
+//! are useless once their connection ends. MACs are compared in constant time.
 
 use std::fmt;
 
@@ -53,8 +54,8 @@ impl fmt::Display for Digest {
 #[derive(Clone, Copy)]
 pub struct Mac(pub [u8; MAC_BYTES]);
 
-/// The name of a cluster: 32 random bytes that every MAC and the chain start from, so that nothing
-/// of one cluster means anything in another.
+/// A cluster's id: 32 random bytes. Every MAC and the chain include it, so that data from one
+/// cluster is invalid in another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterId(pub [u8; 32]);
 
@@ -68,7 +69,7 @@ impl Secret {
         Secret(bytes)
     }
 
-    /// The bytes, for what is made of them elsewhere.
+    /// The raw bytes, to derive other keys from.
     pub fn bytes(&self) -> &[u8; 32] {
         &self.0
     }
@@ -111,7 +112,7 @@ impl MacKey {
         MacKey(Hmac::new_from_slice(key).expect("HMAC takes keys of any length"))
     }
 
-    /// The MAC over the parts, one after the other. The caller makes the parting unambiguous.
+    /// The MAC over the concatenated parts. The caller must make their boundaries unambiguous.
     pub fn mac(&self, parts: &[&[u8]]) -> Mac {
         let mut state = self.0.clone();
         for part in parts {
@@ -135,8 +136,8 @@ impl MacKey {
     }
 }
 
-/// An AES-256-GCM key for the frames of one connection and direction. A frame's number is its
-/// nonce: whoever holds the key must never seal two frames of one number.
+/// An AES-256-GCM key for one direction of one connection. A frame's number is its nonce, so never
+/// seal two frames with the same number.
 pub struct FrameKey(LessSafeKey);
 
 impl FrameKey {
@@ -148,8 +149,8 @@ impl FrameKey {
         tag.as_ref().try_into().expect("GCM's tag has 16 bytes")
     }
 
-    /// Opens in place what was sealed as frame `number`, its tag behind it. Returns whether it is
-    /// what was sealed; if not, `sealed` holds nothing of use any more.
+    /// Decrypts frame `number` in place; its tag is at the end. Returns whether it is authentic. If
+    /// not, the contents of `sealed` are unusable.
     #[must_use]
     pub fn open(&self, number: u64, sealed: &mut [u8]) -> bool {
         self.0.open_in_place(nonce(number), Aad::empty(), sealed).is_ok()
@@ -161,8 +162,8 @@ impl FrameKey {
 pub struct PublicKey(#[serde(serialize_with = "hex::serde::serialize")] [u8; 32]);
 
 impl PublicKey {
-    /// The key of this encoding. `None` for one of a point of small order, under which anybody could
-    /// sign anything, and for one whose coordinate `y` is not below the field's prime.
+    /// The key of this encoding. `None` for one of a point of small order, under which anybody
+    /// could sign anything, and for one whose coordinate `y` is not below the field's prime.
     pub fn new(encoded: [u8; 32]) -> Option<PublicKey> {
         let y = u128::from_le_bytes;
         let (halves, _) = encoded.as_chunks();
@@ -174,8 +175,8 @@ impl PublicKey {
         (!small).then_some(PublicKey(encoded))
     }
 
-    /// Whether this key signed the message, strictly: of a right signature no other can be made, and
-    /// all who ask are told the same.
+    /// Whether this key signed the message. Verification is strict: signatures are not malleable,
+    /// and all verifiers get the same result.
     pub fn verify(&self, message: &[u8], signature: &[u8; SIGNATURE_BYTES]) -> bool {
         UnparsedPublicKey::new(&ED25519, &self.0).verify(message, signature).is_ok()
     }

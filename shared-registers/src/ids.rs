@@ -1,5 +1,5 @@
-//! The names of things. Every identifier is a type of its own, so that a term cannot be passed
-//! where a batch number is meant.
+//! Identifiers and counters. Each wraps a number in its own type, so that a term cannot be passed
+//! as a batch number.
 
 use std::fmt;
 
@@ -35,7 +35,7 @@ number!(
     Term(u64)
 );
 number!(
-    /// A batch of orders: 1, 2, 3, ...; 0 is "before the first batch".
+    /// A batch of requests: 1, 2, 3, ...; 0 is "before the first batch".
     Batch(u64)
 );
 number!(
@@ -47,7 +47,8 @@ number!(
     Seq(u64)
 );
 number!(
-    /// Microseconds. As a stamp of a host, since 1970; as the `now` of a core, since any fixed start.
+    /// Microseconds. As a stamp of a host, since 1970; as the `now` of a core, since any fixed
+    /// start.
     Micros(u64)
 );
 
@@ -104,12 +105,12 @@ impl Seq {
 }
 
 impl Micros {
-    /// So many milliseconds.
+    /// Converts milliseconds.
     pub const fn from_ms(ms: u64) -> Micros {
         Micros(ms * 1000)
     }
 
-    /// This moment, and so much later.
+    /// Adds a duration, saturating.
     pub fn plus(self, other: Micros) -> Micros {
         Micros(self.0.saturating_add(other.0))
     }
@@ -129,7 +130,7 @@ pub struct Position {
     pub seq: Seq,
 }
 
-/// An order's identity: `(session, count)` is the paper's timestamp of a client's message.
+/// A request's identity: `(session, count)` is the paper's timestamp of a client's message.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Default,
 )]

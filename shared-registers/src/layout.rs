@@ -1,10 +1,12 @@
-//! Which word of which file means what.
+//! The layout of the two register files. A [`Geometry`] takes the cluster's size and limits, and
+//! gives file sizes, word offsets and header checks.
 //!
-//! **Read file** (the host writes, the guest reads): one header page, one ring per server, and a page
-//! that says what is synced.
-//! **Write file** (the guest writes, the host reads): one header page, then one ring of frames. In
-//! a virtual machine both are devices whose size is a power of two, so both files are padded to one.
-//! The bells' words stand with whoever stores them.
+//! * **Read file** (the host writes, the guest reads): a header page, one ring per server, and a
+//!   page with the synced record counts.
+//! * **Write file** (the guest writes, the host reads): a header page and one ring of frames.
+//!
+//! Both files are padded to a power of two, because a virtual machine sees them as devices. Each
+//! side's doorbell word is in the file that it writes.
 
 use std::sync::atomic::Ordering;
 
@@ -22,8 +24,8 @@ pub const WRITE_MAGIC: u64 = u64::from_le_bytes(*b"DifATo_W");
 /// Version of both layouts and of the record format.
 pub const VERSION: u64 = 9;
 
-/// What [`read::RECOVERING`] is once a sync has failed: memory and disk may differ, and no later sync
-/// would say so.
+/// The value of [`read::RECOVERING`] after a failed sync. Memory and disk may differ, and later
+/// syncs would not report it.
 pub const SYNC_FAILED: u64 = u64::from_le_bytes(*b"syncfail");
 
 /// Words of the read file's header.
@@ -40,23 +42,22 @@ pub mod read {
     pub const CLUSTER: usize = 4;
     /// First eight bytes of the digest of the machine's boot id under which the file was written.
     pub const BOOT: usize = 8;
-    /// Which incarnation of the host writes (R6). For the guest: what it read under another one it
-    /// reads again.
+    /// The host's incarnation (R6). When it changes, the guest rereads the streams.
     pub const INCARNATION: usize = 9;
     /// [`super::SET`] after a clean shutdown.
     pub const CLEAN: usize = 10;
-    /// Not 0 while the host recovers its stream (R6): it takes no frame, and streams may grow shorter.
+    /// Nonzero during recovery (R6). The host then admits no frames, and streams may shrink.
     pub const RECOVERING: usize = 11;
-    /// One bit per host that it waits for then.
+    /// One bit per host that the recovery waits for.
     pub const WAITS: usize = 12;
     /// [`super::SET`] if records count only once they are synced (R6, durability `disk`).
     pub const DURABLE: usize = 13;
-    /// Not 0 if the host says [what is synced](super::Geometry::synced_word) (R9): another number for
-    /// each guest that comes; odd with durability `disk`. Then whoever writes it
-    /// [back](super::write::HEEDS) answers for no more than that.
+    /// Nonzero if the host publishes [synced counts](super::Geometry::synced_word) (R9). The value
+    /// changes with each guest connection, and is odd with durability `disk`. A guest that
+    /// [echoes](super::write::HEEDS) an odd value promises to reply only for synced records.
     pub const SAYS_SYNCED: usize = 14;
-    /// When the host had last recovered together with so many others that records may be gone which
-    /// nobody had on disk (R6, durability `process`): microseconds since 1970. 0 if it never did.
+    /// The time of the last recovery that involved enough hosts for unsynced records to be lost
+    /// (R6, durability `process`). Microseconds since 1970, or 0 for never.
     pub const LOST_AT: usize = 15;
     /// The host's bell word.
     pub const HOST_NAP: usize = 16;
@@ -64,20 +65,20 @@ pub mod read {
     pub const CONSUMED: usize = 17;
     /// 1 while the guest's own stream's ring is full (R7): no frame is taken.
     pub const STREAM_FULL: usize = 18;
-    /// Drops that want acknowledging, so far; each has overwritten the notice before.
+    /// The number of drops so far that the guest must acknowledge. Each overwrites the last notice.
     pub const DROPS: usize = 24;
     /// The notice: which frame (the stream position that it would have had).
     pub const DROP_SEQ: usize = 25;
     /// The notice: a [`super::DropReason`].
     pub const DROP_REASON: usize = 26;
-    /// The notice: one bit per order of the frame that failed; 16 words.
+    /// The notice: one bit per request of the frame that failed; 16 words.
     pub const DROP_ORDERS: usize = 28;
     /// The host's counters: see [`crate::host_side::Counter`].
     pub const COUNTERS: usize = 64;
-    /// Room for so many counters.
+    /// Room for this many counters.
     pub const COUNTERS_LEN: usize = 32;
-    /// Per server: the least incarnation that is listened to (R6), and its complement above it, so
-    /// that a damaged word is known for one.
+    /// Per server: the lowest accepted incarnation (R6). The upper half holds its complement, to
+    /// detect damage.
     pub const FLOORS: usize = 96;
     /// Per server: R8's link state and silence, which are hints for its guest, and how far
     /// its stream may be reclaimed.
@@ -90,7 +91,7 @@ pub mod read {
     pub const SILENCE: usize = 1;
     /// Hint: how many records of its stream the last stable checkpoint covers (section 6).
     pub const STABLE_SEQ: usize = 2;
-    /// Hint: the place behind them. What lies behind that fills the window (R7).
+    /// Hint: the offset after those records. Later records count against the window (R7).
     pub const STABLE_AT: usize = 3;
     /// Per stream: its state.
     pub const STREAMS: usize = 256;
@@ -98,20 +99,20 @@ pub mod read {
     pub const STREAM_WORDS: usize = 8;
     /// Stream state: records reclaimed.
     pub const FIRST_SEQ: usize = 0;
-    /// Stream state: place of the first record that is still there. After a kill it may be one
-    /// that is reclaimed; the record there says which it is.
+    /// Stream state: the offset of the first retained record. After a kill it may point to a
+    /// reclaimed record; that record's own number shows this.
     pub const FIRST_AT: usize = 1;
     /// Stream state: records that the host has.
     pub const COPIED_SEQ: usize = 2;
-    /// Stream state: place behind them.
+    /// Stream state: the offset after the records that the host has.
     pub const COPIED_AT: usize = 3;
     /// Stream state: records exposed to the guest (R4).
     pub const EXPOSED_SEQ: usize = 4;
-    /// Stream state: place behind them.
+    /// Stream state: the offset after the exposed records.
     pub const EXPOSED_AT: usize = 5;
     /// Stream state: the last CHANGE among the records reclaimed: its term + 1, or 0 for none (R1).
     pub const CHANGED: usize = 6;
-    /// Stream state: 0, or that word and 1 more of a jump that is under way (section 6).
+    /// Stream state: during a jump, the new [`CHANGED`] plus 1; otherwise 0 (section 6).
     pub const ARRIVING: usize = 7;
 }
 
@@ -123,12 +124,12 @@ pub mod write {
     pub const VERSION: usize = 1;
     /// The guest's bell word.
     pub const GUEST_NAP: usize = 16;
-    /// Place behind the last whole frame.
+    /// The offset after the last complete frame.
     pub const HEAD: usize = 17;
-    /// R9: the guest wants a sync once its own stream has so many records. Below that number, 16 bits
-    /// count how often it has asked.
+    /// R9: the guest wants a sync once its own stream has this many records. The low 16 bits, below
+    /// that number, count how often it has asked.
     pub const WANTS_SYNC: usize = 18;
-    /// R9: [`super::read::SAYS_SYNCED`], if the guest heeds what is synced.
+    /// R9: a copy of [`super::read::SAYS_SYNCED`], if the guest replies only for synced records.
     pub const HEEDS: usize = 19;
 }
 
@@ -137,7 +138,7 @@ pub const FRAME_MAGIC: u64 = 0x4472_4146 << 32;
 /// Bytes of a frame before its body: its first word, `seq`, `drops`.
 pub const FRAME_HEADER_BYTES: usize = 24;
 
-/// Why a host dropped a frame. The numbers stand in the read file.
+/// Why a host dropped a frame. The numbers are stored in the read file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u64)]
 pub enum DropReason {
@@ -147,11 +148,11 @@ pub enum DropReason {
     Malformed = 2,
     /// Not the next number of the stream.
     Number = 3,
-    /// An order larger than the limit.
+    /// A request larger than the limit.
     TooLarge = 4,
-    /// An order of a client that does not exist.
+    /// A request of a client that does not exist.
     UnknownClient = 5,
-    /// An order whose MAC does not verify, or whose digest is not its own.
+    /// A request whose MAC does not verify, or whose digest is not its own.
     OrderMac = 6,
     /// A CHANGE that R1 does not allow.
     Change = 7,
@@ -187,7 +188,7 @@ pub enum LinkState {
 pub struct Geometry {
     /// Servers of the cluster.
     pub n: usize,
-    /// Whose files.
+    /// The server that owns the files.
     pub server: ServerId,
     /// The cluster.
     pub cluster: ClusterId,
@@ -201,16 +202,16 @@ pub enum LayoutError {
     /// The file's size does not fit the configured rings.
     #[error("is {actual} bytes long where the configuration needs {expected}")]
     Size {
-        /// What it is.
+        /// The actual size in bytes.
         actual: u64,
-        /// What it should be.
+        /// The expected size in bytes.
         expected: u64,
     },
-    /// The first words are not those of such a file.
-    #[error("does not begin as a register file does")]
+    /// The magic number is wrong.
+    #[error("has no valid register file header")]
     Magic,
     /// It was written by another version of this program.
-    #[error("has layout version {0} where this program knows {VERSION}")]
+    #[error("has layout version {0}, but this program needs version {VERSION}")]
     Version(u64),
     /// It belongs to another server or cluster, or has other ring sizes.
     #[error("belongs to another server, cluster or configuration")]
@@ -223,7 +224,7 @@ impl Geometry {
         self.kept_bytes() + HEADER_BYTES
     }
 
-    /// Bytes that have to outlive the machine's memory: all but the last page that is used.
+    /// Bytes of the read file that must be synced: all used pages except the last.
     pub fn kept_bytes(&self) -> u64 {
         HEADER_BYTES + self.n as u64 * self.limits.ring_bytes
     }
@@ -239,7 +240,7 @@ impl Geometry {
         HEADER_BYTES + self.limits.write_ring_bytes
     }
 
-    /// Bytes of the read file: a device of shared memory has a power of two.
+    /// The size of the read file. A shared memory device needs a power of two.
     pub fn read_file_bytes(&self) -> u64 {
         self.read_bytes().next_power_of_two()
     }
@@ -271,7 +272,7 @@ impl Geometry {
         crate::record::HEADER_BYTES + 8 * self.n + self.limits.max_body_bytes()
     }
 
-    /// Whether the limits are ones that the formats can hold; else a sentence that says why not.
+    /// Checks that the formats support the limits. The error is a message for the operator.
     pub fn check(&self) -> Result<(), String> {
         let ring = |name: &str, bytes: u64, records: u64| {
             let room = self.max_record_bytes() as u64 * records;
@@ -288,7 +289,7 @@ impl Geometry {
             }
         };
         if self.n > MAX_SERVERS || self.n.is_multiple_of(2) {
-            return Err(format!("{} servers are not 2f+1 of at most {MAX_SERVERS}", self.n));
+            return Err(format!("n = {} must be odd and at most {MAX_SERVERS}", self.n));
         }
         // All batches since the last stable checkpoint have to fit, and what is in flight besides.
         ring("ring_bytes", self.limits.ring_bytes, 8)?;
@@ -317,7 +318,7 @@ impl Geometry {
 
     /// Whether `words` is this server's read file.
     pub fn check_read<W: Words>(&self, words: &W) -> Result<(), LayoutError> {
-        size(words, self.read_file_bytes())?;
+        check_size(words, self.read_file_bytes())?;
         self.check_header(words)
     }
 
@@ -341,7 +342,7 @@ impl Geometry {
 
     /// Whether `words` has the size of this server's write file. Its contents may be anything.
     pub fn check_write<W: Words>(&self, words: &W) -> Result<(), LayoutError> {
-        size(words, self.write_file_bytes())
+        check_size(words, self.write_file_bytes())
     }
 
     fn server_word(&self) -> u64 {
@@ -354,12 +355,12 @@ impl Geometry {
     }
 }
 
-fn size<W: Words>(words: &W, expected: u64) -> Result<(), LayoutError> {
+fn check_size<W: Words>(words: &W, expected: u64) -> Result<(), LayoutError> {
     let actual = words.len() as u64 * 8;
     if actual == expected { Ok(()) } else { Err(LayoutError::Size { actual, expected }) }
 }
 
-/// A flag of the header that is set. No flipped bit sets one (R6).
+/// The value of a set header flag. A single flipped bit cannot produce it (R6).
 pub const SET: u64 = u64::MAX;
 
 /// The word of a stream's state.
@@ -377,7 +378,7 @@ pub fn floor_to_word(floor: u32) -> u64 {
     u64::from(!floor) << 32 | u64::from(floor)
 }
 
-/// The floor in a word, if it is whole.
+/// Decodes a floor, or returns `None` if the word is damaged.
 pub fn floor_from_word(word: u64) -> Option<u32> {
     Some(word as u32).filter(|floor| floor_to_word(*floor) == word)
 }
@@ -387,12 +388,12 @@ pub fn is_retired(floor: u32) -> bool {
     floor % 2 == 1
 }
 
-/// What [`read::WAITS`] says, for people: whom or what a host that recovers waits for.
+/// Describes [`read::WAITS`] in words: the hosts or records that a recovery waits for.
 pub fn waits_in_words(hosts: u64) -> String {
     let named = (0..u64::BITS).filter(|host| hosts >> host & 1 == 1);
     let named: Vec<String> = named.map(|host| host.to_string()).collect();
     match &named[..] {
-        [] => "records that its own stream has seen".to_owned(),
+        [] => "records that its own stream depends on".to_owned(),
         [one] => format!("host {one}"),
         _ => format!("hosts {}", named.join(", ")),
     }

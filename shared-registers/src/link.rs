@@ -1,6 +1,6 @@
-//! A channel over a non-blocking stream socket: what both a host agent's and a guest's event loop
-//! poll. It buffers at most [`LINK_SEND_BYTES`] and a frame; who sends more checks
-//! [`Link::has_room`] first.
+//! Runs a [`Channel`] over a non-blocking stream socket, for the event loops of host agents and
+//! guests. A [`Link`] takes frames to send and returns received events. Senders check
+//! [`Link::has_room`] first, so it buffers at most [`LINK_SEND_BYTES`] plus one frame.
 
 use std::io::{self, ErrorKind, Read, Write};
 
@@ -10,7 +10,7 @@ use crate::limits::{LINK_READ_BYTES, LINK_SEND_BYTES};
 
 pub use crate::channel::Party;
 
-/// Why a link is over.
+/// Why a link ended.
 #[derive(Debug, thiserror::Error)]
 pub enum LinkError {
     /// The other end closed it.
@@ -112,7 +112,7 @@ impl<S: Read + Write> Link<S> {
         if self.sent == self.out.len() {
             self.out.clear();
             self.sent = 0;
-            // One large frame must not hold its memory for the link's whole life.
+            // Release the memory that one large frame needed.
             self.out.shrink_to(LINK_SEND_BYTES);
         } else if self.sent > LINK_SEND_BYTES {
             self.out.drain(..std::mem::take(&mut self.sent));

@@ -1,11 +1,13 @@
-//! An order: one client's message, its digest, and what shows that it is its client's (section 3).
+//! A client's request, called `Order` in identifiers. This module encodes and decodes requests,
+//! computes their digests, and verifies their MACs or signatures (section 3).
 //!
-//! The digest names everything of the order, the cluster included; the MAC for server `i` is taken
-//! over the digest with the order key that the client shares with *host* `i`. A client thus hashes
-//! its payload once for all `n` MACs, and a guest never holds a key that could speak for a client.
-//! In the place of its MACs an order may carry one signature, which all hosts admit (section 7).
-//! The digest travels with the order: what clients and guests say of it is only said, until the
-//! proposer's host has recomputed it (R1); what stands in a stream is right, and no reader hashes.
+//! The digest covers the whole request and the cluster id. The MAC for server `i` covers the digest
+//! and uses the request key that the client shares with *host* `i`. So a client hashes its payload
+//! once for all `n` MACs, and no guest holds a key that could forge a request. Instead of MACs, a
+//! request may carry one signature, which all hosts admit (section 7).
+//!
+//! The digest travels with the request. It is untrusted until the proposer's host has recomputed it
+//! (R1). A digest in a stream is correct, so readers do not hash again.
 
 use crate::codec::{Malformed, Put, Reader};
 use crate::crypto::{
@@ -13,26 +15,26 @@ use crate::crypto::{
 };
 use crate::ids::{ClientId, OrderId};
 
-/// Bytes of an order in a PROPOSE besides its payload, at most.
+/// Bytes of a request in a PROPOSE besides its payload, at most.
 pub const ORDER_HEADER_BYTES: usize = 24 + DIGEST_BYTES + SIGNATURE_BYTES;
-/// Set in the payload's length if the order is signed: longer no payload is.
+/// Set in the payload length if the request is signed. No payload is long enough to use this bit.
 const SIGNED: u32 = 1 << 31;
 
-/// Bytes that an order takes in rings besides its payload, and more: with its share of the records
-/// that propose and accept its batch, were it alone in it.
+/// An upper bound on the ring bytes that a request needs besides its payload. It includes the
+/// PROPOSE and ACCEPT records of a batch that holds only this request.
 pub const ORDER_WEIGHT: u64 = 512;
 
-/// What an order weighs towards the next checkpoint: at least what it takes of any stream's ring.
+/// A request's weight towards the next checkpoint: at least the bytes it takes in any ring.
 pub fn weight(payload_bytes: usize) -> u64 {
     ORDER_WEIGHT + payload_bytes as u64
 }
 
-/// What a MAC on an order begins with, so that it means nothing elsewhere.
+/// The domain separator of request MACs.
 const ORDER_MAC: &[u8] = b"difato order mac\0";
 
-/// The digest of an order: over the payload, the cluster's id and the identity. The payload comes
-/// first, since BLAKE3 takes several whole chunks of it at a time only if they begin at the start;
-/// what follows has a fixed length, so nothing can be read as another order.
+/// The request digest, over the payload, the cluster id and the request id. The payload comes
+/// first, because BLAKE3 hashes chunks in parallel only if they are aligned with the start. The
+/// rest has a fixed length, so the encoding is unambiguous.
 pub fn digest(cluster: &ClusterId, id: OrderId, payload: &[u8]) -> Digest {
     Digest::of(&[
         payload,
@@ -44,7 +46,7 @@ pub fn digest(cluster: &ClusterId, id: OrderId, payload: &[u8]) -> Digest {
     ])
 }
 
-/// The MAC that a client puts on an order for one host.
+/// The MAC that a client puts on a request for one host.
 pub fn mac(key: &MacKey, digest: &Digest) -> Mac {
     key.mac(&[ORDER_MAC, &digest.0])
 }
@@ -54,7 +56,7 @@ pub fn to_sign(digest: &Digest) -> Vec<u8> {
     [&b"difato order signature\0"[..], &digest.0].concat()
 }
 
-/// What shows that an order is its client's.
+/// The proof that a request comes from its client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Proof<'a> {
     /// The client's MAC for the host of the proposer.
@@ -63,17 +65,17 @@ pub enum Proof<'a> {
     Signature(&'a [u8; SIGNATURE_BYTES]),
 }
 
-/// What a host knows a client's orders by.
+/// The keys with which a host authenticates one client's requests.
 #[derive(Clone)]
 pub struct OrderKey {
-    /// The order key that they share.
+    /// The request key that the client and the host share.
     pub shared: MacKey,
     /// The client's public key.
     pub public: PublicKey,
 }
 
 impl OrderKey {
-    /// Whether the client put this on an order for this host, or for all (R1).
+    /// Whether `proof` is the client's MAC for this host, or the client's signature (R1).
     pub fn verify(&self, digest: &Digest, proof: Proof<'_>) -> bool {
         match proof {
             Proof::Mac(mac) => self.shared.verify(&[ORDER_MAC, &digest.0], mac),
@@ -82,23 +84,23 @@ impl OrderKey {
     }
 }
 
-/// An order as it stands in a PROPOSE.
+/// A request as it is stored in a PROPOSE.
 #[derive(Clone, Copy)]
 pub struct OrderView<'a> {
-    /// Whose it is, and which of theirs.
+    /// The client, session and count.
     pub id: OrderId,
     /// Its digest: see [`digest`].
     pub digest: Digest,
-    /// What shows that it is its client's.
+    /// The client's MAC or signature.
     pub proof: Proof<'a>,
     /// The message.
     pub payload: &'a [u8],
 }
 
 impl<'a> OrderView<'a> {
-    /// Appends the order:
-    /// `client u32, payload length u32, session u64, count u64, digest, MAC, payload`, or a signature
-    /// for the MAC, and then the length's highest bit is set.
+    /// Appends the request:
+    /// `client u32, payload length u32, session u64, count u64, digest, MAC, payload`, or a
+    /// signature for the MAC, and then the length's highest bit is set.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let (signed, proof) = match self.proof {
             Proof::Mac(mac) => (0, &mac[..]),
@@ -113,7 +115,7 @@ impl<'a> OrderView<'a> {
         out.extend_from_slice(self.payload);
     }
 
-    /// Takes an order off the front of `from`.
+    /// Takes a request off the front of `from`.
     pub fn decode(from: &mut Reader<'a>) -> Result<OrderView<'a>, Malformed> {
         let client = ClientId(from.u32()?);
         let len = from.u32()?;

@@ -1,8 +1,8 @@
-//! Register records: what a guest may write (PROPOSE, ACCEPT, CHANGE) and the header that its host
-//! stamps on it (R2, R4).
+//! Encodes and decodes records: the bodies that a guest may write (PROPOSE, ACCEPT, CHANGE), and
+//! the header that its host stamps on them (R2, R4).
 //!
-//! All numbers are little-endian. A body is what a guest writes; a record is a header, the causal
-//! stamp and a body, as it lies in a ring and travels between hosts:
+//! All numbers are little-endian. A record consists of a header, the causal stamp and a body. It
+//! has the same format in a ring and between hosts:
 //!
 //! ```text
 //! len u32 | crc u32 | seq u64 | time u64 | incarnation u32 | writer u16 | n u16 | body_len u32 |
@@ -25,11 +25,11 @@ pub const HEADER_BYTES: usize = 40;
 pub struct Propose<'a> {
     /// The term it is proposed in.
     pub term: Term,
-    /// The batch's number; 0, and no orders, in an opening without a batch.
+    /// The batch's number; 0, and no requests, in an opening without a batch.
     pub batch: Batch,
     /// Positions of `f + 1` CHANGEs of the term before; empty in all but an opening (V2).
     pub evidence: Vec<Position>,
-    /// The orders, in their order.
+    /// The requests, in order.
     pub orders: Vec<OrderView<'a>>,
 }
 
@@ -73,10 +73,11 @@ pub struct Accept {
     pub checkpoint: Option<Checkpoint>,
 }
 
-/// What made a replica suspect its sequencer (P3). For people and counters: no rule reads it.
+/// Why a replica suspects its sequencer (P3). Used only for diagnostics; no rule reads it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// The order of this digest (as its client says), received from it, was not delivered in time.
+    /// A request received directly from its client was not delivered in time. The digest is the one
+    /// that the client claimed.
     Order(Digest),
     /// A live batch stayed uncommitted.
     Batch,
@@ -86,7 +87,7 @@ pub enum Reason {
     HostDown,
     /// `f + 1` others are done with the term already (P4).
     Follow,
-    /// The sequencer keeps orders waiting (P7).
+    /// The sequencer keeps requests waiting (P7).
     Slow,
 }
 
@@ -106,7 +107,7 @@ pub enum Body<'a> {
     Propose(Propose<'a>),
     /// A vote, a checkpoint, or both.
     Accept(Accept),
-    /// A farewell to a term.
+    /// The writer leaves a term.
     Change(Change),
 }
 
@@ -118,13 +119,13 @@ const HAS_CHECKPOINT: u8 = 2;
 /// Bytes of a CHANGE's body: no other body has to be decoded to see whether it is one.
 const CHANGE_BYTES: usize = 42;
 
-/// Whether a body whose first two bytes are these is an ACCEPT with a checkpoint, if it is one.
+/// Whether a well-formed body with these first two bytes is an ACCEPT with a checkpoint.
 pub(crate) fn claims(first: [u8; 2]) -> bool {
     first[0] == ACCEPT && first[1] & HAS_CHECKPOINT != 0
 }
 
 impl Accept {
-    /// Whether a body is one, if it is any.
+    /// Whether a well-formed body is an ACCEPT.
     pub fn is_one(body: &[u8]) -> bool {
         body.first() == Some(&ACCEPT)
     }
@@ -204,7 +205,7 @@ fn decode_propose<'a>(from: &mut Reader<'a>, n: usize) -> Result<Propose<'a>, Ma
     let cited = usize::from(from.u16()?);
     let count = from.u32()? as usize;
     let (term, batch) = (Term(from.u64()?), Batch(from.u64()?));
-    // A batch has orders and a number, or is none: so a number cannot lie about an empty batch.
+    // A batch has both requests and a number, or neither. So an empty batch cannot claim a number.
     if cited > n || count > MAX_ORDERS_PER_BATCH || (count == 0) != (batch == Batch(0)) {
         return Err(Malformed);
     }
@@ -266,9 +267,9 @@ fn decode_change(from: &mut Reader<'_>, code: u8) -> Result<Change, Malformed> {
 /// What a host stamps on a frame that it admits (R2, R4).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stamp {
-    /// Whose stream it stands in.
+    /// The server whose stream holds the record.
     pub writer: ServerId,
-    /// Its place there.
+    /// The record's sequence number in that stream.
     pub seq: Seq,
     /// The host's clock when it was admitted, microseconds since 1970.
     pub time: Micros,
@@ -296,7 +297,7 @@ pub struct Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// The term of a CHANGE; of no other record.
+    /// The term, if this record is a CHANGE.
     pub fn change(&self) -> Option<Term> {
         if self.body.len() != CHANGE_BYTES {
             return None;

@@ -1,9 +1,10 @@
-//! Shared memory as atomic 64-bit words, and rings in it.
+//! Maps files as shared memory of atomic 64-bit words, and copies bytes into and out of rings in
+//! that memory.
 //!
-//! Both sides of a file may change it at any moment, and one side may be hostile, so nothing here
-//! ever makes a byte slice into the memory: words are loaded once into private memory, checked
-//! there, and used from there. The algorithms above are written over [`Words`], which mapped files
-//! and plain vectors implement alike (and a model checker's atomics can).
+//! Either side may change a file at any time, and one side may be hostile. So this module never
+//! creates a byte slice into shared memory. Each word is loaded once into private memory, and is
+//! checked and used there. Higher layers use the [`Words`] trait, which mapped files, plain vectors
+//! and a model checker's atomics implement.
 
 use std::fs::File;
 use std::io;
@@ -50,7 +51,7 @@ pub trait Words {
 pub trait WordsMut: Words {
     /// Stores word `index`.
     fn store(&self, index: usize, value: u64, order: Ordering);
-    /// Has what was stored outlive the machine's memory, if there is anything that does.
+    /// Syncs all stores to disk, if a file backs this memory.
     fn sync(&self) -> io::Result<()> {
         Ok(())
     }
@@ -133,8 +134,7 @@ struct Mapping {
     words: NonNull<AtomicU64>,
     len: usize,
     map: MmapRaw,
-    /// Of each chunk of pages whether it is populated. Chunks begin behind the first page, as rings
-    /// do.
+    /// Per chunk of pages, whether it is populated. Chunks begin after the first page, as rings do.
     reached: Box<[AtomicBool]>,
 }
 
@@ -164,11 +164,11 @@ impl Mapping {
         unsafe { std::slice::from_raw_parts(self.words.as_ptr(), self.len) }
     }
 
-    /// Maps the pages of the chunks that so many words lie in, unless that was done before: so the
-    /// next chunk's worth of records costs no page faults, and what nobody has come to yet costs no
-    /// memory. After the first lap of a ring this is one look at a flag. Populating for stores makes
-    /// pages dirty before they are used, so a file that is synced is written a chunk ahead.
-    fn reach(&self, start: usize, count: usize, how: Advice) {
+    /// Populates the chunks that contain these words, unless that was done before. The rest of the
+    /// chunk then causes no page faults, and unused chunks cost no memory. After the first lap of a
+    /// ring, this only checks a flag. Populating for stores dirties pages early, so a sync writes
+    /// one chunk ahead.
+    fn ensure_populated(&self, start: usize, count: usize, how: Advice) {
         let chunk = |word: usize| (8 * word).saturating_sub(PAGE_BYTES) / POPULATED_BYTES;
         for chunk in chunk(start)..=chunk(start + count.saturating_sub(1)) {
             if self.reached.get(chunk).is_some_and(|reached| !reached.load(Ordering::Relaxed)) {
@@ -177,13 +177,13 @@ impl Mapping {
         }
     }
 
-    /// Whether it worked shows in nothing but time, and in resident memory.
+    /// Errors are ignored: they affect only speed and resident memory.
     #[cold]
     fn populate(&self, chunk: usize, how: Advice) {
         self.reached[chunk].store(true, Ordering::Relaxed);
         let at = PAGE_BYTES + chunk * POPULATED_BYTES;
         let bytes = POPULATED_BYTES.min(self.map.len() - at);
-        // What lies on a disk only comes in large parts.
+        // Read pages that are only on disk in large blocks.
         for advice in [Advice::Sequential, how, Advice::Random] {
             let _ = self.map.advise_range(advice, at, bytes);
         }
@@ -191,7 +191,7 @@ impl Mapping {
 
     fn copy_out(&self, start: usize, count: usize, out: &mut Vec<u8>) {
         let words = &self.words()[start..start + count];
-        self.reach(start, count, Advice::PopulateRead);
+        self.ensure_populated(start, count, Advice::PopulateRead);
         let before = out.len();
         out.resize(before + 8 * count, 0);
         let (room, _) = out[before..].as_chunks_mut::<8>();
@@ -233,7 +233,7 @@ impl MappedReadWrite {
         Ok(MappedReadWrite(mapping, file.try_clone()?))
     }
 
-    /// Has the first `bytes` outlive the machine's memory.
+    /// Syncs the first `bytes` of the file to disk.
     pub fn sync_first(&self, bytes: usize) -> io::Result<()> {
         self.0.map.flush_range(0, bytes)
     }
@@ -258,7 +258,7 @@ impl WordsMut for MappedReadWrite {
     fn copy_in(&self, start: usize, bytes: &[u8]) {
         let (whole, rest) = bytes.as_chunks::<8>();
         let words = &self.0.words()[start..start + whole.len() + usize::from(!rest.is_empty())];
-        self.0.reach(start, words.len(), Advice::PopulateWrite);
+        self.0.ensure_populated(start, words.len(), Advice::PopulateWrite);
         for (word, bytes) in words.iter().zip(whole) {
             word.store(u64::from_le_bytes(*bytes), Ordering::Relaxed);
         }
@@ -272,7 +272,7 @@ impl WordsMut for MappedReadWrite {
         self.1.sync_data()
     }
     fn clear(&self, start: usize, count: usize) {
-        // Without a store to each page, where there is a file system; a device has none.
+        // A file system can zero whole pages without stores. A device cannot.
         let page = PAGE_BYTES / 8;
         let (first, last) = (start.next_multiple_of(page), (start + count) / page * page);
         let done = first < last && zero(&self.1, first * 8, (last - first) * 8).is_ok();
@@ -283,8 +283,8 @@ impl WordsMut for MappedReadWrite {
     }
 }
 
-/// Makes bytes of a file zero. They keep their room on the disk: a store into a hole that finds the
-/// disk full kills whoever makes it.
+/// Zeroes part of a file and keeps its disk space. A store into a hole on a full disk would kill
+/// the process.
 fn zero(file: &File, at: usize, bytes: usize) -> nix::Result<()> {
     let keep = FallocateFlags::FALLOC_FL_KEEP_SIZE;
     let with = |how| fallocate(file, how | keep, at as i64, bytes as i64);
@@ -295,8 +295,8 @@ fn zero(file: &File, at: usize, bytes: usize) -> nix::Result<()> {
     })
 }
 
-/// Where a ring lies in a file. Places in it are byte counts from the beginning of time, always
-/// multiples of 8; the ring holds the last `bytes` of them.
+/// The location of a ring in a file. An offset counts all bytes ever written, and is a multiple
+/// of 8. The ring holds the last `bytes` bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ring {
     /// The file's word at which the ring begins.
@@ -310,13 +310,13 @@ impl Ring {
         self.base + ((at & (self.bytes - 1)) / 8) as usize
     }
 
-    /// Bytes from place `at` to where the ring wraps.
+    /// Bytes from offset `at` to where the ring wraps.
     fn before_wrap(&self, at: u64) -> u64 {
         self.bytes - (at & (self.bytes - 1))
     }
 
-    /// Stores `bytes`, zero-padded to whole words, at place `at`. Publishing them is a release
-    /// store of the caller's.
+    /// Stores `bytes` at offset `at`, zero-padded to whole words. The caller publishes them with a
+    /// release store.
     pub fn put<W: WordsMut>(&self, words: &W, at: u64, bytes: &[u8]) {
         let first = self.before_wrap(at).min(bytes.len() as u64) as usize;
         words.copy_in(self.word(at), &bytes[..first]);
@@ -325,8 +325,7 @@ impl Ring {
         }
     }
 
-    /// Copies `len` bytes from place `at` to the end of `out`. What they are is for the caller to
-    /// check, on the copy.
+    /// Appends `len` bytes from offset `at` to `out`. The caller must validate the copy.
     pub fn get<W: Words>(&self, words: &W, at: u64, len: usize, out: &mut Vec<u8>) {
         let start = out.len();
         let (padded, room) = (padded(len), self.before_wrap(at));
@@ -338,7 +337,7 @@ impl Ring {
         out.truncate(start + len);
     }
 
-    /// Makes all of it zero but the `bytes` bytes from place `at` on.
+    /// Zeroes the ring except for `bytes` bytes from offset `at`.
     pub fn clear_but<W: WordsMut>(&self, words: &W, at: u64, bytes: u64) {
         let (start, len) = (at + bytes, self.bytes - bytes);
         let first = self.before_wrap(start).min(len);
@@ -346,7 +345,7 @@ impl Ring {
         words.clear(self.base, ((len - first) / 8) as usize);
     }
 
-    /// The one word at place `at`.
+    /// The word at offset `at`.
     pub fn get_word<W: Words>(&self, words: &W, at: u64) -> u64 {
         words.load(self.word(at), Ordering::Relaxed)
     }
@@ -357,12 +356,12 @@ pub const fn padded(len: usize) -> u64 {
     len.next_multiple_of(8) as u64
 }
 
-/// What can be news to a sleeper: a bit for each stream's records, and one for all else.
+/// The events that can wake a sleeping side: one bit per stream, and one for everything else.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct News(u64);
 
 impl News {
-    /// What is no record: drops, room, links, another incarnation.
+    /// Events other than records: drops, free space, link changes, a new incarnation.
     pub const ELSE: News = News(1);
     /// Anything.
     pub const ALL: News = News(0xffff_ffff);
@@ -384,12 +383,12 @@ impl BitOrAssign for News {
     }
 }
 
-/// One side's view of the doorbell words: who sleeps, and whether it was rung already.
+/// One side's view of the doorbell words: whether the other side sleeps and was already rung.
 ///
-/// A side that wants to sleep says in its word which [`News`] it wants to be rung for, fences, looks
-/// once more, and only then blocks. The other side publishes its work, fences, and rings if the
-/// word wants any of that, once per nap. The upper half of the word counts naps. Both words may
-/// hold anything (the guest's is hostile): the worst is a needless or missing ring.
+/// Before it sleeps, a side stores the [`News`] it waits for in its word, fences, and checks for
+/// work again. The other side publishes its work, fences, and rings if the word asks for that news.
+/// It rings once per sleep (*nap*); the upper half of the word counts naps. The guest's word is
+/// untrusted. At worst, a bad value causes a needless or missing ring.
 #[derive(Default)]
 pub struct Doorbell {
     naps: u64,
@@ -397,15 +396,15 @@ pub struct Doorbell {
 }
 
 impl Doorbell {
-    /// A side whose word is `word`, going on from the naps of its earlier incarnations, so that no
-    /// nap of its own looks like one that was rung before.
+    /// Continues the nap count in `word`, so that a nap after a restart is not mistaken for one
+    /// that was already rung.
     pub fn resume<W: Words>(words: &W, word: usize) -> Doorbell {
         let naps = words.load(word, Ordering::Relaxed) & !News::ALL.0;
         Doorbell { naps, rung: None }
     }
 
-    /// Says in `word` that this side is about to sleep, and for what it is to be rung. Look for that
-    /// once more after this.
+    /// Announces in `word` that this side will sleep until `wanted`. Check for work again
+    /// afterwards.
     pub fn doze<W: WordsMut>(&mut self, words: &W, word: usize, wanted: News) {
         self.naps = self.naps.wrapping_add(News::ALL.0 + 1);
         words.store(word, self.naps | wanted.0, Ordering::Relaxed);

@@ -1,9 +1,8 @@
-//! Reclaiming and jumping, with a host that is killed at every one of their stores in turn.
+//! Tests reclaiming and jumping with a host that is killed at each store in turn.
 //!
-//! The words under the host stop to change at the n-th store, for every n: that is what a kill
-//! leaves. Whatever it is, the host that starts again holds what was there before or what came
-//! new, and every guest, wherever it had been reading, gets the records that were appended or is
-//! told that they are gone.
+//! For every n, the memory stops changing at the n-th store, as after a kill. The restarted host
+//! must hold the old state or the new one. Every guest, from any read position, must get the
+//! appended records or learn that they were reclaimed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

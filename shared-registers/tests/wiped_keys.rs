@@ -1,5 +1,5 @@
-//! What was made from a key is wiped when it is dropped. An HMAC holds two states of its digest, and
-//! with these anybody can make MACs, as with the key. So the digest has to wipe them.
+//! Tests that state derived from a key is wiped on drop. An HMAC holds two digest states that can
+//! make MACs just as the key can, so the digest must wipe them.
 
 use sha2::Sha256;
 use zeroize::ZeroizeOnDrop;

@@ -20,7 +20,7 @@ fn queues(world: &mut Hosts) -> [usize; 3] {
     [here, waiting, changes].map(|(_, length, _)| length)
 }
 
-/// Writes one frame that must be dropped for `reason`; returns the orders that were named.
+/// Writes one frame that must be dropped for `reason`; returns the requests that were named.
 fn dropped(world: &mut Hosts, body: &[u8], reason: DropReason) -> Vec<usize> {
     let before = (world.copied(0, 0), world.dropped(0, reason));
     world.write(0, body);
@@ -47,7 +47,7 @@ fn well_formed_and_authentic_frames_enter_and_nothing_else() {
     let mut tail = accept(2);
     tail.push(0);
     dropped(&mut world, &tail, DropReason::Malformed);
-    // R1: each order's client, size and MAC; all that fail are named.
+    // R1: each request's client, size and MAC; all that fail are named.
     let unknown = propose(0, &[(0, b"a"), (3, b"b")]);
     assert_eq!(dropped(&mut world, &unknown, DropReason::UnknownClient), [1]);
     let large = propose(0, &[(0, &[7; MAX_PAYLOAD + 1]), (1, b"b")]);

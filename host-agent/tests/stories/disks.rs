@@ -1,5 +1,5 @@
-//! Disks that are full or broken, and files that are cut short under their process: what can be
-//! known is said before the agent begins, and what cannot ends it with a sentence.
+//! Tests full disks, broken disks, and files truncated while in use. The agent reports what it can
+//! detect at startup, and exits with a message on a later failure.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -50,7 +50,7 @@ fn register_files_have_all_their_room_before_the_first_record() {
     file.set_len(100_000).unwrap();
     let agent = host(&folder, 0).spawn();
     drop(Guest::attach(&folder, 0));
-    assert!(agent.stderr().contains("host agent 0 recovers"), "{}", agent.stderr());
+    assert!(agent.stderr().contains("host agent 0 is recovering"), "{}", agent.stderr());
     assert_room(&folder);
 }
 
@@ -69,9 +69,9 @@ fn a_disk_without_room_is_one_sentence_at_the_start() {
     }
     let said = refusal(agent.run());
     assert!(said.starts_with("cannot use "), "{said}");
-    let expected = "MiB on the disk (No space left on device (os error 28)); mend that and start \
-                    again";
-    assert!(said.contains("there must be room for its") && said.ends_with(expected), "{said}");
+    let expected = "MiB on the disk (No space left on device (os error 28)); fix the cause and \
+                    start again";
+    assert!(said.contains("cannot reserve") && said.ends_with(expected), "{said}");
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn a_file_that_is_cut_short_under_its_host_ends_it_with_a_sentence() {
     file.set_len(0).unwrap();
     let said = agent.wait();
     let last = said.stderr.lines().last().unwrap();
-    assert!(last.starts_with("a mapped register file has lost its room on the disk"), "{said}");
+    assert!(last.starts_with("cannot access a mapped register file (SIGBUS)"), "{said}");
     assert_eq!(said.code, Some(1));
 }
 

@@ -1,5 +1,4 @@
-//! Anything at all, from the guest and from the network: it never makes a host panic, and never
-//! keeps it from its work.
+//! Tests that arbitrary input from the guest or the network never makes a host panic or stall.
 
 use std::sync::atomic::Ordering;
 

@@ -1,9 +1,9 @@
-//! Small rings, many laps: whatever guests write and claim, and whichever hosts are killed, cut off
-//! and started again, a reader gets each stream as it was admitted, or is told what is gone; what
-//! is gone was claimed by `f + 1`; and when all is well again everybody has everything.
+//! Tests small rings over many laps, with random writes, claims, kills, partitions and restarts. A
+//! reader must get each stream as admitted, or learn what was reclaimed. Reclaimed records need
+//! `f + 1` claims. Once the faults end, all hosts must have everything.
 //!
-//! Guest 0 is broken into: it fills its window to the last byte and lies about checkpoints. The
-//! others leave the end of their windows for theirs (R7).
+//! Guest 0 is compromised: it fills its window completely and lies about checkpoints. The others
+//! reserve the end of their windows for checkpoint claims (R7).
 
 use proptest::prelude::*;
 use protocol::guest::registers::Next;

@@ -1,6 +1,6 @@
-//! R6: machines that lose their power, and with it whatever no disk has, page by page; files that
-//! are lost; hosts that are killed; and links that come and go, all at random. Two different records
-//! in one place, anywhere, are a failure; so is a host that does not come back by itself.
+//! Tests random power failures (which lose unsynced pages), lost files, killed hosts and link
+//! failures. No position may ever hold two different records, and every host must recover by itself
+//! (R6).
 
 use std::collections::BTreeMap;
 
@@ -216,8 +216,8 @@ fn say(world: &mut Hosts, i: usize, body: &[u8], reserve: u64) {
     }
 }
 
-/// Rings go round many times, so most of what is on disk was written over by the time that the power
-/// fails everywhere.
+/// Rings go round many times, so most of what is on disk was written over by the time that the
+/// power fails everywhere.
 #[test]
 fn a_blackout_costs_what_came_after_the_last_sync_and_no_stream() {
     let (mut blackouts, mut laps) = (0, 0);

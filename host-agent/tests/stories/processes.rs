@@ -205,7 +205,9 @@ fn an_agent_waits_for_one_that_takes_long_to_end() {
     let ending = File::open(&registers).unwrap();
     let ending = Flock::lock(ending, FlockArg::LockExclusiveNonblock).unwrap();
     let agent = host(&folder, 0).spawn();
-    until("it waits", || agent.stderr().contains("host agent 0: another host agent has its files"));
+    until("it waits", || {
+        agent.stderr().contains("host agent 0: another host agent has locked its files")
+    });
     drop(ending);
     drop(Guest::attach(&folder, 0));
     stops(agent);

@@ -403,8 +403,8 @@ fn who_lost_its_floors_believes_no_old_word_of_a_retired_host() {
     assert_eq!((world.waits(0), world.copied(0, 0)), (None, 2));
 }
 
-/// Host 4 is retired while it has the last record of host 0, which recovers without it. Then `restart`
-/// starts it with its old files.
+/// Host 4 is retired while it has the last record of host 0, which recovers without it. Then
+/// `restart` starts it with its old files.
 fn come_back_retired(restart: fn(&mut Hosts, usize)) {
     let mut world = Hosts::new(5);
     write_some(&mut world, 0, 2);

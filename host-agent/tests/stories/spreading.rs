@@ -1,4 +1,4 @@
-//! R4, R5, R7, R8: who gets what, and when its guest may see it.
+//! Tests which hosts receive a record, and when their guests may see it (R4, R5, R7, R8).
 
 use host_agent::{Input, PeerFault};
 use shared_registers::host_side::{Counter, StreamFull};

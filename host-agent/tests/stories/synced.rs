@@ -1,5 +1,5 @@
-//! R9: with durability `disk` a guest that heeds what is synced sees records before they are, and one that
-//! does not sees them after.
+//! Tests durability `disk` (R9). A guest that holds back its replies until the sync sees records
+//! before they are synced. Any other guest sees them afterwards.
 
 use host_agent::Input;
 use shared_registers::ids::Seq;

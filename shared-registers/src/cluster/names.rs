@@ -1,7 +1,7 @@
-//! Servers that `cluster.toml` gives by name, `HOST:PORT`, and where they are.
+//! Resolves the servers that `cluster.toml` gives as `HOST:PORT` to socket addresses.
 //!
-//! Everybody keeps a server's place as a [`SocketAddr`]. A name's is a stand-in that leads nowhere,
-//! until whoever needs the server has looked the name up.
+//! Every server address is stored as a [`SocketAddr`]. A name is stored as an unroutable
+//! placeholder address, which must be resolved before use.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
@@ -16,18 +16,18 @@ use serde::{Deserialize, Deserializer, Serializer};
 use crate::crypto::Digest;
 use crate::ids::ServerId;
 
-/// By stand-in, the names in the files that this process has read.
+/// The names that this process has read, by placeholder address.
 static NAMES: Mutex<BTreeMap<IpAddr, String>> = Mutex::new(BTreeMap::new());
 
-/// A name is looked up again after 1, 2, 4, ... seconds, and at last after two to this power.
+/// A lookup is repeated after 1, 2, 4, ... seconds, up to 2 to this power.
 const SLOWEST: usize = 6;
 
 /// What Debian has in `/etc/hosts` for a machine's own name.
 const ITSELF: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 1, 1));
 
-/// The address in `place`, or the stand-in of the name there.
+/// Parses `ADDRESS:PORT`, or returns the placeholder address for `NAME:PORT`.
 pub fn from_text(place: &str) -> Result<SocketAddr, String> {
-    // Of 127.1 the resolver would make an address.
+    // Require a letter: the resolver would read 127.1 as an address.
     let is_name = |host: &str| {
         host.contains(|c: char| c.is_ascii_alphabetic()) && !host.contains([':', '/', '[', ' '])
     };
@@ -37,7 +37,7 @@ pub fn from_text(place: &str) -> Result<SocketAddr, String> {
         (_, Ok(port @ 1..)) if is_name(host) => {
             // `/etc/hosts` knows no name with a dot at its end.
             let host = host.trim_end_matches('.').to_ascii_lowercase();
-            // Behind the prefix of RFC 6666, to which nothing can be sent.
+            // Use the discard-only prefix of RFC 6666.
             let mut stand_in = [0; 16];
             stand_in[0] = 1;
             stand_in[8..].copy_from_slice(&Digest::of(&[host.as_bytes()]).0[..8]);
@@ -49,7 +49,7 @@ pub fn from_text(place: &str) -> Result<SocketAddr, String> {
     }
 }
 
-/// The name with its port, if `address` is a stand-in.
+/// The name and port, if `address` is a placeholder.
 pub fn name_of(address: &SocketAddr) -> Option<String> {
     let names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
     Some(format!("{}:{}", names.get(&address.ip())?, address.port()))
@@ -68,9 +68,9 @@ pub(super) fn serialize<S: Serializer>(address: &SocketAddr, to: S) -> Result<S:
     to.serialize_str(&to_text(address))
 }
 
-/// Looks up the names among `places`, by server, again and again, as long as somebody wants to know:
-/// a name server may come later, and a new machine has a new address. On a thread of its own, since
-/// it may take long.
+/// Resolves the names in `places` (indexed by server) repeatedly, until the receiver is dropped. A
+/// name server may start late, and a replaced machine has a new address. Lookups can be slow, so
+/// they run on their own thread.
 pub fn look_up(places: Vec<SocketAddr>) -> Receiver<(ServerId, Result<SocketAddr, String>)> {
     let (sender, found) = sync_channel(places.len());
     let mut names: Vec<_> = ServerId::all(places.len()).zip(places).collect();
@@ -90,8 +90,8 @@ pub fn look_up(places: Vec<SocketAddr>) -> Receiver<(ServerId, Result<SocketAddr
     found
 }
 
-/// The address of a place; if its name has several, another one each turn. An error is a sentence for
-/// the log of somebody who tries again.
+/// Resolves `place`. If the name has several addresses, `turn` rotates through them. An error is a
+/// log line for a caller that retries.
 pub fn find(place: &SocketAddr, turn: usize) -> Result<SocketAddr, String> {
     let Some(name) = name_of(place) else { return Ok(*place) };
     let cannot = |why| format!("cannot find {name}: {why}; trying again");
@@ -101,7 +101,7 @@ pub fn find(place: &SocketAddr, turn: usize) -> Result<SocketAddr, String> {
     all.sort_unstable();
     let one = all.get(turn % all.len().max(1)).copied();
     one.ok_or_else(|| {
-        cannot(format!("it is {ITSELF} in /etc/hosts, where no other machine finds it"))
+        cannot(format!("/etc/hosts maps it to {ITSELF}, which other machines cannot reach"))
     })
 }
 

@@ -1,5 +1,5 @@
-//! Text files as people's editors save them: in UTF-8 or UTF-16, with any line ends, and with what
-//! other encodings put into comments.
+//! Decodes the bytes of a configuration file into text. Accepts UTF-8 and UTF-16, any line endings,
+//! and other encodings inside comments.
 
 use std::fs;
 use std::io::{Error, ErrorKind};
@@ -8,14 +8,14 @@ use std::path::Path;
 /// Reads a text file of a cluster's folder.
 pub(super) fn read(path: &Path) -> Result<String, Error> {
     match decode(&fs::read(path)?) {
-        // As good as none: a machine that lost its power may leave such files.
+        // Treat an empty file as missing. A power failure can leave such files.
         Ok(text) if text.trim().is_empty() => Err(Error::new(ErrorKind::NotFound, "it is empty")),
         text => text.map_err(Error::other),
     }
 }
 
-/// The text in a file's bytes, with `\n` at the end of each line; else a sentence that says where it
-/// is none.
+/// Decodes a file's bytes into text with `\n` line endings. An error names the line that cannot be
+/// decoded.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let utf16 = |unit: fn([u8; 2]) -> u16| {
         let units = bytes.as_chunks().0.iter().map(|pair| unit(*pair));

@@ -1,8 +1,7 @@
-//! What happens when a mapped file gives way under a process (SIGBUS): it was cut short, or its disk
-//! has no room for a page, or is broken.
+//! Handles SIGBUS, which occurs when a mapped file is truncated or its disk is full or broken.
 //!
-//! A host agent ends: what it stored there is lost. A guest can read everything again once its host
-//! agent has mended the file, so it lives on: see [`Spared`].
+//! A host agent prints an error and exits, because its stores are lost. A guest keeps running,
+//! because it can reread everything once the host agent has repaired the file. See [`Spared`].
 
 use std::io;
 use std::ptr;
@@ -17,12 +16,12 @@ use super::{MappedReadOnly, MappedReadWrite, Mapping, PAGE_BYTES};
 static SPARED: [[AtomicUsize; 2]; 2] = [const { [const { AtomicUsize::new(0) }; 2] }; 2];
 static GAVE_WAY: AtomicBool = AtomicBool::new(false);
 
-/// As long as this lives, a page of a guest's files that gives way becomes one of zeros in this
-/// process alone. There can be one of it in a process.
+/// While this value exists, a page of a guest's files that causes SIGBUS is replaced by a private
+/// page of zeros. A process may have only one `Spared`.
 pub struct Spared(());
 
 impl Spared {
-    /// For these mappings, which must outlive it. Who only looks on has no write file.
+    /// Protects these mappings, which must outlive the result. An observer has no write file.
     pub fn new(read: &MappedReadOnly, write: Option<&MappedReadWrite>) -> Spared {
         GAVE_WAY.store(false, Ordering::Relaxed);
         let mappings = [Some(&read.0), write.map(|write| &write.0)].into_iter().flatten();
@@ -33,7 +32,7 @@ impl Spared {
         Spared(())
     }
 
-    /// Whether a page has given way: nothing that was read or written since holds.
+    /// Whether a page has caused SIGBUS. If so, all reads and writes since then are invalid.
     pub fn gave_way(&self) -> bool {
         GAVE_WAY.load(Ordering::Relaxed)
     }
@@ -46,7 +45,7 @@ impl Drop for Spared {
 }
 
 extern "C" fn on_bus_error(_: libc::c_int, info: *mut libc::siginfo_t, _: *mut libc::c_void) {
-    // SAFETY: the kernel gives a handler with SA_SIGINFO what it has to say of the signal.
+    // SAFETY: the kernel passes a valid `siginfo_t` to a handler with SA_SIGINFO.
     let at = unsafe { (*info).si_addr() } as usize;
     let holds = |[start, bytes]: &[AtomicUsize; 2]| {
         at.wrapping_sub(start.load(Ordering::Relaxed)) < bytes.load(Ordering::Relaxed)
@@ -62,17 +61,17 @@ extern "C" fn on_bus_error(_: libc::c_int, info: *mut libc::siginfo_t, _: *mut l
             return;
         }
     }
-    const SAID: &[u8] = b"a mapped register file has lost its room on the disk: it was cut short, \
-        or the disk is full or broken; mend that and start again\n";
-    // SAFETY: write and _exit are async-signal-safe, and SAID lives for ever.
+    const TEXT: &[u8] = b"cannot access a mapped register file (SIGBUS): it was truncated, or the \
+        disk is full or broken; fix the cause and start again\n";
+    // SAFETY: write and _exit are async-signal-safe, and TEXT lives for ever.
     unsafe {
-        libc::write(libc::STDERR_FILENO, SAID.as_ptr().cast(), SAID.len());
+        libc::write(libc::STDERR_FILENO, TEXT.as_ptr().cast(), TEXT.len());
         libc::_exit(1);
     }
 }
 
-/// From now on a process whose mapped file gives way under it says so and exits with code 1 instead
-/// of being killed without a word (SIGBUS), unless the file is [`Spared`].
+/// Installs a SIGBUS handler that prints an error and exits with code 1, unless the file is
+/// [`Spared`]. Without it, the process would die silently.
 pub fn explain_bus_errors() -> io::Result<()> {
     let handler = SigHandler::SigAction(on_bus_error);
     let action = SigAction::new(handler, SaFlags::SA_SIGINFO, SigSet::empty());

@@ -1,10 +1,10 @@
-//! Two processes over real mapped files, one of which is killed by SIGKILL in the middle of its
-//! stores, again and again, and started anew. Whoever reads sees what was there or what came new,
-//! each frame and each record whole and once, and never a mixture. Where records are reclaimed and
-//! overwritten, lap after lap, a reader may also be told that what it wants is gone.
+//! Tests two processes on real mapped files. One is repeatedly killed with SIGKILL between its
+//! stores and restarted. The reader must see the old state or the new one, with each frame and
+//! record complete and exactly once. If records are reclaimed and overwritten, it may learn that
+//! they are gone.
 //!
-//! The doomed process kills itself at the n-th word that it stores, with n from a seeded generator:
-//! so every place between two stores is met, and a seed meets the same places again.
+//! The writer kills itself at its n-th store, with n from a seeded generator. This reaches every
+//! point between two stores, reproducibly.
 
 use std::fs::OpenOptions;
 use std::os::unix::process::ExitStatusExt;
