@@ -1,11 +1,11 @@
-//! `difato bench --attacks`: what honest clients get while somebody lies.
+//! `difato bench --attacks`: measures honest clients under attack. Takes the faulty guest program
+//! and a duration, prints a table, and returns one [`Attack`] per attack.
 //!
-//! One attacker at a time, on a cluster of its own: the first sequencer's guest, which is a program
-//! that misbehaves on purpose (see [`faulty`](super::faulty)), or one more client
-//! ([`hostile`](super::hostile)). A cluster without one lives as long as all of them, and both are
-//! measured in slices of time that take turns: the machine's moods strike both alike, and however
-//! little is answered, it is over in time. An attack lasts from the first slice on, so the time that
-//! the honest need to be rid of the attacker is among what is measured.
+//! Each attacker gets its own cluster. It is either the first sequencer's guest (see
+//! [`faulty`](super::faulty)) or an extra client ([`hostile`](super::hostile)). A cluster without
+//! an attacker runs throughout. The two are measured in alternating time slices, so machine noise
+//! affects both equally, and the run ends on time even if few requests are answered. An attack
+//! starts with the first slice, so the result includes the time needed to remove the attacker.
 
 use std::time::{Duration, Instant};
 
@@ -17,8 +17,8 @@ use shared_registers::ids::ServerId;
 use tokio::time::sleep;
 
 use super::campaign::turns;
-use super::failover::{Pulse, under_load};
-use super::hostile::{Deed, Hostile};
+use super::failover::{AnswerTimes, under_load};
+use super::hostile::{Hostile, Misbehavior};
 use super::own::{Own, Spec};
 use super::payload::Shape;
 use super::table::{Row, columns};
@@ -26,26 +26,26 @@ use super::tally::{CLUSTER, Tally};
 use crate::supervisor::Program;
 use crate::{output, session};
 
-/// Honest clients, each with so many requests under way.
+/// The number of honest clients.
 const CLIENTS: u32 = 4;
-/// See [`CLIENTS`].
+/// Outstanding requests per honest client.
 const OUTSTANDING: usize = 16;
-/// Slices of each attack, and as many without it: no more than there are seconds, since what is not
-/// answered within a slice is not counted.
+/// Most slices per attack, with as many without it. A slice lasts at least a second, because only
+/// requests answered within a slice count.
 const ROUNDS: u64 = 4;
 
-/// Who does what.
+/// The attacker and its behaviour.
 enum Attacker {
     /// The guest of server 0, with this fault.
     Guest(String),
     /// A client.
-    Client(Deed),
+    Client(Misbehavior),
 }
 
 /// All attacks and what they are called.
 fn attacks(timing: &Timing) -> Vec<(&'static str, Attacker)> {
-    // An order may wait for one batch to be proposed and then for its own, and its client and the
-    // others wait so long for it.
+    // A request may wait for two batches, the previous one and its own. Keep both delays just
+    // within the timeouts of the client and the other servers.
     let slow = (timing.resend_ms + timing.change_ms) * 9 / 20;
     let guest = |fault: &str| Attacker::Guest(fault.to_owned());
     vec![
@@ -56,11 +56,11 @@ fn attacks(timing: &Timing) -> Vec<(&'static str, Attacker)> {
         ("sequencer lies to clients", guest("liar")),
         ("sequencer floods clients", guest("flood")),
         ("sequencer has clients sign", guest("nag")),
-        ("client floods", Attacker::Client(Deed::Flood)),
-        ("client's MACs satisfy one host", Attacker::Client(Deed::OneHost)),
-        ("client replays and sends noise", Attacker::Client(Deed::Noise)),
-        ("client signs wrongly", Attacker::Client(Deed::Forge)),
-        ("client says that it waited", Attacker::Client(Deed::Slander)),
+        ("client floods", Attacker::Client(Misbehavior::Flood)),
+        ("client's MACs satisfy one host", Attacker::Client(Misbehavior::OneHost)),
+        ("client replays and sends noise", Attacker::Client(Misbehavior::Noise)),
+        ("client signs wrongly", Attacker::Client(Misbehavior::Forge)),
+        ("client says that it waited", Attacker::Client(Misbehavior::Slander)),
     ]
 }
 
@@ -69,21 +69,21 @@ fn attacks(timing: &Timing) -> Vec<(&'static str, Attacker)> {
 pub(crate) struct Attack {
     /// What it is called.
     attack: String,
-    /// Requests per second by those of the cluster without an attacker.
+    /// Throughput as a fraction of the throughput without an attacker.
     share: f64,
-    /// Terms that were left.
+    /// The number of sequencer changes.
     terms: u64,
     /// Requests that were not answered before their deadline.
     unanswered: u64,
-    /// What honest clients ignored of the attacker, or of anybody else: messages, and connections.
+    /// Messages and connections that the honest clients ignored, from any server.
     ignored: u64,
     /// Honest clients under the attack.
     attacked: Row,
-    /// And without.
+    /// Honest clients without an attacker.
     fault_free: Row,
 }
 
-/// Measures each attack for so long, and as long without it.
+/// Measures each attack for this long, and as long without it.
 pub(crate) async fn measure(program: &Program, seconds: u64) -> Result<Vec<Attack>> {
     let rounds = seconds.clamp(1, ROUNDS);
     let slice = Duration::from_secs(seconds) / rounds as u32;
@@ -91,14 +91,14 @@ pub(crate) async fn measure(program: &Program, seconds: u64) -> Result<Vec<Attac
     let mut done = Vec::new();
     for (name, attacker) in attacks(&calm.own.operator.cluster.timing) {
         output::print(&format!("{name} ..."))?;
-        done.push(against(&calm, (name, attacker), program, (rounds, slice)).await?);
+        done.push(measure_attack(&calm, (name, attacker), program, (rounds, slice)).await?);
     }
     calm.own.close()?;
     output::print(&render(&done))?;
     Ok(done)
 }
 
-async fn against(
+async fn measure_attack(
     calm: &Honest,
     (name, attacker): (&str, Attacker),
     program: &Program,
@@ -112,16 +112,19 @@ async fn against(
     let honest = Honest::start(&spec).await?;
     let liar = match attacker {
         Attacker::Guest(_) => None,
-        Attacker::Client(deed) => {
-            Some(Hostile::start(honest.own.dir(), &honest.own.operator.cluster, CLIENTS, deed)?)
-        }
+        Attacker::Client(misbehavior) => Some(Hostile::start(
+            honest.own.dir(),
+            &honest.own.operator.cluster,
+            CLIENTS,
+            misbehavior,
+        )?),
     };
     let mut unanswered = 0;
     let mut tallies = [(); 2].map(|()| Tally::new(Shape::EMPTY, CLIENTS as usize, OUTSTANDING));
     for round in 0..rounds {
         for turn in turns(round, tallies.len()) {
             let attacked = turn == 1;
-            liar.iter().for_each(|liar| liar.work(attacked));
+            liar.iter().for_each(|liar| liar.set_active(attacked));
             let who = if attacked { &honest } else { calm };
             unanswered += who.send(slice, &mut tallies[turn]).await?;
         }
@@ -155,9 +158,9 @@ impl Honest {
         Ok(Honest { clients: clients.collect::<Result<_>>()?, own })
     }
 
-    /// Has them send for so long. Returns how many requests were given up.
+    /// Sends requests for one slice. Returns how many missed their deadline.
     async fn send(&self, slice: Duration, tally: &mut Tally) -> Result<u64> {
-        let (pulse, start) = (Pulse::new(), Instant::now());
+        let (pulse, start) = (AnswerTimes::new(), Instant::now());
         let until = start + slice;
         let mut unanswered = 0;
         while let Some(left) = until.checked_duration_since(Instant::now()) {
@@ -166,7 +169,7 @@ impl Honest {
                 Ok(())
             };
             match under_load(&self.clients, OUTSTANDING, &pulse, work).await {
-                Err(error) if gave_up(&error) => unanswered += 1,
+                Err(error) if missed_deadline(&error) => unanswered += 1,
                 other => other?,
             }
         }
@@ -185,7 +188,7 @@ impl Honest {
     }
 }
 
-fn gave_up(error: &anyhow::Error) -> bool {
+fn missed_deadline(error: &anyhow::Error) -> bool {
     error.chain().any(|cause| matches!(cause.downcast_ref(), Some(ClientError::Deadline(_))))
 }
 
@@ -207,8 +210,8 @@ fn render(attacks: &[Attack]) -> String {
         lines.push(line);
     }
     format!(
-        "{CLIENTS} honest clients with {OUTSTANDING} requests under way each; `without`: in turns on \
-         a cluster without an attacker\n{}",
+        "{CLIENTS} honest clients with {OUTSTANDING} outstanding requests each; `without` is a \
+         cluster with no attacker, measured alternately\n{}",
         columns(&lines)
     )
 }

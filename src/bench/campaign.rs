@@ -1,19 +1,19 @@
-//! All loads that the targets need, on clusters of its own, in small slices that take turns.
+//! Runs all loads of `bench --targets` on temporary clusters. Takes `f` and a request count, and
+//! returns the rows in [`Measured`].
 //!
-//! A machine that others use too is now faster, now slower. What is compared is therefore measured
-//! in turns, a slice each, in rounds whose order is reversed every time; and a row is the sum of
-//! its slices. Four parts, one after the other:
+//! The speed of a shared machine varies. So loads that are compared run in alternating slices, and
+//! each round reverses their order. A row is the sum of its slices. There are four parts:
 //!
-//! * **latency**: the floor, a cluster with all servers alive, and one with f of them dead, guests
-//!   and hosts, each with every payload, one request at a time. Who dies is another with each pair of
-//!   clusters. Where the sequencer is among the dead the next one serves before anything is measured:
-//!   its death is a failover and no steady state. After each pair the cluster that was alive loses f
-//!   servers and a fresh one takes its place, so that most clusters are measured both ways;
-//! * **throughput**: many requests under way, from one client and from sixteen;
-//! * **durability**: the same loads on a cluster of durability `disk` and on one of `process`;
-//! * **signatures**: the same loads on a cluster whose clients sign and on one where they use MACs.
+//! * **Latency**, for each payload, one request at a time: the floor, a cluster with all servers
+//!   alive, and a cluster with `f` servers dead (guests and hosts). The dead servers differ with
+//!   each pair of clusters. If the sequencer is among them, measuring starts after the failover.
+//!   After each pair, the healthy cluster loses `f` servers and a new one replaces it, so most
+//!   clusters are measured both ways.
+//! * **Throughput**: many outstanding requests, from 1 client and from 16.
+//! * **Durability**: the same loads with durability `disk` and `process`.
+//! * **Signatures**: the same loads with signatures and with MACs.
 //!
-//! A sequencer that changes meanwhile, although nobody killed it, makes outliers: it is counted.
+//! Unprovoked sequencer changes cause outliers, so they are counted.
 
 use anyhow::{Result, ensure};
 use shared_registers::cluster::{ClientAuth, Durability};
@@ -43,31 +43,31 @@ pub(crate) const MANY: [(Shape, usize, usize); 5] = [
     (FULL, 1, 64),
     (FULL, 16, 4),
 ];
-/// Those of the other parts.
+/// The loads of the durability and signature parts.
 pub(crate) const PAIRED: [(Shape, usize, usize); 3] =
     [(Shape::EMPTY, 1, 1), (FULL, 1, 1), (Shape::EMPTY, 1, 64)];
 
-/// The scenarios of clusters with f servers dead: those whose turn comes last, the sequencer and those
-/// whose turn would come next, and those alone, the first of whom sends the bytes of replies.
+/// The scenarios with `f` dead servers: the last in the sequencer rotation; the sequencer and its
+/// successors; and only its successors, the first of which sends the reply bytes.
 pub(crate) const DEAD: [&str; 3] =
     ["f dead", "f dead, the sequencer among them", "f dead, the next in turn"];
-/// Of one of durability `disk`.
+/// The scenario with durability `disk`.
 pub(crate) const DISK: &str = "disk";
-/// Of one of durability `process` in turns with that.
+/// The scenario with durability `process`, which alternates with [`DISK`].
 pub(crate) const PROCESS: &str = "process";
-/// Of one whose clients sign their orders.
+/// The scenario in which clients sign their requests.
 pub(crate) const SIGNED: &str = "signatures";
-/// Of one whose clients use MACs, in turns with that.
+/// The scenario with MACs, which alternates with [`SIGNED`].
 pub(crate) const MACS: &str = "MACs";
 
 /// Rounds of each part, at most.
 const ROUNDS: u64 = 12;
 /// Pairs of clusters, one alive and one with f dead, that are measured one after the other.
 const PAIRS: u64 = 2 * DEAD.len() as u64;
-/// With many under way so many times `--requests` are measured: they are soon done, and beginning
-/// and end of a slice shall be a small part of it.
+/// The multiplier of `--requests` for loads with many outstanding requests. They finish quickly,
+/// and ramp-up and ramp-down must be a small part of a slice.
 const MANY_TIMES: u64 = 50;
-/// Of a disk so many times fewer.
+/// The divisor of `--requests` for the durability part.
 const DISK_TIMES_FEWER: u64 = 5;
 /// Requests before the first slice of a cluster.
 const WARMUP: u64 = 1000;
@@ -76,10 +76,10 @@ const WARMUP: u64 = 1000;
 pub(crate) struct Measured {
     /// A row of each load.
     pub(crate) rows: Vec<Row>,
-    /// What clusters with all servers alive had in turns with each kind that has f dead: rows with that
-    /// kind's scenario. All of them together are a row of their own.
+    /// For each scenario in [`DEAD`], the rows of the healthy clusters that alternated with it,
+    /// under that scenario's name. Their sum is in `rows`.
     pub(crate) beside: Vec<Row>,
-    /// In how many terms more each kind of cluster was afterwards than before.
+    /// The number of sequencer changes, per kind of cluster.
     pub(crate) changes: Vec<(&'static str, u64)>,
 }
 
@@ -91,10 +91,10 @@ struct Plan {
 }
 
 impl Plan {
-    /// Part of `requests` of all clients for each round.
+    /// One round's share of `requests`, for all clients together.
     fn slice(&self, requests: u64, clients: usize, outstanding: usize) -> Load {
         let requests = requests.div_ceil(self.rounds);
-        // With many under way, until all of them have been answered and sent again.
+        // Warm up until every outstanding request has been answered and replaced.
         let many = if outstanding > 1 { 2 * (clients * outstanding) as u64 } else { 0 };
         Load { requests, warmup: (requests / 10).min(200).max(many), outstanding }
     }
@@ -103,7 +103,7 @@ impl Plan {
         Own::start(&Spec::new(self.f, clients)).await
     }
 
-    /// Clients of the cluster, which have warmed it up.
+    /// Connects clients and warms up the cluster.
     async fn clients(&self, own: &Own, clients: (u32, u32)) -> Result<Group> {
         let meter = Meter::of(own);
         let group = Group::connect(own.dir(), &own.operator.cluster, clients, meter)?;
@@ -137,7 +137,7 @@ impl Watched<'_> {
         Ok(Watched { own, began: own.newest_term().await? })
     }
 
-    /// How many terms were left since.
+    /// The number of sequencer changes since the measurement began.
     async fn changes(&self) -> Result<u64> {
         Ok(self.own.newest_term().await?.0 - self.began.0)
     }
@@ -171,7 +171,7 @@ pub(super) fn turns(round: u64, count: usize) -> impl Iterator<Item = usize> {
 }
 
 async fn latency(plan: &Plan) -> Result<Measured> {
-    output::print("Latency: the floor, all servers alive, f dead, in turns ...")?;
+    output::print("Latency: alternating between the floor, all servers alive, and f dead ...")?;
     let load = plan.slice(plan.requests, 1, 1);
     let series = |scenario| SHAPES.map(|shape| Series::new(shape, 1, load, scenario));
     let mut floors = SHAPES.map(|shape| Floor::new(shape, 2 * plan.f + 1));
@@ -185,7 +185,7 @@ async fn latency(plan: &Plan) -> Result<Measured> {
         let victims = kill_f(&mut older, plan.f, first).await?;
         let whole = plan.clients(&newer, (0, 1)).await?;
         let halved = plan.clients(&older, (0, 1)).await?;
-        ensure_served(&older, &victims).await?;
+        ensure_live_sequencer(&older, &victims).await?;
         let watched = [Watched::begin(&newer).await?, Watched::begin(&older).await?];
         let rounds = plan.rounds / PAIRS + u64::from(pair < plan.rounds % PAIRS);
         for round in 0..rounds {
@@ -213,7 +213,7 @@ async fn latency(plan: &Plan) -> Result<Measured> {
     Ok(Measured { rows, beside, changes: changes.into() })
 }
 
-/// Kills guests and hosts of `f` servers, the first of which is so many turns after the sequencer.
+/// Kills the guests and hosts of `f` servers, starting `first` places after the sequencer.
 async fn kill_f(own: &mut Own, f: usize, first: usize) -> Result<Vec<ServerId>> {
     let n = own.operator.cluster.n();
     let term = own.newest_term().await?;
@@ -227,16 +227,19 @@ async fn kill_f(own: &mut Own, f: usize, first: usize) -> Result<Vec<ServerId>> 
     Ok(victims)
 }
 
-/// Makes sure that a server serves which is not dead.
-async fn ensure_served(own: &Own, dead: &[ServerId]) -> Result<()> {
+/// Fails if the current sequencer is one of the dead servers.
+async fn ensure_live_sequencer(own: &Own, dead: &[ServerId]) -> Result<()> {
     let term = own.newest_term().await?;
     let sequencer = term.sequencer(own.operator.cluster.n());
-    ensure!(!dead.contains(&sequencer), "server {sequencer} is dead and is to serve term {term}");
+    ensure!(
+        !dead.contains(&sequencer),
+        "server {sequencer} is dead but is sequencer of term {term}"
+    );
     Ok(())
 }
 
 async fn throughput(plan: &Plan) -> Result<Measured> {
-    output::print("Throughput: one client and sixteen, in turns ...")?;
+    output::print("Throughput: alternating between 1 client and 16 clients ...")?;
     let own = plan.start(17).await?;
     let (one, sixteen) = (plan.clients(&own, (0, 1)).await?, plan.clients(&own, (1, 16)).await?);
     let series = |(shape, clients, outstanding)| {
@@ -257,14 +260,14 @@ async fn throughput(plan: &Plan) -> Result<Measured> {
 }
 
 async fn durability(plan: &Plan) -> Result<Measured> {
-    output::print("Durability: disk and process, in turns ...")?;
+    output::print("Durability: alternating between disk and process ...")?;
     let disk = Spec { durability: Durability::Disk, ..Spec::new(plan.f, 1) };
     let pair = [(DISK, disk), (PROCESS, Spec::new(plan.f, 1))];
     paired(plan, plan.requests.div_ceil(DISK_TIMES_FEWER), pair).await
 }
 
 async fn signatures(plan: &Plan) -> Result<Measured> {
-    output::print("What clients put on orders: signatures and MACs, in turns ...")?;
+    output::print("Client authentication: alternating between signatures and MACs ...")?;
     let signed = Spec { client_auth: ClientAuth::Signature, ..Spec::new(plan.f, 1) };
     paired(plan, plan.requests, [(SIGNED, signed), (MACS, Spec::new(plan.f, 1))]).await
 }
@@ -313,7 +316,7 @@ mod tests {
         let plan = Plan { f: 1, requests: 95, rounds: 10 };
         let load = plan.slice(plan.requests, 1, 1);
         assert_eq!((load.requests, load.warmup, load.outstanding), (10, 1, 1));
-        // All that is under way twice.
+        // All that is outstanding twice.
         let load = plan.slice(plan.requests, 16, 4);
         assert_eq!((load.requests, load.warmup, load.outstanding), (10, 128, 4));
     }

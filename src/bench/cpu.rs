@@ -1,8 +1,8 @@
-//! CPU seconds that the processes of a measurement have used, by role.
+//! Takes the processes of a measurement and returns their CPU seconds, by role.
 //!
-//! Read from the processes' CPU-time clocks: all threads of a process, those that have ended too, in
-//! nanoseconds. `/proc/PID/stat` says the same sum in ticks of 10 ms, which is a large part of what a
-//! slice of a load takes.
+//! The source is each process's CPU-time clock, which counts all threads, including finished ones,
+//! in nanoseconds. `/proc/PID/stat` has the same sum in ticks of 10 ms, which is too coarse for a
+//! slice.
 
 use std::ops::{AddAssign, Sub};
 use std::time::Duration;
@@ -18,11 +18,11 @@ use crate::supervisor::Role;
 /// CPU seconds by role, or those for a million requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub(crate) struct Cpu {
-    /// All guests together; not known of a cluster that others started.
+    /// All guests together. Unknown if the benchmark did not start the cluster.
     pub(crate) guests: Option<f64>,
     /// All host agents together; likewise.
     pub(crate) host_agents: Option<f64>,
-    /// This process: all clients together, and taking notes.
+    /// This process: all clients and the bookkeeping.
     pub(crate) load: f64,
 }
 
@@ -78,7 +78,7 @@ impl Meter {
         }
     }
 
-    /// This process alone: the cluster is somebody else's.
+    /// Measures only this process, for a cluster that was already running.
     pub(crate) fn of_load() -> Meter {
         Meter::default()
     }
@@ -99,7 +99,7 @@ impl Meter {
 fn used_s(pid: u32) -> Result<f64> {
     let clock = ClockId::pid_cpu_clock_id(Pid::from_raw(pid as i32));
     let used = clock.and_then(ClockId::now);
-    let used = used.with_context(|| format!("cannot tell the CPU time of process {pid}"))?;
+    let used = used.with_context(|| format!("cannot read the CPU time of process {pid}"))?;
     Ok(Duration::from(used).as_secs_f64())
 }
 

@@ -1,11 +1,12 @@
-//! How long service pauses when the sequencer's guest, or its host, is killed under load, and
-//! where that time goes; and whether the sequencer stays the same while nobody is killed.
+//! `bench --failover` measures how long service pauses when the sequencer's guest or host is killed
+//! under load, and where that time goes. `bench --steady` checks that the sequencer does not change
+//! without a failure. They take a kill count or a duration, print a report, and return rows.
 //!
-//! One client keeps [`OUTSTANDING`] requests under way. Each time the process is killed (SIGKILL),
-//! and nothing else is done until service is back: the cores are those that bring it back. Then the
-//! process is started again, and the next kill comes when all servers are at work. What passed
-//! meanwhile is read from the stamps of a surviving host: who left the term when, and when the
-//! next was opened. The gap is the time between the last answer before that and the next.
+//! One client keeps [`OUTSTANDING`] requests outstanding. After each SIGKILL the benchmark only
+//! waits, so that the cores are free for the failover. It then restarts the process, and waits for
+//! all servers before the next kill. A surviving host's stamps show when each server left the term
+//! and when the next term opened. The *gap* is the time between the last answer before that opening
+//! and the first after it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -24,48 +25,50 @@ use shared_registers::words::MappedReadOnly;
 use tokio::time::sleep;
 
 use super::cpu::Meter;
-use super::own::{Own, Said, Spec};
+use super::own::{Own, Spec, Statuses};
 use super::payload::Shape;
 use super::table::{Latencies, Row, columns};
 use super::tally::Tally;
 use crate::supervisor::Role;
 use crate::{output, registers, session};
 
-/// Requests that the client has under way.
+/// Requests that the client has outstanding.
 const OUTSTANDING: usize = 16;
-/// The load without kills: so many clients, each with so many requests under way.
+/// The number of clients in the load without kills.
 const STEADY_CLIENTS: u32 = 4;
-/// The scenario of that.
+/// The scenario name of that load.
 const STEADY: &str = "steady";
-/// See [`STEADY_CLIENTS`].
+/// Outstanding requests per client in that load.
 const STEADY_OUTSTANDING: usize = 64;
-/// The load runs so long before each kill. It halves the patience that the last change doubled (P4).
+/// How long the load runs before each kill. This halves the timeout that the last change doubled
+/// (P4).
 const BEFORE: Duration = Duration::from_millis(500);
-/// Service is back when so many requests were answered after the kill: far more than were under way.
+/// Service is back when this many requests were answered after the kill: far more than were
+/// outstanding.
 const ANSWERS: usize = 1000;
-/// Service, and a process that was started again, have so long to come back.
+/// The timeout for service to resume, and for a restarted process to rejoin.
 const DEADLINE: Duration = Duration::from_secs(60);
-/// How often it is looked whether something has happened.
-const LOOK: Duration = Duration::from_millis(10);
+/// The polling interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The goals for the gap: its median, and the worst.
 const GOAL_P50: Duration = Duration::from_millis(100);
 /// See [`GOAL_P50`].
 const GOAL_WORST: Duration = Duration::from_millis(500);
 
-/// When answers came since somebody last began to look.
-pub(super) struct Pulse {
+/// The arrival times and latencies of answers since the last reset.
+pub(super) struct AnswerTimes {
     last: Cell<Instant>,
     /// The longest time between two answers.
     longest: Cell<Duration>,
     /// How long each request took.
     pub(super) latencies: RefCell<Latencies>,
-    /// When each answer came, if that is looked at: the last one before it was is the first.
+    /// While recording: the time of each answer, starting with the last one before the recording.
     beats: RefCell<Option<Vec<Instant>>>,
 }
 
-impl Pulse {
-    pub(super) fn new() -> Pulse {
-        Pulse {
+impl AnswerTimes {
+    pub(super) fn new() -> AnswerTimes {
+        AnswerTimes {
             last: Cell::new(Instant::now()),
             longest: Cell::new(Duration::ZERO),
             latencies: RefCell::new(Latencies::new()),
@@ -73,8 +76,8 @@ impl Pulse {
         }
     }
 
-    /// An answer came to what was sent then.
-    fn beat(&self, sent: Instant) {
+    /// Records the answer to a request sent at `sent`.
+    fn record_answer(&self, sent: Instant) {
         let now = Instant::now();
         self.longest.set(self.longest.get().max(now - self.last.replace(now)));
         self.latencies.borrow_mut().add(now - sent);
@@ -83,23 +86,23 @@ impl Pulse {
         }
     }
 
-    /// Forgets what was so far.
-    fn forget(&self) {
+    /// Clears the latencies and the longest gap.
+    fn reset(&self) {
         self.longest.set(Duration::ZERO);
         self.latencies.replace(Latencies::new());
     }
 
-    /// Begins to take down when answers come.
-    fn watch(&self) {
+    /// Starts recording the times of answers.
+    fn start_recording(&self) {
         self.beats.replace(Some(vec![self.last.get()]));
     }
 
-    /// How many came since.
-    fn watched(&self) -> usize {
+    /// The number of answers since the recording started.
+    fn recorded(&self) -> usize {
         self.beats.borrow().as_ref().map_or(0, |beats| beats.len() - 1)
     }
 
-    /// Ends it. Returns the last answer until `at` and the first after it.
+    /// Stops recording. Returns the last answer up to `at` and the first after it.
     fn around(&self, at: Instant) -> Option<(Instant, Instant)> {
         let beats = self.beats.take()?;
         let after = beats.partition_point(|beat| *beat <= at);
@@ -107,8 +110,8 @@ impl Pulse {
     }
 }
 
-/// Keeps requests under way; ends only by an error.
-async fn load(client: &Client, outstanding: usize, pulse: &Pulse) -> Result<()> {
+/// Keeps requests outstanding; ends only by an error.
+async fn load(client: &Client, outstanding: usize, pulse: &AnswerTimes) -> Result<()> {
     let payload = Shape::EMPTY.payload();
     let mut under_way = VecDeque::with_capacity(outstanding);
     loop {
@@ -118,7 +121,7 @@ async fn load(client: &Client, outstanding: usize, pulse: &Pulse) -> Result<()> 
         }
         if let Some((sent, pending)) = under_way.pop_front() {
             pending.await?;
-            pulse.beat(sent);
+            pulse.record_answer(sent);
         }
     }
 }
@@ -127,7 +130,7 @@ async fn load(client: &Client, outstanding: usize, pulse: &Pulse) -> Result<()> 
 pub(super) async fn under_load<T>(
     clients: &[Client],
     outstanding: usize,
-    pulse: &Pulse,
+    pulse: &AnswerTimes,
     work: impl Future<Output = Result<T>>,
 ) -> Result<T> {
     let mut loads: Vec<_> =
@@ -140,12 +143,12 @@ pub(super) async fn under_load<T>(
         done = work => done,
         lost = lost => {
             lost.context("a request was not answered")?;
-            bail!("the load has ended")
+            bail!("the load stopped before the measurement was complete")
         }
     }
 }
 
-/// One kill: the gap, and how long after it what happened.
+/// The result of one kill: the gap and the duration of each phase.
 struct Kill {
     gap: Duration,
     /// How many terms were left.
@@ -153,7 +156,7 @@ struct Kill {
     phases: [Duration; PHASES.len()],
 }
 
-/// Where the time goes: from the end of one to the end of the next.
+/// The events that end each phase of a failover.
 const PHASES: [&str; 4] = ["first CHANGE", "f+1 CHANGEs", "opening", "first answer"];
 
 /// What the records of one change say, in microseconds since 1970.
@@ -168,12 +171,16 @@ struct Change {
 pub(crate) async fn measure(kills: u16) -> Result<Vec<Row>> {
     let mut own = Own::start(&Spec::new(1, 1)).await?;
     let client = [session::connect(own.dir(), 0)?];
-    let pulse = Pulse::new();
+    let pulse = AnswerTimes::new();
     let mut lines = vec![head()];
     let (mut verdicts, mut rows) = (Vec::new(), Vec::new());
     for role in [Role::GuestReplica, Role::HostAgent] {
-        let done =
-            under_load(&client, OUTSTANDING, &pulse, kill_often(&mut own, role, kills, &pulse));
+        let done = under_load(
+            &client,
+            OUTSTANDING,
+            &pulse,
+            kill_repeatedly(&mut own, role, kills, &pulse),
+        );
         let done = done.await?;
         lines.push(line(role, &done));
         verdicts.push(verdict(role, &done));
@@ -181,7 +188,7 @@ pub(crate) async fn measure(kills: u16) -> Result<Vec<Row>> {
     }
     let timing = own.operator.cluster.timing;
     output::print(&format!(
-        "Killed under load ({OUTSTANDING} requests under way; change_ms {}, host_down_ms {}, \
+        "Killed under load ({OUTSTANDING} outstanding requests; change_ms {}, host_down_ms {}, \
          resend_ms {}), in milliseconds:\n{}\n{}",
         timing.change_ms,
         timing.host_down_ms,
@@ -208,7 +215,7 @@ fn head() -> Vec<String> {
 }
 
 fn line(role: Role, kills: &[Kill]) -> Vec<String> {
-    let (p50, worst) = sum_up(kills);
+    let (p50, worst) = median_and_worst(kills);
     let terms: u64 = kills.iter().map(|kill| kill.terms).sum();
     let mut line = vec![format!("sequencer's {role}"), kills.len().to_string()];
     line.extend([ms(p50), ms(worst), terms.to_string()]);
@@ -221,7 +228,7 @@ fn line(role: Role, kills: &[Kill]) -> Vec<String> {
 }
 
 fn verdict(role: Role, kills: &[Kill]) -> String {
-    let (p50, worst) = sum_up(kills);
+    let (p50, worst) = median_and_worst(kills);
     let reached = |reached| if reached { "reached" } else { "NOT REACHED" };
     format!(
         "{role}: goal p50 {} ms {}; goal worst {} ms {}",
@@ -233,7 +240,7 @@ fn verdict(role: Role, kills: &[Kill]) -> String {
 }
 
 /// The median gap and the worst.
-fn sum_up(kills: &[Kill]) -> (Duration, Duration) {
+fn median_and_worst(kills: &[Kill]) -> (Duration, Duration) {
     let mut gaps: Vec<_> = kills.iter().map(|kill| kill.gap).collect();
     gaps.sort_unstable();
     let middle = gaps.get(gaps.len().saturating_sub(1) / 2).copied().unwrap_or_default();
@@ -244,29 +251,35 @@ fn ms(duration: Duration) -> String {
     format!("{:.1}", duration.as_secs_f64() * 1000.0)
 }
 
-async fn kill_often(own: &mut Own, role: Role, kills: u16, pulse: &Pulse) -> Result<Vec<Kill>> {
+async fn kill_repeatedly(
+    own: &mut Own,
+    role: Role,
+    kills: u16,
+    pulse: &AnswerTimes,
+) -> Result<Vec<Kill>> {
     let mut done = Vec::new();
     for _ in 0..kills {
-        all_at_work(own).await?;
+        wait_until_all_serve(own).await?;
         sleep(BEFORE).await;
         done.push(kill_once(own, role, pulse).await?);
     }
-    all_at_work(own).await?;
+    wait_until_all_serve(own).await?;
     Ok(done)
 }
 
-async fn kill_once(own: &mut Own, role: Role, pulse: &Pulse) -> Result<Kill> {
+async fn kill_once(own: &mut Own, role: Role, pulse: &AnswerTimes) -> Result<Kill> {
     let n = own.operator.cluster.n();
     let term = own.newest_term().await?;
     let (sequencer, witness) = (term.sequencer(n), term.next().sequencer(n));
-    pulse.watch();
+    pulse.start_recording();
     let killed = SystemTime::now().duration_since(UNIX_EPOCH)?.as_micros() as u64;
     let killed_at = Instant::now();
     own.supervisor.strike(role, sequencer)?;
-    let served = until(|| async { (pulse.watched() > ANSWERS).then_some(()) }).await;
+    let served = poll_until(|| async { (pulse.recorded() > ANSWERS).then_some(()) }).await;
     served.with_context(|| format!("no service after {role} {sequencer} was killed"))?;
     own.supervisor.kill(role, sequencer)?;
-    let next = until(|| async { own.newest_term().await.ok().filter(|now| *now > term) }).await;
+    let next =
+        poll_until(|| async { own.newest_term().await.ok().filter(|now| *now > term) }).await;
     let next = next.with_context(|| format!("no next term although {role} {sequencer} is dead"))?;
     let change = read_change(own, witness, term, next)?;
     let since = |at: u64| Duration::from_micros(at.saturating_sub(killed));
@@ -281,23 +294,23 @@ async fn kill_once(own: &mut Own, role: Role, pulse: &Pulse) -> Result<Kill> {
     Ok(Kill { gap: answered - from, terms: next.0 - term.0, phases })
 }
 
-/// Waits for something, and not for ever.
-async fn until<T, F: Future<Output = Option<T>>>(mut look: impl FnMut() -> F) -> Option<T> {
+/// Polls until there is a result or [`DEADLINE`] has passed.
+async fn poll_until<T, F: Future<Output = Option<T>>>(mut look: impl FnMut() -> F) -> Option<T> {
     let start = Instant::now();
     while start.elapsed() < DEADLINE {
         if let Some(found) = look().await {
             return Some(found);
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
     None
 }
 
-/// Waits until every server is at work, in one term, which it returns.
-async fn all_at_work(own: &Own) -> Result<Term> {
+/// Waits until all servers serve in the same term, and returns that term.
+async fn wait_until_all_serve(own: &Own) -> Result<Term> {
     let n = own.operator.cluster.n();
-    let last = RefCell::new(Said::default());
-    let looked = until(|| async {
+    let last = RefCell::new(Statuses::default());
+    let looked = poll_until(|| async {
         *last.borrow_mut() = own.ask().await;
         let said = last.borrow();
         let mut work = said.servers().filter(|s| s.host_up && s.catching_up.is_none());
@@ -306,10 +319,10 @@ async fn all_at_work(own: &Own) -> Result<Term> {
         all.then_some(term)
     });
     let all = looked.await;
-    all.with_context(|| format!("not all servers are at work again: {:?}", last.borrow()))
+    all.with_context(|| format!("timed out waiting for all servers to serve: {:?}", last.borrow()))
 }
 
-/// Reads in a host's file who left `term` when, and when `next` was opened.
+/// Reads from a host's file when each server left `term`, and when `next` was opened.
 fn read_change(own: &Own, host: ServerId, term: Term, next: Term) -> Result<Change> {
     let cluster = &own.operator.cluster;
     let path = Paths::new(own.dir()).read_file(host);
@@ -323,7 +336,7 @@ fn read_change(own: &Own, host: ServerId, term: Term, next: Term) -> Result<Chan
             match streams.next(writer) {
                 Next::Nothing => break,
                 Next::Reclaimed => streams.rewind(writer),
-                Next::Damaged => bail!("{} holds what is no record", path.display()),
+                Next::Damaged => bail!("{} contains a damaged record", path.display()),
                 Next::Record(record) => {
                     let time = record.stamp.time.0;
                     match Body::decode(record.body, cluster.n()) {
@@ -338,36 +351,35 @@ fn read_change(own: &Own, host: ServerId, term: Term, next: Term) -> Result<Chan
             }
         }
     }
-    ensure!(change.opened < u64::MAX, "host {host} does not show how term {next} was opened");
+    ensure!(change.opened < u64::MAX, "host {host} has no record that opens term {next}");
     change.left.sort_unstable();
     Ok(change)
 }
 
-/// Puts full load on a cluster for so long, and counts the terms that were left: there must be none.
-/// Returns the load's row.
+/// Runs a cluster at full load and returns the row. Fails if the sequencer changes.
 pub(crate) async fn steady(seconds: u64) -> Result<Row> {
     let own = Own::start(&Spec::new(1, STEADY_CLIENTS)).await?;
     let clients = (0..STEADY_CLIENTS).map(|client| session::connect(own.dir(), client));
     let clients = clients.collect::<Result<Vec<_>>>()?;
-    let (pulse, meter) = (Pulse::new(), Meter::of(&own));
+    let (pulse, meter) = (AnswerTimes::new(), Meter::of(&own));
     let work = async {
-        let before = all_at_work(&own).await?;
+        let before = wait_until_all_serve(&own).await?;
         let (cpu, start) = (meter.read()?, Instant::now());
-        pulse.forget();
+        pulse.reset();
         sleep(Duration::from_secs(seconds)).await;
         let (elapsed, longest) = (start.elapsed(), pulse.longest.get());
         let mut tally = Tally::new(Shape::EMPTY, clients.len(), STEADY_OUTSTANDING);
         tally.add(&pulse.latencies.borrow(), elapsed, Some(meter.read()? - cpu));
-        let after = all_at_work(&own).await?;
+        let after = wait_until_all_serve(&own).await?;
         let slow = own.ask_all().await?.sum("changes_as_slow");
         Ok(((after.0 - before.0, slow), tally.row(STEADY), longest))
     };
     let ((changes, slow), row, longest) =
         under_load(&clients, STEADY_OUTSTANDING, &pulse, work).await?;
     output::print(&format!(
-        "Full load for {seconds} s ({STEADY_CLIENTS} clients with {STEADY_OUTSTANDING} requests \
-         under way each): {:.0} requests/s, longest time between two answers {} ms, \
-         sequencer changes {changes}, CHANGEs because it looked slow {slow}",
+        "Full load for {seconds} s ({STEADY_CLIENTS} clients with {STEADY_OUTSTANDING} outstanding \
+         requests each): {:.0} requests/s, longest time between two answers {} ms, sequencer \
+         changes {changes}, CHANGEs because it looked slow {slow}",
         row.requests_per_s,
         ms(longest)
     ))?;
@@ -388,7 +400,10 @@ mod tests {
     #[test]
     fn gaps_are_summed_up_and_judged() {
         let kills = [320, 88, 80, 112].map(kill);
-        assert_eq!(sum_up(&kills), (Duration::from_millis(88), Duration::from_millis(320)));
+        assert_eq!(
+            median_and_worst(&kills),
+            (Duration::from_millis(88), Duration::from_millis(320))
+        );
         let said = verdict(Role::HostAgent, &kills);
         assert_eq!(said, "host agent: goal p50 100 ms reached; goal worst 500 ms reached");
         let said = verdict(Role::HostAgent, &[501].map(kill));
@@ -403,31 +418,31 @@ mod tests {
 
     #[test]
     fn the_longest_time_between_two_answers_is_kept() {
-        let pulse = Pulse::new();
+        let pulse = AnswerTimes::new();
         let earlier = Instant::now() - Duration::from_secs(5);
         pulse.last.set(earlier);
-        pulse.beat(earlier);
-        pulse.beat(Instant::now());
+        pulse.record_answer(earlier);
+        pulse.record_answer(Instant::now());
         assert!(pulse.longest.get() >= Duration::from_secs(5));
         assert_eq!(pulse.latencies.borrow().count(), 2);
-        pulse.forget();
+        pulse.reset();
         assert_eq!(pulse.longest.get(), Duration::ZERO);
         assert_eq!(pulse.latencies.borrow().count(), 0);
     }
 
     #[test]
     fn the_gap_is_the_one_in_which_the_next_term_was_opened() {
-        let pulse = Pulse::new();
+        let pulse = AnswerTimes::new();
         let start = pulse.last.get();
         let at = |ms| start + Duration::from_millis(ms);
-        assert_eq!((pulse.watched(), pulse.around(start)), (0, None));
+        assert_eq!((pulse.recorded(), pulse.around(start)), (0, None));
         // A longer one comes later.
         pulse.beats.replace(Some([0, 10, 110, 120, 720].map(at).into()));
-        assert_eq!(pulse.watched(), 4);
+        assert_eq!(pulse.recorded(), 4);
         assert_eq!(pulse.around(at(60)), Some((at(10), at(110))));
-        pulse.watch();
-        pulse.beat(start);
-        assert_eq!(pulse.watched(), 1);
+        pulse.start_recording();
+        pulse.record_answer(start);
+        assert_eq!(pulse.recorded(), 1);
         assert_eq!(pulse.around(Instant::now()), None, "nothing was answered since");
     }
 }

@@ -1,9 +1,10 @@
-//! What a client that floods costs a quiet one.
+//! `bench --fairness`: measures how much a flooding client delays a quiet one. Takes a duration,
+//! prints a table with verdicts, and returns the rows.
 //!
-//! The quiet client sends one request after the other, with a pause between them. Its latencies are
-//! measured alone, beside each kind of [flooder](FLOODS), and beside well-behaved clients that have as
-//! many requests ordered as that one had, in slices that take turns. All of it twice: on a cluster
-//! where clients put MACs on their orders, and on one where they sign them.
+//! The quiet client sends one request at a time, with pauses. Its latency is measured in
+//! alternating slices: alone, beside each kind of [flooder](FLOODS), and beside well-behaved
+//! clients that send at the rate the flooder achieved. Everything runs once with MACs and once with
+//! signatures.
 
 use std::path::Path;
 use std::thread::{self, JoinHandle};
@@ -15,31 +16,32 @@ use shared_registers::cluster::ClientAuth;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
-use super::hostile::{Deed, Hostile};
+use super::hostile::{Hostile, Misbehavior};
 use super::own::{Own, Spec};
 use super::payload::Shape;
 use super::table::{Latencies, Row, render};
 use super::tally::Tally;
 use crate::{output, session};
 
-/// Who floods, and who is quiet; the others behave well.
+/// The client ids of the flooder, the quiet client and the well-behaved clients.
 const FLOODER: u32 = 0;
 const QUIET: u32 = 1;
 const OTHERS: std::ops::Range<u32> = 2..16;
-/// How long one slice takes at most, and what passes before it until the last one's load is gone.
+/// The longest slice, and the pause before a slice in which the previous load drains.
 const SLICE: Duration = Duration::from_secs(2);
 const BETWEEN: Duration = Duration::from_millis(500);
 /// The quiet client's pause.
 const PAUSE: Duration = Duration::from_millis(2);
-/// The goal: p99 beside a flooder by p99 beside those who behave well.
+/// The goal for p99 beside a flooder, divided by p99 beside well-behaved clients.
 const GOAL: f64 = 3.0;
-/// ... if one has at most so many times as many requests ordered as the other, and so many a second.
+/// Two rates are comparable if they differ by at most this factor, after adding [`FEW`] to each.
 const ALIKE: f64 = 1.5;
 const FEW: u64 = 100;
 
 /// What a flooder does, and what it is called.
-const FLOODS: [(Deed, &str); 2] = [(Deed::Flood, "repeats"), (Deed::Greedy, "a flood")];
-/// What clients put on their orders, and what that is called.
+const FLOODS: [(Misbehavior, &str); 2] =
+    [(Misbehavior::Flood, "repeats"), (Misbehavior::Greedy, "a flood")];
+/// The kinds of client authentication and their names.
 const PROOFS: [(ClientAuth, &str); 2] =
     [(ClientAuth::Mac, "MACs"), (ClientAuth::Signature, "signatures")];
 
@@ -48,21 +50,22 @@ const PROOFS: [(ClientAuth, &str); 2] =
 enum Beside {
     Nothing,
     Flood(usize),
-    /// As many orders of others.
+    /// Well-behaved clients at the same rate.
     Others(usize),
 }
 
 const SCENARIOS: [Beside; 5] =
     [Beside::Nothing, Beside::Flood(0), Beside::Others(0), Beside::Flood(1), Beside::Others(1)];
 
-/// Measures for about so many seconds, prints a table and a verdict, and returns the rows.
+/// Measures for about this many seconds, prints a table and a verdict, and returns the rows.
 pub(crate) async fn measure(seconds: u64) -> Result<Vec<Row>> {
     let slices = (PROOFS.len() * SCENARIOS.len()) as u64;
     let rounds = (seconds / (slices * SLICE.as_secs())).max(1);
     let slice = SLICE.min(Duration::from_secs(seconds) / (slices * rounds) as u32);
     let (mut rows, mut verdicts) = (Vec::new(), Vec::new());
     for (proof, proofs) in PROOFS {
-        let (measured, rates) = on(Spec { client_auth: proof, ..spec() }, rounds, slice).await?;
+        let (measured, rates) =
+            measure_scenarios(Spec { client_auth: proof, ..spec() }, rounds, slice).await?;
         let name = |beside: Beside| match beside {
             Beside::Nothing => format!("{proofs}, alone"),
             Beside::Flood(kind) => format!("{proofs}, beside {}", FLOODS[kind].1),
@@ -77,7 +80,8 @@ pub(crate) async fn measure(seconds: u64) -> Result<Vec<Row>> {
         rows.extend(of_proof);
     }
     output::print(&format!(
-        "A quiet client's requests; {} others have as many ordered as each flooder had:\n{}\n{}",
+        "Latency of a quiet client; `others` are {} well-behaved clients that send at the rate \
+         that the flooding client achieved:\n{}\n{}",
         OTHERS.len(),
         render(&rows),
         verdicts.join("\n")
@@ -89,7 +93,7 @@ fn spec() -> Spec {
     Spec::new(1, OTHERS.end)
 }
 
-/// What a flood costs, by what others' requests cost: so many a second of each.
+/// Compares p99 beside a flood with p99 beside well-behaved clients, given both request rates.
 fn verdict(pair: &[Row], (flood, others): (u64, u64)) -> String {
     let times = pair[0].p99_us / pair[1].p99_us.max(0.1);
     let verdict = match (flood.max(others) + FEW) as f64 <= ALIKE * (flood.min(others) + FEW) as f64
@@ -105,22 +109,27 @@ fn verdict(pair: &[Row], (flood, others): (u64, u64)) -> String {
     )
 }
 
-/// Measures all scenarios on a cluster of its own. Returns, by kind of flood, how many requests a second
-/// were ordered last, of the flooder's and of the others', too.
-async fn on(spec: Spec, rounds: u64, slice: Duration) -> Result<([Tally; 5], [(u64, u64); 2])> {
+/// Measures all scenarios on a temporary cluster. Also returns, per kind of flood, the last request
+/// rates of the flooder and of the well-behaved clients.
+async fn measure_scenarios(
+    spec: Spec,
+    rounds: u64,
+    slice: Duration,
+) -> Result<([Tally; 5], [(u64, u64); 2])> {
     let own = Own::start(&spec).await?;
     let quiet = session::connect(own.dir(), QUIET)?;
     let others = Others::start(own.dir());
     let mut tallies = SCENARIOS.map(|_| Tally::new(Shape::EMPTY, 1, 1));
     let mut rates = [(0, 0); 2];
     for _ in 0..rounds {
-        // A flood is first, so that it is known how much those who behave well have to send.
+        // Each flood runs first, because it sets the rate for the well-behaved clients.
         for turn in 0..SCENARIOS.len() {
             sleep(BETWEEN).await;
             let latencies = match SCENARIOS[turn] {
-                Beside::Nothing => ask(&own, &quiet, slice).await?.0,
+                Beside::Nothing => measure_quiet(&own, &quiet, slice).await?.0,
                 Beside::Flood(kind) => {
-                    let (latencies, rate) = flood(&own, FLOODS[kind].0, (&quiet, slice)).await?;
+                    let (latencies, rate) =
+                        measure_with_flood(&own, FLOODS[kind].0, (&quiet, slice)).await?;
                     rates[kind].0 = rate;
                     latencies
                 }
@@ -139,13 +148,13 @@ async fn on(spec: Spec, rounds: u64, slice: Duration) -> Result<([Tally; 5], [(u
     Ok((tallies, rates))
 }
 
-/// The quiet client's requests for one slice, and how many of others' a second were ordered meanwhile.
-async fn ask(own: &Own, quiet: &Client, slice: Duration) -> Result<(Latencies, u64)> {
+/// Returns the quiet client's latencies for one slice, and the rate of all other ordered requests.
+async fn measure_quiet(own: &Own, quiet: &Client, slice: Duration) -> Result<(Latencies, u64)> {
     let before = delivered(own).await?;
     let (mut latencies, start) = (Latencies::new(), Instant::now());
     while start.elapsed() < slice {
         let sent = Instant::now();
-        quiet.invoke(Shape::EMPTY.payload()).await.context("the quiet client")?;
+        quiet.invoke(Shape::EMPTY.payload()).await.context("the quiet client failed")?;
         latencies.add(sent.elapsed());
         sleep(PAUSE).await;
     }
@@ -153,25 +162,25 @@ async fn ask(own: &Own, quiet: &Client, slice: Duration) -> Result<(Latencies, u
     Ok((latencies, (others as f64 / start.elapsed().as_secs_f64()) as u64))
 }
 
-/// How many orders were delivered so far.
+/// How many requests were delivered so far.
 async fn delivered(own: &Own) -> Result<u64> {
     let said = own.ask_all().await?;
     Ok(said.servers().map(|status| status.delivered.0).max().unwrap_or(0))
 }
 
 /// The quiet client's requests beside a flooder.
-async fn flood(
+async fn measure_with_flood(
     own: &Own,
-    deed: Deed,
+    misbehavior: Misbehavior,
     (quiet, slice): (&Client, Duration),
 ) -> Result<(Latencies, u64)> {
-    let flooder = Hostile::start(own.dir(), &own.operator.cluster, FLOODER, deed)?;
-    flooder.work(true);
+    let flooder = Hostile::start(own.dir(), &own.operator.cluster, FLOODER, misbehavior)?;
+    flooder.set_active(true);
     // It has to connect first.
     sleep(BETWEEN).await;
-    let measured = ask(own, quiet, slice).await?;
+    let measured = measure_quiet(own, quiet, slice).await?;
     drop(flooder);
-    // What it has left behind is done when another's request is.
+    // The flooder's backlog has drained once another request is answered.
     let _ = timeout(SLICE, quiet.invoke(Shape::EMPTY.payload())).await;
     Ok(measured)
 }
@@ -190,15 +199,15 @@ impl Others {
         Others { rate, thread }
     }
 
-    /// The quiet client's requests while they send so many.
+    /// Measures the quiet client while these clients send at `rate`.
     async fn beside(
         &self,
         rate: u64,
         own: &Own,
         (quiet, slice): (&Client, Duration),
     ) -> Result<(Latencies, u64)> {
-        self.rate.send(rate).context("the clients that behave well are gone")?;
-        let measured = ask(own, quiet, slice).await;
+        self.rate.send(rate).context("the well-behaved clients have stopped")?;
+        let measured = measure_quiet(own, quiet, slice).await;
         // What they have sent is answered soon.
         let _ = self.rate.send(0);
         measured
@@ -206,11 +215,11 @@ impl Others {
 
     fn end(self) -> Result<()> {
         drop(self.rate);
-        self.thread.join().map_err(|_| anyhow!("a client that behaves well has panicked"))?
+        self.thread.join().map_err(|_| anyhow!("a well-behaved client panicked"))?
     }
 }
 
-/// Has all of them send so many requests a second, evenly and in turns, until nobody says how many.
+/// Sends `rate` requests per second, evenly and round-robin, until the channel closes.
 async fn send(dir: &Path, rate: watch::Receiver<u64>) -> Result<()> {
     let clients = OTHERS.map(|id| session::connect(dir, id)).collect::<Result<Vec<_>>>()?;
     let (mut turns, mut owed, mut last) = (clients.iter().cycle(), 0.0, Instant::now());
@@ -219,12 +228,13 @@ async fn send(dir: &Path, rate: watch::Receiver<u64>) -> Result<()> {
     while rate.has_changed().is_ok() {
         tick.tick().await;
         let per_s = *rate.borrow() as f64;
-        // Who could not send for a while does not make up for all of it.
+        // Limit the burst after a stall.
         owed = (owed + last.elapsed().as_secs_f64() * per_s).min(per_s / 10.0);
         last = Instant::now();
         for client in turns.by_ref().take(owed as usize) {
             owed -= 1.0;
-            // `submit` waits while too many are not answered. What nobody waits for is not sent.
+            // `submit` waits while too many requests are outstanding. A dropped `pending` is not
+            // sent.
             let pending = client.submit(Shape::EMPTY.payload()).await?;
             tokio::spawn(async move { pending.await.is_ok() });
         }

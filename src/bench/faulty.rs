@@ -1,10 +1,10 @@
-//! A cluster whose sequencer proposes wrongly on purpose, for the paper's Figure 3b.
+//! `bench --faulty`: measures a cluster whose sequencer makes wrong proposals, for the paper's
+//! Figure 3b. Takes the faulty program and a load, and returns one row per payload.
 //!
-//! The guest that does it is another program: this one, built with the feature `faulty-guest`,
-//! in a target folder of its own. One batch in ten that it proposes is wrong, and ends its term.
-//! With one such server of three the next sequencer is a correct one and stays; with all of them
-//! each has its turns for ever, which is no case that the protocol promises anything for, but this
-//! fault costs no more than the term.
+//! The faulty guest is this program, built with the feature `faulty-guest` in a separate target
+//! folder. One in ten of its batches is wrong and ends its term. If one of three servers is faulty,
+//! the next sequencer is correct and stays. If all are faulty, the role rotates for ever. The
+//! protocol promises nothing in that case, but this fault costs only the term.
 
 use std::path::Path;
 use std::process::Command;
@@ -24,11 +24,10 @@ use crate::exit::bad_input;
 use crate::output;
 use crate::supervisor::Program;
 
-/// Requests that are not measured: hosts that have just started connect meanwhile. Fewer than make
-/// the first wrong proposal.
+/// Unmeasured requests, during which the hosts connect. Too few to trigger a wrong proposal.
 const WARMUP: u64 = 5;
 
-/// A program, if it is such a build.
+/// Checks that the program at `path` was built with `faulty-guest`.
 pub(crate) fn program(path: &Path) -> Result<Program> {
     let at = path.display();
     let said = Command::new(path).arg("--version").output();
@@ -37,13 +36,13 @@ pub(crate) fn program(path: &Path) -> Result<Program> {
         return Ok(Program { path: path.to_owned(), fault: None });
     }
     Err(bad_input(format!(
-        "--faulty {at} is no build with a faulty guest; make one with `cargo build --release \
+        "--faulty {at} was built without the faulty guest; build it with `cargo build --release \
          --locked --features faulty-guest --target-dir target/faulty`"
     )))
 }
 
-/// Measures each payload on a cluster of its own, from its first requests on: so the turn of a
-/// single faulty server is among what is measured.
+/// Measures each payload on a new cluster from its first requests, so that the result includes the
+/// term of a single faulty server.
 pub(crate) async fn measure(
     program: &Program,
     servers: FaultyServers,

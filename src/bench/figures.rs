@@ -1,4 +1,5 @@
-//! What is measured on clusters of its own, one after the other, and the paper's figures of it.
+//! Runs the measurements that the [`Figures`] arguments select, on temporary clusters. Returns
+//! their rows and, with `--plot`, draws the paper's figures.
 
 use anyhow::{Context, Result};
 
@@ -19,7 +20,7 @@ const LATENCY: &str = "latency, median (µs)";
 const THROUGHPUT: &str = "throughput (requests/s)";
 const SHAPE: &str = "request / reply (bytes)";
 
-/// Whether any of it is asked for.
+/// Whether the arguments select any of these measurements.
 pub(crate) fn wanted(figures: &Figures) -> bool {
     let Figures { failover, steady, fairness, faulty, scale, plot, .. } = figures;
     let clusters = failover.is_some() || steady.is_some() || fairness.is_some();
@@ -30,7 +31,7 @@ pub(crate) fn wanted(figures: &Figures) -> bool {
 pub(crate) async fn measure(args: &BenchArgs) -> Result<Vec<Row>> {
     let Figures { failover, steady, fairness, faulty, faulty_servers, scale, plot, .. } =
         &args.figures;
-    // Before an hour of measuring rather than after it.
+    // Open the file first, so that a bad path fails before the measurement.
     let drawing = plot.as_deref().map(table::open).transpose()?;
     let (mut rows, mut panels) = (Vec::new(), Vec::new());
     let faulty = faulty.as_deref().map(faulty::program).transpose()?;
@@ -69,7 +70,7 @@ pub(crate) async fn measure(args: &BenchArgs) -> Result<Vec<Row>> {
     }
     if *scale {
         let scale = scale::measure(requests, warmup).await?;
-        panels.extend(of_scale(&scale));
+        panels.extend(scale_panels(&scale));
         let Scale { faults, clients, payloads } = scale;
         rows.extend([faults, clients, payloads].into_iter().flatten().map(|scaled| scaled.row));
     }
@@ -80,7 +81,7 @@ pub(crate) async fn measure(args: &BenchArgs) -> Result<Vec<Row>> {
     Ok(rows)
 }
 
-/// Each load with each payload, on one cluster that is nothing special.
+/// Measures each load with each payload on one default cluster.
 async fn measure_plain(shapes: &[Shape], loads: &[Load]) -> Result<Vec<Row>> {
     let own = Own::start(&Spec::new(1, 1)).await?;
     let cluster = &own.operator.cluster;
@@ -147,7 +148,7 @@ fn against_throughput(shapes: &[Shape], rows: &[Row]) -> Panel {
     });
     let series = series.collect();
     Panel {
-        title: "Throughput and latency; at points: requests under way".to_owned(),
+        title: "Throughput and latency; labels: outstanding requests".to_owned(),
         x: Axis::linear(THROUGHPUT),
         y: Axis::log(LATENCY),
         lines: true,
@@ -155,8 +156,8 @@ fn against_throughput(shapes: &[Shape], rows: &[Row]) -> Panel {
     }
 }
 
-/// What differs of some rows, in the order in which it comes.
-fn kinds<T: PartialEq>(rows: &[Scaled], of: impl Fn(&Scaled) -> T) -> Vec<T> {
+/// The distinct values of `of` in the rows, in order of first appearance.
+fn distinct<T: PartialEq>(rows: &[Scaled], of: impl Fn(&Scaled) -> T) -> Vec<T> {
     let mut kinds = Vec::new();
     for kind in rows.iter().map(of) {
         if !kinds.contains(&kind) {
@@ -166,30 +167,30 @@ fn kinds<T: PartialEq>(rows: &[Scaled], of: impl Fn(&Scaled) -> T) -> Vec<T> {
     kinds
 }
 
-fn of_scale(scale: &Scale) -> Vec<Panel> {
+fn scale_panels(scale: &Scale) -> Vec<Panel> {
     let Scale { faults, clients, payloads } = scale;
-    let servers = kinds(faults, |scaled| scaled.n);
+    let servers = distinct(faults, |scaled| scaled.n);
     let by_faults = servers.iter().map(|n| {
         let rows = faults.iter().filter(|scaled| scaled.n == *n);
         let name = format!("f = {} ({n} servers)", (n - 1) / 2);
         line(name, rows.map(|scaled| (&scaled.row, scaled.row.outstanding)))
     });
-    let each = kinds(clients, |scaled| scaled.row.outstanding);
+    let each = distinct(clients, |scaled| scaled.row.outstanding);
     let by_clients = each.iter().map(|outstanding| {
         let rows = clients.iter().filter(|scaled| scaled.row.outstanding == *outstanding);
-        let name = format!("{outstanding} under way for each client");
+        let name = format!("{outstanding} outstanding per client");
         line(name, rows.map(|scaled| (&scaled.row, scaled.row.clients)))
     });
     vec![
         Panel {
-            title: "By faults tolerated; at points: requests under way".to_owned(),
+            title: "By faults tolerated; labels: outstanding requests".to_owned(),
             x: Axis::linear(THROUGHPUT),
             y: Axis::log(LATENCY),
             lines: true,
             series: by_faults.collect(),
         },
         Panel {
-            title: "By clients; at points: how many".to_owned(),
+            title: "By clients; labels: number of clients".to_owned(),
             x: Axis::linear(THROUGHPUT),
             y: Axis::log(LATENCY),
             lines: true,
@@ -206,15 +207,15 @@ fn of_scale(scale: &Scale) -> Vec<Panel> {
 
 /// A value by the size of the request.
 fn by_size(title: &str, label: &str, rows: &[Scaled], of: fn(&Scaled) -> f64) -> Panel {
-    let sizes = kinds(rows, |scaled| scaled.bytes);
-    let series = kinds(rows, |scaled| scaled.row.outstanding).into_iter().map(|outstanding| {
+    let sizes = distinct(rows, |scaled| scaled.bytes);
+    let series = distinct(rows, |scaled| scaled.row.outstanding).into_iter().map(|outstanding| {
         let rows = rows.iter().filter(|scaled| scaled.row.outstanding == outstanding);
         let points = rows.enumerate().map(|(i, scaled)| Point {
             x: i as f64,
             y: of(scaled),
             note: String::new(),
         });
-        Series { name: format!("{outstanding} under way"), points: points.collect() }
+        Series { name: format!("{outstanding} outstanding"), points: points.collect() }
     });
     let series = series.collect();
     let name = |bytes: &u32| match bytes {
@@ -233,8 +234,8 @@ fn by_size(title: &str, label: &str, rows: &[Scaled], of: fn(&Scaled) -> f64) ->
 }
 
 fn batches(faults: &[Scaled]) -> Panel {
-    let names = kinds(faults, |scaled| scaled.row.outstanding);
-    let series = kinds(faults, |scaled| scaled.n).into_iter().map(|n| {
+    let names = distinct(faults, |scaled| scaled.row.outstanding);
+    let series = distinct(faults, |scaled| scaled.n).into_iter().map(|n| {
         let rows = faults.iter().filter(|scaled| scaled.n == n).enumerate();
         let points = rows.map(|(i, scaled)| Point {
             x: i as f64,
@@ -246,8 +247,8 @@ fn batches(faults: &[Scaled]) -> Panel {
     let series = series.collect();
     Panel {
         title: "Batches".to_owned(),
-        x: Axis::names("requests under way", names.iter().map(ToString::to_string).collect()),
-        y: Axis::log("orders in a PROPOSE (mean)"),
+        x: Axis::names("outstanding requests", names.iter().map(ToString::to_string).collect()),
+        y: Axis::log("requests per PROPOSE (mean)"),
         lines: true,
         series,
     }

@@ -1,12 +1,11 @@
-//! The floor: how fast a bare token goes the way of a request on this machine.
+//! Measures the *floor*: the time that an unprocessed message (a token) needs along a request's
+//! path on this machine. Takes a payload shape and a cluster size, and returns a row.
 //!
-//! The ring has the eight hops of an ordered request ([`hops`](super::hops)), each between two
-//! processes, over the same kind of channel and with as many bytes, and nothing else: no MAC, no
-//! check, no bookkeeping, nobody but the next to send to, and every process blocks in the one read
-//! that wakes it (which takes a system call less than the production processes' wait for any of
-//! many). So what a request's latency is over the floor's is what the protocol and its processes
-//! add to the machine's own scheduling, loopback TCP, sockets and copies. Each process is
-//! [`floor_node`](super::floor_node).
+//! A ring of [`floor_node`](super::floor_node) processes has the eight [`hops`](super::hops) of a
+//! request, with the same channel types and sizes. There are no MACs, checks or bookkeeping, and
+//! each process sends only to the next. Each blocks in a single read, which takes one system call
+//! less than the product's wait on many sockets. So latency above the floor is what the protocol
+//! and its processes add to scheduling, loopback TCP, sockets and copies.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -33,7 +32,7 @@ pub(crate) struct Floor {
 }
 
 impl Floor {
-    /// Nothing yet, for requests of this shape in a cluster of so many servers.
+    /// An empty measurement for this payload shape and cluster size.
     pub(crate) fn new(shape: Shape, servers: usize) -> Floor {
         Floor { shape, servers, tally: Tally::new(shape, 1, 1) }
     }
@@ -44,12 +43,12 @@ impl Floor {
         let rounds = requests.min(MAX_ROUNDS);
         let mut ring = Ring::new()?;
         let set_up = ring.set_up(self.shape, self.servers, rounds);
-        let starter = set_up.context("cannot set up the ring of the floor")?;
-        // Another thread waits, so that Ctrl-C is heard here; it ends as the ring does.
+        let starter = set_up.context("cannot set up the processes that measure the floor")?;
+        // Wait on another thread, so that this one can handle Ctrl-C. It ends with the ring.
         let run = tokio::task::spawn_blocking(move || read_rounds(starter));
-        let (latencies, elapsed) = run.await.context("the ring of the floor broke")??;
+        let (latencies, elapsed) = run.await.context("the floor measurement failed")??;
         let done = latencies.count();
-        ensure!(done == rounds, "the ring of the floor broke after {done} of {rounds} rounds");
+        ensure!(done == rounds, "the floor measurement stopped after {done} of {rounds} rounds");
         self.tally.add(&latencies, elapsed, None);
         Ok(())
     }
@@ -70,15 +69,15 @@ impl Floor {
 fn read_rounds(starter: BufReader<ChildStdout>) -> Result<(Latencies, Duration)> {
     let (mut latencies, mut elapsed) = (Latencies::new(), Duration::ZERO);
     for line in starter.lines() {
-        let line = line.context("the ring of the floor broke")?;
-        let latency = Duration::from_nanos(line.parse().context("the ring of the floor broke")?);
+        let line = line.context("the floor measurement failed")?;
+        let latency = Duration::from_nanos(line.parse().context("the floor measurement failed")?);
         latencies.add(latency);
         elapsed += latency;
     }
     Ok((latencies, elapsed))
 }
 
-/// The nodes and the folder of their shared memory. Dropped, they end and it goes.
+/// The nodes and their shared memory folder. Dropping it kills the nodes and removes the folder.
 struct Ring {
     nodes: Vec<Child>,
     folder: tempfile::TempDir,
@@ -97,7 +96,7 @@ impl Ring {
         servers: usize,
         rounds: u64,
     ) -> Result<BufReader<ChildStdout>> {
-        let program = std::env::current_exe().context("cannot find this program itself")?;
+        let program = std::env::current_exe().context("cannot find the path of this program")?;
         let mut outputs = Vec::new();
         for node in 0..HOPS {
             let mut child = command(&program, self.folder.path(), shape, servers, node, rounds)
@@ -108,15 +107,15 @@ impl Ring {
         }
         let address = |output: &mut BufReader<ChildStdout>| {
             let mut line = String::new();
-            output.read_line(&mut line).context("a node does not answer")?;
-            ensure!(line.ends_with('\n'), "a node does not listen");
+            output.read_line(&mut line).context("cannot read the port of a floor node")?;
+            ensure!(line.ends_with('\n'), "a floor node exited before it reported its port");
             Ok(line)
         };
         let addresses = outputs.iter_mut().map(address).collect::<Result<Vec<_>>>()?;
         for (i, node) in self.nodes.iter_mut().enumerate() {
             let mut input = node.stdin.take().context("a pipe is missing")?;
             let next = addresses[(i + 1) % HOPS].as_bytes();
-            input.write_all(next).context("a node does not listen")?;
+            input.write_all(next).context("cannot send the next port to a floor node")?;
         }
         Ok(outputs.remove(0))
     }

@@ -1,14 +1,13 @@
 //! One process of the ring that the floor is measured with: the hidden subcommand `floor-node`.
 //!
-//! It prints one line with the port that it listens on (0 if the hop to it is shared memory, whose
-//! files it makes in the ring's folder), is told on stdin the same of the next, and then passes on
-//! every token. Node 0, the client's place, starts each round, and at the end prints how long each
-//! took, in nanoseconds, a line each.
+//! A node prints the port that it listens on. The port is 0 if its incoming hop is shared memory,
+//! whose files it creates in the ring's folder. It reads the next node's port from stdin, then
+//! forwards every token. Node 0 acts as the client. It starts each round, and finally prints each
+//! round's duration in nanoseconds, one per line.
 //!
-//! A token of a hop is as long as what passes there; its first eight bytes are the round's number.
-//! Through shared memory it goes as in the product: words of a mapped file, the last store of them
-//! a number that says which token is whole, and then one byte on a unix socket. The reader maps the
-//! file for reading alone.
+//! A token has the size of the real message on its hop. Its first eight bytes are the round number.
+//! Shared memory works as in the product: the sender stores the words, then the token's number,
+//! then writes one byte to a Unix socket. The reader maps the file read-only.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Write};
@@ -29,9 +28,9 @@ use crate::role;
 
 /// Rounds before those that are measured.
 const WARMUP_ROUNDS: u64 = 200;
-/// A node gives up when nothing comes for so long, in seconds.
-const PATIENCE_S: u64 = 10;
-/// The word that says which token is whole.
+/// A node gives up when nothing comes for this long, in seconds.
+const TIMEOUT_S: u64 = 10;
+/// The word that holds the number of the last complete token.
 const NUMBER: usize = 0;
 /// The token's first word: on another cache line, as records are.
 const TOKEN: usize = 8;
@@ -60,15 +59,15 @@ pub(crate) fn run(args: FloorNodeArgs) -> Result<()> {
     let next = Sender::connect(*out, port, &files((args.node + 1) % HOPS))?;
     let previous = listener.accept()?;
     if args.node > 0 {
-        return pass_on(next, previous);
+        return forward_tokens(next, previous);
     }
-    for latency in go_round(args.rounds, next, previous)? {
+    for latency in time_rounds(args.rounds, next, previous)? {
         writeln!(stdout, "{}", latency.as_nanos())?;
     }
     Ok(stdout.flush()?)
 }
 
-fn go_round(rounds: u64, mut next: Sender, mut previous: Receiver) -> Result<Vec<Duration>> {
+fn time_rounds(rounds: u64, mut next: Sender, mut previous: Receiver) -> Result<Vec<Duration>> {
     let mut latencies = Vec::with_capacity(rounds as usize);
     for round in 0..WARMUP_ROUNDS + rounds {
         let start = Instant::now();
@@ -82,8 +81,8 @@ fn go_round(rounds: u64, mut next: Sender, mut previous: Receiver) -> Result<Vec
     Ok(latencies)
 }
 
-/// Passes on until the one before closes.
-fn pass_on(mut next: Sender, mut previous: Receiver) -> Result<()> {
+/// Forwards tokens until the previous node closes its connection.
+fn forward_tokens(mut next: Sender, mut previous: Receiver) -> Result<()> {
     while let Ok(round) = previous.receive() {
         if next.send(round).is_err() {
             break;
@@ -134,7 +133,7 @@ impl Listener {
     }
 
     fn accept(self) -> Result<Receiver> {
-        let patience = Some(Duration::from_secs(PATIENCE_S));
+        let patience = Some(Duration::from_secs(TIMEOUT_S));
         let channel = match self.socket {
             Socket::Tcp(listener) => {
                 let (stream, _) = listener.accept()?;
@@ -181,7 +180,7 @@ impl Receiver {
                 bell.read_exact(&mut [0])?;
                 *number += 1;
                 let there = words.load(NUMBER, Ordering::Acquire);
-                ensure!(there == *number, "token {there} is there instead of token {number}");
+                ensure!(there == *number, "received token {there} instead of token {number}");
                 let count = self.token.len() / WORD;
                 self.token.clear();
                 words.copy_out(TOKEN, count, &mut self.token);
@@ -208,12 +207,12 @@ impl Sender {
         let channel = match hop.kind {
             Kind::Tcp => {
                 let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port));
-                let stream = stream.context("cannot reach the next")?;
+                let stream = stream.context("cannot reach the next node")?;
                 stream.set_nodelay(true)?;
                 Out::Tcp(stream)
             }
             Kind::Shared => {
-                let bell = bell::connect(&files.bell).context("cannot reach the next")?;
+                let bell = bell::connect(&files.bell).context("cannot reach the next node")?;
                 bell.set_nonblocking(false)?;
                 let file = OpenOptions::new().read(true).write(true).open(&files.words)?;
                 let words = MappedReadWrite::map(&file).context("cannot map a file")?;

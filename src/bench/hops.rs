@@ -1,8 +1,9 @@
-//! The way of one request: eight hops between processes, and how many bytes pass at each.
+//! Takes a payload shape and a cluster size, and returns the channel type and byte count of each of
+//! a request's eight hops.
 //!
 //! ```text
 //! 0 client   -- TCP, ORDER with its payload and a MAC for every host --> guest of the sequencer
-//! 1 guest    -- shared memory, a frame with a PROPOSE of that order  --> its host
+//! 1 guest    -- shared memory, a frame with a PROPOSE of the request --> its host
 //! 2 host     -- TCP, a record with it                                --> another host
 //! 3 host     -- shared memory, that record                           --> its guest
 //! 4 guest    -- shared memory, a frame with an ACCEPT                --> its host
@@ -11,8 +12,8 @@
 //! 7 guest    -- TCP, REPLY with its bytes                            --> client
 //! ```
 //!
-//! The bytes are what the encoders of the product make of messages of such sizes. What passes
-//! besides (the other servers' records and replies) is on nobody's way.
+//! The byte counts come from the product's encoders. The other servers' records and replies are not
+//! on the critical path.
 
 use protocol::messages::{self, OrderMessage, Reply, ToClient, ToServer};
 use shared_registers::crypto::{ClusterId, Digest, Secret, TAG_BYTES};
@@ -37,13 +38,13 @@ pub(crate) enum Kind {
 /// One hop.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Hop {
-    /// Over what.
+    /// The channel type.
     pub(crate) kind: Kind,
-    /// How many bytes; of a TCP connection the frame's length and tag too.
+    /// The byte count. For TCP it includes the frame's length and tag.
     pub(crate) bytes: usize,
 }
 
-/// The hops of a request of this shape in a cluster of so many servers, from the client on.
+/// The hops of a request of this shape in a cluster of this many servers, from the client on.
 pub(crate) fn hops(shape: Shape, servers: usize) -> [Hop; HOPS] {
     let id = OrderId { client: ClientId(0), session: 1, count: 1 };
     let keys = vec![Secret::new([7; 32]).mac_key(); servers];

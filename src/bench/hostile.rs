@@ -1,5 +1,6 @@
-//! Clients that lie, for [`attacks`](super::attacks). Each has a client's true keys, a connection to
-//! every guest, and a thread of its own; it does its deed while it is told to.
+//! Misbehaving clients for [`attacks`](super::attacks). Each takes a client's real keys and a
+//! [`Misbehavior`]. It connects to every guest on its own thread, and sends its traffic while it is
+//! active.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -22,41 +23,41 @@ use shared_registers::link::Link;
 
 /// What such a client does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Deed {
-    /// Sends all servers good orders, thousands ahead of the last that was answered, and again.
+pub(crate) enum Misbehavior {
+    /// Sends all servers good requests, thousands ahead of the last that was answered, and again.
     Flood,
-    /// Sends the sequencer good orders, each once, as many ahead of the last that was answered as it
+    /// Sends each valid request once to the sequencer, keeping as many outstanding as the sequencer
     /// holds.
     Greedy,
-    /// Sends all servers orders with one good MAC, for the host whose guest is sequencer last.
+    /// Sends all servers requests with one good MAC, for the host whose guest is sequencer last.
     OneHost,
-    /// Sends old orders again, frames that are no messages, and bytes that are no frames.
+    /// Replays old requests, and sends malformed messages and random bytes.
     Noise,
-    /// Sends all servers orders whose signatures are wrong.
+    /// Sends all servers requests whose signatures are wrong.
     Forge,
-    /// Has one order after the other delivered, and says of each that the sequencer kept it waiting.
+    /// Sends one request at a time, and falsely reports that the sequencer delayed each.
     Slander,
 }
 
-/// A round of its work is done so often, if the machine lets it.
+/// The pause between two rounds of sending.
 const ROUND: Duration = Duration::from_millis(1);
-/// Orders that one server is sent in a round.
+/// Requests that one server is sent in a round.
 const ORDERS_PER_ROUND: u64 = 64;
-/// Orders that are made before it begins, where each is sent once, and kept at most: what they cost it is
-/// not to be taken from the others, with whom it shares a machine.
+/// Most cached requests. A greedy client builds this many in advance, so that building them takes
+/// no CPU time from the measured processes.
 const MADE: u64 = 60_000;
 /// How far ahead of the last answer a flood goes before it begins again: servers hold 512.
 const AHEAD: u64 = 4096;
-/// What is not answered is sent again so often, where not all is without end.
+/// The resend interval for unanswered requests, for clients that do not resend constantly.
 const SEND_AGAIN: Duration = Duration::from_millis(300);
-/// How long a sequencer is said to have kept an order waiting, in microseconds.
+/// How long a sequencer is said to have kept a request waiting, in microseconds.
 const WAITED: u64 = 500_000;
-/// Every so many rounds there is noise, which costs a connection.
+/// Rounds between two bursts of noise. Each burst costs a connection.
 const NOISE_EVERY: u64 = 100;
-/// A server has so long to take a connection.
+/// The connection timeout.
 const CONNECT: Duration = Duration::from_millis(500);
 
-/// A client that lies. Dropped, it ends.
+/// A misbehaving client. It stops when dropped.
 pub(crate) struct Hostile {
     works: Arc<AtomicBool>,
     ends: Arc<AtomicBool>,
@@ -65,12 +66,17 @@ pub(crate) struct Hostile {
 
 impl Hostile {
     /// Starts it; it does nothing yet.
-    pub(crate) fn start(dir: &Path, cluster: &Cluster, client: u32, deed: Deed) -> Result<Hostile> {
+    pub(crate) fn start(
+        dir: &Path,
+        cluster: &Cluster,
+        client: u32,
+        misbehavior: Misbehavior,
+    ) -> Result<Hostile> {
         let client = ClientId(client);
         let keys: ClientKeys = load_keys(&Paths::new(dir).client_keys(client))?;
         let (works, ends) = (Arc::<AtomicBool>::default(), Arc::<AtomicBool>::default());
-        let mut liar = Liar::new(cluster, client, &keys, deed);
-        if deed == Deed::Greedy {
+        let mut liar = Liar::new(cluster, client, &keys, misbehavior);
+        if misbehavior == Misbehavior::Greedy {
             (1..=MADE).for_each(|count| drop(liar.order(count)));
         }
         let (working, ending) = (works.clone(), ends.clone());
@@ -85,8 +91,8 @@ impl Hostile {
         Ok(Hostile { works, ends, thread: Some(thread) })
     }
 
-    /// Has it do its deed from now on, or nothing.
-    pub(crate) fn work(&self, works: bool) {
+    /// Starts or pauses the misbehaviour.
+    pub(crate) fn set_active(&self, works: bool) {
         self.works.store(works, Ordering::Relaxed);
     }
 }
@@ -106,36 +112,41 @@ struct Liar {
     /// What it signs with, where clients do.
     signing: Option<SigningKey>,
     reply_keys: Vec<MacKey>,
-    deed: Deed,
+    misbehavior: Misbehavior,
     links: Vec<Option<Link<TcpStream>>>,
     session: u64,
     rounds: u64,
-    /// The last of its orders that a server has answered, and the highest term that one named.
+    /// The last of its requests that a server has answered, and the highest term that one named.
     answered: u64,
     term: Term,
-    /// The last that a flood has sent, and what was answered when it looked last.
+    /// The last count that a flood sent, and the value of `answered` at its last check.
     sent: u64,
     heard: u64,
     send_again: Option<Instant>,
-    /// Orders that are sent again and again, by their counts.
+    /// Requests that are sent again and again, by their counts.
     made: BTreeMap<u64, OrderMessage>,
     scratch: Vec<u8>,
 }
 
 impl Liar {
-    fn new(cluster: &Cluster, client: ClientId, keys: &ClientKeys, deed: Deed) -> Liar {
+    fn new(
+        cluster: &Cluster,
+        client: ClientId,
+        keys: &ClientKeys,
+        misbehavior: Misbehavior,
+    ) -> Liar {
         let signs = cluster.client_auth == ClientAuth::Signature;
         let clock = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Liar {
             client,
             order_keys: keys.orders.iter().map(|key| key.mac_key()).collect(),
-            signing: match deed {
-                // Not the one that the others know it by.
-                Deed::Forge => Some(SigningKey::new(&keys.orders[0])),
+            signing: match misbehavior {
+                // Deliberately the wrong key.
+                Misbehavior::Forge => Some(SigningKey::new(&keys.orders[0])),
                 _ => signs.then(|| SigningKey::new(&keys.signing)),
             },
             reply_keys: keys.replies.iter().map(|key| key.mac_key()).collect(),
-            deed,
+            misbehavior,
             links: (0..cluster.n()).map(|_| None).collect(),
             session: clock.as_micros() as u64,
             rounds: 0,
@@ -154,29 +165,31 @@ impl Liar {
         self.rounds += 1;
         for server in ServerId::all(self.cluster.n()) {
             let link = self.links[server.index()].take().or_else(|| self.dial(server));
-            self.links[server.index()] = link.and_then(|link| self.listen(link));
+            self.links[server.index()] = link.and_then(|link| self.read_replies(link));
         }
-        let orders = match self.deed {
-            Deed::Flood => self.flood(),
-            Deed::Greedy => self.take_all(),
-            Deed::OneHost => self.one_host(),
-            Deed::Noise | Deed::Forge => self.replay(),
-            Deed::Slander => self.next(),
+        let orders = match self.misbehavior {
+            Misbehavior::Flood => self.flood(),
+            Misbehavior::Greedy => self.fill_window(),
+            Misbehavior::OneHost => self.one_host(),
+            Misbehavior::Noise | Misbehavior::Forge => self.replay(),
+            Misbehavior::Slander => self.next(),
         };
-        let noise = self.deed == Deed::Noise && self.rounds.is_multiple_of(NOISE_EVERY);
+        let noise =
+            self.misbehavior == Misbehavior::Noise && self.rounds.is_multiple_of(NOISE_EVERY);
         let mut messages: Vec<_> = orders.into_iter().map(ToServer::Order).collect();
-        if self.deed == Deed::Slander {
+        if self.misbehavior == Misbehavior::Slander {
             let (session, count, ago) = (self.session, self.answered, WAITED);
             messages.push(ToServer::Sent { session, count, ago });
         }
         let mut sent = 0;
-        let only = (self.deed == Deed::Greedy).then(|| self.term.sequencer(self.cluster.n()));
+        let only = (self.misbehavior == Misbehavior::Greedy)
+            .then(|| self.term.sequencer(self.cluster.n()));
         for (server, link) in ServerId::all(self.cluster.n()).zip(&mut self.links) {
             let Some(link) = link.as_mut().filter(|link| link.peer().is_some()) else { continue };
             if only.is_some_and(|only| only != server) {
                 continue;
             }
-            // It does not wait for those who have enough.
+            // Skip servers whose link is full.
             let send = |message: &&ToServer| {
                 link.has_room() && link.send(|out| messages::encode_into(message, out))
             };
@@ -189,11 +202,11 @@ impl Liar {
         }
         if noise {
             let addresses = self.cluster.servers.iter().map(|server| server.payload);
-            addresses.for_each(shout);
+            addresses.for_each(send_noise);
         }
     }
 
-    /// Its order with this count. What was sent once is not made anew.
+    /// The request with this count, from the cache if possible.
     fn order(&mut self, count: u64) -> OrderMessage {
         if let Some(made) = self.made.get(&count) {
             return made.clone();
@@ -223,7 +236,7 @@ impl Liar {
         (first..=self.sent).map(|count| self.order(count)).collect()
     }
 
-    fn take_all(&mut self) -> Vec<OrderMessage> {
+    fn fill_window(&mut self) -> Vec<OrderMessage> {
         let now = Instant::now();
         if self.heard != self.answered {
             (self.heard, self.send_again) = (self.answered, Some(now + SEND_AGAIN));
@@ -235,7 +248,7 @@ impl Liar {
         (first..=self.sent).map(|count| self.order(count)).collect()
     }
 
-    /// Its next order, once the last one was answered, and again if that takes long.
+    /// Its next request, once the last one was answered, and again if that takes long.
     fn next(&mut self) -> Vec<OrderMessage> {
         let now = Instant::now();
         let answered = self.sent <= self.answered;
@@ -270,8 +283,8 @@ impl Liar {
         Some(Link::new(socket, channel, hello))
     }
 
-    /// Reads what there is. Returns the link if it still is one.
-    fn listen(&mut self, mut link: Link<TcpStream>) -> Option<Link<TcpStream>> {
+    /// Reads pending replies. Returns the link if it is still open.
+    fn read_replies(&mut self, mut link: Link<TcpStream>) -> Option<Link<TcpStream>> {
         let (session, answered, term) = (self.session, &mut self.answered, &mut self.term);
         let read = link.read(&mut self.scratch, &|_| None, |event| {
             if let Event::Frame(bytes) = event
@@ -286,8 +299,8 @@ impl Liar {
     }
 }
 
-/// Bytes that are no frame, to whoever listens there.
-fn shout(address: SocketAddr) {
+/// Sends random bytes to `address`.
+fn send_noise(address: SocketAddr) {
     let mut noise = [0; 1000];
     if let (Ok(mut stream), Ok(())) =
         (TcpStream::connect_timeout(&address, CONNECT), getrandom::fill(&mut noise))

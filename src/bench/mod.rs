@@ -1,27 +1,28 @@
-//! `difato bench`: what ordering costs, in microseconds, requests per second and CPU seconds.
+//! `difato bench`: measures latency, throughput and CPU time. Takes the command's arguments, prints
+//! tables, and optionally writes JSON and SVG files.
 //!
 //! | module | one job |
 //! |---|---|
-//! | [`own`] | a cluster of one's own for one measurement |
+//! | [`own`] | a temporary cluster for one measurement |
 //! | [`payload`] | request and reply sizes |
 //! | [`run`](mod@run) | a load on a cluster, measured |
 //! | [`cpu`] | CPU seconds by role |
-//! | [`tally`] | what slices of one kind of load sum up to |
-//! | [`hops`](mod@hops) | the way of a request: channels and bytes |
-//! | [`floor`], [`floor_node`] | how fast a bare token goes that way: the ring, and one process of it |
-//! | [`trace`] | requests of which every guest notes what it does when |
-//! | [`mod@path`] | from those points in time to a table of hops |
-//! | [`targets`] | what was measured beside what it should be |
-//! | [`campaign`] | all loads that the targets need, in slices that take turns |
+//! | [`tally`] | the sum of one load's slices |
+//! | [`hops`](mod@hops) | the path of a request: channels and bytes |
+//! | [`floor`], [`floor_node`] | the latency of that path without the protocol |
+//! | [`trace`] | collects timestamps from the client and the guests |
+//! | [`mod@path`] | turns those timestamps into a table of hops |
+//! | [`targets`] | compares results with their targets |
+//! | [`campaign`] | all loads that the targets need, in alternating slices |
 //! | [`failover`] | how long service pauses when the sequencer is killed |
 //! | [`fairness`] | what a client that floods costs a quiet one |
 //! | [`faulty`] | a sequencer that proposes wrongly on purpose |
-//! | [`attacks`] | what honest clients get while somebody lies |
+//! | [`attacks`] | honest clients under attack |
 //! | [`hostile`] | clients that lie |
 //! | [`scale`] | how cost grows with servers, clients, payloads and batches |
-//! | [`figures`] | what is measured on clusters of its own, and drawn |
+//! | [`figures`] | runs and plots the measurements on temporary clusters |
 //! | [`plot`] | panels in an SVG file |
-//! | [`table`] | rows for people and for programs |
+//! | [`table`] | rows as text and as JSON |
 
 mod attacks;
 pub(crate) mod campaign;
@@ -68,7 +69,7 @@ use crate::session::Operator;
 
 /// Runs `difato bench`.
 pub(crate) fn run(args: BenchArgs) -> Result<()> {
-    // Before an hour of measuring rather than after it.
+    // Open the file first, so that a bad path fails before the measurement.
     let json = args.json.as_deref().map(table::open).transpose()?;
     let elements = own::run(async {
         if args.targets { against_targets(&args).await } else { measure(&args).await }
@@ -117,15 +118,14 @@ async fn measure(args: &BenchArgs) -> Result<Vec<Element>> {
     };
     let Some(client) = args.client else {
         return Err(bad_input(
-            "--dir needs --client C: as which of the cluster's clients to measure (the first of \
-             them, with --clients)",
+            "--dir needs --client C, the client id to send as (with --clients, the first id)",
         ));
     };
     let paths = Paths::new(dir);
     let cluster = Cluster::load(&paths)?;
     if cluster.application != ApplicationName::EchoSized.name() {
         return Err(bad_input(format!(
-            "{} says application = \"{}\": a benchmark needs one of \"echo-sized\"",
+            "{} sets application = \"{}\"; run the benchmark on a cluster with \"echo-sized\"",
             paths.cluster_toml().display(),
             cluster.application
         )));
@@ -136,7 +136,7 @@ async fn measure(args: &BenchArgs) -> Result<Vec<Element>> {
     with_trace(args, group, cluster.n(), traced).await
 }
 
-/// The clients, if what they shall send can pass.
+/// Checks the payloads against the cluster's limits and connects the clients.
 fn connect(
     args: &BenchArgs,
     dir: &Path,
@@ -150,8 +150,7 @@ fn connect(
     Group::connect(dir, cluster, (first, args.clients.into()), meter)
 }
 
-/// Measures, and then traces if there is `traced`: who asks the guests, the cluster's folder, and as
-/// which client.
+/// Measures, then traces if `traced` gives an operator, a cluster folder and a client id.
 async fn with_trace(
     args: &BenchArgs,
     group: Group,
@@ -160,7 +159,8 @@ async fn with_trace(
 ) -> Result<Vec<Element>> {
     let rows = with_floor(args, &group, servers).await?;
     group.report_liars().await;
-    // Who is sent no orders replies on all connections of a client: one is to be traced.
+    // A server that gets no requests replies on all of a client's connections. Keep only the traced
+    // one.
     drop(group);
     let mut elements: Vec<Element> = rows.into_iter().map(Element::Row).collect();
     let Some((operator, dir, client)) = traced else { return Ok(elements) };
@@ -180,7 +180,7 @@ async fn with_floor(args: &BenchArgs, group: &Group, servers: usize) -> Result<V
     for floor in &mut floors {
         floor.measure(args.measure.requests).await?;
     }
-    let mut rows = payloads(args, group).await?;
+    let mut rows = measure_payloads(args, group).await?;
     for floor in &mut floors {
         floor.measure(args.measure.requests).await?;
     }
@@ -191,7 +191,7 @@ async fn with_floor(args: &BenchArgs, group: &Group, servers: usize) -> Result<V
     Ok(rows)
 }
 
-async fn payloads(args: &BenchArgs, group: &Group) -> Result<Vec<Row>> {
+async fn measure_payloads(args: &BenchArgs, group: &Group) -> Result<Vec<Row>> {
     let outstanding = usize::from(args.outstanding);
     let load = Load { requests: args.measure.requests, warmup: args.warmup, outstanding };
     let mut rows = Vec::new();
@@ -210,9 +210,8 @@ fn compare(rows: &[Row], floors: &[Floor]) -> String {
     };
     let ratios: Vec<String> = rows.iter().zip(floors).map(ratio).collect();
     format!(
-        "floor (a bare token once around {HOPS} processes, over the same kinds of channels, in the \
-         same sizes), p50 before and after: {}\n\
-         p50 as a multiple of the floor's: {}",
+        "floor (an unprocessed message through {HOPS} processes, with a request's channel types \
+         and sizes), p50 before and after: {}\np50 as a multiple of the floor's: {}",
         each.join("; "),
         ratios.join(", ")
     )

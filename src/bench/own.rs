@@ -1,7 +1,7 @@
-//! A cluster of one's own for one measurement: real processes in a temporary folder.
+//! Takes a [`Spec`] and starts a temporary cluster of real processes for one measurement.
 //!
-//! Whichever way the measurement ends (done, failed, Ctrl-C), the processes die first and then the
-//! folder goes: [`Own`] does both as it is dropped, and [`run`] drops it when a signal comes.
+//! However the measurement ends (success, failure, Ctrl-C), the processes are killed first and the
+//! folder is then removed. [`Own`] does both when dropped, and [`run`] drops it on a signal.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -20,22 +20,22 @@ use crate::session::{self, Interrupt, Operator};
 use crate::supervisor::{Programs, Supervisor};
 use crate::up;
 
-/// A server has so long to answer when it is asked how it is.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// All of them have so long.
-const ALL_PATIENCE: Duration = Duration::from_secs(30);
+/// The timeout of one status query.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout for getting the status of all servers.
+const ALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait before they are asked again.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What the cluster shall be. Its application is `echo-sized`.
+/// The settings of a temporary cluster. Its application is `echo-sized`.
 pub(crate) struct Spec {
     /// How many faulty servers it tolerates.
     pub(crate) f: usize,
     /// How many clients get keys.
     pub(crate) clients: u32,
-    /// What a host's records outlive before others see them.
+    /// Which failures an answered request survives.
     pub(crate) durability: Durability,
-    /// What clients put on their orders.
+    /// How clients authenticate their requests.
     pub(crate) client_auth: ClientAuth,
     /// For how many microseconds processes look for work before they sleep.
     pub(crate) spin_us: u64,
@@ -51,11 +51,11 @@ impl Spec {
     }
 }
 
-/// A cluster that runs. Dropped, its processes are killed and its folder is removed.
+/// A running temporary cluster. Dropping it kills its processes and removes its folder.
 pub(crate) struct Own {
     /// Its processes. The first field: they must be dead before their folder goes.
     pub(crate) supervisor: Supervisor,
-    /// Who may ask the servers how they are; has the cluster's description too.
+    /// Queries the servers' status, and holds the cluster's configuration.
     pub(crate) operator: Operator,
     dir: PathBuf,
     folder: TempDir,
@@ -93,22 +93,22 @@ impl Own {
         &self.dir
     }
 
-    /// Asks all servers how they are.
-    pub(crate) async fn ask(&self) -> Said {
-        Said(self.operator.ask(PATIENCE).await)
+    /// Queries the status of all servers once.
+    pub(crate) async fn ask(&self) -> Statuses {
+        Statuses(self.operator.ask(TIMEOUT).await)
     }
 
-    /// Asks them until all have answered. Who connects while many clients do may be hung up on: a
-    /// guest keeps few connections that have not proved yet whose they are.
-    pub(crate) async fn ask_all(&self) -> Result<Said> {
+    /// Queries until all servers answer. A query can fail while many clients connect, because a
+    /// guest keeps only a few unauthenticated connections.
+    pub(crate) async fn ask_all(&self) -> Result<Statuses> {
         let start = Instant::now();
         loop {
             let said = self.ask().await;
             let all = said.all_answered();
-            if all.is_ok() || start.elapsed() > ALL_PATIENCE {
+            if all.is_ok() || start.elapsed() > ALL_TIMEOUT {
                 return all.map(|()| said);
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -122,17 +122,17 @@ impl Own {
     pub(crate) fn close(mut self) -> Result<()> {
         let deaths: Vec<String> = self.supervisor.deaths().iter().map(|d| d.to_string()).collect();
         ensure!(deaths.is_empty(), "{}", deaths.join("; "));
-        // Not told to stop but killed: the files that they would sync first are about to be removed.
+        // Kill the processes. A clean stop would sync files that are about to be removed.
         drop(self.supervisor);
         self.folder.close().context("cannot remove the temporary folder")
     }
 }
 
-/// What the servers said of themselves, or why one did not, by server.
+/// Each server's status or error.
 #[derive(Debug, Default)]
-pub(crate) struct Said(Vec<Result<Status, StatusError>>);
+pub(crate) struct Statuses(Vec<Result<Status, StatusError>>);
 
-impl Said {
+impl Statuses {
     /// Those that answered.
     pub(crate) fn servers(&self) -> impl Iterator<Item = &Status> + Clone {
         self.0.iter().flatten()
@@ -144,7 +144,11 @@ impl Said {
         let silent =
             silent.filter_map(|(id, said)| Some(format!("{id} ({})", said.as_ref().err()?)));
         let silent: Vec<String> = silent.collect();
-        ensure!(silent.is_empty(), "not every server says how it is: {}", silent.join(", "));
+        ensure!(
+            silent.is_empty(),
+            "these servers did not report their status: {}",
+            silent.join(", ")
+        );
         Ok(())
     }
 
@@ -153,14 +157,14 @@ impl Said {
         self.servers().map(|status| status.term).max().context("no server answers")
     }
 
-    /// What they have counted under this name, all together.
+    /// The sum of this counter over all servers.
     pub(crate) fn sum(&self, name: &str) -> u64 {
         let counters = self.servers().flat_map(|status| &status.counters);
         counters.filter(|(found, _)| found == name).map(|(_, count)| count).sum()
     }
 }
 
-/// Runs work on clusters of its own. SIGINT (Ctrl-C) or SIGTERM ends it, and with it they go.
+/// Runs `work`. SIGINT (Ctrl-C) or SIGTERM cancels it, which removes its temporary clusters.
 pub(crate) fn run<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     session::runtime()?.block_on(async {
         // First of all, so that no child is left behind by a hasty Ctrl-C.

@@ -1,16 +1,17 @@
-//! From points in time to a table: where the microseconds of a request go, hop by hop.
+//! Takes the timestamps (*points*) of the client and the guests, and returns a table of the time
+//! that each hop of a request takes.
 //!
-//! A request is done when its client has `f + 1` equal replies (and the bytes). So its path is
-//! followed back from the reply that completed them: from the server that sent it, *R*, to the record
-//! that committed the order there, a vote of *V* (R itself or another), to the PROPOSE of the
-//! sequencer *S* that it is about. What other servers did meanwhile nobody waited for, and it is not in
-//! the table. The points of one path follow each other, so the hops add up to the whole. R's own vote
-//! may count as soon as it is written (P8): then V is R, and what its host does with it takes no time.
+//! A request is done when its client has `f + 1` equal replies and the reply bytes. Its path is
+//! traced backwards from the last of those replies. Server *R* sent that reply. A vote by *V* (R
+//! itself or another server) committed the request at R. That vote refers to the PROPOSE of the
+//! sequencer *S*. The work of other servers is not on the critical path, and is left out. The
+//! points of a path are consecutive, so the hops add up to the total. R's own vote may count as
+//! soon as it is written (P8). Then V is R, and the hops through its host take no time.
 //!
-//! Points are taken by different processes, each at its own moment: a host's stamp is the beginning of
-//! the turn of its loop in which it admitted the record, and a guest may have been awake already when
-//! there was something to see. Such a point is moved to where its neighbours let it be. A request that
-//! lacks a point, or whose other points do not rise, is left out and counted.
+//! Some points are imprecise. A host's stamp is the start of the loop iteration that admitted the
+//! record, and a guest may have been awake before its input arrived. Such a point is clamped
+//! between its neighbours. A request is left out and counted if it lacks a point, or if its precise
+//! points are out of order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,14 +41,14 @@ pub(crate) const HOPS: [&str; 14] = [
 ];
 const POINTS: usize = HOPS.len() + 1;
 
-/// A reply as it came.
+/// A reply as the client received it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Heard {
+pub(crate) struct ReceivedReply {
     /// Who sent it.
     pub(crate) server: ServerId,
     /// When the client had opened it, in nanoseconds since 1970.
     pub(crate) at_ns: u64,
-    /// What `f + 1` servers have to say alike.
+    /// The value on which `f + 1` servers must agree.
     pub(crate) value: (OrderNumber, Digest),
     /// Whether the reply's bytes were in it.
     pub(crate) bytes: bool,
@@ -61,14 +62,14 @@ pub(crate) struct Request {
     /// When it was handed to the client library.
     pub(crate) submitted_ns: u64,
     /// The replies, in the order in which they came.
-    pub(crate) heard: Vec<Heard>,
+    pub(crate) heard: Vec<ReceivedReply>,
     /// When the caller had the answer.
     pub(crate) answered_ns: u64,
 }
 
 impl Request {
     /// The reply with which the client had `f + 1` equal ones, and the bytes if there are any.
-    fn decisive(&self, f: usize, wants_bytes: bool) -> Option<&Heard> {
+    fn decisive(&self, f: usize, wants_bytes: bool) -> Option<&ReceivedReply> {
         (0..self.heard.len()).find_map(|last| {
             let (so_far, last) = (&self.heard[..=last], &self.heard[last]);
             let alike = so_far.iter().filter(|heard| heard.value == last.value);
@@ -79,29 +80,29 @@ impl Request {
     }
 }
 
-/// A record that was read: where, when the reader woke up for it, when it read it, its stamp.
+/// A record that a guest read: its position, the wake-up and read times, and the host's stamp.
 #[derive(Clone, Copy)]
-struct Found {
+struct ReadRecord {
     position: (ServerId, Seq),
     woke_ns: u64,
     at_ns: u64,
     stamp: Micros,
 }
 
-/// What one guest noted, by what it is about. What happened twice counts as it happened first.
+/// One guest's trace points, indexed by request or record. Only the first occurrence counts.
 #[derive(Default)]
-pub(crate) struct Noted {
+pub(crate) struct GuestPoints {
     received: BTreeMap<OrderId, Point>,
     written: BTreeMap<Seq, u64>,
-    read: BTreeMap<(ServerId, Seq), Found>,
-    proposed: BTreeMap<OrderId, Found>,
-    /// When, and by reading what.
-    delivered: BTreeMap<OrderId, (u64, Found)>,
+    read: BTreeMap<(ServerId, Seq), ReadRecord>,
+    proposed: BTreeMap<OrderId, ReadRecord>,
+    /// The delivery time, and the record that caused the delivery.
+    delivered: BTreeMap<OrderId, (u64, ReadRecord)>,
     replied: BTreeMap<OrderId, u64>,
-    last: Option<Found>,
+    last: Option<ReadRecord>,
 }
 
-impl Noted {
+impl GuestPoints {
     /// Takes the next point that the guest noted.
     pub(crate) fn take(&mut self, point: Point) {
         let Point { woke_ns, at_ns, moment } = point;
@@ -113,7 +114,7 @@ impl Noted {
                 self.written.entry(seq).or_insert(at_ns);
             }
             Moment::Read { writer, seq, time, order } => {
-                let found = Found { position: (writer, seq), woke_ns, at_ns, stamp: time };
+                let found = ReadRecord { position: (writer, seq), woke_ns, at_ns, stamp: time };
                 self.read.entry((writer, seq)).or_insert(found);
                 if let Some(id) = order {
                     self.proposed.entry(id).or_insert(found);
@@ -139,7 +140,7 @@ struct Path {
     replier: ServerId,
 }
 
-/// A point of a path: one that must not lie before the one before it, or one that is moved there.
+/// A point of a path. Firm points must be in order; loose points are clamped.
 #[derive(Clone, Copy)]
 enum At {
     Firm(u64),
@@ -156,12 +157,12 @@ enum NoPath {
 /// The points of a request's path, if all are known, and the voter and the replier.
 fn points(
     request: &Request,
-    noted: &[Noted],
-    decisive: &Heard,
+    noted: &[GuestPoints],
+    decisive: &ReceivedReply,
 ) -> Option<([At; POINTS], ServerId)> {
     use At::{Firm, Loose};
     // A host's clock is read in whole microseconds: half of one was cut off on average.
-    let stamp = |found: &Found| Loose(found.stamp.0.saturating_mul(1000).saturating_add(500));
+    let stamp = |found: &ReadRecord| Loose(found.stamp.0.saturating_mul(1000).saturating_add(500));
     let (id, of) = (request.id, |server: ServerId| noted.get(server.index()));
     let replier = of(decisive.server)?;
     let (delivered, vote) = replier.delivered.get(&id)?;
@@ -169,7 +170,7 @@ fn points(
     let (sequencer, proposed) = propose.position;
     let s = of(sequencer)?;
     let received = s.received.get(&id)?;
-    // Nothing is committed by its proposal alone: the own vote was written behind it.
+    // A proposal alone commits nothing, so the replier's own vote followed it.
     let own = vote.position == propose.position;
     let (voter, voted) = if own { (decisive.server, Seq(0)) } else { vote.position };
     let v = of(voter)?;
@@ -204,8 +205,8 @@ fn points(
     Some((points, voter))
 }
 
-/// Moves the loose points to where those before them and the next firm one let them be.
-fn settle(points: &[At; POINTS]) -> Option<[u64; POINTS]> {
+/// Clamps each loose point between the previous point and the next firm one.
+fn clamp_points(points: &[At; POINTS]) -> Option<[u64; POINTS]> {
     let mut settled = [0; POINTS];
     let mut before = 0;
     for (i, point) in points.iter().enumerate() {
@@ -237,14 +238,14 @@ pub(crate) struct Paths {
 }
 
 impl Paths {
-    /// None yet, of a cluster of `2f + 1`; `wants_bytes`: a reply without bytes is no answer.
+    /// An empty set for `2f + 1` servers. With `wants_bytes`, an answer needs the reply bytes.
     pub(crate) fn new(f: usize, wants_bytes: bool) -> Paths {
         let replies_ns = vec![Vec::new(); 2 * f + 1];
         Paths { f, wants_bytes, paths: Vec::new(), missing: 0, not_rising: 0, replies_ns }
     }
 
     /// Adds a request's path. `noted` is what the guests noted, by server.
-    pub(crate) fn add(&mut self, request: &Request, noted: &[Noted]) {
+    pub(crate) fn add(&mut self, request: &Request, noted: &[GuestPoints]) {
         match self.path(request, noted) {
             Ok(path) => self.paths.push(path),
             Err(NoPath::Missing) => self.missing += 1,
@@ -256,10 +257,10 @@ impl Paths {
         }
     }
 
-    fn path(&self, request: &Request, noted: &[Noted]) -> Result<Path, NoPath> {
+    fn path(&self, request: &Request, noted: &[GuestPoints]) -> Result<Path, NoPath> {
         let decisive = request.decisive(self.f, self.wants_bytes).ok_or(NoPath::Missing)?;
         let (points, voter) = points(request, noted, decisive).ok_or(NoPath::Missing)?;
-        let at_ns = settle(&points).ok_or(NoPath::NotRising)?;
+        let at_ns = clamp_points(&points).ok_or(NoPath::NotRising)?;
         Ok(Path { at_ns, voter, replier: decisive.server })
     }
 
@@ -334,11 +335,11 @@ pub(crate) struct Hop {
     pub(crate) hop: String,
     #[serde(flatten)]
     pub(crate) times: Times,
-    /// Of the mean of the whole.
+    /// This hop's fraction of the mean total.
     pub(crate) share: f64,
 }
 
-/// What one server had to do with it.
+/// One server's part in the traced requests.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(crate) struct ServerPart {
     pub(crate) server: usize,
@@ -356,13 +357,13 @@ pub(crate) struct ServerPart {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(crate) struct Trace {
     pub(crate) payload: String,
-    /// How many requests are in it.
+    /// The number of requests in the table.
     pub(crate) traced: usize,
-    /// How many are not, since a point of their path was not noted or is lost,
+    /// Requests left out because a point is missing.
     pub(crate) missing: usize,
-    /// or since their points do not rise.
+    /// Requests left out because their points are out of order.
     pub(crate) not_rising: usize,
-    /// Of how many V is R.
+    /// Requests for which V is R.
     pub(crate) own_votes: usize,
     pub(crate) hops: Vec<Hop>,
     pub(crate) whole: Times,
@@ -370,8 +371,8 @@ pub(crate) struct Trace {
 }
 
 /// What the letters in the names of [`HOPS`] mean.
-const LEGEND: &str = "S: the sequencer. R: whose reply was the last that the client needed. V: whose \
-                      vote was the last that R needed.";
+const LEGEND: &str = "S: the sequencer. R: the server whose reply completed the client's quorum. \
+    V: the server whose vote completed R's quorum.";
 
 impl Trace {
     /// As lines of text, without a line break at the end.
@@ -381,8 +382,8 @@ impl Trace {
             format!("{payload}: where the time of {traced} requests goes, one at a time");
         if missing + not_rising > 0 {
             text += &format!(
-                " (left out: {missing} of which a point is missing, {not_rising} whose points do \
-                 not rise)"
+                " (left out: {missing} with a missing timestamp, {not_rising} with timestamps out \
+                 of order)"
             );
         }
         let head = ["hop", "mean us", "p50 us", "p99 us", "share"];

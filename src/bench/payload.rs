@@ -1,4 +1,4 @@
-//! `0/4096`: how large a request and its reply are.
+//! Parses a payload shape such as `0/4096` (request and reply bytes), and builds its request.
 
 use std::fmt;
 use std::str::FromStr;

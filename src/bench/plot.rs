@@ -1,4 +1,4 @@
-//! Panels of points and lines, drawn into one SVG file.
+//! Takes panels of points and lines, and renders them as one SVG document.
 
 use std::ops::Range;
 
@@ -11,7 +11,8 @@ use plotters::prelude::*;
 const COLUMNS: usize = 2;
 /// Width and height of a panel, in points.
 const PANEL: (u32, u32) = (560, 420);
-/// Sizes of the titles, of the axes' labels and the legend, and of what stands at points, in points.
+/// Sizes of the titles, of the axes' labels and the legend, and of what stands at points, in
+/// points.
 const TITLE: u32 = 17;
 const TEXT: u32 = 13;
 const NOTE: u32 = 11;
@@ -24,7 +25,7 @@ const COLOURS: [RGBColor; 5] = [
     RGBColor(160, 40, 130),
     RGBColor(110, 110, 110),
 ];
-/// An axis goes on so far past its points, as a part of it.
+/// How far an axis extends past its points, as a fraction of its length.
 const MARGIN: f64 = 0.08;
 /// So much of the upper end is left to the legend.
 const HEADROOM: f64 = 0.3;
@@ -36,7 +37,7 @@ const TICKS: f64 = 8.0;
 pub(crate) enum Scale {
     /// From 0 on.
     Linear,
-    /// By factors; what is not above 0 has no place.
+    /// Logarithmic. Values of 0 or less are not drawn.
     Log,
     /// 0, 1, 2, ... by name.
     Names,
@@ -50,7 +51,7 @@ pub(crate) struct Axis {
     pub(crate) scale: Scale,
     /// With [`Scale::Names`]: of the values 0, 1, 2, ...
     pub(crate) names: Vec<String>,
-    /// Values that lie on it besides its points: so panels have the same axis.
+    /// Extra values that the axis must include, so that panels can share an axis.
     pub(crate) holds: Vec<f64>,
 }
 
@@ -60,7 +61,7 @@ impl Axis {
         Axis { label: label.to_owned(), scale: Scale::Linear, names: Vec::new(), holds: Vec::new() }
     }
 
-    /// An axis by factors.
+    /// A logarithmic axis.
     pub(crate) fn log(label: &str) -> Axis {
         Axis { label: label.to_owned(), scale: Scale::Log, names: Vec::new(), holds: Vec::new() }
     }
@@ -99,12 +100,12 @@ pub(crate) struct Panel {
 }
 
 impl Axis {
-    /// Where a value lies.
+    /// The coordinate of a value.
     fn place(&self, value: f64) -> f64 {
         if self.scale == Scale::Log { value.log10() } else { value }
     }
 
-    /// From where to where the axis goes, in places.
+    /// The coordinate range of the axis.
     fn range(&self, values: impl Iterator<Item = f64>, headroom: f64) -> Range<f64> {
         if self.scale == Scale::Names {
             return -0.5..self.names.len() as f64 - 0.5;
@@ -122,7 +123,7 @@ impl Axis {
         low - below..high + length * (MARGIN + headroom)
     }
 
-    /// The places that are named.
+    /// The coordinates of the labelled ticks.
     fn ticks(&self, range: &Range<f64>) -> Vec<f64> {
         let inside = |place: &f64| range.contains(place);
         match self.scale {
@@ -149,7 +150,7 @@ impl Axis {
         }
     }
 
-    /// What stands at a place.
+    /// The label at a coordinate.
     fn name(&self, place: f64) -> String {
         match self.scale {
             Scale::Names => self.names.get(place.round() as usize).cloned().unwrap_or_default(),
@@ -159,7 +160,7 @@ impl Axis {
     }
 }
 
-/// An axis as it is drawn: places from where to where, and which of them are named.
+/// An axis as drawn: its coordinate range and ticks.
 struct Places {
     range: Range<f64>,
     ticks: Vec<f64>,

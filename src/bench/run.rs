@@ -1,8 +1,8 @@
-//! One load on a cluster: so many requests of one shape from one or several clients, so many of
-//! each client's under way at a time.
+//! Runs one [`Load`] of one payload shape from a [`Group`] of clients, and adds the results to a
+//! [`Tally`].
 //!
-//! All clients live in this process, on its one thread. What that costs is measured with the rest
-//! (see [`cpu`](super::cpu)), since on a machine with few cores it takes from the cluster.
+//! All clients run on one thread of this process. Their CPU time is measured too (see
+//! [`cpu`](super::cpu)), because they compete with the cluster on a machine with few cores.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -29,21 +29,21 @@ use crate::session;
 pub(crate) struct Load {
     /// Requests that are measured, of all clients together.
     pub(crate) requests: u64,
-    /// Requests before them that are not.
+    /// Unmeasured requests that are sent first.
     pub(crate) warmup: u64,
-    /// Requests of each client that are under way at a time.
+    /// Requests of each client that are outstanding at a time.
     pub(crate) outstanding: usize,
 }
 
 /// Files that are open beside the connections of one group of clients: other groups' and the
 /// processes' logs.
 const OTHER_FILES: u64 = 256;
-/// What [`Load::long_enough`] adds is no more than so many bytes of payload.
+/// What [`Load::long_enough`] adds is no more than this many bytes of payload.
 const ADDED_BYTES: u64 = 64 << 20;
 
 impl Load {
-    /// As many requests as so many clients need at least: all of them are connected and have sent
-    /// before the clock starts, and beginning and end are a small part of what is measured.
+    /// Extends the load so that all clients have connected and sent before the clock starts, and
+    /// ramp-up and ramp-down are a small part of the measurement.
     pub(crate) fn long_enough(self, clients: usize, shape: Shape) -> Load {
         let under_way = (clients * self.outstanding) as u64;
         let bytes = u64::from(shape.request) + u64::from(shape.reply);
@@ -62,7 +62,7 @@ pub(crate) struct Span {
     pub(crate) last: OrderNumber,
 }
 
-/// Clients of one cluster that send at a time, and whose CPU time to look at meanwhile.
+/// Concurrent clients of one cluster, and the meter for CPU time.
 pub(crate) struct Group {
     clients: Vec<Arc<Client>>,
     meter: Meter,
@@ -78,12 +78,12 @@ impl Group {
     ) -> Result<Group> {
         raise_open_files(cluster, count)?;
         let end = u64::from(first) + u64::from(count);
-        // A single one is looked for, and named, as every other command does.
+        // A single unknown client gets the same error as in every other command.
         if count > 1 && end > u64::from(cluster.clients) {
             return Err(bad_input(format!(
-                "--clients {count} are clients {first} to {}, and the cluster has keys for clients \
-                 0 to {}: take fewer, or make a cluster for more with `difato cluster init \
-                 --clients`",
+                "--clients {count} needs clients {first} to {}, but the cluster has keys for \
+                 clients 0 to {}; use fewer, or create a cluster with more (`difato cluster init \
+                 --clients`)",
                 end - 1,
                 cluster.clients.saturating_sub(1)
             )));
@@ -103,7 +103,7 @@ impl Group {
         &self.clients[0]
     }
 
-    /// Says on stderr who lied to them, if anybody did.
+    /// Reports on stderr any server that lied to the clients.
     pub(crate) async fn report_liars(&self) {
         session::report_liars(self.clients.iter().map(Arc::as_ref)).await;
     }
@@ -129,7 +129,7 @@ impl Group {
         join(before, span).ok_or_else(|| bad_input("no requests: there is nothing to measure"))
     }
 
-    /// Has all clients send, whoever has room the next one, and waits for all answers.
+    /// Sends each request from whichever client has room, and waits for all answers.
     async fn send(
         &self,
         shape: Shape,
@@ -138,12 +138,12 @@ impl Group {
     ) -> Result<Option<Span>> {
         let mut flights = JoinSet::new();
         for client in &self.clients {
-            let flight = Flight::new(client.clone(), shape, outstanding, work.clone());
+            let flight = ClientLoad::new(client.clone(), shape, outstanding, work.clone());
             flights.spawn(flight.send());
         }
         let mut span = None;
         while let Some(done) = flights.join_next().await {
-            span = join(span, done.context("a client of the load broke")??);
+            span = join(span, done.context("a benchmark client failed")??);
         }
         Ok(span)
     }
@@ -155,8 +155,8 @@ fn raise_open_files(cluster: &Cluster, clients: u32) -> Result<()> {
     let allowed = guest_replica::raise_open_files(wanted);
     if allowed < wanted {
         return Err(bad_input(format!(
-            "--clients {clients} of a cluster with {} servers need {wanted} open files, and at most \
-             {allowed} are allowed: take fewer, or raise the hard limit (`ulimit -Hn`)",
+            "--clients {clients} with {} servers needs {wanted} open files, but at most {allowed} \
+             are allowed; use fewer clients, or raise the hard limit (`ulimit -Hn`)",
             cluster.n()
         )));
     }
@@ -176,13 +176,13 @@ impl Work {
         Work { unsent: AtomicU64::new(requests), latencies, bar }
     }
 
-    /// Whether there is one more to send, which is then the caller's.
+    /// Claims one unsent request, if any is left.
     fn take(&self) -> bool {
         let less = |unsent: u64| unsent.checked_sub(1);
         self.unsent.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok()
     }
 
-    /// Nobody waits for it: there is one thread.
+    /// The lock is uncontended, because there is one thread.
     fn latencies(&self) -> MutexGuard<'_, Latencies> {
         self.latencies.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -206,7 +206,7 @@ fn progress_bar(shape: Shape, requests: u64) -> ProgressBar {
 }
 
 /// One client's part.
-struct Flight {
+struct ClientLoad {
     client: Arc<Client>,
     shape: Shape,
     payload: Vec<u8>,
@@ -215,12 +215,12 @@ struct Flight {
     span: Option<Span>,
 }
 
-impl Flight {
-    fn new(client: Arc<Client>, shape: Shape, outstanding: usize, work: Arc<Work>) -> Flight {
-        Flight { client, shape, payload: shape.payload(), outstanding, work, span: None }
+impl ClientLoad {
+    fn new(client: Arc<Client>, shape: Shape, outstanding: usize, work: Arc<Work>) -> ClientLoad {
+        ClientLoad { client, shape, payload: shape.payload(), outstanding, work, span: None }
     }
 
-    /// Sends as long as there are any, and waits for all of its own.
+    /// Sends until no requests are left, and waits for this client's answers.
     async fn send(mut self) -> Result<Option<Span>> {
         let mut under_way = VecDeque::with_capacity(self.outstanding);
         loop {
@@ -248,7 +248,10 @@ impl Flight {
         }
         let first = match self.span {
             Some(Span { first, last }) => {
-                ensure!(order > last, "order {order} was answered after order {last}");
+                ensure!(
+                    order > last,
+                    "order number {order} was answered after order number {last}"
+                );
                 first
             }
             None => order,

@@ -1,7 +1,8 @@
-//! How cost grows with servers, clients, payloads and batches.
+//! `bench --scale`: measures how cost grows with servers, clients, payloads and batches. Takes
+//! request counts, prints tables, and returns a [`Scale`].
 //!
-//! For each there are clusters of their own. Besides what every row has, the servers' counters before
-//! and after tell how many orders a PROPOSE held and how many frames hosts sent each other for it.
+//! Each dimension uses its own temporary clusters. The servers' counters add two figures to each
+//! row: requests per PROPOSE, and frames between hosts per PROPOSE.
 
 use anyhow::Result;
 
@@ -15,17 +16,17 @@ use crate::output;
 
 /// Faulty servers tolerated.
 const FAULTS: [usize; 3] = [1, 2, 3];
-/// Requests of one client under way at a time: what makes batches.
+/// Requests of one client outstanding at a time: what makes batches.
 pub(crate) const OUTSTANDING: [usize; 5] = [1, 4, 16, 64, 256];
 /// Clients that send at a time.
 const CLIENTS: [u32; 5] = [1, 4, 16, 64, 256];
-/// Requests that each of them has under way, in one run and in another.
+/// Requests that each of them has outstanding, in one run and in another.
 const EACH: [usize; 2] = [1, 16];
-/// Bytes of a request, the header of the largest included, which is as large as can be.
+/// Request sizes in bytes. The largest reaches the payload limit once its header is added.
 const PAYLOADS: [u32; 7] = [0, 1 << 10, 4 << 10, 16 << 10, 64 << 10, 256 << 10, (1 << 20) - 8];
-/// Requests of such payloads under way, in one run and in another.
+/// Requests of such payloads outstanding, in one run and in another.
 const PAYLOADS_OUTSTANDING: [usize; 2] = [1, 16];
-/// Of one payload so many bytes are sent, at most, unless that is less than [`LEAST`] requests or
+/// Of one payload this many bytes are sent, at most, unless that is less than [`LEAST`] requests or
 /// not [long enough](Load::long_enough).
 const PAYLOAD_BYTES: u64 = 64 << 20;
 /// See [`PAYLOAD_BYTES`].
@@ -39,16 +40,16 @@ pub(crate) struct Scaled {
     pub(crate) n: usize,
     /// Bytes of a request.
     pub(crate) bytes: u32,
-    /// Orders in a PROPOSE, on average.
+    /// Requests in a PROPOSE, on average.
     pub(crate) orders_per_batch: f64,
     /// Records that hosts sent each other for a PROPOSE, on average.
     pub(crate) frames_per_batch: f64,
 }
 
-/// Everything.
+/// All results.
 #[derive(Default)]
 pub(crate) struct Scale {
-    /// By how many faulty servers are tolerated, and how many requests are under way.
+    /// By how many faulty servers are tolerated, and how many requests are outstanding.
     pub(crate) faults: Vec<Scaled>,
     /// By how many clients send.
     pub(crate) clients: Vec<Scaled>,
@@ -87,7 +88,8 @@ async fn measure_one(own: &Own, group: &Group, shape: Shape, load: Load) -> Resu
     })
 }
 
-/// Measures everything, each load with so many requests at least, and prints a table of each kind.
+/// Measures everything, each load with this many requests at least, and prints a table of each
+/// kind.
 pub(crate) async fn measure(requests: u64, warmup: u64) -> Result<Scale> {
     let mut scale = Scale::default();
     let load = |outstanding| Load { requests, warmup, outstanding };
@@ -101,7 +103,7 @@ pub(crate) async fn measure(requests: u64, warmup: u64) -> Result<Scale> {
         drop(group);
         own.close()?;
     }
-    print("By servers and by requests under way", &scale.faults)?;
+    print("By servers and by outstanding requests", &scale.faults)?;
     let own = Own::start(&Spec::new(1, CLIENTS[CLIENTS.len() - 1])).await?;
     for count in CLIENTS {
         let group = connect(&own, count)?;

@@ -1,4 +1,4 @@
-//! What was measured, as rows: for people a table, for programs JSON.
+//! Takes result rows and formats them as a text table or as JSON.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -24,7 +24,7 @@ pub(crate) struct Row {
     pub(crate) requests: u64,
     /// How many clients sent at a time.
     pub(crate) clients: usize,
-    /// How many of each were under way at a time.
+    /// Outstanding requests per client.
     pub(crate) outstanding: usize,
     /// Mean latency in microseconds.
     pub(crate) mean_us: f64,
@@ -49,19 +49,19 @@ const MAX_LATENCY_NS: u64 = 600_000_000_000;
 pub(crate) struct Latencies(Histogram<u64>);
 
 impl Latencies {
-    /// None yet.
+    /// An empty histogram.
     pub(crate) fn new() -> Latencies {
         // Nanoseconds; three digits are exact.
         let histogram = Histogram::new_with_bounds(1, MAX_LATENCY_NS, 3);
         Latencies(histogram.expect("the bounds are possible ones"))
     }
 
-    /// One more.
+    /// Records one latency.
     pub(crate) fn add(&mut self, latency: Duration) {
         self.0.saturating_record(u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX));
     }
 
-    /// All of `more` too.
+    /// Adds all latencies of `more`.
     pub(crate) fn merge(&mut self, more: &Latencies) {
         self.0.add(&more.0).expect("all have the same bounds");
     }
@@ -76,7 +76,7 @@ impl Latencies {
         self.0.mean() / 1000.0
     }
 
-    /// What this part of them (0 to 1) does not exceed, in microseconds, rounded to tenths.
+    /// The quantile `part` (0 to 1) in microseconds, rounded to tenths.
     pub(crate) fn quantile_us(&self, part: f64) -> f64 {
         let ns = if part < 1.0 { self.0.value_at_quantile(part) } else { self.0.max() };
         tenths(ns as f64 / 1000.0)
@@ -88,7 +88,7 @@ impl Latencies {
 pub(crate) fn render(rows: &[Row]) -> String {
     let any = |says: fn(&Row) -> bool| rows.iter().any(says);
     let special = any(|row| row.scenario != CLUSTER);
-    // Not by how many MB/s: few may be rounded to none.
+    // Do not test MB/s, which may round to zero.
     let with_bytes = any(|row| !row.payload.starts_with("0/"));
     let with_servers = any(|row| row.cpu_s_per_million.is_some_and(|cpu| cpu.guests.is_some()));
     let mut head = vec!["payload", "requests", "clients", "outstanding", "mean us", "p50 us"];
@@ -146,7 +146,7 @@ pub(crate) fn columns(lines: &[Vec<String>]) -> String {
     lines.iter().map(render).collect::<Vec<_>>().join("\n")
 }
 
-/// A file for results, opened before an hour of measuring rather than after it.
+/// Opens a result file. Call it before measuring, so that a bad path fails early.
 pub(crate) fn open(path: &Path) -> Result<File> {
     // What is in it stays until there is something new.
     OpenOptions::new()
@@ -157,14 +157,14 @@ pub(crate) fn open(path: &Path) -> Result<File> {
         .map_err(|error| bad_input(format!("cannot write {}: {error}", path.display())))
 }
 
-/// Writes rows, or whatever else, as JSON in the place of what was in the file.
+/// Replaces the file's contents with `rows` as JSON.
 pub(crate) fn write<T: Serialize>(file: File, rows: &[T]) -> Result<()> {
     let mut json = serde_json::to_string_pretty(rows)?;
     json.push('\n');
     replace(file, &json).context("cannot write the JSON file")
 }
 
-/// Puts a text in the place of what was in the file.
+/// Replaces the file's contents with `text`.
 pub(crate) fn replace(mut file: File, text: &str) -> Result<()> {
     // A pipe or a terminal has no earlier contents.
     if file.metadata()?.is_file() {

@@ -1,4 +1,4 @@
-//! What was measured of one kind of load, possibly in several slices taken at different times.
+//! Sums the latencies, durations and CPU times of one load's slices into a [`Row`].
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use super::cpu::Cpu;
 use super::payload::Shape;
 use super::table::{Latencies, Row};
 
-/// The scenario of a row that is nothing special: requests on a cluster as it is.
+/// The default scenario: requests on an unmodified cluster.
 pub(crate) const CLUSTER: &str = "cluster";
 
 /// The sum of all slices.
@@ -22,7 +22,7 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
-    /// Nothing yet, of requests of this shape, so many under way at a time for each client.
+    /// An empty tally. `outstanding` is per client.
     pub(crate) fn new(shape: Shape, clients: usize, outstanding: usize) -> Tally {
         Tally {
             shape,

@@ -1,8 +1,9 @@
-//! `difato bench --targets`: what was measured beside what it should be.
+//! `difato bench --targets`: takes the measured rows and returns a table that compares them with
+//! their targets.
 //!
-//! Every target is a value computed from the rows of one run (see [`campaign`](super::campaign)),
-//! most of them a ratio of two rows that were measured in turns. Some have no bar: they are there
-//! to be known.
+//! Each value is computed from the rows of one run (see [`campaign`](super::campaign)). Most are
+//! ratios of two rows that were measured alternately. Some have no threshold (*bar*) and are only
+//! reported.
 
 use anyhow::{Context, Result};
 
@@ -103,7 +104,7 @@ impl Rows<'_> {
     }
 }
 
-/// Point 1 of the targets: a request by the floor, and with bytes by one without.
+/// Latency relative to the floor, and latency with a payload relative to an empty request.
 fn latency(rows: &Rows<'_>) -> Result<Vec<Target>> {
     let mut targets = Vec::new();
     for shape in SHAPES {
@@ -122,7 +123,7 @@ fn latency(rows: &Rows<'_>) -> Result<Vec<Target>> {
     Ok(targets)
 }
 
-/// Point 2: requests, or bytes of them, in a second.
+/// Throughput in requests or bytes per second.
 fn throughput(rows: &Rows<'_>) -> Result<Vec<Target>> {
     let target = |load: (Shape, usize, usize)| {
         let (shape, clients, outstanding) = load;
@@ -136,7 +137,7 @@ fn throughput(rows: &Rows<'_>) -> Result<Vec<Target>> {
     MANY.into_iter().map(target).collect()
 }
 
-/// Point 3: f servers dead, by what was measured in turns with that.
+/// Latency with `f` servers dead, relative to the healthy cluster that alternated with it.
 fn crash(rows: &Rows<'_>, beside: &Rows<'_>) -> Result<Vec<Target>> {
     let target = |(scenario, shape)| {
         let ratio = rows.p50(scenario, shape)? / beside.p50(scenario, shape)?;
@@ -147,8 +148,8 @@ fn crash(rows: &Rows<'_>, beside: &Rows<'_>) -> Result<Vec<Target>> {
     DEAD.into_iter().flat_map(each).map(target).collect()
 }
 
-/// Point 6, a disk, and what clients put on orders: there is no bar for either. Each of the two is a
-/// scenario and what it is called here.
+/// Compares two scenarios (durability or client authentication) without a threshold. `one` and
+/// `other` each hold a scenario and its label.
 fn paired(rows: &Rows<'_>, one: (&str, &str), other: (&str, &str)) -> Result<Vec<Target>> {
     let target = |load: (Shape, usize, usize)| {
         let (shape, clients, outstanding) = load;

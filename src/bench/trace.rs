@@ -1,5 +1,6 @@
-//! `difato bench --trace`: sends requests one at a time, has every guest note what it does when, and
-//! fetches that between them, so that nothing but the noting itself is in their way.
+//! `difato bench --trace`: sends requests of one shape, one at a time, and returns a [`Trace`].
+//! Every guest records timestamps. They are fetched between requests, so only the recording affects
+//! latency.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,7 +14,7 @@ use protocol::messages::{Body, Reply, ToClient};
 use protocol::trace::Points;
 use shared_registers::ids::ServerId;
 
-use super::path::{Heard, Noted, Paths, Request, Trace};
+use super::path::{GuestPoints, Paths, ReceivedReply, Request, Trace};
 use super::payload::Shape;
 use crate::session::Operator;
 
@@ -21,19 +22,19 @@ use crate::session::Operator;
 pub(crate) const MOST_TRACED: u64 = 2_000;
 /// Requests between two questions to the guests, at most.
 const REQUESTS_PER_ROUND: usize = 256;
-/// Answers that a guest may give for one round: all that it keeps, and some without a point.
+/// Most pages fetched from a guest per round: enough for all its points, plus some empty pages.
 const PAGES_PER_ROUND: usize = 2 * TRACE_POINTS.div_ceil(TRACE_PAGE_POINTS);
-/// A guest has so long to answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// The timeout of one trace query.
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Replies as they come, with the session and the count that they answer.
-type Witnessed = Arc<Mutex<Vec<((u64, u64), Heard)>>>;
+type ReplyLog = Arc<Mutex<Vec<((u64, u64), ReceivedReply)>>>;
 
-/// Who traces: a client whose replies are witnessed, and the operator.
+/// A client whose replies are timestamped, and the operator that fetches the guests' points.
 pub(crate) struct Tracer<'a> {
     operator: &'a Operator,
     client: Client,
-    witnessed: Witnessed,
+    witnessed: ReplyLog,
     /// By server, the number of the point that is asked for next; `None` if it did not answer.
     next: Vec<Option<u64>>,
 }
@@ -45,12 +46,12 @@ impl<'a> Tracer<'a> {
     ///
     /// Outside of a runtime.
     pub(crate) fn connect(operator: &'a Operator, dir: &Path, client: u32) -> Result<Tracer<'a>> {
-        let witnessed = Witnessed::default();
+        let witnessed = ReplyLog::default();
         let mut config = ClientConfig::load(dir, client)?;
         let sink = witnessed.clone();
         config.witness = Some(Arc::new(move |server, message| {
             if let ToClient::Reply(reply) = message {
-                let heard = (name(reply), heard(server, reply));
+                let heard = (request_id(reply), timestamp_reply(server, reply));
                 sink.lock().unwrap_or_else(PoisonError::into_inner).push(heard);
             }
         }));
@@ -70,7 +71,7 @@ impl<'a> Tracer<'a> {
         let round = REQUESTS_PER_ROUND.min(TRACE_POINTS / 2 / (n + 8));
         let mut left = count;
         while left > 0 {
-            // All that was noted before is of others.
+            // Skip earlier points, which belong to other requests.
             for server in ServerId::all(n) {
                 let points = self.ask(server, u64::MAX).await;
                 self.next[server.index()] = points.map(|points| points.end);
@@ -87,9 +88,9 @@ impl<'a> Tracer<'a> {
         let trace = paths.table(shape.to_string());
         if trace.traced == 0 {
             bail!(
-                "{shape}: none of {count} requests could be traced ({} lack a point, the points of \
-                 {} do not rise): all servers must run on this machine, answer the operator, and \
-                 have little else to do",
+                "{shape}: none of {count} requests could be traced ({} lack a timestamp, {} have \
+                 timestamps out of order); all servers must run on this machine, answer status \
+                 queries, and be otherwise idle",
                 trace.missing,
                 trace.not_rising
             );
@@ -97,7 +98,7 @@ impl<'a> Tracer<'a> {
         Ok(trace)
     }
 
-    /// Sends so many requests, one at a time.
+    /// Sends this many requests, one at a time.
     async fn send(&mut self, payload: &[u8], count: u64) -> Result<Vec<Request>> {
         self.take_witnessed();
         let mut requests = Vec::new();
@@ -120,17 +121,17 @@ impl<'a> Tracer<'a> {
         Ok(requests)
     }
 
-    fn take_witnessed(&self) -> Vec<((u64, u64), Heard)> {
+    fn take_witnessed(&self) -> Vec<((u64, u64), ReceivedReply)> {
         std::mem::take(&mut *self.witnessed.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     async fn ask(&self, server: ServerId, from: u64) -> Option<Points> {
-        self.operator.ask_trace(server, from, PATIENCE).await.ok()
+        self.operator.ask_trace(server, from, TIMEOUT).await.ok()
     }
 
     /// What a guest has noted since it was asked last.
-    async fn fetch(&mut self, server: ServerId) -> Noted {
-        let mut noted = Noted::default();
+    async fn fetch(&mut self, server: ServerId) -> GuestPoints {
+        let mut noted = GuestPoints::default();
         let Some(mut next) = self.next[server.index()] else { return noted };
         for _ in 0..PAGES_PER_ROUND {
             let Some(Points { first, end, points }) = self.ask(server, next).await else { break };
@@ -144,14 +145,14 @@ impl<'a> Tracer<'a> {
     }
 }
 
-/// Which of its client's orders a reply answers.
-fn name(reply: &Reply) -> (u64, u64) {
+/// Which of its client's requests a reply answers.
+fn request_id(reply: &Reply) -> (u64, u64) {
     (reply.session, reply.count)
 }
 
-fn heard(server: ServerId, reply: &Reply) -> Heard {
+fn timestamp_reply(server: ServerId, reply: &Reply) -> ReceivedReply {
     let bytes = matches!(reply.body, Body::Here(_));
-    Heard { server, at_ns: wall_ns(), value: (reply.order, reply.digest), bytes }
+    ReceivedReply { server, at_ns: wall_ns(), value: (reply.order, reply.digest), bytes }
 }
 
 /// The clock that guests and hosts note times by.

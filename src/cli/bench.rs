@@ -1,4 +1,5 @@
-//! Arguments of `difato bench`, and what `difato demo` shares with it.
+//! The arguments of `difato bench`, including those that `difato demo` shares. The doc comments of
+//! the fields are the `--help` text.
 
 use std::path::PathBuf;
 
@@ -13,62 +14,63 @@ use crate::bench::payload::Shape;
 #[derive(Args)]
 #[command(after_help = PAYLOADS)]
 pub(crate) struct BenchArgs {
-    /// The folder of a running cluster; its application must be echo-sized [default: start a
-    /// cluster on this machine, in a temporary folder, and remove it afterwards].
+    /// The folder of a running cluster whose application is echo-sized [default: start a temporary
+    /// cluster on this machine and remove it afterwards].
     #[arg(long, conflicts_with_all = ["f", "durability", "client_auth", "spin_us"])]
     pub(crate) dir: Option<PathBuf>,
-    /// As which client of that cluster; with --clients, the first of them.
+    /// The client id to send as; with --clients, the first id.
     #[arg(long, value_name = "C", requires = "dir")]
     pub(crate) client: Option<u32>,
     /// What is measured.
     #[command(flatten)]
     pub(crate) measure: Measure,
-    /// Requests of each payload that come first and are not measured.
+    /// Unmeasured warm-up requests for each payload.
     #[arg(long, value_name = "N", default_value_t = 500)]
     pub(crate) warmup: u64,
-    /// Requests of each client that are under way at a time.
+    /// Outstanding requests per client.
     #[arg(long, value_name = "K", default_value_t = 1,
           value_parser = clap::value_parser!(u16).range(1..=MAX_OUTSTANDING as i64))]
     pub(crate) outstanding: u16,
     /// Also write the table to this file, as JSON.
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
-    /// Also measure the floor, before and after the payloads: a bare token that passes around 8
-    /// processes, over the same kinds of channels and in the same sizes as a request of each payload.
+    /// Also measure the floor, before and after the payloads. The floor is the time that an
+    /// unprocessed message needs through 8 processes, with a request's channel types and sizes.
     #[arg(long)]
     pub(crate) floor: bool,
-    /// How many clients send at a time.
+    /// Number of concurrent clients.
     #[arg(long, value_name = "N", default_value_t = 1,
           value_parser = clap::value_parser!(u16).range(1..=MAX_CLIENTS as i64))]
     pub(crate) clients: u16,
-    /// How many faulty servers the cluster that is started tolerates [default: 1].
+    /// Number of faulty servers that the temporary cluster tolerates [default: 1].
     #[arg(long, value_name = "F", value_parser = clap::value_parser!(u16).range(1..=MAX_F))]
     pub(crate) f: Option<u16>,
-    /// What a record outlives there before others see it [default: process].
+    /// Durability of the temporary cluster [default: process].
     #[arg(long, value_enum)]
     pub(crate) durability: Option<DurabilityName>,
-    /// What clients put on their orders there [default: mac]. --targets measures both, in turns.
+    /// How clients of the temporary cluster authenticate requests [default: mac]. --targets
+    /// measures both.
     #[arg(long, value_enum)]
     pub(crate) client_auth: Option<ClientAuthName>,
     /// Also trace up to 2000 requests of each payload, one at a time, and print where their time
     /// goes, hop by hop. Needs the operator's key, and all servers on this machine.
     #[arg(long)]
     pub(crate) trace: bool,
-    /// Measure what there are targets for, on clusters of its own, and say which are reached;
-    /// --requests scales all of it.
+    /// Run all measurements that have a target, on temporary clusters, and report which targets are
+    /// reached. --requests scales the whole run.
     #[arg(long, conflicts_with_all = ["dir", "client", "payloads", "warmup", "outstanding", "floor",
           "clients", "durability", "client_auth", "spin_us", "trace"])]
     pub(crate) targets: bool,
-    /// How long host agents and guests of the cluster that is started look for work before they
-    /// sleep, in microseconds [default: 0].
+    /// How long host agents and guests of the temporary cluster poll for work before they sleep, in
+    /// microseconds [default: 0].
     #[arg(long, value_name = "US", value_parser = clap::value_parser!(u64).range(0..=MAX_SPIN_US))]
     pub(crate) spin_us: Option<u64>,
-    /// What else is measured, on clusters of its own.
+    /// Further measurements, on temporary clusters.
     #[command(flatten)]
     pub(crate) figures: Figures,
 }
 
-/// What `bench` measures on clusters of its own, and draws.
+/// The measurements that start their own temporary clusters, and their plots.
 #[derive(Args)]
 pub(crate) struct Figures {
     /// Kill the sequencer's guest N times under load, then the sequencer's host N times, and show
@@ -76,41 +78,43 @@ pub(crate) struct Figures {
     #[arg(long, value_name = "N", conflicts_with_all = [&OTHERS[..], &DRAWN].concat(),
           value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) failover: Option<u16>,
-    /// Put full load on a cluster for so long, and count the sequencer changes: there must be none.
+    /// Run a cluster at full load for SECONDS and count the sequencer changes. Fails if there is
+    /// one.
     #[arg(long, value_name = "SECONDS", conflicts_with_all = [&OTHERS[..], &DRAWN].concat(),
           value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) steady: Option<u64>,
-    /// Measure for so long what a client that floods costs a quiet one, beside what as many requests
-    /// of well-behaved clients cost it; with MACs, and with signatures.
+    /// Measure for SECONDS how much a flooding client delays a quiet one, compared with the same
+    /// load from well-behaved clients. Runs with MACs and with signatures.
     #[arg(long, value_name = "SECONDS", conflicts_with_all = [&OTHERS[..], &DRAWN].concat(),
           value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) fairness: Option<u64>,
-    /// Measure each payload with a sequencer that sends one wrong proposal in ten, too: PROGRAM is
-    /// difato, built with `--features faulty-guest`. With it 5 requests come first, whatever
-    /// --warmup says: more would end its turn before anything is measured.
+    /// Also measure each payload with a sequencer that sends one wrong proposal in ten. PROGRAM is
+    /// difato built with `--features faulty-guest`. This run ignores --warmup and uses 5 warm-up
+    /// requests, because more would end the faulty sequencer's term before the measurement.
     #[arg(long, value_name = "PROGRAM", conflicts_with_all = OTHERS)]
     pub(crate) faulty: Option<PathBuf>,
-    /// Measure what honest clients get while somebody lies, instead: for each attack by a sequencer (it is
-    /// PROGRAM) or by a client SECONDS [default: 8], and as long without it, in turns.
+    /// Measure honest clients under attack, instead of the payloads. The attacker is a sequencer
+    /// (the PROGRAM of --faulty) or a client. Each attack runs for SECONDS [default: 8],
+    /// alternating with the same time on a cluster without an attacker.
     #[arg(long, value_name = "SECONDS", requires = "faulty", num_args = 0..=1, require_equals = true,
           default_missing_value = "8", value_parser = clap::value_parser!(u64).range(1..),
           conflicts_with_all = [&OTHERS[..], &ATTACKS].concat())]
     pub(crate) attacks: Option<u64>,
-    /// Which guests are PROGRAM.
+    /// Which guests run the PROGRAM of --faulty.
     #[arg(long, value_enum, requires = "faulty", default_value_t = FaultyServers::One)]
     pub(crate) faulty_servers: FaultyServers,
     /// Measure how cost grows with servers (f = 1, 2, 3), clients (1 to 256), payloads (0 to 1 MiB)
-    /// and batches. Its payloads are its own; of each load --requests are measured, or more if many
-    /// are under way.
+    /// and batches. Uses its own payloads. Each load measures --requests requests, or more if many
+    /// are outstanding.
     #[arg(long, conflicts_with_all = [&OTHERS[..], &["payloads"]].concat())]
     pub(crate) scale: bool,
-    /// Draw what is measured: latency by payload, throughput against latency (with more than
-    /// --requests where many are under way), and what --faulty and --scale measure.
+    /// Plot latency by payload, throughput against latency, and the results of --faulty and
+    /// --scale. Loads with many outstanding requests send more than --requests.
     #[arg(long, value_name = "FILE.svg", conflicts_with_all = OTHERS)]
     pub(crate) plot: Option<PathBuf>,
 }
 
-/// Arguments of `bench` that say on what to measure, or how; [`Figures`] are measured as they are.
+/// Arguments that select the cluster or the load. [`Figures`] use fixed settings instead.
 const OTHERS: [&str; 11] = [
     "dir",
     "client",
@@ -125,7 +129,7 @@ const OTHERS: [&str; 11] = [
     "targets",
 ];
 
-/// Arguments that mean nothing where neither payloads nor figures are measured.
+/// Arguments that apply only when payloads or figures are measured.
 const DRAWN: [&str; 7] =
     ["payloads", "requests", "warmup", "faulty", "faulty_servers", "scale", "plot"];
 
@@ -154,28 +158,46 @@ pub(crate) struct Measure {
     pub(crate) payloads: Vec<Shape>,
 }
 
-/// The largest `--outstanding`: what a client may have under way.
+/// The largest `--outstanding`, which is a client's limit.
 const MAX_OUTSTANDING: usize = 256;
 
 const DEFAULT_PAYLOADS: &str = "0/0,0/4096,4096/4096";
 
 const PAYLOADS: &str = "\
-A request carries 8 bytes more than its size says: `ECHO` and the size of the reply that it asks
-for. The JSON file holds an array of objects with the keys scenario (`cluster`, or what is special:
-`floor`; with --targets also `f dead`, `f dead, the sequencer among them`, `f dead, the next in
-turn`, `disk`, and `process` in turns with that, `signatures`, and `MACs` in turns with that; `5
-servers` with --scale; `faulty sequencer, 1 of 3 servers`; `steady`; with --fairness `MACs, alone`, `MACs, beside a flood`, `MACs,
-others instead of a flood`, the same with `repeats`, and all with `signatures`; with --failover
-`gap after the death of the sequencer's host agent`, where requests are deaths and times those
-between two answers), payload, requests, clients, outstanding (of each), mean_us, p50_us, p99_us,
-max_us, requests_per_s, payload_mb_per_s (request bytes, in 10^6), and cpu_s_per_million (CPU
-seconds per million requests: guests and host_agents, null for a cluster that was running, and
-load, which is this process; null as a whole for the floor). With --trace an object for each
-payload follows: payload; traced (requests); missing and not_rising (those left out); own_votes (V
-is R, see the table); hops, an array of hop (its name), mean_us, p50_us, p99_us, share (of the
-whole; the means add up to it); whole (mean_us, p50_us, p99_us); servers, an array of server,
-decisive_replies, decisive_votes, replies, and reply (mean_us, p50_us, p99_us, from a request's
-submission to this server's reply). With --attacks the objects are others, one for each attack:
-attack (its name); share (of the requests/s without it); terms (left meanwhile); unanswered
-(requests, within their deadline); ignored (messages that honest clients did not believe); attacked
-and fault_free (rows as above).";
+Each request has 8 extra bytes: `ECHO` and the size of the reply that it asks for.
+
+The JSON file holds an array of rows with these keys:
+  scenario           see below
+  payload, requests, clients, outstanding (per client)
+  mean_us, p50_us, p99_us, max_us, requests_per_s
+  payload_mb_per_s   request bytes per second, in units of 10^6
+  cpu_s_per_million  CPU seconds per million requests, null for the floor: guests and
+                     host_agents (both null with --dir), and load (this process)
+
+The scenario is `cluster`, `floor`, or one that an option adds:
+  --targets   `f dead`, `f dead, the sequencer among them`, `f dead, the next in turn`;
+              `disk` alternating with `process`; `signatures` alternating with `MACs`
+  --scale     for example `5 servers`
+  --faulty    for example `faulty sequencer, 1 of 3 servers`
+  --steady    `steady`
+  --fairness  `MACs, alone`, `MACs, beside a flood`, `MACs, others instead of a flood`;
+              the same with `repeats` for `a flood`, and with `signatures` for `MACs`
+  --failover  for example `gap after the death of the sequencer's host agent`; here
+              requests counts the kills, and the times are gaps between two answers
+
+With --trace, one object per payload follows the rows:
+  payload, traced      the payload and the number of traced requests
+  missing, not_rising  requests left out because a timestamp is missing or out of order
+  own_votes            requests for which V is R (see the legend of the printed table)
+  hops                 an array of hop (its name), mean_us, p50_us, p99_us, share (of the total)
+  whole                the total: mean_us, p50_us, p99_us; the means of the hops add up to it
+  servers              an array of server, decisive_replies, decisive_votes, replies, and reply
+                       (mean_us, p50_us, p99_us from submission to this server's reply)
+
+With --attacks, the array holds one object per attack instead:
+  attack                its name
+  share                 requests/s as a fraction of the rate without the attack
+  terms                 sequencer changes during the attack
+  unanswered            requests that missed their deadline
+  ignored               messages that honest clients rejected
+  attacked, fault_free  rows as above";

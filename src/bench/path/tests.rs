@@ -26,9 +26,9 @@ fn read(writer: usize, seq: Seq, stamp_ns: u64, order: Option<OrderId>) -> Momen
     Moment::Read { writer, seq, time, order }
 }
 
-fn heard(server: usize, at_ns: u64) -> Heard {
+fn heard(server: usize, at_ns: u64) -> ReceivedReply {
     let value = (OrderNumber(3), Digest([1; 32]));
-    Heard { server: ServerId(server as u16), at_ns, value, bytes: server == S }
+    ReceivedReply { server: ServerId(server as u16), at_ns, value, bytes: server == S }
 }
 
 /// What three guests note of a request that is committed at `r` by the vote of `v`, and what its
@@ -53,9 +53,9 @@ fn story(from: u64, v: usize, r: usize) -> (Request, [Vec<Point>; 3]) {
     (request, noted)
 }
 
-fn take(points: [Vec<Point>; 3]) -> Vec<Noted> {
+fn take(points: [Vec<Point>; 3]) -> Vec<GuestPoints> {
     let noted = points.into_iter().map(|points| {
-        let mut noted = Noted::default();
+        let mut noted = GuestPoints::default();
         points.into_iter().for_each(|point| noted.take(point));
         noted
     });
@@ -135,7 +135,7 @@ fn a_request_that_lacks_any_point_is_left_out_and_counted() {
                 points[server].remove(lost);
                 let trace = table(&request, points);
                 assert_eq!((trace.traced, trace.missing), (0, 1), "{server} {lost} of {v} {r}");
-                assert!(trace.render().contains("left out: 1 of which a point is missing"));
+                assert!(trace.render().contains("left out: 1 with a missing timestamp"));
             }
         }
         // Nothing was heard of the reply that made it complete.
@@ -165,7 +165,7 @@ fn points_that_only_just_miss_their_order_are_moved_and_others_are_left_out() {
     points[1].iter_mut().for_each(|point| point.at_ns += 1_000_000_000);
     let trace = table(&request, points);
     assert_eq!((trace.traced, trace.missing, trace.not_rising), (0, 0, 1));
-    assert!(trace.render().contains("1 whose points do not rise"), "{}", trace.render());
+    assert!(trace.render().contains("1 with timestamps out of order"), "{}", trace.render());
 }
 
 #[test]
@@ -195,7 +195,7 @@ fn the_decisive_reply_is_the_one_that_completes_what_the_client_needs() {
     request.heard = vec![heard(1, 10)];
     assert_eq!(decisive(&request, false), None);
     // One server has one voice, and a liar has none.
-    let lie = Heard { value: (OrderNumber(4), Digest([1; 32])), ..heard(2, 12) };
+    let lie = ReceivedReply { value: (OrderNumber(4), Digest([1; 32])), ..heard(2, 12) };
     request.heard.extend([heard(1, 11), lie]);
     assert_eq!(decisive(&request, false), None);
     request.heard.push(heard(2, 13));
