@@ -48,10 +48,10 @@ use crate::messages::{Body, OrderMessage, Refusal, Reply, ToClient, ToServer};
 use crate::signing::SigningKey;
 
 pub use crate::limits::{HELD_BYTES_PER_SERVER, MAX_IN_FLIGHT};
-use entry::{Account, Agreed, Entry, doubled};
+use entry::{Agreed, Entry, ResponseState, backoff};
 use lost::Lost;
 use outcomes::Resumed;
-use own_end::{Load, OwnEnd};
+use own_end::{Load, LocalDelay};
 use room::Replies;
 use sampling::Sampling;
 
@@ -259,7 +259,7 @@ pub struct ClientSession {
     quiet_until: Micros,
     /// Whether a server has asked for signatures: what is sent again is signed.
     asked: bool,
-    own_end: OwnEnd,
+    own_end: LocalDelay,
     sampling: Sampling,
     replies: Replies,
     counters: Counters,
@@ -287,7 +287,10 @@ impl ClientSession {
     /// If the number of servers is not `2f + 1`, or that of the keys not `n`.
     pub fn new(config: SessionConfig) -> ClientSession {
         let n = config.n;
-        assert!(n == 2 * config.f + 1 && config.order_keys.len() == n, "a cluster of 2f + 1");
+        assert!(
+            n == 2 * config.f + 1 && config.order_keys.len() == n,
+            "need 2f + 1 servers and keys"
+        );
         ClientSession {
             session: config.session,
             last_count: 0,
@@ -300,7 +303,7 @@ impl ClientSession {
             under_way: 0,
             quiet_until: Micros(u64::MAX),
             asked: config.signs,
-            own_end: OwnEnd::default(),
+            own_end: LocalDelay::default(),
             sampling: Sampling::new(config.note_every, config.session),
             replies: Replies::new(),
             counters: Counters::default(),
@@ -320,7 +323,7 @@ impl ClientSession {
     pub fn step(&mut self, now: Micros, input: Input, out: &mut Vec<Output>) {
         let before = out.len();
         self.began.get_or_insert(now);
-        self.take(now, input, out);
+        self.handle_input(now, input, out);
         if self.config.rate > 0 {
             let sequencer = self.sequencer;
             let to_it = |output: &&Output| matches!(output, Output::Send(to, ToServer::Order(_)) if *to == sequencer);
@@ -329,7 +332,7 @@ impl ClientSession {
         }
     }
 
-    fn take(&mut self, now: Micros, input: Input, out: &mut Vec<Output>) {
+    fn handle_input(&mut self, now: Micros, input: Input, out: &mut Vec<Output>) {
         match input {
             Input::Broadcast { ticket, payload } => self.on_broadcast(now, ticket, payload, out),
             Input::FromServer(server, _) if server.index() >= self.config.n => {}
@@ -392,7 +395,7 @@ impl ClientSession {
             }
         });
         let votes = entry.accounts.iter().filter_map(|a| a.vote);
-        let alike = votes.map(|v| entry.support(v)).max().unwrap_or(0);
+        let alike = votes.map(|v| entry.votes_for(v)).max().unwrap_or(0);
         Unanswered {
             ticket: entry.ticket,
             id: entry.message.id,
@@ -421,16 +424,22 @@ impl ClientSession {
             return out.push(Output::Failed { ticket, why });
         }
         self.counters.orders += 1;
-        self.enter(now, ticket, payload, out);
+        self.number_and_send(now, ticket, payload, out);
     }
 
     /// Gives a message the session's next count and sends it.
-    fn enter(&mut self, now: Micros, ticket: Ticket, payload: Vec<u8>, out: &mut Vec<Output>) {
+    fn number_and_send(
+        &mut self,
+        now: Micros,
+        ticket: Ticket,
+        payload: Vec<u8>,
+        out: &mut Vec<Output>,
+    ) {
         let SessionConfig { client, cluster, order_keys, signing, n, resend, .. } = &self.config;
         let load =
             |orders, bytes| Load { signatures: orders * usize::from(self.config.signs), bytes };
         let ahead = load(self.entries.len(), self.under_way);
-        let left = self.own_end.sends(now, load(1, payload.len()), ahead);
+        let left = self.own_end.estimate_departure(now, load(1, payload.len()), ahead);
         self.under_way += payload.len();
         self.last_count += 1;
         let id = OrderId { client: *client, session: self.session, count: self.last_count };
@@ -443,7 +452,7 @@ impl ClientSession {
         let mut entry = Entry {
             ticket,
             message,
-            accounts: vec![Account::default(); *n],
+            accounts: vec![ResponseState::default(); *n],
             agreed: None,
             resend_at: now.plus(*resend),
             resends: 0,
@@ -463,7 +472,7 @@ impl ClientSession {
             Connection::Down => {
                 // P7: a sequencer that refuses connections still counts as slow. At least one of
                 // `f + 1` servers forwards the request at once.
-                let told = entry.spread(&self.connections, out);
+                let told = entry.send_to_all(&self.connections, out);
                 let left = left.filter(|_| told > self.config.f as u64);
                 entry.sent = left.map(|at| (at, self.sequencer));
             }
@@ -509,11 +518,11 @@ impl ClientSession {
             return;
         }
         self.counters.replies += 1;
-        self.settle(now, key, value, out);
+        self.complete_if_agreed(now, key, value, out);
     }
 
     /// P5: sees whether a vote for `value` made `f + 1`, and whether the bytes are there.
-    fn settle(
+    fn complete_if_agreed(
         &mut self,
         now: Micros,
         key: (u64, u64),
@@ -524,7 +533,7 @@ impl ClientSession {
         let Some(entry) = self.entries.get_mut(&key) else { return };
         // A request that was agreed on and lost may have been ordered again.
         if entry.agreed.as_ref().is_none_or(|agreed| agreed.value != value) {
-            if entry.support(value) <= f - usize::from(broken(Canary::P5Quorum)) {
+            if entry.votes_for(value) <= f - usize::from(broken(Canary::P5Quorum)) {
                 return;
             }
             let fetch_at = now.plus(fetch);
@@ -533,7 +542,7 @@ impl ClientSession {
             self.quiet_until = self.quiet_until.min(fetch_at);
         }
         let Some(Agreed { value, .. }) = entry.agreed else { return };
-        let of_value = |a: &&Account| a.vote.is_some_and(|vote| vote.1 == value.1);
+        let of_value = |a: &&ResponseState| a.vote.is_some_and(|vote| vote.1 == value.1);
         let here = entry.accounts.iter().filter(of_value).any(|a| a.bytes.is_some());
         let empty = value.1 == self.no_bytes;
         // `f + 1` times `Gone` includes a correct server, and all correct servers retain the same
@@ -542,7 +551,7 @@ impl ClientSession {
             return;
         }
         let Some(mut entry) = self.remove(key) else { return };
-        self.tell_others(now, &entry, out);
+        self.report_latency(now, &entry, out);
         let (ticket, id) = (entry.ticket, entry.message.id);
         let of_entry = Load {
             signatures: usize::from(entry.message.is_signed()),
@@ -554,9 +563,9 @@ impl ClientSession {
         let len = reply.as_ref().map_or(0, Vec::len);
         self.note_reply(key, len);
         self.lost.on_answer(key);
-        self.judge(key, (value, len), &entry);
+        self.record_answer(key, (value, len), &entry);
         out.push(Output::Done { ticket, id, order: value.0, reply });
-        self.pass_failed(now, out);
+        self.renew_after_refusal(now, out);
     }
 
     fn remove(&mut self, key: (u64, u64)) -> Option<Entry> {
@@ -579,7 +588,7 @@ impl ClientSession {
         let open = self.entries.values_mut().filter(|e| e.agreed.is_none() && !e.failed);
         for entry in open.filter(|entry| entry.spread) {
             self.counters.signed += entry.sign(&self.config.signing);
-            self.counters.resends += entry.spread(&self.connections, out);
+            self.counters.resends += entry.send_to_all(&self.connections, out);
         }
     }
 
@@ -595,9 +604,9 @@ impl ClientSession {
                 if self.asked && entry.agreed.is_none() {
                     self.counters.signed += entry.sign(&self.config.signing);
                 }
-                self.counters.resends += entry.spread(&self.connections, out);
+                self.counters.resends += entry.send_to_all(&self.connections, out);
                 entry.resends += 1;
-                entry.resend_at = now.plus(doubled(resend, entry.resends));
+                entry.resend_at = now.plus(backoff(resend, entry.resends));
             }
             if entry.agreed.as_ref().is_some_and(|a| a.fetch_at <= now) {
                 let first = self.sequencer;
@@ -608,7 +617,7 @@ impl ClientSession {
                 entry.agreed.as_ref().map_or(quiet_until, |a| quiet_until.min(a.fetch_at));
         }
         self.quiet_until = quiet_until;
-        self.look_for_loss(now, out);
+        self.detect_loss(now, out);
     }
 }
 

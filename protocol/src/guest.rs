@@ -325,12 +325,12 @@ impl<'a> Guest<'a> {
                 }
             }
             Event::Dropped(notice) => self.on_dropped(now, notice, out),
-            Event::Hints(hints) => self.inform(now, replica::Input::Hints(hints), out),
+            Event::Hints(hints) => self.pass_host_input(now, replica::Input::Hints(hints), out),
             Event::Room(free) => self.on_room(free),
             Event::Idle => self.on_idle(now, out),
         }
         if let Some(replica) = self.core.replica() {
-            self.held.keep(replica, out, from);
+            self.held.hold_unsynced(replica, out, from);
         }
     }
 
@@ -417,7 +417,7 @@ impl Core {
         }
     }
 
-    fn at_work(&mut self) -> Option<&mut Replica> {
+    fn active_replica(&mut self) -> Option<&mut Replica> {
         match self {
             Core::Replica { replica, at_work: true } => Some(replica),
             Core::Replica { .. } | Core::CatchingUp(_) => None,

@@ -196,11 +196,11 @@ impl History {
             return Err(Malformed);
         }
         // The limits may be lower by now.
-        history.forget();
+        history.evict_oldest();
         Ok(history)
     }
 
-    fn over(&self) -> bool {
+    fn exceeds_limits(&self) -> bool {
         self.len() > 1 && (self.len() > self.max_messages || self.bytes > self.max_bytes)
     }
 
@@ -212,12 +212,12 @@ impl History {
         }
         self.segments.back_mut().expect("there is one now").push(delivery);
         self.next = self.next.next();
-        self.forget();
+        self.evict_oldest();
     }
 
     /// Drops the oldest deliveries until the history is within its limits.
-    fn forget(&mut self) {
-        while self.over() {
+    fn evict_oldest(&mut self) {
+        while self.exceeds_limits() {
             self.bytes -= self.get(self.first).map_or(0, |kept| kept.payload.len());
             self.first = self.first.next();
             while self.segments.front().is_some_and(|segment| segment.end() <= self.first) {

@@ -64,9 +64,9 @@ impl fmt::Display for Ignored {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let counts = [
             (self.wrong, "wrong answer", "wrong answers"),
-            (self.unknown, "answer to nothing that was asked", "answers to nothing that was asked"),
-            (self.unconfirmed, "refusal that no other confirms", "refusals that no other confirms"),
-            (self.garbage, "frame that is no message", "frames that are no messages"),
+            (self.unknown, "unsolicited answer", "unsolicited answers"),
+            (self.unconfirmed, "unconfirmed refusal", "unconfirmed refusals"),
+            (self.garbage, "malformed frame", "malformed frames"),
             (self.bad_macs, "MAC that does not verify", "MACs that do not verify"),
             (self.stray, "repeated answer", "repeated answers"),
             (self.floods, "flood", "floods"),
@@ -76,7 +76,7 @@ impl fmt::Display for Ignored {
             write!(f, "{separator}{count} {}", if count == 1 { one } else { many })?;
             separator = ", ";
         }
-        self.term.map_or(Ok(()), |term| write!(f, "{separator}term {term}, which no other names"))
+        self.term.map_or(Ok(()), |term| write!(f, "{separator}unconfirmed term {term}"))
     }
 }
 
@@ -123,8 +123,7 @@ mod tests {
         assert!(ignored.is_suspicious());
         assert_eq!(
             ignored.to_string(),
-            "3 wrong answers, 1 frame that is no message, 2 repeated answers, term 7, which no \
-             other names"
+            "3 wrong answers, 1 malformed frame, 2 repeated answers, unconfirmed term 7"
         );
     }
 

@@ -91,13 +91,13 @@ struct Entry {
 
 impl Entry {
     /// Whether the client exceeds its share and has a large reply other than its newest.
-    fn has_to_spare(&self) -> bool {
+    fn can_evict(&self) -> bool {
         self.large > KEPT_REPLY_BYTES
             && self.large > self.replies.back().map_or(0, KeptReply::large)
     }
 
     /// Drops the bytes of the oldest large reply. Returns their number.
-    fn let_go(&mut self) -> usize {
+    fn evict_oldest_body(&mut self) -> usize {
         let oldest = self.replies.iter_mut().find(|reply| reply.large() > 0);
         let bytes = oldest.and_then(|reply| reply.body.take()).map_or(0, |body| body.len());
         self.large -= bytes;
@@ -259,13 +259,13 @@ impl Ledger {
             entry.large -= oldest.large();
         }
         self.large += entry.large;
-        if large == 0 && !entry.has_to_spare() {
+        if large == 0 && !entry.can_evict() {
             return; // Nobody has more to spare than before.
         }
         while self.large > KEPT_REPLY_TOTAL_BYTES {
-            let spare = self.clients.iter_mut().enumerate().filter(|(_, e)| e.has_to_spare());
+            let spare = self.clients.iter_mut().enumerate().filter(|(_, e)| e.can_evict());
             let Some((index, most)) = spare.max_by_key(|(_, entry)| entry.large) else { break };
-            self.large -= most.let_go();
+            self.large -= most.evict_oldest_body();
             self.parts[index / CLIENTS_PER_PART] = None;
         }
     }

@@ -37,8 +37,8 @@ use crate::replica::Queue;
 
 pub use crate::limits::{HELD_BYTES_PER_SERVER, WINDOW_BYTES, WINDOW_MESSAGES};
 use lost::Lost;
-use start::Seeking;
 pub use start::Start;
+use start::StartSearch;
 
 /// The time to the next request for the same payload doubles at most this many times.
 const MAX_DOUBLINGS: u32 = 6;
@@ -144,7 +144,7 @@ pub struct Counters {
 type Vote = (OrderId, Digest, Micros);
 
 #[derive(Clone, Default)]
-struct Account {
+struct ResponseState {
     vote: Option<Vote>,
     payload: Option<Vec<u8>>,
     gone: bool,
@@ -154,7 +154,7 @@ struct Account {
 
 /// What the servers said of one order number.
 struct Slot {
-    accounts: Vec<Account>,
+    accounts: Vec<ResponseState>,
     agreed: Option<Vote>,
     fetches: u32,
     /// When its payload is asked for, once it is agreed on.
@@ -195,7 +195,7 @@ pub struct Listener {
     room_bytes: i64,
     ended: bool,
     /// Set until it is known where to begin.
-    seeking: Option<Seeking>,
+    seeking: Option<StartSearch>,
     lost: Lost,
     counters: Counters,
     /// What was ignored, by server.
@@ -211,7 +211,7 @@ impl Listener {
     ///
     /// If the number of servers is not `2f + 1`.
     pub fn new(config: ListenerConfig) -> Listener {
-        assert!(config.n == 2 * config.f + 1, "a cluster of 2f + 1");
+        assert!(config.n == 2 * config.f + 1, "need 2f + 1 servers");
         Listener {
             next: config.from.max(OrderNumber(1)),
             slots: BTreeMap::new(),
@@ -242,14 +242,14 @@ impl Listener {
             Input::FromServer(server, message) => {
                 let before = self.counters;
                 self.on_message(now, server, message);
-                self.blame(server, before);
+                self.attribute_ignored(server, before);
             }
             Input::Connected(server) => {
                 self.sources[server.index()].connected = true;
-                self.forget_words_of(server);
-                self.ask_where(now, server, out);
-                if self.looks_back() {
-                    self.ask_back(server, out);
+                self.discard_responses_of(server);
+                self.ask_for_status(now, server, out);
+                if self.is_probing() {
+                    self.send_probe(server, out);
                 } else if !self.waits_for_status() {
                     self.subscribe(server, self.first_repeated(), out);
                 }
@@ -266,20 +266,20 @@ impl Listener {
             }
             Input::Tick => self.on_tick(now, out),
         }
-        self.settle_start(now, out);
-        self.look_for_loss(out);
-        if self.waits_for_status() || self.looks_back() || self.ended {
+        self.start_if_known(now, out);
+        self.detect_loss(out);
+        if self.waits_for_status() || self.is_probing() || self.ended {
             return;
         }
         self.deliver(out);
-        self.rejoin(out);
+        self.resubscribe_expired(out);
         self.give_credit(out);
-        self.judge_too_old(now, out);
+        self.report_if_expired(now, out);
     }
 
     fn on_message(&mut self, now: Micros, server: ServerId, message: ToClient) {
         match message {
-            _ if self.looks_back() => self.on_old_word(server, &message),
+            _ if self.is_probing() => self.on_probe_answer(server, &message),
             ToClient::Delivery(delivery) => self.on_delivery(now, server, delivery),
             ToClient::TooOld { from, first } => self.on_too_old(server, from, first),
             ToClient::Status(status) => self.on_status(server, &status),
@@ -288,7 +288,7 @@ impl Listener {
     }
 
     /// Attributes the messages ignored since `before` to this server.
-    fn blame(&mut self, server: ServerId, before: Counters) {
+    fn attribute_ignored(&mut self, server: ServerId, before: Counters) {
         let now = self.counters;
         let stray = |of: Counters| of.duplicate + of.beyond_credit + of.left_out;
         self.ignored[server.index()] += Ignored {
@@ -316,7 +316,7 @@ impl Listener {
 
     /// When the next [`Input::Tick`] is due. The deadline may be early, but is never late.
     pub fn next_deadline(&self) -> Option<Micros> {
-        if self.ended || self.looks_back() {
+        if self.ended || self.is_probing() {
             return None;
         }
         let fetch = self.fetches.first().map(|(at, _)| *at);
@@ -411,11 +411,11 @@ impl Listener {
             }) += 1;
             return;
         }
-        self.take(now, server, delivery);
+        self.record_delivery(now, server, delivery);
     }
 
     /// Records a delivery that is within the server's credit and not late.
-    fn take(&mut self, now: Micros, server: ServerId, delivery: Delivery) {
+    fn record_delivery(&mut self, now: Micros, server: ServerId, delivery: Delivery) {
         let cost = delivery.cost();
         let Delivery { order, id, digest, time, payload } = delivery;
         let source = &mut self.sources[server.index()];
@@ -427,7 +427,7 @@ impl Listener {
         }
         let slot = self.slots.entry(order).or_insert_with(|| Slot::new(self.config.n));
         let vote = (id, digest, time);
-        let known_payload = slot.payload_of(digest);
+        let known_payload = slot.has_payload(digest);
         let account = &mut slot.accounts[server.index()];
         account.cost += cost;
         if slot.agreed.is_some_and(|agreed| agreed != vote) {
@@ -457,7 +457,7 @@ impl Listener {
         }
         // P5: believed when `f + 1` servers sent the same.
         let short = usize::from(broken(Canary::P5ListenerQuorum));
-        if slot.agreed.is_none() && slot.support(vote) > self.config.f - short {
+        if slot.agreed.is_none() && slot.votes_for(vote) > self.config.f - short {
             slot.agreed = Some(vote);
             slot.fetch_at = now.plus(self.config.fetch);
             self.fetches.insert((slot.fetch_at, order));
@@ -466,7 +466,7 @@ impl Listener {
 
     /// Discards the unconfirmed votes of a server that reconnects, since it may have been restarted
     /// clean. Its earlier messages do not count against its new credit.
-    fn forget_words_of(&mut self, server: ServerId) {
+    fn discard_responses_of(&mut self, server: ServerId) {
         let source = &mut self.sources[server.index()];
         source.denies = None;
         for slot in self.slots.values_mut() {
@@ -532,7 +532,7 @@ impl Listener {
     }
 
     /// Resubscribes to servers that sent `TOO_OLD`, once the listener has reached their history.
-    fn rejoin(&mut self, out: &mut Vec<Output>) {
+    fn resubscribe_expired(&mut self, out: &mut Vec<Output>) {
         for server in ServerId::all(self.config.n) {
             let too_old = self.sources[server.index()].too_old;
             if let Some(first) = too_old.filter(|first| *first <= self.next) {
@@ -560,12 +560,12 @@ impl Listener {
 
     /// Passes on that the next wanted delivery is no longer kept, when `f + 1` servers say so: one
     /// of them is correct. The rest get `T_fetch` to say their `first`, for a better answer.
-    fn judge_too_old(&mut self, now: Micros, out: &mut Vec<Output>) {
+    fn report_if_expired(&mut self, now: Micros, out: &mut Vec<Output>) {
         // Ignore servers whose `TOO_OLD` concerns a later delivery.
         let there = self.sources.iter().filter(|source| source.expected <= self.next);
         let claims = there.filter_map(|source| source.too_old);
         let mut claims: Vec<_> = claims.filter(|first| *first > self.next).collect();
-        if claims.len() <= self.config.f || self.next_is_complete() || self.looks_again() {
+        if claims.len() <= self.config.f || self.next_is_complete() || self.awaits_second_query() {
             self.too_old_at = None;
             return;
         }
@@ -632,7 +632,7 @@ impl Listener {
         let gone = slot.accounts.iter().filter(|a| a.gone && a.vote == Some(agreed)).count();
         if order == self.next && gone > self.config.f {
             // The delivery has expired. Resubscribe to learn each server's oldest delivery.
-            let gone = |a: &mut Account| std::mem::take(&mut a.gone);
+            let gone = |a: &mut ResponseState| std::mem::take(&mut a.gone);
             let gone: Vec<_> = slot.accounts.iter_mut().map(gone).collect();
             for (server, gone) in ServerId::all(n).zip(gone) {
                 if gone && self.sources[server.index()].connected {
@@ -646,25 +646,26 @@ impl Listener {
 impl Slot {
     fn new(n: usize) -> Slot {
         Slot {
-            accounts: vec![Account::default(); n],
+            accounts: vec![ResponseState::default(); n],
             agreed: None,
             fetches: 0,
             fetch_at: Micros(0),
         }
     }
 
-    fn support(&self, vote: Vote) -> usize {
+    fn votes_for(&self, vote: Vote) -> usize {
         self.accounts.iter().filter(|a| a.vote == Some(vote)).count()
     }
 
     /// Whether the payload of `digest` is here.
-    fn payload_of(&self, digest: Digest) -> bool {
-        let is_it = |a: &Account| a.payload.is_some() && a.vote.is_some_and(|v| v.1 == digest);
+    fn has_payload(&self, digest: Digest) -> bool {
+        let is_it =
+            |a: &ResponseState| a.payload.is_some() && a.vote.is_some_and(|v| v.1 == digest);
         self.accounts.iter().any(is_it)
     }
 
     fn is_complete(&self) -> bool {
-        self.agreed.is_some_and(|vote| self.payload_of(vote.1))
+        self.agreed.is_some_and(|vote| self.has_payload(vote.1))
     }
 }
 

@@ -66,7 +66,7 @@ pub enum ClaimsAre {
 }
 
 /// Feeds all remaining readable records to the replica, and calls `tell` after each.
-fn read_on(
+fn read_remaining(
     replica: &mut Replica,
     streams: &Streams,
     claims: ClaimsAre,
@@ -129,7 +129,7 @@ impl<'a> FullReading<'a> {
         let mut replica = Replica::new(config.clone(), application());
         let mut verdicts = vec![Vec::new(); streams.len()];
         let mut snapshots = BTreeMap::new();
-        read_on(&mut replica, streams, ClaimsAre::LeftOut, choose, |replica, record| {
+        read_remaining(&mut replica, streams, ClaimsAre::LeftOut, choose, |replica, record| {
             verdicts[record.stamp.writer.index()].push(replica.reader().said());
             if let Some(snapshot) = replica.claimable_snapshot() {
                 let checkpoint = snapshot.checkpoint();
@@ -171,7 +171,7 @@ impl<'a> FullReading<'a> {
         let mut compared = Compared::default();
         let mut wrong = None;
         let (verdicts, snapshots) = (&self.verdicts, &self.snapshots);
-        read_on(&mut other, self.streams, claims, choose, |other, record| {
+        read_remaining(&mut other, self.streams, claims, choose, |other, record| {
             let stamp = &record.stamp;
             let (said, expected) =
                 (other.reader().said(), verdicts[stamp.writer.index()][stamp.seq.0 as usize - 1]);
@@ -179,7 +179,9 @@ impl<'a> FullReading<'a> {
             let ours = start.as_ref().is_none_or(|start| !settled(start, record)) && !pruned;
             if ours && said != expected {
                 let at = (stamp.writer, stamp.seq);
-                wrong.get_or_insert(format!("record {at:?} said {said:?}, not {expected:?}"));
+                wrong.get_or_insert(format!(
+                    "record {at:?} has the effect {said:?}, not {expected:?}"
+                ));
             }
             compared.verdicts += usize::from(ours);
             let Some(mine) = other.claimable_snapshot() else { return };
@@ -196,7 +198,7 @@ impl<'a> FullReading<'a> {
         if let Some(what) = wrong {
             return Err(differs(what));
         }
-        self.conclusions(&mut other, claims).map_err(differs)?;
+        self.compare_conclusions(&mut other, claims).map_err(differs)?;
         Ok(compared)
     }
 
@@ -205,16 +207,20 @@ impl<'a> FullReading<'a> {
         let copy = Snapshot::assemble(checkpoint, manifest, snapshot.parts().to_vec());
         let copy = copy.map_err(|_| "the snapshot is malformed".to_owned())?;
         Replica::from_snapshot(self.config.clone(), (self.application)(), copy)
-            .map_err(|_| "nothing can start from the snapshot".to_owned())
+            .map_err(|_| "the snapshot cannot be restored".to_owned())
     }
 
     /// Compares what both conclude now that everything is read.
-    fn conclusions(&mut self, other: &mut Replica, claims: ClaimsAre) -> Result<(), String> {
+    fn compare_conclusions(
+        &mut self,
+        other: &mut Replica,
+        claims: ClaimsAre,
+    ) -> Result<(), String> {
         let (mine, theirs) = (other.reader(), self.replica.reader());
         for writer in ServerId::all(self.config.n) {
             let read = (mine.read_count(writer), mine.segment(writer));
             if read != (theirs.read_count(writer), theirs.segment(writer)) {
-                return Err(format!("it comes to {read:?} of stream {writer}"));
+                return Err(format!("reading ended at {read:?} in stream {writer}"));
             }
         }
         let so_far = |reader: &Reader| (reader.taken(), reader.committed(), reader.entered());
@@ -223,7 +229,7 @@ impl<'a> FullReading<'a> {
         }
         // P3, P4: the term that it is in, and those that may come of it.
         for term in (mine.oldest().0..=mine.entered().0 + 1).map(Term) {
-            let (mine, theirs) = (about(mine, term), about(theirs, term));
+            let (mine, theirs) = (term_summary(mine, term), term_summary(theirs, term));
             if mine != theirs {
                 return Err(format!("term {term}: {mine:?}, not {theirs:?}"));
             }
@@ -244,7 +250,7 @@ impl<'a> FullReading<'a> {
 }
 
 /// All that a reader says of a term, and of how the next may begin.
-fn about(reader: &Reader, term: Term) -> impl PartialEq + std::fmt::Debug {
+fn term_summary(reader: &Reader, term: Term) -> impl PartialEq + std::fmt::Debug {
     let state = reader.term(term).map(|state| {
         let committed = state.committed();
         (

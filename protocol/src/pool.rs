@@ -60,7 +60,7 @@ struct Limits {
     bytes: usize,
 }
 
-type MayGo<'a> = &'a dyn Fn(&Held) -> bool;
+type CanEvict<'a> = &'a dyn Fn(&Held) -> bool;
 
 /// The copies of one source.
 #[derive(Default)]
@@ -73,7 +73,13 @@ struct Copies {
 
 impl Copies {
     /// Adds a copy. At the limit, a client's next request evicts copies that match `may_go`.
-    fn offer(&mut self, held: Held, limits: Limits, is_next: bool, may_go: MayGo<'_>) -> Offered {
+    fn offer(
+        &mut self,
+        held: Held,
+        limits: Limits,
+        is_next: bool,
+        may_go: CanEvict<'_>,
+    ) -> Offered {
         let (id, bytes) = (held.message.id, held.message.payload.len());
         if let Some(known) = self.orders.get_mut(&id) {
             return Offered::Known(std::mem::replace(&mut known.refreshed, held.arrived));
@@ -193,7 +199,7 @@ impl Pool {
             copies.remove(id);
             copies.failures += 1;
         }
-        self.tidy(id.client);
+        self.unlist_if_empty(id.client);
     }
 
     /// Drops an abandoned copy.
@@ -201,7 +207,7 @@ impl Pool {
         if let Some(copies) = self.copies_mut(source) {
             copies.remove(id);
         }
-        self.tidy(id.client);
+        self.unlist_if_empty(id.client);
     }
 
     /// Drops every copy of `client`'s requests up to `last`: they are delivered or void.
@@ -212,10 +218,10 @@ impl Pool {
         for copies in &mut self.forwarded {
             copies.forget(client, last);
         }
-        self.tidy(client);
+        self.unlist_if_empty(client);
     }
 
-    fn tidy(&mut self, client: ClientId) {
+    fn unlist_if_empty(&mut self, client: ClientId) {
         let own = [Source::Client(client), Source::Signed(client)];
         if own.iter().all(|s| self.copies(*s).is_none_or(|copies| copies.orders.is_empty())) {
             self.holding.remove(&client);

@@ -48,7 +48,7 @@ use crate::pool::Pool;
 use crate::reader::Reader;
 use crate::signing::CheckedOrder;
 use checkpoints::Checkpoints;
-use frames::{Frames, What};
+use frames::{FrameSummary, Frames};
 use pace::Pace;
 use probation::Probation;
 pub use queues::Queue;
@@ -162,7 +162,7 @@ pub struct Replica {
     suspicion: Suspicion,
     probation: Probation,
     pace: Pace,
-    unasked: answers::Unasked,
+    unasked: answers::UnaskedBudget,
     checkpoints: Checkpoints,
     /// The free space in the own ring; `None` until it is reported.
     room: Option<Room>,
@@ -187,7 +187,7 @@ impl Replica {
             suspicion: Suspicion::new(&config),
             probation: Probation::new(&config),
             pace: Pace::new(&config),
-            unasked: answers::Unasked::new(config.clients),
+            unasked: answers::UnaskedBudget::new(config.clients),
             checkpoints: Checkpoints::default(),
             room: None,
             term: Term(0),
@@ -225,12 +225,12 @@ impl Replica {
         self.suspicion.on_window(now, window_full);
         self.pace.on_act(now, window_full);
         self.follow(now, out);
-        self.take_part(now, out);
+        self.act_in_term(now, out);
         // P4: checkpoints are written whatever term it is.
         self.write_claim(out);
     }
 
-    fn take_part(&mut self, now: Micros, out: &mut Vec<Action>) {
+    fn act_in_term(&mut self, now: Micros, out: &mut Vec<Action>) {
         if !self.is_active() {
             // P4: nothing is written and timers rest until f + 1 are done with the term.
             if broken(Canary::P4VoteAfterChange) && !self.is_sequencer() {
@@ -240,11 +240,11 @@ impl Replica {
         }
         if let Some(reason) = self.suspects(now) {
             self.write_change(self.term, reason, out);
-            self.tell_probation(out);
+            self.ask_to_sign(out);
         } else if self.is_sequencer() {
             self.propose(out);
         } else {
-            self.remind(now, out);
+            self.forward_signed_again(now, out);
             self.vote(out);
         }
     }
@@ -272,7 +272,7 @@ impl Replica {
             let dead = self.reader.term(left).is_some_and(|state| state.is_dead());
             self.write_change(left, if dead { Reason::Dead } else { Reason::Follow }, out);
         }
-        if self.suspicion.take_news_of_term() {
+        if self.suspicion.take_term_changed() {
             self.forward_held(out);
             self.sequencing.reset();
         }
@@ -283,7 +283,7 @@ impl Replica {
         self.counters.changes_written += 1;
         self.left = Some((term, reason));
         self.counters.changes_as_slow += u64::from(reason == Reason::Slow);
-        self.write(What::Change { term }, &Body::Change(Change { term, reason }), out);
+        self.write(FrameSummary::Change { term }, &Body::Change(Change { term, reason }), out);
     }
 
     // P2: one ACCEPT for all live proposals of the term that are not voted for yet; for an empty
@@ -307,7 +307,7 @@ impl Replica {
         self.counters.checkpoints_claimed += u64::from(checkpoint.is_some());
         let claim = checkpoint.as_ref().map(|claim| (claim.term, claim.batch));
         let accept = Accept { term, vote, checkpoint };
-        self.write(What::Vote { term, upto, claim }, &Body::Accept(accept), out);
+        self.write(FrameSummary::Vote { term, upto, claim }, &Body::Accept(accept), out);
     }
 
     /// The last term left since the previous call, and the reason, for logging.
@@ -326,7 +326,7 @@ impl Replica {
             && !self.frames.full()
             && self.has_room_for_a_batch()
             && !self.suspicion.misses_host(term.sequencer(n))
-            && !self.pace.times();
+            && !self.pace.is_timing_round();
         let state = self.reader.term(term).filter(|s| calm && s.is_open() && !s.is_dead());
         let Some(state) = state else { return News::ALL };
         let untouched = term == Term(0) && state.last() == state.base().batch;
@@ -357,7 +357,7 @@ impl Replica {
         let sequencer = self.term.sequencer(self.config.n);
         let holding = self.pool.holding().next().is_some();
         let suspicion = self.suspicion.next_deadline(sequencer, holding);
-        [hold, suspicion, self.remind_deadline()].into_iter().flatten().min()
+        [hold, suspicion, self.forward_again_deadline()].into_iter().flatten().min()
     }
 
     /// Whether it is this server's job to send subscribers the payloads (section 3): that of the

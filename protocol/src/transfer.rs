@@ -152,7 +152,7 @@ impl Fetch {
     /// Appends the fetches that are due. Call this at [`Self::next_deadline`] and after every
     /// [`Self::on_message`].
     pub fn poll(&mut self, now: Micros, out: &mut Vec<(ServerId, ToGuest)>) {
-        self.rest_the_silent(now);
+        self.pause_silent_sources(now);
         if self.turns.iter().all(|server| self.liars.contains(server)) {
             // All sources have lied, yet one has the snapshot. They may have been restarted clean
             // since.
@@ -161,7 +161,7 @@ impl Fetch {
             self.resting = self.turns.iter().map(|server| (*server, until)).collect();
         }
         for source in self.turns.clone() {
-            if !self.liars.contains(&source) && self.engage(now, source) {
+            if !self.liars.contains(&source) && self.assign_download(now, source) {
                 self.turns.retain(|other| *other != source);
                 self.turns.push_back(source);
             }
@@ -174,7 +174,7 @@ impl Fetch {
         }
     }
 
-    fn rest_the_silent(&mut self, now: Micros) {
+    fn pause_silent_sources(&mut self, now: Micros) {
         let (silence, resting) = (self.config.silence, &mut self.resting);
         resting.retain(|_, until| now < *until);
         self.downloads.retain(|source, download| {
@@ -186,7 +186,7 @@ impl Fetch {
     }
 
     /// Gives an idle source something to send, if there is anything. Returns whether it did.
-    fn engage(&mut self, now: Micros, source: ServerId) -> bool {
+    fn assign_download(&mut self, now: Micros, source: ServerId) -> bool {
         if self.downloads.contains_key(&source) || self.resting.contains_key(&source) {
             return false;
         }
@@ -272,7 +272,7 @@ impl Fetch {
         let bound = download.entry.map_or(MAX_MANIFEST_BYTES, |entry| entry.size);
         // Require full-size pieces, so that a source cannot drag out a part for ever.
         if total != known || known > bound || bytes.len() as u64 != expected {
-            return self.lied(source);
+            return self.exclude_source(source);
         }
         download.total = Some(known);
         download.got.extend_from_slice(bytes);
@@ -290,7 +290,7 @@ impl Fetch {
 
     fn on_manifest(&mut self, source: ServerId, bytes: Bytes) {
         if !self.offer_manifest(bytes) {
-            self.lied(source);
+            self.exclude_source(source);
         }
     }
 
@@ -325,7 +325,7 @@ impl Fetch {
 
     fn on_part(&mut self, source: ServerId, entry: Entry, bytes: Bytes) {
         if !self.offer_part(entry, bytes) {
-            self.lied(source);
+            self.exclude_source(source);
         }
     }
 
@@ -340,7 +340,7 @@ impl Fetch {
         true
     }
 
-    fn lied(&mut self, source: ServerId) {
+    fn exclude_source(&mut self, source: ServerId) {
         self.downloads.remove(&source);
         self.liars.insert(source);
         self.lies += 1;

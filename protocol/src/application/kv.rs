@@ -76,7 +76,7 @@ impl KeyValue {
         request
     }
 
-    fn act(&mut self, request: &[u8]) -> Result<Vec<u8>, Malformed> {
+    fn apply(&mut self, request: &[u8]) -> Result<Vec<u8>, Malformed> {
         let mut from = Reader::new(request);
         let what = from.u8()?;
         let len = usize::from(from.u16()?);
@@ -134,7 +134,7 @@ impl Application for KeyValue {
     }
 
     fn execute(&mut self, message: &Delivered<'_>) -> Vec<u8> {
-        self.act(message.payload).unwrap_or_else(|Malformed| b"?".to_vec())
+        self.apply(message.payload).unwrap_or_else(|Malformed| b"?".to_vec())
     }
 
     /// One chunk per bucket that is not empty.

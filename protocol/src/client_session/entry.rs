@@ -13,7 +13,7 @@ pub(super) const MAX_DOUBLINGS: u32 = 4;
 
 /// What one server said of one request.
 #[derive(Clone, Default)]
-pub(super) struct Account {
+pub(super) struct ResponseState {
     pub(super) vote: Option<(OrderNumber, Digest)>,
     pub(super) bytes: Option<Vec<u8>>,
     pub(super) gone: bool,
@@ -31,7 +31,7 @@ pub(super) struct Agreed {
 pub(super) struct Entry {
     pub(super) ticket: Ticket,
     pub(super) message: OrderMessage,
-    pub(super) accounts: Vec<Account>,
+    pub(super) accounts: Vec<ResponseState>,
     pub(super) agreed: Option<Agreed>,
     pub(super) resend_at: Micros,
     pub(super) resends: u32,
@@ -49,7 +49,7 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    pub(super) fn support(&self, value: (OrderNumber, Digest)) -> usize {
+    pub(super) fn votes_for(&self, value: (OrderNumber, Digest)) -> usize {
         self.accounts.iter().filter(|a| a.vote == Some(value)).count()
     }
 
@@ -74,7 +74,7 @@ impl Entry {
     }
 
     /// Sends the request to every server that may still act on it; returns to how many.
-    pub(super) fn spread(&mut self, connections: &[Connection], out: &mut Vec<Output>) -> u64 {
+    pub(super) fn send_to_all(&mut self, connections: &[Connection], out: &mut Vec<Output>) -> u64 {
         self.spread = true;
         let mut copies = 0;
         for server in ServerId::all(connections.len()) {
@@ -105,7 +105,7 @@ impl Entry {
         };
         let next = (first..first + n).map(|i| i % n).find(able);
         // The first round goes at full speed; it passes at least one correct server.
-        agreed.fetch_at = now.plus(doubled(interval, agreed.fetches / n as u32));
+        agreed.fetch_at = now.plus(backoff(interval, agreed.fetches / n as u32));
         let Some(next) = next else {
             agreed.fetches = agreed.fetches.saturating_add(1);
             return 0;
@@ -119,6 +119,6 @@ impl Entry {
 }
 
 /// The back-off interval after `times` failed attempts.
-pub(super) fn doubled(interval: Micros, times: u32) -> Micros {
+pub(super) fn backoff(interval: Micros, times: u32) -> Micros {
     Micros(interval.0.saturating_mul(1 << times.min(MAX_DOUBLINGS)))
 }

@@ -43,7 +43,7 @@ impl ClientSession {
     }
 
     /// Records the agreed answer and its size. Replies that differ count as wrong, now and later.
-    pub(super) fn judge(
+    pub(super) fn record_answer(
         &mut self,
         key: (u64, u64),
         (value, bytes): ((OrderNumber, Digest), usize),

@@ -30,17 +30,17 @@ pub(super) struct Lost {
     /// The last request that was answered.
     answered: Key,
     /// By server.
-    said: Vec<Word>,
+    said: Vec<LastReport>,
     /// How often the oldest request had been sent again when all were asked.
     asked: u32,
 }
 
 /// What a server says that it delivered last.
 #[derive(Clone, Copy, Default)]
-struct Word {
+struct LastReport {
     last: Key,
     /// Set if this server, or others, had already answered a later request.
-    before: Option<Later>,
+    before: Option<AnsweredBy>,
     /// How often in a row.
     times: u32,
     /// When it was asked, as in [`Lost`].
@@ -48,14 +48,14 @@ struct Word {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Later {
+enum AnsweredBy {
     Own,
     Others,
 }
 
 impl Lost {
     pub(super) fn new(n: usize) -> Lost {
-        Lost { answered: (0, 0), said: vec![Word::default(); n], asked: 0 }
+        Lost { answered: (0, 0), said: vec![LastReport::default(); n], asked: 0 }
     }
 
     pub(super) fn on_answer(&mut self, order: Key) {
@@ -68,28 +68,28 @@ impl Lost {
         let word = &mut self.said[server.index()];
         if word.asked != self.asked {
             let before = match last {
-                last if last < replied => Some(Later::Own),
-                last if last < self.answered => Some(Later::Others),
+                last if last < replied => Some(AnsweredBy::Own),
+                last if last < self.answered => Some(AnsweredBy::Others),
                 _ => None,
             };
             let same = word.last == last && word.before == before;
             let times = if same { word.times + 1 } else { 1 };
-            *word = Word { last, before, times, asked: self.asked };
+            *word = LastReport { last, before, times, asked: self.asked };
         }
         self.asked > 0
     }
 
     fn forget(&mut self) {
         self.asked = 0;
-        self.said.fill(Word::default());
+        self.said.fill(LastReport::default());
     }
 
     /// How many servers lack what was answered.
     fn lacking(&self) -> usize {
-        let lacks = |word: &&Word| {
+        let lacks = |word: &&LastReport| {
             let enough = match word.before {
-                Some(Later::Own) => 2,
-                Some(Later::Others) => SAME_BEFORE_DOUBT,
+                Some(AnsweredBy::Own) => 2,
+                Some(AnsweredBy::Others) => SAME_BEFORE_DOUBT,
                 None => return false,
             };
             word.asked == self.asked && word.times >= enough
@@ -100,7 +100,7 @@ impl Lost {
 
 impl ClientSession {
     /// Requests were sent again. Sees whether the servers lost one that was answered.
-    pub(super) fn look_for_loss(&mut self, now: Micros, out: &mut Vec<Output>) {
+    pub(super) fn detect_loss(&mut self, now: Micros, out: &mut Vec<Output>) {
         let oldest = self.entries.values().find(|entry| !entry.failed);
         let resends = oldest.map_or(0, |entry| entry.resends);
         if resends < RESENDS_BEFORE_DOUBT || !self.heard_of || self.resumed.is_some() {

@@ -13,7 +13,7 @@
 
 use shared_registers::ids::{Micros, OrderId, ServerId};
 
-use super::{ClientSession, Connection, Entry, Failure, Output, SessionConfig, Ticket, doubled};
+use super::{ClientSession, Connection, Entry, Failure, Output, SessionConfig, Ticket, backoff};
 use crate::limits::KEPT_REPLIES;
 use crate::messages::ToServer;
 
@@ -44,7 +44,7 @@ impl ClientSession {
     ///
     /// As [`Self::new`], or if `first` is 0.
     pub fn resume(config: SessionConfig, first: u64) -> ClientSession {
-        assert!(first > 0, "orders are counted from 1");
+        assert!(first > 0, "requests are counted from 1");
         let n = config.n;
         let mut session = ClientSession::new(config);
         session.last_count = first - 1;
@@ -78,7 +78,7 @@ impl ClientSession {
         self.last_count = key.1 - 1;
         let behind: Vec<_> = behind.into_iter().filter_map(|key| self.remove(key)).collect();
         for entry in behind.into_iter().skip(1) {
-            self.enter(now, entry.ticket, entry.message.payload, out);
+            self.number_and_send(now, entry.ticket, entry.message.payload, out);
         }
         true
     }
@@ -98,7 +98,7 @@ impl ClientSession {
     }
 
     /// Fails the requests that were sent and are not agreed on, for a later session.
-    pub(super) fn give_up_sent(&mut self, by: u64, out: &mut Vec<Output>) {
+    pub(super) fn fail_overtaken(&mut self, by: u64, out: &mut Vec<Output>) {
         self.fail_sent(|entry| entry.agreed.is_none(), |id| Failure::Overtaken { id, by }, out);
     }
 
@@ -141,7 +141,7 @@ impl ClientSession {
         let Some(resumed) = self.resumed.as_mut().filter(|resumed| resumed.ask_at <= now) else {
             return;
         };
-        resumed.ask_at = now.plus(doubled(self.config.resend, resumed.times));
+        resumed.ask_at = now.plus(backoff(self.config.resend, resumed.times));
         resumed.times = resumed.times.saturating_add(1);
         for server in ServerId::all(self.config.n) {
             if self.connections[server.index()] == Connection::Up {
@@ -174,7 +174,7 @@ impl ClientSession {
             if let Some(resumed) = &mut self.resumed {
                 resumed.overtaken = Some(session);
             }
-            self.give_up_sent(session, out);
+            self.fail_overtaken(session, out);
         } else if session == self.session {
             self.forget_long_delivered(count, out);
         }

@@ -24,14 +24,14 @@ pub(super) struct Load {
 
 impl Load {
     /// How long it takes the slowest client to send it, in microseconds.
-    fn takes(self) -> u64 {
+    fn send_time_us(self) -> u64 {
         self.bytes as u64 / CLIENT_BYTES_PER_US + self.signatures as u64 * CLIENT_SIGNATURE_US
     }
 }
 
 /// How fast requests leave a client.
 #[derive(Default)]
-pub(super) struct OwnEnd {
+pub(super) struct LocalDelay {
     /// Until when what was sent may take to leave it.
     busy_until: Micros,
     /// The current measurement began at `since` and covers requests after `after`. `answered` is
@@ -46,15 +46,20 @@ pub(super) struct OwnEnd {
     read_by: Micros,
 }
 
-impl OwnEnd {
+impl LocalDelay {
     /// Records a request that is sent after the unanswered load `ahead`. Returns when it will have
     /// left the client, or `None` if its local delay is unknown and it must not be reported.
-    pub(super) fn sends(&mut self, now: Micros, order: Load, ahead: Load) -> Option<Micros> {
+    pub(super) fn estimate_departure(
+        &mut self,
+        now: Micros,
+        order: Load,
+        ahead: Load,
+    ) -> Option<Micros> {
         let speed = (self.best[0].max(self.best[1]) / 2).max(1);
         // What is answered has left, however long it was thought to take.
-        let latest = now.plus(Micros(ahead.takes() / speed));
+        let latest = now.plus(Micros(ahead.send_time_us() / speed));
         let free = self.busy_until.min(latest).max(now);
-        self.busy_until = free.plus(Micros(order.takes() / speed));
+        self.busy_until = free.plus(Micros(order.send_time_us() / speed));
         let few = ahead.bytes < SAMPLED_BEHIND_BYTES && ahead.signatures < SAMPLED_BEHIND_SIGNED;
         ((free == now || few) && self.read_by <= now).then_some(self.busy_until)
     }
@@ -75,7 +80,7 @@ impl OwnEnd {
         load: Load,
     ) {
         if order > self.after {
-            self.answered += load.takes();
+            self.answered += load.send_time_us();
         }
         let over = now.since(self.since);
         if over < OWN_END_OVER {
@@ -101,28 +106,30 @@ mod tests {
 
     /// Has requests of 4096 bytes sent and answered for so long, 64 in flight, this many a second.
     /// Returns how many may be told of.
-    fn serve(end: &mut OwnEnd, from: &mut (Micros, u64), seconds: u64, per_s: u64) -> u64 {
+    fn serve(end: &mut LocalDelay, from: &mut (Micros, u64), seconds: u64, per_s: u64) -> u64 {
         let mut told = 0;
         for _ in 0..seconds * per_s {
             *from = (from.0.plus(Micros(1_000_000 / per_s)), from.1 + 1);
             let (now, count) = *from;
             end.on_answer(now, ((1, count), (1, count + 63)), bytes(4096));
-            told += u64::from(end.sends(now, bytes(4096), bytes(63 * 4096)).is_some());
+            told += u64::from(end.estimate_departure(now, bytes(4096), bytes(63 * 4096)).is_some());
         }
         told
     }
 
     #[test]
     fn what_waits_at_the_clients_own_end_is_not_told_and_what_waits_elsewhere_is() {
-        let mut end = OwnEnd::default();
+        let mut end = LocalDelay::default();
         let at = Micros::from_ms;
-        let sends = |end: &mut OwnEnd, ms, order, ahead| end.sends(at(ms), order, ahead).is_some();
+        let sends = |end: &mut LocalDelay, ms, order, ahead| {
+            end.estimate_departure(at(ms), order, ahead).is_some()
+        };
         // A burst: all but the first wait for those before them.
         let burst = [1, 2, 3].map(|_| sends(&mut end, 1_000, bytes(50_000), MANY));
         assert_eq!(burst, [true, false, false]);
         assert!(!sends(&mut end, 1_100, bytes(0), MANY));
         assert_eq!(
-            end.sends(at(1_200), bytes(4_000), MANY),
+            end.estimate_departure(at(1_200), bytes(4_000), MANY),
             Some(at(1_204)),
             "it has left by then"
         );
@@ -133,13 +140,13 @@ mod tests {
         assert_eq!(burst, [true, false, false]);
         assert!(sends(&mut end, 2_100, signed, ahead), "as many wait, but elsewhere");
         // Few that are in flight do not wait.
-        let mut end = OwnEnd::default();
+        let mut end = LocalDelay::default();
         assert!((0..10).all(|_| sends(&mut end, 0, bytes(4_000), bytes(60_000))));
     }
 
     #[test]
     fn a_sequencer_that_was_fast_before_is_told_of_as_soon_as_it_is_slow() {
-        let (mut end, mut from) = (OwnEnd::default(), (Micros::from_ms(1), 0));
+        let (mut end, mut from) = (LocalDelay::default(), (Micros::from_ms(1), 0));
         serve(&mut end, &mut from, 60, 20_000);
         assert_eq!(serve(&mut end, &mut from, 1, 20_000), 0, "nobody knows where they wait");
         // More than a megabyte a second still, and so few that nothing waits at this end.
@@ -154,13 +161,14 @@ mod tests {
 
     #[test]
     fn what_is_over_the_clients_rate_waits_for_nobody_else() {
-        let (mut end, mut now, nothing) = (OwnEnd::default(), Micros::from_ms(1), Load::default());
+        let (mut end, mut now, nothing) =
+            (LocalDelay::default(), Micros::from_ms(1), Load::default());
         // How many of 100 may be told of, one sent each this many milliseconds, and 50 a second
         // read.
         let mut told = |ms| {
             let mut sends = |_: &u64| {
                 now = now.plus(Micros::from_ms(ms));
-                let told = end.sends(now, nothing, nothing).is_some();
+                let told = end.estimate_departure(now, nothing, nothing).is_some();
                 end.on_sent(now, 1, 50);
                 told
             };

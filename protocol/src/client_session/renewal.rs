@@ -6,7 +6,7 @@ use shared_registers::canary::{Canary, broken};
 use shared_registers::ids::{Micros, ServerId};
 
 use super::lost::Lost;
-use super::{Account, ClientSession, Failure, Output, ignoring};
+use super::{ClientSession, Failure, Output, ResponseState, ignoring};
 use crate::messages::Refusal;
 
 impl ClientSession {
@@ -17,7 +17,7 @@ impl ClientSession {
         newest: (u64, u64),
         out: &mut Vec<Output>,
     ) {
-        let let_go = self.let_go(now, server, newest.0, out);
+        let let_go = self.mark_replies_gone(now, server, newest.0, out);
         if self.resumed.is_some() {
             return self.on_last(server, newest, out);
         }
@@ -43,7 +43,7 @@ impl ClientSession {
             let leap = if broken(Canary::P1Leap) { 0 } else { self.config.leap };
             let leap = 1 + u64::from(leap);
             if self.is_of_another_process(now, newest.0) {
-                self.give_up_sent(newest.0, out);
+                self.fail_overtaken(newest.0, out);
             }
             self.new_session(now, newest.0.saturating_add(leap), out);
         }
@@ -51,7 +51,7 @@ impl ClientSession {
 
     /// Marks this server's replies from sessions before `newest` as gone, since servers do not keep
     /// them. Returns whether anything changed.
-    fn let_go(
+    fn mark_replies_gone(
         &mut self,
         now: Micros,
         server: ServerId,
@@ -66,7 +66,7 @@ impl ClientSession {
             }
         }
         let news = !gone.is_empty();
-        gone.into_iter().for_each(|(key, value)| self.settle(now, key, value, out));
+        gone.into_iter().for_each(|(key, value)| self.complete_if_agreed(now, key, value, out));
         news
     }
 
@@ -104,19 +104,19 @@ impl ClientSession {
         let said = |reason: &Refusal| refusals().filter(|r| r == reason).count();
         let reason = reasons.into_iter().max_by_key(said).unwrap_or(reason);
         entry.failed = true;
-        let confirmed = |account: &Account| account.refused.is_some();
+        let confirmed = |account: &ResponseState| account.refused.is_some();
         ignoring::confirm(&mut self.ignored, entry.accounts.iter().map(confirmed));
         let (ticket, why) = (entry.ticket, Failure::Refused { servers, reason });
         out.push(Output::Failed { ticket, why });
-        self.pass_failed(now, out);
+        self.renew_after_refusal(now, out);
     }
 
     /// Starts a new session if the oldest request without agreement has failed. Later requests
     /// cannot be delivered in this session (C2). Earlier ones can, so this waits for them.
-    pub(super) fn pass_failed(&mut self, now: Micros, out: &mut Vec<Output>) {
+    pub(super) fn renew_after_refusal(&mut self, now: Micros, out: &mut Vec<Output>) {
         let oldest = self.entries.values().find(|e| e.agreed.is_none());
         if self.resumed.is_some() {
-            return; // Later requests may be delivered under their ids if this one is resent.
+            return; // AnsweredBy requests may be delivered under their ids if this one is resent.
         }
         if oldest.is_some_and(|e| e.failed) {
             self.new_session(now, self.session.saturating_add(1), out);
@@ -140,7 +140,7 @@ impl ClientSession {
         let moved: Vec<_> = open.into_iter().filter_map(|key| self.remove(key)).collect();
         for entry in moved.into_iter().filter(|e| !e.failed) {
             self.counters.resends += 1;
-            self.enter(now, entry.ticket, entry.message.payload, out);
+            self.number_and_send(now, entry.ticket, entry.message.payload, out);
         }
     }
 }

@@ -23,22 +23,22 @@ impl ClientSession {
         self.sequencer = sequencer;
         // The new sequencer may know nothing of the requests that went to the old one alone.
         match self.connections[sequencer.index()] {
-            Connection::Up => self.offer(sequencer, |entry| !entry.spread, out),
-            Connection::Down => self.spread_all(out),
+            Connection::Up => self.resend_to(sequencer, |entry| !entry.spread, out),
+            Connection::Down => self.send_pending_to_all(out),
             Connection::Unknown => {}
         }
     }
 
     pub(super) fn on_connected(&mut self, server: ServerId, out: &mut Vec<Output>) {
         self.connections[server.index()] = Connection::Up;
-        self.forget_words_of(server);
+        self.discard_responses_of(server);
         self.ask_for_last_of(server, out);
-        self.offer_due(server, out);
+        self.resend_due_to(server, out);
     }
 
     /// Discards the responses of a server that reconnects. It may have been restarted clean, or
     /// have lost data. It still has only one vote.
-    fn forget_words_of(&mut self, server: ServerId) {
+    fn discard_responses_of(&mut self, server: ServerId) {
         let i = server.index();
         for entry in self.entries.values_mut() {
             let said = std::mem::take(&mut entry.accounts[i]);
@@ -50,22 +50,27 @@ impl ClientSession {
     }
 
     /// Sends a server all that it should have and has not answered, if it is connected.
-    pub(super) fn offer_due(&mut self, server: ServerId, out: &mut Vec<Output>) {
+    pub(super) fn resend_due_to(&mut self, server: ServerId, out: &mut Vec<Output>) {
         let sequencer = server == self.sequencer;
         if self.connections[server.index()] == Connection::Up {
-            self.offer(server, |entry| sequencer || entry.spread, out);
+            self.resend_to(server, |entry| sequencer || entry.spread, out);
         }
     }
 
     pub(super) fn on_disconnected(&mut self, server: ServerId, out: &mut Vec<Output>) {
         self.connections[server.index()] = Connection::Down;
         if server == self.sequencer {
-            self.spread_all(out);
+            self.send_pending_to_all(out);
         }
     }
 
     /// Sends a server the requests, in their order, that it has not answered.
-    fn offer(&mut self, server: ServerId, which: impl Fn(&Entry) -> bool, out: &mut Vec<Output>) {
+    fn resend_to(
+        &mut self,
+        server: ServerId,
+        which: impl Fn(&Entry) -> bool,
+        out: &mut Vec<Output>,
+    ) {
         for entry in self.entries.values_mut().filter(|e| e.open_to(server) && which(e)) {
             entry.left = true;
             self.counters.resends += 1;
@@ -73,9 +78,9 @@ impl ClientSession {
         }
     }
 
-    pub(super) fn spread_all(&mut self, out: &mut Vec<Output>) {
+    pub(super) fn send_pending_to_all(&mut self, out: &mut Vec<Output>) {
         for entry in self.entries.values_mut().filter(|e| !e.spread) {
-            self.counters.resends += entry.spread(&self.connections, out);
+            self.counters.resends += entry.send_to_all(&self.connections, out);
         }
     }
 }

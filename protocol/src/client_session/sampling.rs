@@ -37,7 +37,7 @@ impl Sampling {
     }
 
     /// Decides whether to report the request that was just answered, `ago` after it was sent.
-    pub(super) fn takes(&mut self, now: Micros, ago: Micros, key: &MacKey) -> bool {
+    pub(super) fn should_report(&mut self, now: Micros, ago: Micros, key: &MacKey) -> bool {
         if self.every == u64::MAX {
             return false;
         }
@@ -68,14 +68,14 @@ impl Sampling {
 
 impl ClientSession {
     /// P7: if the answered request is sampled, reports its latency to the backups.
-    pub(super) fn tell_others(&mut self, now: Micros, entry: &Entry, out: &mut Vec<Output>) {
+    pub(super) fn report_latency(&mut self, now: Micros, entry: &Entry, out: &mut Vec<Output>) {
         let Some((sent, to)) = entry.sent else { return };
         // Do not blame the current sequencer for a delay under an earlier one.
         if to != self.agreed_term().sequencer(self.config.n) {
             return;
         }
         let ago = now.since(sent);
-        if !self.sampling.takes(now, ago, &self.config.order_keys[0]) {
+        if !self.sampling.should_report(now, ago, &self.config.order_keys[0]) {
             return;
         }
         let (OrderId { session, count, .. }, ago) = (entry.message.id, ago.0);
@@ -98,7 +98,10 @@ mod tests {
     fn taken(sampling: &mut Sampling, from: Micros, each: u64, ago: u64) -> Vec<u64> {
         let key = Secret::new([3; 32]).mac_key();
         let orders = (1..=100_000_000 / each).map(|i| (i, Micros(from.0 + i * each)));
-        orders.filter(|(_, now)| sampling.takes(*now, Micros(ago), &key)).map(|(i, _)| i).collect()
+        orders
+            .filter(|(_, now)| sampling.should_report(*now, Micros(ago), &key))
+            .map(|(i, _)| i)
+            .collect()
     }
 
     #[test]
@@ -112,7 +115,7 @@ mod tests {
         // If they come many at a time more are, but no more than are heard.
         let key = Secret::new([3; 32]).mac_key();
         let all = (1..=100_000_000 / 15).map(|i| Micros(from.0 + i / 20 * 300));
-        let count = all.filter(|now| sampling.takes(*now, Micros(900), &key)).count();
+        let count = all.filter(|now| sampling.should_report(*now, Micros(900), &key)).count();
         assert!((700..=4000).contains(&count), "{count} in 100 s, 20 answers every 300 us");
         from = Micros(from.0 + 100_000_000);
         // Of those that are sent now and then few are, and all if each takes long.

@@ -311,14 +311,14 @@ fn an_unanswered_order_goes_to_everyone_after_t_resend_and_ever_more_rarely() {
     assert_eq!(story.sent(), once);
     // The interval stops growing.
     for _ in 0..20 {
-        story.wait(doubled(RESEND, MAX_DOUBLINGS));
+        story.wait(backoff(RESEND, MAX_DOUBLINGS));
     }
     story.sent();
-    story.wait(doubled(RESEND, MAX_DOUBLINGS));
+    story.wait(backoff(RESEND, MAX_DOUBLINGS));
     assert_eq!(story.sent(), once);
     // Who replied has delivered it.
     story.reply(1, reply(1, 4, b"yes", Body::Elsewhere));
-    story.wait(doubled(RESEND, MAX_DOUBLINGS));
+    story.wait(backoff(RESEND, MAX_DOUBLINGS));
     assert!(!story.sent().contains(&(1, SESSION, 1)));
 }
 

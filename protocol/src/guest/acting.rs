@@ -21,7 +21,7 @@ impl Guest<'_> {
         out: &mut Vec<Action>,
     ) {
         if look {
-            self.pulse.look(now, registers.hints());
+            self.pulse.update(now, registers.hints());
         }
         // P6: the guest must read all of its own stream before it appends to it.
         if self.is_at_work() && !self.reads_only {
@@ -32,15 +32,15 @@ impl Guest<'_> {
             if let Some(notice) = notice {
                 self.on_dropped(now, notice, out);
             }
-            if look && let Some(replica) = self.core.at_work() {
+            if look && let Some(replica) = self.core.active_replica() {
                 replica.step(now, Input::Hints(self.pulse.hints()), out);
             }
             self.on_room(registers.room(self.config.replica.me));
         }
         self.on_idle(now, out);
-        self.settle(registers, out);
-        if let Some(replica) = self.core.at_work() {
-            self.held.want(now, replica, registers);
+        self.release_old_snapshots(registers, out);
+        if let Some(replica) = self.core.active_replica() {
+            self.held.request_sync(now, replica, registers);
         }
     }
 
@@ -48,18 +48,18 @@ impl Guest<'_> {
     /// writes them again.
     pub(super) fn on_dropped(&mut self, now: Micros, notice: DropNotice, out: &mut Vec<Action>) {
         self.forget_frames(out);
-        self.inform(now, Input::Dropped(notice), out);
+        self.pass_host_input(now, Input::Dropped(notice), out);
     }
 
     pub(super) fn on_room(&mut self, free: u64) {
-        if let Some(replica) = self.core.at_work() {
+        if let Some(replica) = self.core.active_replica() {
             replica.on_room(free, &self.limits);
         }
     }
 
     pub(super) fn on_idle(&mut self, now: Micros, out: &mut Vec<Action>) {
         if !self.reads_only {
-            self.inform(now, Input::Idle, out);
+            self.pass_host_input(now, Input::Idle, out);
         }
         let Core::Replica { replica, at_work } = &mut self.core else { return };
         if let Some((term, reason)) = replica.take_left() {
@@ -77,7 +77,7 @@ impl Guest<'_> {
     /// Section 6: lets the store delete older snapshots once the claims of the stable checkpoint
     /// are on the local disk. After a power failure, the newer snapshot cannot be trusted without
     /// them.
-    fn settle<R: Words, W: WordsMut>(
+    fn release_old_snapshots<R: Words, W: WordsMut>(
         &mut self,
         registers: &GuestRegisters<R, W>,
         out: &mut Vec<Action>,
@@ -102,8 +102,8 @@ impl Guest<'_> {
     }
 
     /// Passes a local input to the replica, if it may act.
-    pub(super) fn inform(&mut self, now: Micros, input: Input<'_>, out: &mut Vec<Action>) {
-        if let Some(replica) = self.core.at_work() {
+    pub(super) fn pass_host_input(&mut self, now: Micros, input: Input<'_>, out: &mut Vec<Action>) {
+        if let Some(replica) = self.core.active_replica() {
             replica.step(now, input, out);
         }
     }
@@ -123,7 +123,7 @@ impl Guest<'_> {
 
     /// Writes frames that wait, as far as there is room.
     pub fn write_waiting<R: Words, W: WordsMut>(&mut self, registers: &mut GuestRegisters<R, W>) {
-        self.frames.pump(registers, &mut self.counters);
+        self.frames.flush(registers, &mut self.counters);
     }
 
     /// P8: counts the own votes that are written, and delivers what they commit. Call this after
@@ -136,7 +136,7 @@ impl Guest<'_> {
         out: &mut Vec<Action>,
     ) {
         let Some(written) = self.frames.take_written() else { return };
-        let Some(replica) = self.core.at_work() else { return };
+        let Some(replica) = self.core.active_replica() else { return };
         let from = out.len();
         if registers.votes_count_at_once() && replica.count_written(now, written, out) {
             watch.after(now, replica, &out[from..]);

@@ -19,8 +19,8 @@ impl Guest<'_> {
     }
 
     /// Passes a message to the replica. Counts and drops it if the replica may not act yet.
-    pub(super) fn tell(&mut self, now: Micros, input: Input<'_>, out: &mut Vec<Action>) {
-        match self.core.at_work() {
+    pub(super) fn pass_message(&mut self, now: Micros, input: Input<'_>, out: &mut Vec<Action>) {
+        match self.core.active_replica() {
             Some(replica) => replica.step(now, input, out),
             None => self.counters.not_at_work += 1,
         }
@@ -41,10 +41,10 @@ impl Guest<'_> {
             // The client asks for its last request, but the streams may still be incomplete.
             ToServer::FetchReply { session: 0, .. } if self.reads_only => {}
             ToServer::FetchReply { session, count } => {
-                self.tell(now, Input::FetchReply(id(session, count)), out);
+                self.pass_message(now, Input::FetchReply(id(session, count)), out);
             }
             ToServer::Sent { session, count, ago } => {
-                self.tell(now, Input::Sent(id(session, count), Micros(ago)), out);
+                self.pass_message(now, Input::Sent(id(session, count), Micros(ago)), out);
             }
             ToServer::Subscribe { from, messages, bytes } => {
                 self.subscriptions.subscribe(on, from, messages, bytes);
@@ -65,7 +65,7 @@ impl Guest<'_> {
         order: OrderMessage,
         out: &mut Vec<Action>,
     ) {
-        let Some(replica) = self.core.at_work() else {
+        let Some(replica) = self.core.active_replica() else {
             // Nor is its signature checked.
             self.counters.not_at_work += 1;
             return;
@@ -106,7 +106,7 @@ impl Guest<'_> {
                 self.counters.forwards_known += 1;
             }
             ToGuest::Forward(order) => match self.config.verifier.check(order) {
-                Ok(order) => self.tell(now, Input::Forward(server, order), out),
+                Ok(order) => self.pass_message(now, Input::Forward(server, order), out),
                 Err(Forged) => self.counters.orders_forged += 1,
             },
             // Answer from memory, or else from the store, which holds all that this server may have

@@ -74,9 +74,9 @@ impl CatchUp {
         registers: &mut GuestRegisters<R, W>,
         out: &mut Vec<Action>,
     ) -> Read {
-        let mut read = self.look(most, registers);
+        let mut read = self.scan(most, registers);
         self.looked |= !read.more;
-        if !read.more && self.wanted.looks_again(now, |writer| registers.first(writer)) {
+        if !read.more && self.wanted.needs_rescan(now, |writer| registers.first(writer)) {
             registers.rewind_all();
             read.more = true;
         }
@@ -96,13 +96,13 @@ impl CatchUp {
     }
 
     /// Passes up to `most` records to [`Wanted`].
-    fn look<R: Words, W: WordsMut>(
+    fn scan<R: Words, W: WordsMut>(
         &mut self,
         most: usize,
         registers: &mut GuestRegisters<R, W>,
     ) -> Read {
         let mut damaged = None;
-        let Ok(more) = self.wanted.look(most, |wanted, writer| -> Result<_, Infallible> {
+        let Ok(more) = self.wanted.scan(most, |wanted, writer| -> Result<_, Infallible> {
             match registers.next(writer) {
                 Next::Nothing => return Ok(false),
                 // The record was reclaimed during the copy.
@@ -114,7 +114,7 @@ impl CatchUp {
                     damaged = Some(writer);
                     return Ok(false);
                 }
-                Next::Record(record) => wanted.show(&record),
+                Next::Record(record) => wanted.on_record(&record),
             }
             registers.advance(writer);
             Ok(true)
@@ -201,7 +201,7 @@ impl CatchUp {
         &mut self,
         registers: &mut GuestRegisters<R, W>,
     ) -> Option<Snapshot> {
-        if !self.wanted.is_whole(|writer| registers.first(writer)) {
+        if !self.wanted.has_usable_snapshot(|writer| registers.first(writer)) {
             return None;
         }
         let snapshot = self.wanted.fetch()?.snapshot()?;

@@ -31,7 +31,7 @@ impl Frames {
         files: &mut GuestRegisters<R, W>,
         counters: &mut Counters,
     ) {
-        self.pump(files, counters);
+        self.flush(files, counters);
         let behind = self.lost.is_some() || !self.queue.is_empty();
         if !behind && files.write(seq, &body).is_ok() {
             self.written = Some(seq);
@@ -49,7 +49,7 @@ impl Frames {
     }
 
     /// Writes what waits, as far as there is room.
-    pub(super) fn pump<R: Words, W: WordsMut>(
+    pub(super) fn flush<R: Words, W: WordsMut>(
         &mut self,
         files: &mut GuestRegisters<R, W>,
         counters: &mut Counters,
@@ -142,7 +142,7 @@ mod tests {
         let mut seen = Vec::new();
         loop {
             let now = taken(&mut host);
-            frames.pump(&mut files, &mut counters);
+            frames.flush(&mut files, &mut counters);
             if now.is_empty() {
                 break;
             }

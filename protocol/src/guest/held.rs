@@ -45,7 +45,7 @@ pub(super) struct Held {
 
 impl Held {
     /// Reads the sync state and releases the answers that it covers.
-    pub(super) fn look<R: Words, W: WordsMut>(
+    pub(super) fn release_synced<R: Words, W: WordsMut>(
         &mut self,
         replica: Option<&Replica>,
         registers: &mut GuestRegisters<R, W>,
@@ -86,7 +86,7 @@ impl Held {
     }
 
     /// Removes and holds the answers in `out[from..]` that may depend on unsynced records.
-    pub(super) fn keep(&mut self, replica: &Replica, out: &mut Vec<Action>, from: usize) {
+    pub(super) fn hold_unsynced(&mut self, replica: &Replica, out: &mut Vec<Action>, from: usize) {
         let taken = replica.reader().taken().0;
         if !self.waits || taken <= self.synced || out.len() <= from {
             return;
@@ -109,7 +109,7 @@ impl Held {
 
     /// Requests a sync for new deliveries. A closely followed sequencer waits first: the backups
     /// answer its clients earlier, and may share its disk.
-    pub(super) fn want<R: Words, W: WordsMut>(
+    pub(super) fn request_sync<R: Words, W: WordsMut>(
         &mut self,
         now: Micros,
         replica: &Replica,

@@ -21,7 +21,7 @@ pub(super) struct Pulse {
 
 impl Pulse {
     /// Takes in what the host shows now. Call this every [`HINTS_EVERY`], or more often.
-    pub(super) fn look(&mut self, now: Micros, hints: impl Iterator<Item = HostHint>) {
+    pub(super) fn update(&mut self, now: Micros, hints: impl Iterator<Item = HostHint>) {
         std::mem::swap(&mut self.hints, &mut self.before);
         self.hints.clear();
         self.hints.extend(hints);
@@ -38,7 +38,7 @@ impl Pulse {
     }
 
     /// How long the host has been stalled, if it is. `exchange` is its normal update interval.
-    pub(super) fn still_for(&self, exchange: Micros) -> Option<Micros> {
+    pub(super) fn stalled_for(&self, exchange: Micros) -> Option<Micros> {
         (self.same > HOST_STILL.max(Micros(exchange.0.saturating_mul(4)))).then_some(self.same)
     }
 }
@@ -56,17 +56,17 @@ mod tests {
         let mut now = Micros(0);
         let mut look = |pulse: &mut Pulse, after: Micros, silence| {
             now = now.plus(after);
-            pulse.look(now, hints(silence).into_iter());
+            pulse.update(now, hints(silence).into_iter());
         };
         look(&mut pulse, HINTS_EVERY, 1);
         // This guest was stopped, and not its host.
         look(&mut pulse, Micros(10 * HOST_STILL.0), 1);
-        assert_eq!(pulse.still_for(often), None);
+        assert_eq!(pulse.stalled_for(often), None);
         let looks = HOST_STILL.0 / HINTS_EVERY.0;
         (0..looks).for_each(|_| look(&mut pulse, HINTS_EVERY, 1));
-        assert!(pulse.still_for(often).is_some());
-        assert_eq!(pulse.still_for(HOST_STILL), None, "it shows something new as seldom");
+        assert!(pulse.stalled_for(often).is_some());
+        assert_eq!(pulse.stalled_for(HOST_STILL), None, "it shows something new as seldom");
         look(&mut pulse, HINTS_EVERY, 2);
-        assert_eq!((pulse.still_for(often), pulse.hints()), (None, &hints(2)[..]));
+        assert_eq!((pulse.stalled_for(often), pulse.hints()), (None, &hints(2)[..]));
     }
 }

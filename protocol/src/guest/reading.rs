@@ -33,7 +33,7 @@ pub enum NotRestored {
     #[error("the application cannot restore the cluster's snapshot")]
     Application,
     /// The snapshot is malformed.
-    #[error("what the servers vouch for is no snapshot")]
+    #[error("the snapshot of the stable checkpoint is malformed")]
     Snapshot,
 }
 
@@ -67,7 +67,7 @@ impl Guest<'_> {
         watch: &mut impl Watch,
         out: &mut Vec<Action>,
     ) -> Result<Read, NotRestored> {
-        self.held.look(self.core.replica(), registers, out);
+        self.held.release_synced(self.core.replica(), registers, out);
         // P6: whatever an earlier guest wrote is in the own stream, and will have been read.
         let drained = !self.is_at_work() && registers.drained();
         let read = match &self.core {
@@ -78,7 +78,7 @@ impl Guest<'_> {
         if !read.more && read.damaged.is_none() && (drained || self.reads_only) {
             self.begin_work(out);
         }
-        self.held.look(self.core.replica(), registers, out);
+        self.held.release_synced(self.core.replica(), registers, out);
         Ok(read)
     }
 
@@ -118,7 +118,7 @@ impl Guest<'_> {
                                 out.truncate(len);
                             }
                             now = watch.after(now, replica, &out[len..]);
-                            self.held.keep(replica, out, len);
+                            self.held.hold_unsynced(replica, out, len);
                             watch.relieve(out);
                         }
                     }

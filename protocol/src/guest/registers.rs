@@ -60,7 +60,7 @@ pub enum Next<'a> {
 
 /// Records that were wanted are reclaimed (section 6).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("what was to be read is reclaimed")]
+#[error("the host has reclaimed the next record; restore a snapshot to continue")]
 pub struct Reclaimed;
 
 /// Where a stream is read.
@@ -222,7 +222,7 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
             if waiting == 0 {
                 self.cursors[writer.index()].at = at;
                 if self.overtaken(writer) {
-                    return self.lose(writer);
+                    return self.mark_lost(writer);
                 }
                 let placed = at <= self.word(writer, read::COPIED_AT, Ordering::Relaxed);
                 return if placed { Next::Nothing } else { Next::Damaged };
@@ -235,10 +235,10 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
                 self.copy.clear();
                 ring.get(&self.read, at, len, &mut self.copy);
             }
-            if !self.kept(writer, at) {
+            if !self.is_intact(writer, at) {
                 // Reclaimed during the copy. This is harmless if the record was to be skipped.
                 if wanted == 0 || self.overtaken(writer) {
-                    return self.lose(writer);
+                    return self.mark_lost(writer);
                 }
                 at = self.word(writer, read::FIRST_AT, Ordering::Acquire);
                 continue;
@@ -273,7 +273,7 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
 
     /// Whether the bytes copied from `at` are valid. The host raises FIRST_AT and issues a fence
     /// before it overwrites anything below that mark.
-    fn kept(&self, writer: ServerId, at: u64) -> bool {
+    fn is_intact(&self, writer: ServerId, at: u64) -> bool {
         self.read.fence();
         self.word(writer, read::FIRST_AT, Ordering::Relaxed) <= at
     }
@@ -284,7 +284,7 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
         wanted != 0 && self.word(writer, read::FIRST_SEQ, Ordering::Acquire) >= wanted
     }
 
-    fn lose(&mut self, writer: ServerId) -> Next<'_> {
+    fn mark_lost(&mut self, writer: ServerId) -> Next<'_> {
         self.cursors[writer.index()].lost = true;
         Next::Reclaimed
     }

@@ -45,7 +45,7 @@ impl Guest<'_> {
                 status
             }
             Core::CatchingUp(_) => {
-                let catching_up = Some(self.way_back());
+                let catching_up = Some(self.catch_up_status());
                 Status { id: me, catching_up, ..Status::default() }
             }
         };
@@ -54,7 +54,7 @@ impl Guest<'_> {
         status.rings = ServerId::all(self.config.replica.n).map(used).collect();
         self.counters.list(&mut status.counters);
         status.counters.push(("answers_given_up".to_owned(), self.held.given_up()));
-        let still = self.pulse.still_for(self.config.exchange).unwrap_or(Micros(0));
+        let still = self.pulse.stalled_for(self.config.exchange).unwrap_or(Micros(0));
         status.counters.push(("host_still_ms".to_owned(), still.0 / 1_000));
         let lost_at = registers.lost_at().unwrap_or_default();
         status.counters.push(("host_lost_at_ms".to_owned(), lost_at.0 / 1_000));
@@ -64,7 +64,7 @@ impl Guest<'_> {
         status
     }
 
-    fn way_back(&self) -> CatchingUp {
+    fn catch_up_status(&self) -> CatchingUp {
         let Some((progress, from)) = self.transfer() else {
             return CatchingUp { stage: Stage::Looking, ..CatchingUp::default() };
         };

@@ -46,7 +46,7 @@ impl Wanted {
 
     /// Scans up to `most` records, and returns whether there may be more. `next` must pass a
     /// stream's next record to [`Self::on_record`], and return whether there was one.
-    pub(super) fn look<E>(
+    pub(super) fn scan<E>(
         &mut self,
         most: usize,
         mut next: impl FnMut(&mut Wanted, ServerId) -> Result<bool, E>,
@@ -68,7 +68,7 @@ impl Wanted {
     }
 
     /// Looks at the next record of a stream.
-    pub(super) fn show(&mut self, record: &Record<'_>) {
+    pub(super) fn on_record(&mut self, record: &Record<'_>) {
         let body = Body::decode(record.body, self.config.n);
         if let Ok(Body::Accept(Accept { checkpoint: Some(claim), .. })) = body
             && self.claims.says_something(&record.stamp, &claim)
@@ -83,7 +83,7 @@ impl Wanted {
     pub(super) fn choose(&mut self, first: impl Fn(ServerId) -> Seq) -> Option<&Checkpoint> {
         let stable = self.claims.stable()?;
         let known = self.fetch.as_ref().is_some_and(|fetch| fetch.wanted() == stable);
-        if known || self.is_whole(&first) || is_reclaimed(stable, &first) {
+        if known || self.has_usable_snapshot(&first) || is_reclaimed(stable, &first) {
             return None;
         }
         match &mut self.fetch {
@@ -104,9 +104,9 @@ impl Wanted {
     /// checkpoint is stable. The scan may have missed it: a compromised guest can displace its own
     /// claim before the last matching claim arrives. That can recur, so the scan repeats
     /// periodically until it succeeds.
-    pub(super) fn looks_again(&mut self, now: Micros, first: impl Fn(ServerId) -> Seq) -> bool {
+    pub(super) fn needs_rescan(&mut self, now: Micros, first: impl Fn(ServerId) -> Seq) -> bool {
         let fetched = self.fetch.as_ref().map(Fetch::is_complete);
-        let idle = fetched != Some(false) && !self.is_whole(first);
+        let idle = fetched != Some(false) && !self.has_usable_snapshot(first);
         let due = idle && self.look_at.map_or(fetched.is_some(), |at| now >= at);
         if !idle {
             self.look_at = None;
@@ -128,7 +128,7 @@ impl Wanted {
     }
 
     /// Whether the snapshot is complete and the records after its cut are available.
-    pub(super) fn is_whole(&self, first: impl Fn(ServerId) -> Seq) -> bool {
+    pub(super) fn has_usable_snapshot(&self, first: impl Fn(ServerId) -> Seq) -> bool {
         let fetch = self.fetch.as_ref().filter(|fetch| fetch.is_complete());
         fetch.is_some_and(|fetch| !is_reclaimed(fetch.wanted(), first))
     }
@@ -166,17 +166,17 @@ mod tests {
     }
 
     /// A record of `writer`, which claims this, if anything, and has seen its cut.
-    fn show(wanted: &mut Wanted, writer: ServerId, claim: Option<&Checkpoint>) {
+    fn on_record(wanted: &mut Wanted, writer: ServerId, claim: Option<&Checkpoint>) {
         let mut body = Vec::new();
         let checkpoint = claim.cloned();
         Body::Accept(Accept { term: Term(0), vote: None, checkpoint }).encode(&mut body);
         let (seq, seen) = (Seq(100), Box::from([99; 3]));
         let stamp = Stamp { writer, seq, time: Micros(0), incarnation: 0, seen };
-        wanted.show(&Record { stamp, body: &body });
+        wanted.on_record(&Record { stamp, body: &body });
     }
 
     fn claim(wanted: &mut Wanted, writer: u16, claim: &Checkpoint) {
-        show(wanted, ServerId(writer), Some(claim));
+        on_record(wanted, ServerId(writer), Some(claim));
         let Wanted { claims, found, .. } = wanted;
         assert!(claims.count_lowest(found).is_some() && claims.count_lowest(found).is_none());
     }
@@ -197,16 +197,16 @@ mod tests {
             streams.iter_mut().for_each(|stream| stream.reverse());
             let all: usize = streams.iter().map(Vec::len).sum();
             let mut looks = 0;
-            let mut look = || {
-                wanted.look(most, |wanted, writer| {
+            let mut scan = || {
+                wanted.scan(most, |wanted, writer| {
                     let next = streams[writer.index()].pop();
                     if let Some(claim) = &next {
-                        show(wanted, writer, claim.as_ref());
+                        on_record(wanted, writer, claim.as_ref());
                     }
                     Ok::<_, ()>(next.is_some())
                 })
             };
-            while look().unwrap() {
+            while scan().unwrap() {
                 looks += 1;
                 assert!(looks <= all / most + 1, "no more than it was told");
             }
@@ -222,7 +222,7 @@ mod tests {
         let config = FetchConfig { me, n, cluster, silence: Micros(1) };
         let (old, new) = (checkpoint(3, 3), checkpoint(10, 10));
         let mut wanted = Wanted::new(config, vec![], Some(old.clone()));
-        assert!(!wanted.looks_again(Micros(0), |_| Seq(0)), "nothing is wanted");
+        assert!(!wanted.needs_rescan(Micros(0), |_| Seq(0)), "nothing is wanted");
         assert_eq!(wanted.choose(|_| Seq(0)), Some(&old));
         // Server 0 claims what is true, and then so much else that this is forgotten.
         let others = 11..12 + CLAIMS_HELD as u64;
@@ -230,34 +230,35 @@ mod tests {
             [new.clone()].into_iter().chain(others.map(|at| checkpoint(at, at))).collect(),
             vec![new.clone()],
         ];
-        let look = |wanted: &mut Wanted, writers: std::ops::Range<usize>| {
+        let scan = |wanted: &mut Wanted, writers: std::ops::Range<usize>| {
             let mut streams = streams.clone().map(Vec::into_iter);
-            let more = wanted.look(1000, |wanted, writer| {
+            let more = wanted.scan(1000, |wanted, writer| {
                 let stream =
                     streams.get_mut(writer.index()).filter(|_| writers.contains(&writer.index()));
                 let next = stream.and_then(Iterator::next);
                 if let Some(claim) = &next {
-                    show(wanted, writer, Some(claim));
+                    on_record(wanted, writer, Some(claim));
                 }
                 Ok::<_, ()>(next.is_some())
             });
             assert_eq!(more, Ok(false));
         };
-        look(&mut wanted, 0..1);
-        look(&mut wanted, 1..2);
+        scan(&mut wanted, 0..1);
+        scan(&mut wanted, 1..2);
         assert_eq!(wanted.choose(|_| Seq(0)), None, "one claim at a time");
-        assert!(!wanted.looks_again(Micros(0), |_| Seq(0)), "nobody has said that it is gone");
+        assert!(!wanted.needs_rescan(Micros(0), |_| Seq(0)), "nobody has said that it is gone");
         let mut asked = Vec::new();
         let fetch = wanted.fetch_mut().unwrap();
         fetch.poll(Micros(0), &mut asked);
         fetch.on_message(Micros(0), ServerId(1), ToGuest::Gone { digest: new.digest });
-        assert!(!wanted.looks_again(Micros(0), |_| Seq(0)), "that was not asked for");
+        assert!(!wanted.needs_rescan(Micros(0), |_| Seq(0)), "that was not asked for");
         let fetch = wanted.fetch_mut().unwrap();
         fetch.on_message(Micros(0), ServerId(1), ToGuest::Gone { digest: old.digest });
         assert!(
-            wanted.looks_again(Micros(0), |_| Seq(0)) && !wanted.looks_again(Micros(0), |_| Seq(0))
+            wanted.needs_rescan(Micros(0), |_| Seq(0))
+                && !wanted.needs_rescan(Micros(0), |_| Seq(0))
         );
-        look(&mut wanted, 0..2);
+        scan(&mut wanted, 0..2);
         assert_eq!(wanted.choose(|_| Seq(0)), Some(&new));
     }
 
@@ -268,7 +269,7 @@ mod tests {
         let config =
             FetchConfig { me: ServerId(2), n: 3, cluster: ClusterId([1; 32]), silence: Micros(5) };
         let (mut wanted, first) = (Wanted::new(config, vec![], None), |_| Seq(1));
-        let looks = [0, 4, 5, 6, 9, 10].map(|now| wanted.looks_again(Micros(now), first));
+        let looks = [0, 4, 5, 6, 9, 10].map(|now| wanted.needs_rescan(Micros(now), first));
         assert_eq!(looks, [false, false, true, false, false, true]);
         assert_eq!(wanted.next_deadline(), Some(Micros(15)));
     }
@@ -286,9 +287,12 @@ mod tests {
             let (_, bytes) = snapshot.read_at(&entry.digest, 0, usize::MAX).unwrap();
             assert!(fetch.offer_part(entry, bytes.into()));
         }
-        assert!(wanted.is_whole(|_| Seq(5)) && !wanted.looks_again(Micros(0), |_| Seq(5)));
         assert!(
-            wanted.looks_again(Micros(0), |_| Seq(6)) && !wanted.looks_again(Micros(0), |_| Seq(6))
+            wanted.has_usable_snapshot(|_| Seq(5)) && !wanted.needs_rescan(Micros(0), |_| Seq(5))
+        );
+        assert!(
+            wanted.needs_rescan(Micros(0), |_| Seq(6))
+                && !wanted.needs_rescan(Micros(0), |_| Seq(6))
         );
     }
 
@@ -309,6 +313,6 @@ mod tests {
         claim(&mut wanted, 1, &new);
         assert_eq!(wanted.choose(first(5)), Some(&new));
         assert_eq!(wanted.fetch().map(Fetch::wanted), Some(&new));
-        assert!(!wanted.is_whole(first(5)), "nothing has come");
+        assert!(!wanted.has_usable_snapshot(first(5)), "nothing has come");
     }
 }

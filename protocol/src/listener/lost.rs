@@ -23,20 +23,20 @@ pub(super) struct Lost {
     /// For each power of two, the last delivery whose order number has it as its lowest set bit.
     /// Older samples are thus sparser.
     heard: [Option<(OrderNumber, Vote)>; 64],
-    looks: Option<LookBack>,
+    looks: Option<Probe>,
 }
 
 /// All servers are asked for a message that was heard.
-struct LookBack {
+struct Probe {
     order: OrderNumber,
     vote: Vote,
     /// By server.
-    said: Vec<Option<OldWord>>,
+    said: Vec<Option<ProbeAnswer>>,
 }
 
 /// What a server says of a message that was heard.
 #[derive(Clone, Copy, PartialEq)]
-enum OldWord {
+enum ProbeAnswer {
     Same,
     Another,
     Expired,
@@ -70,37 +70,37 @@ impl Listener {
     }
 
     /// Whether the listener has paused to find the start of a loss.
-    pub(super) fn looks_back(&self) -> bool {
+    pub(super) fn is_probing(&self) -> bool {
         self.lost.looks.is_some()
     }
 
     /// Begins to look back if `f + 1` servers contradict what was agreed on.
-    pub(super) fn look_for_loss(&mut self, out: &mut Vec<Output>) {
-        if self.looks_back() {
-            return self.judge_old_words(out);
+    pub(super) fn detect_loss(&mut self, out: &mut Vec<Output>) {
+        if self.is_probing() {
+            return self.evaluate_probe(out);
         }
         let mut denied: Vec<_> = self.sources.iter().filter_map(|source| source.denies).collect();
         if denied.len() > self.config.f && !broken(Canary::P5Lost) {
             denied.sort_unstable();
-            self.look_back(denied[self.config.f].min(self.next), out);
+            self.probe_before(denied[self.config.f].min(self.next), out);
         }
     }
 
     /// Asks for the last message before `order` that is remembered.
-    fn look_back(&mut self, order: OrderNumber, out: &mut Vec<Output>) {
+    fn probe_before(&mut self, order: OrderNumber, out: &mut Vec<Output>) {
         let Some((order, vote)) = self.lost.before(order) else {
-            return self.end_look_back(self.lost.began.unwrap_or(self.next), out);
+            return self.finish_probing(self.lost.began.unwrap_or(self.next), out);
         };
-        self.lost.looks = Some(LookBack { order, vote, said: vec![None; self.config.n] });
+        self.lost.looks = Some(Probe { order, vote, said: vec![None; self.config.n] });
         for server in ServerId::all(self.config.n) {
             if self.sources[server.index()].connected {
-                self.ask_back(server, out);
+                self.send_probe(server, out);
             }
         }
     }
 
     /// Asks a server for the message that is looked at.
-    pub(super) fn ask_back(&self, server: ServerId, out: &mut Vec<Output>) {
+    pub(super) fn send_probe(&self, server: ServerId, out: &mut Vec<Output>) {
         if let Some(looks) = &self.lost.looks {
             let only = ToServer::Subscribe { from: looks.order, messages: 1, bytes: 1 };
             out.push(Output::Send(server, only));
@@ -108,35 +108,35 @@ impl Listener {
     }
 
     /// Records the answer to a probe. Other messages are dropped; servers send them again later.
-    pub(super) fn on_old_word(&mut self, server: ServerId, message: &ToClient) {
+    pub(super) fn on_probe_answer(&mut self, server: ServerId, message: &ToClient) {
         let Some(looks) = &mut self.lost.looks else { return };
         let word = match message {
             ToClient::Delivery(delivery) if delivery.order == looks.order => {
                 let same = (delivery.id, delivery.digest, delivery.time) == looks.vote;
-                if same { OldWord::Same } else { OldWord::Another }
+                if same { ProbeAnswer::Same } else { ProbeAnswer::Another }
             }
-            ToClient::TooOld { from, .. } if *from == looks.order => OldWord::Expired,
+            ToClient::TooOld { from, .. } if *from == looks.order => ProbeAnswer::Expired,
             _ => return,
         };
         looks.said[server.index()].get_or_insert(word);
     }
 
-    fn judge_old_words(&mut self, out: &mut Vec<Output>) {
+    fn evaluate_probe(&mut self, out: &mut Vec<Output>) {
         let Some(looks) = &self.lost.looks else { return };
         let order = looks.order;
         let say = |word| looks.said.iter().filter(|said| **said == Some(word)).count();
-        if say(OldWord::Same) > self.config.f {
-            self.end_look_back(order.next(), out);
-        } else if say(OldWord::Another) > self.config.f {
-            self.look_back(order, out);
-        } else if say(OldWord::Expired) > self.config.f {
+        if say(ProbeAnswer::Same) > self.config.f {
+            self.finish_probing(order.next(), out);
+        } else if say(ProbeAnswer::Another) > self.config.f {
+            self.probe_before(order, out);
+        } else if say(ProbeAnswer::Expired) > self.config.f {
             // Nobody can tell any more.
-            self.end_look_back(self.lost.began.unwrap_or(order), out);
+            self.finish_probing(self.lost.began.unwrap_or(order), out);
         }
     }
 
     /// Ends the search. Deliveries before `first` are unchanged.
-    fn end_look_back(&mut self, first: OrderNumber, out: &mut Vec<Output>) {
+    fn finish_probing(&mut self, first: OrderNumber, out: &mut Vec<Output>) {
         self.lost.looks = None;
         self.slots.clear();
         self.fetches.clear();

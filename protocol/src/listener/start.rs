@@ -34,7 +34,7 @@ pub enum Start {
 }
 
 /// The state of the search for the first order number.
-pub(super) struct Seeking {
+pub(super) struct StartSearch {
     start: Start,
     /// By server: the last delivery that it told.
     delivered: Vec<Option<OrderNumber>>,
@@ -58,7 +58,7 @@ impl Listener {
         let from = if let Start::At(from) = start { from } else { OrderNumber(1) };
         let delivered = vec![None; config.n];
         let seeking =
-            Seeking { start, delivered, settle_at: None, ask_at: None, oldest: None, tries: 0 };
+            StartSearch { start, delivered, settle_at: None, ask_at: None, oldest: None, tries: 0 };
         let mut listener = Listener::new(ListenerConfig { from, ..config });
         listener.seeking = (!matches!(start, Start::At(_))).then_some(seeking);
         listener
@@ -80,7 +80,7 @@ impl Listener {
     }
 
     /// Asks a server for its status, if the start is still unknown.
-    pub(super) fn ask_where(&mut self, now: Micros, server: ServerId, out: &mut Vec<Output>) {
+    pub(super) fn ask_for_status(&mut self, now: Micros, server: ServerId, out: &mut Vec<Output>) {
         if let Some(seeking) = &mut self.seeking {
             seeking.delivered[server.index()] = None;
             if seeking.start == Start::Now {
@@ -106,7 +106,7 @@ impl Listener {
     }
 
     /// For [`Start::Now`], subscribes once enough servers have reported their status.
-    pub(super) fn settle_start(&mut self, now: Micros, out: &mut Vec<Output>) {
+    pub(super) fn start_if_known(&mut self, now: Micros, out: &mut Vec<Output>) {
         let last = self.surely_delivered();
         let Some(seeking) = self.seeking.as_mut().filter(|s| s.start == Start::Now) else { return };
         let Some(last) = last else {
@@ -147,8 +147,9 @@ impl Listener {
 
     /// Whether a second query for the oldest message is pending. Earlier answers are ignored until
     /// then.
-    pub(super) fn looks_again(&self) -> bool {
-        let again = |seeking: &Seeking| seeking.start == Start::Oldest && seeking.ask_at.is_some();
+    pub(super) fn awaits_second_query(&self) -> bool {
+        let again =
+            |seeking: &StartSearch| seeking.start == Start::Oldest && seeking.ask_at.is_some();
         self.seeking.as_ref().is_some_and(again)
     }
 
@@ -177,7 +178,7 @@ impl Listener {
         }
         for server in ServerId::all(self.config.n) {
             if self.sources[server.index()].connected {
-                self.ask_where(now, server, out);
+                self.ask_for_status(now, server, out);
             }
         }
     }

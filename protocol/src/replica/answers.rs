@@ -9,15 +9,15 @@ use crate::limits::{BATCHES_NEAR, UNASKED_BYTES, UNASKED_REPLY};
 use crate::messages::{Body, Reply, ToClient};
 
 /// Each client's remaining budget of reply bytes that are sent unasked after a fetch.
-pub(super) struct Unasked(Vec<usize>);
+pub(super) struct UnaskedBudget(Vec<usize>);
 
-impl Unasked {
-    pub(super) fn new(clients: u32) -> Unasked {
-        Unasked(vec![0; clients as usize])
+impl UnaskedBudget {
+    pub(super) fn new(clients: u32) -> UnaskedBudget {
+        UnaskedBudget(vec![0; clients as usize])
     }
 
     /// Charges a reply to the client's budget. Returns whether it fits.
-    fn takes(&mut self, client: ClientId, bytes: usize) -> bool {
+    fn try_spend(&mut self, client: ClientId, bytes: usize) -> bool {
         let Some(left) = self.0.get_mut(client.index()).filter(|_| bytes > 0) else { return false };
         let after = left.checked_sub(UNASKED_REPLY + bytes);
         *left = after.unwrap_or(*left);
@@ -53,7 +53,7 @@ impl Replica {
     pub(super) fn answer(&mut self, id: OrderId, asked: bool, out: &mut Vec<Action>) -> bool {
         let Some(kept) = self.ledger.reply(id) else { return false };
         let bytes = kept.body.as_ref().map_or(0, |body| body.len());
-        let here = asked || self.sends_bytes() || self.unasked.takes(id.client, bytes);
+        let here = asked || self.sends_bytes() || self.unasked.try_spend(id.client, bytes);
         let body = match &kept.body {
             _ if !here => Body::Elsewhere,
             Some(body) => Body::Here(body.clone()),
@@ -74,11 +74,11 @@ impl Replica {
         } else if verdict == Verdict::Stale || asks_for_last {
             // Either another process of the client began a later session, so this reply is gone, or
             // the client asks for its last request with session 0.
-            self.say_stale(id.client, out);
+            self.send_stale(id.client, out);
         }
     }
 
-    pub(super) fn say_stale(&self, client: ClientId, out: &mut Vec<Action>) {
+    pub(super) fn send_stale(&self, client: ClientId, out: &mut Vec<Action>) {
         let (session, count) = self.ledger.last(client);
         out.push(Action::ToClient(client, ToClient::Stale { session, count }));
     }

@@ -18,7 +18,7 @@ use shared_registers::ids::{Batch, Term};
 use shared_registers::limits::CLAIMS_HELD;
 use shared_registers::record::{Accept, Body, Checkpoint};
 
-use super::frames::What;
+use super::frames::FrameSummary;
 use super::{Action, Config, Replica};
 use crate::application::Application;
 use crate::history::History;
@@ -108,7 +108,7 @@ impl Checkpoints {
 
     /// Makes room for another pending snapshot. Snapshots built from the evicted content are
     /// dropped too, except the newest, which may be about to be stored.
-    fn let_oldest_go(&mut self) {
+    fn evict_oldest(&mut self) {
         if self.pending.len() < PENDING_SNAPSHOTS {
             return;
         }
@@ -159,7 +159,7 @@ impl Replica {
             return;
         }
         let content = self.content();
-        self.checkpoints.let_oldest_go();
+        self.checkpoints.evict_oldest();
         self.checkpoints.pending.push_back(Pending { batch, chain, crossed, content });
     }
 
@@ -278,13 +278,13 @@ impl Replica {
     pub(super) fn write_claim(&mut self, out: &mut Vec<Action>) {
         let Some(claim) = self.due_claim() else { return };
         self.counters.checkpoints_claimed += 1;
-        let what = What::Claim { at: (claim.term, claim.batch) };
+        let what = FrameSummary::Claim { at: (claim.term, claim.batch) };
         let accept = Accept { term: self.term, vote: None, checkpoint: Some(claim) };
         self.write(what, &Body::Accept(accept), out);
     }
 
     /// Prunes to the stable checkpoint, once everything up to it is delivered.
-    pub(super) fn settle_checkpoint(&mut self) {
+    pub(super) fn prune_to_stable(&mut self) {
         let Some(stable) = self.reader.stable() else { return };
         let at = (stable.term, stable.batch);
         if self.checkpoints.settled == Some(at) || self.reader.taken().0 < at.1 {

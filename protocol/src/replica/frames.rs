@@ -18,7 +18,7 @@ use crate::messages::{Refusal, ToClient};
 use crate::pool::Source;
 
 /// A summary of a frame in flight.
-pub(super) enum What {
+pub(super) enum FrameSummary {
     Propose { term: Term, orders: Vec<(Source, OrderId)>, weight: u64 },
     Vote { term: Term, upto: Batch, claim: Option<(Term, Batch)> },
     Claim { at: (Term, Batch) },
@@ -28,7 +28,7 @@ pub(super) enum What {
 #[derive(Default)]
 pub(super) struct Frames {
     /// Each with the bytes of its body.
-    in_flight: VecDeque<(Seq, What, u64)>,
+    in_flight: VecDeque<(Seq, FrameSummary, u64)>,
     /// P8: the own votes up to here are counted.
     counted: Seq,
     hold: Option<Micros>,
@@ -38,7 +38,7 @@ impl Frames {
     /// The segment that follows the CHANGEs in flight.
     pub(super) fn segment(&self) -> Term {
         let changes = self.in_flight.iter().filter_map(|(_, what, _)| match what {
-            What::Change { term } => Some(term.next()),
+            FrameSummary::Change { term } => Some(term.next()),
             _ => None,
         });
         changes.max().unwrap_or_default()
@@ -47,7 +47,7 @@ impl Frames {
     /// The highest vote of a term in flight.
     pub(super) fn voted(&self, in_term: Term) -> Option<Batch> {
         let votes = self.in_flight.iter().filter_map(|(_, what, _)| match what {
-            What::Vote { term, upto, .. } if *term == in_term => Some(*upto),
+            FrameSummary::Vote { term, upto, .. } if *term == in_term => Some(*upto),
             _ => None,
         });
         votes.max()
@@ -56,7 +56,7 @@ impl Frames {
     /// The requests of each proposal of a term in flight; an opening without a batch has none.
     pub(super) fn proposals(&self, in_term: Term) -> impl Iterator<Item = &[(Source, OrderId)]> {
         self.in_flight.iter().filter_map(move |(_, what, _)| match what {
-            What::Propose { term, orders, .. } if *term == in_term => Some(&orders[..]),
+            FrameSummary::Propose { term, orders, .. } if *term == in_term => Some(&orders[..]),
             _ => None,
         })
     }
@@ -64,7 +64,7 @@ impl Frames {
     /// What the requests of the proposals of a term in flight weigh.
     pub(super) fn weight(&self, in_term: Term) -> u64 {
         let weights = self.in_flight.iter().map(|(_, what, _)| match what {
-            What::Propose { term, weight, .. } if *term == in_term => *weight,
+            FrameSummary::Propose { term, weight, .. } if *term == in_term => *weight,
             _ => 0,
         });
         weights.sum()
@@ -73,8 +73,8 @@ impl Frames {
     /// Whether a claim of this checkpoint is in flight.
     pub(super) fn claimed(&self, wanted: (Term, Batch)) -> bool {
         self.in_flight.iter().any(|(_, what, _)| match what {
-            What::Vote { claim, .. } => *claim == Some(wanted),
-            What::Claim { at } => *at == wanted,
+            FrameSummary::Vote { claim, .. } => *claim == Some(wanted),
+            FrameSummary::Claim { at } => *at == wanted,
             _ => false,
         })
     }
@@ -98,10 +98,11 @@ impl Frames {
         let mut last = None;
         for (seq, what, _) in self.in_flight.iter().take_while(|(seq, ..)| *seq <= written) {
             match what {
-                What::Vote { term, upto, .. } => last = Some((*seq, (*term, *upto))),
-                What::Claim { .. } => {}
-                What::Propose { .. } | What::Change { .. } if broken(Canary::P8Behind) => {}
-                What::Propose { .. } | What::Change { .. } => break,
+                FrameSummary::Vote { term, upto, .. } => last = Some((*seq, (*term, *upto))),
+                FrameSummary::Claim { .. } => {}
+                FrameSummary::Propose { .. } | FrameSummary::Change { .. }
+                    if broken(Canary::P8Behind) => {}
+                FrameSummary::Propose { .. } | FrameSummary::Change { .. } => break,
             }
         }
         let (seq, vote) = last.filter(|(seq, _)| *seq > self.counted)?;
@@ -133,7 +134,7 @@ impl Frames {
     }
 
     /// Forgets the frames from `seq` on; returns the first, which is the one that was dropped.
-    fn lose(&mut self, seq: Seq) -> Option<What> {
+    fn discard_from(&mut self, seq: Seq) -> Option<FrameSummary> {
         let keep = self.in_flight.partition_point(|(sent, ..)| *sent < seq);
         self.counted = self.counted.min(Seq(seq.0.saturating_sub(1)));
         self.in_flight.drain(keep..).next().map(|(_, what, _)| what)
@@ -142,13 +143,13 @@ impl Frames {
 
 impl Replica {
     /// Writes a frame behind those in flight.
-    pub(super) fn write(&mut self, what: What, body: &Body<'_>, out: &mut Vec<Action>) {
+    pub(super) fn write(&mut self, what: FrameSummary, body: &Body<'_>, out: &mut Vec<Action>) {
         let mut bytes = Vec::new();
         body.encode(&mut bytes);
         self.write_bytes(what, bytes, out);
     }
 
-    pub(super) fn write_bytes(&mut self, what: What, body: Vec<u8>, out: &mut Vec<Action>) {
+    pub(super) fn write_bytes(&mut self, what: FrameSummary, body: Vec<u8>, out: &mut Vec<Action>) {
         let read = self.reader.read_count(self.config.me).0;
         let seq = Seq(read + self.frames.in_flight.len() as u64 + 1);
         self.frames.in_flight.push_back((seq, what, body.len() as u64));
@@ -168,10 +169,10 @@ impl Replica {
     // proposes the rest. All frames behind the dropped one are lost with it (R1).
     pub(super) fn on_drop(&mut self, now: Micros, notice: &DropNotice, out: &mut Vec<Action>) {
         self.counters.drops_noticed += 1;
-        let dropped = self.frames.lose(notice.seq);
+        let dropped = self.frames.discard_from(notice.seq);
         self.sequencing.reset();
         let orders = match dropped {
-            Some(What::Propose { orders, .. }) => orders,
+            Some(FrameSummary::Propose { orders, .. }) => orders,
             _ => Vec::new(),
         };
         let failed: Vec<_> = notice.orders.iter().filter_map(|i| orders.get(*i)).collect();
@@ -199,13 +200,13 @@ impl Replica {
 mod tests {
     use super::*;
 
-    fn frames(sent: impl IntoIterator<Item = What>) -> Frames {
+    fn frames(sent: impl IntoIterator<Item = FrameSummary>) -> Frames {
         let in_flight = (1..).map(Seq).zip(sent).map(|(seq, what)| (seq, what, 8)).collect();
         Frames { in_flight, ..Frames::default() }
     }
 
-    fn vote(upto: u64) -> What {
-        What::Vote { term: Term(0), upto: Batch(upto), claim: None }
+    fn vote(upto: u64) -> FrameSummary {
+        FrameSummary::Vote { term: Term(0), upto: Batch(upto), claim: None }
     }
 
     #[test]
@@ -220,8 +221,8 @@ mod tests {
 
     #[test]
     fn p8_no_vote_counts_behind_what_the_host_may_drop() {
-        let propose = What::Propose { term: Term(0), orders: Vec::new(), weight: 0 };
-        for before in [propose, What::Change { term: Term(0) }] {
+        let propose = FrameSummary::Propose { term: Term(0), orders: Vec::new(), weight: 0 };
+        for before in [propose, FrameSummary::Change { term: Term(0) }] {
             let mut frames = frames([vote(1), before, vote(2)]);
             assert_eq!(frames.count(Seq(3)), Some((Term(0), Batch(1))));
             assert!(!frames.settled());
@@ -234,7 +235,7 @@ mod tests {
     fn p8_a_vote_that_was_lost_with_a_drop_counts_anew() {
         let mut frames = frames([vote(1), vote(2)]);
         assert!(frames.count(Seq(2)).is_some());
-        assert!(frames.lose(Seq(2)).is_some());
+        assert!(frames.discard_from(Seq(2)).is_some());
         frames.in_flight.push_back((Seq(2), vote(2), 8));
         assert_eq!(frames.count(Seq(2)), Some((Term(0), Batch(2))));
     }

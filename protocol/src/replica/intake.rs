@@ -43,21 +43,21 @@ impl Replica {
                 // P1: a duplicate gets the kept reply.
                 self.counters.replies_repeated += u64::from(self.answer(id, false, out));
             }
-            Verdict::Stale => self.say_stale(client, out),
+            Verdict::Stale => self.send_stale(client, out),
             Verdict::Next | Verdict::Early => {
                 // A client on probation must sign what it sends to backups.
                 let backup = !self.is_sequencer();
                 if backup && !order.is_signed() && self.probation.holds(client) {
                     out.push(Action::ToClient(client, ToClient::Sign));
                 }
-                self.take(now, order, out);
+                self.hold_and_forward(now, order, out);
             }
             Verdict::Unknown => {}
         }
     }
 
     /// Holds and forwards a request that its client sent directly or signed.
-    fn take(&mut self, now: Micros, order: OrderMessage, out: &mut Vec<Action>) {
+    fn hold_and_forward(&mut self, now: Micros, order: OrderMessage, out: &mut Vec<Action>) {
         let client = order.id.client;
         let source =
             if order.is_signed() { Source::Signed(client) } else { Source::Client(client) };
@@ -80,7 +80,7 @@ impl Replica {
     ) {
         match self.ledger.verdict(order.id) {
             Verdict::Next | Verdict::Early if order.is_signed() => {
-                self.take(now, order, out);
+                self.hold_and_forward(now, order, out);
             }
             Verdict::Next | Verdict::Early => {
                 self.hold(now, Source::Server(server), order);
@@ -103,9 +103,9 @@ impl Replica {
                 self.counters.orders_taken += 1;
                 match source {
                     Source::Client(client) | Source::Signed(client) => {
-                        self.sequencing.candidate(client);
+                        self.sequencing.enqueue_client(client);
                     }
-                    Source::Server(_) => self.sequencing.news_of_forwarded(),
+                    Source::Server(_) => self.sequencing.recheck_forwarded(),
                 }
                 true
             }

@@ -29,7 +29,7 @@ use crate::limits::{
 
 /// What was delivered up to some point.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Done {
+pub(super) struct WorkTotals {
     last: OrderNumber,
     /// What it takes a slow machine, in microseconds.
     work: u64,
@@ -44,7 +44,7 @@ struct Proposal {
     /// The replica read the proposal in a burst after a pause, so its arrival time is unknown.
     late: bool,
     /// The totals before and after this batch, once it is delivered.
-    done: Option<(Done, Done)>,
+    done: Option<(WorkTotals, WorkTotals)>,
 }
 
 /// A wait that is over.
@@ -59,7 +59,7 @@ struct Wait {
 }
 
 /// How a client is served.
-struct Served {
+struct WaitSummary {
     /// The sum of its waits divided by the sum of the fair waits.
     times: u64,
     /// Most of them wait too long.
@@ -79,7 +79,7 @@ pub(super) struct Pace {
     signs: Vec<bool>,
     /// Within how many batches a client's turn comes.
     turn_within: usize,
-    done: Done,
+    done: WorkTotals,
     proposals: VecDeque<Proposal>,
     /// Proposals since this replica acted last.
     unacted: u64,
@@ -119,7 +119,7 @@ impl Pace {
             signs: vec![false; clients as usize],
             turn_within: PIPELINE as usize
                 + TURN_WITHIN * (clients as usize).div_ceil(TURNS_PER_BATCH),
-            done: Done::default(),
+            done: WorkTotals::default(),
             proposals: VecDeque::new(),
             unacted: 0,
             wants_round: true,
@@ -156,12 +156,12 @@ impl Pace {
 
     /// Counts an own CHANGE with the reason `Slow`.
     pub(super) fn on_left(&mut self) {
-        let left = (self.held_against() + 1).min(self.f as u64 + PACE_DOUBLINGS);
+        let left = (self.unforgiven_changes() + 1).min(self.f as u64 + PACE_DOUBLINGS);
         self.left = (left, self.host_now);
     }
 
     /// Terms left as slow that are not forgiven yet.
-    fn held_against(&self) -> u64 {
+    fn unforgiven_changes(&self) -> u64 {
         let (left, at) = self.left;
         left.saturating_sub(self.host_now.since(at).0 / PACE_FORGIVEN.0)
     }
@@ -169,12 +169,12 @@ impl Pace {
     /// How long the sequencer must keep looking slow after detection. The first `f + 1` are left at
     /// once, since `f` may be compromised. After that the time doubles.
     fn patience(&self) -> Micros {
-        let doublings = self.held_against().saturating_sub(self.f as u64);
+        let doublings = self.unforgiven_changes().saturating_sub(self.f as u64);
         Micros(PACE_SPAN.0 * ((1 << doublings) - 1))
     }
 
     /// Whether votes are timed: then this replica is to be rung for all of them.
-    pub(super) fn times(&self) -> bool {
+    pub(super) fn is_timing_round(&self) -> bool {
         self.timed.is_some()
     }
 
@@ -233,16 +233,16 @@ impl Pace {
         let signature = if signed { SIGNATURE_WORK_US } else { 0 };
         let work = ORDER_WORK_US + signature + bytes as u64 / BYTES_PER_WORK_US;
         let signed = self.done.signed + u64::from(signed);
-        self.done = Done { last, work: self.done.work + work, signed };
+        self.done = WorkTotals { last, work: self.done.work + work, signed };
     }
 
     /// What was delivered so far.
-    pub(super) fn done(&self) -> Done {
+    pub(super) fn done(&self) -> WorkTotals {
         self.done
     }
 
     /// Records a delivered batch. `before` holds the totals before it.
-    pub(super) fn on_batch(&mut self, batch: Batch, before: Done) {
+    pub(super) fn on_batch(&mut self, batch: Batch, before: WorkTotals) {
         if let Ok(mut index) = self.proposals.binary_search_by_key(&batch, |p| p.batch) {
             if index > 0 && self.proposals[index - 1].done.is_none() {
                 // The snapshot that this replica started from already holds the earlier ones.
@@ -276,9 +276,9 @@ impl Pace {
         self.wants_round = true;
         let sent = Micros(now.0.saturating_sub(ago.0));
         if sent > self.excused
-            && let Some((read, fair)) = self.fair(sent, client, order)
+            && let Some((read, fair)) = self.fair_wait(sent, client, order)
         {
-            self.rate(now, client, read.0 as i64 - sent.0 as i64, fair);
+            self.record_wait(now, client, read.0 as i64 - sent.0 as i64, fair);
         }
     }
 
@@ -288,7 +288,12 @@ impl Pace {
     /// Only the batches within which the client's turn must come count, so work for others cannot
     /// excuse starvation. That cap does not apply to a signing client, because a batch holds few
     /// signatures.
-    fn fair(&self, sent: Micros, client: ClientId, order: OrderNumber) -> Option<(Micros, u64)> {
+    fn fair_wait(
+        &self,
+        sent: Micros,
+        client: ClientId,
+        order: OrderNumber,
+    ) -> Option<(Micros, u64)> {
         let round = self.round?;
         let before = |p: &Proposal| p.done.is_some_and(|(_, upto)| upto.last < order);
         let index = self.proposals.partition_point(before);
@@ -306,7 +311,7 @@ impl Pace {
         Some((own.read, round + rounds + upto.work - from.work))
     }
 
-    fn rate(&mut self, at: Micros, client: ClientId, time: i64, fair: u64) {
+    fn record_wait(&mut self, at: Micros, client: ClientId, time: i64, fair: u64) {
         if self.waits.len() == self.most {
             self.waits.pop_front();
         }
@@ -332,26 +337,26 @@ impl Pace {
 
     /// Whether most clients wait too long; or one does, most of the time, and the others do not.
     fn looks_slow(&self, now: Micros) -> bool {
-        if !enough(now, self.waits.front(), self.waits.len()) {
+        if !enough_samples(now, self.waits.front(), self.waits.len()) {
             return false;
         }
-        let served = self.served(now);
+        let served = self.summarize_waits(now);
         let median = served[(served.len() - 1) / 2].times;
         let least = STARVED_TIMES * median.max(1);
-        let starved = |one: &Served| one.enough && one.mostly && one.times >= least;
+        let starved = |one: &WaitSummary| one.enough && one.mostly && one.times >= least;
         median >= WAITS_TOLERATED || served.iter().any(starved)
     }
 
     /// How each client is served, the best first.
-    fn served(&self, now: Micros) -> Vec<Served> {
+    fn summarize_waits(&self, now: Micros) -> Vec<WaitSummary> {
         let mut by_client: BTreeMap<ClientId, Vec<&Wait>> = BTreeMap::new();
         self.waits.iter().for_each(|wait| by_client.entry(wait.client).or_default().push(wait));
         let served = by_client.into_values().map(|waits| {
             let long = |wait: &&&Wait| wait.time >= (WAITS_TOLERATED * wait.fair) as i64;
-            Served {
-                enough: enough(now, waits.first().copied(), waits.len()),
+            WaitSummary {
+                enough: enough_samples(now, waits.first().copied(), waits.len()),
                 mostly: 2 * waits.iter().filter(long).count() > waits.len(),
-                times: times(waits),
+                times: wait_ratio(waits),
             }
         });
         let mut served: Vec<_> = served.collect();
@@ -361,12 +366,12 @@ impl Pace {
 }
 
 /// Whether there are enough waits, over a long enough time.
-fn enough(now: Micros, first: Option<&Wait>, count: usize) -> bool {
+fn enough_samples(now: Micros, first: Option<&Wait>, count: usize) -> bool {
     count >= LEAST_WAITS && first.is_some_and(|first| now.since(first.at) >= PACE_SPAN)
 }
 
 /// The ratio of a client's waits to the fair waits, excluding the longest.
-fn times(mut waits: Vec<&Wait>) -> u64 {
+fn wait_ratio(mut waits: Vec<&Wait>) -> u64 {
     waits.sort_unstable_by_key(|wait| wait.time);
     let longest = LONGEST_WAITS.max(waits.len() / LONGEST_IN).min(waits.len() / 4);
     let kept = &waits[..waits.len() - longest];
@@ -393,7 +398,7 @@ impl Replica {
 
     /// Sees whether votes came that are timed.
     pub(super) fn time_votes(&mut self, now: Micros) {
-        if !self.pace.times() {
+        if !self.pace.is_timing_round() {
             return;
         }
         let (me, n, term) = (self.config.me, self.config.n, self.term);
@@ -407,7 +412,7 @@ impl Replica {
     }
 
     /// P7: whether the sequencer keeps requests waiting.
-    pub(super) fn keeps_waiting(&mut self, now: Micros) -> bool {
+    pub(super) fn sequencer_is_slow(&mut self, now: Micros) -> bool {
         !self.is_sequencer() && self.pace.is_slow(now)
     }
 }

@@ -44,7 +44,7 @@ impl Probation {
     }
 
     /// The most terms left because of one client, and the limit.
-    pub(super) fn dearest(&self) -> (usize, usize) {
+    pub(super) fn most_changes(&self) -> (usize, usize) {
         (self.changes.iter().copied().max().unwrap_or(0), self.most)
     }
 
@@ -67,28 +67,28 @@ impl Probation {
 impl Replica {
     /// The request of a client that makes this replica suspect its sequencer if it is not
     /// delivered.
-    pub(super) fn arming(&self, client: ClientId) -> Option<(Source, &Held)> {
+    pub(super) fn watched_request(&self, client: ClientId) -> Option<(Source, &Held)> {
         let next = self.pool.own_next_of(client, self.ledger.last(client))?;
         (matches!(next.0, Source::Signed(_)) || !self.probation.holds(client)).then_some(next)
     }
 
     /// Sends `SIGN` to a client that just went on probation. Its unsigned requests no longer cause
     /// suspicion.
-    pub(super) fn tell_probation(&mut self, out: &mut Vec<Action>) {
+    pub(super) fn ask_to_sign(&mut self, out: &mut Vec<Action>) {
         let news = self.probation.news.take();
         out.extend(news.map(|client| Action::ToClient(client, ToClient::Sign)));
     }
 
     /// When to forward waiting signed requests again.
-    pub(super) fn remind_deadline(&self) -> Option<Micros> {
-        let signed = |client| matches!(self.arming(client), Some((Source::Signed(_), _)));
+    pub(super) fn forward_again_deadline(&self) -> Option<Micros> {
+        let signed = |client| matches!(self.watched_request(client), Some((Source::Signed(_), _)));
         let waits = !self.is_sequencer() && self.pool.signing().any(signed);
         waits.then_some(self.probation.remind_at)
     }
 
     /// Forwards waiting signed requests again before they cause suspicion. A lying client can fill
     /// the sequencer's pool so that the first copy is dropped, and then not resend it.
-    pub(super) fn remind(&mut self, now: Micros, out: &mut Vec<Action>) {
+    pub(super) fn forward_signed_again(&mut self, now: Micros, out: &mut Vec<Action>) {
         if now < self.probation.remind_at {
             return;
         }
@@ -96,7 +96,7 @@ impl Replica {
         self.probation.remind_at = now.plus(every);
         let (sequencer, before) = (self.term.sequencer(self.config.n), out.len());
         for client in self.pool.signing() {
-            if let Some((Source::Signed(_), held)) = self.arming(client)
+            if let Some((Source::Signed(_), held)) = self.watched_request(client)
                 && now.since(held.refreshed) >= every
             {
                 out.push(Action::Forward(sequencer, held.message.clone()));

@@ -39,14 +39,14 @@ impl Replica {
         // A source's only request may be as large as any.
         let largest = self.config.max_payload_bytes;
         let clients = self.config.clients as usize;
-        let (left, may_leave) = self.probation.dearest();
+        let (left, may_leave) = self.probation.most_changes();
         [
-            queue("orders held of one client", direct.0, DIRECT_ORDERS),
-            queue("bytes held of one client", direct.1, DIRECT_BYTES.max(largest)),
-            queue("signed orders held of one client", signed.0, DIRECT_ORDERS),
-            queue("bytes held of one client's signed orders", signed.1, DIRECT_BYTES.max(largest)),
-            queue("orders held of one forwarder", forwarded.0, FORWARDED_ORDERS),
-            queue("bytes held of one forwarder", forwarded.1, FORWARDED_BYTES.max(largest)),
+            queue("requests held for one client", direct.0, DIRECT_ORDERS),
+            queue("bytes held for one client", direct.1, DIRECT_BYTES.max(largest)),
+            queue("signed requests held for one client", signed.0, DIRECT_ORDERS),
+            queue("signed bytes held for one client", signed.1, DIRECT_BYTES.max(largest)),
+            queue("requests held for one forwarder", forwarded.0, FORWARDED_ORDERS),
+            queue("bytes held for one forwarder", forwarded.1, FORWARDED_BYTES.max(largest)),
             // A CHANGE does not wait for those before it; one follows it at most.
             queue("own frames in flight", self.frames.in_flight(), OWN_FRAMES_IN_FLIGHT + 2),
             queue("replies kept for one client", self.ledger.longest(), KEPT_REPLIES),
@@ -57,7 +57,7 @@ impl Replica {
             queue("snapshots pending", snapshots, PENDING_SNAPSHOTS),
             queue("snapshots made", made, PENDING_SNAPSHOTS),
             queue("own claims known", claims, CLAIMS_HELD),
-            queue("terms left for the unsigned orders of one client", left, may_leave),
+            queue("terms left for the unsigned requests of one client", left, may_leave),
             queue("waits timed", waits.0, waits.1),
             queue("proposals timed", proposals.0, proposals.1),
         ]

@@ -54,7 +54,7 @@ impl Replica {
             self.checkpoints.on_taken(&batch);
         }
         self.time_votes(now);
-        self.settle_checkpoint();
+        self.prune_to_stable();
         self.suspicion.on_committed(self.reader.committed());
     }
 
@@ -85,7 +85,7 @@ impl Replica {
         let (payload, digest) = (order.payload.clone(), order.digest);
         self.history.push(Kept { id, digest, time, payload });
         self.pool.forget(id.client, self.ledger.last(id.client));
-        self.sequencing.news_of_forwarded();
+        self.sequencing.recheck_forwarded();
         self.suspicion.on_delivery(now, id.client);
         self.pace.on_delivery(id.client, number, (order.payload.len(), order.signed));
         self.answer(id, false, out);

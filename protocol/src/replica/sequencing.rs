@@ -7,7 +7,7 @@ use shared_registers::ids::{Batch, ClientId, OrderId, ServerId, Term};
 use shared_registers::order;
 use shared_registers::record::{Body, Propose};
 
-use super::frames::What;
+use super::frames::FrameSummary;
 use super::{Action, Replica};
 use crate::ledger::{Last, Ledger, Verdict, judge};
 use crate::limits::{
@@ -40,7 +40,7 @@ impl Sequencing {
     }
 
     /// A forwarded copy came, or something was delivered that one may have waited for.
-    pub(super) fn news_of_forwarded(&mut self) {
+    pub(super) fn recheck_forwarded(&mut self) {
         self.forwarded = true;
     }
 
@@ -50,7 +50,7 @@ impl Sequencing {
     }
 
     /// A client may have something to propose.
-    pub(super) fn candidate(&mut self, client: ClientId) {
+    pub(super) fn enqueue_client(&mut self, client: ClientId) {
         if self.queued.insert(client) {
             self.queue.push_back(client);
         }
@@ -71,7 +71,7 @@ impl Sequencing {
 
 /// Requests that fill a batch, by their copies.
 #[derive(Default)]
-struct Filling {
+struct BatchBuilder {
     orders: Vec<(Source, OrderId)>,
     bytes: usize,
     most: usize,
@@ -83,7 +83,7 @@ struct Filling {
     unfinished: bool,
 }
 
-impl Filling {
+impl BatchBuilder {
     fn full(&self) -> bool {
         self.orders.len() >= self.most || self.bytes >= self.soft_bytes
     }
@@ -139,7 +139,7 @@ impl Replica {
             sequencing.project(ledger, *id);
         }
         for client in pool.holding() {
-            sequencing.candidate(client);
+            sequencing.enqueue_client(client);
         }
         sequencing.forwarded = true;
     }
@@ -195,7 +195,7 @@ impl Replica {
         let propose = Propose { term, batch, evidence, orders: copies };
         Body::Propose(propose).encode(&mut bytes);
         self.counters.batches_proposed += u64::from(batch != Batch(0));
-        self.write_bytes(What::Propose { term, orders, weight }, bytes, out);
+        self.write_bytes(FrameSummary::Propose { term, orders, weight }, bytes, out);
     }
 
     /// Fills a batch (P1). Direct copies of trusted clients share a batch. A forwarder, or a client
@@ -204,7 +204,7 @@ impl Replica {
     fn fill_batch(&mut self) -> Vec<(Source, OrderId)> {
         self.sequencing.batches += 1;
         let (most, soft_bytes) = (self.config.orders_per_batch, self.config.soft_batch_bytes);
-        let mut filling = Filling { most, soft_bytes, ..Filling::default() };
+        let mut filling = BatchBuilder { most, soft_bytes, ..BatchBuilder::default() };
         let distrusted_first = self.sequencing.batches.is_multiple_of(DISTRUSTED_TURN);
         if distrusted_first {
             self.fill_distrusted(&mut filling);
@@ -221,7 +221,7 @@ impl Replica {
         filling.orders
     }
 
-    fn fill_direct(&mut self, filling: &mut Filling, distrusted: bool) {
+    fn fill_direct(&mut self, filling: &mut BatchBuilder, distrusted: bool) {
         // One round over the waiting clients. A client with requests left is queued again. A client
         // skipped because of the signature limit goes first in the next batch.
         let mut passed_over = Vec::new();
@@ -258,7 +258,7 @@ impl Replica {
     }
 
     /// Distrusted clients and forwarders alternate in going first, so neither can starve the other.
-    fn fill_distrusted(&mut self, filling: &mut Filling) {
+    fn fill_distrusted(&mut self, filling: &mut BatchBuilder) {
         let forwarded_first = (self.sequencing.batches / DISTRUSTED_TURN).is_multiple_of(2);
         if forwarded_first {
             self.fill_forwarded(filling);
@@ -273,7 +273,7 @@ impl Replica {
 
     /// Takes the copies of one forwarder, chosen alternately by fewest failures and by round-robin.
     /// Starts after the client that was served last.
-    fn fill_forwarded(&mut self, filling: &mut Filling) {
+    fn fill_forwarded(&mut self, filling: &mut BatchBuilder) {
         if !self.sequencing.forwarded {
             return;
         }
@@ -291,7 +291,7 @@ impl Replica {
                 let before = filling.orders.len();
                 self.fill_from(Source::Server(server), client, filling);
                 // What this client sent directly may be next now.
-                self.sequencing.candidate(client);
+                self.sequencing.enqueue_client(client);
                 if filling.orders.len() > before {
                     self.sequencing.last_forwarded = Some(client);
                 }
@@ -306,7 +306,7 @@ impl Replica {
 
     /// Takes a client's next requests, in its order, from one source. Returns whether its turn
     /// ended before its requests did.
-    fn fill_from(&mut self, source: Source, client: ClientId, filling: &mut Filling) -> bool {
+    fn fill_from(&mut self, source: Source, client: ClientId, filling: &mut BatchBuilder) -> bool {
         let Replica { sequencing, pool, ledger, .. } = self;
         let mut taken = filling.taken.get(&client).copied().unwrap_or(0);
         let before = filling.bytes;

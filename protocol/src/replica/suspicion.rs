@@ -88,7 +88,7 @@ impl Suspicion {
     }
 
     /// Whether a term began since the last call.
-    pub(super) fn take_news_of_term(&mut self) -> bool {
+    pub(super) fn take_term_changed(&mut self) -> bool {
         std::mem::take(&mut self.new_term)
     }
 
@@ -193,13 +193,13 @@ impl Replica {
         if due(self.suspicion.batch_deadline()) {
             return Some(Reason::Batch);
         }
-        self.overdue_order(now).or_else(|| self.keeps_waiting(now).then_some(Reason::Slow))
+        self.overdue_order(now).or_else(|| self.sequencer_is_slow(now).then_some(Reason::Slow))
     }
 
     /// For how long nothing was delivered while there was a request that could have been.
     pub fn stalled_for(&self, now: Micros) -> Micros {
         let waits = |client| {
-            let (_, held) = self.arming(client)?;
+            let (_, held) = self.watched_request(client)?;
             (now.since(held.refreshed) <= Micros(ABANDONED_US)).then_some(held.arrived)
         };
         let Some(oldest) = self.pool.holding().filter_map(waits).min() else { return Micros(0) };
@@ -222,7 +222,7 @@ impl Replica {
         // A timer that starts after this check cannot expire within `T_change`.
         let mut earliest = now.plus(patience);
         for client in self.pool.holding() {
-            let Some((source, held)) = self.arming(client) else { continue };
+            let Some((source, held)) = self.watched_request(client) else { continue };
             if now.since(held.refreshed) > Micros(ABANDONED_US) {
                 abandoned.push((source, held.message.id));
                 continue;

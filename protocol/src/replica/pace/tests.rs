@@ -22,7 +22,7 @@ impl Story {
             self.now = self.now.plus(Micros::from_ms(250));
             self.pace.on_own_record(self.now);
             for (wait, client) in waits.iter().zip(0..) {
-                self.pace.rate(self.now, ClientId(client), wait.0 as i64, ROUND.0);
+                self.pace.record_wait(self.now, ClientId(client), wait.0 as i64, ROUND.0);
             }
             if self.pace.is_slow(self.now) {
                 self.pace.on_left();
@@ -74,7 +74,7 @@ fn p7_a_few_stalls_make_no_sequencer_slow() {
     for _ in 0..5 {
         for wait in [200_000, 100, 80_000] {
             story.now = story.now.plus(Micros::from_ms(50));
-            (0..3).for_each(|c| story.pace.rate(story.now, ClientId(c), wait, ROUND.0));
+            (0..3).for_each(|c| story.pace.record_wait(story.now, ClientId(c), wait, ROUND.0));
         }
         assert!(!story.is_slow(&[ROUND; 3]));
     }
@@ -107,7 +107,7 @@ fn p7_one_of_many_clients_that_is_starved_is_heard() {
             now = now.plus(Micros(every.0 / u64::from(clients)));
             let client = ClientId((word % u64::from(clients)) as u32);
             let wait = if client.0 == 7 { LONG } else { ROUND };
-            pace.rate(now, client, wait.0 as i64, ROUND.0);
+            pace.record_wait(now, client, wait.0 as i64, ROUND.0);
             pace.is_slow(now)
         });
         assert!(words.is_some(), "{clients} clients");
@@ -151,7 +151,7 @@ fn p7_proposals_that_a_snapshot_already_holds_do_not_count() {
     // The snapshot that it started from already holds these three.
     (1..=3).for_each(|batch| story.pace.on_proposal(sent.plus(ROUND), Batch(batch)));
     (4..=100).for_each(|number| story.order(number, ROUND, 100));
-    let (read, fair) = story.pace.fair(sent, ClientId(0), OrderNumber(100)).unwrap();
+    let (read, fair) = story.pace.fair_wait(sent, ClientId(0), OrderNumber(100)).unwrap();
     assert_eq!(read, story.now);
     assert!((ROUND.0..10 * ROUND.0).contains(&fair), "{fair}");
 }
@@ -219,7 +219,7 @@ fn p7_no_round_is_learnt_from_who_was_away() {
         story.pace.on_proposal(story.now, Batch(batch));
     }
     assert!(story.pace.proposals.iter().rev().take(100).all(|proposal| proposal.late));
-    assert!(!story.pace.times());
+    assert!(!story.pace.is_timing_round());
     // And nobody's late votes outlast the term.
     story.pace.on_term(story.now);
     assert_eq!(story.pace.round, None);
