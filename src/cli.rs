@@ -1,4 +1,5 @@
-//! The command's arguments. The comments on the items below are what `--help` says.
+//! The command line. `clap` parses the arguments into a [`Cli`]. The doc comments on the items
+//! below are the text of `--help`.
 
 mod bench;
 mod client;
@@ -18,7 +19,7 @@ pub(crate) use self::cluster::{ApplicationName, ClusterCommand, InitArgs, MAX_F,
 pub(crate) use self::status::StatusArgs;
 use crate::bench::payload::Shape;
 
-/// Puts clients' messages in one order on 2f+1 servers, although f of them may be compromised.
+/// Puts clients' messages into one order on 2f+1 servers, even if f of them are compromised.
 #[derive(Parser)]
 #[command(name = "difato", version = VERSION)]
 pub(crate) struct Cli {
@@ -30,29 +31,29 @@ pub(crate) struct Cli {
 /// The subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Make a cluster, or run one on this machine.
+    /// Create a cluster, or run one on this machine.
     #[command(subcommand)]
     Cluster(ClusterCommand),
     /// Run the trusted process of one server.
     HostAgent(RoleArgs),
     /// Run the guest process of one server.
     GuestReplica(GuestArgs),
-    /// Have messages ordered, and print the order number of each.
+    /// Send messages, and print the order number of each.
     Send(SendArgs),
-    /// Print all messages in their order.
+    /// Print the ordered messages.
     Listen(ListenArgs),
     /// Measure latency and throughput.
     Bench(BenchArgs),
-    /// Ask every server how it is.
+    /// Show the state of every server, and whether the cluster can order requests.
     Status(StatusArgs),
-    /// Run the guest of one server on its host, and replace it by a clean one from time to time.
+    /// Run the guest of one server, and replace it with a clean one when due.
     Guard(GuardArgs),
     /// The guest's command, as the guard runs it.
     #[command(hide = true)]
     Guarded(GuardedArgs),
-    /// Say that a server is gone for good, so that no other waits for it.
+    /// Mark a server as permanently gone, so that the others do not wait for it.
     Retire(RetireArgs),
-    /// See it all: run a cluster, measure it, kill its sequencer, go on.
+    /// Start a temporary cluster, measure it, and kill its sequencer to show failover.
     Demo(DemoArgs),
     /// One process of the ring that `bench --floor` measures.
     #[command(hide = true)]
@@ -65,10 +66,10 @@ pub(crate) struct RoleArgs {
     /// The cluster's folder.
     #[arg(long)]
     pub(crate) dir: PathBuf,
-    /// Which server.
+    /// The server id.
     #[arg(long)]
     pub(crate) id: u16,
-    /// The process that started this one; if it ends, so does this one.
+    /// Exit when this parent process exits.
     #[arg(long, value_name = "PID", hide = true)]
     pub(crate) supervised_by: Option<i32>,
 }
@@ -80,14 +81,14 @@ pub(crate) struct GuardArgs {
     /// The cluster's folder.
     #[arg(long)]
     pub(crate) dir: PathBuf,
-    /// Which server.
+    /// The server id.
     #[arg(long)]
     pub(crate) id: u16,
-    /// Replace the guest once in each PERIOD (as in 90s, 30m, 12h, 1d), in this server's turn
-    /// [default: only when it is convicted].
+    /// Replace the guest once per PERIOD (such as 90s, 30m, 12h, 1d), in this server's turn
+    /// [default: only when it is convicted of an invalid proposal].
     #[arg(long, value_name = "PERIOD", value_parser = humantime::parse_duration)]
     pub(crate) rejuvenate: Option<Duration>,
-    /// The process that started this one; if it ends, so does this one.
+    /// Exit when this parent process exits.
     #[arg(long, value_name = "PID", hide = true)]
     pub(crate) supervised_by: Option<i32>,
     /// The command that runs the guest from a clean image, such as vm/run-guest and its arguments.
@@ -96,20 +97,26 @@ pub(crate) struct GuardArgs {
 }
 
 const TURNS: &str = "\
-The servers take turns by the time of day, each a part of PERIOD: so their clocks must not differ by
-half of that, and PERIOD must be the same for all. A guest is replaced in the first half of its turn,
-once all others but f-1 (and those that are retired) are seen at work: each has written since the turn
-before was half over, was not silent for 10 s while f+1 others wrote, and its host is connected. In a
-cluster that orders nothing nobody writes, so nobody is replaced, whatever PERIOD says. One request
-each half turn (PERIOD / 4f+2), of any client, is enough; that a guest alone is gone, and not its host,
-shows only at the next request: see docs/operations.md. A guest that was the sequencer and proposed
-what it must not is replaced at once, when f+1 servers say so; one that ends by itself is started
-again.";
+The servers take turns by the time of day, and each turn is an equal part of PERIOD. All servers
+must use the same PERIOD, and their clocks must differ by less than half a turn.
+
+A guest is replaced in the first half of its turn, once at most f-1 other servers are inactive.
+Retired servers are not counted. A server is active if all of this is true:
+  - It has written a record since the middle of the previous turn.
+  - It was not silent for 10 s while f+1 others wrote.
+  - Its host is connected.
+
+An idle cluster writes no records, so no guest is replaced, whatever PERIOD is. One request from
+any client in each half turn, PERIOD / (4f+2), is enough. If a guest is down but its host is up,
+the guard notices only at the next request. See docs/virtual-machines.md.
+
+A guest is replaced at once if f+1 servers report that it made an invalid proposal as sequencer.
+A guest that exits is restarted.";
 
 /// `difato guarded`.
 #[derive(Args)]
 pub(crate) struct GuardedArgs {
-    /// The guard's process; if it ends, so does this one.
+    /// Exit when this guard process exits.
     #[arg(long, value_name = "PID")]
     pub(crate) guard: i32,
     /// The command.
@@ -123,13 +130,13 @@ pub(crate) struct GuestArgs {
     /// The cluster's folder.
     #[arg(long, required_unless_present = "vm")]
     pub(crate) dir: Option<PathBuf>,
-    /// Which server.
+    /// The server id.
     #[arg(long, required_unless_present = "vm")]
     pub(crate) id: Option<u16>,
-    /// As the init of a virtual machine, which the host tells everything else (see `vm/`).
+    /// Run as the init process of a virtual machine. The host supplies all settings (see `vm/`).
     #[arg(long, conflicts_with_all = ["dir", "id", "supervised_by"])]
     pub(crate) vm: bool,
-    /// The process that started this one; if it ends, so does this one.
+    /// Exit when this parent process exits.
     #[arg(long, value_name = "PID", hide = true)]
     pub(crate) supervised_by: Option<i32>,
 }
@@ -138,23 +145,22 @@ pub(crate) struct GuestArgs {
 #[derive(Args)]
 #[command(after_help = COMING_BACK)]
 pub(crate) struct RetireArgs {
-    /// The cluster's folder. Where servers are on several machines: this machine's, and then each
-    /// other's.
+    /// The cluster's folder. If the servers are on several machines, run the command on each.
     #[arg(long)]
     pub(crate) dir: PathBuf,
-    /// The server.
+    /// The id of the server to retire.
     #[arg(long)]
     pub(crate) id: u16,
 }
 
 const COMING_BACK: &str = "\
-Nobody listens to a retired server any more, nor waits for it when recovering. To bring it back, remove
-its folder DIR/registers/ID while all other servers are at work, and start it.";
+The other servers ignore a retired server, and do not wait for it during recovery. To bring it back,
+remove its folder DIR/registers/ID and start it while all other servers are running.";
 
 /// `difato demo`.
 #[derive(Args)]
 pub(crate) struct DemoArgs {
-    /// How many faulty servers to tolerate; there will be 2F+1.
+    /// How many faulty servers to tolerate. The cluster has 2F+1 servers.
     #[arg(long, value_name = "F", default_value_t = 1,
           value_parser = clap::value_parser!(u16).range(1..=MAX_F))]
     pub(crate) f: u16,
@@ -166,22 +172,22 @@ pub(crate) struct DemoArgs {
 /// `difato floor-node`.
 #[derive(Args)]
 pub(crate) struct FloorNodeArgs {
-    /// Its place in the ring; 0 starts the rounds.
+    /// The index of this process in the ring. Node 0 starts the rounds.
     #[arg(long)]
     pub(crate) node: usize,
-    /// What the tokens are as long as.
+    /// The request and reply sizes to imitate.
     #[arg(long)]
     pub(crate) shape: Shape,
-    /// In a cluster of so many servers.
+    /// The number of servers to imitate.
     #[arg(long)]
     pub(crate) servers: usize,
-    /// Rounds that are timed.
+    /// The number of timed rounds.
     #[arg(long)]
     pub(crate) rounds: u64,
-    /// Where the shared memory is.
+    /// The folder of the shared memory files.
     #[arg(long)]
     pub(crate) folder: PathBuf,
-    /// The process that started this one; if it ends, so does this one.
+    /// Exit when this parent process exits.
     #[arg(long, value_name = "PID")]
     pub(crate) supervised_by: i32,
 }

@@ -1,10 +1,10 @@
-//! `difato demo`: see it all on one machine, without any set-up.
+//! `difato demo`: shows a cluster and a failover on one machine, without any set-up.
 //!
-//! A temporary cluster of real processes is measured; then the guest that puts the messages in
-//! order is killed while a client goes on sending, and what happens to the order is shown *and
-//! checked*: that the numbers go on without a gap, under the next sequencer, and that two listeners
-//! see the same. A check that fails makes the exit code non-zero. Whatever happens, the processes
-//! are stopped and the folder is removed.
+//! The demo starts a temporary cluster of real processes and prints measurements. Then it kills the
+//! sequencer's guest while a client keeps sending. It checks that the order numbers continue
+//! without a gap under the next sequencer, and that two listeners receive the same messages. A
+//! failed check gives a non-zero exit code. The demo always stops the processes and removes the
+//! folder.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -29,17 +29,17 @@ use crate::supervisor::Role;
 /// The clients: one sends, two listen.
 const SENDER: u32 = 0;
 const LISTENERS: [u32; 2] = [1, 2];
-/// Requests of each payload that are not measured, at most.
+/// The maximum number of unmeasured warm-up requests for each payload size.
 const WARMUP: u64 = 500;
-/// Between the requests of the light stream that runs while the sequencer is killed.
+/// The pause between requests of the light load that runs while the sequencer is killed.
 const LIGHT_GAP: Duration = Duration::from_millis(2);
-/// The light stream runs so long before the kill.
+/// How long the light load runs before the kill.
 const LIGHT_BEFORE: Duration = Duration::from_millis(300);
-/// The light stream goes on for so many requests after the first that is answered again.
+/// The number of requests that the light load completes after the kill.
 const LIGHT_AFTER: u64 = 100;
-/// A server has so long to answer.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// Service and the listeners have so long before the demo fails.
+/// The time limit for a status query.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// The demo fails if the failover or a listener takes longer than this.
 const DEADLINE: Duration = Duration::from_secs(30);
 /// How many of the last messages the listeners compare.
 const COMPARED: u64 = 100;
@@ -48,7 +48,8 @@ const COMPARED: u64 = 100;
 pub(crate) fn run(args: DemoArgs) -> Result<()> {
     own::run(demo(&args))?;
     print(
-        "Done: everything is stopped and removed. `difato cluster init DIR` makes a cluster to keep.",
+        "Done: everything is stopped and removed. To create your own cluster, run `difato cluster \
+         init DIR`.",
     )
 }
 
@@ -57,7 +58,7 @@ async fn demo(args: &DemoArgs) -> Result<()> {
     for shape in &args.measure.payloads {
         shape.check(&own.operator.cluster)?;
     }
-    introduce(&own)?;
+    print_processes(&own)?;
     let cluster = &own.operator.cluster;
     let group = Group::connect(own.dir(), cluster, (SENDER, 1), Meter::of_load())?;
 
@@ -68,7 +69,7 @@ async fn demo(args: &DemoArgs) -> Result<()> {
     let mut last = OrderNumber(0);
     let mut rows = Vec::new();
     for shape in &args.measure.payloads {
-        rows.push(batch(&group, *shape, args.measure.requests, &mut last).await?);
+        rows.push(measure_load(&group, *shape, args.measure.requests, &mut last).await?);
     }
     print(&render(&rows))?;
 
@@ -76,18 +77,19 @@ async fn demo(args: &DemoArgs) -> Result<()> {
 
     let again = (args.measure.requests / 10).max(100);
     print(&format!("\n{again} more requests under the new sequencer:"))?;
-    let row = batch(&group, Shape { request: 0, reply: 0 }, again, &mut last).await?;
+    let row = measure_load(&group, Shape { request: 0, reply: 0 }, again, &mut last).await?;
     print(&render(&[row]))?;
 
     compare_listeners(own.dir(), last).await?;
     own.close()
 }
 
-fn introduce(own: &Own) -> Result<()> {
+fn print_processes(own: &Own) -> Result<()> {
     let cluster = &own.operator.cluster;
     let (f, n) = (cluster.f, cluster.n());
     print(&format!(
-        "A cluster of {n} servers, {f} of which may be compromised, in {}; all serve; its processes:",
+        "A cluster of {n} servers, {f} of which may be compromised, is running in {}. Its \
+         processes:",
         own.dir().display()
     ))?;
     for process in own.supervisor.processes() {
@@ -102,8 +104,13 @@ fn introduce(own: &Own) -> Result<()> {
     Ok(())
 }
 
-/// A measured load, whose order numbers must follow the last one's.
-async fn batch(group: &Group, shape: Shape, requests: u64, last: &mut OrderNumber) -> Result<Row> {
+/// Measures a load, and checks that its order numbers follow `last`.
+async fn measure_load(
+    group: &Group,
+    shape: Shape,
+    requests: u64,
+    last: &mut OrderNumber,
+) -> Result<Row> {
     let warmup = WARMUP.min(requests / 10);
     let mut tally = Tally::new(shape, group.len(), 1);
     let span = group.measure(shape, Load { requests, warmup, outstanding: 1 }, &mut tally).await?;
@@ -111,14 +118,14 @@ async fn batch(group: &Group, shape: Shape, requests: u64, last: &mut OrderNumbe
     let (first, new_last) = (span.first, span.last);
     ensure!(
         first == last.next() && new_last.0 - last.0 == sent,
-        "{sent} requests after order {last} were given orders {first} to {new_last}"
+        "{sent} requests after order number {last} got order numbers {first} to {new_last}"
     );
     *last = new_last;
     Ok(tally.row(CLUSTER))
 }
 
-/// What the light stream saw.
-struct Light {
+/// The result of the light load.
+struct LightLoad {
     first: OrderNumber,
     last: OrderNumber,
     /// The longest time without an answer.
@@ -128,27 +135,27 @@ struct Light {
 async fn kill_the_sequencer(own: &mut Own, client: &Client, last: &mut OrderNumber) -> Result<()> {
     let Own { supervisor, operator, .. } = own;
     let n = operator.cluster.n();
-    let before = newest(&operator.ask(PATIENCE).await).context("no server answers")?;
+    let before = most_advanced(&operator.ask(STATUS_TIMEOUT).await).context("no server answers")?;
     let sequencer = before.term.sequencer(n);
     print(&format!(
-        "\nIn term {} server {sequencer} puts the messages in order; the last number is {last}.",
+        "\nIn term {} server {sequencer} is the sequencer. The last order number is {last}.",
         before.term
     ))?;
-    let light = light_stream(client, || {
+    let light = run_light_load(client, || {
         let pid = supervisor.kill(Role::GuestReplica, sequencer)?;
-        print(&format!("Killed its guest (pid {pid}) while a client goes on sending."))
+        print(&format!("Killed its guest (pid {pid}) while a client keeps sending."))
     });
     let light = timeout(DEADLINE, light).await.with_context(|| {
         format!("no service {} s after the sequencer's guest was killed", DEADLINE.as_secs())
     })??;
     ensure!(
         light.first == last.next(),
-        "order {} came after order {last}: the order has a gap",
+        "gap in the order numbers: {} came after {last}",
         light.first
     );
-    let after = after_change(operator, sequencer, before.term, light.last).await?;
+    let after = wait_for_new_term(operator, sequencer, before.term, light.last).await?;
     print(&format!(
-        "Service paused for {} ms. In term {} server {} goes on: orders {} to {}, no gap.",
+        "Service paused for {} ms. In term {} server {} took over: order numbers {} to {}, no gap.",
         light.gap.as_millis(),
         after.term,
         after.term.sequencer(n),
@@ -159,8 +166,8 @@ async fn kill_the_sequencer(own: &mut Own, client: &Client, last: &mut OrderNumb
     Ok(())
 }
 
-/// One request after the other, `kill` among them. Every number must follow the one before.
-async fn light_stream(client: &Client, kill: impl FnOnce() -> Result<()>) -> Result<Light> {
+/// Sends one request at a time, and calls `kill` midway. The order numbers must be consecutive.
+async fn run_light_load(client: &Client, kill: impl FnOnce() -> Result<()>) -> Result<LightLoad> {
     let payload = Shape { request: 0, reply: 0 }.payload();
     let start = Instant::now();
     let mut kill = Some(kill);
@@ -176,7 +183,7 @@ async fn light_stream(client: &Client, kill: impl FnOnce() -> Result<()>) -> Res
         }
         let order = pending.await?.order;
         if let Some((_, last)) = span {
-            ensure!(order == last.next(), "order {order} came after order {last}");
+            ensure!(order == last.next(), "order number {order} came after {last}");
         }
         span = Some((span.map_or(order, |(first, _)| first), order));
         gap = gap.max(answered_at.elapsed());
@@ -184,12 +191,12 @@ async fn light_stream(client: &Client, kill: impl FnOnce() -> Result<()>) -> Res
         after += u64::from(kill.is_none());
         sleep(LIGHT_GAP).await;
     }
-    let (first, last) = span.context("the light stream sent nothing")?;
-    Ok(Light { first, last, gap })
+    let (first, last) = span.context("no request was sent during the failover")?;
+    Ok(LightLoad { first, last, gap })
 }
 
 /// Waits until all the other servers are in a later term and have delivered up to `last`.
-async fn after_change(
+async fn wait_for_new_term(
     operator: &Operator,
     killed: ServerId,
     term: Term,
@@ -198,45 +205,52 @@ async fn after_change(
     let n = operator.cluster.n();
     let start = Instant::now();
     while start.elapsed() < DEADLINE {
-        let said = operator.ask(PATIENCE).await;
-        let there = said.iter().flatten().filter(|s| s.term > term && s.delivered >= last);
+        let reports = operator.ask(STATUS_TIMEOUT).await;
+        let there = reports.iter().flatten().filter(|s| s.term > term && s.delivered >= last);
         let is_killed = |status: &Status| status.id == killed;
         if there.filter(|status| !is_killed(status)).count() == n - 1
-            && let Some(status) = newest(&said)
+            && let Some(status) = most_advanced(&reports)
         {
             ensure!(!is_killed(&status), "server {killed} answers although its guest was killed");
             return Ok(status);
         }
         sleep(LIGHT_GAP).await;
     }
-    bail!("not all servers went on after term {term} within {} s", DEADLINE.as_secs())
+    bail!("not all servers left term {term} and caught up within {} s", DEADLINE.as_secs())
 }
 
-/// The answer of the server that has come furthest.
-fn newest<E>(said: &[Result<Status, E>]) -> Option<Status> {
-    said.iter().flatten().max_by_key(|status| (status.term, status.delivered)).cloned()
+/// The status of the server that is furthest ahead.
+fn most_advanced<E>(reports: &[Result<Status, E>]) -> Option<Status> {
+    reports.iter().flatten().max_by_key(|status| (status.term, status.delivered)).cloned()
 }
 
 /// Two clients listen to the last messages: they must see the same, without gaps.
 async fn compare_listeners(dir: &Path, last: OrderNumber) -> Result<()> {
     let from = OrderNumber(last.0.saturating_sub(COMPARED - 1).max(1));
-    let mut heard = Vec::new();
+    let mut received = Vec::new();
     for client in LISTENERS {
         let client = session::connect(dir, client)?;
-        let listening = hear(&client, from, last);
-        heard.push(timeout(DEADLINE, listening).await.context("a listener hears nothing")??);
+        let listening = receive_range(&client, from, last);
+        received.push(timeout(DEADLINE, listening).await.context("a listener timed out")??);
     }
     let wanted = (from.0..=last.0).map(OrderNumber);
-    ensure!(heard[0].iter().map(|m| m.order).eq(wanted), "a listener hears numbers with gaps");
-    ensure!(heard[0] == heard[1], "two listeners hear different messages");
-    print(&format!("\nTwo listeners heard the same messages {from} to {last}, without a gap."))
+    ensure!(
+        received[0].iter().map(|m| m.order).eq(wanted),
+        "a listener received order numbers with gaps"
+    );
+    ensure!(received[0] == received[1], "two listeners received different messages");
+    print(&format!("\nTwo listeners received the same messages {from} to {last}, without a gap."))
 }
 
-async fn hear(client: &Client, from: OrderNumber, last: OrderNumber) -> Result<Vec<Message>> {
+async fn receive_range(
+    client: &Client,
+    from: OrderNumber,
+    last: OrderNumber,
+) -> Result<Vec<Message>> {
     let mut messages = client.subscribe(from);
-    let mut heard = Vec::new();
+    let mut received = Vec::new();
     for _ in from.0..=last.0 {
-        heard.push(messages.next().await?);
+        received.push(messages.next().await?);
     }
-    Ok(heard)
+    Ok(received)
 }

@@ -1,9 +1,9 @@
-//! A payload as one line of text: what `difato listen` prints.
+//! Turns the bytes of a payload into one line of text for `difato listen`.
 
 use std::fmt::Write;
 
-/// Text stands as it is; each byte of a control character, and each that is not UTF-8, becomes
-/// `\xNN`, and a backslash `\\`. So the line holds no line break, and no two payloads look alike.
+/// Leaves text unchanged. Each byte of a control character or of invalid UTF-8 becomes `\xNN`, and
+/// a backslash becomes `\\`. So the result has no line break, and no two payloads look alike.
 pub(crate) fn escape(payload: &[u8]) -> String {
     let mut text = String::with_capacity(payload.len());
     for chunk in payload.utf8_chunks() {

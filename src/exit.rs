@@ -1,8 +1,10 @@
-//! How the command ends. Exit code 0 means that it did what was asked, 2 that it was asked for
-//! something that cannot be (a flag, a file, a key, a port), 1 that it failed while at it.
+//! Turns an error into one line on stderr and an exit code.
 //!
-//! Libraries say what went wrong; which of the two codes that makes is decided here alone. What the
-//! command itself finds wrong with its input it marks as [`BadInput`].
+//! The code is 0 for success, 1 for a failure at run time, and 2 for bad input (a flag, a file, a
+//! key, a port).
+//!
+//! Libraries describe their errors, and this module picks the exit code. The command marks the
+//! input errors that it finds itself as [`BadInput`].
 
 use std::fmt;
 use std::process::ExitCode;
@@ -15,7 +17,7 @@ use shared_registers::cluster::ConfigError;
 
 use crate::output;
 
-/// What was asked for cannot be: one sentence that says what, where, and what to do. Exit code 2.
+/// Invalid input. The text says what is wrong, where, and what to do. Exit code 2.
 #[derive(Debug)]
 pub(crate) struct BadInput(pub(crate) String);
 
@@ -27,42 +29,42 @@ impl fmt::Display for BadInput {
 
 impl std::error::Error for BadInput {}
 
-/// Nobody reads our output any more (`difato listen | head`): not a failure.
+/// The reader closed stdout, as in `difato listen | head`. This is not a failure.
 #[derive(Debug)]
 pub(crate) struct OutputClosed;
 
 impl fmt::Display for OutputClosed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("nobody reads the output")
+        f.write_str("stdout was closed")
     }
 }
 
 impl std::error::Error for OutputClosed {}
 
-/// What was asked for was found to be otherwise, and that was said already. Exit code 1.
+/// A check had a negative result, which was already printed. Exit code 1.
 #[derive(Debug)]
-pub(crate) struct AnsweredNo;
+pub(crate) struct CheckFailed;
 
-impl fmt::Display for AnsweredNo {
+impl fmt::Display for CheckFailed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the answer is no")
+        f.write_str("the check failed")
     }
 }
 
-impl std::error::Error for AnsweredNo {}
+impl std::error::Error for CheckFailed {}
 
 /// [`BadInput`] as the error that the command's functions return.
 pub(crate) fn bad_input(why: impl Into<String>) -> anyhow::Error {
     anyhow::Error::new(BadInput(why.into()))
 }
 
-/// Says what went wrong by `complain`, and with which code to exit.
-pub(crate) fn report(error: &anyhow::Error, complain: fn(&str)) -> ExitCode {
+/// Prints the error with `print`, and returns the exit code.
+pub(crate) fn report(error: &anyhow::Error, print: fn(&str)) -> ExitCode {
     if error.is::<OutputClosed>() {
         return ExitCode::SUCCESS;
     }
-    if !error.is::<AnsweredNo>() {
-        complain(&sentence(error));
+    if !error.is::<CheckFailed>() {
+        print(&error_line(error));
     }
     ExitCode::from(code(error))
 }
@@ -75,23 +77,23 @@ fn code(error: &anyhow::Error) -> u8 {
     let bad_input = error.chain().any(|cause| {
         cause.is::<BadInput>()
             || cause.is::<ConfigError>()
-            || cause.downcast_ref().is_some_and(client_was_asked_wrongly)
-            || cause.downcast_ref().is_some_and(agent_was_asked_wrongly)
+            || cause.downcast_ref().is_some_and(is_bad_client_input)
+            || cause.downcast_ref().is_some_and(is_bad_agent_input)
     });
     known.unwrap_or(if bad_input { 2 } else { 1 })
 }
 
-fn client_was_asked_wrongly(error: &ClientError) -> bool {
+fn is_bad_client_input(error: &ClientError) -> bool {
     use ClientError::{Refused, TooLarge, TooOld, WrongKey};
     matches!(error, WrongKey { .. } | Refused { .. } | TooLarge { .. } | TooOld { .. })
 }
 
-fn agent_was_asked_wrongly(error: &AgentError) -> bool {
+fn is_bad_agent_input(error: &AgentError) -> bool {
     !matches!(error, AgentError::Rollback { .. } | AgentError::System { .. })
 }
 
-/// What went wrong and why. Some errors name their cause themselves; it is not said twice.
-fn sentence(error: &anyhow::Error) -> String {
+/// Joins an error and its causes. Skips a cause that the text already includes.
+fn error_line(error: &anyhow::Error) -> String {
     let mut text = String::new();
     for cause in error.chain() {
         let cause = cause.to_string();
@@ -104,13 +106,13 @@ fn sentence(error: &anyhow::Error) -> String {
     one_line(&text)
 }
 
-/// One sentence on one line, whatever a cause printed.
+/// Joins the lines of a text into one.
 fn one_line(text: &str) -> String {
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
     lines.collect::<Vec<_>>().join(": ")
 }
 
-/// Says what is wrong with the command line, or prints the help that was asked for.
+/// Prints a command-line error, or the requested help.
 pub(crate) fn report_usage(error: &clap::Error) -> ExitCode {
     use clap::error::ErrorKind::{
         DisplayHelp, DisplayHelpOnMissingArgumentOrSubcommand, DisplayVersion,
@@ -127,10 +129,10 @@ pub(crate) fn report_usage(error: &clap::Error) -> ExitCode {
         _ => {}
     }
     let text = error.to_string();
-    // What follows the first paragraph repeats the usage; `--help` tells it better.
+    // Later paragraphs only repeat the usage, which `--help` explains better.
     let what = text.split("\n\n").next().unwrap_or_default();
     let what = one_line(what.trim_start_matches("error: ")).replace("::", ":");
-    output::complain(&format!("{what}; `difato --help` tells what can be said"));
+    output::eprint(&format!("{what}; see `difato --help`"));
     ExitCode::from(2)
 }
 
@@ -146,10 +148,10 @@ mod tests {
     #[test]
     fn a_cause_is_said_once() {
         let inner = anyhow::anyhow!("port 1 is taken");
-        assert_eq!(sentence(&inner.context("cannot start")), "cannot start: port 1 is taken");
+        assert_eq!(error_line(&inner.context("cannot start")), "cannot start: port 1 is taken");
         let inner = anyhow::anyhow!("port 1 is taken");
         let outer = inner.context("cannot start: port 1 is taken; free it");
-        assert_eq!(sentence(&outer), "cannot start: port 1 is taken; free it");
+        assert_eq!(error_line(&outer), "cannot start: port 1 is taken; free it");
     }
 
     #[test]

@@ -1,11 +1,14 @@
-//! Whether a cluster can order messages now, judged by what its servers say of themselves. Nothing is
-//! ordered to find out, so it may be asked at any time.
+//! Decides whether a cluster can order requests now.
 //!
-//! `f + 1` servers must be at work: their guests read and write, and their hosts take what they write.
-//! They must hear the one that puts messages in order, or they replace it, and it must have room for
-//! more. And what clients have sent must get on. A compromised guest can say anything, so this is for
-//! people and scripts; no server acts on it. What a server of an earlier version does not say is not
-//! held against it.
+//! The servers' status reports go in. `Ok` or a [`Trouble`] comes out. The check sends no request,
+//! so it is safe to run at any time.
+//!
+//! A healthy cluster has `f + 1` *active* servers: their guests read and write, and their hosts
+//! accept the writes. They must be connected to a server that is or can become the sequencer, and
+//! that server must have room to propose. Pending requests must make progress.
+//!
+//! A compromised guest can report anything, so the result is only for people and scripts. No server
+//! acts on it. A counter that an older version does not report counts as healthy.
 
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -18,25 +21,26 @@ use tokio::time::sleep;
 
 use crate::session::Operator;
 
-/// What one server said, or why it did not.
-type Said = Result<Status, StatusError>;
+/// The status of one server, or why it is unknown.
+type StatusReport = Result<Status, StatusError>;
 
-/// What passes by itself is waited for so long before it is told: the time that replacing a sequencer
-/// takes at first, and some to spare.
-const PASSING: Duration = Duration::from_secs(2);
-/// Messages that have waited for so long, while nothing was delivered, do not wait by chance.
+/// How long to retry before reporting a transient problem. This covers the first sequencer change,
+/// with a margin.
+const TRANSIENT_WAIT: Duration = Duration::from_secs(2);
+/// Ordering has stalled if requests wait this long while nothing is delivered.
 const STALLED_MS: u64 = 2_000;
-/// What to say of a host agent that is there and shows its guest nothing new.
-pub(crate) const STANDS_STILL: &str = "stands still (it was stopped, or its disk does not answer)";
+/// Describes a host agent that exists but shows its guest nothing new.
+pub(crate) const HOST_STALLED: &str =
+    "is stalled (the process is suspended, or its disk is not responding)";
 /// How long to wait before servers are asked again.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Why a cluster orders nothing, in a clause for people.
+/// Why a cluster cannot order requests, as a clause for a message.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Trouble {
     why: String,
-    /// It may be over in a moment, without anybody doing anything.
-    passing: bool,
+    /// The problem may end soon without intervention.
+    transient: bool,
 }
 
 impl fmt::Display for Trouble {
@@ -45,90 +49,95 @@ impl fmt::Display for Trouble {
     }
 }
 
-/// Asks all servers how they are, and whether the cluster can order. Each waits at most `patience`.
-pub(crate) async fn ask(
+/// Queries all servers, and decides whether the cluster can order. Each query takes at most
+/// `time_limit`.
+pub(crate) async fn check(
     operator: &Operator,
-    patience: Duration,
-) -> (Vec<Said>, Result<(), Trouble>) {
+    time_limit: Duration,
+) -> (Vec<StatusReport>, Result<(), Trouble>) {
     let start = Instant::now();
     loop {
-        let said = operator.ask(patience).await;
-        let orders = can_order(operator.cluster.f, &said);
+        let reports = operator.ask(time_limit).await;
+        let orders = can_order(operator.cluster.f, &reports);
         match &orders {
-            Err(trouble) if trouble.passing && start.elapsed() < PASSING => sleep(LOOK).await,
-            _ => return (said, orders),
+            Err(trouble) if trouble.transient && start.elapsed() < TRANSIENT_WAIT => {
+                sleep(POLL_INTERVAL).await
+            }
+            _ => return (reports, orders),
         }
     }
 }
 
-/// Whether the cluster can order now. `said`: by server.
-pub(crate) fn can_order(f: usize, said: &[Said]) -> Result<(), Trouble> {
-    let (n, needed) = (said.len(), f + 1);
+/// Whether the cluster can order now. `reports` is indexed by server id.
+pub(crate) fn can_order(f: usize, reports: &[StatusReport]) -> Result<(), Trouble> {
+    let (n, needed) = (reports.len(), f + 1);
     let away: Vec<String> =
-        ServerId::all(n).zip(said).filter_map(|(id, said)| why_away(id, said)).collect();
-    let at_work: Vec<(ServerId, &Status)> = ServerId::all(n)
-        .zip(said)
-        .filter(|(id, said)| why_away(*id, said).is_none())
-        .filter_map(|(id, said)| Some((id, said.as_ref().ok()?)))
+        ServerId::all(n).zip(reports).filter_map(|(id, report)| why_inactive(id, report)).collect();
+    let active: Vec<(ServerId, &Status)> = ServerId::all(n)
+        .zip(reports)
+        .filter(|(id, report)| why_inactive(*id, report).is_none())
+        .filter_map(|(id, report)| Some((id, report.as_ref().ok()?)))
         .collect();
-    if at_work.len() < needed {
-        let (count, away) = (at_work.len(), away.join("; "));
-        let why = format!("{count} of {n} servers are at work, and it takes {needed}: {away}");
-        return Err(Trouble { why, passing: false });
+    if active.len() < needed {
+        let (count, away) = (active.len(), away.join("; "));
+        let why = format!("{count} of {n} servers are active, but {needed} are needed: {away}");
+        return Err(Trouble { why, transient: false });
     }
-    // Whoever is connected with f others at work can be their sequencer.
+    // A server that is connected to f other active servers can be their sequencer.
     let followers = |sequencer: ServerId| {
         let hears = |(id, status): &&(ServerId, &Status)| {
             *id == sequencer
-                || (reaches(status, sequencer) && reaches(said_of(said, sequencer), *id))
+                || (reaches(status, sequencer) && reaches(status_of(reports, sequencer), *id))
         };
-        at_work.iter().filter(hears).count()
+        active.iter().filter(hears).count()
     };
-    let heard: Vec<_> = at_work.iter().filter(|(id, _)| followers(*id) >= needed).collect();
+    let heard: Vec<_> = active.iter().filter(|(id, _)| followers(*id) >= needed).collect();
     if heard.is_empty() {
-        let reached = at_work.iter().map(|(id, status)| reached(*id, status, n));
+        let reached = active.iter().map(|(id, status)| describe_links(*id, status, n));
         let reached = reached.collect::<Vec<_>>().join("; ");
         let why = format!("too few servers' hosts are connected with each other: {reached}");
-        return Err(Trouble { why, passing: true });
+        return Err(Trouble { why, transient: true });
     }
     if heard.iter().all(|(_, status)| is_full(status)) {
-        let why = "its servers' rings are full, and no further checkpoint becomes stable; \
-                   `snapshot_store_failures` in `difato status` tells who cannot store one";
-        return Err(Trouble { why: why.to_owned(), passing: true });
+        let why = "its servers' rings are full, and no new checkpoint becomes stable; check \
+             `snapshot_store_failures` in `difato status` to see which servers cannot store \
+             snapshots";
+        return Err(Trouble { why: why.to_owned(), transient: true });
     }
-    in_one_term(needed, &at_work)?;
+    check_common_term(needed, &active)?;
     let stalled = |(_, status): &&(ServerId, &Status)| {
         counter(status, "stalled_ms").is_some_and(|ms| ms >= STALLED_MS)
     };
-    if at_work.iter().filter(stalled).count() >= needed {
-        let why = "messages wait, and none is put in order, though enough servers are at work";
-        return Err(Trouble { why: why.to_owned(), passing: true });
+    if active.iter().filter(stalled).count() >= needed {
+        let why = "requests are waiting and none is being ordered, although enough servers are \
+                   active; check the guests' logs";
+        return Err(Trouble { why: why.to_owned(), transient: true });
     }
     Ok(())
 }
 
-/// What is said of a cluster that goes on without these servers.
-pub(crate) fn partly(missed: &str) -> String {
-    format!("this cluster orders requests, but not all of its servers serve: {missed}")
+/// The message for a cluster that works without the servers in `missed`.
+pub(crate) fn degraded_message(missed: &str) -> String {
+    format!("this cluster orders requests, but not all of its servers are healthy: {missed}")
 }
 
-/// The servers that take no part, or soon will not, and why, in a clause each. A cluster that orders all
-/// the same has as many fewer to spare.
-pub(crate) fn not_serving(said: &[Said]) -> Vec<(ServerId, String)> {
-    let all = || ServerId::all(said.len()).zip(said);
-    let at_work = |id: ServerId| why_away(id, &said[id.index()]).is_none();
-    let why = |(id, answer): (ServerId, &Said)| {
-        let away = why_away(id, answer).or_else(|| {
+/// The servers that take no part in ordering, or soon will not, each with the reason. Each of them
+/// reduces the number of further faults that the cluster tolerates.
+pub(crate) fn not_serving(reports: &[StatusReport]) -> Vec<(ServerId, String)> {
+    let all = || ServerId::all(reports.len()).zip(reports);
+    let active = |id: ServerId| why_inactive(id, &reports[id.index()]).is_none();
+    let why = |(id, answer): (ServerId, &StatusReport)| {
+        let away = why_inactive(id, answer).or_else(|| {
             let status = answer.as_ref().ok()?;
             let mut others =
-                all().map(|(other, _)| other).filter(|other| *other != id && at_work(*other));
+                all().map(|(other, _)| other).filter(|other| *other != id && active(*other));
             let cut_off =
                 others.clone().next().is_some() && !others.any(|other| reaches(status, other));
             if cut_off {
-                let why = "is connected with no other: its log says why";
+                let why = "is connected with no other host (see its log)";
                 Some(format!("the host agent of server {id} {why}"))
             } else if counter(status, "snapshots_fail") == Some(1) {
-                Some(format!("server {id} cannot store snapshots: its guest's log says why"))
+                Some(format!("server {id} cannot store snapshots (see its guest's log)"))
             } else {
                 None
             }
@@ -138,8 +147,8 @@ pub(crate) fn not_serving(said: &[Said]) -> Vec<(ServerId, String)> {
     all().filter_map(why).collect()
 }
 
-fn said_of(said: &[Said], id: ServerId) -> &Status {
-    said[id.index()].as_ref().expect("a server at work has answered")
+fn status_of(reports: &[StatusReport], id: ServerId) -> &Status {
+    reports[id.index()].as_ref().expect("an active server has answered")
 }
 
 pub(crate) fn counter(status: &Status, name: &str) -> Option<u64> {
@@ -147,18 +156,18 @@ pub(crate) fn counter(status: &Status, name: &str) -> Option<u64> {
 }
 
 /// Why a server takes no part in ordering, if it does not.
-fn why_away(id: ServerId, said: &Said) -> Option<String> {
-    let status = match said {
+fn why_inactive(id: ServerId, report: &StatusReport) -> Option<String> {
+    let status = match report {
         Ok(status) => status,
         Err(error) => return Some(format!("server {id} does not answer ({error})")),
     };
     if !status.host_up {
         Some(format!("the host agent of server {id} is not running"))
     } else if counter(status, "host_still_ms").is_some_and(|ms| ms > 0) {
-        Some(format!("the host agent of server {id} {STANDS_STILL}"))
+        Some(format!("the host agent of server {id} {HOST_STALLED}"))
     } else if counter(status, "host_recovers") == Some(1) {
         let whom = waits_in_words(counter(status, "host_waits_for").unwrap_or(0));
-        Some(format!("the host of server {id} recovers and waits for {whom}"))
+        Some(format!("the host of server {id} is recovering and waiting for {whom}"))
     } else if status.catching_up.is_some() {
         Some(format!("server {id} is catching up"))
     } else {
@@ -166,16 +175,16 @@ fn why_away(id: ServerId, said: &Said) -> Option<String> {
     }
 }
 
-/// Whether a server's host is connected with that of another, as far as it says.
+/// Whether a server reports that its host is connected to the host of `other`.
 fn reaches(status: &Status, other: ServerId) -> bool {
     counter(status, "host_connected_to").is_none_or(|hosts| hosts >> other.0 & 1 == 1)
 }
 
-fn reached(id: ServerId, status: &Status, n: usize) -> String {
+fn describe_links(id: ServerId, status: &Status, n: usize) -> String {
     let others = ServerId::all(n).filter(|other| *other != id && reaches(status, *other));
     let others: Vec<String> = others.map(|other| other.to_string()).collect();
     match &others[..] {
-        [] => format!("server {id} reaches no other"),
+        [] => format!("server {id} reaches no other host"),
         others => format!("server {id} reaches {}", others.join(", ")),
     }
 }
@@ -186,19 +195,19 @@ fn is_full(status: &Status) -> bool {
     (room > 0 && used >= room) || counter(status, "host_stream_full") == Some(1)
 }
 
-/// Votes count in one term alone. Servers that differ come together as soon as there is something to
-/// order, so this is trouble only while something waits.
-fn in_one_term(needed: usize, at_work: &[(ServerId, &Status)]) -> Result<(), Trouble> {
-    let count = |term: Term| at_work.iter().filter(|(_, status)| status.term == term).count();
-    let together = at_work.iter().any(|(_, status)| count(status.term) >= needed);
-    let waiting = at_work.iter().any(|(_, status)| status.held.orders > 0);
+/// Votes count only within one term. Servers in different terms converge when there is a request to
+/// order, so differing terms are a problem only while requests wait.
+fn check_common_term(needed: usize, active: &[(ServerId, &Status)]) -> Result<(), Trouble> {
+    let count = |term: Term| active.iter().filter(|(_, status)| status.term == term).count();
+    let together = active.iter().any(|(_, status)| count(status.term) >= needed);
+    let waiting = active.iter().any(|(_, status)| status.held.orders > 0);
     if together || !waiting {
         return Ok(());
     }
-    let terms = at_work.iter().map(|(id, status)| format!("server {id} in {}", status.term));
+    let terms = active.iter().map(|(id, status)| format!("server {id} in term {}", status.term));
     let terms = terms.collect::<Vec<_>>().join(", ");
-    let why = format!("its servers do not agree on who puts messages in order: {terms}");
-    Err(Trouble { why, passing: true })
+    let why = format!("its servers do not agree on the sequencer: {terms}");
+    Err(Trouble { why, transient: true })
 }
 
 #[cfg(test)]
@@ -222,14 +231,14 @@ mod tests {
         status.counters.push((name.to_owned(), value));
     }
 
-    fn judge(said: [Status; 3]) -> Result<(), Trouble> {
-        can_order(1, &said.map(Ok))
+    fn judge(reports: [Status; 3]) -> Result<(), Trouble> {
+        can_order(1, &reports.map(Ok))
     }
 
     #[track_caller]
-    fn assert_says(said: [Status; 3], passing: bool, words: &[&str]) {
-        let trouble = judge(said).unwrap_err();
-        assert_eq!(trouble.passing, passing, "{trouble}");
+    fn assert_says(reports: [Status; 3], transient: bool, words: &[&str]) {
+        let trouble = judge(reports).unwrap_err();
+        assert_eq!(trouble.transient, transient, "{trouble}");
         words.iter().for_each(|word| assert!(trouble.why.contains(word), "{word}: {trouble}"));
     }
 
@@ -239,74 +248,77 @@ mod tests {
         let dead = || Err(StatusError::TimedOut);
         assert_eq!(can_order(1, &[dead(), Ok(server(1)), Ok(server(2))]), Ok(()));
         let trouble = can_order(1, &[dead(), Ok(server(1)), dead()]).unwrap_err().to_string();
-        assert!(trouble.starts_with("1 of 3 servers are at work, and it takes 2: "), "{trouble}");
+        assert!(trouble.starts_with("1 of 3 servers are active, but 2 are needed: "), "{trouble}");
         assert!(trouble.contains("server 0") && trouble.contains("; server 2"), "{trouble}");
     }
 
     #[test]
     fn a_server_that_answers_may_not_be_at_work() {
-        let mut said = all();
-        said[0].host_up = false;
-        assert_eq!(judge(said.clone()), Ok(()));
-        said[1].catching_up = Some(CatchingUp::default());
+        let mut reports = all();
+        reports[0].host_up = false;
+        assert_eq!(judge(reports.clone()), Ok(()));
+        reports[1].catching_up = Some(CatchingUp::default());
         let words = ["the host agent of server 0 is not running", "server 1 is catching up"];
-        assert_says(said, false, &words);
-        let mut said = all();
-        for (id, status) in said.iter_mut().enumerate() {
+        assert_says(reports, false, &words);
+        let mut reports = all();
+        for (id, status) in reports.iter_mut().enumerate() {
             set(status, "host_recovers", 1);
             set(status, "host_waits_for", 0b111 & !(1 << id));
         }
-        let words = ["0 of 3 servers", "the host of server 1 recovers and waits for hosts 0, 2"];
-        assert_says(said, false, &words);
+        let words =
+            ["0 of 3 servers", "the host of server 1 is recovering and waiting for hosts 0, 2"];
+        assert_says(reports, false, &words);
     }
 
     #[test]
     fn a_host_agent_may_stand_still() {
-        let mut said = all();
-        set(&mut said[1], "host_still_ms", 3_210);
-        assert_eq!(judge(said.clone()), Ok(()));
-        set(&mut said[2], "host_still_ms", 1_001);
-        assert_says(said, false, &["the host agent of server 1 stands still", "server 2"]);
+        let mut reports = all();
+        set(&mut reports[1], "host_still_ms", 3_210);
+        assert_eq!(judge(reports.clone()), Ok(()));
+        set(&mut reports[2], "host_still_ms", 1_001);
+        assert_says(reports, false, &["the host agent of server 1 is stalled", "server 2"]);
     }
 
     #[test]
     fn what_waits_must_get_on() {
-        let mut said = all();
-        set(&mut said[0], "stalled_ms", 60_000);
-        set(&mut said[1], "stalled_ms", STALLED_MS - 1);
-        assert_eq!(judge(said.clone()), Ok(()), "one server alone can say anything");
-        set(&mut said[1], "stalled_ms", STALLED_MS);
-        assert_says(said, true, &["messages wait"]);
+        let mut reports = all();
+        set(&mut reports[0], "stalled_ms", 60_000);
+        set(&mut reports[1], "stalled_ms", STALLED_MS - 1);
+        assert_eq!(judge(reports.clone()), Ok(()), "one server alone can say anything");
+        set(&mut reports[1], "stalled_ms", STALLED_MS);
+        assert_says(reports, true, &["requests are waiting"]);
     }
 
     #[test]
     fn hosts_must_be_connected() {
-        let mut said = all();
-        set(&mut said[0], "host_connected_to", 0);
-        assert_eq!(judge(said.clone()), Ok(()), "1 and 2 are together");
-        set(&mut said[1], "host_connected_to", 1);
+        let mut reports = all();
+        set(&mut reports[0], "host_connected_to", 0);
+        assert_eq!(judge(reports.clone()), Ok(()), "1 and 2 are together");
+        set(&mut reports[1], "host_connected_to", 1);
         let words = ["server 0 reaches no other", "server 1 reaches 0;", "server 2 reaches 0, 1"];
-        assert_says(said.clone(), true, &words);
-        // One of an earlier version does not say whom it reaches.
-        said[2].counters.clear();
-        set(&mut said[1], "host_connected_to", 0b100);
-        assert_eq!(judge(said), Ok(()));
+        assert_says(reports.clone(), true, &words);
+        // An older version does not report its connections.
+        reports[2].counters.clear();
+        set(&mut reports[1], "host_connected_to", 0b100);
+        assert_eq!(judge(reports), Ok(()));
     }
 
     #[test]
     fn who_is_no_help_is_named_though_the_others_go_on() {
-        let mut said = all();
-        let named = |said: &[Status; 3]| {
-            let said: Vec<Said> = said.iter().cloned().map(Ok).collect();
-            not_serving(&said).into_iter().map(|(id, why)| (id.0, why)).collect::<Vec<_>>()
+        let mut reports = all();
+        let named = |reports: &[Status; 3]| {
+            let reports: Vec<StatusReport> = reports.iter().cloned().map(Ok).collect();
+            not_serving(&reports).into_iter().map(|(id, why)| (id.0, why)).collect::<Vec<_>>()
         };
-        assert_eq!(named(&said), []);
-        set(&mut said[1], "host_connected_to", 0);
-        set(&mut said[2], "snapshots_fail", 1);
-        let [(1, cut_off), (2, full)] = &named(&said)[..] else { panic!("{:?}", named(&said)) };
+        assert_eq!(named(&reports), []);
+        set(&mut reports[1], "host_connected_to", 0);
+        set(&mut reports[2], "snapshots_fail", 1);
+        let [(1, cut_off), (2, full)] = &named(&reports)[..] else {
+            panic!("{:?}", named(&reports))
+        };
         assert!(cut_off.contains("connected with no other"), "{cut_off}");
         assert!(full.contains("cannot store snapshots"), "{full}");
-        assert_eq!(judge(said), Ok(()));
+        assert_eq!(judge(reports), Ok(()));
         let dead = || Err(StatusError::TimedOut);
         let missing = not_serving(&[dead(), Ok(server(1)), dead()]);
         assert_eq!(missing.len(), 2, "one that is alone is not cut off: {missing:?}");
@@ -314,24 +326,28 @@ mod tests {
 
     #[test]
     fn a_sequencer_needs_room() {
-        let mut said = all();
-        said[0].window = (10, 10);
-        assert_eq!(judge(said.clone()), Ok(()));
-        said[1].window = (12, 10);
-        set(&mut said[2], "host_stream_full", 1);
-        assert_says(said, true, &["rings are full", "snapshot_store_failures"]);
+        let mut reports = all();
+        reports[0].window = (10, 10);
+        assert_eq!(judge(reports.clone()), Ok(()));
+        reports[1].window = (12, 10);
+        set(&mut reports[2], "host_stream_full", 1);
+        assert_says(reports, true, &["rings are full", "snapshot_store_failures"]);
     }
 
     #[test]
     fn what_waits_needs_a_majority_in_one_term() {
-        let mut said = all();
-        for (status, term) in said.iter_mut().zip(4..) {
+        let mut reports = all();
+        for (status, term) in reports.iter_mut().zip(4..) {
             status.term = Term(term);
         }
-        assert_eq!(judge(said.clone()), Ok(()), "nothing waits");
-        said[0].held = Held { orders: 1, ..Held::default() };
-        assert_says(said.clone(), true, &["server 0 in 4, server 1 in 5, server 2 in 6"]);
-        said[0].term = Term(5);
-        assert_eq!(judge(said), Ok(()));
+        assert_eq!(judge(reports.clone()), Ok(()), "nothing waits");
+        reports[0].held = Held { orders: 1, ..Held::default() };
+        assert_says(
+            reports.clone(),
+            true,
+            &["server 0 in term 4, server 1 in term 5, server 2 in term 6"],
+        );
+        reports[0].term = Term(5);
+        assert_eq!(judge(reports), Ok(()));
     }
 }

@@ -1,12 +1,14 @@
-//! `difato cluster init`: a new cluster's folder, with its description and everybody's keys.
+//! `difato cluster init`: creates the folder of a new cluster.
 //!
-//! Everything is written into a hidden folder next to the wanted one, which is then renamed, so
-//! that a cluster is there whole or not at all, and an existing one is never touched. All of it is
-//! synced: nobody writes these files a second time. Who shares which key (section 1 of the protocol):
+//! [`Wanted`] goes in. `cluster.toml`, all key files and a marker for each new server come out.
+//!
+//! The files are written to a hidden sibling folder, which is then renamed. So creation is atomic,
+//! and an existing cluster is never changed. All files are synced, because they are written only
+//! once. These parties share keys (section 1 of the protocol):
 //!
 //! | key | held by | and by |
 //! |---|---|---|
-//! | order key | client | host |
+//! | request key | client | host |
 //! | reply key | client | guest |
 //! | link key | host | host |
 //! | forwarding key | guest | guest |
@@ -36,53 +38,58 @@ use crate::exit::bad_input;
 use crate::output;
 use crate::regular::{sync, sync_all};
 
-/// What stands above the keys of a new `cluster.toml`.
+/// The comment at the top of a new `cluster.toml`.
 const EXPLANATION: &str = "\
-# A DifATo cluster. Every process reads this file when it starts; it holds no secrets.
-# After a change restart all processes. `cluster_id`, `f`, `clients` and the number of [[server]]
-# tables belong to the key files: others are for a new cluster, which `difato cluster init` makes in
-# another folder, without the messages of this one.
+# A DifATo cluster. Every process reads this file when it starts. It holds no secrets.
+# After a change, restart all processes. See docs/configuration.md.
 #
-# application         `echo-sized` (a reply of the size that the request asks for; benchmarks),
-#                     `log` (the reply is the order number) or `kv` (a table of keys and values);
-#                     the same at all servers
-# client_auth         what clients put on their orders: `mac` (a MAC for each host; fastest. A client
-#                     that lies can have the sequencer changed a few times, and must sign then) or
-#                     `signature` (always; a quarter of a millisecond more for each order)
+# Do not change `cluster_id`, `f`, `clients` or the number of [[server]] tables: they must match
+# the key files. For other values, create a new cluster in another folder with
+# `difato cluster init`. The new cluster does not have the messages of this one.
 #
-# [timing], in milliseconds but for spin_us
-# resend_ms           a client sends an unanswered order to all servers after so long
-# change_ms           a server suspects a sequencer that leaves an order undelivered for so long
-# change_cap_ms       change_ms doubles with every sequencer change, up to this
-# host_down_ms        a sequencer whose host cannot be reached for so long is suspected
-# exchange_ms         hosts tell each other so often which records they have
-# spin_us             microseconds for which host agents and guests look for work before they sleep:
-#                     for machines with a core for each of them, and 0 (not at all) for others
+# application         What the guests replicate. It must be the same on all servers.
+#                     `echo-sized`: replies with the size that the request asks for (benchmarks).
+#                     `log`: replies with the order number.
+#                     `kv`: a key-value store.
+# client_auth         How clients authenticate their requests.
+#                     `mac`: a MAC for each host. This is fastest. A faulty client can cause a few
+#                     sequencer changes, and must sign its requests after that.
+#                     `signature`: always a signature. This adds about 0.25 ms to each request.
+#
+# [timing], in milliseconds, except for spin_us
+# resend_ms           After this time, a client sends an unanswered request to all servers.
+# change_ms           A server suspects the sequencer if a request stays undelivered this long.
+# change_cap_ms       change_ms doubles with every sequencer change, up to this value.
+# host_down_ms        A server suspects the sequencer if its host is unreachable this long.
+# exchange_ms         How often hosts tell each other which records they have.
+# spin_us             How long host agents and guests poll for work before they sleep, in
+#                     microseconds. Use 0 (no polling) unless each process has its own core.
 #
 # [limits]
-# max_payload_bytes   largest payload of one order
-# ring_bytes          room for each server's records in each read file: a power of two. Four
-#                     checkpoints fill it, so records of some seconds lie there; it is all that
-#                     records ever take
-# write_ring_bytes    room in each write file: a power of two
-# window              batches that may be proposed past the last committed one; what a sequencer is
-#                     allowed beyond 4 serves only one that keeps orders waiting
-# retain_messages     delivered messages that a guest keeps for listeners
-# retain_bytes        bytes of payload that it keeps for them
-# durability          what a host's records outlive before others see them: `process` (kill -9; if a
-#                     machine goes down its host asks all others when it is back) or `disk` (power
-#                     failures too: each record is synced first, which costs what the disk takes)
-# client_rate         orders a second that a guest takes of one client: what is over it waits in its
-#                     connection; 0 is no limit
+# max_payload_bytes   The largest payload of one request.
+# ring_bytes          The space for each server's records in each read file. It must be a power of
+#                     two. It holds the records of four checkpoints, which cover a few seconds.
+#                     Records use no other space.
+# write_ring_bytes    The space in each write file. It must be a power of two.
+# window              How many batches may be proposed after the last committed one. A value above
+#                     4 only helps a sequencer that delays requests.
+# retain_messages     How many delivered messages a guest keeps for listeners.
+# retain_bytes        How many bytes of payload a guest keeps for listeners.
+# durability          Which failures a record must be able to survive before other servers see it.
+#                     `process`: a crash of the host agent (kill -9). After a machine goes down,
+#                     its host recovers from all other hosts.
+#                     `disk`: a power failure too. Each record is synced first, which adds the
+#                     latency of the disk.
+# client_rate         Requests per second that a guest reads from one client. Further requests
+#                     wait in the connection. 0 means no limit.
 #
-# [[server]], by id
-# trusted             where its host agent listens, on the network that only hosts are on: an address
-#                     or a name, with a port
-# payload             where its guest replica listens, on the network of guests and clients
+# [[server]], by id. Each value is an address or a name, with a port.
+# trusted             Where the host agent listens, on the network that only hosts are on.
+# payload             Where the guest replica listens, on the network of guests and clients.
 
 ";
 
-/// What a new cluster shall be.
+/// The settings of a new cluster.
 pub(crate) struct Wanted {
     /// How many faulty servers it tolerates.
     pub(crate) f: usize,
@@ -94,11 +101,11 @@ pub(crate) struct Wanted {
     pub(crate) trusted: Option<Vec<SocketAddr>>,
     /// Where the guests listen; likewise.
     pub(crate) payload: Option<Vec<SocketAddr>>,
-    /// What a host's records outlive before others see them.
+    /// Which failures a record must be able to survive before other servers see it.
     pub(crate) durability: Durability,
-    /// What clients put on their orders.
+    /// How clients authenticate their requests.
     pub(crate) client_auth: ClientAuth,
-    /// For how many microseconds processes look for work before they sleep.
+    /// How long processes poll for work before they sleep, in microseconds.
     pub(crate) spin_us: u64,
 }
 
@@ -145,7 +152,7 @@ fn summary(dir: &Path, cluster: &Cluster) -> String {
     text
 }
 
-/// Makes the folder `dir` with a new cluster in it, whole or not at all.
+/// Atomically creates the folder `dir` with a new cluster in it.
 pub(crate) fn create(dir: &Path, wanted: &Wanted) -> Result<Cluster> {
     refuse_to_overwrite(dir)?;
     let parent = match (dir.file_name(), dir.parent()) {
@@ -157,26 +164,26 @@ pub(crate) fn create(dir: &Path, wanted: &Wanted) -> Result<Cluster> {
     };
     if !parent.is_dir() {
         let at = parent.display();
-        return Err(bad_input(format!("there is no folder {at}: make it first")));
+        return Err(bad_input(format!("there is no folder {at}; create it first")));
     }
-    let cluster = describe(wanted)?;
-    // It goes away by itself if we fail on the way.
+    let cluster = build_config(wanted)?;
+    // The temporary folder is removed if a later step fails.
     let half_made = tempfile::Builder::new()
         .prefix(".difato-init-")
         .permissions(Permissions::from_mode(0o700))
         .tempdir_in(parent)
         .map_err(|error| {
-            bad_input(format!("cannot make a folder in {}: {error}", parent.display()))
+            bad_input(format!("cannot create a folder in {}: {error}", parent.display()))
         })?;
     write_all(&Paths::new(half_made.path()), &cluster)?;
     sync_all(half_made.path(), cluster.clients as usize)
         .context("cannot sync the new cluster to its disk")?;
-    // This replaces an empty folder at most.
+    // A rename can replace only an empty folder.
     match fs::rename(half_made.path(), dir) {
         Ok(()) => {
             let _ = half_made.keep();
             match sync(parent) {
-                // One that this user may write to and not read is synced soon anyway.
+                // An unreadable parent folder cannot be synced. The kernel writes it soon anyway.
                 Err(error) if error.kind() != ErrorKind::PermissionDenied => {
                     Err(error).with_context(|| format!("cannot sync {}", parent.display()))
                 }
@@ -185,7 +192,7 @@ pub(crate) fn create(dir: &Path, wanted: &Wanted) -> Result<Cluster> {
         }
         Err(error) => match error.kind() {
             ErrorKind::DirectoryNotEmpty | ErrorKind::NotADirectory => Err(exists(dir)),
-            _ => Err(bad_input(format!("cannot make {}: {error}", dir.display()))),
+            _ => Err(bad_input(format!("cannot create {}: {error}", dir.display()))),
         },
     }
 }
@@ -196,25 +203,27 @@ fn refuse_to_overwrite(dir: &Path) -> Result<()> {
         Ok(meta) if meta.is_dir() && empty(dir) => Ok(()),
         Ok(_) => Err(exists(dir)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(bad_input(format!("cannot make {}: {error}", dir.display()))),
+        Err(error) => Err(bad_input(format!("cannot create {}: {error}", dir.display()))),
     }
 }
 
 fn exists(dir: &Path) -> anyhow::Error {
     bad_input(format!(
-        "{} exists already and is left as it is: name a folder that does not exist",
+        "{} exists already and was not changed; choose a folder that does not exist",
         dir.display()
     ))
 }
 
-fn describe(wanted: &Wanted) -> Result<Cluster> {
+fn build_config(wanted: &Wanted) -> Result<Cluster> {
     let n = 2 * wanted.f + 1;
     let trusted = addresses("trusted", wanted.trusted.as_deref(), n, 1)?;
     let payload = addresses("payload", wanted.payload.as_deref(), n, 2)?;
     let mut taken = BTreeSet::new();
     if let Some(twice) = trusted.iter().chain(&payload).find(|address| !taken.insert(**address)) {
         let twice = names::to_text(twice);
-        return Err(bad_input(format!("{twice} is given twice: each process needs its own")));
+        return Err(bad_input(format!(
+            "{twice} is given twice: each process needs its own address"
+        )));
     }
     let servers = trusted.into_iter().zip(payload).zip(0..);
     let servers =
@@ -254,7 +263,7 @@ fn addresses(
     };
     // All stay open until all are found, so that none is found twice.
     let listeners = (0..n).map(listen).collect::<Result<Vec<_>>>()?;
-    listeners.iter().map(|l| l.local_addr().context("cannot tell a socket's address")).collect()
+    listeners.iter().map(|l| l.local_addr().context("cannot get a socket's address")).collect()
 }
 
 fn write_all(paths: &Paths, cluster: &Cluster) -> Result<()> {
@@ -262,14 +271,14 @@ fn write_all(paths: &Paths, cluster: &Cluster) -> Result<()> {
     let path = paths.cluster_toml();
     fs::write(&path, format!("{EXPLANATION}{description}"))
         .with_context(|| format!("cannot write {}", path.display()))?;
-    DirBuilder::new().mode(0o700).create(paths.keys()).context("cannot make the folder keys")?;
+    DirBuilder::new().mode(0o700).create(paths.keys()).context("cannot create the keys folder")?;
     let (n, clients) = (cluster.n(), cluster.clients as usize);
-    let orders = table(n, clients)?;
-    let replies = table(n, clients)?;
-    let links = pairwise(n)?;
-    let forwards = pairwise(n)?;
-    let operator = table(1, n)?.remove(0);
-    let signing = table(1, clients)?.remove(0);
+    let orders = secret_table(n, clients)?;
+    let replies = secret_table(n, clients)?;
+    let links = pairwise_secrets(n)?;
+    let forwards = pairwise_secrets(n)?;
+    let operator = secret_table(1, n)?.remove(0);
+    let signing = secret_table(1, clients)?.remove(0);
     let publics: Vec<_> = signing.iter().map(|seed| SigningKey::new(seed).public()).collect();
     for (server, (links, forwards)) in ServerId::all(n).zip(links.into_iter().zip(forwards)) {
         let i = server.index();
@@ -297,8 +306,8 @@ fn write_all(paths: &Paths, cluster: &Cluster) -> Result<()> {
     write_keys(&paths.operator_keys(), &OperatorKeys { replies: operator })
 }
 
-/// R6: register files that are missing where this mark is were never made. Its first start takes the
-/// mark away; from then on files that are missing are files that were lost.
+/// Marks a server whose register files were never created (R6). Its first start removes the marker.
+/// After that, missing files count as lost.
 fn mark_fresh(paths: &Paths, server: ServerId) -> Result<()> {
     let (folder, mark) = (paths.registers(server), paths.fresh(server));
     let made = DirBuilder::new().mode(0o700).recursive(true).create(&folder);
@@ -308,12 +317,12 @@ fn mark_fresh(paths: &Paths, server: ServerId) -> Result<()> {
 }
 
 /// Fresh secrets, by server and then by client.
-fn table(servers: usize, clients: usize) -> Result<Vec<Vec<Secret>>> {
+fn secret_table(servers: usize, clients: usize) -> Result<Vec<Vec<Secret>>> {
     (0..servers).map(|_| (0..clients).map(|_| secret()).collect()).collect()
 }
 
 /// Fresh secrets for every pair of servers, by server: the same one at both.
-fn pairwise(n: usize) -> Result<Vec<Vec<PeerKey>>> {
+fn pairwise_secrets(n: usize) -> Result<Vec<Vec<PeerKey>>> {
     let mut keys: Vec<Vec<PeerKey>> = (0..n).map(|_| Vec::new()).collect();
     for one in 0..n {
         for other in one + 1..n {
@@ -332,12 +341,13 @@ fn secret() -> Result<Secret> {
 }
 
 fn random(bytes: &mut [u8]) -> Result<()> {
-    getrandom::fill(bytes).map_err(|error| anyhow!("the system gives no random bytes: {error}"))
+    getrandom::fill(bytes)
+        .map_err(|error| anyhow!("cannot get random bytes from the system: {error}"))
 }
 
 fn write_keys(path: &Path, keys: &impl Serialize) -> Result<()> {
     let text = Zeroizing::new(toml::to_string(keys).context("cannot write a key file")?);
-    // Nobody else may read it at any moment, so the mode is given as the file is made.
+    // Set the mode at creation, so that other users can never read the file.
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
     file.and_then(|mut file| file.write_all(text.as_bytes()))
         .with_context(|| format!("cannot write {}", path.display()))

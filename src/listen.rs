@@ -1,4 +1,4 @@
-//! `difato listen`: every message in its order, a line each.
+//! `difato listen`: subscribes to a cluster, and prints one line on stdout per ordered message.
 
 use anyhow::{Context, Result, anyhow};
 use base64::Engine;
@@ -29,11 +29,11 @@ struct Line {
 pub(crate) fn run(args: ListenArgs) -> Result<()> {
     session::runtime()?.block_on(async {
         let mut interrupt = Interrupt::new()?;
-        session::end_unread();
+        session::force_exit_after_interrupt();
         let client = session::connect(&args.dir, args.client)?;
         tokio::select! {
             done = listen(&client, &args) => done,
-            () = outages::tell(&client, &args.dir) => Ok(()),
+            () = outages::report(&client, &args.dir) => Ok(()),
             () = interrupt.came() => Ok(()),
             () = output::reader_gone() => Ok(()),
         }
@@ -48,7 +48,7 @@ async fn listen(client: &Client, args: &ListenArgs) -> Result<()> {
         let next = tokio::select! {
             biased;
             next = messages.next() => next,
-            // Nothing is here: what was written must not wait for the next message.
+            // No message is ready. Flush the output before waiting.
             () = std::future::ready(()) => {
                 output.flush()?;
                 messages.next().await
@@ -57,7 +57,7 @@ async fn listen(client: &Client, args: &ListenArgs) -> Result<()> {
         let message = next.map_err(|error| explain(error, args.from, last))?;
         if last.is_none() && args.from.is_none() && message.order > OrderNumber(1) {
             let oldest = message.order;
-            output::complain(&format!("message 1 has expired; the oldest available is {oldest}"));
+            output::eprint(&format!("message 1 has expired; the oldest available is {oldest}"));
         }
         last = Some(message.order);
         output.line(&if args.json { json(&message)? } else { text(&message) })?;
@@ -72,21 +72,22 @@ async fn subscribe(client: &Client, from: Option<From>) -> Result<Subscription> 
         None | Some(From::Oldest) => client.subscribe_oldest(),
         Some(From::Now) => {
             let (from, messages) = client.subscribe_now().await?;
-            // Whoever sends something that is to be heard waits for this line.
-            output::complain(&format!("listening; the next message is {from}"));
+            // Scripts wait for this line before they send messages for this listener.
+            output::eprint(&format!("listening; the next message is {from}"));
             messages
         }
     })
 }
 
-/// Says which message has expired, if that is why the subscription ended: the one that was asked for, or
-/// the one after `last`.
+/// If the subscription ended because a message expired, adds its order number to the error. That is
+/// the requested start, or the message after `last`.
 fn explain(error: ClientError, from: Option<From>, last: Option<OrderNumber>) -> anyhow::Error {
     let ClientError::TooOld { first } = error else { return error.into() };
     match (last, from) {
         (Some(last), _) => anyhow!(
-            "message {} has expired; the oldest available is {first}. Messages came faster than this \
-             command, or who reads its output, took them",
+            "message {} has expired; the oldest available is {first}. Messages arrived faster \
+             than this command or the reader of its output consumed them. Read faster, or raise \
+             retain_messages and retain_bytes in cluster.toml",
             last.next()
         ),
         (None, Some(From::At(from))) => {

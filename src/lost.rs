@@ -1,5 +1,7 @@
-//! What a power failure may have cost. With durability `process` that is the last seconds before it, if
-//! it befell more than `f` servers at once.
+//! Warns that a power failure may have lost data. Status reports go in, and a warning comes out.
+//!
+//! With durability `process`, the last seconds can be lost if more than `f` servers lose power at
+//! once.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -9,22 +11,25 @@ use protocol::messages::Status;
 
 use crate::health::counter;
 
-/// Times are of four-digit years: a compromised guest can say anything.
+/// Only four-digit years are accepted, because a compromised guest can report any time.
 const YEAR_10000_MS: u64 = 253_402_300_800_000;
 
-/// What to tell people of it, if any server says that it went on after this time.
-pub(crate) fn since(after: SystemTime, said: &[Result<Status, StatusError>]) -> Option<String> {
-    let went_on = |status: &Status| {
+/// Returns a warning if any server reports that it resumed from such a loss at `after` or later.
+pub(crate) fn warning_since(
+    after: SystemTime,
+    reports: &[Result<Status, StatusError>],
+) -> Option<String> {
+    let resumed_at = |status: &Status| {
         let at = counter(status, "host_lost_at_ms").filter(|ms| (1..YEAR_10000_MS).contains(ms))?;
         UNIX_EPOCH.checked_add(Duration::from_millis(at)).filter(|at| *at >= after)
     };
-    let all = said.iter().flatten().filter_map(|status| Some((status.id, went_on(status)?)));
+    let all = reports.iter().flatten().filter_map(|status| Some((status.id, resumed_at(status)?)));
     let all: Vec<_> = all.collect();
     let at = all.iter().map(|(_, at)| *at).min()?;
     let servers: Vec<String> = all.iter().map(|(id, _)| id.to_string()).collect();
     Some(format!(
-        "these servers lost what their machines' memory held: {}. They went on at {}; what clients were \
-         told in the last seconds before the power failed may be missing",
+        "these servers lost data that was not yet on disk: {}. They resumed at {}; requests that \
+         were answered in the last seconds before the power failure may be missing",
         servers.join(", "),
         format_rfc3339_seconds(at)
     ))
@@ -43,14 +48,14 @@ mod tests {
             Ok(Status { id: ServerId(id), counters, ..Status::default() })
         };
         let at = |ms| UNIX_EPOCH + Duration::from_millis(ms);
-        let said = [says(0, 0), says(1, 61_000), says(2, 62_000)];
-        let told = since(at(60_000), &said).unwrap();
-        assert!(told.contains("held: 1, 2."), "{told}");
-        assert!(told.contains("went on at 1970-01-01T00:01:01Z"), "{told}");
-        assert!(since(at(61_500), &said).unwrap().contains("held: 2."));
-        assert_eq!(since(at(63_000), &said), None);
+        let reports = [says(0, 0), says(1, 61_000), says(2, 62_000)];
+        let told = warning_since(at(60_000), &reports).unwrap();
+        assert!(told.contains("disk: 1, 2."), "{told}");
+        assert!(told.contains("resumed at 1970-01-01T00:01:01Z"), "{told}");
+        assert!(warning_since(at(61_500), &reports).unwrap().contains("disk: 2."));
+        assert_eq!(warning_since(at(63_000), &reports), None);
         assert_eq!(
-            since(at(0), &[says(0, 0), Err(StatusError::TimedOut), says(1, u64::MAX)]),
+            warning_since(at(0), &[says(0, 0), Err(StatusError::TimedOut), says(1, u64::MAX)]),
             None
         );
     }

@@ -1,19 +1,20 @@
-//! The one command of DifATo: every process and every tool is a subcommand of it, so that it always
-//! finds the processes that it starts (it starts itself).
+//! The `difato` command. It parses the arguments, runs a subcommand, and returns an exit code.
+//!
+//! Every process and tool is a subcommand. So the command starts child processes by running its own
+//! executable, and always finds them.
 //!
 //! | module | subcommand |
 //! |---|---|
 //! | [`init`], [`up`] | `cluster init`, `cluster up` |
 //! | [`role`] | `host-agent`, `guest-replica`, `guard`, and the hidden `guarded` |
-//! | [`send`], [`listen`], [`status`], [`retire`] | the same |
+//! | [`send`], [`listen`], [`status`], [`retire`] | the subcommands of the same names |
 //! | [`mod@bench`] | `bench`, and the hidden `floor-node` |
 //! | [`demo`] | `demo` |
 //!
-//! Shared by them: [`cli`] (arguments), [`exit`] (which error makes which exit code), [`output`]
-//! (lines on stdout and stderr), [`health`] (whether a cluster can order), [`escape`] (payloads as
-//! text), [`regular`] (files that another user owns), [`registers`] (a host's streams, read from
-//! outside), [`session`] (a cluster as a client sees it) and [`supervisor`] (the processes of a
-//! cluster as children).
+//! Shared modules: [`cli`] (arguments), [`exit`] (exit codes), [`output`] (stdout and stderr),
+//! [`health`] (whether a cluster can order), [`outages`] and [`lost`] (warnings), [`escape`]
+//! (payloads as text), [`regular`] (opening and syncing files), [`registers`] (a host's read file),
+//! [`session`] (client set-up) and [`supervisor`] (child processes).
 
 #![forbid(unsafe_code)]
 
@@ -45,7 +46,7 @@ use clap::Parser;
 
 use crate::cli::{Cli, ClusterCommand, Command};
 
-// What is deployed keeps every rule (see `shared_registers::canary`).
+// A deployed build must not contain deliberately broken rules (see `shared_registers::canary`).
 const _: () = assert!(!shared_registers::canary::BUILT_IN, "`canaries` is for the simulator alone");
 
 fn main() -> ExitCode {
@@ -53,15 +54,16 @@ fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(error) => return exit::report_usage(&error),
     };
-    // Whoever serves ends although nobody reads why.
-    let complain = if serves(&cli.command) { output::note } else { output::complain };
+    // A server process must exit even if its stderr is blocked.
+    let eprint =
+        if is_server_process(&cli.command) { output::eprint_nonblocking } else { output::eprint };
     match run(cli.command) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => exit::report(&error, complain),
+        Err(error) => exit::report(&error, eprint),
     }
 }
 
-fn serves(command: &Command) -> bool {
+fn is_server_process(command: &Command) -> bool {
     use Command::{Cluster, Guard, Guarded, GuestReplica, HostAgent};
     matches!(
         command,

@@ -1,5 +1,7 @@
-//! What `difato listen` and `difato send` say on stderr while nothing comes: too few servers can be
-//! reached, or they answer and order nothing.
+//! Reports outages while `difato listen` or `difato send` waits.
+//!
+//! The client's connection state and the servers' status go in. A line on stderr comes out when too
+//! few servers are reachable, or when they answer but cannot order requests.
 
 use std::future::pending;
 use std::path::Path;
@@ -12,71 +14,72 @@ use crate::health;
 use crate::output;
 use crate::session::Operator;
 
-/// How often it is looked whether enough servers are connected,
-const LOOK: Duration = Duration::from_secs(1);
-/// ... and how long they may not be before somebody is told.
+/// How often to check that enough servers are connected.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long too few servers may be connected before that is reported.
 const UNREACHED: Duration = Duration::from_secs(3);
-/// How often an operator asks how the cluster is,
-const ASK: Duration = Duration::from_secs(5);
-/// ... and how long a server has to answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// How often to query the servers' status.
+const STATUS_INTERVAL: Duration = Duration::from_secs(5);
+/// The time limit for a status query.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Tells when too few servers are connected for a while, and when there are enough again. It never
-/// ends. Where `dir` has an operator's keys, it also tells when the cluster orders nothing.
-pub(crate) async fn tell(client: &Client, dir: &Path) {
-    let mut orders = Operator::load(dir).ok().map(Orders::new);
-    let (mut enough, mut told) = (Instant::now(), false);
-    // A client that is closed has nothing to wait for.
+/// Reports when too few servers are connected for a while, and when enough are back. If `dir` has
+/// the operator's keys, also reports when the cluster cannot order. Never returns.
+pub(crate) async fn report(client: &Client, dir: &Path) {
+    let mut orders = Operator::load(dir).ok().map(HealthMonitor::new);
+    let (mut enough, mut reported) = (Instant::now(), false);
+    // The loop ends when the client is closed.
     while let Ok(reach) = client.reach().await {
         if reach.is_enough() {
-            if std::mem::take(&mut told) {
-                output::complain(&format!("{reach}; that is enough again"));
+            if std::mem::take(&mut reported) {
+                output::eprint(&format!("{reach}; that is enough again"));
             }
             if let Some(orders) = &mut orders {
-                orders.look().await;
+                orders.check_if_due().await;
             }
             enough = Instant::now();
-        } else if !told && enough.elapsed() >= UNREACHED {
-            told = true;
-            output::complain(&format!("{reach}; goes on trying"));
+        } else if !reported && enough.elapsed() >= UNREACHED {
+            reported = true;
+            output::eprint(&format!("{reach}; retrying"));
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
     pending().await
 }
 
-/// Whether the cluster orders messages, as far as its operator knows.
-struct Orders {
+/// Tracks whether the cluster can order requests, using status queries.
+struct HealthMonitor {
     operator: Operator,
     ask_at: Instant,
-    /// How often in a row it did not. Once may be chance.
+    /// The number of consecutive failed checks. A single failure is not reported.
     troubles: u32,
 }
 
-impl Orders {
-    fn new(operator: Operator) -> Orders {
-        Orders { operator, ask_at: Instant::now() + ASK, troubles: 0 }
+impl HealthMonitor {
+    fn new(operator: Operator) -> HealthMonitor {
+        HealthMonitor { operator, ask_at: Instant::now() + STATUS_INTERVAL, troubles: 0 }
     }
 
-    /// Asks if it is time to, and tells what is news.
-    async fn look(&mut self) {
+    /// Runs a check if one is due, and reports a change.
+    async fn check_if_due(&mut self) {
         if Instant::now() < self.ask_at {
             return;
         }
-        let (_, orders) = health::ask(&self.operator, PATIENCE).await;
+        let (_, orders) = health::check(&self.operator, STATUS_TIMEOUT).await;
         match orders {
             Ok(()) => {
                 if std::mem::take(&mut self.troubles) > 1 {
-                    output::complain("this cluster orders requests again");
+                    output::eprint("this cluster orders requests again");
                 }
             }
             Err(trouble) => {
                 self.troubles = self.troubles.saturating_add(1);
                 if self.troubles == 2 {
-                    output::complain(&format!("this cluster orders nothing: {trouble}"));
+                    output::eprint(&format!("this cluster cannot order requests: {trouble}"));
                 }
             }
         }
-        self.ask_at = Instant::now() + if self.troubles == 1 { LOOK } else { ASK };
+        self.ask_at =
+            Instant::now() + if self.troubles == 1 { POLL_INTERVAL } else { STATUS_INTERVAL };
     }
 }

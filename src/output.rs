@@ -1,8 +1,8 @@
-//! Lines on stdout and stderr. A reader that goes away never makes a command panic.
+//! Writes lines to stdout and stderr. A closed pipe never causes a panic.
 //!
-//! Commands that do one thing wait for whoever reads them, as is usual. Processes that serve others
-//! wait for nobody: they use [`note`] and [`tell`], which lose what finds no room (as their
-//! [`log`] does).
+//! Ordinary commands block until their output is read. Server processes must never block. They use
+//! [`eprint_nonblocking`] and [`print_nonblocking`], which drop lines that do not fit, as their
+//! [`log`] does.
 
 use std::io::{self, ErrorKind, StdoutLock, Write};
 use std::os::fd::AsFd;
@@ -16,11 +16,11 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use crate::exit::OutputClosed;
 
-/// Stdout, written in lines and flushed when its user says so.
+/// Buffered stdout that the caller flushes.
 pub(crate) struct Output(io::BufWriter<StdoutLock<'static>>);
 
 impl Output {
-    /// Takes stdout for this user alone.
+    /// Locks stdout.
     pub(crate) fn new() -> Output {
         Output(io::BufWriter::new(io::stdout().lock()))
     }
@@ -30,7 +30,7 @@ impl Output {
         closed(self.0.write_all(text.as_bytes()).and_then(|()| self.0.write_all(b"\n")))
     }
 
-    /// Hands over what was written.
+    /// Writes out the buffered lines.
     pub(crate) fn flush(&mut self) -> Result<()> {
         closed(self.0.flush())
     }
@@ -43,42 +43,40 @@ pub(crate) fn print(text: &str) -> Result<()> {
     output.flush()
 }
 
-/// Says on stderr that something is wrong. Whoever does not read it misses it, and nothing else
-/// happens.
-pub(crate) fn complain(what: &str) {
+/// Prints a warning or an error on stderr. Write errors are ignored.
+pub(crate) fn eprint(what: &str) {
     let _ = writeln!(io::stderr(), "difato: {what}");
 }
 
-/// None if there is no descriptor left for them, so that they all are lost.
-static NEWS: LazyLock<Option<Mutex<Lines>>> =
+/// `None` if no file descriptor was available. All lines are dropped in that case.
+static STDOUT_LINES: LazyLock<Option<Mutex<Lines>>> =
     LazyLock::new(|| Lines::new(io::stdout()).ok().map(Mutex::new));
 
-/// Says on stderr that something is wrong, for a process that serves: it never waits for a reader.
-pub(crate) fn note(what: &str) {
+/// Prints a warning or an error on stderr without blocking. For server processes.
+pub(crate) fn eprint_nonblocking(what: &str) {
     log::line(&format!("difato: {what}"));
 }
 
-/// Says something on stdout, for a process that serves: it never waits for a reader.
-pub(crate) fn tell(what: &str) {
-    if let Some(lines) = &*NEWS {
+/// Prints a line on stdout without blocking. For server processes.
+pub(crate) fn print_nonblocking(what: &str) {
+    if let Some(lines) = &*STDOUT_LINES {
         lines.lock().unwrap_or_else(PoisonError::into_inner).write(what);
     }
 }
 
-/// Comes when nobody reads stdout any more, so that a command that waits need not wait until its
-/// next line to learn of it.
+/// Completes when the reader closes stdout, so that an idle command notices before its next write.
 pub(crate) async fn reader_gone() {
     let (gone, told) = tokio::sync::oneshot::channel();
     std::thread::spawn(move || {
         let stdout = io::stdout();
-        // Asked for nothing, poll tells of errors alone: a pipe whose reader has gone is one.
+        // With no events requested, poll reports only errors, such as a pipe without a reader.
         let mut stdout = [PollFd::new(stdout.as_fd(), PollFlags::empty())];
         while poll(&mut stdout, PollTimeout::NONE) == Err(Errno::EINTR) {}
         let closed = |flags: PollFlags| flags.intersects(PollFlags::POLLERR | PollFlags::POLLHUP);
         if stdout[0].revents().is_some_and(closed) {
             let _ = gone.send(());
         } else {
-            // Not a pipe that could tell: whoever waits for this waits for ever.
+            // This stdout cannot report a closed reader, so the future never completes.
             std::mem::forget(gone);
         }
     });

@@ -1,4 +1,5 @@
-//! A host's read file, as somebody sees it who is not its guest.
+//! Lets tools inspect a host's read file. A cluster folder and a server id go in. A read-only
+//! mapping comes out.
 
 use std::sync::atomic::Ordering;
 
@@ -10,14 +11,14 @@ use shared_registers::words::{MappedReadOnly, Words};
 
 use crate::regular::open_regular;
 
-/// The read file of a host, if it is here and this cluster's.
+/// Maps the read file of a host, if it is on this machine and belongs to this cluster.
 pub(crate) fn open(paths: &Paths, cluster: &Cluster, host: ServerId) -> Option<MappedReadOnly> {
     let words = MappedReadOnly::map(&open_regular(&paths.read_file(host)).ok()?).ok()?;
     cluster.geometry(host).check_read(&words).is_ok().then_some(words)
 }
 
 /// Whether the server has ever taken part in ordering: some host here has records of its stream.
-pub(crate) fn was_at_work(paths: &Paths, cluster: &Cluster, server: ServerId) -> bool {
+pub(crate) fn has_written_records(paths: &Paths, cluster: &Cluster, server: ServerId) -> bool {
     let word = stream_word(server, read::COPIED_SEQ);
     let mut files = ServerId::all(cluster.n()).filter_map(|host| open(paths, cluster, host));
     files.any(|words| words.load(word, Ordering::Relaxed) > 0)

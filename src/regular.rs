@@ -1,5 +1,6 @@
-//! Files of a cluster's folder: opened where another user owns them, since `difato retire`
-//! runs as root, and made durable.
+//! Opens and syncs the files in a cluster's folder, given their paths.
+//!
+//! Opening needs care, because `difato retire` runs as root on files that another user owns.
 
 use std::fs::{self, File};
 use std::io;
@@ -8,17 +9,17 @@ use std::path::Path;
 pub(crate) use guard::read_file::open_regular;
 use nix::unistd::syncfs;
 
-/// More files than these are not synced one by one.
+/// Above this number of files, the whole file system is synced instead of each file.
 const MANY: usize = 100;
 
-/// Has the disk keep a file, or which names are in a folder, whatever happens to the machine.
+/// Syncs a file, or the entries of a folder, to disk.
 pub(crate) fn sync(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// The same for a folder with all that is in it, about so many files.
+/// Syncs a folder and its contents. `files` is the approximate number of files.
 pub(crate) fn sync_all(folder: &Path, files: usize) -> io::Result<()> {
-    // For thousands it is quicker to write out whatever that disk is to keep.
+    // For thousands of files, syncing the whole file system is faster.
     match files {
         0..=MANY => sync_each(folder),
         _ => Ok(syncfs(File::open(folder)?)?),

@@ -1,9 +1,11 @@
-//! `difato retire`: a server is gone for good (R6). It is noted in `retired.toml`, where the host
-//! agents of this folder see it within seconds; they tell the others.
+//! `difato retire`: marks a server as permanently gone.
 //!
-//! What is noted is that all incarnations of the server so far are over. Which those are is read from
-//! the register files that lie here: each host keeps, for every server, the least incarnation that it
-//! listens to. So an entry says nothing of a server that came back after it.
+//! A server id goes in, and an entry in `retired.toml` comes out. The host agents that use this
+//! folder read the entry within seconds, and pass it to the other hosts (R6).
+//!
+//! The entry retires all incarnations of the server so far. The command finds them in the local
+//! register files, where each host stores the lowest incarnation that it accepts from each server.
+//! So the entry does not affect a server that rejoins later.
 
 use std::fs::File;
 use std::io::{self, BufRead, ErrorKind, IsTerminal, Read, Write};
@@ -24,7 +26,7 @@ use crate::output;
 use crate::registers;
 use crate::regular::sync;
 
-/// Bytes that are read of an answer.
+/// The maximum bytes read from the answer to the confirmation prompt.
 const LONGEST_ANSWER: u64 = 100;
 
 /// Runs `difato retire`.
@@ -32,7 +34,7 @@ pub(crate) fn run(args: &RetireArgs) -> Result<()> {
     let paths = Paths::new(&args.dir);
     let cluster = Cluster::load(&paths)?;
     let (id, _) = cluster.server(args.id)?;
-    // Two at a time would lose one of their entries.
+    // Without the lock, two concurrent runs would lose one entry.
     let folder = File::open(paths.dir()).context("cannot open the cluster's folder")?;
     let _lock = Flock::lock(folder, FlockArg::LockExclusive)
         .map_err(|(_, error)| error)
@@ -43,8 +45,8 @@ pub(crate) fn run(args: &RetireArgs) -> Result<()> {
     let registers = paths.registers(id);
     if retired(id) {
         return Err(bad_input(format!(
-            "server {id} is retired already; to bring it back remove {} where it runs and start it, \
-             while all other servers are at work",
+            "server {id} is retired already; to bring it back, remove {} on its machine and start \
+             it while all other servers are running",
             registers.display()
         )));
     }
@@ -52,9 +54,9 @@ pub(crate) fn run(args: &RetireArgs) -> Result<()> {
     if others >= cluster.f {
         let s = if others == 1 { " is" } else { "s are" };
         return Err(bad_input(format!(
-            "{others} server{s} retired already, and f = {}: with one more the others might miss \
-             what was ordered. If the disk of server {id} is lost, start it with an empty {}: it gets \
-             its records from the others",
+            "{others} server{s} retired already, and f = {}: retiring another could lose ordered \
+             requests. If the disk of server {id} is lost, start it with an empty {}: it gets its \
+             records from the others",
             cluster.f,
             registers.display()
         )));
@@ -63,20 +65,21 @@ pub(crate) fn run(args: &RetireArgs) -> Result<()> {
     let lost = waiting.count_ones() as usize;
     let warning = if lost > 0 && lost + others + 1 > cluster.f {
         Some(format!(
-            "{} lost records, and server {id} may have the only copy: without it, messages that were \
-             answered can be lost for good. If its disk still exists, start it instead",
+            "{} lost records, and server {id} may have the only copy: without it, messages that \
+             were answered can be lost permanently. If its disk still exists, start it instead",
             layout::waits_in_words(waiting)
         ))
-    } else if is_there(&paths, &cluster, id) {
+    } else if is_running(&paths, &cluster, id) {
         Some(format!(
-            "server {id} is at work. Once it is retired it stops for good, and {} more may fail",
+            "server {id} is still running. Retiring it stops it permanently, and the cluster then \
+             tolerates {} more failed server(s)",
             cluster.f - others - 1
         ))
     } else {
         None
     };
     if let Some(warning) = warning
-        && !may_go_on(id, &warning)?
+        && !confirm(id, &warning)?
     {
         return Err(bad_input(format!("server {id} is not retired")));
     }
@@ -84,9 +87,9 @@ pub(crate) fn run(args: &RetireArgs) -> Result<()> {
     list.retired.push(RetiredServer { id: id.0, below: floors[id.index()] | 1 });
     write(&paths, &list)?;
     output::print(&format!(
-        "Server {id} is retired: host agents on this folder listen to it no more, and wait for it no \
-         more.\nTo bring it back remove {} where it runs and start it, while all other servers are at \
-         work.",
+        "Server {id} is retired: the host agents that use this folder now ignore it and no longer \
+         wait for it.\nTo bring it back, remove {} on its machine and start it while all other \
+         servers are running.",
         registers.display()
     ))
 }
@@ -97,8 +100,8 @@ pub(crate) fn is_retired(paths: &Paths, cluster: &Cluster, id: ServerId) -> bool
     layout::is_retired(floors(paths, cluster, &list)[id.index()])
 }
 
-/// The hosts on this machine that have lost records and wait for those that server `id` may have, one
-/// bit for each.
+/// The hosts on this machine that have lost records and wait for those that server `id` may have,
+/// one bit for each.
 fn waiting_for(paths: &Paths, cluster: &Cluster, id: ServerId) -> u64 {
     let waits = |host: &ServerId| {
         registers::open(paths, cluster, *host).is_some_and(|words| {
@@ -109,9 +112,9 @@ fn waiting_for(paths: &Paths, cluster: &Cluster, id: ServerId) -> u64 {
     ServerId::all(cluster.n()).filter(waits).fold(0, |hosts, host| hosts | 1 << host.0)
 }
 
-/// Whether a server is at work still, as far as the host agents on this machine know: its own is one of
-/// them, or one of them is connected with it.
-fn is_there(paths: &Paths, cluster: &Cluster, id: ServerId) -> bool {
+/// Whether a server still runs: its host agent runs on this machine, or a host agent on this
+/// machine is connected to it.
+fn is_running(paths: &Paths, cluster: &Cluster, id: ServerId) -> bool {
     let runs = |host: &ServerId| {
         let folder = File::open(paths.registers(*host));
         folder.is_ok_and(|folder| Flock::lock(folder, FlockArg::LockExclusiveNonblock).is_err())
@@ -124,20 +127,20 @@ fn is_there(paths: &Paths, cluster: &Cluster, id: ServerId) -> bool {
     ServerId::all(cluster.n()).any(|host| runs(&host) && (host == id || connected(&host)))
 }
 
-/// Says what speaks against it. Asks whether to go on if there is somebody to ask.
-fn may_go_on(id: ServerId, warning: &str) -> Result<bool> {
-    output::complain(warning);
+/// Prints the warning, and asks for confirmation on a terminal. Without a terminal, returns true.
+fn confirm(id: ServerId, warning: &str) -> Result<bool> {
+    output::eprint(warning);
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return Ok(true);
     }
-    write!(io::stderr(), "Retire server {id} all the same? [y/N] ")?;
+    write!(io::stderr(), "Retire server {id} anyway? [y/N] ")?;
     let mut answer = String::new();
     let mut input = io::stdin().lock().take(LONGEST_ANSWER);
     input.read_line(&mut answer).context("cannot read the answer")?;
     Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
 }
 
-/// By server the least incarnation that anybody here listens to; odd for one that is retired.
+/// For each server, the lowest incarnation that is still accepted here. Odd means retired.
 fn floors(paths: &Paths, cluster: &Cluster, list: &Retired) -> Vec<u32> {
     let mut floors = vec![0; cluster.n()];
     for entry in &list.retired {
@@ -156,8 +159,8 @@ fn floors(paths: &Paths, cluster: &Cluster, list: &Retired) -> Vec<u32> {
     floors
 }
 
-/// Replaces `retired.toml` whole, readable by the folder's owner alone: that is who the host agents
-/// that read it run as.
+/// Replaces `retired.toml` atomically. Only the folder's owner can read it, because the host agents
+/// run as that user.
 fn write(paths: &Paths, list: &Retired) -> Result<()> {
     let text = toml::to_string(list).context("cannot write retired.toml")?;
     let text = format!("# Written by `difato retire`.\n{text}");
@@ -166,7 +169,7 @@ fn write(paths: &Paths, list: &Retired) -> Result<()> {
     let file = tempfile::Builder::new().prefix(".retired-").tempfile_in(paths.dir());
     let owned = file.and_then(|mut file| {
         file.write_all(text.as_bytes())?;
-        // Who is the owner need not be of the folder's group, and nothing is for the group.
+        // The owner may not be in the folder's group, and the group needs no access.
         if file.as_file().metadata()?.uid() != owner.uid() {
             fchown(file.as_file(), Some(owner.uid()), Some(owner.gid()))?;
         }
@@ -175,10 +178,10 @@ fn write(paths: &Paths, list: &Retired) -> Result<()> {
     });
     let file = owned.map_err(|error| match error.kind() {
         ErrorKind::PermissionDenied => bad_input(format!(
-            "{} is for host agents to read, which run as {}: run `difato retire` as that user or as \
-             root",
+            "no permission to write {} for the host agents, which run as {}: run `difato retire` \
+             as that user or as root",
             paths.retired().display(),
-            name(owner.uid())
+            user_name(owner.uid())
         )),
         _ => anyhow::Error::new(error).context(cannot()),
     })?;
@@ -186,8 +189,8 @@ fn write(paths: &Paths, list: &Retired) -> Result<()> {
     sync(paths.dir()).with_context(cannot)
 }
 
-/// How a user is called; one without a name has a number.
-fn name(uid: u32) -> String {
+/// The name of a user, or the uid if the user has no name.
+fn user_name(uid: u32) -> String {
     let user = User::from_uid(Uid::from_raw(uid)).ok().flatten();
     user.map_or_else(|| format!("user {uid}"), |user| user.name)
 }
@@ -214,7 +217,7 @@ mod tests {
     #[test]
     fn it_belongs_to_the_folders_owner_alone_whoever_writes_it() {
         let folder = tempfile::tempdir().unwrap();
-        // Another user's needs root to make it.
+        // Only root can give the folder to another user.
         if geteuid().is_root() {
             chown(folder.path(), Some(OWNER.0), Some(OWNER.1)).unwrap();
         }
@@ -232,7 +235,7 @@ mod tests {
     #[test]
     fn who_cannot_give_it_to_the_folders_owner_is_told_so_and_changes_nothing() {
         if !geteuid().is_root() {
-            eprintln!("not run: to be another user takes root");
+            eprintln!("not run: switching users needs root");
             return;
         }
         let folder = tempfile::tempdir().unwrap();
@@ -242,7 +245,7 @@ mod tests {
         for mode in [0o755, 0o777] {
             fs::set_permissions(folder.path(), Permissions::from_mode(mode)).unwrap();
             let paths = paths.clone();
-            // Of this thread alone, with all that root may do to files.
+            // This affects only this thread, and drops root's file privileges.
             let refused = thread::spawn(move || {
                 setfsuid(Uid::from_raw(STRANGER));
                 write(&paths, &list()).unwrap_err()

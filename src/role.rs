@@ -1,5 +1,7 @@
-//! `difato host-agent`, `difato guest-replica` and `difato guard`: one process of one server. Each
-//! is also a small program of its own, in the crate of that name.
+//! `difato host-agent`, `difato guest-replica` and `difato guard`: run one process of one server.
+//!
+//! This module sets up logging and passes the arguments to the crate of the same name. Each of
+//! those crates also builds a small standalone program.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -61,15 +63,15 @@ fn prepare(supervised_by: Option<i32>) -> Result<()> {
     log_to_stderr()
 }
 
-/// Whatever is logged from now on goes to standard error, as far as that takes it at once.
+/// Sends the log to stderr. Lines that would block are dropped.
 fn log_to_stderr() -> Result<()> {
     log::start().map_err(|error| bad_input(error.to_string()))
 }
 
-/// Has this process told to stop when the one that started it ends, however it ends.
+/// Arranges for SIGTERM when the parent process exits, for any reason.
 pub(crate) fn end_with(parent: i32) -> Result<()> {
     prctl::set_pdeathsig(Signal::SIGTERM).context("cannot tie this process to its parent")?;
-    // It may have ended before that took hold.
+    // The parent may have exited before the call.
     if getppid() != Pid::from_raw(parent) {
         return Err(bad_input(format!("the parent process is not {parent}")));
     }

@@ -1,13 +1,13 @@
 //! `difato send`: messages in, order numbers out.
 //!
-//! Several messages are under way at a time, and the cluster delivers one client's messages in the
-//! order in which it sent them, so the numbers come in the order of the messages.
+//! Several messages are in flight at a time. The cluster delivers a client's messages in sending
+//! order, so the order numbers are printed in input order.
 //!
-//! | module | one job |
+//! | module | purpose |
 //! |---|---|
-//! | [`input`] | the messages |
-//! | [`numbers`] | what is printed of them |
-//! | [`rest`] | what became of the rest when something fails, and how to send it |
+//! | [`input`] | reads the messages |
+//! | [`numbers`] | prints their order numbers |
+//! | [`rest`] | explains how to send the rest after a failure |
 
 mod input;
 mod numbers;
@@ -31,9 +31,9 @@ use crate::outages;
 use crate::output;
 use crate::session::{self, Interrupt};
 
-/// Messages that are under way at a time.
+/// The maximum number of messages in flight.
 const OUTSTANDING: u64 = 64;
-/// After a failure the reader of the numbers has so long to read the last ones.
+/// After a failure, how long to wait for the last order numbers to be read from stdout.
 const LAST_NUMBERS: Duration = Duration::from_secs(1);
 
 /// Runs `difato send`.
@@ -47,16 +47,16 @@ pub(crate) fn run(args: SendArgs) -> Result<()> {
         let mut interrupt = Interrupt::new()?;
         let mut messages = input::messages(&args, cluster.limits.max_payload_bytes);
         let (client, numbers) = (Client::connect(config), Numbers::start());
-        let mut sending = Sending { under_way: VecDeque::new(), ordered: 0, resume: args.resume };
+        let mut sending = Sending { in_flight: VecDeque::new(), ordered: 0, resume: args.resume };
         let sent = tokio::select! {
             sent = sending.send_all(&client, &mut messages, &numbers) => sent,
-            () = outages::tell(&client, &args.dir) => Ok(()),
+            () = outages::report(&client, &args.dir) => Ok(()),
             () = interrupt.came() => Err(Stopped::other(anyhow!("interrupted"))),
         };
         if let Err(stopped) = sent {
-            let (rest, error) = sending.conclude(&client, &numbers, stopped).await;
-            rest.lines(&args).iter().for_each(|line| output::complain(line));
-            // A reader that does not read keeps nobody from hearing of the failure.
+            let (rest, error) = sending.collect_outcomes(&client, &numbers, stopped).await;
+            rest.lines(&args).iter().for_each(|line| output::eprint(line));
+            // A blocked stdout must not hold back the error.
             let _ = timeout(LAST_NUMBERS, numbers.finish()).await;
             return Err(error);
         }
@@ -81,9 +81,9 @@ fn config(args: &SendArgs) -> Result<ClientConfig> {
 
 /// Why not everything was sent.
 struct Stopped {
-    /// What became of the first message that is not ordered, if it was sent.
+    /// The error of the first message that is not ordered, if it was sent.
     first: Option<ClientError>,
-    /// What to tell if that is something else.
+    /// The error to report if sending stopped for another reason.
     other: Option<anyhow::Error>,
 }
 
@@ -99,10 +99,10 @@ impl From<ClientError> for Stopped {
     }
 }
 
-/// Where it is.
+/// The progress of a run.
 struct Sending {
-    /// The messages behind those that are ordered.
-    under_way: VecDeque<Pending>,
+    /// The messages in flight, which follow the ordered ones.
+    in_flight: VecDeque<Pending>,
     ordered: u64,
     /// What an earlier run sent without an answer.
     resume: Option<Unanswered>,
@@ -114,11 +114,11 @@ impl Sending {
         self.resume.map_or(0, |resume| resume.last - resume.first + 1)
     }
 
-    /// Whether the next message may be sent. New ones wait until it is known what became of those that
-    /// an earlier run sent: if that cannot be known, they are to be sent in a later session.
+    /// Whether the next message may be sent. New messages wait until the resumed ones have an
+    /// outcome. If that outcome stays unknown, the new messages must be sent in a later session.
     fn has_room(&self) -> bool {
-        let (again, under_way) = (self.sent_before(), self.under_way.len() as u64);
-        under_way < OUTSTANDING && (self.ordered >= again || self.ordered + under_way < again)
+        let (again, in_flight) = (self.sent_before(), self.in_flight.len() as u64);
+        in_flight < OUTSTANDING && (self.ordered >= again || self.ordered + in_flight < again)
     }
 
     async fn send_all(
@@ -132,10 +132,10 @@ impl Sending {
             let room = ended.is_none() && self.has_room();
             tokio::select! {
                 biased;
-                answer = async { self.under_way.front_mut().expect("not empty").await },
-                    if !self.under_way.is_empty() =>
+                answer = async { self.in_flight.front_mut().expect("not empty").await },
+                    if !self.in_flight.is_empty() =>
                 {
-                    self.under_way.pop_front();
+                    self.in_flight.pop_front();
                     let order = match answer {
                         Ok(reply) => Some(reply.order),
                         Err(error) => match error.outcome() {
@@ -149,7 +149,7 @@ impl Sending {
                 message = messages.recv(), if room => match message {
                     Some(Ok(message)) => {
                         let pending = client.submit(message).await;
-                        self.under_way.push_back(pending.map_err(|e| Stopped::other(e.into()))?);
+                        self.in_flight.push_back(pending.map_err(|e| Stopped::other(e.into()))?);
                     }
                     // What was sent before is still answered.
                     Some(Err(error)) => ended = Some(Err(Stopped::other(error))),
@@ -160,19 +160,19 @@ impl Sending {
         }
     }
 
-    /// Ends the wait for all answers, and finds out what became of the messages that had none.
-    async fn conclude(
+    /// Stops waiting for answers, and collects the outcomes of the unanswered messages.
+    async fn collect_outcomes(
         mut self,
         client: &Client,
         numbers: &Numbers,
         stopped: Stopped,
     ) -> (Rest, anyhow::Error) {
-        // A client that is closed has said so to each who waits.
+        // A closed client has already failed all pending requests.
         let _ = client.give_up().await;
         let unanswered = client.unanswered().await.unwrap_or_default();
         let mut place = self.ordered + u64::from(stopped.first.is_some());
         let mut failed: Vec<_> = stopped.first.map(|error| (place, error)).into_iter().collect();
-        for pending in self.under_way.drain(..) {
+        for pending in self.in_flight.drain(..) {
             place += 1;
             let answer = pending.await;
             let order = match &answer {
@@ -187,7 +187,7 @@ impl Sending {
                     self.ordered += 1;
                     numbers.print(order).await;
                 }
-                // It is answered once more when those before it are sent again.
+                // This message is answered again when the earlier ones are resent.
                 (_, Ok(_)) => {}
                 (_, Err(error)) => failed.push((place, error)),
             }

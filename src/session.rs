@@ -1,4 +1,6 @@
-//! A cluster as a client's command sees it: its files, a connection, and Ctrl-C.
+//! Shared set-up for the client commands: the async runtime, connections and Ctrl-C.
+//!
+//! A cluster's folder goes in. A [`Client`] or an [`Operator`] comes out.
 
 use std::future::Future;
 use std::path::Path;
@@ -16,10 +18,10 @@ use tokio::time::sleep;
 
 use crate::output;
 
-/// How long a reader still has after Ctrl-C to take what was printed.
+/// After Ctrl-C, how long to wait for pending output to be read.
 const UNREAD: Duration = Duration::from_secs(1);
 
-/// What the client-side subcommands run on: one thread is all they need.
+/// The single-threaded runtime of the client commands.
 pub(crate) struct Runtime(Option<runtime::Runtime>);
 
 pub(crate) fn runtime() -> Result<Runtime> {
@@ -28,7 +30,7 @@ pub(crate) fn runtime() -> Result<Runtime> {
 }
 
 impl Runtime {
-    /// Runs this to its end.
+    /// Runs a future to completion.
     pub(crate) fn block_on<T>(&self, task: impl Future<Output = T>) -> T {
         self.0.as_ref().expect("it is there until it is dropped").block_on(task)
     }
@@ -36,7 +38,7 @@ impl Runtime {
 
 impl Drop for Runtime {
     fn drop(&mut self) {
-        // A server's name that is still looked up keeps nobody waiting.
+        // Do not wait for a running name lookup.
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
         }
@@ -52,36 +54,37 @@ pub(crate) fn connect(dir: &Path, client: u32) -> Result<Client> {
     Ok(Client::connect(ClientConfig::load(dir, client)?))
 }
 
-/// Says on stderr of which servers these clients have ignored something that no correct one says, if
-/// there are any. Errors say so themselves.
+/// Prints on stderr which servers sent these clients messages that a correct server never sends.
+/// Client errors already include this information.
 pub(crate) async fn report_liars(clients: impl IntoIterator<Item = &Client>) {
     let mut all: Vec<Ignored> = Vec::new();
     for client in clients {
-        // Who was closed has nothing to say.
+        // A closed client has no counts.
         let ignored = client.ignored().await.unwrap_or_default();
         all.resize(all.len().max(ignored.len()), Ignored::default());
         all.iter_mut().zip(ignored).for_each(|(sum, more)| *sum += more);
     }
     if let Some(liars) = name_liars(&all) {
-        output::complain(&liars);
+        output::eprint(&liars);
     }
 }
 
-/// Ends when SIGINT (Ctrl-C) or SIGTERM comes. From the first call on neither ends the process.
+/// Catches SIGINT (Ctrl-C) and SIGTERM. Once one is created, these signals no longer end the
+/// process.
 pub(crate) struct Interrupt {
     int: tokio::signal::unix::Signal,
     term: tokio::signal::unix::Signal,
 }
 
 impl Interrupt {
-    /// Begins to take note of the signals. Must be called within a runtime.
+    /// Installs the signal handlers. Must be called within a runtime.
     pub(crate) fn new() -> Result<Interrupt> {
         let listen = |kind| signal(kind).context("cannot listen for signals");
         let (int, term) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
         Ok(Interrupt { int, term })
     }
 
-    /// Waits for one of them.
+    /// Waits for SIGINT or SIGTERM.
     pub(crate) async fn came(&mut self) {
         tokio::select! {
             _ = self.int.recv() => {}
@@ -90,8 +93,8 @@ impl Interrupt {
     }
 }
 
-/// Ends the process shortly after Ctrl-C even if it is stuck writing to a reader that does not read.
-pub(crate) fn end_unread() {
+/// Exits shortly after Ctrl-C, even if the process is blocked writing its output.
+pub(crate) fn force_exit_after_interrupt() {
     std::thread::spawn(|| -> Result<()> {
         runtime()?.block_on(async {
             Interrupt::new()?.came().await;
@@ -101,7 +104,7 @@ pub(crate) fn end_unread() {
     });
 }
 
-/// Who may ask the servers how they are.
+/// The configuration and keys for status queries.
 pub(crate) struct Operator {
     /// The cluster's description.
     pub(crate) cluster: Cluster,
@@ -117,18 +120,18 @@ impl Operator {
         Ok(Operator { cluster, keys })
     }
 
-    /// Asks all servers at once. The answers come by server; each waits at most `patience`.
-    pub(crate) async fn ask(&self, patience: Duration) -> Vec<Result<Status, StatusError>> {
-        client::query_status(&self.cluster, &self.keys, patience).await
+    /// Queries all servers in parallel, for at most `time_limit`. Returns the results by server id.
+    pub(crate) async fn ask(&self, time_limit: Duration) -> Vec<Result<Status, StatusError>> {
+        client::query_status(&self.cluster, &self.keys, time_limit).await
     }
 
-    /// Asks one server what happened when, from its point of this number on.
+    /// Fetches one server's trace points, starting at number `from`.
     pub(crate) async fn ask_trace(
         &self,
         server: ServerId,
         from: u64,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<Points, StatusError> {
-        client::query_trace(&self.cluster, &self.keys, server, from, patience).await
+        client::query_trace(&self.cluster, &self.keys, server, from, time_limit).await
     }
 }

@@ -1,5 +1,7 @@
-//! `difato status`: how every server is, as it says itself. A compromised guest can say anything;
-//! this is for the operator's eyes, and nothing is decided by it.
+//! `difato status`: queries every server, and prints the reports as tables or JSON.
+//!
+//! A compromised guest can report anything. The output is for the operator, and no server acts on
+//! it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
@@ -14,18 +16,19 @@ use shared_registers::layout::waits_in_words;
 
 use crate::bench::table::columns;
 use crate::cli::StatusArgs;
-use crate::exit::{AnsweredNo, OutputClosed};
+use crate::exit::{CheckFailed, OutputClosed};
 use crate::health;
 use crate::lost;
 use crate::output;
 use crate::retire;
 use crate::session::{self, Operator};
 
-/// A server has so long to answer.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// For so long it is told what a power failure may have cost.
-const LOSS_TOLD: Duration = Duration::from_secs(24 * 60 * 60);
-/// Counters that are shown of one server, and letters of their names: no guest of ours has more.
+/// The time limit for a status query.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the warning about data loss is shown after a power failure.
+const LOSS_SHOWN_FOR: Duration = Duration::from_secs(24 * 60 * 60);
+/// Limits on the number of counters per server and the length of their names. A correct guest stays
+/// within both.
 const COUNTERS: usize = 256;
 const NAME_LETTERS: usize = 64;
 
@@ -93,21 +96,21 @@ struct Progress {
 }
 
 impl Progress {
-    fn new(said: CatchingUp) -> Progress {
-        let stage = match said.stage {
+    fn new(reported: CatchingUp) -> Progress {
+        let stage = match reported.stage {
             Stage::Reading => "reading",
             Stage::Looking => "looking",
             Stage::Fetching => "fetching",
         };
-        let ((parts, all_parts), (bytes, all_bytes)) = (said.parts, said.bytes);
-        Progress { stage, parts, all_parts, bytes, all_bytes, from: said.from.map(|s| s.0) }
+        let ((parts, all_parts), (bytes, all_bytes)) = (reported.parts, reported.bytes);
+        Progress { stage, parts, all_parts, bytes, all_bytes, from: reported.from.map(|s| s.0) }
     }
 }
 
 impl Answer {
-    /// `highest`: what the server that is furthest has delivered.
-    fn new(id: ServerId, n: usize, highest: u64, said: Result<Status, StatusError>) -> Answer {
-        match said {
+    /// `highest` is the highest order number that any server has delivered.
+    fn new(id: ServerId, n: usize, highest: u64, reported: Result<Status, StatusError>) -> Answer {
+        match reported {
             Ok(status) if !status.host_up => {
                 let why = "its host agent is not running".to_owned();
                 Answer::Down { id: id.0, up: false, why }
@@ -118,50 +121,49 @@ impl Answer {
     }
 
     /// All servers' answers.
-    fn all(said: Vec<Result<Status, StatusError>>) -> Vec<Answer> {
-        let n = said.len();
-        let up = said.iter().flatten().filter(|status| status.host_up);
+    fn all(reported: Vec<Result<Status, StatusError>>) -> Vec<Answer> {
+        let n = reported.len();
+        let up = reported.iter().flatten().filter(|status| status.host_up);
         let highest = up.map(|status| status.delivered.0).max().unwrap_or(0);
-        let servers = ServerId::all(n).zip(said);
-        servers.map(|(id, said)| Answer::new(id, n, highest, said)).collect()
+        let servers = ServerId::all(n).zip(reported);
+        servers.map(|(id, reported)| Answer::new(id, n, highest, reported)).collect()
     }
 }
 
 impl Up {
-    fn new(id: ServerId, n: usize, highest: u64, said: Status) -> Up {
+    fn new(id: ServerId, n: usize, highest: u64, reported: Status) -> Up {
         let stable = |at: StableAt| Stable {
             term: at.term.0,
             batch: at.batch,
             order: at.order.map(|order| order.0),
         };
-        let Held { history, snapshot, orders } = said.held;
-        let (used, limit) = said.window;
+        let Held { history, snapshot, orders } = reported.held;
+        let (used, limit) = reported.window;
         Up {
             id: id.0,
             up: true,
-            term: said.term.0,
-            sequencer: said.term.sequencer(n).0,
-            committed: said.committed,
-            delivered: said.delivered.0,
-            behind: highest.saturating_sub(said.delivered.0),
-            chain: said.chain.to_string(),
-            stable: said.stable.map(stable),
+            term: reported.term.0,
+            sequencer: reported.term.sequencer(n).0,
+            committed: reported.committed,
+            delivered: reported.delivered.0,
+            behind: highest.saturating_sub(reported.delivered.0),
+            chain: reported.chain.to_string(),
+            stable: reported.stable.map(stable),
             window: Window { used, limit },
-            rings: said
+            rings: reported
                 .rings
                 .into_iter()
                 .take(n)
                 .map(|(used, bytes)| Ring { used, bytes })
                 .collect(),
             held: HeldBytes { history, snapshot, orders },
-            catching_up: said.catching_up.map(Progress::new),
-            counters: said.counters.into_iter().filter(is_shown).take(COUNTERS).collect(),
+            catching_up: reported.catching_up.map(Progress::new),
+            counters: reported.counters.into_iter().filter(is_shown).take(COUNTERS).collect(),
         }
     }
 }
 
-/// Names may be anything, and what is printed shall be neither lines about others nor commands to a
-/// terminal.
+/// Counter names are untrusted. They must not inject lines or terminal escape sequences.
 fn is_shown((name, _): &(String, u64)) -> bool {
     let plain =
         |letter: u8| letter.is_ascii_lowercase() || letter.is_ascii_digit() || letter == b'_';
@@ -171,32 +173,34 @@ fn is_shown((name, _): &(String, u64)) -> bool {
 /// Runs `difato status`.
 pub(crate) fn run(args: StatusArgs) -> Result<()> {
     let operator = Operator::load(&args.dir)?;
-    let (said, orders) = session::runtime()?.block_on(health::ask(&operator, PATIENCE));
+    let (reported, orders) = session::runtime()?.block_on(health::check(&operator, STATUS_TIMEOUT));
     let paths = Paths::new(&args.dir);
     let retired = |id: &ServerId| retire::is_retired(&paths, &operator.cluster, *id);
-    let mut missed = health::not_serving(&said);
+    let mut missed = health::not_serving(&reported);
     for (id, why) in missed.iter_mut().filter(|(id, _)| retired(id)) {
-        *why = format!("server {id} was retired (`difato retire --help` tells how it comes back)");
+        *why = format!("server {id} was retired (to bring it back, see `difato retire --help`)");
     }
     let missed: Vec<String> = missed.into_iter().map(|(_, why)| why).collect();
-    let lost = SystemTime::now().checked_sub(LOSS_TOLD).and_then(|then| lost::since(then, &said));
-    let answers = Answer::all(said);
+    let lost = SystemTime::now()
+        .checked_sub(LOSS_SHOWN_FOR)
+        .and_then(|then| lost::warning_since(then, &reported));
+    let answers = Answer::all(reported);
     let verdict = match &orders {
         Ok(()) if missed.is_empty() => "this cluster orders requests".to_owned(),
-        Ok(()) => health::partly(&missed.join("; ")),
-        Err(trouble) => format!("this cluster orders nothing: {trouble}"),
+        Ok(()) => health::degraded_message(&missed.join("; ")),
+        Err(trouble) => format!("this cluster cannot order requests: {trouble}"),
     };
     let verdict = lost.into_iter().chain([verdict]).collect::<Vec<_>>().join("\n");
     let printed = if args.json {
-        output::complain(&verdict);
+        output::eprint(&verdict);
         output::print(&serde_json::to_string_pretty(&answers).context("cannot write JSON")?)
     } else {
         output::print(&format!("{}\n\n{verdict}", render(&answers)))
     };
     match orders {
-        // Whoever reads the first lines alone may still look at the exit code.
+        // The exit code must be right even if the reader closed stdout early.
         Err(_) if printed.as_ref().err().is_none_or(|error| error.is::<OutputClosed>()) => {
-            Err(anyhow::Error::new(AnsweredNo))
+            Err(anyhow::Error::new(CheckFailed))
         }
         _ => printed,
     }
@@ -242,7 +246,7 @@ fn render(answers: &[Answer]) -> String {
             Answer::Down { .. } => None,
         })
     };
-    let mut text = columns(&lines) + &notes + &waiting(up());
+    let mut text = columns(&lines) + &notes + &render_host_notes(up());
     for table in [render_memory(up()), render_counters(up())] {
         if !table.is_empty() {
             text += "\n\n";
@@ -255,14 +259,16 @@ fn render(answers: &[Answer]) -> String {
 impl Progress {
     fn note(&self, id: u16) -> String {
         match self.stage {
-            "reading" => format!("\nserver {id}: reads its registers, and is not at work yet"),
-            "looking" => format!("\nserver {id}: its records are reclaimed; looks for a snapshot"),
+            "reading" => format!("\nserver {id}: reading its registers; not active yet"),
+            "looking" => {
+                format!("\nserver {id}: needed records are reclaimed; looking for a snapshot")
+            }
             _ => {
                 let from = self.from.map_or_else(String::new, |s| format!(" from server {s}"));
                 let Progress { parts, all_parts, .. } = self;
                 let (here, all) = (mib(self.bytes), mib(self.all_bytes));
                 format!(
-                    "\nserver {id}: fetches a snapshot{from}: {here} of {all} MiB, {parts} of \
+                    "\nserver {id}: fetching a snapshot{from}: {here} of {all} MiB, {parts} of \
                      {all_parts} parts"
                 )
             }
@@ -270,7 +276,7 @@ impl Progress {
     }
 }
 
-/// What is bounded, and how full it is: a line for each server that answered.
+/// The usage of bounded resources, with a line for each server that answered.
 fn render_memory<'a>(up: impl Iterator<Item = &'a Up>) -> String {
     let head = [
         "server",
@@ -302,19 +308,20 @@ fn render_memory<'a>(up: impl Iterator<Item = &'a Up>) -> String {
     if lines.len() == 1 { String::new() } else { columns(&lines) }
 }
 
-/// Whose host does not take what its guest writes, and why.
-fn waiting<'a>(up: impl Iterator<Item = &'a Up>) -> String {
+/// A note for each host that does not accept its guest's writes, with the reason.
+fn render_host_notes<'a>(up: impl Iterator<Item = &'a Up>) -> String {
     let mut text = String::new();
     for Up { id, counters, .. } in up {
         if counters.get("host_still_ms").is_some_and(|ms| *ms > 0) {
-            text += &format!("\nserver {id}: its host agent {}", health::STANDS_STILL);
+            text += &format!("\nserver {id}: its host agent {}", health::HOST_STALLED);
         }
         if counters.get("host_recovers") != Some(&1) {
             continue;
         }
         let whom = waits_in_words(counters.get("host_waits_for").copied().unwrap_or(0));
         text += &format!(
-            "\nserver {id}: its host recovers and waits for {whom}; it serves what there is"
+            "\nserver {id}: its host is recovering and waiting for {whom}; meanwhile it serves \
+             the records that it has"
         );
     }
     text
@@ -407,7 +414,8 @@ mod tests {
         let down = serde_json::json!({"id": 0, "up": false, "why": json[0]["why"]});
         let up = serde_json::json!({
             "id": 1, "up": true, "term": 4, "sequencer": 1, "committed": 9, "delivered": 12,
-            "behind": 0, "chain": "00".repeat(32), "counters": {"a": 2, "host_recovers": 1, "host_waits_for": 5, "z": 1},
+            "behind": 0, "chain": "00".repeat(32),
+            "counters": {"a": 2, "host_recovers": 1, "host_waits_for": 5, "z": 1},
             "stable": {"term": 3, "batch": 7, "order": 10}, "window": {"used": 1, "limit": 4},
             "rings": [{"used": 64, "bytes": 128}],
             "held": {"history": 0, "snapshot": 0, "orders": 0}, "catching_up": null,
@@ -426,13 +434,19 @@ mod tests {
         assert!(text.contains("\n0        no\n"), "{text}");
         assert!(text.contains("\nserver 0: "), "{text}");
         assert!(
-            text.contains("server 2: fetches a snapshot from server 1: 1.0 of 3.0 MiB"),
+            text.contains("server 2: fetching a snapshot from server 1: 1.0 of 3.0 MiB"),
             "{text}"
         );
         assert!(text.contains("\n1                 3      7     10     25%    50%"), "{text}");
         let is_a = |line: &str| line.starts_with("a ") && line.ends_with(" -");
         assert!(text.lines().any(is_a), "{text}");
-        assert!(text.contains("\nserver 1: its host recovers and waits for hosts 0, 2;"), "{text}");
-        assert!(text.contains("\nserver 2: its host recovers and waits for records"), "{text}");
+        assert!(
+            text.contains("\nserver 1: its host is recovering and waiting for hosts 0, 2;"),
+            "{text}"
+        );
+        assert!(
+            text.contains("\nserver 2: its host is recovering and waiting for records"),
+            "{text}"
+        );
     }
 }

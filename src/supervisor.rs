@@ -1,10 +1,14 @@
-//! The processes of a cluster as children of this one: `cluster up`, `demo` and `bench` run them.
+//! Runs the processes of a cluster as children, for `cluster up`, `demo` and `bench`.
 //!
-//! Every child is this same program (unless a guest was given another) with the subcommand of its
-//! role. It appends what it says to its own file in `DIR/logs`, as far as that can be written. It is
-//! in a process group of its own (so that Ctrl-C reaches us alone, and we decide when it stops), and
-//! ends when we end, however we end (`--supervised-by`). Nothing is restarted: a server that died stays away until a person has looked
-//! why.
+//! A cluster's folder goes in. Log files and a [`Death`] for each unexpected exit come out.
+//!
+//! Each child runs this executable with the subcommand of its role, unless a guest was given
+//! another program. It appends its output to its own file in `DIR/logs`, if that is writable. Each
+//! child has its own process group, so Ctrl-C reaches only the supervisor, which decides when to
+//! stop the children. A child also exits when the supervisor exits for any reason
+//! (`--supervised-by`).
+//!
+//! Nothing restarts automatically. A server that died stays down, so that a person can investigate.
 
 mod log;
 
@@ -29,8 +33,8 @@ use crate::exit::bad_input;
 use crate::output;
 use log::Log;
 
-/// A process has so long to stop before it is killed: a host agent syncs its files first, and all its
-/// rings may have to be written to a disk that is busy.
+/// How long a process may take to stop before it is killed. A host agent first syncs its files, and
+/// may have to write all its rings to a busy disk.
 const STOP_MS: u64 = 60_000;
 
 /// Which process of a server.
@@ -38,7 +42,7 @@ const STOP_MS: u64 = 60_000;
 pub(crate) enum Role {
     /// The trusted one.
     HostAgent,
-    /// The one that may be broken into.
+    /// The one that may be compromised.
     GuestReplica,
 }
 
@@ -83,7 +87,9 @@ impl Process {
         let (log, [stdout, stderr], opened) = Log::open(&path);
         if let Err(error) = opened {
             let path = path.display();
-            output::note(&format!("cannot write {path}: {error}; what {role} {id} says is lost"));
+            output::eprint_nonblocking(&format!(
+                "cannot write {path}: {error}; the log of {role} {id} is discarded"
+            ));
         }
         let fault = program.fault.as_ref().map(|fault| (guest_replica::FAULT_VARIABLE, fault));
         let child = Command::new(&program.path)
@@ -108,7 +114,7 @@ impl Process {
     }
 
     fn signal(&self, signal: Signal) {
-        // It is not waited for yet, so the id is still its own; it may be dead, which is as well.
+        // The child is not reaped yet, so its pid cannot be reused. It may be dead, which is fine.
         let _ = kill(Pid::from_raw(self.pid() as i32), signal);
     }
 
@@ -124,7 +130,7 @@ impl Process {
     }
 }
 
-/// A process ended without being told to.
+/// The unexpected exit of a process.
 pub(crate) struct Death {
     role: Role,
     id: ServerId,
@@ -135,21 +141,21 @@ pub(crate) struct Death {
 }
 
 impl Death {
-    /// Whose process it was.
+    /// The server that the process belonged to.
     pub(crate) fn id(&self) -> ServerId {
         self.id
     }
 
-    /// What it said about its input, if that is what it died of.
+    /// The error message of the process, if it exited because of bad input.
     pub(crate) fn bad_input(&self) -> Option<String> {
-        let said = self.last_line.as_deref().unwrap_or("it did not say why");
+        let said = self.last_line.as_deref().unwrap_or("exited without an error message");
         let said = said.strip_prefix("difato: ").unwrap_or(said);
-        (self.status.code() == Some(2)).then(|| by(self.role, self.id, said))
+        (self.status.code() == Some(2)).then(|| with_process_name(self.role, self.id, said))
     }
 }
 
-/// What a process said, and which, unless it names itself.
-fn by(role: Role, id: ServerId, said: &str) -> String {
+/// Prefixes a message with the name of the process, unless it already starts with that name.
+fn with_process_name(role: Role, id: ServerId, said: &str) -> String {
     let who = format!("{role} {id}");
     if said.starts_with(&who) { said.to_owned() } else { format!("{who}: {said}") }
 }
@@ -168,7 +174,7 @@ impl fmt::Display for Death {
         write!(f, "; its log is {}", self.log.display())?;
         match &self.last_line {
             Some(line) => write!(f, ", last line: {line}"),
-            None => write!(f, ", and empty"),
+            None => write!(f, ", which is empty"),
         }
     }
 }
@@ -178,14 +184,14 @@ impl fmt::Display for Death {
 pub(crate) struct Program {
     /// It must know the subcommand of the role.
     pub(crate) path: PathBuf,
-    /// How a guest that misbehaves on purpose is to do so.
+    /// The fault that a deliberately faulty guest should show.
     pub(crate) fault: Option<String>,
 }
 
 /// Guests that run another program than this one, by server.
 pub(crate) type Programs = BTreeMap<ServerId, Program>;
 
-/// All processes of a cluster on this machine. Dropped, it kills those that still run.
+/// All processes of a cluster on this machine. Dropping the supervisor kills them.
 pub(crate) struct Supervisor {
     processes: Vec<Process>,
     dir: PathBuf,
@@ -208,26 +214,26 @@ impl Supervisor {
         cluster: &Cluster,
         programs: &Programs,
     ) -> Result<Supervisor> {
-        let path = std::env::current_exe().context("cannot find this program itself")?;
+        let path = std::env::current_exe().context("cannot find the path of this executable")?;
         let own = Program { path, fault: None };
         let paths = Paths::new(dir);
         let lock = lock(&paths)?;
         let mut folder = DirBuilder::new();
         folder.mode(0o700).recursive(true);
-        // Without it no log can be opened, which is said of each.
+        // If this fails, opening each log fails too, and that is reported.
         let _ = folder.create(paths.logs());
         let (processes, dir, programs) = (Vec::new(), dir.to_owned(), programs.clone());
         let mut this = Supervisor { processes, dir, own, programs, _lock: lock };
         for role in [Role::HostAgent, Role::GuestReplica] {
             for id in ServerId::all(cluster.n()) {
-                // On an error those that run already are killed as `this` is dropped.
+                // On an error, dropping `this` kills the processes that already run.
                 this.start_again(role, id)?;
             }
         }
         Ok(this)
     }
 
-    /// Starts a process that was killed; which must not run. On the main thread, as in
+    /// Starts a process, which must not be running. Call this on the main thread, like
     /// [`Self::start`].
     pub(crate) fn start_again(&mut self, role: Role, id: ServerId) -> Result<()> {
         let program = match role {
@@ -238,12 +244,12 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Those that run.
+    /// The running processes.
     pub(crate) fn processes(&self) -> &[Process] {
         &self.processes
     }
 
-    /// The process ids of those of one role that run, by server.
+    /// The pids of the running processes of one role, by server.
     pub(crate) fn pids(&self, role: Role) -> Vec<u32> {
         let of_role = self.processes.iter().filter(|process| process.role == role);
         of_role.map(Process::pid).collect()
@@ -254,8 +260,8 @@ impl Supervisor {
         self.processes.iter().any(|process| (process.role, process.id) == (role, id))
     }
 
-    /// Sends a process SIGKILL and waits for nothing. [`Self::kill`] must follow before anybody
-    /// asks for deaths: until then this one would be news.
+    /// Sends SIGKILL without waiting. Call [`Self::kill`] before [`Self::deaths`], which would
+    /// otherwise report this exit as unexpected.
     pub(crate) fn strike(&self, role: Role, id: ServerId) -> Result<()> {
         self.processes[self.find(role, id)?].signal(Signal::SIGKILL);
         Ok(())
@@ -263,11 +269,11 @@ impl Supervisor {
 
     fn find(&self, role: Role, id: ServerId) -> Result<usize> {
         let found = self.processes.iter().position(|p| (p.role, p.id) == (role, id));
-        found.with_context(|| format!("{role} {id} does not run any more"))
+        found.with_context(|| format!("{role} {id} is no longer running"))
     }
 
-    /// Kills one process at once (SIGKILL), and waits until it is dead. Returns its id; that it died
-    /// is then no news.
+    /// Kills a process with SIGKILL, waits for it, and returns its pid. [`Self::deaths`] does not
+    /// report this exit.
     pub(crate) fn kill(&mut self, role: Role, id: ServerId) -> Result<u32> {
         let mut process = self.processes.remove(self.find(role, id)?);
         let killed = process.child.kill().and_then(|()| process.child.wait());
@@ -275,12 +281,12 @@ impl Supervisor {
         Ok(process.pid())
     }
 
-    /// What those that run said last, if it is a complaint.
-    pub(crate) fn complaints(&self) -> Vec<String> {
+    /// The last log line of each running process, if it is a warning or an error.
+    pub(crate) fn last_warnings(&self) -> Vec<String> {
         let complaint = |process: &Process| {
             let line = process.log.last_line()?;
             let (_, what) = line.split_once(" ERROR ").or_else(|| line.split_once(" WARN "))?;
-            Some(by(process.role, process.id, what.trim()))
+            Some(with_process_name(process.role, process.id, what.trim()))
         };
         self.processes.iter().filter_map(complaint).collect()
     }
@@ -290,7 +296,7 @@ impl Supervisor {
         self.processes.iter_mut().for_each(|process| process.log.trim());
     }
 
-    /// Those that died since the last call.
+    /// The processes that exited since the last call.
     pub(crate) fn deaths(&mut self) -> Vec<Death> {
         let mut deaths = Vec::new();
         self.processes.retain_mut(|process| match process.child.try_wait() {
@@ -298,14 +304,14 @@ impl Supervisor {
                 deaths.push(process.died(status));
                 false
             }
-            // An error would mean that it is no child of ours, which cannot be.
+            // An error would mean that the process is not our child, which is impossible.
             Ok(None) | Err(_) => true,
         });
         deaths
     }
 
-    /// Stops all: SIGTERM first, and SIGKILL for those that have not stopped after [`STOP_MS`].
-    /// Returns what did not go clean.
+    /// Stops all processes with SIGTERM, and with SIGKILL after [`STOP_MS`]. Returns a message for
+    /// each process that did not stop cleanly.
     pub(crate) fn stop(mut self) -> Vec<String> {
         let mut unclean: Vec<String> = self.deaths().iter().map(Death::to_string).collect();
         for process in &self.processes {
@@ -337,8 +343,8 @@ impl Drop for Supervisor {
     }
 }
 
-/// Two sets of processes on the same files would spoil each other's registers before one of them
-/// finds its port taken.
+/// Locks the cluster. Two sets of processes on the same files would corrupt each other's registers
+/// before one of them found its port in use.
 fn lock(paths: &Paths) -> Result<Flock<File>> {
     let path = paths.cluster_toml();
     let file = File::open(&path).with_context(|| format!("cannot open {}", path.display()))?;

@@ -1,4 +1,7 @@
-//! `difato cluster up`: every process of a cluster on this machine, in the foreground.
+//! `difato cluster up`: runs every process of a cluster on this machine, in the foreground.
+//!
+//! A cluster's folder goes in. A line comes out whenever a process dies or the cluster's health
+//! changes.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -19,15 +22,15 @@ use crate::session::{self, Interrupt, Operator};
 use crate::supervisor::{Role, Supervisor};
 
 /// How often we look for dead processes.
-const LOOK: Duration = Duration::from_millis(50);
-/// A server has so long to answer while we wait for it to serve.
-const PATIENCE: Duration = Duration::from_millis(400);
-/// How often they are asked once all serve.
-const ASK: Duration = Duration::from_secs(1);
-/// That the cluster does not serve is told when it has lasted for so long.
-const TROUBLE: Duration = Duration::from_secs(5);
-/// All servers have so long to serve before whoever needs them gives up.
-const SERVING: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The time limit for a status query.
+const STATUS_TIMEOUT: Duration = Duration::from_millis(400);
+/// The time between status queries while the cluster is healthy.
+const STATUS_INTERVAL: Duration = Duration::from_secs(1);
+/// A problem is reported after it has lasted this long.
+const REPORT_AFTER: Duration = Duration::from_secs(5);
+/// The time limit of [`until_serving`].
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs `difato cluster up`.
 pub(crate) fn run(args: UpArgs) -> Result<()> {
@@ -35,7 +38,7 @@ pub(crate) fn run(args: UpArgs) -> Result<()> {
     let (paths, operator) = (Paths::new(&args.dir), Operator::load(&args.dir)?);
     let runtime = session::runtime()?;
     runtime.block_on(async {
-        // First of all, so that no child is left behind by a hasty Ctrl-C.
+        // Catch signals first, so that an early Ctrl-C leaves no child behind.
         let mut interrupt = Interrupt::new()?;
         let began = SystemTime::now();
         let mut supervisor = Supervisor::start(&args.dir, &operator.cluster)?;
@@ -45,19 +48,19 @@ pub(crate) fn run(args: UpArgs) -> Result<()> {
         };
         let unclean = supervisor.stop();
         for what in &unclean {
-            output::note(what);
+            output::eprint_nonblocking(what);
         }
         done?;
         if !unclean.is_empty() {
-            bail!("not every process stopped clean");
+            bail!("not every process stopped cleanly");
         }
-        output::tell("all processes stopped");
+        output::print_nonblocking("all processes stopped");
         Ok(())
     })
 }
 
-/// Says how the cluster does, and who dies. Ends only if there is nothing left to watch, or if too many
-/// servers cannot even start: more than `f`, or one that was never at work.
+/// Reports health changes and process exits. Returns only if all processes have died, or if servers
+/// fail to start: more than `f` of them, or one that has never taken part in ordering.
 async fn watch(
     supervisor: &mut Supervisor,
     paths: &Paths,
@@ -66,14 +69,14 @@ async fn watch(
 ) -> Result<()> {
     let cluster = &operator.cluster;
     let (mut unstarted, mut has_served) = (BTreeSet::new(), false);
-    let mut told = Told { last: None, since: Instant::now() };
+    let mut reported = Reported { last: None, since: Instant::now() };
     let mut ask_at = Instant::now();
     loop {
         for death in supervisor.deaths() {
             match death.bad_input() {
-                // R6: the others go on without it, and its guest has no host.
+                // R6: the others continue without a retired server, and its guest has no host.
                 Some(why) if retire::is_retired(paths, cluster, death.id()) => {
-                    output::note(&why);
+                    output::eprint_nonblocking(&why);
                     if supervisor.runs(Role::GuestReplica, death.id()) {
                         supervisor.kill(Role::GuestReplica, death.id())?;
                     }
@@ -81,12 +84,12 @@ async fn watch(
                 Some(why) if !has_served => {
                     unstarted.insert(death.id());
                     let too_many = unstarted.len() > cluster.f;
-                    if too_many || !registers::was_at_work(paths, cluster, death.id()) {
+                    if too_many || !registers::has_written_records(paths, cluster, death.id()) {
                         return Err(bad_input(why));
                     }
-                    output::note(&why);
+                    output::eprint_nonblocking(&why);
                 }
-                _ => output::note(&death.to_string()),
+                _ => output::eprint_nonblocking(&death.to_string()),
             }
         }
         if supervisor.processes().is_empty() {
@@ -94,62 +97,67 @@ async fn watch(
         }
         if Instant::now() >= ask_at {
             supervisor.trim_logs();
-            match told.news(Instant::now(), look(supervisor, operator).await) {
-                Some(State::Serves) => {
-                    output::tell(&all_serve(supervisor, operator));
+            match reported.observe(Instant::now(), query_state(supervisor, operator).await) {
+                Some(State::Healthy) => {
+                    output::print_nonblocking(&serving_message(supervisor, operator));
                     if !has_served
-                        && let Some(lost) = lost::since(began, &operator.ask(PATIENCE).await)
+                        && let Some(lost) =
+                            lost::warning_since(began, &operator.ask(STATUS_TIMEOUT).await)
                     {
-                        output::note(&lost);
+                        output::eprint_nonblocking(&lost);
                     }
                 }
                 Some(trouble) => {
-                    output::note(&trouble.to_string());
-                    supervisor.complaints().iter().for_each(|line| output::note(line));
+                    output::eprint_nonblocking(&trouble.to_string());
+                    supervisor
+                        .last_warnings()
+                        .iter()
+                        .for_each(|line| output::eprint_nonblocking(line));
                 }
                 None => {}
             }
-            let serves = told.last == Some(State::Serves);
+            let serves = reported.last == Some(State::Healthy);
             has_served |= serves;
-            ask_at = Instant::now() + if serves { ASK } else { Duration::ZERO };
+            ask_at = Instant::now() + if serves { STATUS_INTERVAL } else { Duration::ZERO };
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// How a cluster does.
+/// The health of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum State {
-    /// It can order requests, and every server takes part whose processes run.
-    Serves,
-    /// It can order requests, but not every such server takes part.
-    Partly(String),
-    /// It cannot.
-    OrdersNothing(String),
+    /// It can order requests, and every running server takes part.
+    Healthy,
+    /// It can order requests, but some running servers take no part.
+    Degraded(String),
+    /// It cannot order requests.
+    Unavailable(String),
 }
 
 impl fmt::Display for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            State::Serves => write!(f, "all serve"),
-            State::Partly(missed) => f.write_str(&health::partly(missed)),
-            State::OrdersNothing(why) => write!(f, "this cluster orders nothing: {why}"),
+            State::Healthy => write!(f, "all servers are healthy"),
+            State::Degraded(missed) => f.write_str(&health::degraded_message(missed)),
+            State::Unavailable(why) => write!(f, "this cluster cannot order requests: {why}"),
         }
     }
 }
 
-/// What was told of the cluster last.
-struct Told {
+/// The last reported state of the cluster.
+struct Reported {
     last: Option<State>,
-    /// When it was last found to be so; at first, when it was started.
+    /// When that state was last observed. Initially the start time.
     since: Instant,
 }
 
-impl Told {
-    /// What is to be told now that it is found to be in this state. Bad news must last for a while.
-    fn news(&mut self, now: Instant, state: State) -> Option<State> {
+impl Reported {
+    /// Records an observed state, and returns it if it should be reported. A problem must first
+    /// last for [`REPORT_AFTER`].
+    fn observe(&mut self, now: Instant, state: State) -> Option<State> {
         let known = self.last.as_ref() == Some(&state);
-        if !known && state != State::Serves && now.duration_since(self.since) < TROUBLE {
+        if !known && state != State::Healthy && now.duration_since(self.since) < REPORT_AFTER {
             return None;
         }
         self.since = now;
@@ -158,37 +166,37 @@ impl Told {
     }
 }
 
-async fn look(supervisor: &Supervisor, operator: &Operator) -> State {
-    let said = operator.ask(PATIENCE).await;
-    if let Err(trouble) = health::can_order(operator.cluster.f, &said) {
-        return State::OrdersNothing(trouble.to_string());
+async fn query_state(supervisor: &Supervisor, operator: &Operator) -> State {
+    let reports = operator.ask(STATUS_TIMEOUT).await;
+    if let Err(trouble) = health::can_order(operator.cluster.f, &reports) {
+        return State::Unavailable(trouble.to_string());
     }
-    // Of those that died it was told already.
+    // Dead processes were already reported.
     let runs = |id| supervisor.runs(Role::GuestReplica, id) && supervisor.runs(Role::HostAgent, id);
-    let missed = health::not_serving(&said).into_iter().filter(|(id, _)| runs(*id));
+    let missed = health::not_serving(&reports).into_iter().filter(|(id, _)| runs(*id));
     let missed: Vec<String> = missed.map(|(_, why)| why).collect();
-    if missed.is_empty() { State::Serves } else { State::Partly(missed.join("; ")) }
+    if missed.is_empty() { State::Healthy } else { State::Degraded(missed.join("; ")) }
 }
 
-/// Waits until all serve. It is an error if a process dies or they take too long.
+/// Waits until all servers are serving. Fails if a process dies or the time limit passes.
 pub(crate) async fn until_serving(supervisor: &mut Supervisor, operator: &Operator) -> Result<()> {
     let started = Instant::now();
     loop {
         if let Some(death) = supervisor.deaths().into_iter().next() {
             return Err(death.bad_input().map_or_else(|| anyhow::anyhow!("{death}"), bad_input));
         }
-        let state = look(supervisor, operator).await;
-        if state == State::Serves {
+        let state = query_state(supervisor, operator).await;
+        if state == State::Healthy {
             return Ok(());
         }
-        if started.elapsed() > SERVING {
-            bail!("not serving after {} s: {state}", SERVING.as_secs());
+        if started.elapsed() > START_TIMEOUT {
+            bail!("not serving after {} s: {state}", START_TIMEOUT.as_secs());
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-fn all_serve(supervisor: &Supervisor, operator: &Operator) -> String {
+fn serving_message(supervisor: &Supervisor, operator: &Operator) -> String {
     let (count, n) = (supervisor.processes().len(), operator.cluster.n());
     if count == 2 * n {
         return format!("{n} servers are up and serving ({count} processes); Ctrl-C stops them");
@@ -203,18 +211,18 @@ mod tests {
     #[test]
     fn good_news_is_told_at_once_and_bad_news_when_it_lasts() {
         let start = Instant::now();
-        let mut told = Told { last: None, since: start };
-        let mut news = |ms, state: &State| {
-            told.news(start + Duration::from_millis(ms), state.clone()).is_some()
+        let mut reported = Reported { last: None, since: start };
+        let mut observe = |ms, state: &State| {
+            reported.observe(start + Duration::from_millis(ms), state.clone()).is_some()
         };
-        let [trouble, other] = ["no host", "no guest"].map(|why| State::OrdersNothing(why.into()));
-        assert!(!news(10, &trouble) && !news(4_999, &other), "it may be about to start");
-        assert!(news(5_000, &trouble) && !news(5_100, &trouble));
-        assert!(!news(6_000, &other) && !news(10_000, &trouble) && !news(14_900, &other));
-        assert!(news(15_000, &other), "what it waits for is another");
-        assert!(news(15_100, &State::Serves) && !news(100_000, &State::Serves));
-        assert!(!news(101_000, &trouble) && !news(102_000, &State::Serves));
-        assert!(!news(103_000, &trouble) && news(107_000, &trouble), "it no longer serves");
-        assert!(news(107_100, &State::Serves));
+        let [trouble, other] = ["no host", "no guest"].map(|why| State::Unavailable(why.into()));
+        assert!(!observe(10, &trouble) && !observe(4_999, &other), "it may be about to start");
+        assert!(observe(5_000, &trouble) && !observe(5_100, &trouble));
+        assert!(!observe(6_000, &other) && !observe(10_000, &trouble) && !observe(14_900, &other));
+        assert!(observe(15_000, &other), "what it waits for is another");
+        assert!(observe(15_100, &State::Healthy) && !observe(100_000, &State::Healthy));
+        assert!(!observe(101_000, &trouble) && !observe(102_000, &State::Healthy));
+        assert!(!observe(103_000, &trouble) && observe(107_000, &trouble), "it no longer serves");
+        assert!(observe(107_100, &State::Healthy));
     }
 }

@@ -1,4 +1,6 @@
-//! What a client must be told: the cluster, who it is, its keys, and how long to wait.
+//! The configuration of a client: its id, its keys, the servers and the time-outs.
+//!
+//! `cluster.toml` and the client's key file go in. A [`ClientConfig`] comes out.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,47 +13,47 @@ use shared_registers::cluster::{ClientAuth, ClientKeys, Cluster, ConfigError, Pa
 use shared_registers::crypto::{ClusterId, MacKey, Secret};
 use shared_registers::ids::{ClientId, Micros, OrderId, ServerId};
 
-/// Is shown every message of every server, as it comes and before anything is believed.
+/// A callback that receives every message of every server, before answers are compared.
 pub type Witness = Arc<dyn Fn(ServerId, &ToClient) + Send + Sync>;
 
 /// Everything that [`Client::connect`](crate::Client::connect) needs. The public fields may be
 /// changed before that.
 #[derive(Clone)]
 pub struct ClientConfig {
-    /// A request that is not answered for so long fails.
+    /// A request fails if it has no answer after this time.
     pub deadline: Duration,
-    /// `T_resend`: an order that is unanswered for so long goes to all servers.
+    /// `T_resend`: after this time, an unanswered request is sent to all servers.
     pub resend: Duration,
-    /// `T_fetch`: bytes that are missing are asked for so long after `f + 1` servers agreed.
+    /// `T_fetch`: the client fetches missing bytes this long after `f + 1` servers agreed.
     pub fetch: Duration,
-    /// Most requests in flight; more wait for their turn. At least 1, and at most
-    /// [`MAX_IN_FLIGHT`]: servers keep so many replies for a client that asks again.
+    /// The maximum number of requests in flight. Further requests wait. The range is 1 to
+    /// [`MAX_IN_FLIGHT`], the number of replies that servers keep for a client that retries.
     pub max_in_flight: usize,
-    /// Servers that no order is sent to hear of about one in so much time (P7).
+    /// Servers that are sent no requests get a note of about one request per interval (P7).
     pub(crate) note_every: Micros,
-    /// Orders a second that a server reads of this client; 0 is no limit.
+    /// Requests per second that a server reads from this client. 0 means no limit.
     pub(crate) rate: u64,
-    /// Most bytes of their payloads; a larger one goes alone.
+    /// The maximum payload bytes in flight. A larger request is sent alone.
     pub(crate) max_bytes_in_flight: usize,
-    /// Who is to see what each single server says: for those who keep an account of it.
+    /// An optional callback for recording the messages of each server.
     pub witness: Option<Witness>,
     pub(crate) client: ClientId,
     pub(crate) cluster: ClusterId,
     pub(crate) f: usize,
-    /// `HOST:PORT` of each; looked up whenever it is dialed.
+    /// `HOST:PORT` of each server. The name is resolved for every connection attempt.
     pub(crate) servers: Vec<String>,
     pub(crate) order_keys: Vec<MacKey>,
     pub(crate) signing: Secret,
-    /// Whether orders are signed from the start, or when a server asks for it.
+    /// Whether requests are always signed. Otherwise signing starts when a server asks for it.
     pub(crate) signs: bool,
     pub(crate) reply_keys: Vec<MacKey>,
     pub(crate) max_payload_bytes: usize,
     pub(crate) key_file: String,
-    /// The first request of the session that is gone on with.
+    /// The first request to resend, if this client resumes a session.
     pub(crate) resume: Option<OrderId>,
 }
 
-/// No session has so many requests. Larger counts are typing errors.
+/// No session reaches this number of requests. Larger counts are typing errors.
 const MAX_COUNT: u64 = 1 << 62;
 
 impl ClientConfig {
@@ -59,8 +61,8 @@ impl ClientConfig {
     ///
     /// # Errors
     ///
-    /// A file is missing or damaged, the client does not exist, or its keys are not as many as the
-    /// servers.
+    /// A file is missing or damaged, the client does not exist, or the number of keys does not
+    /// match the number of servers.
     pub fn load(dir: &Path, client: u32) -> Result<ClientConfig, ConfigError> {
         let paths = Paths::new(dir);
         let cluster = Cluster::load(&paths)?;
@@ -69,11 +71,11 @@ impl ClientConfig {
         ClientConfig::new(&cluster, client, &keys)
     }
 
-    /// The configuration of a client whose keys are at hand.
+    /// Builds the configuration from keys that are already loaded.
     ///
     /// # Errors
     ///
-    /// The keys are not as many as the servers.
+    /// The number of keys does not match the number of servers.
     pub fn new(
         cluster: &Cluster,
         client: ClientId,
@@ -83,8 +85,8 @@ impl ClientConfig {
         let (orders, replies, n) = (keys.orders.len(), keys.replies.len(), cluster.n());
         if orders != n || replies != n {
             return Err(ConfigError(format!(
-                "{key_file} holds {orders} order keys and {replies} reply keys, and cluster.toml \
-                 has {n} servers: use the key file that was made with this cluster"
+                "{key_file} holds {orders} request keys (`orders`) and {replies} reply keys, and \
+                 cluster.toml has {n} servers: use the key file that was made with this cluster"
             )));
         }
         Ok(ClientConfig {
@@ -110,31 +112,35 @@ impl ClientConfig {
         })
     }
 
-    /// Goes on with the session of a client that ended, or was closed, without an answer to its request
-    /// `first`: see [`ClientError::outcome`](crate::ClientError::outcome) and
+    /// Resumes the session of a client that exited or was closed while its request `first` had no
+    /// answer. See [`ClientError::outcome`](crate::ClientError::outcome) and
     /// [`Client::unanswered`](crate::Client::unanswered).
     ///
-    /// The first request that is submitted is sent as `first`, and the others as those behind it.
-    /// So submit again what had no answer, from `first` on, the same messages in the same order.
-    /// What was ordered meanwhile is answered as it was then, and nothing is ordered twice. Requests
-    /// that were never submitted before may follow.
+    /// The first request that you submit gets the id `first`, and later ones get the following ids.
+    /// So submit the unanswered requests again, starting at `first`, with the same payloads in the
+    /// same order. A request that was already ordered gets its original answer, and none is ordered
+    /// twice. New requests may follow.
     ///
-    /// That works until a later session of the same client is ordered, which any client begins that
-    /// is connected without this. Then each request fails at once, and its outcome stays unknown.
+    /// This works until a later session of the same client is ordered. Every client that connects
+    /// without `resume` starts such a session. After that, each resumed request fails at once, and
+    /// its outcome stays unknown.
     ///
     /// # Errors
     ///
-    /// `first` is another client's request, or cannot be one.
+    /// `first` belongs to another client, or is not a valid request id.
     pub fn resume(self, first: OrderId) -> Result<ClientConfig, ConfigError> {
         let OrderId { client, session, count } = first;
         if client != self.client {
             return Err(ConfigError(format!(
-                "request {session}.{count} is one of client {client}, and this is client {}",
+                "request {session}.{count} belongs to client {client}, not to client {}; resume \
+                 it as client {client}",
                 self.client
             )));
         }
         if session == 0 || session == u64::MAX || !(1..=MAX_COUNT).contains(&count) {
-            return Err(ConfigError(format!("there cannot be a request {session}.{count}")));
+            return Err(ConfigError(format!(
+                "invalid request id {session}.{count}; use the id that the earlier run reported"
+            )));
         }
         Ok(ClientConfig { resume: Some(first), ..self })
     }

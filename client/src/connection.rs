@@ -1,7 +1,9 @@
-//! One server's connection: dialed, authenticated, and dialed again when it is lost.
+//! The connection to one server: it connects, authenticates, and reconnects after a failure.
 //!
-//! It is polled by the one task that owns all of them, so that what came from several servers is
-//! dealt with in one wake-up. Its timers are that task's: see [`Connection::next_deadline`].
+//! Messages for the server go in. [`Incoming`] events come out.
+//!
+//! One task owns and polls all connections, so one wake-up handles input from several servers. That
+//! task also runs the timers: see [`Connection::next_deadline`].
 
 use std::future::Future;
 use std::io::{self, ErrorKind};
@@ -22,22 +24,22 @@ use tokio::time::Instant;
 
 use crate::error::ServerAccount;
 use crate::limits::{
-    ASKED_EVERY, DEAF, GONE_AFTER, IDLE_FOR, MAX_QUEUED_BYTES, USELESS_BYTES,
-    USELESS_MESSAGE_BYTES, USELESS_PER,
+    ACK_TIMEOUT, FLOOD_PAUSE, FLOOD_WINDOW, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, MAX_QUEUED_BYTES,
+    USELESS_BYTES, USELESS_MESSAGE_BYTES,
 };
 
-/// Wait before the second attempt; it doubles from one to the next.
+/// The delay before the second attempt. It doubles with each further attempt.
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
-/// Longest wait, and how long a connection must have been good for the waits to start anew.
+/// The longest delay. A connection that stays open this long resets the delay.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
-/// How long it may take to look up a name, and connecting and the handshake together.
+/// The time limit for a name lookup, and again for connecting plus the handshake.
 const HANDSHAKE: Duration = Duration::from_secs(5);
 
 /// How to reach a server.
 pub(crate) struct Peer {
     /// `HOST:PORT`.
     pub(crate) address: String,
-    /// Who dials whom.
+    /// The local party and the remote party.
     pub(crate) parties: (Party, Party),
     /// The key that they share.
     pub(crate) key: MacKey,
@@ -45,13 +47,13 @@ pub(crate) struct Peer {
     pub(crate) max_frame_bytes: usize,
 }
 
-/// What a connection has to say.
+/// An event on a connection.
 pub(crate) enum Incoming {
-    /// The server proved who it is.
+    /// The server has authenticated.
     Open,
-    /// It sent this, in a frame of so many bytes.
+    /// A message, and the size of its frame in bytes.
     Message(ToClient, usize),
-    /// It sent a frame of so many bytes that is no message.
+    /// A frame that cannot be decoded, with its size in bytes.
     Garbage(usize),
     /// The connection was lost or could not be made; [`Connection::problem`] says why.
     Lost,
@@ -63,7 +65,7 @@ enum Stage {
     Waiting { until: Instant },
     LookingUp { until: Instant },
     Dialing { stream: Task<TcpStream>, until: Instant },
-    Greeting { wire: Wire, until: Instant },
+    Handshaking { wire: Wire, until: Instant },
     Open { wire: Wire, since: Instant },
 }
 
@@ -79,44 +81,45 @@ struct Wire {
 pub(crate) struct Connection {
     peer: Peer,
     stage: Stage,
-    /// A question for the addresses of the server's name. It cannot be taken back: one that is not
-    /// answered in time is waited for at the next attempt, so that there is never more than one.
+    /// The running name lookup. It cannot be cancelled. After a time-out the next attempt waits for
+    /// the same lookup, so at most one is running.
     lookup: Option<Task<Vec<SocketAddr>>>,
     backoff: Duration,
     problem: ServerAccount,
-    /// It has proved once that it holds the key.
+    /// The server has authenticated at least once.
     proven: bool,
-    patience: Patience,
-    /// What was ignored of the server, as far as it is seen here.
+    flood_limiter: FloodLimiter,
+    /// Counts of the server's frames that were ignored at this layer.
     pub(crate) ignored: Ignored,
 }
 
-/// How much a server has sent lately that was of no use. Past a bound it is not read from for a
-/// while: what it sends then waits at its end.
+/// Counts the useless bytes that a server sent recently. Above a limit the client pauses reading,
+/// so further data queues at the server.
 #[derive(Default)]
-struct Patience {
+struct FloodLimiter {
     since: Option<Instant>,
     bytes: usize,
-    deaf_until: Option<Instant>,
+    paused_until: Option<Instant>,
 }
 
-impl Patience {
-    /// Bears a frame of so many bytes. Returns whether it was one too many.
-    fn bear(&mut self, now: Instant, bytes: usize) -> bool {
-        if self.since.is_none_or(|since| now - since >= USELESS_PER) {
+impl FloodLimiter {
+    /// Counts a useless frame of size `bytes`. Returns whether this exceeds the limit.
+    fn count(&mut self, now: Instant, bytes: usize) -> bool {
+        if self.since.is_none_or(|since| now - since >= FLOOD_WINDOW) {
             (self.since, self.bytes) = (Some(now), 0);
         }
         self.bytes += USELESS_MESSAGE_BYTES + bytes;
         let out = self.bytes > USELESS_BYTES;
         if out {
-            *self = Patience { deaf_until: Some(now + DEAF), ..Patience::default() };
+            *self =
+                FloodLimiter { paused_until: Some(now + FLOOD_PAUSE), ..FloodLimiter::default() };
         }
         out
     }
 
-    fn is_out(&mut self, now: Instant) -> bool {
-        self.deaf_until = self.deaf_until.filter(|until| now < *until);
-        self.deaf_until.is_some()
+    fn is_paused(&mut self, now: Instant) -> bool {
+        self.paused_until = self.paused_until.filter(|until| now < *until);
+        self.paused_until.is_some()
     }
 }
 
@@ -130,7 +133,7 @@ impl Connection {
             backoff: MIN_BACKOFF,
             problem: ServerAccount::NotReached,
             proven: false,
-            patience: Patience::default(),
+            flood_limiter: FloodLimiter::default(),
             ignored: Ignored::default(),
         }
     }
@@ -143,37 +146,37 @@ impl Connection {
         matches!(self.stage, Stage::Open { .. })
     }
 
-    /// Whether the other end holds another key. One that proved once that it holds this one does
-    /// not: a MAC of its that fails later was altered on the way.
+    /// Whether the server holds a different key. This is false once the server has authenticated: a
+    /// later bad MAC means that the frame was altered in transit.
     pub(crate) fn has_wrong_key(&self) -> bool {
         !self.proven && !self.is_open() && self.problem == ServerAccount::WrongKey
     }
 
-    /// Why it is not open.
+    /// Why the connection is not open.
     pub(crate) fn problem(&self) -> &ServerAccount {
         &self.problem
     }
 
-    /// When it must be polled although its socket is quiet.
+    /// When the connection must be polled even if its socket is idle.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         match &self.stage {
             Stage::Waiting { until }
             | Stage::LookingUp { until }
             | Stage::Dialing { until, .. }
-            | Stage::Greeting { until, .. } => Some(*until),
-            Stage::Open { .. } => self.patience.deaf_until,
+            | Stage::Handshaking { until, .. } => Some(*until),
+            Stage::Open { .. } => self.flood_limiter.paused_until,
         }
     }
 
-    /// What it sent last, a frame of so many bytes, was of no use.
-    pub(crate) fn was_useless(&mut self, now: Instant, bytes: usize) {
-        if self.patience.bear(now, bytes) {
+    /// Counts the last frame, of size `bytes`, as useless.
+    pub(crate) fn count_useless(&mut self, now: Instant, bytes: usize) {
+        if self.flood_limiter.count(now, bytes) {
             self.ignored.floods += 1;
-            tracing::debug!(address = %self.peer.address, "a flood: not read from for a while");
+            tracing::debug!(address = %self.peer.address, "server is flooding; pausing reads");
         }
     }
 
-    /// Gets on with it; returns what is next to tell. `scratch` is for what is read.
+    /// Advances the connection and returns its next event. `scratch` is the read buffer.
     pub(crate) fn poll_next(
         &mut self,
         cx: &mut Context<'_>,
@@ -191,7 +194,9 @@ impl Connection {
                     let lookup = || Box::pin(look_up(address.clone())) as Task<_>;
                     match self.lookup.get_or_insert_with(lookup).as_mut().poll(cx) {
                         Poll::Pending if now < until => return Poll::Pending,
-                        Poll::Pending => return self.lose(now, unnamed(address, "no answer yet")),
+                        Poll::Pending => {
+                            return self.disconnect(now, lookup_failed(address, "no answer yet"));
+                        }
                         Poll::Ready(found) => {
                             self.lookup = None;
                             match found {
@@ -200,8 +205,8 @@ impl Connection {
                                     self.stage = Stage::Dialing { stream, until };
                                 }
                                 Err(error) => {
-                                    let problem = unnamed(address, &plain(&error));
-                                    return self.lose(now, problem);
+                                    let problem = lookup_failed(address, &os_error_text(&error));
+                                    return self.disconnect(now, problem);
                                 }
                             }
                         }
@@ -210,34 +215,38 @@ impl Connection {
                 Stage::Dialing { stream, until } => {
                     let until = *until;
                     match stream.as_mut().poll(cx) {
-                        Poll::Ready(Ok(stream)) => match greet(&self.peer, stream) {
-                            Ok(wire) => self.stage = Stage::Greeting { wire, until },
-                            Err(error) => return self.lose(now, unreachable(&error)),
+                        Poll::Ready(Ok(stream)) => match start_handshake(&self.peer, stream) {
+                            Ok(wire) => self.stage = Stage::Handshaking { wire, until },
+                            Err(error) => return self.disconnect(now, unreachable(&error)),
                         },
-                        Poll::Ready(Err(error)) => return self.lose(now, unreachable(&error)),
+                        Poll::Ready(Err(error)) => {
+                            return self.disconnect(now, unreachable(&error));
+                        }
                         Poll::Pending if now < until => return Poll::Pending,
                         Poll::Pending => {
                             let why = "no answer".to_owned();
-                            return self.lose(now, ServerAccount::Unreachable(why));
+                            return self.disconnect(now, ServerAccount::Unreachable(why));
                         }
                     }
                 }
-                Stage::Greeting { until, .. } if now >= *until => {
-                    return self.lose(now, ServerAccount::SilentInHandshake);
+                Stage::Handshaking { until, .. } if now >= *until => {
+                    return self.disconnect(now, ServerAccount::SilentInHandshake);
                 }
-                Stage::Greeting { wire, .. } => match ready!(wire.poll_event(cx, scratch)) {
+                Stage::Handshaking { wire, .. } => match ready!(wire.poll_event(cx, scratch)) {
                     Ok(_) => return Poll::Ready(self.opened(now)),
-                    Err(error) => return self.lose(now, in_handshake(error)),
+                    Err(error) => return self.disconnect(now, handshake_failed(error)),
                 },
-                Stage::Open { wire, .. } if wire.broken.is_none() && self.patience.is_out(now) => {
+                Stage::Open { wire, .. }
+                    if wire.broken.is_none() && self.flood_limiter.is_paused(now) =>
+                {
                     return Poll::Pending;
                 }
                 Stage::Open { wire, .. } => match ready!(wire.poll_event(cx, scratch)) {
                     Ok(incoming) => return Poll::Ready(incoming),
                     Err(WireError::Channel(ChannelError::BadMac)) => {
-                        return self.lose(now, ServerAccount::BadMac);
+                        return self.disconnect(now, ServerAccount::BadMac);
                     }
-                    Err(why) => return self.lose(now, ServerAccount::Lost(why.to_string())),
+                    Err(why) => return self.disconnect(now, ServerAccount::Lost(why.to_string())),
                 },
             }
         }
@@ -246,7 +255,7 @@ impl Connection {
     fn opened(&mut self, now: Instant) -> Incoming {
         let waiting = Stage::Waiting { until: now };
         match std::mem::replace(&mut self.stage, waiting) {
-            Stage::Greeting { wire, .. } => self.stage = Stage::Open { wire, since: now },
+            Stage::Handshaking { wire, .. } => self.stage = Stage::Open { wire, since: now },
             other => self.stage = other,
         }
         self.proven = true;
@@ -254,7 +263,7 @@ impl Connection {
         Incoming::Open
     }
 
-    fn lose(&mut self, now: Instant, problem: ServerAccount) -> Poll<Incoming> {
+    fn disconnect(&mut self, now: Instant, problem: ServerAccount) -> Poll<Incoming> {
         tracing::debug!(address = %self.peer.address, ?problem, "not connected");
         if matches!(&self.stage, Stage::Open { since, .. } if now - *since >= MAX_BACKOFF) {
             self.backoff = MIN_BACKOFF;
@@ -275,21 +284,21 @@ impl Connection {
         if sealed {
             return;
         }
-        tracing::debug!(address = %self.peer.address, "a frame was dropped");
+        tracing::debug!(address = %self.peer.address, "dropped an outgoing frame");
         if matches!(message, ToServer::Subscribe { .. } | ToServer::Credit { .. }) {
-            wire.broken = Some("it does not read what it is sent".to_owned());
+            wire.broken = Some("the server is not reading".to_owned());
         }
     }
 
     /// Writes what is queued, as far as the socket takes it.
     pub(crate) fn flush(&mut self, cx: &mut Context<'_>) {
-        if let Stage::Greeting { wire, .. } | Stage::Open { wire, .. } = &mut self.stage {
+        if let Stage::Handshaking { wire, .. } | Stage::Open { wire, .. } = &mut self.stage {
             wire.flush(cx);
         }
     }
 }
 
-/// The addresses of `HOST:PORT`. If the host is a number nobody is asked.
+/// Resolves `HOST:PORT`. An IP address needs no query.
 async fn look_up(address: String) -> io::Result<Vec<SocketAddr>> {
     Ok(lookup_host(address).await?.collect())
 }
@@ -299,25 +308,25 @@ async fn dial(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     TcpStream::connect(&addresses[..]).await
 }
 
-/// Why a server's name has no address, in the words of the operating system.
-fn unnamed(address: &str, why: &str) -> ServerAccount {
+/// Describes a failed name lookup, with the operating system's error text.
+fn lookup_failed(address: &str, why: &str) -> ServerAccount {
     let (host, _) = address.rsplit_once(':').unwrap_or((address, ""));
     let why = why.trim_start_matches("failed to lookup address information: ");
     ServerAccount::Unreachable(format!("cannot look up its name {host}: {why}"))
 }
 
-/// A machine that vanishes says nothing. Without questions, a client that only reads would wait for it
-/// for ever, and one that writes for a quarter of an hour.
-fn notice_loss(stream: &TcpStream) -> io::Result<()> {
+/// Detects a server that disappears without closing the connection. Otherwise a client that only
+/// reads would wait forever, and one that writes would wait for 15 minutes.
+fn enable_keepalive(stream: &TcpStream) -> io::Result<()> {
     let socket = SockRef::from(stream);
-    let ask = TcpKeepalive::new().with_time(IDLE_FOR).with_interval(ASKED_EVERY);
+    let ask = TcpKeepalive::new().with_time(KEEPALIVE_IDLE).with_interval(KEEPALIVE_INTERVAL);
     socket.set_tcp_keepalive(&ask)?;
-    socket.set_tcp_user_timeout(Some(GONE_AFTER))
+    socket.set_tcp_user_timeout(Some(ACK_TIMEOUT))
 }
 
-fn greet(peer: &Peer, stream: TcpStream) -> io::Result<Wire> {
+fn start_handshake(peer: &Peer, stream: TcpStream) -> io::Result<Wire> {
     stream.set_nodelay(true)?;
-    notice_loss(&stream)?;
+    enable_keepalive(&stream)?;
     let mut nonce = [0; NONCE_BYTES];
     getrandom::fill(&mut nonce).map_err(|error| io::Error::other(error.to_string()))?;
     let mut out = Vec::new();
@@ -326,7 +335,7 @@ fn greet(peer: &Peer, stream: TcpStream) -> io::Result<Wire> {
     Ok(Wire { stream, channel, out, sent: 0, broken: None })
 }
 
-/// Why a wire is over.
+/// Why a connection ended.
 #[derive(Debug, thiserror::Error)]
 enum WireError {
     #[error("closed by the server")]
@@ -337,19 +346,19 @@ enum WireError {
     Channel(#[from] ChannelError),
 }
 
-/// What the operating system says, without its number.
-fn plain(error: &io::Error) -> String {
+/// The operating system's error text, without the error number.
+fn os_error_text(error: &io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error").next().unwrap_or_default().to_owned()
 }
 
 fn unreachable(error: &io::Error) -> ServerAccount {
-    ServerAccount::Unreachable(plain(error))
+    ServerAccount::Unreachable(os_error_text(error))
 }
 
-fn in_handshake(error: WireError) -> ServerAccount {
+fn handshake_failed(error: WireError) -> ServerAccount {
     match error {
-        // The first MAC of all is the server's: its key is not ours.
+        // The server sends the first MAC, so a failure means that the keys differ.
         WireError::Channel(ChannelError::BadMac) => ServerAccount::WrongKey,
         WireError::Channel(error) => ServerAccount::BadHandshake(error),
         WireError::Closed => ServerAccount::ClosedInHandshake,
@@ -400,9 +409,9 @@ impl Wire {
             match Pin::new(&mut self.stream).poll_write(cx, &self.out[self.sent..]) {
                 Poll::Ready(Ok(count)) if count > 0 => self.sent += count,
                 Poll::Ready(result) => {
-                    let why = result.err().map(|error| plain(&error));
-                    self.broken = Some(why.unwrap_or_else(|| "it takes nothing".to_owned()));
-                    // Nobody else would look at it again.
+                    let why = result.err().map(|error| os_error_text(&error));
+                    self.broken = Some(why.unwrap_or_else(|| "write returned 0".to_owned()));
+                    // Nothing else would poll this connection again.
                     cx.waker().wake_by_ref();
                     break;
                 }
@@ -412,7 +421,7 @@ impl Wire {
         if self.sent == self.out.len() {
             self.out.clear();
             self.sent = 0;
-            // One large frame must not hold its memory for the connection's whole life.
+            // Release the memory that a large frame needed.
             self.out.shrink_to(LINK_SEND_BYTES);
         } else if self.sent > LINK_SEND_BYTES {
             self.out.drain(..std::mem::take(&mut self.sent));
@@ -423,6 +432,6 @@ impl Wire {
 fn read_error(error: &io::Error) -> WireError {
     match error.kind() {
         ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => WireError::Closed,
-        _ => WireError::Io(plain(error)),
+        _ => WireError::Io(os_error_text(error)),
     }
 }

@@ -1,8 +1,11 @@
-//! The background task: it owns the connections, the session and the listener.
+//! The background task. It owns the connections, the session and the listener.
 //!
-//! It is one hand-written future. When anything wakes it, it takes the commands, reads every
-//! connection dry, runs the timers, lets the state machines say what is to be done, and writes all
-//! of that in one go: a request costs one wake-up to send and about one per server to hear.
+//! Commands from the application and messages from the servers go in. Messages for the servers,
+//! replies and subscribed messages come out.
+//!
+//! The task is a single future. On each wake-up it takes the commands, reads the connections, runs
+//! the timers, steps the state machines, and writes their output together. A request costs one
+//! wake-up to send, and about one per server to receive the answers.
 
 mod outcomes;
 
@@ -39,15 +42,15 @@ const READ_BYTES: usize = 64 << 10;
 /// The timer is set at least this often, so that it always is in the future.
 const IDLE: Duration = Duration::from_secs(3600);
 
-/// What the task is asked to do. Those who ask keep the channel short: a call waits while
-/// `max_in_flight` requests have no answer, a question waits for its answer, and a subscriber reports
-/// room at most twice per queue of messages.
+/// A command for the task. The senders keep the channel short. A call waits while `max_in_flight`
+/// requests have no answer, a query waits for its result, and a subscriber reports free space at
+/// most twice per queue of messages.
 pub(crate) enum Command {
     Submit(Request),
     Run(Action),
 }
 
-/// What is to be done, at the present time.
+/// A closure that the task runs with the current time.
 pub(crate) type Action = Box<dyn FnOnce(&mut Driver, Instant) + Send>;
 
 /// A request without an answer.
@@ -56,9 +59,9 @@ pub(crate) struct Request {
     pub(crate) payload: Vec<u8>,
     pub(crate) deadline: Instant,
     pub(crate) answer: oneshot::Sender<Result<Reply, ClientError>>,
-    /// Dropped once the request has a place, if its caller waits for that.
-    pub(crate) no_place: Option<oneshot::Sender<()>>,
-    /// What it adds to `load`.
+    /// Dropped when the request gets a slot. Present only if the caller waits for that.
+    pub(crate) slot_waiter: Option<oneshot::Sender<()>>,
+    /// The bytes that this request adds to `load`.
     pub(crate) bytes: usize,
     /// As in [`Client`](crate::Client).
     pub(crate) load: Arc<AtomicUsize>,
@@ -66,7 +69,7 @@ pub(crate) struct Request {
 
 struct Listening {
     listener: Listener,
-    /// Who waits to hear where it begins.
+    /// Receives the first order number of the subscription.
     begun: Option<oneshot::Sender<OrderNumber>>,
     sink: mpsc::UnboundedSender<Result<Message, ClientError>>,
 }
@@ -75,33 +78,33 @@ pub(crate) struct Driver {
     config: Arc<ClientConfig>,
     started: Instant,
     commands: mpsc::UnboundedReceiver<Command>,
-    /// Nobody can send commands any more.
-    deserted: bool,
+    /// All senders of commands were dropped.
+    commands_closed: bool,
     connections: Vec<Connection>,
-    /// By server, whether it was said that it cannot be reached.
+    /// For each server, whether a connection failure was already logged.
     missed: Vec<bool>,
-    /// Who is heard first in the next pass.
+    /// The server that is read first in the next pass.
     first: usize,
     session: ClientSession,
     listening: Option<Listening>,
-    /// The queue: all requests without an answer, in the order of their calls. The first ones have a
-    /// *place*, `max_in_flight` at most: their callers go on, and the session gets them when it has
-    /// room. The others wait for a place: one for each call that waits, and see [`DROPPED_CALLS`].
+    /// The queue: all unanswered requests, in call order. At most the first `max_in_flight` have a
+    /// *slot*. Their callers continue, and the session gets these requests when it has room. The
+    /// rest wait for a slot: one per waiting call, plus those of [`DROPPED_CALLS`].
     requests: BTreeMap<Ticket, Request>,
     last: Ticket,
-    /// The last request that has or had a place.
-    placed: Ticket,
+    /// The last request that was given a slot.
+    last_slotted: Ticket,
     /// The last request that the session got.
     given: Ticket,
-    free_places: usize,
-    /// Bytes that requests with a place may still add. A larger request has its place alone.
+    free_slots: usize,
+    /// Payload bytes still available for slots. An oversized request is in flight alone.
     free_bytes: usize,
-    /// When this request comes, those of dropped calls are removed.
+    /// When this ticket is issued, the requests of dropped calls are removed.
     sweep_at: Ticket,
     timer: Pin<Box<Sleep>>,
     scratch: Vec<u8>,
-    to_do: Vec<session::Output>,
-    heard: Vec<listener::Output>,
+    session_outputs: Vec<session::Output>,
+    listener_outputs: Vec<listener::Output>,
 }
 
 impl Driver {
@@ -110,7 +113,7 @@ impl Driver {
         commands: mpsc::UnboundedReceiver<Command>,
     ) -> Driver {
         let now = Instant::now();
-        // A clock before 1970 makes a session of 0: the servers will say so, and it is mended.
+        // A clock before 1970 gives session 0. The servers report it, and the client corrects it.
         let clock = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let session = SessionConfig {
             client: config.client,
@@ -121,7 +124,7 @@ impl Driver {
             signing: SigningKey::new(&config.signing),
             signs: config.signs,
             session: config.resume.map_or(clock.as_micros() as u64, |first| first.session),
-            // Without randomness it goes no further than it must.
+            // Without randomness, the session number advances only as far as necessary.
             leap: getrandom::u32().unwrap_or_default() >> 8,
             resend: micros(config.resend),
             fetch: micros(config.fetch),
@@ -137,7 +140,7 @@ impl Driver {
         Driver {
             started: now,
             commands,
-            deserted: false,
+            commands_closed: false,
             connections: connections(&config),
             missed: vec![false; config.servers.len()],
             first: 0,
@@ -145,15 +148,15 @@ impl Driver {
             listening: None,
             requests: BTreeMap::new(),
             last: Ticket(0),
-            placed: Ticket(0),
+            last_slotted: Ticket(0),
             given: Ticket(0),
-            free_places: config.max_in_flight,
+            free_slots: config.max_in_flight,
             free_bytes: config.max_bytes_in_flight,
             sweep_at: Ticket(DROPPED_CALLS),
             timer: Box::pin(sleep_until(now + IDLE)),
             scratch: vec![0; READ_BYTES],
-            to_do: Vec::new(),
-            heard: Vec::new(),
+            session_outputs: Vec::new(),
+            listener_outputs: Vec::new(),
             config,
         }
     }
@@ -163,11 +166,11 @@ impl Driver {
     }
 
     fn take_commands(&mut self, cx: &mut Context<'_>, now: Instant) {
-        while !self.deserted {
+        while !self.commands_closed {
             match self.commands.poll_recv(cx) {
                 Poll::Ready(Some(Command::Submit(request))) => self.enqueue(request, now),
                 Poll::Ready(Some(Command::Run(what))) => what(self, now),
-                Poll::Ready(None) => self.deserted = true,
+                Poll::Ready(None) => self.commands_closed = true,
                 Poll::Pending => return,
             }
         }
@@ -178,23 +181,23 @@ impl Driver {
         self.requests.insert(self.last, request);
         if self.last == self.sweep_at {
             self.remove_dropped(now);
-            // The more there are to look at, the less often.
+            // A longer queue is swept less often.
             self.sweep_at.0 += DROPPED_CALLS.max(self.requests.len() as u64);
         }
     }
 
-    /// Removes the requests that no server was sent and whose callers wait no more.
+    /// Removes unsent requests whose callers have stopped waiting.
     fn remove_dropped(&mut self, now: Instant) {
         let dropped = self.requests.iter().rev().filter(|(_, request)| request.answer.is_closed());
         for ticket in dropped.map(|(ticket, _)| *ticket).collect::<Vec<_>>() {
-            if ticket <= self.given && !self.take_back(ticket, now) {
+            if ticket <= self.given && !self.withdraw(ticket, now) {
                 return; // It was sent, and so were those before it.
             }
             self.remove(ticket);
         }
     }
 
-    /// `begun` is told with which order number it begins, once that is known.
+    /// Starts a subscription. `begun` receives its first order number once that is known.
     pub(crate) fn subscribe(
         &mut self,
         start: Start,
@@ -210,21 +213,22 @@ impl Driver {
         self.end_listening(Some(ClientError::Replaced));
         self.listening = Some(Listening { listener, begun, sink });
         let room = listener::Input::Room { messages: WAITING_MESSAGES, bytes: WAITING_BYTES };
-        self.tell_listener(room, now);
+        self.step_listener(room, now);
         for server in ServerId::all(n) {
             if self.connections[server.index()].is_open() {
-                self.tell_listener(listener::Input::Connected(server), now);
+                self.step_listener(listener::Input::Connected(server), now);
             }
         }
     }
 
-    /// Ends the subscription, if there is one: tells it why, and the servers to send no more.
+    /// Ends the subscription, if any. Passes `why` to the subscriber and unsubscribes at the
+    /// servers.
     pub(crate) fn end_listening(&mut self, why: Option<ClientError>) {
-        // What it wanted to be sent comes before the end of it.
-        self.do_it();
+        // Handle the listener's pending output before unsubscribing.
+        self.apply_outputs();
         let Some(listening) = self.listening.take() else { return };
         if let Some(why) = why {
-            // Nobody listens if it was dropped meanwhile.
+            // The subscription may have been dropped.
             let _ = listening.sink.send(Err(why));
         }
         for (server, connection) in
@@ -235,14 +239,15 @@ impl Driver {
         }
     }
 
-    /// How many messages of a server were of no use.
+    /// The number of useless messages from a server.
     fn useless(&self, server: ServerId) -> u64 {
-        let heard = self.listening.as_ref().map(|listening| listening.listener.useless(server));
+        let in_listener =
+            self.listening.as_ref().map(|listening| listening.listener.useless(server));
         let stray = self.connections[server.index()].ignored.stray;
-        stray + self.session.useless(server) + heard.unwrap_or(0)
+        stray + self.session.useless(server) + in_listener.unwrap_or(0)
     }
 
-    /// What was ignored of each server.
+    /// Counts of ignored messages, by server.
     pub(crate) fn ignored(&self) -> Vec<Ignored> {
         let ignored_of = |(server, connection): (ServerId, &Connection)| {
             let mut ignored = connection.ignored;
@@ -255,26 +260,31 @@ impl Driver {
         ServerId::all(self.config.servers.len()).zip(&self.connections).map(ignored_of).collect()
     }
 
-    fn tell_session(&mut self, input: session::Input, now: Instant) {
+    fn step_session(&mut self, input: session::Input, now: Instant) {
         let now = self.micros_at(now);
-        self.session.step(now, input, &mut self.to_do);
+        self.session.step(now, input, &mut self.session_outputs);
     }
 
-    pub(crate) fn tell_listener(&mut self, input: listener::Input, now: Instant) {
+    pub(crate) fn step_listener(&mut self, input: listener::Input, now: Instant) {
         let now = self.micros_at(now);
         if let Some(listening) = &mut self.listening {
-            listening.listener.step(now, input, &mut self.heard);
+            listening.listener.step(now, input, &mut self.listener_outputs);
             if listening.listener.has_begun()
                 && let Some(begun) = listening.begun.take()
             {
-                // Whoever wanted to know may have lost interest.
+                // The caller may have stopped waiting.
                 let _ = begun.send(listening.listener.next());
             }
         }
     }
 
-    /// Takes what one server has to say; returns how many bytes that was, if anything.
-    fn hear(&mut self, cx: &mut Context<'_>, server: ServerId, now: Instant) -> Option<usize> {
+    /// Handles one event from a server. Returns its size in bytes, or `None` if there is none.
+    fn read_server(
+        &mut self,
+        cx: &mut Context<'_>,
+        server: ServerId,
+        now: Instant,
+    ) -> Option<usize> {
         let connection = &mut self.connections[server.index()];
         let Poll::Ready(incoming) = connection.poll_next(cx, now, &mut self.scratch) else {
             return None;
@@ -283,30 +293,30 @@ impl Driver {
         match incoming {
             Incoming::Open => {
                 self.remove_dropped(now);
-                self.tell_session(session::Input::Connected(server), now);
-                self.tell_listener(listener::Input::Connected(server), now);
+                self.step_session(session::Input::Connected(server), now);
+                self.step_listener(listener::Input::Connected(server), now);
             }
             Incoming::Lost => {
                 let (address, problem) = (connection.address(), connection.problem());
                 if !std::mem::replace(&mut self.missed[server.index()], true) {
-                    tracing::warn!(%server, %address, ?problem, "not connected; goes on trying");
+                    tracing::warn!(%server, %address, ?problem, "not connected; retrying");
                 }
                 self.remove_dropped(now);
-                self.tell_session(session::Input::Disconnected(server), now);
-                self.tell_listener(listener::Input::Disconnected(server), now);
+                self.step_session(session::Input::Disconnected(server), now);
+                self.step_listener(listener::Input::Disconnected(server), now);
             }
             Incoming::Garbage(bytes) => {
                 count = bytes;
                 connection.ignored.garbage += 1;
-                connection.was_useless(now, bytes);
+                connection.count_useless(now, bytes);
             }
             Incoming::Message(message, bytes) => {
                 count = bytes;
                 self.on_message(server, message, bytes, now);
             }
         }
-        // At once, so that what waits to be done stays small.
-        self.do_it();
+        // Apply outputs at once, so that their queues stay short.
+        self.apply_outputs();
         Some(count)
     }
 
@@ -317,28 +327,28 @@ impl Driver {
         let useless = self.useless(server);
         match message {
             ToClient::Delivery(_) | ToClient::TooOld { .. } | ToClient::Status(_) => {
-                // If nobody listens, it is of a subscription that has ended, or of none.
+                // Without a subscription, the message is late or unsolicited.
                 let stray = u64::from(self.listening.is_none());
                 self.connections[server.index()].ignored.stray += stray;
-                self.tell_listener(listener::Input::FromServer(server, message), now);
+                self.step_listener(listener::Input::FromServer(server, message), now);
             }
-            _ => self.tell_session(session::Input::FromServer(server, message), now),
+            _ => self.step_session(session::Input::FromServer(server, message), now),
         }
         if self.useless(server) > useless {
-            self.connections[server.index()].was_useless(now, bytes);
+            self.connections[server.index()].count_useless(now, bytes);
         }
     }
 
-    /// Takes what the servers say, from each as much as is fair and another one first each time:
-    /// one that floods keeps nobody else unheard. Returns whether there may be more.
-    fn hear_all(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
+    /// Reads a bounded amount from each server, and starts with a different server in each pass. So
+    /// a flooding server cannot starve the others. Returns whether more input may be waiting.
+    fn read_servers(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
         let n = self.connections.len();
         let mut more = false;
         for i in 0..n {
             let server = ServerId(((self.first + i) % n) as u16);
             let (mut messages, mut bytes) = (0, 0);
             while messages < MESSAGES_PER_PASS && bytes < BYTES_PER_PASS {
-                let Some(count) = self.hear(cx, server, now) else { break };
+                let Some(count) = self.read_server(cx, server, now) else { break };
                 (messages, bytes) = (messages + 1, bytes + count);
             }
             more |= messages == MESSAGES_PER_PASS || bytes >= BYTES_PER_PASS;
@@ -347,10 +357,10 @@ impl Driver {
         more
     }
 
-    /// Does what the state machines want done.
-    fn do_it(&mut self) {
-        let mut to_do = std::mem::take(&mut self.to_do);
-        for output in to_do.drain(..) {
+    /// Carries out the outputs of the session and the listener.
+    fn apply_outputs(&mut self) {
+        let mut session_outputs = std::mem::take(&mut self.session_outputs);
+        for output in session_outputs.drain(..) {
             match output {
                 session::Output::Send(server, message) => {
                     self.connections[server.index()].send(&message);
@@ -366,12 +376,12 @@ impl Driver {
                 }
             }
         }
-        self.to_do = to_do;
+        self.session_outputs = session_outputs;
         let mut ended = None;
-        let mut heard = std::mem::take(&mut self.heard);
-        for output in heard.drain(..) {
+        let mut listener_outputs = std::mem::take(&mut self.listener_outputs);
+        for output in listener_outputs.drain(..) {
             let Some(listening) = &self.listening else { continue };
-            // A sink that nobody reads is on its way to be unsubscribed.
+            // Sending to a dropped subscription fails. It is about to be unsubscribed.
             match output {
                 listener::Output::Send(server, message) => {
                     self.connections[server.index()].send(&message);
@@ -383,7 +393,7 @@ impl Driver {
                 listener::Output::Lost { first } => ended = Some(self.lost_messages(first)),
             }
         }
-        self.heard = heard;
+        self.listener_outputs = listener_outputs;
         if ended.is_some() {
             self.end_listening(ended);
         }
@@ -391,33 +401,34 @@ impl Driver {
 
     fn answer(&mut self, ticket: Ticket, answer: Result<Reply, ClientError>) {
         if let Some(caller) = self.remove(ticket) {
-            // The caller may have lost interest.
+            // The caller may have stopped waiting.
             let _ = caller.send(answer);
         }
     }
 
-    /// Takes a request out of the queue; returns who waits for its answer.
+    /// Removes a request from the queue and returns the channel for its answer.
     fn remove(&mut self, ticket: Ticket) -> Option<oneshot::Sender<Result<Reply, ClientError>>> {
         let request = self.requests.remove(&ticket)?;
-        if ticket <= self.placed {
-            self.free_places += 1;
+        if ticket <= self.last_slotted {
+            self.free_slots += 1;
             self.free_bytes += request.bytes;
         }
         request.load.fetch_sub(request.bytes, Ordering::Relaxed);
         Some(request.answer)
     }
 
-    /// Gives the next requests their places, as far as there are any.
-    fn give_places(&mut self) {
-        let waiting = |placed| (Excluded(placed), Unbounded);
-        while let Some((&ticket, next)) = self.requests.range_mut(waiting(self.placed)).next() {
+    /// Assigns free slots to the next waiting requests.
+    fn assign_slots(&mut self) {
+        let waiting = |last_slotted| (Excluded(last_slotted), Unbounded);
+        while let Some((&ticket, next)) = self.requests.range_mut(waiting(self.last_slotted)).next()
+        {
             if next.answer.is_closed() {
                 self.remove(ticket);
-            } else if self.free_places > 0 && self.free_bytes >= next.bytes {
-                self.placed = ticket;
-                self.free_places -= 1;
+            } else if self.free_slots > 0 && self.free_bytes >= next.bytes {
+                self.last_slotted = ticket;
+                self.free_slots -= 1;
                 self.free_bytes -= next.bytes;
-                next.no_place = None;
+                next.slot_waiter = None;
             } else {
                 return;
             }
@@ -427,42 +438,42 @@ impl Driver {
     /// Gives the session the next requests, as long as it has room.
     fn submit(&mut self, now: Instant) {
         loop {
-            // A request that fails at once leaves its place to another.
-            self.do_it();
-            self.give_places();
-            let placed = (Excluded(self.given), Included(self.placed));
-            let next = self.requests.range_mut(placed).next();
+            // A request that fails at once frees its slot.
+            self.apply_outputs();
+            self.assign_slots();
+            let last_slotted = (Excluded(self.given), Included(self.last_slotted));
+            let next = self.requests.range_mut(last_slotted).next();
             let Some((&ticket, next)) = next.filter(|_| self.session.has_room()) else { return };
             self.given = ticket;
-            // Whoever gave up before anything was sent has given up for good.
+            // A request that was dropped before it was sent is never sent.
             if next.answer.is_closed() {
                 self.remove(ticket);
                 continue;
             }
             let payload = std::mem::take(&mut next.payload);
-            self.tell_session(session::Input::Broadcast { ticket, payload }, now);
+            self.step_session(session::Input::Broadcast { ticket, payload }, now);
         }
     }
 
-    fn on_time(&mut self, now: Instant) {
+    fn run_timers(&mut self, now: Instant) {
         let core = self.micros_at(now);
         if self.session.next_deadline().is_some_and(|at| at <= core) {
             self.remove_dropped(now);
-            self.tell_session(session::Input::Tick, now);
+            self.step_session(session::Input::Tick, now);
         }
         if self.listener_deadline().is_some_and(|at| at <= core) {
-            self.tell_listener(listener::Input::Tick, now);
+            self.step_listener(listener::Input::Tick, now);
         }
         while let Some((&ticket, first)) = self.requests.first_key_value()
             && first.deadline <= now
         {
             self.expire(ticket, now);
         }
-        self.judge_keys(now);
+        self.fail_on_wrong_keys(now);
     }
 
-    /// Fails all who wait when so many servers hold other keys that nothing can be believed.
-    fn judge_keys(&mut self, now: Instant) {
+    /// Fails all requests and the subscription if more than `f` servers hold different keys.
+    fn fail_on_wrong_keys(&mut self, now: Instant) {
         if self.requests.is_empty() && self.listening.is_none() {
             return;
         }
@@ -471,7 +482,7 @@ impl Driver {
             let (n, key_file) = (self.connections.len(), self.config.key_file.clone());
             let error = ClientError::WrongKey { servers, n, key_file };
             while let Some((&ticket, _)) = self.requests.last_key_value() {
-                self.take_back(ticket, now);
+                self.withdraw(ticket, now);
                 self.answer(ticket, Err(error.clone()));
             }
             self.end_listening(Some(error));
@@ -482,9 +493,9 @@ impl Driver {
         self.listening.as_ref()?.listener.next_deadline()
     }
 
-    /// Sets the timer; returns whether it is due already. It may go off too early, which is cheaper
-    /// than to set it anew for every request.
-    fn arm(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
+    /// Sets the timer and returns whether it is already due. The timer may fire early, which is
+    /// cheaper than resetting it for every request.
+    fn arm_timer(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
         let cores = [self.session.next_deadline(), self.listener_deadline()].into_iter().flatten();
         let cores = cores.map(|at| self.started + Duration::from_micros(at.0));
         let sockets = self.connections.iter().filter_map(Connection::next_deadline);
@@ -496,8 +507,8 @@ impl Driver {
         self.timer.as_mut().poll(cx).is_ready()
     }
 
-    fn is_over(&self) -> bool {
-        self.deserted && self.requests.values().all(|request| request.answer.is_closed())
+    fn is_finished(&self) -> bool {
+        self.commands_closed && self.requests.values().all(|request| request.answer.is_closed())
     }
 }
 
@@ -510,17 +521,17 @@ impl Future for Driver {
             let now = Instant::now();
             this.take_commands(cx, now);
             this.submit(now);
-            let more = this.hear_all(cx, now);
-            this.on_time(now);
+            let more = this.read_servers(cx, now);
+            this.run_timers(now);
             // Answers made room.
             this.submit(now);
-            if this.is_over() {
+            if this.is_finished() {
                 return Poll::Ready(());
             }
             for connection in &mut this.connections {
                 connection.flush(cx);
             }
-            if !this.arm(cx, now) {
+            if !this.arm_timer(cx, now) {
                 if more {
                     cx.waker().wake_by_ref();
                 }

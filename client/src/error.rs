@@ -1,4 +1,7 @@
-//! What can go wrong, in sentences that say which server did what.
+//! The errors of the client library.
+//!
+//! The background task records what each server did. The `Display` implementations turn that into
+//! one line of text.
 
 use std::fmt;
 use std::time::Duration;
@@ -14,31 +17,32 @@ use crate::outcome::Outcome;
 /// Why a request or a subscription failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ClientError {
-    /// It was not answered in time, or never will be. It may have been ordered all the same, or be
-    /// ordered later: see [`ClientError::outcome`]. Of a subscription: see [`NoAnswer::lost_messages`].
+    /// The request was not answered in time, or never will be. It may still have been ordered, or
+    /// be ordered later: see [`ClientError::outcome`]. For a subscription, see
+    /// [`NoAnswer::lost_messages`].
     #[error("{0}")]
     Deadline(Box<NoAnswer>),
     /// `f + 1` servers do not hold the client's reply keys.
     #[error(
-        "the MACs of {servers} of {n} servers do not verify: the keys in {key_file} are not the \
-         ones that they hold; use the key file that was made with this cluster"
+        "the MACs of {servers} of {n} servers do not verify: the keys in {key_file} do not match \
+         theirs; use the key file that was made with this cluster"
     )]
     WrongKey {
         /// How many servers' handshakes failed.
         servers: usize,
-        /// Of so many.
+        /// The number of servers in the cluster.
         n: usize,
-        /// Where the client's keys are.
+        /// The path of the client's key file.
         key_file: String,
     },
-    /// `f + 1` servers' hosts refused the order. It was not delivered.
-    #[error("{servers} servers' hosts refused the order: {}", Why(.reason, .key_file))]
+    /// The hosts of `f + 1` servers refused the request. It was not delivered.
+    #[error("{servers} servers' hosts refused the request: {}", RefusalText(.reason, .key_file))]
     Refused {
-        /// How many.
+        /// How many servers refused it.
         servers: usize,
-        /// What most of them said.
+        /// The most frequent reason.
         reason: Refusal,
-        /// Where the client's keys are.
+        /// The path of the client's key file.
         key_file: String,
     },
     /// The payload is over the cluster's limit. Nothing was sent.
@@ -49,38 +53,39 @@ pub enum ClientError {
         /// The limit, in bytes.
         limit: usize,
     },
-    /// The order was delivered, and `f + 1` servers keep its reply no longer.
-    #[error("order {} was delivered, and its reply is no longer kept", .0.order)]
+    /// The request was delivered, but its reply has expired on `f + 1` servers.
+    #[error("the request was delivered with order number {}, but its reply has expired", .0.order)]
     Gone(Delivered),
-    /// What the subscription wants next is no longer kept by `f + 1` servers.
-    #[error("what comes next has expired; the oldest available message is {first}")]
+    /// The subscription's next message has expired on `f + 1` servers.
+    #[error("the next message has expired; the oldest available message is {first}")]
     TooOld {
-        /// The oldest that is available.
+        /// The oldest available message.
         first: OrderNumber,
     },
-    /// A later call of `subscribe` took the place of this subscription.
-    #[error("another subscription of the same client took the place of this one")]
+    /// A later call of `subscribe` replaced this subscription.
+    #[error("a newer subscription of the same client replaced this one")]
     Replaced,
     /// The client was closed.
     #[error("the client was closed")]
     Closed,
 }
 
-struct Why<'a>(&'a Refusal, &'a str);
+struct RefusalText<'a>(&'a Refusal, &'a str);
 
-impl fmt::Display for Why<'_> {
+impl fmt::Display for RefusalText<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Refusal::BadMac => write!(
                 f,
-                "its MAC does not verify; the order keys in {} are not those of the hosts",
+                "its MAC does not verify; the request keys in {} do not match the hosts' keys; \
+                 use the key file that was made with this cluster",
                 self.1
             ),
             Refusal::BadSignature => {
                 write!(
                     f,
-                    "its signature does not verify; the signing key in {} is not the one \
-                 whose public key they have",
+                    "its signature does not verify; the signing key in {} does not match the \
+                     hosts' public key; use the key file that was made with this cluster",
                     self.1
                 )
             }
@@ -96,22 +101,23 @@ pub struct NoAnswer {
     pub quorum: usize,
     /// How long the request waited.
     pub waited: Duration,
-    /// By server.
+    /// What each server did, by server id.
     pub servers: Vec<ServerAccount>,
-    /// What was ignored of each since the client began.
+    /// Counts of ignored messages since the client started, by server id.
     pub ignored: Vec<Ignored>,
-    /// What became of the request.
+    /// Whether the request was ordered.
     pub outcome: Outcome,
     /// The client's later session, if one was ordered. Servers keep nothing of earlier ones, so an
     /// unknown outcome stays unknown.
     pub later_session: Option<u64>,
-    /// The servers have lost requests of this client that they had answered, so an unknown outcome stays
-    /// unknown.
+    /// The servers have lost requests of this client that they had answered, so an unknown outcome
+    /// stays unknown.
     pub lost: bool,
-    /// Why a subscription ended: the servers have lost messages that it had returned. Those before this
-    /// one are unchanged. Discard the later ones, since others may take their places.
+    /// Set if a subscription ended because the servers lost messages that it had returned. Messages
+    /// before this order number are unchanged. Discard the rest, because other messages may get
+    /// their order numbers.
     pub lost_messages: Option<OrderNumber>,
-    /// Where it was ordered, if that is known and only the reply is missing.
+    /// The order number and id, if they are known and only the reply is missing.
     pub(crate) delivered: Option<Delivered>,
     pub(crate) key_file: String,
 }
@@ -121,25 +127,25 @@ pub struct NoAnswer {
 pub enum ServerAccount {
     /// It was not reached yet.
     NotReached,
-    /// Its address does not answer; what the operating system says.
+    /// Connecting failed, with the operating system's error text.
     Unreachable(String),
     /// It closed the connection during the handshake.
     ClosedInHandshake,
-    /// It took the connection and did not answer the handshake.
+    /// It accepted the connection but did not answer the handshake.
     SilentInHandshake,
-    /// What it sent is no handshake.
+    /// It sent an invalid handshake.
     BadHandshake(ChannelError),
     /// It does not hold the reply key that the client has for it.
     WrongKey,
-    /// It held the key, and then a frame came whose MAC does not verify.
+    /// It authenticated, but a later frame had a bad MAC.
     BadMac,
-    /// The connection was lost, and why.
+    /// The connection was lost for this reason.
     Lost(String),
     /// It is connected and did not answer.
     Silent,
-    /// It answered, and not enough others said the same.
+    /// It answered, but too few other servers gave the same answer.
     Replied(OrderNumber),
-    /// Its host refused the order.
+    /// Its host refused the request.
     Refused(Refusal),
     /// It says that the client has used this later session.
     Stale(u64),
@@ -158,11 +164,13 @@ impl ServerAccount {
             ServerAccount::SilentInHandshake => {
                 write!(f, "server {id} did not answer the handshake")
             }
-            ServerAccount::BadHandshake(why) => write!(f, "server {id} answered wrongly ({why})"),
+            ServerAccount::BadHandshake(why) => {
+                write!(f, "server {id} sent a bad handshake ({why})")
+            }
             ServerAccount::WrongKey => write!(
                 f,
-                "server {id}'s MAC does not verify (the key in {key_file} is not the one that it \
-                 holds)"
+                "server {id}'s MAC does not verify (the key in {key_file} does not match the \
+                 server's key)"
             ),
             ServerAccount::BadMac => write!(f, "server {id} sent a bad MAC"),
             ServerAccount::Lost(why) => write!(f, "server {id}'s connection was lost ({why})"),
@@ -171,13 +179,13 @@ impl ServerAccount {
                 write!(f, "server {id} says that it was delivered as {order}")
             }
             ServerAccount::Refused(Refusal::BadMac) => {
-                write!(f, "server {id}'s host refused the order (its MAC does not verify)")
+                write!(f, "server {id}'s host refused the request (its MAC does not verify)")
             }
             ServerAccount::Refused(Refusal::BadSignature) => {
-                write!(f, "server {id} refused the order (its signature does not verify)")
+                write!(f, "server {id} refused the request (its signature does not verify)")
             }
             ServerAccount::Refused(Refusal::TooLarge) => {
-                write!(f, "server {id}'s host refused the order (it is too large)")
+                write!(f, "server {id}'s host refused the request (it is too large)")
             }
             ServerAccount::Stale(session) => {
                 write!(f, "server {id} says that this client has used the later session {session}")
@@ -191,30 +199,32 @@ impl fmt::Display for NoAnswer {
         if let Some(later) = self.later_session {
             return write!(
                 f,
-                "a later session of this client, {later}, was ordered before the request was answered: \
-                 whether the request was ordered stays unknown"
+                "a later session of this client, {later}, was ordered before the request was \
+                 answered: whether the request was ordered stays unknown"
             );
         }
         if let Some(first) = self.lost_messages {
             return write!(
                 f,
-                "the servers have lost messages that this listener had received, as happens when most of \
-                 them lose their power at once: discard those from {first} on, and listen again from there"
+                "the servers have lost messages that this listener had received (this can happen \
+                 when most servers lose power at once); discard the messages from {first} on, and \
+                 listen again from there"
             );
         }
         if self.lost {
             return f.write_str(
-                "the servers have lost requests of this client that they had answered, as when most of them \
-                 lose their power at once: whether this one was ordered stays unknown",
+                "the servers have lost requests of this client that they had answered (this can \
+                 happen when most servers lose power at once); whether this request was ordered \
+                 stays unknown",
             );
         }
         if self.outcome == (Outcome::Ordered { order: None }) {
             return f.write_str(
-                "the request was ordered long ago; its order number and reply are no longer kept",
+                "the request was ordered long ago; its order number and reply have expired",
             );
         }
         let (quorum, n, ms) = (self.quorum, self.servers.len(), self.waited.as_millis());
-        write!(f, "no {quorum} of {n} servers agreed within ")?;
+        write!(f, "fewer than {quorum} of {n} servers agreed within ")?;
         match ms % 1000 {
             0 => write!(f, "{} s", ms / 1000)?,
             _ => write!(f, "{ms} ms")?,
@@ -230,7 +240,7 @@ impl fmt::Display for NoAnswer {
             Outcome::NotOrdered => f.write_str("; the request was not sent, and will not be"),
             Outcome::Ordered { order } => {
                 let order = order.unwrap_or_default();
-                write!(f, "; the request was ordered as {order}, and its reply did not come")
+                write!(f, "; the request was ordered as {order}, but no reply arrived")
             }
             Outcome::Unknown { .. } => {
                 f.write_str("; the request may have been ordered, or be ordered later")
@@ -255,13 +265,14 @@ impl Reach {
         self.servers.iter().filter(|why| why.is_none()).count()
     }
 
-    /// Whether they are enough to believe anything.
+    /// Whether a quorum of servers is connected.
     pub fn is_enough(&self) -> bool {
         self.connected() >= self.quorum
     }
 }
 
-/// As in "connected to 1 of 3 servers, and 2 are needed: server 0 unreachable (Connection refused), ...".
+/// For example: "connected to 1 of 3 servers, and 2 are needed: server 0 unreachable (Connection
+/// refused), ...".
 impl fmt::Display for Reach {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "connected to {} of {} servers", self.connected(), self.servers.len())?;
@@ -279,11 +290,11 @@ impl fmt::Display for Reach {
     }
 }
 
-/// Of which servers something was ignored that a correct one does not say, and what: as in "ignored of
-/// server 2: 3 wrong answers". `None` if there are none.
+/// Lists the servers that sent messages which a correct server never sends. For example: "ignored
+/// from server 2: 3 wrong answers". Returns `None` if there are none.
 pub fn name_liars(ignored: &[Ignored]) -> Option<String> {
     let liars = ignored.iter().enumerate().filter(|(_, ignored)| ignored.is_suspicious());
-    let liars: Vec<String> = liars.map(|(id, what)| format!("of server {id}: {what}")).collect();
+    let liars: Vec<String> = liars.map(|(id, what)| format!("from server {id}: {what}")).collect();
     (!liars.is_empty()).then(|| format!("ignored {}", liars.join("; ")))
 }
 
@@ -317,17 +328,18 @@ mod tests {
         let lied = ClientError::Deadline(Box::new(NoAnswer { ignored, ..no_answer.clone() }));
         assert!(
             lied.to_string().ends_with(
-                "(the key in keys/client-0.key is not the one that it holds); ignored of server 1: 2 \
-                 frames that are no messages; the request may have been ordered, or be ordered later"
+                "(the key in keys/client-0.key does not match the server's key); ignored from \
+                 server 1: 2 malformed frames; the request may have been ordered, or be \
+                 ordered later"
             ),
             "{lied}"
         );
         assert_eq!(
             ClientError::Deadline(Box::new(no_answer)).to_string(),
-            "no 2 of 3 servers agreed within 15 s: server 0 unreachable (Connection refused), \
-             server 1 did not answer, server 2's MAC does not verify (the key in \
-             keys/client-0.key is not the one that it holds); the request may have been ordered, \
-             or be ordered later"
+            "fewer than 2 of 3 servers agreed within 15 s: server 0 unreachable (Connection \
+             refused), server 1 did not answer, server 2's MAC does not verify (the key in \
+             keys/client-0.key does not match the server's key); the request may have been \
+             ordered, or be ordered later"
         );
     }
 
@@ -337,8 +349,9 @@ mod tests {
         let error = ClientError::Refused { servers: 2, reason: Refusal::BadMac, key_file };
         assert_eq!(
             error.to_string(),
-            "2 servers' hosts refused the order: its MAC does not verify; the order keys in \
-             keys/client-0.key are not those of the hosts"
+            "2 servers' hosts refused the request: its MAC does not verify; the request keys in \
+             keys/client-0.key do not match the hosts' keys; use the key file that was made with \
+             this cluster"
         );
     }
 }

@@ -1,11 +1,13 @@
-//! The DifATo client library: have messages put in order, and follow the order.
+//! The DifATo client library: send requests to a cluster, and subscribe to the ordered messages.
+//!
+//! Payloads go in. Order numbers, replies and ordered messages come out.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! let config = client::ClientConfig::load("cluster".as_ref(), 0)?;
 //! let client = client::Client::connect(config);
 //! let reply = client.invoke(b"hello".to_vec()).await?;
-//! println!("order {}: {:?}", reply.order, reply.bytes);
+//! println!("order number {}: {:?}", reply.order, reply.bytes);
 //!
 //! // Several in flight: they are ordered as they were submitted.
 //! let first = client.submit(b"one".to_vec()).await?;
@@ -19,23 +21,23 @@
 //! # }
 //! ```
 //!
-//! One background task owns the connections to all servers and drives the two state machines of
-//! the `protocol` crate, the client session and the listener; a request wakes it once to be sent
-//! and once per batch of answers. Nothing that fewer than `f + 1` servers say is believed (P5).
+//! One background task owns the connections to all servers. It drives two state machines of the
+//! `protocol` crate: the client session and the listener. A request wakes the task once to be sent,
+//! and once per group of answers. The client accepts an answer only if `f + 1` servers agree (P5).
 //!
-//! A request that is not answered in time may have been ordered all the same, or be ordered later:
-//! [`ClientError::outcome`] says what is known. [`ClientConfig::resume`] sends it again without having
-//! it ordered twice, also from another process.
+//! A request that times out may still have been ordered, or be ordered later.
+//! [`ClientError::outcome`] returns what is known. With [`ClientConfig::resume`] you can resend the
+//! request, even from another process, and it is not ordered twice.
 //!
-//! | module | one job |
+//! | module | purpose |
 //! |---|---|
-//! | `config` | the cluster, the keys, how long to wait |
+//! | `config` | the cluster, the keys, the time-outs |
 //! | `error` | what went wrong, and which server did what |
 //! | `outcome` | whether a request that failed was ordered |
 //! | `connection` | one server's connection |
 //! | `driver` | the background task |
-//! | `subscription` | following the order |
-//! | `status` | the operator's questions |
+//! | `subscription` | receiving the ordered messages |
+//! | `status` | status and trace queries |
 
 #![forbid(unsafe_code)]
 
@@ -71,24 +73,24 @@ pub use protocol::ignored::Ignored;
 pub use status::{StatusError, query_server, query_status, query_trace};
 pub use subscription::{Message, Subscription};
 
-/// Longer deadlines are this long.
+/// Longer deadlines are capped at this value.
 const MAX_DEADLINE: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// What became of a broadcast.
+/// The result of [`Client::broadcast`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Delivered {
-    /// Its place in the one order.
+    /// The order number of the request.
     pub order: OrderNumber,
-    /// As which of the client's orders it was delivered.
+    /// The id under which the request was delivered.
     pub id: OrderId,
 }
 
-/// What an invocation answered.
+/// The result of [`Client::invoke`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
-    /// The message's place in the one order.
+    /// The order number of the request.
     pub order: OrderNumber,
-    /// As which of the client's orders it was delivered.
+    /// The id under which the request was delivered.
     pub id: OrderId,
     /// What the application replied.
     pub bytes: Vec<u8>,
@@ -104,8 +106,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// Starts to connect to every server, and goes on for ever: requests wait for connections, up
-    /// to their deadline. The client's session number is the system clock in microseconds.
+    /// Starts connecting to every server, and retries forever. Requests wait for connections until
+    /// their deadline. The client's session number is the system clock in microseconds.
     ///
     /// # Panics
     ///
@@ -118,37 +120,39 @@ impl Client {
         Client { commands, task, load: Arc::default(), config }
     }
 
-    /// Puts a message in line, after all those that were put there before, and returns a future of
-    /// the reply: await it at leisure. Waits while `max_in_flight` requests are unanswered, or more
-    /// bytes than servers hold for one client. Those who wait get their turn in the order of their
-    /// calls (the first polls of their futures).
+    /// Queues a request after all earlier ones. Returns a future of the reply, which you can await
+    /// later.
     ///
-    /// If the returned future is dropped before the request is on its way, it is never sent; after that
-    /// it goes on.
+    /// The call waits while `max_in_flight` requests are unanswered, or while their payloads exceed
+    /// what servers hold for one client. Waiting calls proceed in the order in which their futures
+    /// were first polled.
+    ///
+    /// If you drop the returned future before the request is sent, it is never sent. Dropping it
+    /// later does not cancel the request.
     ///
     /// # Errors
     ///
     /// [`ClientError::TooLarge`] and [`ClientError::Closed`].
     pub async fn submit(&self, payload: Vec<u8>) -> Result<Pending, ClientError> {
-        let (pending, place) = self.enqueue(payload, true)?;
-        if let Some(place) = place {
-            // The other end is dropped once there is a place, or an answer.
-            let _ = place.await;
+        let (pending, slot) = self.enqueue(payload, true)?;
+        if let Some(slot) = slot {
+            // The sender is dropped when the request gets a slot or an answer.
+            let _ = slot.await;
         }
         Ok(pending)
     }
 
-    /// Has a message put in order and executed; returns the application's reply.
+    /// Sends a request to be ordered and executed. Returns the application's reply.
     ///
     /// # Errors
     ///
-    /// See [`ClientError`]; [`ClientError::outcome`] says whether the message was ordered, or may be.
+    /// See [`ClientError`]. [`ClientError::outcome`] says whether the request was ordered.
     pub async fn invoke(&self, payload: Vec<u8>) -> Result<Reply, ClientError> {
         self.enqueue(payload, false)?.0.await
     }
 
-    /// Hands a request to the background task. If it has no place yet and the caller `waits` for one,
-    /// the second future says when.
+    /// Hands a request to the background task. If no slot is free and `waits` is set, also returns
+    /// a future that completes when the request gets a slot.
     fn enqueue(
         &self,
         payload: Vec<u8>,
@@ -161,21 +165,21 @@ impl Client {
         }
         let deadline = Instant::now() + self.config.deadline.min(MAX_DEADLINE);
         let (bytes, load) = (size.min(max_bytes_in_flight), self.load.clone());
-        // Requests that wait for a place count too, so that nobody overtakes them.
+        // Requests that wait for a slot count too, so that later ones cannot overtake them.
         let full = load.fetch_add(bytes, Ordering::Relaxed) + bytes > max_bytes_in_flight
             || Arc::strong_count(&load) > max_in_flight + 1;
-        let (no_place, place) = (waits && full).then(oneshot::channel).unzip();
+        let (slot_waiter, slot) = (waits && full).then(oneshot::channel).unzip();
         let (answer, pending) = oneshot::channel();
-        let request = Request { payload, deadline, answer, no_place, bytes, load };
+        let request = Request { payload, deadline, answer, slot_waiter, bytes, load };
         self.commands.send(Command::Submit(request)).map_err(|_| ClientError::Closed)?;
-        Ok((Pending(pending), place))
+        Ok((Pending(pending), slot))
     }
 
-    /// Has a message put in order; returns its place.
+    /// Sends a request to be ordered. Returns its order number.
     ///
     /// # Errors
     ///
-    /// As for [`Self::invoke`]; a reply that is no longer kept is none.
+    /// As for [`Self::invoke`], except that an expired reply is not an error.
     pub async fn broadcast(&self, payload: Vec<u8>) -> Result<Delivered, ClientError> {
         match self.invoke(payload).await {
             Ok(Reply { order, id, .. }) => Ok(Delivered { order, id }),
@@ -188,22 +192,24 @@ impl Client {
         }
     }
 
-    /// Follows the one order from `from` on (the first message is 1). A client has one subscription
-    /// at a time: an earlier one ends with [`ClientError::Replaced`].
+    /// Subscribes to the ordered messages, starting at `from`. The first message has order
+    /// number 1. A client has one subscription at a time: an earlier one ends with
+    /// [`ClientError::Replaced`].
     pub fn subscribe(&self, from: OrderNumber) -> Subscription {
         Subscription::new(Start::At(from), None, self.commands.clone())
     }
 
-    /// As [`Self::subscribe`], from the oldest message on that is available. If messages expire as fast
-    /// as new ones come, it begins a little later, so that it is not overtaken at once.
+    /// Like [`Self::subscribe`], but starts at the oldest available message. If messages expire as
+    /// fast as new ones arrive, it starts a little later, so that its next messages do not expire
+    /// at once.
     pub fn subscribe_oldest(&self) -> Subscription {
         Subscription::new(Start::Oldest, None, self.commands.clone())
     }
 
-    /// As [`Self::subscribe`], from now on: returns, with the order number that comes next, once
-    /// `f + 1` servers have said where they are. Every message that is ordered after that is heard; some
-    /// that were ordered just before may be. While servers cannot be reached it waits for them, without
-    /// end.
+    /// Like [`Self::subscribe`], but starts now. Returns the next order number once `f + 1` servers
+    /// have reported their progress. The subscription includes every message that is ordered after
+    /// that, and may include some from just before. While servers are unreachable, the call waits
+    /// without a time limit.
     ///
     /// # Errors
     ///
@@ -213,19 +219,19 @@ impl Client {
         let mut subscription = Subscription::new(Start::Now, Some(begun), self.commands.clone());
         match from.await {
             Ok(from) => Ok((from, subscription)),
-            // It ended before it began, and says why.
+            // The subscription failed before it started. `next` returns the reason.
             Err(_) => Err(subscription.next().await.err().unwrap_or(ClientError::Closed)),
         }
     }
 
-    /// Requests that were sent and have no answer, in their order, also those that nobody waits for any
-    /// more. [`ClientConfig::resume`] takes the first.
+    /// The requests that were sent and have no answer, in sending order. This includes requests
+    /// whose callers have stopped waiting. Pass the first to [`ClientConfig::resume`].
     ///
     /// # Errors
     ///
     /// [`ClientError::Closed`].
     pub async fn unanswered(&self) -> Result<Vec<OrderId>, ClientError> {
-        self.ask(|driver, _| driver.unanswered()).await
+        self.run_in_driver(|driver, _| driver.unanswered()).await
     }
 
     /// Which servers are connected, and why the others are not.
@@ -234,51 +240,52 @@ impl Client {
     ///
     /// [`ClientError::Closed`].
     pub async fn reach(&self) -> Result<Reach, ClientError> {
-        self.ask(|driver, _| driver.reach()).await
+        self.run_in_driver(|driver, _| driver.reach()).await
     }
 
-    /// Ends the wait for all requests in flight, as if their deadlines had passed: each fails with an
-    /// error that says what became of it. Good to do before [`Self::close`], after which nobody knows.
+    /// Fails all requests in flight as if their deadlines had passed. Each error includes the
+    /// outcome of its request. Call this before [`Self::close`], which discards that information.
     ///
     /// # Errors
     ///
     /// [`ClientError::Closed`].
     pub async fn give_up(&self) -> Result<(), ClientError> {
-        self.ask(Driver::expire_all).await
+        self.run_in_driver(Driver::expire_all).await
     }
 
-    async fn ask<T: Send + 'static>(
+    async fn run_in_driver<T: Send + 'static>(
         &self,
         question: fn(&mut Driver, Instant) -> T,
     ) -> Result<T, ClientError> {
-        let (answer, told) = oneshot::channel();
+        let (answer, result) = oneshot::channel();
         let ask = Box::new(move |driver: &mut Driver, now| {
             let _ = answer.send(question(driver, now));
         });
         self.commands.send(Command::Run(ask)).map_err(|_| ClientError::Closed)?;
-        told.await.map_err(|_| ClientError::Closed)
+        result.await.map_err(|_| ClientError::Closed)
     }
 
-    /// What this client has ignored of each server so far, and why: [`name_liars`] makes words of it.
+    /// Counts of the messages that this client ignored, by server and reason. [`name_liars`]
+    /// formats them.
     ///
     /// # Errors
     ///
     /// [`ClientError::Closed`].
     pub async fn ignored(&self) -> Result<Vec<Ignored>, ClientError> {
-        self.ask(|driver, _| driver.ignored()).await
+        self.run_in_driver(|driver, _| driver.ignored()).await
     }
 
-    /// Ends everything at once: requests in flight fail with [`ClientError::Closed`]; they may have been
-    /// ordered, or be ordered later. A client that is dropped instead goes on until its requests are
-    /// answered and its subscription is dropped.
+    /// Stops the client at once. Requests in flight fail with [`ClientError::Closed`]. They may
+    /// have been ordered, or be ordered later. If you drop the client instead, it keeps running
+    /// until its requests are answered and its subscription is dropped.
     pub async fn close(self) {
         self.task.abort();
         let _ = self.task.await;
     }
 }
 
-/// The reply to a message that is on its way.
-#[must_use = "nobody else sees the reply"]
+/// The future reply to a submitted request.
+#[must_use = "the reply is lost unless you await it"]
 pub struct Pending(oneshot::Receiver<Result<Reply, ClientError>>);
 
 impl Future for Pending {

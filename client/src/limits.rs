@@ -1,33 +1,35 @@
-//! What a client keeps, by name; what its protocol keeps is in [`protocol::limits`].
+//! Bounds on the client's queues, time-outs and reads. The bounds of its state machines are in
+//! [`protocol::limits`].
 
 use std::time::Duration;
 
-/// Bytes that may wait for a server that does not read. Frames on top are dropped, since what they
-/// carry is sent again in time; a frame for which that is not so ends the connection.
+/// The bytes that may queue for a server that does not read. Further frames are dropped, because
+/// their content is resent later. Dropping a frame that is not resent closes the connection.
 pub(crate) const MAX_QUEUED_BYTES: usize = 64 << 20;
-/// A server that is idle for so long is asked whether its machine is still there, ...
-pub(crate) const IDLE_FOR: Duration = Duration::from_secs(5);
-/// ... so often, ...
-pub(crate) const ASKED_EVERY: Duration = Duration::from_secs(2);
-/// ... and its connection ends when it has acknowledged nothing for so long.
-pub(crate) const GONE_AFTER: Duration = Duration::from_secs(12);
-/// A call that is dropped while it waits for a place leaves its request in the queue until so many new
-/// ones have come, or as many as the queue holds.
+/// The idle time before the first TCP keepalive probe.
+pub(crate) const KEEPALIVE_IDLE: Duration = Duration::from_secs(5);
+/// The time between keepalive probes.
+pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
+/// The connection is closed if the server acknowledges nothing for this long.
+pub(crate) const ACK_TIMEOUT: Duration = Duration::from_secs(12);
+/// A call that is dropped while it waits for a slot leaves its request in the queue. It is removed
+/// after this many new requests, or after as many as the queue holds if that is more.
 pub(crate) const DROPPED_CALLS: u64 = 16;
-/// Messages that wait for a subscriber; the listener keeps some more, and the servers the rest.
+/// The messages that may queue for a subscriber. The listener holds some more, and the servers hold
+/// the rest.
 pub(crate) const WAITING_MESSAGES: u64 = 1024;
-/// Bytes of their payloads; one message more may be over it.
+/// The payload bytes of those messages. The last message may exceed the limit.
 pub(crate) const WAITING_BYTES: u64 = 8 << 20;
 
-/// Messages that are taken from one server before the next has its turn,
+/// The messages that are read from one server before the next server has its turn.
 pub(crate) const MESSAGES_PER_PASS: usize = 32;
-/// and bytes of them; the last message may be over it.
+/// The bytes that are read in such a turn. The last message may exceed the limit.
 pub(crate) const BYTES_PER_PASS: usize = 256 << 10;
-/// A server that sends more than so many bytes of no use ...
+/// A server is flooding if it sends more useless bytes than this within [`FLOOD_WINDOW`].
 pub(crate) const USELESS_BYTES: usize = 16 << 20;
-/// ... each message counted as so many more than it has, since a small one costs time too ...
+/// Added to the size of each useless message, because small messages cost time too.
 pub(crate) const USELESS_MESSAGE_BYTES: usize = 512;
-/// ... in so long ...
-pub(crate) const USELESS_PER: Duration = Duration::from_secs(1);
-/// ... is not read from for so long.
-pub(crate) const DEAF: Duration = Duration::from_secs(1);
+/// The period over which useless bytes are counted.
+pub(crate) const FLOOD_WINDOW: Duration = Duration::from_secs(1);
+/// How long the client stops reading from a flooding server.
+pub(crate) const FLOOD_PAUSE: Duration = Duration::from_secs(1);

@@ -1,34 +1,36 @@
-//! What became of a request that failed.
+//! Whether a failed request was ordered. A [`ClientError`] goes in, and an [`Outcome`] comes out.
 
 use shared_registers::ids::{OrderId, OrderNumber};
 
 use crate::{ClientError, Delivered};
 
-/// What became of a request.
+/// Whether a request was ordered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It was not ordered and will not be. It may be submitted anew.
+    /// It was not ordered and will not be. You can submit it again.
     NotOrdered,
     /// It was ordered.
     Ordered {
         /// Its order number, if it is known.
         order: Option<OrderNumber>,
     },
-    /// It may have been ordered, or be ordered later. Submitted anew, it may be ordered twice. Sent
-    /// again by a client that [goes on](crate::ClientConfig::resume) with its session, it is not.
+    /// It may have been ordered, or be ordered later. If you submit it again, it may be ordered
+    /// twice. To avoid that, [resume](crate::ClientConfig::resume) the session.
     Unknown {
-        /// What it is called, if the error says so; else ask [`Client::unanswered`](crate::Client::unanswered).
+        /// The request's id, if the error includes it. Otherwise call
+        /// [`Client::unanswered`](crate::Client::unanswered).
         id: Option<OrderId>,
     },
 }
 
 impl ClientError {
-    /// What became of the request that failed so. Of a subscription's errors this says nothing.
+    /// The outcome of the request that failed with this error. It has no meaning for the errors of
+    /// a subscription.
     pub fn outcome(&self) -> Outcome {
         match self {
             ClientError::Deadline(no_answer) => no_answer.outcome,
             ClientError::Gone(Delivered { order, .. }) => Outcome::Ordered { order: Some(*order) },
-            // Those who hold other keys may not be all servers; and it may have been on its way.
+            // Some servers may hold the right keys, and the request may already have been sent.
             ClientError::WrongKey { .. } | ClientError::Closed => Outcome::Unknown { id: None },
             ClientError::Refused { .. }
             | ClientError::TooLarge { .. }

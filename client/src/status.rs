@@ -1,4 +1,7 @@
-//! The operator's questions: how are the servers, and what happened when?
+//! Operator queries for the status and the trace of servers.
+//!
+//! The cluster's configuration and the operator's keys go in. Each server's own, unverified report
+//! comes out.
 
 use std::future::poll_fn;
 use std::task::Poll;
@@ -21,7 +24,7 @@ pub enum StatusError {
     /// The operator's key file has no key for it.
     #[error("keys/operator.key has no key for this server")]
     NoKey,
-    /// Its address does not answer; what the operating system says.
+    /// Connecting failed, with the operating system's error text.
     #[error("unreachable ({0})")]
     Unreachable(String),
     /// It does not hold the operator's key.
@@ -35,15 +38,15 @@ pub enum StatusError {
     TimedOut,
 }
 
-/// Asks every server at the same time for its status; waits at most `wait`. One answer per server,
-/// by id; each is that server's own word.
+/// Queries the status of all servers in parallel, and waits at most `wait`. Returns one result per
+/// server, by id. A compromised server can report anything.
 pub async fn query_status(
     cluster: &Cluster,
     keys: &OperatorKeys,
     wait: Duration,
 ) -> Vec<Result<Status, StatusError>> {
-    let ask = |server| ask(cluster, keys, server, wait, ToServer::Status, status);
-    let asked: Vec<_> = ServerId::all(cluster.n()).map(ask).collect();
+    let spawn_query = |server| spawn_query(cluster, keys, server, wait, ToServer::Status, status);
+    let asked: Vec<_> = ServerId::all(cluster.n()).map(spawn_query).collect();
     let mut answers = Vec::with_capacity(asked.len());
     for question in asked {
         answers.push(await_answer(question).await);
@@ -51,7 +54,7 @@ pub async fn query_status(
     answers
 }
 
-/// Asks one server, as [`query_status`] asks all.
+/// Like [`query_status`], for one server.
 ///
 /// # Errors
 ///
@@ -62,11 +65,11 @@ pub async fn query_server(
     server: ServerId,
     wait: Duration,
 ) -> Result<Status, StatusError> {
-    await_answer(ask(cluster, keys, server, wait, ToServer::Status, status)).await
+    await_answer(spawn_query(cluster, keys, server, wait, ToServer::Status, status)).await
 }
 
-/// Asks one server for the points in time that it noted from number `from` on: see [`Points`]. From
-/// then on, and for 10 seconds after it was asked last, it notes more. What it says is its own word.
+/// Fetches a server's trace points, starting at number `from`: see [`Points`]. The query turns
+/// tracing on until 10 seconds after the last query. A compromised server can report anything.
 ///
 /// # Errors
 ///
@@ -82,7 +85,7 @@ pub async fn query_trace(
         ToClient::Trace(points) => Some(points),
         _ => None,
     };
-    await_answer(ask(cluster, keys, server, wait, ToServer::Trace { from }, points)).await
+    await_answer(spawn_query(cluster, keys, server, wait, ToServer::Trace { from }, points)).await
 }
 
 fn status(message: ToClient) -> Option<Status> {
@@ -92,9 +95,9 @@ fn status(message: ToClient) -> Option<Status> {
     }
 }
 
-type Asked<T> = JoinHandle<Result<T, StatusError>>;
+type Query<T> = JoinHandle<Result<T, StatusError>>;
 
-async fn await_answer<T>(question: Option<Asked<T>>) -> Result<T, StatusError> {
+async fn await_answer<T>(question: Option<Query<T>>) -> Result<T, StatusError> {
     match question {
         // The task is neither aborted nor does it panic.
         Some(task) => task.await.unwrap_or(Err(StatusError::Ended)),
@@ -102,15 +105,15 @@ async fn await_answer<T>(question: Option<Asked<T>>) -> Result<T, StatusError> {
     }
 }
 
-/// Asks a server on a connection of its own; `is_answer` knows the answer.
-fn ask<T: Send + 'static>(
+/// Sends a query on a new connection. `is_answer` picks the answer from the server's messages.
+fn spawn_query<T: Send + 'static>(
     cluster: &Cluster,
     keys: &OperatorKeys,
     server: ServerId,
     wait: Duration,
     question: ToServer,
     is_answer: fn(ToClient) -> Option<T>,
-) -> Option<Asked<T>> {
+) -> Option<Query<T>> {
     let connection = Connection::new(Peer {
         address: cluster.payload_addresses().get(server.index())?.clone(),
         parties: (Party::Operator, Party::Guest(server)),
@@ -119,12 +122,12 @@ fn ask<T: Send + 'static>(
         max_frame_bytes: max_frame_bytes(cluster.limits.max_payload_bytes),
     });
     Some(tokio::spawn(async move {
-        let answer = answer(connection, question, is_answer);
+        let answer = run_query(connection, question, is_answer);
         timeout(wait, answer).await.unwrap_or(Err(StatusError::TimedOut))
     }))
 }
 
-async fn answer<T>(
+async fn run_query<T>(
     mut connection: Connection,
     question: ToServer,
     is_answer: fn(ToClient) -> Option<T>,
@@ -145,7 +148,9 @@ async fn answer<T>(
                     }
                 }
                 Poll::Ready(Incoming::Garbage(_)) => {}
-                Poll::Ready(Incoming::Lost) => return Poll::Ready(Err(why(connection.problem()))),
+                Poll::Ready(Incoming::Lost) => {
+                    return Poll::Ready(Err(status_error(connection.problem())));
+                }
                 Poll::Pending => return Poll::Pending,
             }
         }
@@ -153,7 +158,7 @@ async fn answer<T>(
     .await
 }
 
-fn why(problem: &ServerAccount) -> StatusError {
+fn status_error(problem: &ServerAccount) -> StatusError {
     match problem {
         ServerAccount::Unreachable(why) => StatusError::Unreachable(why.clone()),
         ServerAccount::WrongKey => StatusError::WrongKey,

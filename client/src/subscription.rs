@@ -1,4 +1,7 @@
-//! Following the one order.
+//! The application's end of a subscription.
+//!
+//! The background task queues the ordered messages, and [`Subscription::next`] returns them. The
+//! subscription reports free queue space back to the task.
 
 use protocol::listener::{Delivered, Input, Start};
 use shared_registers::ids::{ClientId, Micros, OrderNumber};
@@ -9,16 +12,16 @@ use crate::driver::{Command, Driver};
 use crate::error::ClientError;
 use crate::limits::{WAITING_BYTES, WAITING_MESSAGES};
 
-/// A message at its place in the one order.
+/// An ordered message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
-    /// Its place: 1, 2, 3, ... without gaps.
+    /// Its order number: 1, 2, 3, ... without gaps.
     pub order: OrderNumber,
-    /// Who sent it.
+    /// The client that sent it.
     pub client: ClientId,
-    /// In which of the sender's sessions.
+    /// The sender's session.
     pub session: u64,
-    /// As which message of that session.
+    /// Its number within that session.
     pub count: u64,
     /// The delivery time, by the servers' trusted clock: microseconds since 1970.
     pub time: Micros,
@@ -33,14 +36,14 @@ impl From<Delivered> for Message {
     }
 }
 
-/// A subscription: every message from some place on, in order, without gaps or repeats, whatever
-/// happens to connections. It ends when it is dropped: the servers are told to send no more.
+/// Returns every message from some order number on. Messages come in order, without gaps or
+/// duplicates, even if connections fail. Dropping the subscription unsubscribes at the servers.
 pub struct Subscription {
     messages: mpsc::UnboundedReceiver<Result<Message, ClientError>>,
-    /// The other end. The background task has it until the subscription is over.
+    /// The sending end. The background task holds it until the subscription ends.
     sink: mpsc::WeakUnboundedSender<Result<Message, ClientError>>,
     commands: mpsc::UnboundedSender<Command>,
-    /// What was taken since the task was last told.
+    /// The messages and bytes consumed since the last report to the task.
     taken: (u64, u64),
     ended: Option<ClientError>,
 }
@@ -51,18 +54,18 @@ impl Subscription {
         begun: Option<oneshot::Sender<OrderNumber>>,
         commands: mpsc::UnboundedSender<Command>,
     ) -> Subscription {
-        // The queue is bounded by the room that the task is told of.
+        // The queue is bounded by the free space that is reported to the task.
         let (sender, messages) = mpsc::unbounded_channel();
         let sink = sender.downgrade();
-        // If the task is gone, the queue is closed, and that is what `next` says.
+        // If the task has ended, the queue is closed, and `next` reports that.
         let _ = commands.send(Command::Run(Box::new(move |driver, now| {
             driver.subscribe(start, begun, sender, now);
         })));
         Subscription { messages, sink, commands, taken: (0, 0), ended: None }
     }
 
-    /// Has the task do something for this subscription, unless that is over.
-    fn ask(&self, what: impl FnOnce(&mut Driver, Instant) + Send + 'static) {
+    /// Runs a closure in the background task, unless this subscription has ended.
+    fn run_in_driver(&self, what: impl FnOnce(&mut Driver, Instant) + Send + 'static) {
         let sink = self.sink.clone();
         let _ = self.commands.send(Command::Run(Box::new(move |driver, now| {
             if sink.upgrade().is_some() {
@@ -71,14 +74,15 @@ impl Subscription {
         })));
     }
 
-    /// The next message; waits for it. A call that is given up loses nothing.
+    /// Waits for the next message. Cancelling the call loses no message.
     ///
     /// # Errors
     ///
     /// [`ClientError::TooOld`], [`ClientError::WrongKey`], [`ClientError::Replaced`],
     /// [`ClientError::Closed`], or [`ClientError::Deadline`] with
-    /// [`lost_messages`](crate::NoAnswer::lost_messages); the subscription is over then, and every
-    /// further call says the same. While servers cannot be reached it waits for them, without end.
+    /// [`lost_messages`](crate::NoAnswer::lost_messages). An error ends the subscription, and every
+    /// later call returns it again. While servers are unreachable, the call waits without a time
+    /// limit.
     pub async fn next(&mut self) -> Result<Message, ClientError> {
         if let Some(error) = &self.ended {
             return Err(error.clone());
@@ -90,11 +94,11 @@ impl Subscription {
         let (messages, bytes) = &mut self.taken;
         *messages += 1;
         *bytes += message.payload.len() as u64;
-        // Not for every message: that would wake the task each time.
+        // A report for every message would wake the task each time.
         if *messages >= WAITING_MESSAGES / 2 || *bytes >= WAITING_BYTES / 2 {
             let (messages, bytes) = std::mem::take(&mut self.taken);
             let room = Input::Room { messages, bytes };
-            self.ask(|driver, now| driver.tell_listener(room, now));
+            self.run_in_driver(|driver, now| driver.step_listener(room, now));
         }
         Ok(message)
     }
@@ -102,6 +106,6 @@ impl Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        self.ask(|driver, _| driver.end_listening(None));
+        self.run_in_driver(|driver, _| driver.end_listening(None));
     }
 }

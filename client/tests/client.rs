@@ -1,4 +1,4 @@
-//! The client library against a make-believe cluster on loopback.
+//! Tests of the client library against a fake cluster on loopback.
 
 mod fake;
 
@@ -8,20 +8,20 @@ use std::time::{Duration, Instant};
 use client::{
     Client, ClientConfig, ClientError, Ignored, Outcome, ServerAccount, StatusError, query_status,
 };
-use fake::{BOUND, Fake, Lie, Manner, Manner::*, echo};
+use fake::{BOUND, Behaviour, Behaviour::*, Fake, Lie, echo};
 use protocol::listener;
 use shared_registers::ids::{ClientId, OrderId, OrderNumber, Term};
 use testing::processes::folder::{Folder, write_keys};
 use tokio::time::timeout;
 
-/// Runs a test as the client will run, on one thread, and never for ever.
+/// Runs a test on one thread, as the client runs in production, with a time limit.
 fn run<F: Future<Output = ()>>(test: F) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async { timeout(3 * BOUND, test).await.expect("it takes too long") });
 }
 
-async fn start(manners: &[Manner]) -> (Fake, Client) {
-    let fake = Fake::start(manners).await;
+async fn start(behaviours: &[Behaviour]) -> (Fake, Client) {
+    let fake = Fake::start(behaviours).await;
     let client = fake.client();
     (fake, client)
 }
@@ -42,7 +42,7 @@ fn an_invocation_is_answered_by_the_application() {
     });
 }
 
-/// It is read from for a moment now and then, and the rest waits at its end.
+/// The client reads from that server only in short bursts. The rest queues at the server.
 #[test]
 fn a_server_that_floods_keeps_no_other_unheard_and_is_left_alone() {
     run(async {
@@ -57,7 +57,7 @@ fn a_server_that_floods_keeps_no_other_unheard_and_is_left_alone() {
             }
             let ignored = client.ignored().await.unwrap();
             assert!(ignored[1..].iter().all(|of| !of.is_suspicious()), "{ignored:?}");
-            // Twice what is borne in a second, and what the sockets hold.
+            // Twice the limit for one second, plus the socket buffers.
             assert!(fake.flooded() < 64 << 20, "{lie:?}: {} bytes came", fake.flooded());
             client.close().await;
         }
@@ -83,9 +83,9 @@ fn whatever_a_server_says_alone_is_ignored_and_counted() {
     run(async {
         for (lie, counted) in lies {
             for place in 0..3 {
-                let mut manners = [Honest; 3];
-                manners[place] = Telling(lie);
-                let (_fake, client) = start(&manners).await;
+                let mut behaviours = [Honest; 3];
+                behaviours[place] = Telling(lie);
+                let (_fake, client) = start(&behaviours).await;
                 let mut round = 0;
                 let ignored = loop {
                     round += 1;
@@ -114,9 +114,9 @@ fn f_servers_may_lie_be_silent_be_down_or_hold_other_keys() {
     run(async {
         for bad in [Lying, Silent, Down, WrongKey, Refusing, Flaky] {
             for place in 0..3 {
-                let mut manners = [Honest; 3];
-                manners[place] = bad;
-                let (_fake, client) = start(&manners).await;
+                let mut behaviours = [Honest; 3];
+                behaviours[place] = bad;
+                let (_fake, client) = start(&behaviours).await;
                 for round in 1..=4u8 {
                     let reply = client.invoke(vec![round, 7]).await.unwrap();
                     assert_eq!((reply.order.0, &reply.bytes[..]), (round.into(), &[7, round][..]));
@@ -142,7 +142,7 @@ fn many_in_flight_are_ordered_as_they_were_submitted() {
             let reply = reply.await.unwrap();
             assert_eq!((reply.order.0, reply.bytes), (i as u64 + 1, vec![i as u8]));
         }
-        // Also when those who call wait for room.
+        // The same holds when callers wait for a slot.
         let client = std::sync::Arc::new(client);
         let mut tasks = Vec::new();
         for i in 0..100u8 {
@@ -166,7 +166,7 @@ fn more_than_max_in_flight_wait() {
         let first = client.submit(vec![1]).await.unwrap();
         let second = client.submit(vec![2]).await.unwrap();
         assert!(timeout(Duration::from_millis(20), client.submit(vec![3])).await.is_err());
-        // Room comes from those who stop waiting, though their orders stay on their way.
+        // Callers that stop waiting free their slots, although their requests stay in flight.
         let (third, first) = tokio::join!(client.invoke(vec![3]), first);
         assert!(matches!(first, Err(ClientError::Deadline(_))));
         assert!(matches!(third, Err(ClientError::Deadline(_))));
@@ -185,10 +185,10 @@ fn more_bytes_than_servers_hold_wait() {
         let first = client.submit(payload()).await.unwrap();
         let second = client.submit(payload()).await.unwrap();
         assert!(timeout(Duration::from_millis(20), client.submit(payload())).await.is_err());
-        // An empty one has room at any time: the one that was dropped holds up nobody.
+        // An empty request always fits. The dropped request does not block it.
         assert!(timeout(Duration::from_millis(200), client.submit(Vec::new())).await.is_ok());
         drop((first, second));
-        // Theirs comes when nobody waits for them any more.
+        // The bytes of the others are freed when their callers stop waiting.
         let (empty, third) = tokio::join!(client.submit(Vec::new()), client.submit(payload()));
         assert!(empty.is_ok() && third.is_ok());
     });
@@ -216,7 +216,7 @@ fn wrong_reply_keys_end_a_subscription_with_the_reason() {
         let fake = Fake::start(&[WrongKey, Honest, WrongKey]).await;
         let client = fake.client();
         let begun = Instant::now();
-        // The second begins after that was found out.
+        // The second subscription starts after the wrong keys were detected.
         for _ in 0..2 {
             let mut subscription = client.subscribe(OrderNumber(1));
             for _ in 0..2 {
@@ -238,10 +238,10 @@ fn the_deadline_says_what_each_server_did() {
         let error = client.invoke(vec![1]).await.unwrap_err();
         assert_eq!(
             error.to_string(),
-            "no 2 of 3 servers agreed within 250 ms: server 0 unreachable (Connection refused), \
-             server 1 did not answer, server 2's MAC does not verify (the key in \
-             keys/client-0.key is not the one that it holds); the request may have been ordered, \
-             or be ordered later"
+            "fewer than 2 of 3 servers agreed within 250 ms: server 0 unreachable (Connection \
+             refused), server 1 did not answer, server 2's MAC does not verify (the key in \
+             keys/client-0.key does not match the server's key); the request may have been \
+             ordered, or be ordered later"
         );
         let ClientError::Deadline(error) = error else { panic!("{error}") };
         assert_eq!(error.servers[1], ServerAccount::Silent);
@@ -252,13 +252,10 @@ fn the_deadline_says_what_each_server_did() {
 fn the_deadline_names_liars() {
     run(async {
         for (lie, words) in [
-            (
-                Lie::Garbage,
-                "server 2 did not answer; ignored of server 2: 1 frame that is no message",
-            ),
-            (Lie::NeverSent, "ignored of server 2: 1 answer to nothing that was asked"),
+            (Lie::Garbage, "server 2 did not answer; ignored from server 2: 1 malformed frame"),
+            (Lie::NeverSent, "ignored from server 2: 1 unsolicited answer"),
             (Lie::Digest, "server 2 says that it was delivered as 1"),
-            (Lie::Mac, "ignored of server 2: 1 MAC that does not verify"),
+            (Lie::Mac, "ignored from server 2: 1 MAC that does not verify"),
         ] {
             let fake = Fake::start(&[Honest, Down, Telling(lie)]).await;
             let mut config = fake.config();
@@ -326,9 +323,9 @@ fn a_subscription_has_every_message_in_order_from_where_it_began() {
     run(async {
         for bad in [Honest, Lying, Silent, Down, WrongKey] {
             for place in 0..3 {
-                let mut manners = [Honest; 3];
-                manners[place] = bad;
-                let (_fake, client) = start(&manners).await;
+                let mut behaviours = [Honest; 3];
+                behaviours[place] = bad;
+                let (_fake, client) = start(&behaviours).await;
                 for i in 0..3 {
                     client.broadcast(vec![i]).await.unwrap();
                 }
@@ -490,10 +487,10 @@ fn whoever_gives_up_is_told_what_became_of_each_request() {
 #[test]
 fn whoever_gives_up_at_once_has_nothing_sent() {
     run(async {
-        let (fake, client) = with_places(Honest, 2, BOUND).await;
+        let (fake, client) = with_slots(Honest, 2, BOUND).await;
         client.invoke(vec![1]).await.unwrap();
         let second = client.submit(vec![2]).await.unwrap();
-        // The third has its place already, and the fourth gets one when the others give theirs up.
+        // The third request already has a slot. The fourth gets one when the others are dropped.
         let third = client.submit(vec![3]).await.unwrap();
         let (fourth, given_up) = tokio::join!(client.invoke(vec![4]), client.give_up());
         given_up.unwrap();
@@ -521,7 +518,7 @@ fn a_client_goes_on_with_the_session_of_another_and_is_answered_as_that_was() {
     });
 }
 
-/// All of them may have been ordered, so none may be told that it was not.
+/// All requests may have been ordered, so none may be reported as not ordered.
 #[test]
 fn whoever_goes_on_with_a_session_in_vain_keeps_the_names_of_all_its_requests() {
     run(async {
@@ -560,22 +557,22 @@ fn a_subscription_from_now_on_hears_what_comes_and_nothing_before() {
     });
 }
 
-/// A client with so many places, and its servers.
-async fn with_places(manner: Manner, places: usize, deadline: Duration) -> (Fake, Client) {
-    let fake = Fake::start(&[manner; 3]).await;
+/// A fake cluster, and a client with the given number of slots.
+async fn with_slots(behaviour: Behaviour, slots: usize, deadline: Duration) -> (Fake, Client) {
+    let fake = Fake::start(&[behaviour; 3]).await;
     let mut config = fake.config();
-    (config.max_in_flight, config.deadline) = (places, deadline);
+    (config.max_in_flight, config.deadline) = (slots, deadline);
     (fake, Client::connect(config))
 }
 
 #[test]
 fn what_is_dropped_before_it_is_on_its_way_is_never_sent() {
     run(async {
-        let (fake, client) = with_places(Honest, 3, BOUND).await;
+        let (fake, client) = with_slots(Honest, 3, BOUND).await;
         drop(client.submit(vec![0]).await.unwrap());
         let first = client.submit(vec![1]).await.unwrap();
         let second = client.submit(vec![2]).await.unwrap();
-        // These wait for a place.
+        // These wait for a slot.
         tokio::select! {
             biased;
             _ = client.submit(vec![3]) => panic!("there are three places"),
@@ -593,7 +590,7 @@ fn what_is_dropped_before_it_is_on_its_way_is_never_sent() {
 #[test]
 fn whoever_has_no_place_in_time_hears_that_it_was_not_sent() {
     run(async {
-        let (_fake, client) = with_places(Silent, 1, Duration::from_millis(300)).await;
+        let (_fake, client) = with_slots(Silent, 1, Duration::from_millis(300)).await;
         let begun = Instant::now();
         let first = client.submit(vec![1]).await.unwrap();
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -601,7 +598,10 @@ fn whoever_has_no_place_in_time_hears_that_it_was_not_sent() {
         assert!(begun.elapsed() < BOUND / 2);
         for error in [second.unwrap().await.unwrap_err(), third.unwrap_err()] {
             assert_eq!(error.outcome(), Outcome::NotOrdered, "{error}");
-            assert!(error.to_string().starts_with("no 2 of 3 servers agreed within 3"), "{error}");
+            assert!(
+                error.to_string().starts_with("fewer than 2 of 3 servers agreed within 3"),
+                "{error}"
+            );
         }
         assert!(matches!(first.await.unwrap_err().outcome(), Outcome::Unknown { id: Some(_) }));
         assert_eq!(client.unanswered().await.unwrap().len(), 1);
@@ -625,7 +625,7 @@ fn nobody_overtakes_a_large_request_that_waits_for_its_bytes() {
 fn tasks_on_many_threads_each_keep_their_order() {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let (fake, client) = with_places(Honest, 5, BOUND).await;
+        let (fake, client) = with_slots(Honest, 5, BOUND).await;
         let client = std::sync::Arc::new(client);
         let submit = |task: u8| {
             let client = client.clone();
@@ -643,7 +643,7 @@ fn tasks_on_many_threads_each_keep_their_order() {
             timeout(BOUND, task).await.expect("it takes too long").unwrap();
         }
         let mut delivered = fake.delivered();
-        // Stable: those of one task stay in their order.
+        // The sort is stable, so the requests of one task stay in order.
         delivered.sort_by_key(|payload| payload[0]);
         let submitted = (0..8).flat_map(|task| (0..100).map(move |i| vec![task, i]));
         assert_eq!(delivered, submitted.collect::<Vec<_>>());

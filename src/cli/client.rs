@@ -1,4 +1,4 @@
-//! Arguments of the commands that speak to a cluster as a client: `difato send` and `difato listen`.
+//! Arguments of the client commands, `difato send` and `difato listen`.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -13,7 +13,7 @@ pub(crate) struct SendArgs {
     /// The cluster's folder.
     #[arg(long)]
     pub(crate) dir: PathBuf,
-    /// As which client.
+    /// The client id.
     #[arg(long, value_name = "C")]
     pub(crate) client: u32,
     /// The messages, in the order in which to send them.
@@ -22,11 +22,11 @@ pub(crate) struct SendArgs {
     /// Send every line of standard input as a message, without its line break.
     #[arg(long)]
     pub(crate) lines: bool,
-    /// Leave out the first N messages or lines: an earlier run had them ordered.
+    /// Skip the first N messages or lines, because an earlier run already sent them.
     #[arg(long, value_name = "N", default_value_t = 0, overrides_with = "skip")]
     pub(crate) skip: u64,
-    /// Begin with messages that an earlier run sent without an answer, so that none is ordered twice. That
-    /// run said what to write here.
+    /// Resend the unanswered messages of an earlier run, so that none is ordered twice. Use the
+    /// value that the earlier run printed.
     #[arg(long, value_name = "SESSION.FIRST-LAST", overrides_with = "resume")]
     pub(crate) resume: Option<Unanswered>,
 }
@@ -57,7 +57,10 @@ impl FromStr for Unanswered {
             let [Some(session), Some(first), Some(last)] = all else { return None };
             (1 <= first && first <= last).then_some(Unanswered { session, first, last })
         };
-        parse().ok_or("copy what the earlier run said: SESSION.FIRST-LAST, three numbers")
+        parse().ok_or(
+            "expected three numbers, SESSION.FIRST-LAST; copy the value that the earlier run \
+             printed",
+        )
     }
 }
 
@@ -68,17 +71,17 @@ pub(crate) struct ListenArgs {
     /// The cluster's folder.
     #[arg(long)]
     pub(crate) dir: PathBuf,
-    /// As which client.
+    /// The client id.
     #[arg(long, value_name = "C")]
     pub(crate) client: u32,
-    /// Where to begin: an order number, `oldest` (the oldest message that is available) or `now` (what
-    /// comes from now on) [default: 1, or the oldest if that has expired].
+    /// Where to start: an order number, `oldest` (the oldest available message) or `now` (new
+    /// messages) [default: 1, or the oldest if that has expired].
     #[arg(long, value_name = "N|oldest|now")]
     pub(crate) from: Option<From>,
-    /// End after so many messages [default: go on until Ctrl-C].
+    /// Exit after N messages [default: run until Ctrl-C].
     #[arg(long, value_name = "N")]
     pub(crate) count: Option<u64>,
-    /// One JSON object a line; `payload` is base64.
+    /// Print one JSON object per line. `payload` is base64.
     #[arg(long)]
     pub(crate) json: bool,
 }
@@ -100,16 +103,16 @@ impl FromStr for From {
             "now" => Ok(From::Now),
             number => match number.parse() {
                 Ok(order) if order > 0 => Ok(From::At(order)),
-                _ => Err("give an order number from 1 on, `oldest` or `now`"),
+                _ => Err("expected an order number (1 or higher), `oldest` or `now`"),
             },
         }
     }
 }
 
 const ESCAPES: &str = "\
-A line is ORDER_NUMBER CLIENT PAYLOAD. The payload stands as it is where it is UTF-8 text; each
-byte of a control character, and each that is not UTF-8, is written as \\xNN (two hexadecimal
-digits), and a backslash as \\\\, so that no two payloads look the same.";
+Each line is ORDER_NUMBER CLIENT PAYLOAD. UTF-8 text is printed unchanged. Each byte of a control
+character or of invalid UTF-8 is printed as \\xNN (two hexadecimal digits), and a backslash as \\\\.
+So no two payloads look the same.";
 
 #[cfg(test)]
 mod tests {

@@ -10,7 +10,7 @@ use shared_registers::limits::{MAX_CLIENTS, MAX_SERVERS};
 /// The subcommands of `difato cluster`.
 #[derive(Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Make the folder of a new cluster: cluster.toml and everybody's keys.
+    /// Create the folder of a new cluster, with cluster.toml and all key files.
     Init(InitArgs),
     /// Run every process of a cluster until Ctrl-C; logs go to DIR/logs.
     Up(UpArgs),
@@ -19,9 +19,9 @@ pub(crate) enum ClusterCommand {
 /// `difato cluster init`.
 #[derive(Args)]
 pub(crate) struct InitArgs {
-    /// The folder to make; it must not exist yet (or be empty).
+    /// The folder to create. If it exists, it must be empty.
     pub(crate) dir: PathBuf,
-    /// How many faulty servers to tolerate; there will be 2F+1.
+    /// How many faulty servers to tolerate. The cluster has 2F+1 servers.
     #[arg(long, value_name = "F", default_value_t = 1,
           value_parser = clap::value_parser!(u16).range(1..=MAX_F))]
     pub(crate) f: u16,
@@ -29,25 +29,25 @@ pub(crate) struct InitArgs {
     #[arg(long, value_name = "N", default_value_t = 4,
           value_parser = clap::value_parser!(u32).range(1..=MAX_CLIENTS as i64))]
     pub(crate) clients: u32,
-    /// What the guests replicate.
+    /// The application that the guests replicate.
     #[arg(long, value_enum, ignore_case = true, default_value_t = ApplicationName::EchoSized)]
     pub(crate) application: ApplicationName,
-    /// Where the host agents listen, by server: addresses or names, with a port [default: free
-    /// ports on 127.0.1.1, 127.0.1.2, ...].
+    /// The address or name, with port, of each host agent, by server id [default: free ports
+    /// on 127.0.1.1, 127.0.1.2, ...].
     #[arg(long, value_name = "A:P,...", value_delimiter = ',', value_parser = names::from_text)]
     pub(crate) trusted: Option<Vec<SocketAddr>>,
-    /// Where the guests listen, by server, likewise [default: free ports on 127.0.2.1, 127.0.2.2,
-    /// ...].
+    /// The address or name, with port, of each guest, by server id [default: free ports
+    /// on 127.0.2.1, 127.0.2.2, ...].
     #[arg(long, value_name = "A:P,...", value_delimiter = ',', value_parser = names::from_text)]
     pub(crate) payload: Option<Vec<SocketAddr>>,
-    /// What a record outlives before others see it.
+    /// Which failures a record must be able to survive before other servers see it.
     #[arg(long, value_enum, ignore_case = true, default_value_t = DurabilityName::Process)]
     pub(crate) durability: DurabilityName,
-    /// What clients put on their orders.
+    /// How clients authenticate their requests.
     #[arg(long, value_enum, ignore_case = true, default_value_t = ClientAuthName::Mac)]
     pub(crate) client_auth: ClientAuthName,
-    /// How long host agents and guests look for work before they sleep, in microseconds: for
-    /// machines with a core for each process.
+    /// How long host agents and guests poll for work before they sleep, in microseconds. Use it
+    /// only if each process has its own core.
     #[arg(long, value_name = "US", default_value_t = 0,
           value_parser = clap::value_parser!(u64).range(0..=MAX_SPIN_US))]
     pub(crate) spin_us: u64,
@@ -56,9 +56,9 @@ pub(crate) struct InitArgs {
 /// `--durability`.
 #[derive(Clone, Copy, ValueEnum)]
 pub(crate) enum DurabilityName {
-    /// The host agent's process; after a power failure it asks all other hosts.
+    /// A crash of the host agent. After a power failure, the host recovers from all other hosts.
     Process,
-    /// The machine: it is synced to disk first.
+    /// A power failure too. Each record is synced to disk first.
     Disk,
 }
 
@@ -74,9 +74,9 @@ impl From<DurabilityName> for Durability {
 /// `--client-auth`.
 #[derive(Clone, Copy, ValueEnum)]
 pub(crate) enum ClientAuthName {
-    /// A MAC for every host; a signature when a server asks for one.
+    /// A MAC for every host. Clients sign only when a server asks for it.
     Mac,
-    /// A signature: dearer, and no order of a client that lies makes a sequencer be replaced.
+    /// Always a signature. Slower, but a faulty client's request cannot cause a sequencer change.
     Signature,
 }
 
@@ -97,7 +97,7 @@ pub(crate) const MAX_F: i64 = (MAX_SERVERS as i64 - 1) / 2;
 pub(crate) enum ApplicationName {
     /// Replies of the size that the request asks for, for benchmarks.
     EchoSized,
-    /// A table of keys and values.
+    /// A key-value store.
     Kv,
     /// The reply is the message's order number.
     Log,

@@ -11,20 +11,30 @@ pub(crate) struct StatusArgs {
     /// The cluster's folder.
     #[arg(long)]
     pub(crate) dir: PathBuf,
-    /// A JSON array instead of tables.
+    /// Print a JSON array instead of tables.
     #[arg(long)]
     pub(crate) json: bool,
 }
 
 const STATUS_KEYS: &str = "\
-The exit code is 0 if the cluster can order requests now, and 1 if not. The last line says so, and what
-is in the way; with --json it goes to stderr.
+The exit code is 0 if the cluster can order requests now, and 1 if not. The last line gives this
+result and names any problem. With --json, that line goes to stderr.
 
-Keys of the JSON objects, one for each server: id; up; why, if it is not up; term; sequencer (of that
-term); committed (batch); delivered (order number); behind (orders, the furthest server's less this
-one's); chain (after the last delivered batch); stable (null, or the last stable checkpoint: term,
-batch, and order, the last that its snapshot covers, null if this server does not hold it); window (used
-and limit: what the orders proposed since then weigh); rings (by server: used and bytes of its stream's
-ring here); held (bytes of history, snapshot, orders); catching_up (null if it is at work, or stage:
-reading, looking or fetching; parts and all_parts, bytes and all_bytes of the snapshot; from, the server
-that sent something last); counters.";
+--json prints one object per server, with these keys (see docs/status.md):
+  id           the server id
+  up           whether the guest answers and its host agent is running
+  why          the reason, if the server is not up; the keys below are then absent
+  term         the current term
+  sequencer    the sequencer of that term
+  committed    the last committed batch
+  delivered    the last delivered order number
+  behind       how many requests this server is behind the most advanced one
+  chain        the chain digest after the last delivered batch
+  stable       null, or the last stable checkpoint: term, batch and order (the last order number
+               in its snapshot; null if this server does not hold the snapshot)
+  window       used and limit: the weight of the requests proposed since that checkpoint
+  rings        used and bytes: the usage and size of each server's ring on this server
+  held         bytes held for history, snapshot and orders (requests)
+  catching_up  null, or the progress: stage (reading, looking or fetching); parts, all_parts,
+               bytes and all_bytes of the snapshot; from (the last server that sent data)
+  counters     the server's counters, by name";

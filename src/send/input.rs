@@ -1,4 +1,5 @@
-//! The messages of `difato send`: its arguments, or the lines of standard input.
+//! Reads the messages of `difato send` from its arguments or from stdin, checks their size, and
+//! passes them on through a channel.
 
 use std::io::{BufRead, Read};
 use std::os::unix::ffi::OsStringExt;
@@ -13,12 +14,12 @@ use crate::exit::bad_input;
 /// Lines of standard input that are read ahead.
 const LINES_AHEAD: usize = 64;
 
-/// Hands out all messages but those that are to be skipped, up to the first that cannot be sent.
+/// Yields the messages after `--skip`, up to the first that cannot be sent.
 pub(super) fn messages(args: &SendArgs, max_bytes: usize) -> mpsc::Receiver<Result<Vec<u8>>> {
     let (to, messages) = mpsc::channel(LINES_AHEAD);
     let skip = args.skip;
     if args.lines {
-        // A read of stdin cannot be given up: it has a thread of its own that nobody waits for.
+        // A read of stdin cannot be cancelled, so it runs on a detached thread.
         thread::spawn(move || read_lines(std::io::stdin().lock(), (skip, max_bytes), &to));
     } else {
         let given = args.messages.clone();
@@ -39,15 +40,15 @@ fn check(message: Vec<u8>, max_bytes: usize) -> Result<Vec<u8>> {
     let bytes = message.len();
     if bytes > max_bytes {
         return Err(bad_input(format!(
-            "a message of {bytes} bytes or more is over max_payload_bytes = {max_bytes} of \
-             cluster.toml"
+            "a message of {bytes} bytes or more is over max_payload_bytes = {max_bytes} in \
+             cluster.toml; send a shorter message"
         )));
     }
     Ok(message)
 }
 
-/// Hands on every line behind the first `skip`, without its line break, until there are no more or
-/// nobody wants them.
+/// Sends every line after the first `skip` to the channel, without its line break. Stops at the end
+/// of the input, or when the channel closes.
 fn read_lines(
     mut input: impl BufRead,
     (mut skip, max_bytes): (u64, usize),

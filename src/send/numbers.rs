@@ -1,5 +1,6 @@
-//! The order numbers that `difato send` prints. They are a report: if nobody reads them, or does so
-//! slowly, everything is sent all the same.
+//! Prints the order numbers of `difato send` on stdout, one per line.
+//!
+//! The numbers are only a report. All messages are sent even if stdout is closed or slow.
 
 use std::thread;
 
@@ -9,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::exit::OutputClosed;
 use crate::output::{self, Output};
 
-/// Numbers that wait for a reader. When there are more, nothing new is sent until it reads.
+/// The numbers that may queue for stdout. Sending pauses while the queue is full.
 const NUMBERS_AHEAD: usize = 1 << 20;
 
 /// Prints numbers from a thread of its own.
@@ -24,7 +25,7 @@ impl Numbers {
         let (tell, done) = oneshot::channel();
         thread::spawn(move || {
             write(numbers);
-            // Nobody may wait for it.
+            // The receiver may have been dropped.
             let _ = tell.send(());
         });
         Numbers { to, done }
@@ -32,11 +33,11 @@ impl Numbers {
 
     /// Prints the number of the next message, or `?` if it is not known any more.
     pub(super) async fn print(&self, order: Option<OrderNumber>) {
-        // The thread ends after this one's owner.
+        // The thread outlives `self`, so this cannot fail.
         let _ = self.to.send(order).await;
     }
 
-    /// Waits until all are written, or nobody wants them.
+    /// Waits until all numbers are written, or stdout is closed.
     pub(super) async fn finish(self) {
         drop(self.to);
         let _ = self.done.await;
@@ -58,7 +59,7 @@ fn write(mut numbers: mpsc::Receiver<Option<OrderNumber>>) {
         if let Err(error) = written {
             wanted = false;
             if !error.is::<OutputClosed>() {
-                output::complain(&format!("{error:#}; messages are sent all the same"));
+                output::eprint(&format!("{error:#}; still sending the messages"));
             }
         }
     }

@@ -1,25 +1,28 @@
-//! When not everything could be sent: what was ordered, what may have been, and what to type so that the
-//! rest is ordered too, and nothing twice.
+//! Explains how to continue after `difato send` failed.
+//!
+//! The outcomes of the messages go in. Two lines come out: which messages were or may have been
+//! ordered, and which flags send the rest without duplicates.
 
 use client::{ClientError, Outcome};
 use shared_registers::ids::OrderId;
 
 use crate::cli::{SendArgs, Unanswered};
 
-/// What became of the messages of one run, counted from the first that it did not skip.
+/// The outcomes of one run's messages, counted from the first that was not skipped.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Rest {
-    /// So many were ordered, from the first on.
+    /// The number of leading messages that were ordered.
     ordered: u64,
-    /// Those that may have been ordered, or be ordered later: the first and the last.
+    /// The first and last message that may have been ordered, or be ordered later.
     unknown: Option<(u64, u64)>,
-    /// How to send them again. Without it, nobody will ever know.
+    /// The value for `--resume`. If it is `None`, their outcome stays unknown.
     again: Option<Unanswered>,
 }
 
 impl Rest {
-    /// `ordered` messages were ordered, and of those behind them these `failed`, by place. The client's
-    /// requests `unanswered` had no answer, and an earlier run had none to those in `before`.
+    /// The first `ordered` messages were ordered. `failed` lists later messages by their number in
+    /// this run. `unanswered` lists this client's unanswered requests, and `before` those of an
+    /// earlier run.
     pub(super) fn new(
         ordered: u64,
         failed: &[(u64, ClientError)],
@@ -27,7 +30,7 @@ impl Rest {
         before: Option<Unanswered>,
     ) -> Rest {
         let id_of = |error: &ClientError| match error.outcome() {
-            // The error does not name it: there is one if anything was sent.
+            // If the error has no id, use the first unanswered one. It exists if anything was sent.
             Outcome::Unknown { id } => id.or(unanswered.first().copied()),
             _ => None,
         };
@@ -48,7 +51,7 @@ impl Rest {
         Rest { ordered, unknown, again: (!overtaken).then_some(again) }
     }
 
-    /// Nothing is unknown but what an earlier run had sent, and this one did not come to.
+    /// The only unknown messages are those that an earlier run sent and this run did not reach.
     fn untried(ordered: u64, before: Option<Unanswered>) -> Rest {
         let left = before.map(|before| Unanswered { first: before.first + ordered, ..before });
         let again = left.filter(|left| left.first <= left.last);
@@ -56,7 +59,7 @@ impl Rest {
         Rest { ordered, unknown, again }
     }
 
-    /// Tells it, and what to type.
+    /// The lines that report the outcomes and the flags for the next run.
     pub(super) fn lines(&self, args: &SendArgs) -> Vec<String> {
         let Rest { ordered, unknown, again } = *self;
         let span = |from: u64, to: u64| {
@@ -74,7 +77,7 @@ impl Rest {
             // The error says it all.
             (None, _) if ordered == 0 => return Vec::new(),
             (None, _) => {
-                told.push("nothing behind that was".to_owned());
+                told.push("the rest was not".to_owned());
                 (format!("--skip {}{without}", args.skip + ordered), "the rest")
             }
             (Some((first, last)), Some(again)) => {
@@ -82,15 +85,15 @@ impl Rest {
                 told.push(format!("{} {may}", span(first, last)));
                 let skip = args.skip + first - 1;
                 let skip = if skip > 0 { format!("--skip {skip} ") } else { String::new() };
-                (format!("{skip}--resume {again}"), "all that is left, and nothing twice")
+                (format!("{skip}--resume {again}"), "the rest without duplicates")
             }
             (Some((first, last)), None) => {
                 let were = were(first, last);
                 told.push(format!(
-                    "whether {} {were} ordered stays unknown: look with `difato listen`",
+                    "whether {} {were} ordered stays unknown; check with `difato listen`",
                     span(first, last)
                 ));
-                (format!("--skip {}{without}", args.skip + last), "what comes behind that")
+                (format!("--skip {}{without}", args.skip + last), "the later messages")
             }
         };
         let input = if args.lines { " and input" } else { "" };
@@ -117,10 +120,10 @@ mod tests {
         assert_eq!(
             some.lines(&args(true, 0, None)),
             [
-                "lines 1 to 299 were ordered; lines 300 to 363 may have been ordered, or be ordered \
-                 later",
-                "to send all that is left, and nothing twice, use the same command and input with \
-                 --skip 299 --resume 17.300-363"
+                "lines 1 to 299 were ordered; lines 300 to 363 may have been ordered, or be \
+                 ordered later",
+                "to send the rest without duplicates, use the same command and input with --skip \
+                 299 --resume 17.300-363"
             ]
         );
         let one = Rest { ordered: 0, unknown: Some((1, 1)), again: Some(AGAIN) };
@@ -128,7 +131,7 @@ mod tests {
             one.lines(&args(false, 0, None)),
             [
                 "message 1 may have been ordered, or be ordered later",
-                "to send all that is left, and nothing twice, use the same command with --resume \
+                "to send the rest without duplicates, use the same command with --resume \
                  17.300-363"
             ]
         );
@@ -136,14 +139,15 @@ mod tests {
         assert_eq!(
             lost.lines(&args(false, 299, Some(AGAIN))),
             [
-                "whether messages 300 to 363 were ordered stays unknown: look with `difato listen`",
-                "to send what comes behind that, use the same command with --skip 363, and without \
+                "whether messages 300 to 363 were ordered stays unknown; check with `difato \
+                 listen`",
+                "to send the later messages, use the same command with --skip 363, and without \
                  --resume"
             ]
         );
         let clear = Rest { ordered: 5, unknown: None, again: None };
         let told = clear.lines(&args(false, 0, None));
-        assert_eq!(told[0], "messages 1 to 5 were ordered; nothing behind that was");
+        assert_eq!(told[0], "messages 1 to 5 were ordered; the rest was not");
         assert!(told[1].ends_with("with --skip 5"), "{told:?}");
         let nothing = Rest { ordered: 0, unknown: None, again: None };
         assert_eq!(nothing.lines(&args(false, 0, None)), Vec::<String>::new());

@@ -1,5 +1,7 @@
-//! The file to which a process of ours appends what it says. It may be lost, in part or all, and the
-//! process goes on; and it does not fill a disk.
+//! The log file of a child process.
+//!
+//! The child's stdout and stderr go in, and the supervisor reads back the last line. The child
+//! keeps running if the log cannot be written. Rotation keeps the log from filling the disk.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -11,27 +13,26 @@ use nix::libc::O_NONBLOCK;
 
 use crate::regular::open_regular;
 
-/// A log that is longer is set aside, in place of the one before, and begins anew: a guest may say
-/// what it likes, without end.
+/// A longer log is rotated, which replaces the previous old log. A guest may write without limit.
 const MAX_BYTES: u64 = 16 << 20;
-/// How much of a log is looked at for its last line, in bytes.
+/// How many bytes at the end of a log are searched for its last line.
 const TAIL_BYTES: u64 = 8 << 10;
 
 /// One run of one process, in its log.
 pub(super) struct Log {
     path: PathBuf,
-    /// Where in the file this run of it begins.
+    /// The file offset at which this run starts.
     start: u64,
 }
 
 impl Log {
-    /// Returns the process's stdout and stderr too. If the file cannot be written they lead nowhere,
-    /// and the error says why.
+    /// Opens the log, and returns stdout and stderr for the process. If the file cannot be written,
+    /// both discard their output, and the error gives the reason.
     pub(super) fn open(path: &Path) -> (Log, [Stdio; 2], io::Result<()>) {
         let open = || {
             let mut options = OpenOptions::new();
             options.create(true).append(true).mode(0o600);
-            // A pipe that nobody reads is no reason to wait.
+            // Do not block on a pipe without a reader.
             let file = options.custom_flags(O_NONBLOCK).open(path)?;
             let start = file.metadata()?.len();
             Ok((start, [file.try_clone()?.into(), file.into()]))
@@ -47,8 +48,8 @@ impl Log {
         &self.path
     }
 
-    /// Sets it aside if it is long. Who writes it appends, so it goes on at the new beginning; what it
-    /// says at that moment may be lost.
+    /// Rotates the log if it is too long. The process appends, so it continues at the start of the
+    /// truncated file. Lines written during rotation may be lost.
     pub(super) fn trim(&mut self) {
         if !fs::metadata(&self.path).is_ok_and(|log| log.len() > MAX_BYTES) {
             return;
@@ -78,7 +79,7 @@ fn last_line(log: &Path, start: u64) -> io::Result<Option<String>> {
     file.take(TAIL_BYTES).read_to_end(&mut tail)?;
     let tail = String::from_utf8_lossy(&tail);
     let last = tail.lines().rev().find(|line| !line.trim().is_empty());
-    // A log holds what a guest said, which may be anything.
+    // A guest's output is untrusted.
     Ok(last.map(|line| line.chars().filter(|c| !c.is_control()).collect()))
 }
 

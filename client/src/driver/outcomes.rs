@@ -1,6 +1,8 @@
-//! What is said of requests that had no answer, and of servers that do not answer.
+//! Builds the errors for failed requests.
+//!
+//! The state of the session and the connections goes in. A [`ClientError`] or [`Reach`] comes out.
 
-use protocol::client_session::{Failure, Said, Ticket};
+use protocol::client_session::{Failure, ServerResponse, Ticket};
 use shared_registers::ids::{OrderId, OrderNumber};
 use tokio::time::Instant;
 
@@ -12,7 +14,7 @@ use crate::outcome::Outcome;
 impl Driver {
     pub(super) fn failure(&self, why: Failure) -> ClientError {
         let no_answer = |outcome, later_session| {
-            let no_answer = NoAnswer { outcome, later_session, ..self.silence(&[]) };
+            let no_answer = NoAnswer { outcome, later_session, ..self.no_answer(&[]) };
             ClientError::Deadline(Box::new(no_answer))
         };
         match why {
@@ -23,7 +25,7 @@ impl Driver {
             Failure::Overtaken { id, by } => no_answer(Outcome::Unknown { id: Some(id) }, Some(by)),
             Failure::Lost { id } => {
                 let outcome = Outcome::Unknown { id: Some(id) };
-                let no_answer = NoAnswer { outcome, lost: true, ..self.silence(&[]) };
+                let no_answer = NoAnswer { outcome, lost: true, ..self.no_answer(&[]) };
                 ClientError::Deadline(Box::new(no_answer))
             }
             Failure::Forgotten { .. } => no_answer(Outcome::Ordered { order: None }, None),
@@ -33,46 +35,46 @@ impl Driver {
         }
     }
 
-    /// The servers lost what a subscription had given, from `first` on.
+    /// The error for a subscription whose messages the servers lost, starting at `first`.
     pub(super) fn lost_messages(&self, first: OrderNumber) -> ClientError {
         let lost_messages = Some(first);
-        ClientError::Deadline(Box::new(NoAnswer { lost_messages, ..self.silence(&[]) }))
+        ClientError::Deadline(Box::new(NoAnswer { lost_messages, ..self.no_answer(&[]) }))
     }
 
-    /// Tells a caller that there was no answer in time, and what became of the request.
+    /// Fails a request with a deadline error that includes its outcome.
     pub(super) fn expire(&mut self, ticket: Ticket, now: Instant) {
         let order = self.session.unanswered().find(|order| order.ticket == ticket);
         let said = order.as_ref().map(|order| &order.said[..]).unwrap_or_default();
         let left = self.requests.get(&ticket).map(|request| request.deadline - now);
         let waited = self.config.deadline.saturating_sub(left.unwrap_or_default());
-        let no_answer = NoAnswer { waited, ..self.silence(said) };
+        let no_answer = NoAnswer { waited, ..self.no_answer(said) };
         let place = order.as_ref().and_then(|order| Some((order.agreed?, order.id)));
         let delivered = place.map(|(order, id)| Delivered { order, id });
         let outcome = match order {
             Some(order) if order.agreed.is_some() => Outcome::Ordered { order: order.agreed },
-            Some(order) if !self.take_back(ticket, now) => Outcome::Unknown { id: Some(order.id) },
+            Some(order) if !self.withdraw(ticket, now) => Outcome::Unknown { id: Some(order.id) },
             _ => Outcome::NotOrdered,
         };
         let error = ClientError::Deadline(Box::new(NoAnswer { outcome, delivered, ..no_answer }));
         self.answer(ticket, Err(error));
     }
 
-    /// Sees to it that a request is never ordered, if it was not sent yet.
-    pub(super) fn take_back(&mut self, ticket: Ticket, now: Instant) -> bool {
+    /// Withdraws a request if it is unsent, so that it is never ordered. Returns whether it did.
+    pub(super) fn withdraw(&mut self, ticket: Ticket, now: Instant) -> bool {
         let now = self.micros_at(now);
-        self.session.withdraw(now, ticket, &mut self.to_do)
+        self.session.withdraw(now, ticket, &mut self.session_outputs)
     }
 
-    /// Tells all callers what [`Self::expire`] tells one.
+    /// Calls [`Self::expire`] for every request that has a slot.
     pub(crate) fn expire_all(&mut self, now: Instant) {
-        self.give_places();
-        // Backwards: to take a request back gives those behind it new counts.
-        while let Some((&ticket, _)) = self.requests.range(..=self.placed).next_back() {
+        self.assign_slots();
+        // Go backwards, because withdrawing a request renumbers the later ones.
+        while let Some((&ticket, _)) = self.requests.range(..=self.last_slotted).next_back() {
             self.expire(ticket, now);
         }
     }
 
-    /// What was sent and has no answer, in its order.
+    /// The requests that were sent and have no answer, in sending order.
     pub(crate) fn unanswered(&self) -> Vec<OrderId> {
         let open = self.session.unanswered().filter(|o| o.sent && o.agreed.is_none());
         open.map(|order| order.id).collect()
@@ -88,12 +90,12 @@ impl Driver {
         }
     }
 
-    /// An error about a request of which the servers said this.
-    fn silence(&self, said: &[Said]) -> NoAnswer {
+    /// Builds the error details from each server's response to a request.
+    fn no_answer(&self, said: &[ServerResponse]) -> NoAnswer {
         let account = |(i, connection): (usize, &Connection)| match said.get(i) {
-            Some(Said::Replied(order)) => ServerAccount::Replied(*order),
-            Some(Said::Refused(reason)) => ServerAccount::Refused(*reason),
-            Some(Said::Stale(session)) => ServerAccount::Stale(*session),
+            Some(ServerResponse::Replied(order)) => ServerAccount::Replied(*order),
+            Some(ServerResponse::Refused(reason)) => ServerAccount::Refused(*reason),
+            Some(ServerResponse::Stale(session)) => ServerAccount::Stale(*session),
             _ if connection.is_open() => ServerAccount::Silent,
             _ => connection.problem().clone(),
         };

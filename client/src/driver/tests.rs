@@ -7,7 +7,7 @@ use shared_registers::ids::ClientId;
 
 use super::*;
 
-/// A client whose servers are not there.
+/// A client whose servers are unreachable.
 fn config() -> ClientConfig {
     let nobody = "127.0.0.1:1".parse().unwrap();
     let server = |id| ServerAddresses { id, trusted: nobody, payload: nobody };
@@ -20,18 +20,18 @@ fn config() -> ClientConfig {
 
 type Answer = oneshot::Receiver<Result<Reply, ClientError>>;
 
-/// Has the driver take a request of 1000 bytes that is to be answered in so long.
+/// Submits a request of 1000 bytes whose deadline is `wait` from now.
 async fn submit(driver: &mut Driver, load: &Arc<AtomicUsize>, wait: Duration) -> Answer {
     let ((answer, pending), load) = (oneshot::channel(), load.clone());
     let (payload, deadline, bytes) = (vec![0; 1000], Instant::now() + wait, 1000);
     load.fetch_add(bytes, Ordering::Relaxed);
-    let request = Request { payload, deadline, answer, no_place: None, bytes, load };
+    let request = Request { payload, deadline, answer, slot_waiter: None, bytes, load };
     driver.enqueue(request, Instant::now());
     poll_fn(|cx| Poll::Ready(Pin::new(&mut *driver).poll(cx).is_ready())).await;
     pending
 }
 
-/// While nothing is answered, an application may go on for days.
+/// An application may keep submitting for days while nothing is answered.
 #[test]
 fn what_nobody_waits_for_any_more_is_not_kept() {
     run(async {
@@ -41,7 +41,7 @@ fn what_nobody_waits_for_any_more_is_not_kept() {
             let answer = submit(&mut driver, &load, Duration::ZERO).await;
             assert!(matches!(answer.await.unwrap(), Err(ClientError::Deadline(_))));
         }
-        assert_eq!((driver.requests.len(), driver.free_places), (0, 4));
+        assert_eq!((driver.requests.len(), driver.free_slots), (0, 4));
         assert_eq!(driver.free_bytes, driver.config.max_bytes_in_flight);
         assert_eq!((load.load(Ordering::Relaxed), Arc::strong_count(&load)), (0, 1));
         assert_eq!(driver.session.unanswered().count(), 0, "nobody was sent any of it");
@@ -61,7 +61,7 @@ fn run<F: Future<Output = ()>>(test: F) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let test = async { tokio::time::timeout(Duration::from_secs(20), test).await };
     runtime.block_on(test).expect("it takes too long");
-    // A name that is still looked up keeps nobody waiting.
+    // Do not wait for a running name lookup.
     runtime.shutdown_background();
 }
 
@@ -70,7 +70,7 @@ fn servers_are_dialed_by_name_and_one_without_an_address_holds_up_no_other() {
     run(async {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        // No label is so long, so nobody is asked for it.
+        // The label is too long for DNS, so no query is sent.
         let nobody = "x".repeat(64);
         let mut config = config();
         config.servers = vec![format!("{nobody}:1"), format!("localhost:{port}"), nobody.clone()];

@@ -1,6 +1,6 @@
-//! A make-believe cluster on loopback: servers that speak the channel and share one list of orders,
-//! so that a client hears what it would hear from a real one. What a server does wrong is set per
-//! server.
+//! A fake cluster on loopback. Its servers use the real channel and share one list of requests. A
+//! client's frames go in, and the answers of a real cluster come out. Each server can be given a
+//! fault.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -23,12 +23,12 @@ use tokio::sync::mpsc;
 
 /// The only client that it knows.
 const CLIENT: ClientId = ClientId(0);
-/// Nothing here takes so long: a test that waits longer has failed.
+/// A test that waits longer than this has failed.
 pub(crate) const BOUND: Duration = Duration::from_secs(20);
 
 /// What a server does.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Manner {
+pub(crate) enum Behaviour {
     Honest,
     /// Makes up replies and deliveries.
     Lying,
@@ -38,38 +38,38 @@ pub(crate) enum Manner {
     Silent,
     /// Nobody listens at its address.
     Down,
-    /// Its host refuses every order.
+    /// Its host refuses every request.
     Refusing,
     /// Ends every connection after the first few frames of the client.
     Flaky,
-    /// Never stops saying this, as fast as it can.
+    /// Sends this lie continuously, as fast as it can.
     Flooding(Lie),
-    /// Says this in the place of every reply.
+    /// Sends this lie instead of every reply.
     Telling(Lie),
 }
 
-/// What a broken-in server may say to a client.
+/// What a compromised server may send to a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lie {
-    /// That the order stands elsewhere.
+    /// A wrong order number.
     Order,
-    /// That something else was replied.
+    /// A wrong reply.
     Digest,
-    /// Bytes that are not of their digest.
+    /// Bytes that do not match their digest.
     Bytes,
-    /// The reply to an order of another session, as another client would get it.
+    /// The reply to a request of another session, as another client would get it.
     Others,
-    /// The reply to an order that was never sent.
+    /// The reply to a request that was never sent.
     NeverSent,
-    /// That the client has used a later session.
+    /// A claim that the client has used a later session.
     Stale,
-    /// That its host refuses the order, and the next one.
+    /// A claim that its host refuses this request and the next one.
     Refused,
     /// The truth, and a term that makes another server the sequencer.
     Term,
     /// A delivery that nobody subscribed to.
     Delivery,
-    /// A frame that is no message.
+    /// A frame that cannot be decoded.
     Garbage,
     /// A frame whose MAC does not verify.
     Mac,
@@ -77,9 +77,9 @@ pub(crate) enum Lie {
 
 #[derive(Default)]
 struct Shared {
-    manners: Vec<Manner>,
+    behaviours: Vec<Behaviour>,
     delivered: Vec<(OrderId, Vec<u8>)>,
-    /// To each server: it is to tell the client this.
+    /// For each server, the queue of messages to send to the client.
     outboxes: Vec<mpsc::UnboundedSender<ToClient>>,
     /// By server: which delivery is next, and the credit for it.
     subscribed: Vec<Option<(usize, Credit)>>,
@@ -92,7 +92,7 @@ struct Shared {
 /// The cluster.
 pub(crate) struct Fake {
     pub(crate) cluster: Cluster,
-    manners: Vec<Manner>,
+    behaviours: Vec<Behaviour>,
     shared: Arc<Mutex<Shared>>,
 }
 
@@ -102,11 +102,11 @@ pub(crate) fn echo(payload: &[u8]) -> Vec<u8> {
 }
 
 impl Fake {
-    pub(crate) async fn start(manners: &[Manner]) -> Fake {
-        let shared = Shared { manners: manners.to_vec(), ..Shared::default() };
+    pub(crate) async fn start(behaviours: &[Behaviour]) -> Fake {
+        let shared = Shared { behaviours: behaviours.to_vec(), ..Shared::default() };
         let shared = Arc::new(Mutex::new(shared));
         let mut servers = Vec::new();
-        for (id, manner) in manners.iter().copied().enumerate() {
+        for (id, behaviour) in behaviours.iter().copied().enumerate() {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let payload = listener.local_addr().unwrap();
             servers.push(ServerAddresses { id: id as u16, trusted: payload, payload });
@@ -115,18 +115,18 @@ impl Fake {
             locked.outboxes.push(outbox);
             locked.subscribed.push(None);
             locked.sent.push(0);
-            if manner != Manner::Down {
-                let server = Server { id, manner, shared: shared.clone() };
+            if behaviour != Behaviour::Down {
+                let server = Server { id, behaviour, shared: shared.clone() };
                 tokio::spawn(server.run(listener, told));
             }
         }
-        let f = (manners.len() - 1) / 2;
+        let f = (behaviours.len() - 1) / 2;
         let cluster = Cluster::new(CLUSTER, f, 4, "echo", servers);
-        Fake { cluster, manners: manners.to_vec(), shared }
+        Fake { cluster, behaviours: behaviours.to_vec(), shared }
     }
 
     pub(crate) fn keys(&self) -> ClientKeys {
-        client_file(CLIENT, self.manners.len())
+        client_file(CLIENT, self.behaviours.len())
     }
 
     pub(crate) fn operator_keys(&self) -> OperatorKeys {
@@ -166,7 +166,7 @@ impl Fake {
 
 struct Server {
     id: usize,
-    manner: Manner,
+    behaviour: Behaviour,
     shared: Arc<Mutex<Shared>>,
 }
 
@@ -186,7 +186,7 @@ impl Server {
         told: &mut mpsc::UnboundedReceiver<ToClient>,
     ) -> Option<()> {
         let id = ServerId(self.id as u16);
-        let client = if self.manner == Manner::WrongKey { ClientId(50) } else { CLIENT };
+        let client = if self.behaviour == Behaviour::WrongKey { ClientId(50) } else { CLIENT };
         let (key, me) = (reply_key(client, id).mac_key(), Party::Guest(id));
         let mut channel =
             Channel::accept(me, CLUSTER, [self.id as u8; 16], max_frame_bytes(1 << 20));
@@ -207,23 +207,23 @@ impl Server {
                 }
             }
             for answer in answers {
-                let (messages, damaged) = match (self.manner, answer) {
-                    (Manner::Telling(lie), ToClient::Reply(truth)) => {
+                let (messages, damaged) = match (self.behaviour, answer) {
+                    (Behaviour::Telling(lie), ToClient::Reply(truth)) => {
                         (lie.instead_of(truth), lie == Lie::Mac)
                     }
                     (_, answer) => (vec![encode(&answer)], false),
                 };
-                tell(&messages, damaged, &mut channel, &mut out);
+                seal_all(&messages, damaged, &mut channel, &mut out);
             }
             stream.write_all(&std::mem::take(&mut out)).await.ok()?;
-            if let Manner::Flooding(lie) = self.manner
+            if let Behaviour::Flooding(lie) = self.behaviour
                 && channel.is_open()
             {
                 let flooded = self.shared.lock().unwrap().flooded.clone();
                 flood(stream.into_std().unwrap(), channel, lie, flooded);
                 return std::future::pending().await;
             }
-            if self.manner == Manner::Flaky && frames >= 3 {
+            if self.behaviour == Behaviour::Flaky && frames >= 3 {
                 return None;
             }
         }
@@ -231,11 +231,11 @@ impl Server {
 
     fn on_message(&self, message: ToServer) -> Vec<ToClient> {
         let mut shared = self.shared.lock().unwrap();
-        if self.manner == Manner::Silent {
+        if self.behaviour == Behaviour::Silent {
             return Vec::new();
         }
         match message {
-            ToServer::Order(order) if self.manner == Manner::Refusing => {
+            ToServer::Order(order) if self.behaviour == Behaviour::Refusing => {
                 let OrderId { session, count, .. } = order.id;
                 vec![ToClient::Refused { session, count, reason: Refusal::BadMac }]
             }
@@ -255,14 +255,14 @@ impl Server {
             ToServer::Subscribe { from, messages, bytes } => {
                 let wanted = (from.0 as usize - 1, Credit::new(messages, bytes));
                 shared.subscribed[self.id] = (messages > 0).then_some(wanted);
-                pump(&mut shared, self.id);
+                send_deliveries(&mut shared, self.id);
                 Vec::new()
             }
             ToServer::Credit { messages, bytes } => {
                 if let Some((_, credit)) = &mut shared.subscribed[self.id] {
                     credit.add(messages, bytes);
                 }
-                pump(&mut shared, self.id);
+                send_deliveries(&mut shared, self.id);
                 Vec::new()
             }
             ToServer::FetchReply { session, count } => {
@@ -272,7 +272,7 @@ impl Server {
                 at.map(|at| self.reply(&shared, at, true)).into_iter().collect()
             }
             ToServer::FetchDelivery { order } => {
-                let lie = self.manner == Manner::Lying;
+                let lie = self.behaviour == Behaviour::Lying;
                 vec![ToClient::Delivery(delivery(&shared, order.0 as usize - 1, true, lie))]
             }
             ToServer::Status => {
@@ -285,12 +285,12 @@ impl Server {
     }
 
     fn reply(&self, shared: &Shared, at: usize, with: bool) -> ToClient {
-        reply(shared, at, with, self.manner == Manner::Lying)
+        reply(shared, at, with, self.behaviour == Behaviour::Lying)
     }
 }
 
 impl Lie {
-    /// What it says when it should say `truth`.
+    /// The frames to send instead of `truth`.
     fn instead_of(self, truth: Reply) -> Vec<Vec<u8>> {
         let (session, count) = (truth.session, truth.count);
         let refused = |count| ToClient::Refused { session, count, reason: Refusal::BadMac };
@@ -318,7 +318,7 @@ impl Lie {
 }
 
 /// Seals messages, and damages the seals if they are to be `damaged`.
-fn tell(messages: &[Vec<u8>], damaged: bool, channel: &mut Channel, out: &mut Vec<u8>) {
+fn seal_all(messages: &[Vec<u8>], damaged: bool, channel: &mut Channel, out: &mut Vec<u8>) {
     for message in messages {
         assert!(channel.seal(out, |out| out.extend_from_slice(message)));
         if damaged {
@@ -339,7 +339,7 @@ fn flood(mut stream: std::net::TcpStream, mut channel: Channel, lie: Lie, floode
         while written.is_ok() {
             let mut chunk = Vec::new();
             for _ in 0..10_000 {
-                tell(&say, lie == Lie::Mac, &mut channel, &mut chunk);
+                seal_all(&say, lie == Lie::Mac, &mut channel, &mut chunk);
             }
             written = full.send(chunk);
         }
@@ -354,24 +354,24 @@ fn flood(mut stream: std::net::TcpStream, mut channel: Channel, lie: Lie, floode
     });
 }
 
-/// Puts an order in the list; every server tells the client, server 0 with the bytes.
+/// Appends a request to the list. Every server replies, and server 0 includes the bytes.
 fn deliver(shared: &mut Shared, id: OrderId, payload: Vec<u8>) {
     shared.delivered.push((id, payload));
     let at = shared.delivered.len() - 1;
     for server in 0..shared.outboxes.len() {
-        let manner = shared.manners[server];
-        if matches!(manner, Manner::Silent | Manner::Down) {
+        let behaviour = shared.behaviours[server];
+        if matches!(behaviour, Behaviour::Silent | Behaviour::Down) {
             continue;
         }
-        let reply = reply(shared, at, server == 0, manner == Manner::Lying);
+        let reply = reply(shared, at, server == 0, behaviour == Behaviour::Lying);
         shared.outboxes[server].send(reply).unwrap();
-        pump(shared, server);
+        send_deliveries(shared, server);
     }
 }
 
-/// Has a server send its subscriber what there is credit for.
-fn pump(shared: &mut Shared, server: usize) {
-    let lie = shared.manners[server] == Manner::Lying;
+/// Sends a server's subscriber as many deliveries as its credit allows.
+fn send_deliveries(shared: &mut Shared, server: usize) {
+    let lie = shared.behaviours[server] == Behaviour::Lying;
     while let Some((next, mut credit)) = shared.subscribed[server]
         && next < shared.delivered.len()
         && credit.allows()
