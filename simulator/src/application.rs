@@ -1,8 +1,8 @@
-//! What the simulated cluster replicates: a running digest of everything delivered.
+//! The application that simulated clusters replicate: a running digest of all deliveries.
 //!
-//! Each reply is the digest of the whole history up to its message, so two servers give equal
-//! replies only if they delivered the same, in the same order, with the same times. A checker that
-//! replays the order through a fresh [`Tally`] must come to the same replies.
+//! Each reply is the digest of the whole history up to its message. Two servers therefore give
+//! equal replies only if they delivered the same messages in the same order with the same times. A
+//! checker that replays the order through a fresh [`Tally`] must get the same replies.
 
 use protocol::application::{Application, Bytes, Delivered};
 use shared_registers::codec::Malformed;

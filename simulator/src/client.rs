@@ -1,8 +1,8 @@
-//! Clients: correct ones, which drive the production session and listener, and lying ones.
+//! Simulated clients. They take server messages and timers, and return messages and history events.
 //!
-//! A correct client broadcasts messages that are unlike any other's, and notes what it sent and
-//! what it was answered. It may crash; its next incarnation starts a session of its own, numbered
-//! by its clock. A lying one holds keys like any client's and says whatever it likes with them.
+//! A correct client drives the production session and listener. It broadcasts unique messages and
+//! records its requests and replies. After a crash, it starts a new session numbered by its clock.
+//! A lying client has valid keys and sends arbitrary requests with them.
 
 use std::collections::BTreeSet;
 
@@ -16,31 +16,31 @@ use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber, ServerId};
 use shared_registers::order;
 
 use crate::cluster::{self, CLUSTER};
-use crate::history::{Event, Longest};
+use crate::history::{Event, HighWaterMarks};
 use crate::plan::{ClientPlan, Plan, RingPlan, Timing, Trick};
 
 /// Deliveries and bytes that a listener's caller can take at once.
 const ROOM: (u64, u64) = (64, 1 << 16);
 
-/// Something that happens to a client.
+/// An input to a client.
 pub(crate) enum Input {
     /// A message came from a server.
     FromServer(ServerId, ToClient),
-    /// A server can be sent to.
+    /// The connection to a server is up.
     Connected(ServerId),
-    /// It cannot any more.
+    /// The connection to a server is down.
     Disconnected(ServerId),
-    /// The caller wants something ordered, if the client has room for it.
+    /// The caller submits a message, if the client has room for it.
     Broadcast,
     /// A deadline has come, or is near.
     Timer,
 }
 
-/// Something that a client wants done.
+/// An action that a client asks the engine to perform.
 pub(crate) enum Output {
     /// Send this to a server.
     Send(ServerId, ToServer),
-    /// For the history.
+    /// Add this event to the history.
     Note(Event),
 }
 
@@ -49,20 +49,20 @@ pub(crate) struct Client {
     id: ClientId,
     session: ClientSession,
     connected: BTreeSet<ServerId>,
-    /// What its listener is made with.
+    /// The listener's configuration.
     listening: ListenerConfig,
     listener: Option<Listener>,
-    /// Orders that were sent in this incarnation.
+    /// The requests sent since the client started.
     sent: BTreeSet<(u64, u64)>,
     unanswered: BTreeSet<u64>,
     in_flight: usize,
-    /// Payloads are filled up with fewer bytes.
+    /// Exclusive upper bound on the padding of a payload, in bytes.
     filling: usize,
-    longest: Longest,
+    longest: HighWaterMarks,
 }
 
 impl Client {
-    /// Starts an incarnation whose first session is `session`.
+    /// Starts a client process whose first session is `now`.
     pub(crate) fn start(
         id: ClientId,
         f: usize,
@@ -100,7 +100,7 @@ impl Client {
             unanswered: BTreeSet::new(),
             in_flight: plan.in_flight,
             filling: rings.filling,
-            longest: Longest::default(),
+            longest: HighWaterMarks::default(),
         };
         if plan.listens {
             client.listen(Micros(0), OrderNumber(1), &mut Vec::new());
@@ -119,8 +119,8 @@ impl Client {
         self.listener = Some(listener);
     }
 
-    /// Takes an input at the client's own time `now`. `ticket` is its caller's name for the next
-    /// broadcast; returns whether that was used.
+    /// Handles an input at the client's local time `now`. `ticket` identifies the next broadcast.
+    /// Returns whether the ticket was used.
     pub(crate) fn step(
         &mut self,
         now: Micros,
@@ -132,10 +132,10 @@ impl Client {
         let (mut to_do, mut heard, mut used) = (Vec::new(), Vec::new(), false);
         match input {
             Input::FromServer(server, message) => {
-                out.extend(told(self.id, server, &message).map(Output::Note));
+                out.extend(server_report_event(self.id, server, &message).map(Output::Note));
                 if matches!(message, ToClient::Delivery(_) | ToClient::TooOld { .. }) {
                     let input = listener::Input::FromServer(server, message);
-                    self.tell_listener(now, input, &mut heard);
+                    self.step_listener(now, input, &mut heard);
                 } else {
                     let input = session::Input::FromServer(server, message);
                     self.session.step(now, input, &mut to_do);
@@ -144,12 +144,12 @@ impl Client {
             Input::Connected(server) => {
                 self.connected.insert(server);
                 self.session.step(now, session::Input::Connected(server), &mut to_do);
-                self.tell_listener(now, listener::Input::Connected(server), &mut heard);
+                self.step_listener(now, listener::Input::Connected(server), &mut heard);
             }
             Input::Disconnected(server) => {
                 self.connected.remove(&server);
                 self.session.step(now, session::Input::Disconnected(server), &mut to_do);
-                self.tell_listener(now, listener::Input::Disconnected(server), &mut heard);
+                self.step_listener(now, listener::Input::Disconnected(server), &mut heard);
             }
             Input::Broadcast => {
                 if self.session.has_room() {
@@ -159,27 +159,27 @@ impl Client {
             }
             Input::Timer => {
                 self.session.step(now, session::Input::Tick, &mut to_do);
-                self.tell_listener(now, listener::Input::Tick, &mut heard);
+                self.step_listener(now, listener::Input::Tick, &mut heard);
             }
         }
-        self.carry_out(to_do, out);
-        self.hear(now, heard, out);
+        self.apply_actions(to_do, out);
+        self.handle_listener_outputs(now, heard, out);
         self.measure(out);
         used
     }
 
-    /// Tells the history of every queue that is longer than ever.
+    /// Reports every queue that has reached a new maximum length.
     fn measure(&mut self, out: &mut Vec<Output>) {
         let orders = ("unanswered orders of a client", self.unanswered.len(), self.in_flight);
         let listens = self.listener.iter().flat_map(Listener::queues);
         let listens = listens.map(|queue| (queue.name, queue.length, queue.bound));
         for queue in listens.chain([orders]) {
-            let news = self.longest.is(1000 + self.id.0, queue);
+            let news = self.longest.update(1000 + self.id.0, queue);
             out.extend(news.map(Output::Note));
         }
     }
 
-    fn tell_listener(
+    fn step_listener(
         &mut self,
         now: Micros,
         input: listener::Input,
@@ -206,7 +206,7 @@ impl Client {
         self.session.step(now, input, to_do);
     }
 
-    fn carry_out(&mut self, to_do: Vec<session::Output>, out: &mut Vec<Output>) {
+    fn apply_actions(&mut self, to_do: Vec<session::Output>, out: &mut Vec<Output>) {
         let client = self.id;
         for output in to_do {
             match output {
@@ -235,7 +235,12 @@ impl Client {
         }
     }
 
-    fn hear(&mut self, now: Micros, mut heard: Vec<listener::Output>, out: &mut Vec<Output>) {
+    fn handle_listener_outputs(
+        &mut self,
+        now: Micros,
+        mut heard: Vec<listener::Output>,
+        out: &mut Vec<Output>,
+    ) {
         let client = self.id;
         while !heard.is_empty() {
             let (mut messages, mut bytes) = (0, 0);
@@ -251,7 +256,7 @@ impl Client {
                         out.push(Output::Note(note));
                     }
                     listener::Output::TooOld { first } => {
-                        panic!("servers say that they keep nothing before {first}")
+                        panic!("messages have expired; the oldest available is {first}")
                     }
                     listener::Output::Lost { first } => {
                         let anew = Event::ListenerStarted { client, from: first };
@@ -276,29 +281,30 @@ impl Client {
         [self.session.next_deadline(), listener].into_iter().flatten().min()
     }
 
-    /// Whether it was told that its session is an old one, and took a new one.
-    pub(crate) fn has_leapt(&self) -> bool {
+    /// Whether the client has replaced a stale session with a new one.
+    pub(crate) fn has_renewed_session(&self) -> bool {
         self.session.counters().sessions > 0
     }
 
-    /// Whether everything that its caller wanted is done, and its listener has heard up to `last`.
-    pub(crate) fn is_content(&self, last: OrderNumber) -> bool {
+    /// Whether all submitted messages are complete and the listener has reached `last`.
+    pub(crate) fn is_done(&self, last: OrderNumber) -> bool {
         self.unanswered.is_empty() && self.listener.as_ref().is_none_or(|l| l.next() > last)
     }
 
-    /// What it waits for, for people.
-    pub(crate) fn complaint(&self, last: OrderNumber) -> String {
+    /// Describes what the client is waiting for.
+    pub(crate) fn pending_work(&self, last: OrderNumber) -> String {
         let orders: Vec<_> = self.session.unanswered().collect();
         let heard = self.listener.as_ref().map(|l| l.next());
         format!(
-            "waits for {orders:?}; its listener wants {heard:?} and {last} were delivered; {:?}",
+            "waits for requests {orders:?}; its listener expects {heard:?}; the last order number \
+             is {last}; {:?}",
             self.session.counters()
         )
     }
 }
 
-/// What a server's message says was delivered, for the history.
-fn told(client: ClientId, server: ServerId, message: &ToClient) -> Option<Event> {
+/// Converts a server's reply or delivery into a history event.
+fn server_report_event(client: ClientId, server: ServerId, message: &ToClient) -> Option<Event> {
     match message {
         ToClient::Reply(Reply { session, count, order, digest, .. }) => {
             let id = OrderId { client, session: *session, count: *count };
@@ -317,9 +323,9 @@ fn told(client: ClientId, server: ServerId, message: &ToClient) -> Option<Event>
 pub(crate) struct Liar {
     id: ClientId,
     trick: Option<Trick>,
-    /// For its tricks alone.
+    /// The generator used only for tricks.
     rng: ChaCha8Rng,
-    /// For what it says of its waits (P7), in plans where clients do.
+    /// The generator for false wait reports (P7), if clients report waits in this plan.
     sent: Option<ChaCha8Rng>,
     keys: Vec<MacKey>,
     session: u64,
@@ -328,7 +334,7 @@ pub(crate) struct Liar {
 }
 
 impl Liar {
-    /// A liar.
+    /// Creates a lying client.
     pub(crate) fn new(id: ClientId, plan: &Plan) -> Liar {
         let (keys, trick) = (cluster::order_keys(id, plan.n), plan.clients[id.index()].trick);
         let rng = ChaCha8Rng::seed_from_u64(plan.duration.0 + u64::from(id.0));
@@ -338,8 +344,8 @@ impl Liar {
         Liar { id, trick, rng, sent, keys, session: 1, count: 0, max_payload_bytes }
     }
 
-    /// Says of its last orders, delivered or not, that they waited: for anything up to for ever.
-    fn complain(&mut self, out: &mut Vec<Output>) {
+    /// Reports arbitrary waiting times for recent requests, whether delivered or not.
+    fn report_false_waits(&mut self, out: &mut Vec<Output>) {
         let Some(rng) = &mut self.sent else { return };
         for server in ServerId::all(self.keys.len()) {
             let count = self.count.saturating_sub(rng.random_range(0..4));
@@ -349,11 +355,11 @@ impl Liar {
         }
     }
 
-    /// One lie, or a few that belong together, and what kind of lie it is.
+    /// Sends one lie, or a few related ones. Returns the name of the fault.
     pub(crate) fn lie(&mut self, rng: &mut ChaCha8Rng, out: &mut Vec<Output>) -> &'static str {
-        self.complain(out);
+        self.report_false_waits(out);
         match self.trick {
-            Some(Trick::OneHost) => return self.please_one_host(out),
+            Some(Trick::OneHost) => return self.send_with_one_valid_mac(out),
             Some(Trick::Forges) if self.rng.random_bool(0.7) => return self.forge(out),
             _ => {}
         }
@@ -376,21 +382,21 @@ impl Liar {
                 .map(|i| if rng.random_bool(0.5) { self.keys[i].clone() } else { wrong.clone() })
                 .collect();
             let message = cluster::order(id, payload(rng), &keys);
-            self.spread(rng, out, |_| message.clone());
+            self.send_to_some(rng, out, |_| message.clone());
             return "lying client: right MACs for some hosts only";
         }
         if kind == 1 {
-            // The same name for different payloads.
+            // One request id for different payloads.
             let orders: Vec<_> =
                 (0..n).map(|_| cluster::order(id, payload(rng), &self.keys)).collect();
-            self.spread(rng, out, |server| orders[server].clone());
+            self.send_to_some(rng, out, |server| orders[server].clone());
             return "lying client: one name for many payloads";
         }
         if kind == 2 {
             id.session = [0, 1, u64::MAX, u64::MAX - 1, rng.next_u64()][rng.random_range(0..5)];
             id.count = [1, 1, 2, 600, u64::MAX][rng.random_range(0..5)];
             let message = cluster::order(id, payload(rng), &self.keys);
-            self.spread(rng, out, |_| message.clone());
+            self.send_to_some(rng, out, |_| message.clone());
             return "lying client: wild session";
         }
         if kind == 3 {
@@ -400,17 +406,18 @@ impl Liar {
             if rng.random_bool(0.5) {
                 message.id.client = ClientId(self.id.0 + 1000);
             }
-            self.spread(rng, out, |_| message.clone());
+            self.send_to_some(rng, out, |_| message.clone());
             return "lying client: too large, or another's name";
         }
         let message = cluster::order(id, payload(rng), &self.keys);
-        self.spread(rng, out, |_| message.clone());
+        self.send_to_some(rng, out, |_| message.clone());
         "lying client: an order like any other"
     }
 
-    /// An order that is next whatever became of the one before, with a MAC that is right for one host:
-    /// all others' guests wait for a sequencer that cannot propose it.
-    fn please_one_host(&mut self, out: &mut Vec<Output>) -> &'static str {
+    /// Sends a request with a MAC that is valid for only one host. It opens a new session, so it is
+    /// next whatever happened to the previous request. The other guests then wait for a sequencer
+    /// that cannot propose it.
+    fn send_with_one_valid_mac(&mut self, out: &mut Vec<Output>) -> &'static str {
         self.session += 1;
         let id = OrderId { client: self.id, session: self.session, count: 1 };
         let (wrong, right) =
@@ -424,7 +431,7 @@ impl Liar {
         "lying client: a right MAC for one host alone"
     }
 
-    /// A signature that is wrong, in one way or another; or right.
+    /// Sends a signed request. The signature is invalid in one of several ways, or valid.
     fn forge(&mut self, out: &mut Vec<Output>) -> &'static str {
         self.count += 1;
         let id = OrderId { client: self.id, session: self.session, count: self.count };
@@ -445,7 +452,7 @@ impl Liar {
         "lying client: a signature, forged or not"
     }
 
-    fn spread(
+    fn send_to_some(
         &self,
         rng: &mut ChaCha8Rng,
         out: &mut Vec<Output>,
@@ -461,8 +468,8 @@ impl Liar {
     }
 }
 
-/// Makes another signature of a right one, which is right where `S` need not be below the group's
-/// order: adds that to it.
+/// Adds the group order to `S` of a valid signature. A verifier that does not check the range of
+/// `S` accepts the result.
 fn malleate(signature: &mut [u8]) {
     const ORDER: [u8; 32] = [
         0xed, 0xd3, 0xf5, 0x5c, 0x1a, 0x63, 0x12, 0x58, 0xd6, 0x9c, 0xf7, 0xa2, 0xde, 0xf9, 0xde,

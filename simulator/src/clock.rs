@@ -1,4 +1,5 @@
-//! Clocks of processes: each has an offset and a drift of its own against the simulation's time.
+//! Converts between simulation time and the local time of a process. Each clock has its own offset
+//! and drift.
 
 use shared_registers::ids::Micros;
 
@@ -7,21 +8,21 @@ const MILLION: i128 = 1_000_000;
 /// A clock that never goes back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Clock {
-    /// What it shows at the simulation's time 0.
+    /// The clock's reading at simulation time 0.
     pub offset: Micros,
     /// How many microseconds it gains in a second; negative if it loses.
     pub drift_ppm: i32,
 }
 
 impl Clock {
-    /// What it shows at the simulation's time `at`.
+    /// The clock's reading at simulation time `at`.
     pub fn show(&self, at: Micros) -> Micros {
         let at = i128::from(at.0);
         let shown = at + at * i128::from(self.drift_ppm) / MILLION;
         self.offset.plus(Micros(u64::try_from(shown).unwrap_or(0)))
     }
 
-    /// The simulation's time at which it shows `shown`, or 0 if it always showed more.
+    /// The simulation time at which the clock reads `shown`, or 0 if it always read more.
     pub fn when(&self, shown: Micros) -> Micros {
         let passed = i128::from(shown.since(self.offset).0);
         let at = passed * MILLION / (MILLION + i128::from(self.drift_ppm));

@@ -1,4 +1,4 @@
-//! The cluster's sizes; its name and its keys are those of all tests.
+//! The sizes and file geometry of a simulated cluster. The cluster id and keys come from `testing`.
 
 use protocol::messages::OrderMessage;
 use shared_registers::crypto::MacKey;
@@ -9,14 +9,14 @@ pub use testing::keys::{CLUSTER, host_keys, order_keys, signing_key, verifier};
 
 use crate::plan::RingPlan;
 
-/// Messages that replicas keep for listeners, ...
+/// The number of messages that replicas keep for listeners.
 pub const RETAIN_MESSAGES: usize = 1 << 16;
-/// ... and bytes of their payloads: all of a run's.
+/// The payload bytes that replicas keep for listeners: enough for a whole run.
 pub const RETAIN_BYTES: usize = 1 << 26;
 /// Ring of a write file.
 pub const WRITE_RING_BYTES: u64 = 1 << 16;
 
-/// An order with right MACs for all hosts whose keys these are.
+/// Builds a request with a valid MAC for each of these keys.
 pub fn order(id: OrderId, payload: Vec<u8>, keys: &[MacKey]) -> OrderMessage {
     OrderMessage::new(&CLUSTER, id, payload, keys)
 }

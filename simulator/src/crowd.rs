@@ -1,4 +1,5 @@
-//! The clients of a simulation, and what they are put through.
+//! Runs the client processes of a simulation. It handles their starts, crashes, timers and incoming
+//! messages, and passes their output to the network and the history.
 
 use protocol::messages::{self, ToClient};
 use rand::RngExt;
@@ -13,22 +14,22 @@ use crate::history::Event as Happened;
 use crate::plan::Plan;
 use crate::servers::EPOCH;
 
-/// Lies of one client.
+/// Maximum number of lies per client.
 const MAX_LIES: u64 = 60;
 
-enum Mind {
+enum ClientKind {
     Correct(Option<Box<Client>>),
     Lying(Box<Liar>),
 }
 
-struct Person {
-    mind: Mind,
+struct ClientSlot {
+    mind: ClientKind,
     epoch: u64,
     clock: Clock,
-    /// What its wall clock shows more than its other one, to number sessions.
+    /// Offset of the wall clock from the monotonic clock. Sessions are numbered by the wall clock.
     wall: Micros,
     timer: Option<Timer>,
-    /// It has not crashed again since it crashed by itself.
+    /// A second crash is due as soon as the client renews its session.
     relapses: bool,
     tickets: u64,
     lies: u64,
@@ -36,18 +37,18 @@ struct Person {
 }
 
 /// All clients.
-pub(crate) struct Crowd {
-    people: Vec<Person>,
+pub(crate) struct Clients {
+    people: Vec<ClientSlot>,
 }
 
-impl Crowd {
-    pub(crate) fn new(plan: &Plan, rng: &mut ChaCha8Rng) -> Crowd {
+impl Clients {
+    pub(crate) fn new(plan: &Plan, rng: &mut ChaCha8Rng) -> Clients {
         let drift = plan.processes.drift_ppm;
-        let mut person = |id: ClientId, lying: bool| Person {
+        let mut person = |id: ClientId, lying: bool| ClientSlot {
             mind: if lying {
-                Mind::Lying(Box::new(Liar::new(id, plan)))
+                ClientKind::Lying(Box::new(Liar::new(id, plan)))
             } else {
-                Mind::Correct(None)
+                ClientKind::Correct(None)
             },
             epoch: 0,
             clock: Clock {
@@ -62,7 +63,7 @@ impl Crowd {
             rng: Sim::derive(rng),
         };
         let people = plan.clients.iter().zip(0..);
-        Crowd { people: people.map(|(plan, id)| person(ClientId(id), plan.lying)).collect() }
+        Clients { people: people.map(|(plan, id)| person(ClientId(id), plan.lying)).collect() }
     }
 
     pub(crate) fn ids(&self) -> impl Iterator<Item = ClientId> + use<> {
@@ -71,19 +72,19 @@ impl Crowd {
 
     /// Whether a client's process runs.
     pub(crate) fn runs(&self, client: ClientId) -> bool {
-        !matches!(self.people[client.index()].mind, Mind::Correct(None))
+        !matches!(self.people[client.index()].mind, ClientKind::Correct(None))
     }
 
-    /// Which incarnation of a client this is.
+    /// The client's epoch, which increases with each start and crash.
     pub(crate) fn epoch(&self, client: ClientId) -> u64 {
         self.people[client.index()].epoch
     }
 
-    /// The first client that is not content, and what it waits for.
-    pub(crate) fn complaint(&self, last: OrderNumber) -> Option<(ClientId, String)> {
+    /// The first client with pending work, and a description of that work.
+    pub(crate) fn pending_work(&self, last: OrderNumber) -> Option<(ClientId, String)> {
         self.people.iter().zip(0..).find_map(|(person, id)| match &person.mind {
-            Mind::Correct(Some(client)) if !client.is_content(last) => {
-                Some((ClientId(id), client.complaint(last)))
+            ClientKind::Correct(Some(client)) if !client.is_done(last) => {
+                Some((ClientId(id), client.pending_work(last)))
             }
             _ => None,
         })
@@ -94,22 +95,22 @@ impl Sim {
     pub(crate) fn start_clients(&mut self) {
         for client in self.crowd.ids() {
             self.start_client(client);
-            if let Mind::Lying(_) = self.crowd.people[client.index()].mind {
+            if let ClientKind::Lying(_) = self.crowd.people[client.index()].mind {
                 self.after(Micros(50_000), Event::Lie(client));
             }
         }
     }
 
-    /// A client starts: its first incarnation, or one after a crash.
+    /// Starts a client, for the first time or after a crash.
     pub(crate) fn start_client(&mut self, client: ClientId) {
         let plan = self.plan.clients[client.index()];
         let person = &mut self.crowd.people[client.index()];
-        if let Mind::Correct(Some(_)) = &person.mind {
+        if let ClientKind::Correct(Some(_)) = &person.mind {
             return;
         }
         person.epoch += 1;
         let epoch = person.epoch;
-        if let Mind::Correct(mind) = &mut person.mind {
+        if let ClientKind::Correct(mind) = &mut person.mind {
             let session = person.clock.show(self.now).plus(person.wall).0;
             // 24 bits, as real clients draw them.
             let life = (session, person.rng.random::<u32>() >> 8);
@@ -122,7 +123,7 @@ impl Sim {
                 self.history
                     .push(self.now, Happened::ListenerStarted { client, from: OrderNumber(1) });
             }
-            self.want_later(client, epoch);
+            self.schedule_submit(client, epoch);
         }
         for server in ServerId::all(self.plan.n) {
             self.break_connection(client, server);
@@ -130,10 +131,10 @@ impl Sim {
         }
     }
 
-    /// A client crashes; unless it stays down, it starts again some time.
+    /// A client crashes; unless it stays down, it restarts some time.
     pub(crate) fn crash_client(&mut self, client: ClientId) {
         let plan = self.plan.clients[client.index()];
-        let back = self.between((Micros(10_000), Micros(2_000_000)));
+        let back = self.draw_duration((Micros(10_000), Micros(2_000_000)));
         if !self.stop_client(client) || plan.stays_down {
             return;
         }
@@ -144,20 +145,21 @@ impl Sim {
         self.after(back, Event::ClientStart(client));
     }
 
-    /// A client crashes that has just taken a session past those of its earlier lives. What it sent
-    /// in that may still be on its way when its next life, whose clock is behind too, takes one.
-    pub(crate) fn relapse(&mut self, client: ClientId, epoch: u64) {
+    /// Crashes a client that has just moved past the sessions of its earlier processes. Its
+    /// requests may still be in flight when the next process, whose clock is also behind, picks a
+    /// session.
+    pub(crate) fn crash_client_again(&mut self, client: ClientId, epoch: u64) {
         if self.crowd.epoch(client) == epoch && !self.healed && self.stop_client(client) {
             self.set_clock_back(client);
-            let back = self.between((Micros(100), Micros(20_000)));
+            let back = self.draw_duration((Micros(100), Micros(20_000)));
             self.after(back, Event::ClientStart(client));
         }
     }
 
-    /// A client's process is gone. False if it was not there.
+    /// Stops a client's process. Returns false if it was not running.
     fn stop_client(&mut self, client: ClientId) -> bool {
         let person = &mut self.crowd.people[client.index()];
-        let Mind::Correct(mind @ Some(_)) = &mut person.mind else { return false };
+        let ClientKind::Correct(mind @ Some(_)) = &mut person.mind else { return false };
         *mind = None;
         person.epoch += 1;
         self.count("client crash");
@@ -175,22 +177,22 @@ impl Sim {
         self.history.push(self.now, Happened::ClockWentBack { client });
     }
 
-    fn want_later(&mut self, client: ClientId, epoch: u64) {
+    fn schedule_submit(&mut self, client: ClientId, epoch: u64) {
         let every = self.plan.clients[client.index()].every;
-        let delay = self.between((Micros(0), Micros(2 * every.0)));
-        self.after(delay, Event::ClientWants(client, epoch));
+        let delay = self.draw_duration((Micros(0), Micros(2 * every.0)));
+        self.after(delay, Event::ClientSubmit(client, epoch));
     }
 
-    pub(crate) fn client_wants(&mut self, client: ClientId, epoch: u64) {
+    pub(crate) fn submit_message(&mut self, client: ClientId, epoch: u64) {
         let person = &self.crowd.people[client.index()];
         if person.epoch != epoch || self.healed || person.tickets >= self.plan.rings.orders {
             return;
         }
         self.step_client(client, Input::Broadcast);
-        self.want_later(client, epoch);
+        self.schedule_submit(client, epoch);
     }
 
-    /// Every client that runs wants one more thing ordered.
+    /// Makes every running client submit one more message.
     pub(crate) fn probe(&mut self) {
         for client in self.crowd.ids() {
             self.step_client(client, Input::Broadcast);
@@ -222,7 +224,7 @@ impl Sim {
         if person.epoch == epoch
             && let Some(timer) = person.timer.take_if(|timer| timer.at <= self.now)
         {
-            self.went_off(timer);
+            self.count_timer_fault(timer);
             self.step_client(client, Input::Timer);
         }
     }
@@ -230,22 +232,22 @@ impl Sim {
     fn step_client(&mut self, client: ClientId, input: Input) {
         let mut out = Vec::new();
         let person = &mut self.crowd.people[client.index()];
-        let Mind::Correct(Some(process)) = &mut person.mind else { return };
+        let ClientKind::Correct(Some(process)) = &mut person.mind else { return };
         let now = person.clock.show(self.now);
         if process.step(now, input, person.tickets + 1, &mut person.rng, &mut out) {
             person.tickets += 1;
         }
-        let relapses = process.has_leapt() && std::mem::take(&mut person.relapses);
+        let relapses = process.has_renewed_session() && std::mem::take(&mut person.relapses);
         let epoch = person.epoch;
-        self.carry_out_client(client, out);
+        self.apply_client_outputs(client, out);
         if relapses {
-            let soon = self.between((Micros(0), Micros(20_000)));
-            self.after(soon, Event::Relapse(client, epoch));
+            let soon = self.draw_duration((Micros(0), Micros(20_000)));
+            self.after(soon, Event::ClientCrashAgain(client, epoch));
         }
         self.arm_client(client);
     }
 
-    fn carry_out_client(&mut self, client: ClientId, out: Vec<Output>) {
+    fn apply_client_outputs(&mut self, client: ClientId, out: Vec<Output>) {
         let mut answered = false;
         for output in out {
             match output {
@@ -258,14 +260,14 @@ impl Sim {
         }
         if answered && self.strikes && !self.healed {
             self.strikes = false;
-            let most = self.habit(Fault::All).map_or(Micros(0), |(_, most)| most);
+            let most = self.fault_timing(Fault::All).map_or(Micros(0), |(_, most)| most);
             self.kill_all(most);
         }
     }
 
     fn arm_client(&mut self, client: ClientId) {
         let person = &self.crowd.people[client.index()];
-        let Mind::Correct(Some(process)) = &person.mind else { return };
+        let ClientKind::Correct(Some(process)) = &person.mind else { return };
         let Some(deadline) = process.next_deadline() else { return };
         let (at, epoch) = (person.clock.when(deadline), person.epoch);
         if person.timer.is_some_and(|set| set.at <= at) {
@@ -282,7 +284,7 @@ impl Sim {
     pub(crate) fn lie(&mut self, client: ClientId) {
         let every = self.plan.clients[client.index()].every;
         let person = &mut self.crowd.people[client.index()];
-        let Mind::Lying(liar) = &mut person.mind else { return };
+        let ClientKind::Lying(liar) = &mut person.mind else { return };
         if self.healed || person.lies >= MAX_LIES {
             return;
         }
@@ -290,8 +292,8 @@ impl Sim {
         let mut out = Vec::new();
         let kind = liar.lie(&mut person.rng, &mut out);
         self.count(kind);
-        self.carry_out_client(client, out);
-        let delay = self.between((Micros(1_000), every));
+        self.apply_client_outputs(client, out);
+        let delay = self.draw_duration((Micros(1_000), every));
         self.after(delay, Event::Lie(client));
     }
 }
@@ -303,8 +305,8 @@ mod tests {
     use super::*;
     use crate::plan::Trick;
 
-    /// Terms that a cluster of 2f + 1 leaves while nothing is wrong but a client whose orders please
-    /// one host each, and what its honest client was answered meanwhile.
+    /// Runs `2f + 1` servers whose only fault is a client with MACs valid for one host at a time.
+    /// Returns the last term and the number of messages that the honest client submitted.
     fn changes(f: usize, seed: u64) -> (Term, u64) {
         let mut sim = Sim::calm_of(f, seed, |plan| {
             let honest = plan.clients[0];
@@ -325,7 +327,8 @@ mod tests {
     #[test]
     fn a_client_that_pleases_one_host_at_a_time_has_few_sequencers_changed() {
         for (f, seed) in [(1, 1), (1, 2), (2, 3), (3, 4)] {
-            // Section 7: each of n servers leaves n terms for it, and f + 1 must for one to end.
+            // Section 7: each of n servers leaves n terms for this client. A term ends when f + 1
+            // leave.
             let (n, (left, tickets)) = (2 * f as u64 + 1, changes(f, seed));
             assert!(left.0 > 0 && left.0 <= n * n / (f as u64 + 1), "f = {f}: {left} terms");
             assert!(tickets > 50, "the others went on: {tickets}");

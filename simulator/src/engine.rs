@@ -1,9 +1,9 @@
-//! The engine: one heap of events in the order of virtual time, and what each of them does.
+//! The event loop. It takes a plan and a seeded generator, runs events in the order of virtual
+//! time, and produces a history.
 //!
-//! Nothing here reads a clock, and nothing is random but what the seed's generator draws. Two
-//! events of one moment come in the order in which they were scheduled. What belongs to the hosts
-//! and their links is in `hosts`, to the guests in `servers`, to the payload network in `network`,
-//! to the clients in `crowd`, and what goes wrong in `faults`.
+//! The engine reads no clock, and all randomness comes from the seed. Simultaneous events run in
+//! the order in which they were scheduled. The handlers are in `hosts` (hosts and links), `servers`
+//! (guests), `network` (payload network), `crowd` (clients) and `faults`.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -16,76 +16,76 @@ use rand_chacha::ChaCha8Rng;
 use shared_registers::host_side::Sync;
 use shared_registers::ids::{ClientId, Micros, ServerId};
 
-use crate::crowd::Crowd;
+use crate::crowd::Clients;
 use crate::faults::Fault;
 use crate::guest::strategies::When;
 use crate::history::History;
-use crate::hosts::{LinkNews, Trusted};
+use crate::hosts::{LinkChange, Trusted};
 use crate::network::Payload;
 use crate::plan::Plan;
 use crate::servers::Server;
 
-/// Something that is going to happen.
+/// A scheduled event.
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
-    /// A host looks at its guest's frames.
-    HostLooks(ServerId),
-    /// A host's exchange is due; of this incarnation.
+    /// A host polls its guest's write file.
+    HostPoll(ServerId),
+    /// A host's exchange is due. The number is the epoch of the process.
     HostTick(ServerId, u64),
     /// A host learns that its link to a peer is up, or down.
-    HostLink { host: ServerId, peer: ServerId, epoch: u64, link: LinkNews },
+    HostLink { host: ServerId, peer: ServerId, epoch: u64, link: LinkChange },
     /// A frame of a peer comes, on the link of this generation.
     HostFrame { to: ServerId, from: ServerId, generation: u64, bytes: Vec<u8> },
-    /// A host's read file was synced in the background: what lay before these places may go.
+    /// A background sync of a host's read file finished. Data before these positions may be
+    /// reclaimed.
     HostSynced { host: ServerId, epoch: u64, sync: Sync },
     /// Two hosts try to connect.
     LinkDial(ServerId, ServerId),
-    /// A host agent starts again.
+    /// A host agent restarts.
     HostStart(ServerId),
-    /// A host agent dies that had reached one other host alone, and starts again so much later.
+    /// A host agent that could reach only one peer crashes. It restarts after `back`.
     HostDies { host: ServerId, reached: ServerId, back: Micros },
-    /// An operator gives a server up.
+    /// An operator retires a server.
     Retire(ServerId),
-    /// A host agent reads that incarnations of a server below this one are over.
+    /// A host agent learns that a server's incarnations below this number have ended.
     HostFloor { host: ServerId, server: ServerId, below: u32 },
     /// A guest's doorbell rings.
     GuestBell(ServerId),
-    /// A guest's timer; of this incarnation.
+    /// A guest's timer fires. The number is the epoch of the process.
     GuestTimer(ServerId, u64),
-    /// A guest starts again.
+    /// A guest restarts.
     GuestStart(ServerId),
     /// A guest learns that a client's connection is gone.
     GuestLost { server: ServerId, client: ClientId, epoch: u64 },
-    /// A guest learns that its connection to another, of which it fetches, is gone.
+    /// A guest learns that its connection to a snapshot source is closed.
     SourceLost { server: ServerId, source: ServerId, epoch: u64 },
     /// A client's message comes, on the connection of this generation.
     ToServer { client: ClientId, server: ServerId, generation: u64, message: ToServer },
     /// A guest's message comes to a client.
     ToClient { server: ServerId, client: ClientId, generation: u64, message: ToClient },
-    /// A guest's order comes to another.
+    /// A forwarded request arrives at a guest.
     Forward { from: ServerId, to: ServerId, epoch: u64, order: OrderMessage },
-    /// A guest's question for a piece of a snapshot, or its answer, comes to another, on the
-    /// connection of this generation.
+    /// A snapshot fetch or its answer arrives at a guest, on the connection of this generation.
     Transfer { from: ServerId, to: ServerId, epoch: u64, generation: u64, message: ToGuest },
     /// A client tries to connect.
     Dial { client: ClientId, server: ServerId },
     /// A client learns that its connection is up, or gone.
     ClientLink { client: ClientId, server: ServerId, epoch: u64, up: bool },
-    /// A client's timer; of this incarnation.
+    /// A client's timer fires. The number is the epoch of the process.
     ClientTimer(ClientId, u64),
-    /// A client's caller wants something ordered; of this incarnation.
-    ClientWants(ClientId, u64),
-    /// A client starts again.
+    /// A client's caller submits a message. The number is the epoch of the process.
+    ClientSubmit(ClientId, u64),
+    /// A client restarts.
     ClientStart(ClientId),
-    /// A client crashes that crashed only just before; of this incarnation.
-    Relapse(ClientId, u64),
-    /// A liar lies.
+    /// A client crashes again soon after a restart. The number is the epoch of the process.
+    ClientCrashAgain(ClientId, u64),
+    /// A lying client sends its next lie.
     Lie(ClientId),
-    /// A paused process goes on.
+    /// A paused process resumes.
     Resume(Process),
     /// A partition of the payload network ends.
-    Rejoin(u64),
-    /// Something goes wrong.
+    PartitionEnd(u64),
+    /// A fault is injected.
     Fault(Fault),
 }
 
@@ -97,10 +97,10 @@ pub(crate) enum Process {
 }
 
 impl Event {
-    /// Whom it happens to, if that can be paused.
+    /// The process that receives the event, if it can be paused.
     fn process(&self) -> Option<Process> {
         match self {
-            Event::HostLooks(s) | Event::HostTick(s, _) => Some(Process::Host(*s)),
+            Event::HostPoll(s) | Event::HostTick(s, _) => Some(Process::Host(*s)),
             Event::HostLink { host, .. } => Some(Process::Host(*host)),
             Event::HostFrame { to, .. } => Some(Process::Host(*to)),
             Event::GuestBell(s) | Event::GuestTimer(s, _) => Some(Process::Guest(*s)),
@@ -116,9 +116,9 @@ impl Event {
 /// A process that is paused.
 #[derive(Default)]
 struct Pause {
-    /// What happens to it when it goes on.
+    /// The events to handle when the process resumes.
     held: VecDeque<Event>,
-    /// It was alive when something was held.
+    /// The process was alive when an event was held back.
     felt: bool,
 }
 
@@ -164,7 +164,7 @@ pub struct Sim {
     pub(crate) servers: Vec<Server>,
     pub(crate) trusted: Trusted,
     pub(crate) payload: Payload,
-    pub(crate) crowd: Crowd,
+    pub(crate) crowd: Clients,
     pub(crate) history: History,
     pub(crate) faults: FaultCounts,
     /// Servers that were retired, and which of their incarnations are over.
@@ -176,14 +176,14 @@ pub struct Sim {
 }
 
 impl Sim {
-    /// A cluster that starts now, as `plan` says. All that is random comes from `rng`.
+    /// Starts a cluster according to `plan`. All randomness comes from `rng`.
     pub fn new(plan: Plan, mut rng: ChaCha8Rng, history: History) -> Sim {
         let n = plan.n;
         let mut sim = Sim {
             servers: Vec::new(),
             trusted: Trusted::new(n),
             payload: Payload::new(plan.clients.len(), n),
-            crowd: Crowd::new(&plan, &mut rng),
+            crowd: Clients::new(&plan, &mut rng),
             now: Micros(0),
             heap: BinaryHeap::new(),
             tie: 0,
@@ -217,9 +217,9 @@ impl Sim {
         Sim::calm_but(seed, |_| {})
     }
 
-    /// The same, with small rings and a client that fills them.
+    /// A fault-free cluster with small rings and clients that fill them.
     #[cfg(test)]
-    pub(crate) fn calm_laps(seed: u64) -> Sim {
+    pub(crate) fn calm_with_small_rings(seed: u64) -> Sim {
         Sim::calm_but(seed, |plan| {
             let rings = &mut plan.rings;
             (rings.ring_bytes, rings.filling, rings.orders_per_batch) = (1 << 15, 400, 16);
@@ -232,13 +232,13 @@ impl Sim {
         Sim::calm_of(1, seed, change)
     }
 
-    /// The same, of 2f + 1 servers.
+    /// A fault-free cluster of `2f + 1` servers.
     #[cfg(test)]
     pub(crate) fn calm_of(f: usize, seed: u64, change: impl Fn(&mut Plan)) -> Sim {
-        let wishes =
-            crate::plan::Wishes { calm: true, f: Some(f), large_rings: true, blackouts: None };
+        let overrides =
+            crate::plan::Overrides { calm: true, f: Some(f), large_rings: true, blackouts: None };
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        let mut plan = Plan::draw(&mut rng, &wishes);
+        let mut plan = Plan::draw(&mut rng, &overrides);
         change(&mut plan);
         Sim::new(plan, rng, History::new(false))
     }
@@ -248,38 +248,38 @@ impl Sim {
         ChaCha8Rng::from_rng(rng)
     }
 
-    /// Lets `event` happen so much later.
+    /// Schedules `event` after `delay`.
     pub(crate) fn after(&mut self, delay: Micros, event: Event) {
         self.at(self.now.plus(delay), event);
     }
 
-    /// Lets `event` happen at `at`.
+    /// Schedules `event` for the time `at`.
     pub(crate) fn at(&mut self, at: Micros, event: Event) {
         self.tie += 1;
         self.heap.push(Scheduled { at: at.max(self.now), tie: self.tie, event });
     }
 
-    /// A time drawn from the two and what lies between.
-    pub(crate) fn between(&mut self, (from, to): (Micros, Micros)) -> Micros {
+    /// Draws a duration from an inclusive range.
+    pub(crate) fn draw_duration(&mut self, (from, to): (Micros, Micros)) -> Micros {
         Micros(self.rng.random_range(from.0..=to.0.max(from.0)))
     }
 
-    /// Whether something of this probability, in thousandths, happens.
-    pub(crate) fn happens(&mut self, thousandths: u32) -> bool {
+    /// Returns true with this probability, in thousandths.
+    pub(crate) fn draw_chance(&mut self, thousandths: u32) -> bool {
         thousandths > 0 && self.rng.random_range(0..1000) < thousandths
     }
 
-    /// One more fault of this kind.
+    /// Counts one fault of this kind.
     pub(crate) fn count(&mut self, kind: &'static str) {
         *self.faults.entry(Cow::Borrowed(kind)).or_default() += 1;
     }
 
-    /// What each broken-in guest does counts once; what it never does, not at all.
+    /// Counts each strategy of each Byzantine guest once, unless it is never active.
     fn count_break_ins(&mut self) {
         let strategies = self.plan.guests.iter().flatten().flatten();
         for strategy in strategies.filter(|strategy| strategy.when != When::Never) {
-            let deed = Cow::Owned(format!("broken-in guest: {:?}", strategy.deed));
-            *self.faults.entry(deed).or_default() += 1;
+            let attack = Cow::Owned(format!("broken-in guest: {:?}", strategy.attack));
+            *self.faults.entry(attack).or_default() += 1;
         }
     }
 
@@ -293,7 +293,7 @@ impl Sim {
         self.now
     }
 
-    /// What happened.
+    /// The history so far.
     pub fn history(&self) -> &History {
         &self.history
     }
@@ -303,9 +303,9 @@ impl Sim {
         &self.faults
     }
 
-    /// Lets the next event happen. There always is one: hosts tick.
+    /// Runs the next event. There always is one, because hosts tick.
     pub(crate) fn step(&mut self) {
-        let Scheduled { at, event, .. } = self.heap.pop().expect("something always happens");
+        let Scheduled { at, event, .. } = self.heap.pop().expect("the event queue is never empty");
         self.now = at;
         self.steps += 1;
         let kind = std::mem::discriminant(&event);
@@ -316,7 +316,7 @@ impl Sim {
         }
     }
 
-    /// A paused process learns of this when it goes on.
+    /// Holds an event back until its process resumes.
     fn hold(&mut self, process: Process, event: Event) {
         let Some(pause) = self.paused.get_mut(&process) else { return };
         pause.held.push_back(event);
@@ -324,7 +324,7 @@ impl Sim {
             Process::Host(host) => (self.servers[host.index()].host.is_some(), "host pause"),
             Process::Guest(guest) => (self.servers[guest.index()].guest.is_some(), "guest pause"),
         };
-        // A pause that a process does not live through, or in which nothing happens, is none.
+        // A pause counts as a fault only if it delays an event of a live process.
         if lives && !std::mem::replace(&mut pause.felt, true) {
             self.count(kind);
         }
@@ -332,7 +332,7 @@ impl Sim {
 
     fn handle(&mut self, event: Event) {
         match event {
-            Event::HostLooks(host) => self.host_looks(host),
+            Event::HostPoll(host) => self.poll_write_file(host),
             Event::HostTick(host, epoch) => self.host_tick(host, epoch),
             Event::HostLink { host, peer, epoch, link } => self.host_link(host, peer, epoch, link),
             Event::HostFrame { to, from, generation, bytes } => {
@@ -340,7 +340,7 @@ impl Sim {
             }
             Event::HostSynced { host, epoch, sync } => self.host_synced(host, epoch, sync),
             Event::LinkDial(a, b) => self.link_dial(a, b),
-            // Who is down when the faults end either was started then, or stays down.
+            // Processes that were down when the faults ended were started then, or stay down.
             Event::HostStart(_) | Event::GuestStart(_) | Event::Retire(_) if self.healed => {}
             Event::ClientStart(_) if self.healed => {}
             Event::HostStart(host) => self.start_host(host, true),
@@ -369,18 +369,17 @@ impl Sim {
                 self.client_link(client, server, epoch, up);
             }
             Event::ClientTimer(client, epoch) => self.client_timer(client, epoch),
-            Event::ClientWants(client, epoch) => self.client_wants(client, epoch),
+            Event::ClientSubmit(client, epoch) => self.submit_message(client, epoch),
             Event::ClientStart(client) => self.start_client(client),
-            Event::Relapse(client, epoch) => self.relapse(client, epoch),
+            Event::ClientCrashAgain(client, epoch) => self.crash_client_again(client, epoch),
             Event::Lie(client) => self.lie(client),
             Event::Resume(process) => self.resume(process),
-            Event::Rejoin(partition) => self.rejoin(partition),
+            Event::PartitionEnd(partition) => self.end_partition(partition),
             Event::Fault(fault) => self.inject(fault),
         }
     }
 
-    /// A process does nothing for so long; what happens to it meanwhile waits. One that is paused
-    /// already goes on when it would have.
+    /// Pauses a process for `time` and holds its events back. An existing pause is not extended.
     pub(crate) fn pause(&mut self, process: Process, time: Micros) {
         if let Entry::Vacant(entry) = self.paused.entry(process) {
             entry.insert(Pause::default());
@@ -388,14 +387,14 @@ impl Sim {
         }
     }
 
-    /// A paused process goes on with what waits.
+    /// Resumes a process and handles its held events.
     pub(crate) fn resume(&mut self, process: Process) {
         for event in self.paused.remove(&process).unwrap_or_default().held {
             self.handle(event);
         }
     }
 
-    /// All paused processes go on.
+    /// Resumes all paused processes.
     pub(crate) fn resume_all(&mut self) {
         for process in self.paused.keys().copied().collect::<Vec<_>>() {
             self.resume(process);

@@ -1,5 +1,5 @@
-//! What goes wrong, and when. Each kind of fault that the plan has comes again and again, after
-//! times drawn around its mean, until the faults are over.
+//! Schedules and injects the faults of a plan. Each kind of fault recurs at random intervals around
+//! its mean until the fault phase ends.
 
 use rand::RngExt;
 use shared_registers::ids::{ClientId, Micros, ServerId};
@@ -8,18 +8,18 @@ use crate::engine::{Event, Process, Sim};
 use crate::recovery::Loss;
 use crate::servers::Server;
 
-/// A kind of fault that comes by itself. Those of single messages are in `network`.
+/// A kind of scheduled fault. Faults of single messages are in `network`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     /// A connection of the payload network breaks.
     Reset,
-    /// The payload network parts.
+    /// The payload network is partitioned.
     Partition,
     /// A link of the trusted network breaks.
     LinkDown,
     /// A host agent, or a whole machine, dies.
     HostCrash,
-    /// A host dies, and something becomes of its file (R6).
+    /// A host crashes, and its files are lost or damaged (R6).
     HostLoss,
     /// A guest dies, and its store is deleted.
     Wipe,
@@ -37,21 +37,21 @@ pub(crate) enum Fault {
     ClientCrash(ClientId),
 }
 
-/// A timer that is set, and what is wrong with it.
+/// A pending timer, and whether it is early or late.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timer {
     pub(crate) at: Micros,
     fault: Option<&'static str>,
 }
 
-/// A host dies within so many stores of a step, at most.
+/// A host dies within this many stores of a step, at most.
 const STORES_BEFORE_DEATH: u64 = 120;
 /// About as many stores as it takes to admit a small frame.
 const STORES_OF_ADMISSION: u64 = 40;
 
 impl Sim {
-    /// How often a fault comes, and how long one lasts at most.
-    pub(crate) fn habit(&self, fault: Fault) -> Option<(Micros, Micros)> {
+    /// The mean interval and the maximum duration of a fault.
+    pub(crate) fn fault_timing(&self, fault: Fault) -> Option<(Micros, Micros)> {
         let (payload, processes) = (&self.plan.payload, &self.plan.processes);
         let no_time = |every: Option<Micros>| every.map(|every| (every, Micros(0)));
         match fault {
@@ -91,8 +91,8 @@ impl Sim {
     }
 
     fn plan_fault(&mut self, fault: Fault) {
-        if let Some((every, _)) = self.habit(fault) {
-            let delay = self.between((Micros(0), Micros(2 * every.0)));
+        if let Some((every, _)) = self.fault_timing(fault) {
+            let delay = self.draw_duration((Micros(0), Micros(2 * every.0)));
             self.after(delay, Event::Fault(fault));
         }
     }
@@ -101,8 +101,8 @@ impl Sim {
         if self.healed {
             return;
         }
-        let most = self.habit(fault).map_or(Micros(0), |(_, most)| most);
-        let time = self.between((Micros(100), most));
+        let most = self.fault_timing(fault).map_or(Micros(0), |(_, most)| most);
+        let time = self.draw_duration((Micros(100), most));
         let n = self.plan.n as u16;
         let server = ServerId(self.rng.random_range(0..n));
         match fault {
@@ -113,7 +113,7 @@ impl Sim {
                     self.count("payload: broken connection");
                 }
             }
-            Fault::Partition => self.part(time),
+            Fault::Partition => self.start_partition(time),
             Fault::LinkDown => {
                 let other = ServerId((server.0 + self.rng.random_range(1..n)) % n);
                 if self.break_link(server, other, time) {
@@ -136,7 +136,7 @@ impl Sim {
                 }
             }
             Fault::Wipe => self.wipe_guest(server, time),
-            // What was answered last is what must not be lost.
+            // Wait for the next reply, because the latest reply is the one most at risk.
             Fault::All if self.plan.hosts.blackouts && self.plan.hosts.durable && !self.strikes => {
                 self.strikes = true;
             }
@@ -179,9 +179,9 @@ impl Sim {
             return;
         }
         self.servers[server.index()].loss = loss;
-        if self.happens(self.plan.processes.mid_step) {
-            // Peers' frames come most often; what is between admitting a frame and consuming it
-            // (R3) is seen only by who dies of its guest's.
+        if self.draw_chance(self.plan.processes.mid_step) {
+            // Most steps handle peer frames. Only a crash on a guest's frame reaches the gap
+            // between admitting and consuming a frame (R3).
             let admitting = self.rng.random_bool(0.5);
             let most = if admitting { STORES_OF_ADMISSION } else { STORES_BEFORE_DEATH };
             let stores = self.rng.random_range(0..most);
@@ -191,12 +191,12 @@ impl Sim {
             self.count("host crash");
             self.crash_host(server);
             self.after(time, Event::HostStart(server));
-            self.follow_loss(server, time);
-            if self.happens(self.plan.hosts.retired) {
+            self.restart_guest_after_loss(server, time);
+            if self.draw_chance(self.plan.hosts.retired) {
                 self.after(Micros(time.0 / 2), Event::Retire(server));
             }
         }
-        if self.happens(self.plan.processes.with_guest) {
+        if self.draw_chance(self.plan.processes.with_guest) {
             self.stop_guest(server);
             self.after(time.plus(Micros(50_000)), Event::GuestStart(server));
         }
@@ -212,40 +212,40 @@ impl Sim {
         }
     }
 
-    /// When a timer goes off that should at `at`. One that is set early or late may still be
-    /// replaced, or its process die: the fault counts when it [goes off](Self::went_off).
+    /// Returns a timer for `at`, possibly early or late. The timer may be replaced or its process
+    /// may crash, so the fault [counts](Self::count_timer_fault) only when the timer fires.
     pub(crate) fn skewed(&mut self, at: Micros) -> Timer {
         let plan = self.plan.processes;
         let (mut skewed, mut fault) = (at, None);
-        if self.happens(plan.early_timers) {
+        if self.draw_chance(plan.early_timers) {
             let left = at.since(self.now);
-            skewed = self.now.plus(self.between((Micros(0), left)));
+            skewed = self.now.plus(self.draw_duration((Micros(0), left)));
             fault = Some("timer early");
-        } else if self.happens(plan.late_timers.0) {
-            skewed = at.plus(self.between((Micros(0), plan.late_timers.1)));
+        } else if self.draw_chance(plan.late_timers.0) {
+            skewed = at.plus(self.draw_duration((Micros(0), plan.late_timers.1)));
             fault = Some("timer late");
         }
-        // One that is due already goes off a moment later, not in the same one for ever.
+        // An overdue timer fires slightly later, so that virtual time advances.
         let [due, skewed] = [at, skewed].map(|at| at.max(self.now.plus(Micros(10))));
         Timer { at: skewed, fault: fault.filter(|_| skewed != due) }
     }
 
-    /// A timer goes off.
-    pub(crate) fn went_off(&mut self, timer: Timer) {
+    /// Counts the fault of a timer that has fired early or late.
+    pub(crate) fn count_timer_fault(&mut self, timer: Timer) {
         if let Some(fault) = timer.fault {
             self.count(fault);
         }
     }
 
-    /// The faults are over: the network is calm, whoever may come back does, and the liars fall
-    /// silent. Servers that were broken into stay so, and hosts that are to stay down do.
+    /// Ends the fault phase. The networks become reliable, processes restart, and lying clients
+    /// stop. Byzantine guests stay Byzantine, and crashed hosts stay down if the plan says so.
     pub(crate) fn heal(&mut self) {
         self.healed = true;
         self.plan.payload = crate::plan::PayloadPlan::calm();
         self.plan.trusted = crate::plan::TrustedPlan::calm();
         self.plan.processes.early_timers = 0;
         self.plan.processes.late_timers.0 = 0;
-        self.rejoin_all();
+        self.end_all_partitions();
         self.resume_all();
         for server in ServerId::all(self.plan.n) {
             self.return_retired(server);
@@ -263,10 +263,10 @@ impl Sim {
             }
         }
         if self.servers.iter().any(Server::recovers) {
-            // It waits for all others: an operator gives those up that stay down.
+            // A recovering host waits for all others, so the operator retires those that stay down.
             ServerId::all(self.plan.n).for_each(|server| self.retire(server));
         }
-        self.mend_links();
+        self.reconnect_all_links();
         for client in self.crowd.ids() {
             if !self.crowd.runs(client) && !self.plan.clients[client.index()].stays_down {
                 self.start_client(client);
@@ -290,16 +290,16 @@ mod tests {
         sim.plan.processes.early_timers = 1000;
         let early = sim.skewed(at);
         assert!(early.at < at && counted(&sim, "timer early") == 0);
-        sim.went_off(early);
+        sim.count_timer_fault(early);
         assert_eq!(counted(&sim, "timer early"), 1);
         let due = sim.skewed(sim.now);
-        sim.went_off(due);
+        sim.count_timer_fault(due);
         assert_eq!(counted(&sim, "timer early"), 1, "it was due already");
         sim.plan.processes.early_timers = 0;
         sim.plan.processes.late_timers = (1000, Micros(1_000_000));
         let late = sim.skewed(at);
         assert!(late.at > at && counted(&sim, "timer late") == 0);
-        sim.went_off(late);
+        sim.count_timer_fault(late);
         assert_eq!(counted(&sim, "timer late"), 1);
     }
 

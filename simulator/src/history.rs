@@ -1,5 +1,5 @@
-//! What happened in a run, as plain events. Checkers read nothing else, so that each can be shown a
-//! made-up history that it must reject.
+//! The history of a run: a list of timed events and a hash of the run. The engine appends events,
+//! and the checkers read them. Events are plain data, so tests can build invalid histories.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -9,167 +9,167 @@ use shared_registers::crypto::Digest;
 use shared_registers::ids::{Batch, ClientId, Micros, OrderId, OrderNumber, Seq, ServerId, Term};
 use shared_registers::record::Checkpoint;
 
-/// Something that happened.
+/// An entry of the history.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Event {
     /// A client starts a session, its first or after a crash.
     ClientStarted {
-        /// Who.
+        /// The client.
         client: ClientId,
         /// The session's number.
         session: u64,
     },
-    /// A client crashed: nobody waits for its unanswered orders any more.
+    /// A client crashed: nobody waits for its unanswered requests any more.
     ClientCrashed {
-        /// Who.
+        /// The client.
         client: ClientId,
     },
-    /// A client that crashed will find its clock behind where it was. From then on its sessions
-    /// need not grow as section 3 has it: it may give two names to one message.
+    /// A crashed client will restart with its clock set back. Its sessions may then fail to
+    /// increase as section 3 requires, so it may give two ids to one message.
     ClockWentBack {
-        /// Whose.
+        /// The client.
         client: ClientId,
     },
-    /// A correct client's caller wants this ordered, after all that it wanted before.
+    /// A correct client's caller submitted a message, to be ordered after its earlier messages.
     Broadcast {
-        /// Who.
+        /// The client.
         client: ClientId,
-        /// The caller's name for it; a client's tickets grow, across its restarts too.
+        /// The caller's id for the message. A client's tickets increase, also across restarts.
         ticket: u64,
         /// The message: no two broadcasts of a run are alike.
         payload: Vec<u8>,
     },
-    /// A correct client put its MACs on this order. One broadcast may lead to several, each in a
+    /// A correct client put its MACs on this request. One broadcast may lead to several, each in a
     /// later session than the one before.
     Sent {
-        /// Whose, and which of theirs.
+        /// The request id.
         id: OrderId,
-        /// The order's digest.
+        /// The request's digest.
         digest: Digest,
     },
-    /// A server told a correct client that an order was delivered, truly or not.
+    /// A server reported a delivery to a correct client. The report may be false.
     Told {
-        /// Who was told.
+        /// The client.
         client: ClientId,
-        /// By whom.
+        /// The reporting server.
         server: ServerId,
-        /// Under which name it is said to be delivered.
+        /// The request id.
         id: OrderId,
-        /// In which place.
+        /// The order number.
         order: OrderNumber,
-        /// The digest of the reply or, in a delivery, of the order.
+        /// The digest of the reply or, in a delivery, of the request.
         digest: Digest,
         /// The time of a delivery; none in a reply.
         time: Option<Micros>,
     },
-    /// `f + 1` servers told a correct client that an order was delivered.
+    /// `f + 1` servers told a correct client that a request was delivered.
     Answered {
-        /// Who was told.
+        /// The client.
         client: ClientId,
-        /// Which broadcast.
+        /// The ticket of the broadcast.
         ticket: u64,
-        /// Under which name it was delivered.
+        /// The request id.
         id: OrderId,
-        /// In which place.
+        /// The order number.
         order: OrderNumber,
         /// The reply; none if it is kept no longer.
         reply: Option<Vec<u8>>,
     },
-    /// `f + 1` servers told a correct client that an order will not be delivered.
+    /// `f + 1` servers told a correct client that a request will not be delivered.
     Refused {
-        /// Who was told.
+        /// The client.
         client: ClientId,
-        /// Which broadcast.
+        /// The ticket of the broadcast.
         ticket: u64,
     },
-    /// `f + 1` servers told a correct client that a later session of its was delivered, while an order
-    /// of an earlier one had no answer: whether that was delivered it cannot know.
+    /// `f + 1` servers reported a later session of a correct client while a request of an earlier
+    /// session was unanswered. The client cannot know whether that request was delivered.
     Overtaken {
-        /// Who was told.
+        /// The client.
         client: ClientId,
-        /// Which broadcast.
+        /// The ticket of the broadcast.
         ticket: u64,
     },
-    /// A correct client was told that the servers have lost what they had answered: what became of the
-    /// broadcast nobody knows. Or what it was answered is lost.
+    /// A correct client learned that the servers lost answered requests, so the outcome of this
+    /// broadcast is unknown. This event also replaces a reply that was lost later.
     Lost {
-        /// Who.
+        /// The client.
         client: ClientId,
-        /// Which broadcast.
+        /// The ticket of the broadcast.
         ticket: u64,
     },
-    /// A correct client's listener heard a delivery.
+    /// A correct client's listener delivered a message.
     Heard {
-        /// Who.
+        /// The client.
         client: ClientId,
-        /// Its place in the one order.
+        /// The order number.
         order: OrderNumber,
-        /// Whose, and which of theirs.
+        /// The request id.
         id: OrderId,
         /// Delivery time (C2).
         time: Micros,
         /// The message.
         payload: Vec<u8>,
     },
-    /// A listener that starts anew.
+    /// A listener starts or restarts.
     ListenerStarted {
-        /// Who.
+        /// The client.
         client: ClientId,
-        /// The place that it wants to hear first.
+        /// The first order number that it asks for.
         from: OrderNumber,
     },
     /// A guest starts and has read nothing yet.
     GuestStarted {
-        /// Whose.
+        /// The server.
         server: ServerId,
         /// Whether it does what the protocol says.
         correct: bool,
     },
     /// A guest is gone.
     GuestStopped {
-        /// Whose.
+        /// The server.
         server: ServerId,
     },
-    /// A correct replica holds these batches for committed.
+    /// A correct replica committed batches.
     Committed {
-        /// Who.
+        /// The server.
         server: ServerId,
-        /// All up to this one.
+        /// The last committed batch.
         batch: Batch,
         /// The chain value after it.
         chain: Digest,
     },
-    /// A correct replica delivered an order.
+    /// A correct replica delivered a request.
     Delivered {
-        /// Who.
+        /// The server.
         server: ServerId,
-        /// Its place in the one order.
+        /// The order number.
         order: OrderNumber,
-        /// Whose, and which of theirs.
+        /// The request id.
         id: OrderId,
-        /// The order's digest.
+        /// The request's digest.
         digest: Digest,
         /// Delivery time (C2).
         time: Micros,
         /// The message.
         payload: Vec<u8>,
     },
-    /// A correct replica that is not the sequencer holds an order that its client sent, and has not
-    /// forwarded it.
+    /// A correct replica that is not the sequencer holds a request that its client sent, and has
+    /// not forwarded it.
     KeptBack {
-        /// Who.
+        /// The server.
         server: ServerId,
-        /// Whose, and which of theirs.
+        /// The request id.
         id: OrderId,
     },
-    /// A correct guest threw away what the one before it had written, and its host had not taken yet.
+    /// A correct guest discarded frames of its predecessor that the host had not consumed.
     Emptied {
-        /// Who.
+        /// The server.
         server: ServerId,
     },
     /// A host agent starts.
     HostStarted {
-        /// Which.
+        /// The host.
         host: ServerId,
         /// It has lost records, or may have, and recovers (R6).
         recovers: bool,
@@ -182,94 +182,95 @@ pub enum Event {
     },
     /// A host agent died.
     HostCrashed {
-        /// Which.
+        /// The host.
         host: ServerId,
     },
-    /// All machines lost their power at once, with durability `process`: the last seconds may be lost.
+    /// All machines lost their power at once, with durability `process`: the last seconds may be
+    /// lost.
     Blackout,
     /// A guest has concluded something from its own vote, which its host has not admitted yet (P8).
     Foresaw {
-        /// Whose.
+        /// The server.
         server: ServerId,
         /// The last record that it has written.
         upto: Seq,
     },
     /// A host has recovered (R6).
     HostRecovered {
-        /// Which.
+        /// The host.
         host: ServerId,
-        /// So many records its stream has.
+        /// The length of its own stream.
         end: u64,
-        /// What it has of the others' streams is on its disk, if anything has to be.
+        /// Whether its copies of the other streams are on disk, where that is required.
         synced: bool,
     },
-    /// An operator has given a server up whose host is down (R6). It comes back by recovering.
+    /// An operator retired a server whose host is down (R6). The server can return by recovering.
     Retired {
-        /// Which.
+        /// The server.
         server: ServerId,
     },
-    /// A host has one more record of a stream; of its own, that is an admission (R1).
+    /// A host stored one more record. For its own stream, this is an admission (R1).
     Copied {
-        /// Which host.
+        /// The host.
         host: ServerId,
-        /// What the record says.
+        /// The record.
         record: Arc<RecordSeen>,
     },
-    /// A host forgot records that it had not exposed (R6): so many of each stream are left.
+    /// A host discarded records that it had not exposed (R6).
     Forgot {
-        /// Which host.
+        /// The host.
         host: ServerId,
-        /// By stream.
+        /// Per stream, how many records are left.
         copied: Vec<u64>,
     },
-    /// A host admitted a record from its guest: what it says to those who read it.
+    /// A host admitted a record from its guest.
     Admitted {
-        /// Which host.
+        /// The host.
         host: ServerId,
-        /// Its place.
+        /// The record's position in its stream.
         seq: Seq,
         /// What its guest could have seen (R4).
         seen: Vec<u64>,
-        /// What it says.
-        says: Says,
+        /// The record's meaning for readers.
+        says: Statement,
     },
     /// A host exposed records to its guest (R4).
     Exposed {
-        /// Which host.
+        /// The host.
         host: ServerId,
         /// Per stream, how many its guest may see now.
         upto: Vec<u64>,
     },
-    /// A host says that records are synced that its guest may answer for (R9).
+    /// A host reports records as synced, so its guest may send replies for them (R9).
     Synced {
-        /// Which host.
+        /// The host.
         host: ServerId,
         /// Per stream, how many.
         upto: Vec<u64>,
     },
     /// A host has jumped over records of streams, or begins to (section 6).
     Jumped {
-        /// Which host.
+        /// The host.
         host: ServerId,
-        /// Whose stream.
+        /// The writer of the stream.
         writer: ServerId,
-        /// It has none of the first so many records that it had not before.
+        /// The host skips the records that it lacks, up to this position.
         to: u64,
         /// The highest term of the CHANGEs among them, as the host has it (R1).
         change: Option<Term>,
     },
     /// A host has reclaimed records (section 6).
     Reclaimed {
-        /// Which host.
+        /// The host.
         host: ServerId,
         /// Per stream, how many it has reclaimed.
         first: Vec<u64>,
     },
     /// A host admitted a record that claims a checkpoint (section 6).
     Claimed {
-        /// Which host.
+        /// The host.
         host: ServerId,
-        /// The record's place.
+        /// The record's position in its stream.
         seq: Seq,
         /// What its guest could have seen (R4).
         seen: Vec<u64>,
@@ -278,53 +279,53 @@ pub enum Event {
     },
     /// A correct replica has read that a checkpoint is stable.
     Stable {
-        /// Who.
+        /// The server.
         server: ServerId,
-        /// Which.
+        /// The checkpoint.
         checkpoint: Checkpoint,
     },
-    /// A correct guest found records that it needs reclaimed: its replica is gone.
+    /// A correct guest lost its replica, because records that it needs were reclaimed.
     FellBehind {
-        /// Whose.
+        /// The server.
         server: ServerId,
     },
     /// A correct guest starts from a snapshot, and reads on from its cut.
     Restored {
-        /// Whose.
+        /// The server.
         server: ServerId,
         /// The snapshot's checkpoint.
         checkpoint: Checkpoint,
-        /// The last order in it.
+        /// The last order number in the snapshot.
         order: OrderNumber,
         /// The chain value after the checkpoint's batch.
         chain: Digest,
     },
-    /// A host found fault with a peer. Hosts do not lie, so this must not happen.
+    /// A host detected a fault in a peer. Hosts do not lie, so this must not happen.
     HostFault {
-        /// Who complains.
+        /// The reporting host.
         host: ServerId,
-        /// Of whom.
+        /// The peer.
         peer: ServerId,
-        /// What it says.
+        /// The error message.
         what: String,
     },
-    /// Something that is bounded is longer than ever before in this run.
+    /// A bounded queue reached a new maximum length, or exceeds its bound.
     Queue {
-        /// Whose; a client's number comes after all servers'.
+        /// The server's number, or 1000 plus the client's number.
         owner: u32,
-        /// What.
+        /// The name of the queue.
         name: &'static str,
         /// How long it is.
         length: u64,
         /// How long it may be.
         bound: u64,
     },
-    /// The faults are over: the network is calm, and who is faulty now stays so.
+    /// The fault phase ended. The networks are reliable, and faulty servers stay faulty.
     Healed {
-        /// Servers that must do their part from now on.
+        /// The servers that must make progress from now on.
         correct: Vec<ServerId>,
     },
-    /// Faults begin again, after a calm.
+    /// Faults resume after a fault-free period.
     Shaken,
     /// Every record that was admitted, at the end of the run.
     Streams(Arc<Streams>),
@@ -335,7 +336,7 @@ pub enum Event {
     },
 }
 
-/// All streams from their first records on, and what their readers are told.
+/// The complete streams and the settings needed to read them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Streams {
     /// By server, its records, as hosts encode them.
@@ -344,7 +345,7 @@ pub struct Streams {
     pub window: u64,
     /// `K` (section 6).
     pub checkpoint_weight: u64,
-    /// How many clients there are.
+    /// The number of clients.
     pub clients: usize,
     /// Largest payload, and reply.
     pub max_payload_bytes: usize,
@@ -353,9 +354,9 @@ pub struct Streams {
 /// A record, as a host's registers hold it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct RecordSeen {
-    /// Whose stream.
+    /// The writer of the stream.
     pub writer: ServerId,
-    /// Its place there.
+    /// The record's position in its stream.
     pub seq: Seq,
     /// The writer that its stamp names (R2).
     pub stamped: ServerId,
@@ -363,60 +364,60 @@ pub struct RecordSeen {
     pub seen: Vec<u64>,
     /// Digest of all its bytes.
     pub digest: Digest,
-    /// What it says.
-    pub said: Said,
+    /// A summary of the body.
+    pub said: BodySummary,
 }
 
-/// What a record says.
+/// A record's body, reduced to what the register and integrity checks need.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Said {
-    /// A batch of orders, each with its digest; none in an empty opening.
+pub enum BodySummary {
+    /// A batch of requests, each with its digest; none in an empty opening.
     Propose(Vec<(OrderId, Digest)>),
     /// A vote, a checkpoint or both.
     Accept,
-    /// Its writer is done with a term.
+    /// The writer leaves this term.
     Change(Term),
     /// Not a body that may be in a stream.
     Malformed,
 }
 
-/// What a record says to those who read it, in full.
+/// A record's meaning for readers: a proposal, a vote or a CHANGE.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Says {
+pub enum Statement {
     /// A batch, or an empty opening.
     Propose {
-        /// In which term.
+        /// The term.
         term: Term,
-        /// Its number; 0 without orders.
+        /// Its number; 0 without requests.
         batch: Batch,
         /// It cites CHANGEs.
         opens: bool,
-        /// The digest of its orders' digests, as the chain takes it.
+        /// The digest of its requests' digests, as the chain takes it.
         content: Digest,
     },
     /// A vote.
     Vote {
-        /// In which term.
+        /// The term.
         term: Term,
-        /// For all up to this one.
+        /// The vote covers all batches up to this one.
         upto: Batch,
         /// The chain value there.
         chain: Digest,
     },
-    /// Its writer is done with a term.
+    /// The writer leaves this term.
     Change(Term),
     /// Nothing that counts.
     Nothing,
 }
 
-/// How long each thing has been that is bounded.
+/// The maximum length so far of each bounded queue.
 #[derive(Clone, Debug, Default)]
-pub struct Longest(BTreeMap<&'static str, u64>);
+pub struct HighWaterMarks(BTreeMap<&'static str, u64>);
 
-impl Longest {
-    /// A thing of `owner`'s is so long now, and may be so long: an event if it never was, or is too
-    /// long. What bounds it may shrink.
-    pub fn is(
+impl HighWaterMarks {
+    /// Records the current length of a queue. Returns an event if the length is a new maximum or
+    /// exceeds the bound. A bound may shrink between calls.
+    pub fn update(
         &mut self,
         owner: u32,
         (name, length, bound): (&'static str, usize, usize),
@@ -437,12 +438,12 @@ pub struct History {
 }
 
 impl History {
-    /// Nothing happened yet. `verbose`: each event is printed as it happens.
+    /// Creates an empty history. With `verbose`, each event is printed when it is added.
     pub fn new(verbose: bool) -> History {
         History { events: Vec::new(), hash: DefaultHasher::new(), verbose }
     }
 
-    /// Something happened at `at` (of the simulation's time).
+    /// Appends an event at simulation time `at`.
     pub fn push(&mut self, at: Micros, event: Event) {
         if self.verbose && !matches!(event, Event::Streams(_)) {
             println!("{:>12} {event:?}", at.0);
@@ -451,7 +452,7 @@ impl History {
         self.events.push((at, event));
     }
 
-    /// Something happened that no checker wants to know, but two runs of a seed must agree on.
+    /// Adds a value to the hash only. No checker needs it, but two runs of a seed must agree on it.
     pub fn trace(&mut self, what: impl Hash) {
         what.hash(&mut self.hash);
     }
@@ -461,7 +462,7 @@ impl History {
         &self.events
     }
 
-    /// What two runs of one seed must agree on.
+    /// The hash of the run. Two runs of one seed have the same hash.
     pub fn hash(&self) -> u64 {
         self.hash.finish()
     }

@@ -1,8 +1,9 @@
-//! The hosts and the trusted network between them.
+//! Runs the hosts and the trusted network. It passes events to the production hosts, schedules
+//! their frames, and adds the changes in their registers to the history.
 //!
-//! A link is a connection: frames come in their order or not at all. When it breaks, what was on
-//! its way is lost, and both ends learn so, each at a time of its own. It holds a limited number of
-//! frames, so a host that dies has spread its newest records to some peers and not to others.
+//! A link is a connection: frames arrive in order or not at all. When a link breaks, frames in
+//! flight are lost, and each end notices at a different time. A link holds a limited number of
+//! frames, so a crashing host may have sent its newest records to only some peers.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,17 +21,17 @@ use shared_registers::words::{Words, WordsMut, padded};
 
 use crate::cluster::{self, CLUSTER};
 use crate::engine::{Event, Sim};
-use crate::history::{Event as Happened, RecordSeen, Says};
+use crate::history::{Event as Happened, RecordSeen, Statement};
 use crate::plan::MAX_LINK_FRAMES;
 use crate::records;
-use crate::recovery::Found;
+use crate::recovery::OpenedFiles;
 
-/// A read file is synced so often in the background.
+/// The interval between background syncs of a read file.
 const SYNC_EVERY: Micros = Micros::from_ms(1_000);
 
-/// What a host learns of its link to a peer: of which connection, too.
+/// A change of a link's state, with the generation of the connection.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum LinkNews {
+pub(crate) enum LinkChange {
     Up(u64),
     Down(u64),
 }
@@ -50,7 +51,7 @@ struct Direction {
 #[derive(Clone, Default)]
 struct Link {
     up: bool,
-    /// Which connection this is: what belongs to an earlier one is lost.
+    /// The connection's generation. Data sent in an earlier generation is lost.
     generation: u64,
     /// Not connected again before this.
     down_until: Micros,
@@ -62,9 +63,9 @@ struct Link {
 pub(crate) struct Trusted {
     n: usize,
     links: Vec<Link>,
-    /// Every record that any host has had, by stream: what the history says of it.
+    /// By stream: a description of every record that any host has held.
     records: Vec<Vec<Arc<RecordSeen>>>,
-    /// ... and its bytes.
+    /// By stream: the bytes of those records.
     pub(crate) streams: Vec<Vec<Vec<u8>>>,
 }
 
@@ -99,18 +100,18 @@ impl Sim {
             return;
         }
         if self.servers[host.index()].retired {
-            self.all_look_for_retired();
+            self.announce_retirements();
         }
-        let found = if again { self.find_files(host) } else { self.make_files(host) };
+        let found = if again { self.reopen_files(host) } else { self.make_files(host) };
         let registers = found.registers.durable(self.plan.hosts.durable);
-        // Before the host's first step: what it finds, and not what it makes of that.
+        // Capture the state of the file before the host's first step changes it.
         let copied = ServerId::all(n).map(|writer| registers.copied(writer).0).collect();
         let mut exposed = registers.exposed_all().into_vec();
         let last = |writer| registers.last_change(writer, registers.copied(writer));
         let changes = ServerId::all(n).map(last).collect();
         let server = &mut self.servers[host.index()];
         if found.recovers {
-            server.knows_no_more_than(&registers);
+            server.reset_observed_counts(&registers);
         }
         let process = Host::new(config, registers, now);
         if found.lags {
@@ -127,18 +128,18 @@ impl Sim {
         self.history.push(self.now, started);
         self.after(Micros(1), Event::HostTick(host, epoch));
         for peer in ServerId::all(n).filter(|peer| *peer != host) {
-            let delay = self.between((Micros(100), Micros(20_000)));
+            let delay = self.draw_duration((Micros(100), Micros(20_000)));
             self.after(delay, Event::LinkDial(host, peer));
         }
         // Before any link is up.
-        self.look_for_retired(host, Micros(50));
+        self.schedule_retired_check(host, Micros(50));
         self.observe(host);
         self.after_host_step(host);
-        self.look_at_bell(host);
+        self.update_doorbell(host);
     }
 
-    /// R8: a host hears when its guest comes to its doorbell, and when it leaves.
-    pub(crate) fn look_at_bell(&mut self, host: ServerId) {
+    /// R8: notifies a host when its guest connects to the doorbell or disconnects.
+    pub(crate) fn update_doorbell(&mut self, host: ServerId) {
         let server = &mut self.servers[host.index()];
         let here = server.guest.is_some();
         if server.host.is_none() || server.attended == here {
@@ -152,13 +153,13 @@ impl Sim {
     }
 
     /// A host's first start.
-    fn make_files(&mut self, host: ServerId) -> Found {
+    fn make_files(&mut self, host: ServerId) -> OpenedFiles {
         let server = &mut self.servers[host.index()];
         let (read, write) = (server.read.clone(), server.write.clone());
         let registers = HostRegisters::create(server.config.geometry, read, write);
-        let registers = registers.expect("made for it");
+        let registers = registers.expect("the files match the geometry");
         server.read.sync().expect("memory");
-        Found { registers, recovers: false, lags: false }
+        OpenedFiles { registers, recovers: false, lags: false }
     }
 
     /// A host agent is gone; its file stays.
@@ -176,39 +177,45 @@ impl Sim {
         }
     }
 
-    pub(crate) fn host_looks(&mut self, host: ServerId) {
+    pub(crate) fn poll_write_file(&mut self, host: ServerId) {
         self.step_host(host, Input::Guest);
     }
 
     pub(crate) fn host_tick(&mut self, host: ServerId, epoch: u64) {
         if self.servers[host.index()].host_epoch == epoch {
-            // Its period is one of its own clock, which drifts, and its timer is a timer.
+            // The period follows the host's drifting clock, and the timer may be early or late.
             let clock = self.servers[host.index()].host_clock;
             let due = clock.when(clock.show(self.now).plus(self.plan.timing.exchange));
             let timer = self.skewed(due);
             if let Some(now) = self.servers[host.index()].tick.replace(timer) {
-                self.went_off(now);
+                self.count_timer_fault(now);
             }
             self.at(timer.at, Event::HostTick(host, epoch));
             self.step_host(host, Input::Tick);
         }
     }
 
-    pub(crate) fn host_link(&mut self, host: ServerId, peer: ServerId, epoch: u64, link: LinkNews) {
+    pub(crate) fn host_link(
+        &mut self,
+        host: ServerId,
+        peer: ServerId,
+        epoch: u64,
+        link: LinkChange,
+    ) {
         if self.servers[host.index()].host_epoch != epoch {
             return;
         }
-        // News of a connection that another has taken the place of is no news.
+        // Ignore notifications about a connection that was replaced.
         let told = &mut self.trusted.way(peer, host).told;
         match link {
-            LinkNews::Up(generation) if generation > *told => {
+            LinkChange::Up(generation) if generation > *told => {
                 *told = generation;
                 self.step_host(host, Input::PeerUp(peer));
             }
-            LinkNews::Down(generation) if generation >= *told => {
+            LinkChange::Down(generation) if generation >= *told => {
                 self.step_host(host, Input::PeerDown(peer));
             }
-            LinkNews::Up(_) | LinkNews::Down(_) => {}
+            LinkChange::Up(_) | LinkChange::Down(_) => {}
         }
     }
 
@@ -233,7 +240,7 @@ impl Sim {
     pub(crate) fn link_dial(&mut self, a: ServerId, b: ServerId) {
         let lives = |s: ServerId| self.servers[s.index()].host.is_some();
         if !lives(a) || !lives(b) {
-            return; // Whoever starts dials.
+            return; // A host dials when it starts.
         }
         let now = self.now;
         let link = self.trusted.link(a, b);
@@ -248,17 +255,17 @@ impl Sim {
         link.generation += 1;
         let generation = link.generation;
         for (host, peer) in [(a, b), (b, a)] {
-            let at = now.plus(self.between(self.plan.trusted.delay));
+            let at = now.plus(self.draw_duration(self.plan.trusted.delay));
             let way = self.trusted.way(peer, host);
             (way.in_flight, way.bytes, way.floor) = (0, 0, at);
             let epoch = self.servers[host.index()].host_epoch;
-            let link = LinkNews::Up(generation);
+            let link = LinkChange::Up(generation);
             self.at(at, Event::HostLink { host, peer, epoch, link });
         }
     }
 
-    /// A link breaks: what is on its way is lost, and both ends learn so in time. It stays down for
-    /// a while. False if it was down already.
+    /// Breaks a link for at least `down_for`. Frames in flight are lost, and both ends notice
+    /// later. Returns false if the link was already down.
     pub(crate) fn break_link(&mut self, a: ServerId, b: ServerId, down_for: Micros) -> bool {
         let until = self.now.plus(down_for);
         let link = self.trusted.link(a, b);
@@ -272,25 +279,25 @@ impl Sim {
         for (host, peer) in [(a, b), (b, a)] {
             // Not before it learned that the link was up.
             let floor = self.trusted.way(peer, host).floor.max(self.now);
-            let at = floor.plus(self.between((Micros(1), Micros(30_000))));
+            let at = floor.plus(self.draw_duration((Micros(1), Micros(30_000))));
             latest = latest.max(at);
             let epoch = self.servers[host.index()].host_epoch;
-            let link = LinkNews::Down(generation);
+            let link = LinkChange::Down(generation);
             self.at(at, Event::HostLink { host, peer, epoch, link });
         }
-        let redial = latest.plus(self.between((Micros(1_000), Micros(100_000))));
+        let redial = latest.plus(self.draw_duration((Micros(1_000), Micros(100_000))));
         self.at(redial, Event::LinkDial(a, b));
         true
     }
 
     /// A link that is down may come up again.
-    pub(crate) fn mend_link(&mut self, a: ServerId, b: ServerId) {
+    pub(crate) fn allow_reconnect(&mut self, a: ServerId, b: ServerId) {
         let now = self.now;
         self.trusted.link(a, b).down_until = now;
     }
 
     /// All links come up again soon.
-    pub(crate) fn mend_links(&mut self) {
+    pub(crate) fn reconnect_all_links(&mut self) {
         for a in ServerId::all(self.plan.n) {
             for b in ServerId::all(self.plan.n).filter(|b| a < *b) {
                 self.trusted.link(a, b).down_until = self.now;
@@ -309,7 +316,7 @@ impl Sim {
             _ => None,
         };
         let dies = match &input {
-            // It dies where there is something to be torn.
+            // Crash only in a step that has writes to tear.
             Input::Guest if process.has_frames() => server.dies_after.take(),
             Input::PeerFrame(..) if !server.dies_admitting => server.dies_after.take(),
             _ => None,
@@ -322,16 +329,16 @@ impl Sim {
             let torn = server.read.has_lost();
             self.count(if torn { "host crash in mid-step" } else { "host crash" });
             let time = self.plan.processes.host_crash_every.map_or(Micros(0), |(_, most)| most);
-            let back = self.between((Micros(100), time));
+            let back = self.draw_duration((Micros(100), time));
             self.after(back, Event::HostStart(host));
             self.crash_host(host);
-            return self.follow_loss(host, back);
+            return self.restart_guest_after_loss(host, back);
         }
         match turn {
-            Ok(turn) if turn.more => self.after(Micros(20), Event::HostLooks(host)),
+            Ok(turn) if turn.more => self.after(Micros(20), Event::HostPoll(host)),
             Ok(_) => {}
             Err(PeerFault::Over { .. }) if self.servers[host.index()].retired => {
-                return self.is_over(host);
+                return self.stop_retired_host(host);
             }
             Err(fault) => {
                 let (peer, what) = (peer.unwrap_or(host), fault.to_string());
@@ -349,26 +356,26 @@ impl Sim {
         self.after_host_step(host);
     }
 
-    /// Records that a running host has of its own stream.
+    /// The length of a running host's own stream.
     fn admitted(&self, host: ServerId) -> usize {
         let process = self.servers[host.index()].host.as_ref();
         process.map_or(0, |process| process.registers().copied(host).0 as usize)
     }
 
-    /// Something of a host's that is bounded is so long now.
+    /// Records the current length of a host's queue.
     fn measure(&mut self, host: ServerId, queue: (&'static str, usize, usize)) {
-        let news = self.servers[host.index()].longest.is(u32::from(host.0), queue);
+        let news = self.servers[host.index()].longest.update(u32::from(host.0), queue);
         if let Some(event) = news {
             self.history.push(self.now, event);
         }
     }
 
-    /// What the agent does around a step: it spreads what it can, rings, and sleeps.
+    /// Does what the agent does after a step: sends frames, rings the doorbell and sleeps.
     fn after_host_step(&mut self, host: ServerId) {
         for peer in ServerId::all(self.plan.n).filter(|peer| *peer != host) {
             self.pump_link(host, peer);
         }
-        let bell = self.between((Micros(5), Micros(100)));
+        let bell = self.draw_duration((Micros(5), Micros(100)));
         let Some(process) = &mut self.servers[host.index()].host else { return };
         if process.must_ring() {
             self.after(bell, Event::GuestBell(host));
@@ -376,19 +383,20 @@ impl Sim {
         let Some(process) = &mut self.servers[host.index()].host else { return };
         process.registers_mut().doze();
         if process.has_frames() {
-            self.after(Micros(20), Event::HostLooks(host));
+            self.after(Micros(20), Event::HostPoll(host));
         }
         if self.plan.hosts.durable {
             // What was synced counts from now on.
             self.observe(host);
         }
-        self.sync_now_and_then(host);
+        self.sync_if_due(host);
         self.note_recovery(host);
     }
 
-    /// R6: the agent syncs the read file in the background, unless each record counts only when synced.
-    fn sync_now_and_then(&mut self, host: ServerId) {
-        let (takes, now) = (self.between((Micros(100), Micros(30_000))), self.now);
+    /// R6: the agent syncs the read file in the background, unless each record counts only when
+    /// synced.
+    fn sync_if_due(&mut self, host: ServerId) {
+        let (takes, now) = (self.draw_duration((Micros(100), Micros(30_000))), self.now);
         let server = &mut self.servers[host.index()];
         let Some(process) = &mut server.host else { return };
         let registers = process.registers();
@@ -411,7 +419,7 @@ impl Sim {
         }
     }
 
-    /// R9: what a host says is synced, if its guest is told.
+    /// R9: adds the synced counts to the history, if the host reports them to its guest.
     fn note_synced(&mut self, host: ServerId) {
         let server = &self.servers[host.index()];
         let registers = server.host.as_ref().map(Host::registers);
@@ -437,16 +445,16 @@ impl Sim {
                 return;
             }
             if broken(Canary::R3Twin) && to.0 % 2 == 1 {
-                bytes = twins(bytes, self.plan.n);
+                bytes = forked_frame(bytes, self.plan.n);
             }
-            let at = self.now.plus(self.between(self.plan.trusted.delay));
+            let at = self.now.plus(self.draw_duration(self.plan.trusted.delay));
             let way = self.trusted.way(from, to);
             (way.in_flight, way.bytes) = (way.in_flight + 1, way.bytes + bytes.len());
             let (frames, held) = (way.in_flight, way.bytes);
             way.floor = at.max(way.floor.plus(Micros(1)));
             let at = way.floor;
             self.at(at, Event::HostFrame { to, from, generation, bytes });
-            // One frame goes past what a link holds.
+            // The last frame may exceed the link's capacity.
             let geometry = cluster::geometry(from, self.plan.n, &self.plan.rings);
             let largest = 1 + geometry.max_record_bytes();
             self.measure(from, ("bytes on a link", held, LINK_SEND_BYTES + largest));
@@ -480,7 +488,7 @@ impl Sim {
                 assert!(process.registers().record(writer, seq, &mut bytes), "it is copied");
                 let known = self.trusted.records[writer.index()].len() as u64;
                 let record = self.trusted.note(writer, seq, &bytes);
-                // One that comes back to a host that lost it was admitted before (R6).
+                // A record that returns to a recovering host was admitted earlier (R6).
                 if host == writer && seq.0 > known {
                     self.note_admitted(&record, &bytes);
                 }
@@ -511,8 +519,8 @@ impl Sim {
         }
     }
 
-    /// R7: a correct guest proposes orders only while the largest batch would leave the last part of
-    /// its ring free. `bytes` is a record that its host has admitted.
+    /// R7: a correct guest proposes requests only while the largest batch would leave the last part
+    /// of its ring free. `bytes` is a record that its host has admitted.
     fn measure_ring(&mut self, host: ServerId, bytes: &[u8], proposes: bool) {
         let limits = cluster::geometry(host, self.plan.n, &self.plan.rings).limits;
         let server = &mut self.servers[host.index()];
@@ -522,7 +530,8 @@ impl Sim {
         let kept_free =
             limits.ring_bytes / LAST_PART + server.config.core.replica.largest_batch(&limits);
         let (used, most) = (at.saturating_sub(stable), limits.ring_bytes.saturating_sub(kept_free));
-        // What is found by a host that recovers was admitted before, and its file forgot what was stable.
+        // A recovering host finds records admitted earlier, and its file has lost the stable
+        // position.
         let recovers = server.host.as_ref().is_none_or(|process| process.registers().recovering());
         if proposes && !recovers && !self.is_byzantine(host) {
             let used = ("bytes of its ring before a proposal", used as usize, most as usize);
@@ -532,8 +541,8 @@ impl Sim {
 
     fn note_admitted(&mut self, record: &RecordSeen, bytes: &[u8]) {
         let (host, seq, n, now) = (record.writer, record.seq, self.plan.n, self.now);
-        let (seen, says) = (record.seen.clone(), records::says(bytes, n, &CLUSTER));
-        let proposes = matches!(says, Says::Propose { batch, .. } if batch != Batch(0));
+        let (seen, says) = (record.seen.clone(), records::statement(bytes, n, &CLUSTER));
+        let proposes = matches!(says, Statement::Propose { batch, .. } if batch != Batch(0));
         self.history.push(now, Happened::Admitted { host, seq, seen, says });
         self.measure_ring(host, bytes, proposes);
         if let Some(claim) = records::claim(bytes, n) {
@@ -561,13 +570,13 @@ impl Sim {
 }
 
 impl Trusted {
-    /// R6: so many records of a stream are left.
+    /// R6: truncates a stream to `end` records.
     pub(crate) fn forget(&mut self, writer: ServerId, end: u64) {
         self.records[writer.index()].truncate(end as usize);
         self.streams[writer.index()].truncate(end as usize);
     }
 
-    /// What the history says of a record: the same thing for the same bytes.
+    /// Describes a record for the history. Identical copies share one description.
     fn note(&mut self, writer: ServerId, seq: Seq, bytes: &[u8]) -> Arc<RecordSeen> {
         let digest = Digest::of(&[bytes]);
         let stream = &mut self.records[writer.index()];
@@ -584,9 +593,9 @@ impl Trusted {
     }
 }
 
-/// For [`Canary::R3Twin`] alone: what half of the hosts get instead of a frame, as if the first
-/// server had two hosts that go by one name and admit different records.
-fn twins(frame: Vec<u8>, n: usize) -> Vec<u8> {
+/// Only for [`Canary::R3Twin`]: the altered frame that half of the hosts receive. It simulates two
+/// hosts that share the first server's id and admit different records.
+fn forked_frame(frame: Vec<u8>, n: usize) -> Vec<u8> {
     let Ok(mut record) = Record::decode(&frame[1..], n) else { return frame };
     if record.stamp.writer != ServerId(0) {
         return frame;
@@ -624,8 +633,8 @@ mod tests {
         }
     }
 
-    /// The news of the old links' end may come later than that of the new links: it left two hosts
-    /// apart for ever when it was taken for news of those.
+    /// The notification that an old link closed may arrive after the new link is up. Applying it to
+    /// the new link would disconnect the two hosts forever.
     #[test]
     fn a_host_that_comes_back_at_once_is_linked_again() {
         for seed in 0..50 {

@@ -1,24 +1,24 @@
-//! Whole clusters of the production cores in one thread: `f` of 1, 2 or 3, virtual time, one seeded
-//! generator, every fault.
+//! A deterministic simulator for whole clusters. [`run`] takes a seed and returns a [`Report`].
 //!
-//! A seed draws a [`plan`]: how large the cluster is, which guests were broken into and what they
-//! do, which clients lie, and which faults come how often. The [`engine`] then runs the production
-//! hosts, registers, replicas and client sessions through it, event by event. When the faults are
-//! over, everything that was asked of the cluster must be done within a bounded time. What happened
-//! is a [`history`], and [`checkers`] say whether it may. The same seed is the same run, bit for
-//! bit.
+//! It runs the production cores in one thread, with virtual time, one seeded generator, and `f`
+//! from 1 to 3. The same seed gives the same run, bit for bit.
 //!
-//! | module | one job |
+//! The seed determines a [`plan`]: the cluster size, the Byzantine guests and their attacks, the
+//! lying clients, and the fault rates. The [`engine`] then runs the hosts, registers, replicas and
+//! client sessions event by event. After the fault phase, all requests must complete in bounded
+//! time. The run produces a [`history`], which the [`checkers`] verify.
+//!
+//! | module | purpose |
 //! |---|---|
-//! | [`plan`] | what a seed draws before its run |
-//! | [`engine`] | the heap of events, and virtual time |
+//! | [`plan`] | the parameters drawn from a seed |
+//! | [`engine`] | the event queue and virtual time |
 //! | `hosts`, `servers`, `network`, `crowd` | hosts and links, guests, payload network, clients |
-//! | `faults`, `recovery`, [`phases`] | what goes wrong, and until when |
-//! | [`guest`] | guests: correct ones, and those that were broken into |
-//! | [`history`], [`checkers`] | what happened, and whether it may |
-//! | [`recorded`] | histories of clusters of real processes, for the same checkers |
-//! | [`pace`] | how much a cluster orders, and why its sequencers change |
-//! | [`clock`], [`cluster`], [`application`], `client` | the parts of all that |
+//! | `faults`, `recovery`, [`phases`] | fault injection and the phases of a run |
+//! | [`guest`] | correct and Byzantine guests |
+//! | [`history`], [`checkers`] | the events of a run and their verification |
+//! | [`recorded`] | histories of real processes, for the same checkers |
+//! | [`pace`] | throughput and the reasons for sequencer changes |
+//! | [`clock`], [`cluster`], [`application`], `client` | building blocks |
 
 #![forbid(unsafe_code)]
 
@@ -53,37 +53,37 @@ use shared_registers::ids::Micros;
 
 use checkers::Facts;
 use engine::{FaultCounts, Sim};
-use history::{Event, History, Said};
-use plan::{Durability, Plan, Wishes};
+use history::{BodySummary, Event, History};
+use plan::{Durability, Overrides, Plan};
 
-/// What is asked of a run besides its seed.
+/// The settings of a run, apart from its seed.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// What is not to be drawn.
-    pub wishes: Wishes,
-    /// The faults last for at most so many events.
+    /// Parameters that are fixed instead of drawn from the seed.
+    pub overrides: Overrides,
+    /// The maximum number of events in the fault phase.
     pub steps: u64,
     /// Print every event.
     pub verbose: bool,
 }
 
 impl Options {
-    /// The one command that runs a seed again as these options say.
+    /// The command that reproduces a seed with these options.
     pub fn command(&self, seed: u64) -> String {
         let mut command = format!("cargo run --release -p simulator -- --seed {seed}");
-        if let Some(f) = self.wishes.f {
+        if let Some(f) = self.overrides.f {
             command.push_str(&format!(" --f {f}"));
         }
         if self.steps != DEFAULT_STEPS {
             command.push_str(&format!(" --steps {}", self.steps));
         }
-        if self.wishes.calm {
+        if self.overrides.calm {
             command.push_str(" --calm");
         }
-        if self.wishes.large_rings {
+        if self.overrides.large_rings {
             command.push_str(" --large-rings");
         }
-        match self.wishes.blackouts {
+        match self.overrides.blackouts {
             Some(Durability::Disk) => command.push_str(" --blackouts disk"),
             Some(Durability::Process) => command.push_str(" --blackouts process"),
             None => {}
@@ -92,50 +92,50 @@ impl Options {
     }
 }
 
-/// Events that the faults last for at most, unless something else is asked for.
+/// The default for [`Options::steps`].
 pub const DEFAULT_STEPS: u64 = 30_000;
 
 impl Default for Options {
     fn default() -> Options {
-        Options { wishes: Wishes::default(), steps: DEFAULT_STEPS, verbose: false }
+        Options { overrides: Overrides::default(), steps: DEFAULT_STEPS, verbose: false }
     }
 }
 
-/// What came of a run.
+/// The result of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// Which.
+    /// The seed.
     pub seed: u64,
-    /// The trace: two runs of one seed have the same.
+    /// The hash of the run. Two runs of one seed have the same hash.
     pub hash: u64,
-    /// What a checker objects to, or how the run panicked.
+    /// The violations that the checkers found, or the panic message.
     pub failures: Vec<String>,
     /// The code under test panicked: no checker has seen anything of this run.
     pub panicked: bool,
     /// Virtual time.
     pub time: Micros,
-    /// Events.
+    /// The number of events.
     pub steps: u64,
     /// How often each kind of fault was injected.
     pub faults: FaultCounts,
-    /// How long after the faults everything was done.
+    /// The time from the end of the faults until all work was done, if it ever was.
     pub recovered: Option<Micros>,
     /// Messages that were delivered.
     pub delivered: u64,
-    /// How many terms somebody left.
+    /// The number of terms that at least one server left.
     pub sequencer_changes: u64,
-    /// What became of records that a stable checkpoint covers (section 6).
+    /// Statistics on checkpoints, reclaiming and snapshots (section 6).
     pub section6: Section6,
 }
 
-/// What section 6 had to do in runs.
+/// Statistics on checkpoints, reclaiming and snapshots (section 6).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Section6 {
-    /// Checkpoints that a correct replica read to be stable: different ones.
+    /// Distinct checkpoints that a correct replica saw as stable.
     pub stable: u64,
     /// Records of any stream that some host reclaimed.
     pub reclaimed: u64,
-    /// Streams that a host jumped in.
+    /// How often a host jumped ahead in a stream.
     pub jumps: u64,
     /// Correct guests that lost their replica over reclaimed records.
     pub behind: u64,
@@ -165,7 +165,7 @@ impl Section6 {
         Section6 { stable: stable.len() as u64, reclaimed: most.iter().sum(), ..this }
     }
 
-    /// Of these runs and those.
+    /// Adds two sets of statistics.
     pub fn plus(self, other: Section6) -> Section6 {
         Section6 {
             stable: self.stable + other.stable,
@@ -177,12 +177,12 @@ impl Section6 {
     }
 }
 
-/// Runs one seed, and lets every checker look at what happened.
+/// Runs one seed and applies all checkers to its history.
 pub fn run(seed: u64, options: &Options) -> Report {
     guarded(seed, || run_unguarded(seed, options))
 }
 
-/// A panic of the code under test is a failure of this seed, and not the end of all others.
+/// Turns a panic into a failure of this seed, so that the other seeds still run.
 fn guarded(seed: u64, run: impl FnOnce() -> Report) -> Report {
     catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
@@ -194,7 +194,7 @@ fn guarded(seed: u64, run: impl FnOnce() -> Report) -> Report {
 
 fn run_unguarded(seed: u64, options: &Options) -> Report {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
-    let plan = Plan::draw(&mut rng, &options.wishes);
+    let plan = Plan::draw(&mut rng, &options.overrides);
     if options.verbose {
         println!("{plan:#?}");
     }
@@ -220,7 +220,7 @@ fn run_unguarded(seed: u64, options: &Options) -> Report {
 fn sequencer_changes(history: &History) -> u64 {
     let change = |(_, event): &(Micros, Event)| match event {
         Event::Copied { record, .. } => match record.said {
-            Said::Change(term) => Some(term.0 + 1),
+            BodySummary::Change(term) => Some(term.0 + 1),
             _ => None,
         },
         _ => None,

@@ -1,8 +1,8 @@
-//! Runs simulated clusters, seed after seed, and says what their checkers object to.
+//! The `simulator` command. It runs a range of seeds and prints the failures and a summary.
 //!
-//! Seeds are shared out to one thread a core; each run is one thread's. A failing seed is told with
-//! the checker's sentence and the one command that shows it again. One seed in a hundred is run
-//! twice: same seed, same trace.
+//! There is one thread per core, and each seed runs on one thread. A failure is printed with the
+//! checker's message and the command that reproduces it. Every hundredth seed runs twice to check
+//! determinism.
 
 #![forbid(unsafe_code)]
 
@@ -15,41 +15,41 @@ use std::time::Instant;
 
 use clap::{Parser, ValueEnum};
 use simulator::engine::FaultCounts;
-use simulator::plan::{self, Wishes};
+use simulator::plan::{self, Overrides};
 use simulator::{DEFAULT_STEPS, Options, Report, Section6, run};
 
-/// So many seeds have one that is run twice.
+/// Multiples of this seed number run twice.
 const TWICE_EVERY: u64 = 100;
-/// Failing seeds that are told of; the rest is counted.
-const MOST_TOLD: u64 = 20;
+/// Further failing seeds are only counted.
+const MAX_FAILURES_PRINTED: u64 = 20;
 
-/// Runs whole simulated clusters under every fault that a seed can draw.
+/// Simulates whole clusters with random faults and checks each run. A seed determines a run.
 #[derive(Parser)]
 #[command(name = "simulator")]
 struct Args {
-    /// How many seeds to run
+    /// Number of seeds to run
     #[arg(long, default_value_t = 100, conflicts_with = "seed",
         value_parser = clap::value_parser!(u64).range(1..))]
     seeds: u64,
-    /// The first of them
+    /// First seed to run
     #[arg(long, default_value_t = 1, conflicts_with = "seed")]
     first_seed: u64,
-    /// Run this one seed alone
+    /// Run only this seed
     #[arg(long)]
     seed: Option<u64>,
-    /// How many servers may be faulty, 1 to 3; drawn if it is not given
+    /// Maximum number of faulty servers, 1 to 3 (default: chosen by the seed)
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=3))]
     f: Option<u8>,
-    /// For how many events the faults last at most
+    /// Maximum number of events in the fault phase
     #[arg(long, default_value_t = DEFAULT_STEPS)]
     steps: u64,
     /// Run without any fault
     #[arg(long)]
     calm: bool,
-    /// Run with rings that hold a whole run, so that nothing is reclaimed
+    /// Use rings large enough for a whole run, so that no record is reclaimed
     #[arg(long)]
     large_rings: bool,
-    /// Have all machines lose their power again and again, with this durability
+    /// Cut the power of all machines repeatedly, with this durability setting
     #[arg(long, value_name = "DURABILITY")]
     blackouts: Option<Durability>,
     /// Print the plan and every event of the seed
@@ -70,12 +70,12 @@ impl Args {
             Durability::Process => plan::Durability::Process,
             Durability::Disk => plan::Durability::Disk,
         });
-        let wishes = Wishes { f: self.f.map(usize::from), calm, large_rings, blackouts };
-        Options { wishes, steps: self.steps, verbose: self.verbose }
+        let overrides = Overrides { f: self.f.map(usize::from), calm, large_rings, blackouts };
+        Options { overrides, steps: self.steps, verbose: self.verbose }
     }
 }
 
-/// What all seeds came to.
+/// Totals over all seeds.
 #[derive(Default)]
 struct Summary {
     seeds: u64,
@@ -109,9 +109,9 @@ impl Summary {
             return;
         }
         self.failed += 1;
-        if self.failed <= MOST_TOLD {
+        if self.failed <= MAX_FAILURES_PRINTED {
             let (seed, why) = (report.seed, report.failures.join("\n  "));
-            println!("seed {seed} failed:\n  {why}\n  again: {}", options.command(seed));
+            println!("seed {seed} failed:\n  {why}\n  to reproduce: {}", options.command(seed));
         }
     }
 
@@ -125,7 +125,7 @@ impl Summary {
         );
         let Section6 { stable, reclaimed, jumps, behind, restored } = self.section6;
         println!(
-            "{stable} stable checkpoints, {reclaimed} records reclaimed, {jumps} streams jumped in; \
+            "{stable} stable checkpoints, {reclaimed} records reclaimed, {jumps} stream jumps; \
              {behind} guests lost their replica, {restored} started from a snapshot"
         );
         println!("faults injected:");
@@ -145,12 +145,12 @@ impl Summary {
     }
 }
 
-/// Runs a seed, some of them twice.
+/// Runs a seed. Also returns whether it was run twice and compared.
 fn run_one(seed: u64, options: &Options) -> (Report, bool) {
     let mut report = run(seed, options);
     let twice = seed.is_multiple_of(TWICE_EVERY);
     if twice {
-        // What was told once need not be told again.
+        // Do not print the events a second time.
         let again = run(seed, &Options { verbose: false, ..options.clone() });
         if again.hash != report.hash {
             report.failures.push("determinism: two runs of this seed differ".to_owned());
@@ -159,7 +159,7 @@ fn run_one(seed: u64, options: &Options) -> (Report, bool) {
     (report, twice)
 }
 
-/// Bad input is one sentence; help is what was asked for.
+/// Prints the requested help, or a usage error on one line.
 fn report_usage(error: &clap::Error) -> ExitCode {
     if !error.use_stderr() {
         print!("{error}");
@@ -169,7 +169,7 @@ fn report_usage(error: &clap::Error) -> ExitCode {
     // What follows the first paragraph repeats the usage.
     let what = text.split("\n\n").next().unwrap_or_default().trim_start_matches("error: ");
     let what = what.split_whitespace().collect::<Vec<_>>().join(" ");
-    eprintln!("simulator: {what}; --help tells what can be said");
+    eprintln!("simulator: {what}; see --help for the options");
     ExitCode::from(2)
 }
 
@@ -180,11 +180,14 @@ fn main() -> ExitCode {
     };
     let (first, count) = args.seed.map_or((args.first_seed, args.seeds), |seed| (seed, 1));
     if first.checked_add(count - 1).is_none() {
-        eprintln!("simulator: --first-seed {first} and --seeds {count} go past the last seed");
+        eprintln!(
+            "simulator: --first-seed {first} with --seeds {count} exceeds the largest seed (2^64 - \
+             1); lower one of them"
+        );
         return ExitCode::from(2);
     }
     let options = args.options();
-    // An index and not a seed is handed out: the one after the last seed there is has no number.
+    // Threads share an index, because a seed counter could overflow after the largest seed.
     let (next, summary) = (AtomicU64::new(0), Mutex::new(Summary::default()));
     let (started, cores) =
         (Instant::now(), thread::available_parallelism().map_or(1, NonZero::get));
@@ -197,13 +200,13 @@ fn main() -> ExitCode {
                         break;
                     }
                     let (report, compared) = run_one(first + index, &options);
-                    let mut summary = summary.lock().expect("nobody panics while adding");
+                    let mut summary = summary.lock().expect("the lock is not poisoned");
                     summary.add(report, compared, &options);
                 }
             });
         }
     });
-    let summary = summary.into_inner().expect("nobody panics while adding");
+    let summary = summary.into_inner().expect("the lock is not poisoned");
     summary.print(started.elapsed().as_secs_f64());
     if summary.failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -1,10 +1,11 @@
-//! The payload network: between clients and guests, and between guests.
+//! The payload network between clients and guests, and between guests. It takes messages, applies
+//! the plan's faults, and schedules their arrival.
 //!
-//! A client has one connection to each guest. What passes on it is authenticated, so the network
-//! can do no more than lose, delay, repeat and reorder, or break the connection. Orders, replies
-//! and forwarded orders may suffer all of that: the protocol claims to survive it. A subscription
-//! is spared what a stream of bytes rules out: losing a part of it breaks the connection, and a new
-//! one starts afresh. To attack the decoders too, some messages' bytes are altered and decoded.
+//! A client has one connection to each guest. Traffic is authenticated, so the network can only
+//! lose, delay, duplicate or reorder messages, or break the connection. Requests, replies and
+//! forwarded requests suffer all of these faults, because the protocol claims to tolerate them. A
+//! subscription behaves like a byte stream: a loss breaks the connection, and the next connection
+//! starts afresh. The decoders also receive corrupted copies of some messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,7 @@ use shared_registers::ids::{ClientId, Micros, ServerId};
 use crate::engine::{Event, Sim};
 use crate::guest::GuestInput;
 
-/// Who is on the payload network.
+/// An endpoint of the payload network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Node {
     Client(ClientId),
@@ -26,7 +27,7 @@ pub(crate) enum Node {
 #[derive(Clone, Default)]
 struct Connection {
     up: bool,
-    /// What belongs to an earlier one is lost.
+    /// The connection's generation. Data sent in an earlier generation is lost.
     generation: u64,
     /// By [`Way`]: the next part of a stream comes after this.
     floors: [Micros; 2],
@@ -36,19 +37,19 @@ struct Connection {
 /// A connection on which a guest asks another for pieces of a snapshot.
 #[derive(Clone, Default)]
 struct Transfers {
-    /// What belongs to an earlier one is lost.
+    /// The connection's generation. Data sent in an earlier generation is lost.
     generation: u64,
-    /// Of questions and of answers: the next comes after this.
+    /// For fetches and for answers: the next one arrives after this time.
     floors: [Micros; 2],
 }
 
 /// The payload network.
 pub(crate) struct Payload {
     n: usize,
-    /// By who asks, and whom.
+    /// Indexed by fetching guest and source.
     transfers: Vec<Transfers>,
     connections: Vec<Connection>,
-    /// From whom nothing gets to whom, by partition.
+    /// By partition: the blocked pairs of sender and receiver.
     partitions: BTreeMap<u64, BTreeSet<(Node, Node)>>,
     next_partition: u64,
 }
@@ -75,7 +76,7 @@ impl Payload {
 
 /// What became of a message.
 enum Fate {
-    /// It comes after so long, and perhaps once more.
+    /// It arrives after this delay, and possibly a second time.
     Comes(Micros, Option<Micros>),
     /// It is lost.
     Lost,
@@ -106,29 +107,29 @@ impl Sim {
             return if stream { Fate::Closed } else { Fate::Lost };
         }
         let plan = self.plan.payload;
-        if self.happens(plan.flip) {
+        if self.draw_chance(plan.flip) {
             self.count("payload: flipped bit");
             return Fate::Closed;
         }
-        if self.happens(plan.loss) {
+        if self.draw_chance(plan.loss) {
             self.count("payload: lost message");
             return if stream { Fate::Closed } else { Fate::Lost };
         }
-        let mut delay = self.between(plan.delay);
-        if self.happens(plan.reorder) {
+        let mut delay = self.draw_duration(plan.delay);
+        if self.draw_chance(plan.reorder) {
             self.count("payload: held up message");
-            delay = delay.plus(self.between((Micros(0), plan.held_up)));
+            delay = delay.plus(self.draw_duration((Micros(0), plan.held_up)));
         }
-        let again = (!stream && self.happens(plan.duplicate)).then(|| {
+        let again = (!stream && self.draw_chance(plan.duplicate)).then(|| {
             self.count("payload: repeated message");
-            self.between((plan.delay.0, plan.delay.1.plus(plan.held_up)))
+            self.draw_duration((plan.delay.0, plan.delay.1.plus(plan.held_up)))
         });
         Fate::Comes(delay, again)
     }
 
     /// Altered bytes for a decoder, which must survive them.
     fn alter(&mut self, mut bytes: Vec<u8>) -> Option<Vec<u8>> {
-        if !self.happens(self.plan.payload.hostile) {
+        if !self.draw_chance(self.plan.payload.hostile) {
             return None;
         }
         self.count("payload: hostile bytes");
@@ -147,7 +148,7 @@ impl Sim {
         if let Some(bytes) = self.alter(bytes.clone()) {
             let _ = messages::decode_to_server(&bytes, client, self.plan.n);
         }
-        // What is no message of this client's ends at the guest's decoder.
+        // The guest's decoder rejects a message that is invalid for this client.
         let Ok(message) = messages::decode_to_server(&bytes, client, self.plan.n) else {
             self.break_connection(client, server);
             return;
@@ -159,7 +160,7 @@ impl Sim {
 
     pub(crate) fn send_to_client(&mut self, server: ServerId, client: ClientId, message: ToClient) {
         if client.index() >= self.plan.clients.len() {
-            return; // A liar of a guest made it up.
+            return; // A Byzantine guest invented this client.
         }
         if let Some(bytes) = self.alter(messages::encode(&message)) {
             let _ = messages::decode::<ToClient>(&bytes);
@@ -231,9 +232,8 @@ impl Sim {
         self.after(first, event);
     }
 
-    /// Sends a question for a piece of a snapshot, or an answer. They go on a connection that whoever
-    /// asks has made, a stream of bytes: what happens to a part of it breaks it, and all that is on
-    /// its way is lost. Then the next question makes a new one.
+    /// Sends a snapshot fetch or its answer. Both use a byte stream that the fetching guest opened.
+    /// A loss breaks the connection and drops all messages in flight. The next fetch reconnects.
     pub(crate) fn send_transfer(&mut self, from: ServerId, to: ServerId, message: &ToGuest) {
         if from == to || to.index() >= self.plan.n {
             return;
@@ -247,8 +247,8 @@ impl Sim {
         let (asker, source) = if answers { (to, from) } else { (from, to) };
         let link = asker.index() * self.plan.n + source.index();
         let fate = self.fate(Node::Guest(from), Node::Guest(to), true);
-        // Questions to a broken-in guest, and its answers, overtake all others: of those that race,
-        // the liar is the one to beat.
+        // Traffic with a Byzantine source gets the minimum delay, so that false answers arrive
+        // first.
         let fate = match fate {
             Fate::Comes(_, again) if self.plan.guests[source.index()].is_some() => {
                 Fate::Comes(self.plan.payload.delay.0, again)
@@ -258,7 +258,7 @@ impl Sim {
         let transfers = &mut self.payload.transfers[link];
         let Fate::Comes(delay, _) = fate else {
             transfers.generation += 1;
-            return self.tell_lost(asker, source);
+            return self.notify_source_lost(asker, source);
         };
         let (floor, generation) =
             (&mut transfers.floors[usize::from(answers)], transfers.generation);
@@ -266,11 +266,11 @@ impl Sim {
         *floor = at;
         let epoch = self.servers[to.index()].guest_epoch;
         let event = Event::Transfer { from, to, epoch, generation, message };
-        if self.happens(self.plan.payload.duplicate) {
+        if self.draw_chance(self.plan.payload.duplicate) {
             // Asked twice, and answered twice.
             self.count("payload: repeated piece or question");
             let held_up = self.plan.payload.held_up;
-            let again = self.between((Micros(1), held_up));
+            let again = self.draw_duration((Micros(1), held_up));
             self.at(at.plus(again), event.clone());
         }
         self.at(at, event);
@@ -280,14 +280,15 @@ impl Sim {
     pub(crate) fn break_transfers(&mut self, source: ServerId) {
         for asker in ServerId::all(self.plan.n).filter(|asker| *asker != source) {
             self.payload.transfers[asker.index() * self.plan.n + source.index()].generation += 1;
-            self.tell_lost(asker, source);
+            self.notify_source_lost(asker, source);
         }
     }
 
-    /// Where guests have no stores nobody is told, and silence has to do: so it is in kept seeds.
-    fn tell_lost(&mut self, asker: ServerId, source: ServerId) {
+    /// Notifies a guest that its source is gone. Guests without stores must rely on their timeout,
+    /// which keeps the regression seeds unchanged.
+    fn notify_source_lost(&mut self, asker: ServerId, source: ServerId) {
         if self.plan.hosts.store.is_some() {
-            let delay = self.between((Micros(1_000), Micros(50_000)));
+            let delay = self.draw_duration((Micros(1_000), Micros(50_000)));
             let epoch = self.servers[asker.index()].guest_epoch;
             self.after(delay, Event::SourceLost { server: asker, source, epoch });
         }
@@ -354,7 +355,7 @@ impl Sim {
             return;
         }
         if refuses && first {
-            // It learns that nobody will have it, as of a connection that ended.
+            // The client sees the refusal as a closed connection.
             self.payload.connection(client, server).generation += 1;
             self.client_link(client, server, self.crowd.epoch(client), false);
         }
@@ -370,15 +371,15 @@ impl Sim {
     }
 
     pub(crate) fn dial_later(&mut self, client: ClientId, server: ServerId) {
-        let delay = self.between((Micros(30_000), Micros(150_000)));
+        let delay = self.draw_duration((Micros(30_000), Micros(150_000)));
         let connection = self.payload.connection(client, server);
         if !std::mem::replace(&mut connection.dialing, true) {
             self.after(delay, Event::Dial { client, server });
         }
     }
 
-    /// A connection breaks: what is on its way is lost, and both ends learn so.
-    /// False if it was down already.
+    /// Breaks a connection. Messages in flight are lost, and both ends are notified. Returns false
+    /// if it was already down.
     pub(crate) fn break_connection(&mut self, client: ClientId, server: ServerId) -> bool {
         let connection = self.payload.connection(client, server);
         if !std::mem::take(&mut connection.up) {
@@ -388,14 +389,14 @@ impl Sim {
         let epoch = self.servers[server.index()].guest_epoch;
         self.after(Micros(1), Event::GuestLost { server, client, epoch });
         let epoch = self.crowd.epoch(client);
-        let delay = self.between((Micros(1), Micros(20_000)));
+        let delay = self.draw_duration((Micros(1), Micros(20_000)));
         self.after(delay, Event::ClientLink { client, server, epoch, up: false });
         self.dial_later(client, server);
         true
     }
 
-    /// Parts the network in two, in one direction or both, for so long.
-    pub(crate) fn part(&mut self, time: Micros) {
+    /// Splits the network in two for `time`, in one or both directions.
+    pub(crate) fn start_partition(&mut self, time: Micros) {
         let clients = self.crowd.ids().map(Node::Client);
         let nodes: Vec<_> = clients.chain(ServerId::all(self.plan.n).map(Node::Guest)).collect();
         let (mut here, mut there) = (Vec::new(), Vec::new());
@@ -419,15 +420,15 @@ impl Sim {
         let name = self.payload.next_partition;
         self.payload.next_partition += 1;
         self.payload.partitions.insert(name, pairs);
-        self.after(time, Event::Rejoin(name));
+        self.after(time, Event::PartitionEnd(name));
     }
 
-    pub(crate) fn rejoin(&mut self, partition: u64) {
+    pub(crate) fn end_partition(&mut self, partition: u64) {
         self.payload.partitions.remove(&partition);
     }
 
     /// No partition is left.
-    pub(crate) fn rejoin_all(&mut self) {
+    pub(crate) fn end_all_partitions(&mut self) {
         self.payload.partitions.clear();
     }
 }
@@ -447,7 +448,7 @@ mod tests {
         sim.history().hash()
     }
 
-    /// Nobody does anything about these but keep some of them: only their bytes tell them apart.
+    /// These messages are at most stored, so only their bytes can change the hash.
     #[test]
     fn two_runs_differ_whose_messages_differ_in_one_byte() {
         let (client, server, order) = (ClientId(0), ServerId(1), |byte| {

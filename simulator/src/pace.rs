@@ -1,8 +1,7 @@
-//! How much a cluster orders under a steady load, and for which reasons its sequencers change (P7).
+//! Measures throughput under steady load, and the reasons for sequencer changes (P7).
 //!
-//! Clients send the next order as soon as one is answered, as a load that never ends does. There is
-//! nothing of the faults of a [`plan`](crate::plan) but what the caller asks for, and no checker:
-//! this measures, in virtual time.
+//! A client sends its next request as soon as one is answered. The [`plan`](crate::plan) has only
+//! the faults that the caller adds. No checker runs, and all times are virtual.
 
 use std::collections::BTreeMap;
 
@@ -15,9 +14,9 @@ use shared_registers::record::{Body, Reason, Record};
 use crate::engine::Sim;
 use crate::guest::strategies::Strategy;
 use crate::history::History;
-use crate::plan::{ClientPlan, Plan, RingPlan, Wishes};
+use crate::plan::{ClientPlan, Overrides, Plan, RingPlan};
 
-/// Rings that a load of some ten seconds does not fill faster than guests can read them.
+/// Rings large enough that tens of seconds of load do not outrun the guests.
 const RINGS: RingPlan = RingPlan {
     ring_bytes: 1 << 22,
     max_payload_bytes: 512,
@@ -33,8 +32,9 @@ pub struct Load {
 }
 
 impl Load {
-    /// A cluster that tolerates `f` faults, with so many clients that have so many orders under way
-    /// each. `change` makes it what it shall be besides: its timing, faults, guests.
+    /// Builds a cluster that tolerates `f` faults, with `clients` clients that each keep
+    /// `in_flight` requests outstanding. `change` adjusts the timing, faults and guests of the
+    /// plan.
     pub fn new(
         seed: u64,
         f: usize,
@@ -42,8 +42,8 @@ impl Load {
         change: impl FnOnce(&mut Plan),
     ) -> Load {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        let wishes = Wishes { f: Some(f), calm: true, large_rings: true, blackouts: None };
-        let mut plan = Plan::draw(&mut rng, &wishes);
+        let overrides = Overrides { f: Some(f), calm: true, large_rings: true, blackouts: None };
+        let mut plan = Plan::draw(&mut rng, &overrides);
         plan.rings = RINGS;
         plan.duration = Micros(u64::MAX);
         let client = ClientPlan {
@@ -59,7 +59,7 @@ impl Load {
         };
         plan.clients = vec![client; clients];
         let timing = &mut plan.timing;
-        // As `cluster.toml` has it if it says nothing else.
+        // The defaults of `cluster.toml`.
         (timing.change, timing.change_cap) = (Micros::from_ms(600), Micros::from_ms(20_000));
         (timing.host_down, timing.exchange) = (Micros::from_ms(50), Micros::from_ms(25));
         (timing.resend, timing.window) = (Micros::from_ms(300), 4);
@@ -68,7 +68,7 @@ impl Load {
         Load { sim: Sim::new(plan, rng, History::new(false)) }
     }
 
-    /// The same, where these guests are broken into.
+    /// Like [`Self::new`], but the first guests are Byzantine and use these strategies.
     pub fn broken_in(seed: u64, f: usize, clients: (usize, usize), guests: &[&[Strategy]]) -> Load {
         Load::new(seed, f, clients, |plan| {
             for (guest, strategies) in plan.guests.iter_mut().zip(guests) {
@@ -77,7 +77,7 @@ impl Load {
         })
     }
 
-    /// Lets so much time pass; returns how many orders were delivered meanwhile.
+    /// Runs for `time`. Returns the number of requests delivered in that time.
     pub fn run(&mut self, time: Micros) -> u64 {
         let (before, end) = (self.delivered(), self.sim.now().plus(time));
         while self.sim.now() < end {
@@ -90,7 +90,7 @@ impl Load {
         self.sim.servers.iter().map(|server| server.delivered.0).max().unwrap_or(0)
     }
 
-    /// Why correct servers left which terms.
+    /// By term: the reasons why correct servers left it.
     pub fn left(&self) -> BTreeMap<Term, Vec<Reason>> {
         let mut left: BTreeMap<Term, Vec<Reason>> = BTreeMap::new();
         let n = self.sim.plan.n;

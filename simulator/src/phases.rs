@@ -1,5 +1,7 @@
-//! The phases of a run: faults, then calm in which everything must come to an end, then silence in
-//! which the hosts must come to hold the same.
+//! Drives a run through its three phases and returns the outcome.
+//!
+//! In the first phase, faults are injected. In the second, the faults stop and all requests must
+//! complete. In the third, the guests stop and all hosts must converge on the same records.
 
 use std::sync::Arc;
 
@@ -9,25 +11,25 @@ use crate::cluster;
 use crate::engine::Sim;
 use crate::history::{Event as Happened, Streams};
 
-/// Within so much virtual time after the faults everything must be done. Broken-in guests may
-/// still delay every order by as long as a correct server is patient, so this is generous.
+/// All work must finish within this virtual time after the faults. The bound is generous, because
+/// Byzantine guests can still delay each request up to the timeout of a correct server.
 pub const LIVENESS_BOUND: Micros = Micros::from_ms(120_000);
-/// So long after the faults, every client that runs wants one more thing ordered.
+/// This long after the faults, every running client submits one more message.
 const PROBE_AFTER: Micros = Micros::from_ms(300);
-/// How often is looked whether everything is done.
+/// The interval between checks for completion.
 const LOOK_EVERY: Micros = Micros::from_ms(10);
 
-/// How a run went.
-pub(crate) struct Course {
-    /// How long after it everything was done; none if it never was.
+/// The result of a run.
+pub(crate) struct RunOutcome {
+    /// The time from the end of the faults until all work was done, if it ever was.
     pub(crate) recovered: Option<Micros>,
-    /// What was not done at the end.
+    /// A description of the work still pending at the end of the run.
     pub(crate) complaint: Option<String>,
 }
 
 impl Sim {
-    /// All phases, the first of at most `steps` events.
-    pub(crate) fn run(&mut self, steps: u64) -> Course {
+    /// Runs all phases. The fault phase has at most `steps` events.
+    pub(crate) fn run(&mut self, steps: u64) -> RunOutcome {
         while self.now() < self.plan.duration && self.steps() < steps {
             self.step();
         }
@@ -39,15 +41,15 @@ impl Sim {
         self.probe();
         let mut recovered = None;
         while self.now() < healed.plus(LIVENESS_BOUND) {
-            if self.complaint(&correct).is_none() {
+            if self.pending_work(&correct).is_none() {
                 recovered = Some(self.now().since(healed));
                 break;
             }
             self.run_until(self.now().plus(LOOK_EVERY));
         }
-        let complaint = self.complaint(&correct);
-        self.fall_silent();
-        Course { recovered, complaint }
+        let complaint = self.pending_work(&correct);
+        self.drain_hosts();
+        RunOutcome { recovered, complaint }
     }
 
     fn run_until(&mut self, end: Micros) {
@@ -63,8 +65,9 @@ impl Sim {
     }
 
     /// What is not done yet, if anything.
-    fn complaint(&self, correct: &[ServerId]) -> Option<String> {
-        // Batches count too: one may hold nothing new, but orders that were delivered before.
+    fn pending_work(&self, correct: &[ServerId]) -> Option<String> {
+        // Compare batches too, because a batch may contain only requests that were already
+        // delivered.
         let done = |s: &ServerId| {
             let server = &self.servers[s.index()];
             (server.delivered, server.committed)
@@ -73,14 +76,14 @@ impl Sim {
         if let Some(behind) = correct.iter().find(|s| done(s) != (last, last_batch)) {
             let (order, batch) = done(behind);
             return Some(format!(
-                "server {behind} delivered up to {order}, in batch {batch}, and another up to {last}, \
-                 in batch {last_batch}"
+                "server {behind} is at order number {order} (batch {batch}), but another server is \
+                 at {last} (batch {last_batch})"
             ));
         }
         if let Some(host) = correct.iter().find(|s| self.servers[s.index()].recovers()) {
             return Some(format!("host {host} has not recovered"));
         }
-        let (client, complaint) = self.crowd.complaint(last)?;
+        let (client, complaint) = self.crowd.pending_work(last)?;
         Some(format!("client {client} {complaint}"))
     }
 
@@ -98,11 +101,12 @@ impl Sim {
     }
 
     /// All guests stop, and the hosts hand each other what they lack (R5).
-    fn fall_silent(&mut self) {
+    fn drain_hosts(&mut self) {
         for server in ServerId::all(self.plan.n) {
             self.stop_guest(server);
         }
-        // An exchange finds who is behind, the next one judges it, and links hold few frames.
+        // Allow time: one exchange finds a lagging host, the next confirms it, and links hold few
+        // frames.
         let exchanges = Micros(20 * self.plan.timing.exchange.0);
         self.run_until(self.now().plus(exchanges).plus(Micros(200_000)));
         let held = |server: &crate::servers::Server| {

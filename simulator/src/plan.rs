@@ -1,5 +1,5 @@
-//! What a seed draws before its run begins: the cluster, who is faulty, and which faults come how
-//! often. Everything here is data; `faults` makes it happen.
+//! Draws the parameters of a run from a seeded generator: the cluster, the faulty participants and
+//! the fault rates. The resulting [`Plan`] is plain data, and `faults` executes it.
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -9,16 +9,16 @@ use shared_registers::limits::MAX_ORDERS_PER_BATCH;
 use crate::guest::script::Script;
 use crate::guest::strategies::{self, Strategy};
 
-/// Most virtual time that the faults last.
+/// The maximum virtual duration of the fault phase.
 pub const MAX_FAULTS: Micros = Micros::from_ms(12_000);
 
 /// Most frames that a link of the trusted network holds in any plan.
 pub const MAX_LINK_FRAMES: usize = 32;
 
-/// What may be asked for instead of drawn.
+/// Parameters that are fixed instead of drawn from the seed.
 #[derive(Clone, Debug, Default)]
-pub struct Wishes {
-    /// How many servers may be faulty.
+pub struct Overrides {
+    /// The maximum number of faulty servers.
     pub f: Option<usize>,
     /// No faults at all.
     pub calm: bool,
@@ -28,77 +28,77 @@ pub struct Wishes {
     pub blackouts: Option<Durability>,
 }
 
-/// What hosts promise of what they show.
+/// The guarantee that hosts give for exposed records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// It outlives the process.
+    /// Records survive a process crash.
     Process,
-    /// It outlives the machine's power.
+    /// Records survive a power failure.
     Disk,
 }
 
 /// Everything that is drawn before a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// How many servers may be faulty.
+    /// The maximum number of faulty servers.
     pub f: usize,
-    /// How many there are.
+    /// The number of servers.
     pub n: usize,
     /// Timing of the cluster.
     pub timing: Timing,
-    /// The rings, and what fills them.
+    /// Ring sizes and load.
     pub rings: RingPlan,
-    /// Per server, what its guest does if it was broken into.
+    /// Per server: the strategies of its guest, if it is Byzantine.
     pub guests: Vec<Option<Vec<Strategy>>>,
-    /// What these guests share.
+    /// The state shared by all Byzantine guests.
     pub script: Script,
     /// The clients.
     pub clients: Vec<ClientPlan>,
     /// The payload network's faults.
     pub payload: PayloadPlan,
-    /// The trusted network's.
+    /// The trusted network's faults.
     pub trusted: TrustedPlan,
-    /// What becomes of processes.
+    /// Faults of processes, clocks and timers.
     pub processes: ProcessPlan,
-    /// What becomes of servers' files.
+    /// Faults of the hosts' files (R6) and the guests' snapshots (section 6).
     pub hosts: HostPlan,
     /// How long the faults last.
     pub duration: Micros,
 }
 
-/// What becomes of hosts' files (R6), and of guests' (section 6).
+/// Faults of the hosts' files (R6) and the guests' snapshots (section 6).
 #[derive(Clone, Copy, Debug, Default)]
 pub struct HostPlan {
     /// Durability `disk`.
     pub durable: bool,
-    /// Mean time between hosts that lose records, or may have, and how long one is down at most.
+    /// Mean time between possible data losses of hosts, and the maximum downtime.
     pub loss_every: Option<(Micros, Micros)>,
-    /// Thousandths of hosts that are down whose server is retired meanwhile.
+    /// The probability that a server is retired while its host is down, in thousandths.
     pub retired: u32,
-    /// Guests have stores of snapshots on their disks, and so long does it take to write one.
+    /// The time to write a snapshot, if guests store snapshots on disk.
     pub store: Option<Micros>,
-    /// Mean time between stores that are deleted, and how long such a guest is down at most.
+    /// Mean time between deletions of a snapshot store, and the guest's maximum downtime.
     pub wipe_every: Option<(Micros, Micros)>,
-    /// Mean time between deaths of everything at once, and how long something is down at most.
+    /// Mean time between cluster-wide crashes, and the maximum downtime.
     pub all_every: Option<(Micros, Micros)>,
-    /// These are power failures.
+    /// Whether every cluster-wide crash is a power failure.
     pub blackouts: bool,
 }
 
-/// The rings, and what fills them. `K` of section 6 is a quarter of a ring.
+/// Ring sizes and load. `K` of section 6 is a quarter of a ring.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RingPlan {
     /// Bytes of the ring of one stream.
     pub ring_bytes: u64,
     /// Largest payload.
     pub max_payload_bytes: usize,
-    /// Most orders of a batch: one of the largest size must leave most of a ring free (R7).
+    /// Maximum requests per batch. The largest batch must leave most of a ring free (R7).
     pub orders_per_batch: usize,
-    /// Clients' payloads are filled up with fewer bytes than these.
+    /// Exclusive upper bound on the padding of a payload, in bytes.
     pub filling: usize,
-    /// Orders of one client in the whole run.
+    /// Requests of one client in the whole run.
     pub orders: u64,
-    /// Mean time between a client's orders, at most.
+    /// Mean time between a client's requests, at most.
     pub every: Micros,
 }
 
@@ -107,7 +107,7 @@ pub struct RingPlan {
 pub struct Timing {
     /// `T_change`.
     pub change: Micros,
-    /// What it doubles up to.
+    /// The limit up to which `T_change` doubles.
     pub change_cap: Micros,
     /// How long a link must be broken for its host to count as down.
     pub host_down: Micros,
@@ -117,41 +117,42 @@ pub struct Timing {
     pub resend: Micros,
     /// `W` (V2).
     pub window: u64,
-    /// Clients sign all their orders (section 7).
+    /// Clients sign all their requests (section 7).
     pub signatures: bool,
-    /// Clients tell servers of an order about so often (P7); not at all with large rings.
+    /// The approximate interval between a client's wait reports (P7). Disabled with large rings.
     pub note_every: Micros,
 }
 
-/// What a client is like.
+/// The behaviour of a client.
 #[derive(Clone, Copy, Debug)]
 pub struct ClientPlan {
-    /// It lies instead of doing what a client does.
+    /// Whether the client lies instead of following the protocol.
     pub lying: bool,
-    /// What it does besides, or instead.
+    /// A special attack, in addition to or instead of the usual lies.
     pub trick: Option<Trick>,
     /// It listens to the one order.
     pub listens: bool,
-    /// Orders that it has in flight at most.
+    /// Requests that it has in flight at most.
     pub in_flight: usize,
-    /// Mean time between its orders.
+    /// Mean time between its requests.
     pub every: Micros,
     /// Mean time between its crashes, if it crashes.
     pub crash_every: Option<Micros>,
-    /// When it crashes it stays down, or its clock may have gone back when it starts again.
+    /// Whether it stays down after a crash.
     pub stays_down: bool,
-    /// Its clock may have gone back when it starts again.
+    /// Its clock may have gone back when it restarts.
     pub clock_back: bool,
-    /// It crashes once more as soon as it was told so, and its clock goes back once more.
+    /// Whether it crashes again right after renewing a stale session, with its clock set back
+    /// again.
     pub relapses: bool,
 }
 
 /// What a lying client has specialised in (section 7).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trick {
-    /// Orders whose MACs are right for one host alone, one at a time.
+    /// Requests whose MACs are right for one host alone, one at a time.
     OneHost,
-    /// Signatures that are none, or not its own, among right ones.
+    /// Invalid signatures and signatures of other clients, mixed with valid ones.
     Forges,
 }
 
@@ -166,7 +167,7 @@ pub struct PayloadPlan {
     pub duplicate: u32,
     /// A message is held up for up to [`Self::held_up`], so that others overtake it.
     pub reorder: u32,
-    /// See there.
+    /// The maximum extra delay of a reordered message.
     pub held_up: Micros,
     /// A bit of it flips: its connection ends.
     pub flip: u32,
@@ -189,7 +190,7 @@ pub struct TrustedPlan {
     pub down_every: Option<(Micros, Micros)>,
 }
 
-/// What becomes of processes.
+/// Faults of processes, clocks and timers.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ProcessPlan {
     /// Mean time between crashes of hosts, and how long one is down at most.
@@ -204,8 +205,7 @@ pub struct ProcessPlan {
     pub guest_crash_every: Option<(Micros, Micros)>,
     /// Mean time between pauses of processes, and how long one lasts at most.
     pub pause_every: Option<(Micros, Micros)>,
-    /// Mean time between pauses that are so long that a guest's window passes over it, and how long
-    /// one lasts at most.
+    /// Mean time between pauses long enough to leave a guest behind, and their maximum duration.
     pub lag_every: Option<(Micros, Micros)>,
     /// Mean time between jumps of hosts' wall clocks.
     pub clock_jump_every: Option<Micros>,
@@ -231,16 +231,19 @@ fn every(rng: &mut ChaCha8Rng, from: u64, to: u64) -> Option<Micros> {
     rng.random_bool(0.5).then(|| ms(rng, from, to))
 }
 
-/// ... and how long what comes so often lasts at most.
-fn spells(rng: &mut ChaCha8Rng, every_ms: (u64, u64), most: u64) -> Option<(Micros, Micros)> {
+/// A mean interval and a maximum duration. Half of the time there is none.
+fn interval_and_duration(
+    rng: &mut ChaCha8Rng,
+    every_ms: (u64, u64),
+    most: u64,
+) -> Option<(Micros, Micros)> {
     Some((every(rng, every_ms.0, every_ms.1)?, ms(rng, 1, most)))
 }
 
 impl Plan {
     /// Draws everything.
-    pub fn draw(rng: &mut ChaCha8Rng, wishes: &Wishes) -> Plan {
-        // What was thought of later is drawn from a stream of its own, so that seeds which are kept
-        // for what they once found go on finding it.
+    pub fn draw(rng: &mut ChaCha8Rng, overrides: &Overrides) -> Plan {
+        // Newer parameters use separate random streams, so that regression seeds keep their runs.
         let mut later = rng.clone();
         later.set_stream(1);
         let mut laps = rng.clone();
@@ -248,13 +251,13 @@ impl Plan {
         let mut signs = rng.clone();
         signs.set_stream(3);
         let drawn = [1, 1, 1, 1, 1, 1, 2, 2, 2, 3][rng.random_range(0..10)];
-        let f = wishes.f.unwrap_or(drawn);
+        let f = overrides.f.unwrap_or(drawn);
         let n = 2 * f + 1;
         let mut plan = Plan {
             f,
             n,
             timing: Timing::draw(rng),
-            rings: RingPlan::draw(&mut laps, wishes),
+            rings: RingPlan::draw(&mut laps, overrides),
             guests: vec![None; n],
             script: Script::default(),
             clients: Vec::new(),
@@ -267,16 +270,16 @@ impl Plan {
         if plan.rings != RingPlan::LARGE {
             plan.timing.note_every = Micros::from_ms(100);
         }
-        // Each part has a generator of its own: drawing one more thing for one changes no other.
+        // Each part has its own generator, so an extra draw in one part does not change the others.
         let mut part = || ChaCha8Rng::from_rng(rng);
         let (clients, guests) = (&mut part(), &mut part());
         let count = clients.random_range(1..=5);
-        plan.clients = (0..count).map(|i| ClientPlan::draw(clients, i, wishes.calm)).collect();
+        plan.clients = (0..count).map(|i| ClientPlan::draw(clients, i, overrides.calm)).collect();
         for client in &mut plan.clients {
             client.every = client.every.min(plan.rings.every);
         }
-        plan.timing.signatures = signs.random_bool(0.25) && !wishes.large_rings;
-        if wishes.calm {
+        plan.timing.signatures = signs.random_bool(0.25) && !overrides.large_rings;
+        if overrides.calm {
             return plan;
         }
         for client in &mut plan.clients {
@@ -287,21 +290,21 @@ impl Plan {
         plan.trusted = TrustedPlan::draw(&mut part());
         plan.processes = ProcessPlan::draw(&mut part());
         if plan.rings != RingPlan::LARGE {
-            strategies::deceive(&mut laps, &mut plan.guests);
+            strategies::add_checkpoint_lies(&mut laps, &mut plan.guests);
             let lags = laps.random_bool(0.7);
             let every = (ms(&mut laps, 300, 2_500), ms(&mut laps, 500, 4_000));
             plan.processes.lag_every = lags.then_some(every);
             plan.hosts = HostPlan::draw(&mut laps);
-            strategies::delay(&mut laps, &mut plan.guests);
+            strategies::add_delays(&mut laps, &mut plan.guests);
         }
-        if let Some(durability) = wishes.blackouts {
+        if let Some(durability) = overrides.blackouts {
             plan.hosts.all_every = Some((Micros::from_ms(700), Micros::from_ms(100)));
-            // Without one, what was reclaimed would be gone with the guests.
+            // Without a store, the state behind reclaimed records would be lost with the guests.
             plan.hosts.store.get_or_insert(Micros::from_ms(10));
             (plan.hosts.durable, plan.hosts.blackouts) = (durability == Durability::Disk, true);
         }
-        if !wishes.large_rings {
-            strategies::frame(&mut signs, &mut plan.guests);
+        if !overrides.large_rings {
+            strategies::add_framing(&mut signs, &mut plan.guests);
             for client in plan.clients.iter_mut().filter(|client| client.lying) {
                 let tricks = [None, Some(Trick::OneHost), Some(Trick::Forges)];
                 client.trick = tricks[signs.random_range(0..3)];
@@ -325,9 +328,9 @@ impl RingPlan {
         every: Micros::from_ms(1_000),
     };
 
-    /// Small ones as a rule, which a run laps several times.
-    fn draw(rng: &mut ChaCha8Rng, wishes: &Wishes) -> RingPlan {
-        if wishes.large_rings || rng.random_bool(0.25) {
+    /// Usually draws small rings, which wrap several times in a run.
+    fn draw(rng: &mut ChaCha8Rng, overrides: &Overrides) -> RingPlan {
+        if overrides.large_rings || rng.random_bool(0.25) {
             return RingPlan::LARGE;
         }
         let max_payload_bytes = [512, 1024, 2048][rng.random_range(0..3)];
@@ -360,7 +363,7 @@ impl Timing {
 
 impl ClientPlan {
     fn draw(rng: &mut ChaCha8Rng, index: usize, calm: bool) -> ClientPlan {
-        // The first one is always correct and stays, so that there is something to be alive for.
+        // The first client is always correct and never crashes, so that liveness is always tested.
         let may = !calm && index > 0;
         ClientPlan {
             lying: rng.random_bool(0.3) && may,
@@ -392,7 +395,7 @@ impl PayloadPlan {
             flip: rate(rng, 20),
             hostile: rate(rng, 100),
             reset_every: every(rng, 100, 3_000),
-            partition_every: spells(rng, (500, 5_000), 3_000),
+            partition_every: interval_and_duration(rng, (500, 5_000), 3_000),
         }
     }
 }
@@ -407,7 +410,7 @@ impl TrustedPlan {
         TrustedPlan {
             delay: (Micros(50), ms(rng, 1, 20)),
             window: rng.random_range(1..=MAX_LINK_FRAMES),
-            down_every: spells(rng, (100, 3_000), 2_000),
+            down_every: interval_and_duration(rng, (100, 3_000), 2_000),
         }
     }
 }
@@ -421,8 +424,8 @@ impl HostPlan {
             loss_every,
             retired: rate(rng, 400),
             store: Some(ms(rng, 0, 60)),
-            wipe_every: spells(rng, (300, 4_000), 1_000),
-            all_every: spells(rng, (1_000, 6_000), 800),
+            wipe_every: interval_and_duration(rng, (300, 4_000), 1_000),
+            all_every: interval_and_duration(rng, (1_000, 6_000), 800),
             blackouts: false,
         }
     }
@@ -431,12 +434,12 @@ impl HostPlan {
 impl ProcessPlan {
     fn draw(rng: &mut ChaCha8Rng) -> ProcessPlan {
         ProcessPlan {
-            host_crash_every: spells(rng, (200, 4_000), 3_000),
+            host_crash_every: interval_and_duration(rng, (200, 4_000), 3_000),
             mid_step: rng.random_range(0..=1000),
             with_guest: rng.random_range(0..=1000),
             stay_down: rng.random_bool(0.5),
-            guest_crash_every: spells(rng, (200, 4_000), 2_000),
-            pause_every: spells(rng, (200, 4_000), 2_000),
+            guest_crash_every: interval_and_duration(rng, (200, 4_000), 2_000),
+            pause_every: interval_and_duration(rng, (200, 4_000), 2_000),
             lag_every: None,
             clock_jump_every: every(rng, 500, 5_000),
             early_timers: rate(rng, 500),

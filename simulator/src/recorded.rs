@@ -1,20 +1,17 @@
-//! Histories of clusters of real processes, for the same checkers.
+//! Converts a recording of real processes into a history and runs the checkers on it.
 //!
-//! A simulated run notes everything as it happens. Of real processes there are two kinds of
-//! witnesses: the clients, which note what they wanted, were told and heard, each with the time of
-//! one clock; and the register files, from which every server's part follows. What a server
-//! delivered and held for committed is what the production reader concludes from that server's own
-//! copy of the streams. What its process said of itself (`Committed`, from its status) is noted
-//! too, and has to agree.
+//! A recording has two sources. Clients log their submissions, replies and deliveries, all with one
+//! clock. The register files determine each server's part: the production reader derives its
+//! deliveries and commits from that server's copy of the streams. The commits that the server
+//! reported in its status (`Committed`) must agree with the result.
 //!
-//! * A delivery has no time of its own. It stands as late as it may: right before the first time
-//!   that anybody knew of it or of a later one.
-//! * An order bears its client's name rightly if that client wanted its very payload; no two
-//!   broadcasts have the same.
-//! * The registers come last, in an order in which each record follows all that it has seen.
-//! * A host that was away jumps over records that the others have reclaimed (section 6), and its
-//!   guest goes on from a snapshot. What a server concludes must be what it would have concluded from
-//!   all records, so here its reader is given those that it lacks, as other hosts have them.
+//! * A delivery has no recorded time. It is placed as late as possible: just before the first
+//!   observation of it or of a later delivery.
+//! * A request is authentic if its client submitted exactly that payload. Payloads are unique.
+//! * Register events come last, in causal order.
+//! * A host that was away jumps over reclaimed records, and its guest resumes from a snapshot
+//!   (section 6). The result must equal that of reading all records, so the reader gets the missing
+//!   records from other hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,27 +23,27 @@ use shared_registers::ids::{Batch, ClientId, Micros, OrderId, OrderNumber, Seq, 
 use shared_registers::record::{Body, Record};
 
 use crate::checkers::{self, Facts};
-use crate::history::{Event, Said};
+use crate::history::{BodySummary, Event};
 use crate::records;
 
-/// A record's bytes; none of one that a host jumped over.
+/// A record's bytes. Empty if the host jumped over the record.
 pub type Bytes = Arc<[u8]>;
 
 /// What was recorded of a run.
 #[derive(Clone, Debug)]
 pub struct Recorded {
-    /// Which cluster.
+    /// The cluster id.
     pub cluster: ClusterId,
-    /// How many servers it has.
+    /// The number of servers.
     pub n: usize,
     /// How many clients hold keys.
     pub clients: u32,
     /// `W` (V2).
     pub window: u64,
-    /// Within so much time after the faults, everything that was asked for must be done.
+    /// All requests must complete within this time after the fault phase.
     pub liveness_bound: Micros,
-    /// What clients and listeners noted, what servers said of themselves (`Committed`), and when
-    /// there was calm. In any order: the times count.
+    /// The events of clients and listeners, the commits that servers reported (`Committed`), and
+    /// the fault-free periods. They may be unsorted, because only their times matter.
     pub noted: Vec<(Micros, Event)>,
     /// By host and stream: the records that the host has exposed to its guest, or jumped over, from
     /// the first one.
@@ -54,7 +51,7 @@ pub struct Recorded {
 }
 
 impl Recorded {
-    /// Asks every checker; returns what they object to.
+    /// Runs all checkers and returns their violations.
     pub fn check(self) -> Vec<String> {
         let (cluster, n) = (self.cluster, self.n);
         let lying = vec![false; self.clients as usize];
@@ -66,11 +63,11 @@ impl Recorded {
         }
     }
 
-    /// The history that the checkers read.
+    /// Builds the history that the checkers read.
     ///
     /// # Errors
     ///
-    /// There is none: records that claim to have seen each other.
+    /// Fails if the records have no causal order, for example if two claim to have seen each other.
     fn into_events(mut self) -> Result<Vec<(Micros, Event)>, String> {
         self.noted.sort_by_key(|(at, _)| *at);
         let end = self.noted.last().map(|(at, _)| *at).unwrap_or_default();
@@ -96,7 +93,7 @@ impl Recorded {
             let orders = orders.into_iter();
             all.extend(orders.map(|(id, digest)| (at, Event::Sent { id, digest })));
         }
-        // Of two things at one time, the one that may have been the cause comes first.
+        // Of two simultaneous events, the possible cause comes first.
         all.sort_by_key(|(at, event)| (*at, rank(event)));
         all.extend(registers.into_iter().map(|event| (end, event)));
         Ok(all)
@@ -111,8 +108,8 @@ fn rank(event: &Event) -> u8 {
     }
 }
 
-/// By place: when it was delivered at the latest. It was, as soon as anybody knew of it or of a
-/// later one.
+/// By order number: the latest possible delivery time. This is the first observation of that
+/// delivery or of a later one.
 fn known_at(noted: &[(Micros, Event)], end: Micros) -> BTreeMap<OrderNumber, Micros> {
     let mut known = BTreeMap::new();
     for (at, event) in noted {
@@ -131,7 +128,7 @@ fn known_at(noted: &[(Micros, Event)], end: Micros) -> BTreeMap<OrderNumber, Mic
     known
 }
 
-/// Names and digests of orders.
+/// Ids and digests of requests.
 type Orders = BTreeSet<(OrderId, Digest)>;
 
 /// Reads all hosts' copies of the streams, as their guests would.
@@ -140,9 +137,9 @@ struct Replay {
     cluster: ClusterId,
     readers: Vec<Reader>,
     ledgers: Vec<Ledger>,
-    /// What servers said that they hold for committed, and have not been found to yet.
+    /// Commits that servers reported and the replay has not reached yet.
     claimed: Vec<BTreeMap<Batch, BTreeSet<Digest>>>,
-    /// By client and digest of a payload: the orders with it that stand in any stream.
+    /// By client and payload digest: the matching requests in any stream.
     sent: BTreeMap<(ClientId, Digest), Orders>,
     delivered: Vec<(OrderNumber, Event)>,
     /// By writer, the highest term of its CHANGEs so far.
@@ -171,7 +168,7 @@ impl Replay {
             events: Vec::new(),
         };
         for server in ServerId::all(n) {
-            this.hold_claims(server, Batch(0));
+            this.emit_reported_commits(server, Batch(0));
         }
         this
     }
@@ -190,8 +187,8 @@ impl Replay {
             }
             if read == before {
                 return Err(format!(
-                    "registers: R4: of streams that are {lengths:?} long, no record after {read:?} \
-                     has its causal past there"
+                    "registers: R4: every record after {read:?} lacks part of its causal past; the \
+                     stream lengths are {lengths:?}"
                 ));
             }
         }
@@ -202,13 +199,13 @@ impl Replay {
         }
         self.events.push(Event::Over { copied: held.into_iter().map(Some).collect() });
         for server in ServerId::all(self.n) {
-            self.hold_claims(server, Batch(u64::MAX));
+            self.emit_reported_commits(server, Batch(u64::MAX));
         }
         Ok(())
     }
 
-    /// Takes a record at every host that has it, its own first; `false` if it has seen more than
-    /// was read.
+    /// Replays a record at every host that has it, starting with the writer's host. Returns false
+    /// if its causal past has not been read yet.
     fn take(
         &mut self,
         streams: &[Vec<Vec<Bytes>>],
@@ -231,11 +228,11 @@ impl Replay {
         }
         if at(writer).is_some() {
             let (host, seen) = (writer, record.seen.clone());
-            let says = records::says(first, self.n, &self.cluster);
+            let says = records::statement(first, self.n, &self.cluster);
             self.events.push(Event::Exposed { host, upto: seen.clone() });
             self.events.push(Event::Admitted { host, seq, seen, says });
         }
-        if let Said::Change(term) = record.said {
+        if let BodySummary::Change(term) = record.said {
             let last = &mut self.changes[writer.index()];
             *last = Some(term).max(*last);
         }
@@ -280,7 +277,7 @@ impl Replay {
             self.deliver(server, &batch);
             let (batch, chain) = (batch.batch, batch.chain);
             self.events.push(Event::Committed { server, batch, chain });
-            self.hold_claims(server, batch);
+            self.emit_reported_commits(server, batch);
         }
     }
 
@@ -295,9 +292,8 @@ impl Replay {
         }
     }
 
-    /// What a server said that it holds for committed, up to a batch, stands where its records
-    /// have got so far.
-    fn hold_claims(&mut self, server: ServerId, upto: Batch) {
+    /// Adds the commits that a server reported, up to `upto`, at the current point of the replay.
+    fn emit_reported_commits(&mut self, server: ServerId, upto: Batch) {
         let claimed = &mut self.claimed[server.index()];
         while let Some(entry) = claimed.first_entry().filter(|entry| *entry.key() <= upto) {
             let (batch, chains) = entry.remove_entry();

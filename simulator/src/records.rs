@@ -1,17 +1,17 @@
-//! What the records of a stream say, as checkers see them.
+//! Decodes record bytes into the descriptions that the checkers read.
 
 use shared_registers::crypto::{ClusterId, Digest};
 use shared_registers::ids::{Seq, ServerId};
 use shared_registers::order;
 use shared_registers::record::{Body, Checkpoint, Record};
 
-use crate::history::{RecordSeen, Said, Says};
+use crate::history::{BodySummary, RecordSeen, Statement};
 
-/// What a record says, as it is found in place `seq` of a copy of `writer`'s stream.
+/// Describes the record at position `seq` in a copy of `writer`'s stream.
 ///
 /// # Panics
 ///
-/// If it is no record: hosts keep nothing else.
+/// If the bytes are not a record. Hosts store only records.
 pub(crate) fn describe(
     writer: ServerId,
     seq: Seq,
@@ -24,23 +24,23 @@ pub(crate) fn describe(
         Ok(Body::Propose(propose)) => {
             let orders = propose.orders.iter();
             let named = orders.map(|o| (o.id, order::digest(cluster, o.id, o.payload)));
-            Said::Propose(named.collect())
+            BodySummary::Propose(named.collect())
         }
-        Ok(Body::Accept(_)) => Said::Accept,
-        Ok(Body::Change(change)) => Said::Change(change.term),
-        Err(_) => Said::Malformed,
+        Ok(Body::Accept(_)) => BodySummary::Accept,
+        Ok(Body::Change(change)) => BodySummary::Change(change.term),
+        Err(_) => BodySummary::Malformed,
     };
     let (stamped, seen) = (record.stamp.writer, record.stamp.seen.into_vec());
     let seq = if record.stamp.seq == seq { seq } else { Seq(0) };
     RecordSeen { writer, seq, stamped, seen, digest: Digest::of(&[bytes]), said }
 }
 
-/// What a record says to those who read it.
+/// Returns a record's meaning for readers.
 ///
 /// # Panics
 ///
-/// If it is no record.
-pub(crate) fn says(bytes: &[u8], n: usize, cluster: &ClusterId) -> Says {
+/// If the bytes are not a record.
+pub(crate) fn statement(bytes: &[u8], n: usize, cluster: &ClusterId) -> Statement {
     let record = Record::decode(bytes, n).expect("hosts keep records only");
     match Body::decode(record.body, n) {
         Ok(Body::Propose(propose)) => {
@@ -48,14 +48,14 @@ pub(crate) fn says(bytes: &[u8], n: usize, cluster: &ClusterId) -> Says {
             let digests = digests.flat_map(|o| order::digest(cluster, o.id, o.payload).0);
             let (term, batch, opens) = (propose.term, propose.batch, !propose.evidence.is_empty());
             let content = Digest::of(&[&digests.collect::<Vec<u8>>()]);
-            Says::Propose { term, batch, opens, content }
+            Statement::Propose { term, batch, opens, content }
         }
         Ok(Body::Accept(accept)) => match accept.vote {
-            Some(vote) => Says::Vote { term: accept.term, upto: vote.upto, chain: vote.chain },
-            None => Says::Nothing,
+            Some(vote) => Statement::Vote { term: accept.term, upto: vote.upto, chain: vote.chain },
+            None => Statement::Nothing,
         },
-        Ok(Body::Change(change)) => Says::Change(change.term),
-        Err(_) => Says::Nothing,
+        Ok(Body::Change(change)) => Statement::Change(change.term),
+        Err(_) => Statement::Nothing,
     }
 }
 

@@ -1,10 +1,11 @@
-//! R6: hosts whose files are lost, damaged, or suspect because their machine lost its power, and
-//! servers that an operator retires.
+//! Injects lost files, damaged files, power failures and retirements, and tracks the recovery of
+//! hosts (R6).
 //!
-//! A host that starts again finds its files as the agent does (`host-agent/src/files.rs`): gone on
-//! with if they are whole and nothing can be missing, else recovered. A server counts as faulty from
-//! its loss on until it has recovered, and a checkpoint is stable that covers all that its guest was
-//! shown before: until then it has forgotten what it may have told others.
+//! A restarting host opens its files as the agent does (`host-agent/src/files.rs`). It reuses them
+//! if they are intact and no record can be missing. Otherwise it recovers.
+//!
+//! A server counts as faulty from its loss until it has recovered and a stable checkpoint covers
+//! all records that its guest saw before. Until then, it may have forgotten what it told others.
 
 use std::sync::atomic::Ordering;
 
@@ -22,31 +23,31 @@ use crate::history::Event as Happened;
 use crate::servers::{Server, memory};
 use testing::memory::Memory;
 
-/// A look at the list of retired servers comes so often.
+/// The interval between reads of the list of retired servers.
 const RETIRED_LOOK: Micros = Micros::from_ms(1_000);
 
-/// After some power failures one guest starts so much later than the others.
+/// The extra restart delay of one guest after some power failures.
 const GUEST_LATE: Micros = Micros::from_ms(800);
 
-/// What becomes of a host's files before it starts again.
+/// The damage to a host's files before it restarts (R6).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Loss {
     /// They are gone, and its guest with them.
     Gone,
-    /// The read file ends somewhere.
+    /// The read file is truncated.
     CutShort,
-    /// A bit of the read file is another.
+    /// One bit of the read file is flipped.
     Damaged,
-    /// The machine lost its power, and with it what no disk has.
+    /// A power failure loses some of the unsynced pages.
     Power,
-    /// The same, but the system had written everything.
+    /// A power failure after the system has written all pages.
     PowerLate,
-    /// The same, but it had written nothing since the last sync.
+    /// A power failure loses all changes since the last sync.
     PowerEarly,
 }
 
 impl Loss {
-    /// Whether the guest cannot live through it.
+    /// Whether the loss also stops the guest.
     pub(crate) fn takes_guest(self) -> bool {
         !matches!(self, Loss::CutShort | Loss::Damaged)
     }
@@ -67,8 +68,8 @@ impl Loss {
     }
 }
 
-/// How a server's files were found.
-pub(crate) struct Found {
+/// The result of opening a server's files.
+pub(crate) struct OpenedFiles {
     pub(crate) registers: HostRegisters<Memory, Memory>,
     pub(crate) recovers: bool,
     /// It lost its power: words of the file may lag behind what was shown.
@@ -76,7 +77,8 @@ pub(crate) struct Found {
 }
 
 impl Server {
-    /// As `files::open`: what a host agent that starts again makes of its files.
+    /// Opens the files of a restarting host like `files::open`. Also returns whether it must
+    /// recover.
     fn open(&mut self, too_short: bool) -> (HostRegisters<Memory, Memory>, bool) {
         let geometry = self.config.geometry;
         let files = || (self.read.clone(), self.write.clone());
@@ -94,24 +96,25 @@ impl Server {
         (registers, recovers)
     }
 
-    /// R6: under what the host writes now. A guest that began under something else is over.
-    pub(crate) fn life(&self) -> (u64, u64, u64) {
+    /// R6: the host's recovery count, incarnation and recovery state. A guest must restart when
+    /// this value changes.
+    pub(crate) fn host_generation(&self) -> (u64, u64, u64) {
         let word = |which| self.read.load(which, Ordering::Acquire);
         (self.recoveries, word(read::INCARNATION), word(read::RECOVERING))
     }
 
-    /// R6: its host recovers.
+    /// R6: whether the host is recovering.
     pub(crate) fn recovers(&self) -> bool {
         self.host.as_ref().is_some_and(|host| host.waits_for().is_some())
     }
 
-    /// R6: it has lost records, or may have, and what it told others of them may not be so any more.
+    /// R6: whether the server may have lost records, so that its earlier statements may not hold.
     pub(crate) fn has_forgotten(&self) -> bool {
         self.loss.is_some() || self.retired || self.shown_before.is_some() || self.recovers()
     }
 
-    /// What the history knows of its registers and is not there any more.
-    pub(crate) fn knows_no_more_than(&mut self, registers: &HostRegisters<Memory, Memory>) {
+    /// Lowers the counts known to the history to what the registers still hold.
+    pub(crate) fn reset_observed_counts(&mut self, registers: &HostRegisters<Memory, Memory>) {
         for (writer, known) in ServerId::all(self.copied.len()).zip(&mut self.copied) {
             *known = registers.copied(writer).0.min(*known);
         }
@@ -126,18 +129,18 @@ impl Server {
 }
 
 impl Sim {
-    /// A loss that is to befall a host.
+    /// Draws a kind of data loss.
     pub(crate) fn draw_loss(&mut self) -> Loss {
         let all = [Loss::Gone, Loss::CutShort, Loss::Damaged, Loss::Power, Loss::PowerLate];
         all[[0, 0, 0, 1, 2, 2, 3, 3, 4][self.rng.random_range(0..9)]]
     }
 
-    /// What becomes of a server's files happens now, and its host looks at what is left.
-    pub(crate) fn find_files(&mut self, host: ServerId) -> Found {
+    /// Applies the pending loss to a server's files, and opens them.
+    pub(crate) fn reopen_files(&mut self, host: ServerId) -> OpenedFiles {
         let loss = self.servers[host.index()].loss.take();
         if let Some(loss) = loss {
             self.count(loss.name());
-            self.lose(host, loss);
+            self.apply_loss(host, loss);
         }
         let server = &mut self.servers[host.index()];
         let (registers, recovers) = server.open(loss == Some(Loss::CutShort));
@@ -148,10 +151,10 @@ impl Sim {
             self.count("host recovers");
         }
         let lags = loss.is_some_and(Loss::is_power);
-        Found { registers, recovers, lags }
+        OpenedFiles { registers, recovers, lags }
     }
 
-    fn lose(&mut self, host: ServerId, loss: Loss) {
+    fn apply_loss(&mut self, host: ServerId, loss: Loss) {
         let geometry = cluster::geometry(host, self.plan.n, &self.plan.rings);
         let server = &mut self.servers[host.index()];
         match loss {
@@ -167,7 +170,7 @@ impl Sim {
             Loss::Damaged => {
                 let writer = ServerId(self.rng.random_range(0..self.plan.n as u16));
                 let ring = geometry.stream_ring(writer);
-                // What has a check: records, floors, and the counts that fit them.
+                // Damage only data that is checked: records, floors and their counts.
                 let word = match self.rng.random_range(0..8) {
                     0 => floor_word(writer),
                     1 => stream_word(writer, read::COPIED_SEQ),
@@ -191,7 +194,7 @@ impl Sim {
         }
     }
 
-    /// A host will die of which something is lost, and until then reaches one other host alone.
+    /// Cuts a host off from all peers but one, and schedules its crash with data loss.
     pub(crate) fn spread_to_one(&mut self, host: ServerId, back: Micros, loss: Loss) {
         if !self.may_fail(host) || self.servers[host.index()].host.is_none() {
             return;
@@ -202,12 +205,12 @@ impl Sim {
         for other in ServerId::all(self.plan.n).filter(|other| ![host, reached].contains(other)) {
             self.break_link(host, other, back);
         }
-        let delay = self.between((Micros(1_000), Micros(60_000)));
+        let delay = self.draw_duration((Micros(1_000), Micros(60_000)));
         self.after(delay, Event::HostDies { host, reached, back });
     }
 
-    /// ... and does. Who has its last records is out of reach for a while: an answer that is missing
-    /// may be the only one that matters.
+    /// Performs the crash that [`Self::spread_to_one`] scheduled. The peer with the host's last
+    /// records is unreachable for a while, so the one missing answer may be the one that matters.
     pub(crate) fn die_half_spread(&mut self, host: ServerId, reached: ServerId, back: Micros) {
         if self.healed || self.servers[host.index()].loss.is_none() {
             return;
@@ -216,32 +219,32 @@ impl Sim {
         self.crash_host(host);
         let back = Micros(back.0 % 100_000);
         for other in ServerId::all(self.plan.n).filter(|other| *other != reached) {
-            let apart = self.between((Micros(0), Micros(600_000)));
+            let apart = self.draw_duration((Micros(0), Micros(600_000)));
             self.break_link(other, reached, back.plus(apart));
             if other != host {
-                self.mend_link(host, other);
+                self.allow_reconnect(host, other);
             }
         }
         self.after(back, Event::HostStart(host));
-        self.follow_loss(host, back);
-        if self.may_fail(reached) && self.happens(self.plan.hosts.retired) {
-            // Nobody waits for it then, and it comes back with records that nobody else has.
+        self.restart_guest_after_loss(host, back);
+        if self.may_fail(reached) && self.draw_chance(self.plan.hosts.retired) {
+            // No host waits for the retired peer. It returns with records that no other host has.
             self.crash_host(reached);
             self.retire(reached);
-            let back = self.between((Micros(50_000), Micros(800_000)));
+            let back = self.draw_duration((Micros(50_000), Micros(800_000)));
             self.after(back, Event::HostStart(reached));
         }
     }
 
-    /// A host died of which something is lost: its guest may go with it.
-    pub(crate) fn follow_loss(&mut self, host: ServerId, back: Micros) {
+    /// Stops a crashed host's guest and schedules its restart, if the loss affects the guest.
+    pub(crate) fn restart_guest_after_loss(&mut self, host: ServerId, back: Micros) {
         if self.servers[host.index()].loss.is_some_and(Loss::takes_guest) {
             self.stop_guest(host);
             self.after(back.plus(Micros(50_000)), Event::GuestStart(host));
         }
     }
 
-    /// After each step of a host: whether its recovery has come to its end.
+    /// Records the end of a recovery. Called after each step of a host.
     pub(crate) fn note_recovery(&mut self, host: ServerId) {
         let server = &mut self.servers[host.index()];
         let Some(process) = &server.host else { return };
@@ -259,7 +262,7 @@ impl Sim {
         self.trusted.forget(host, end);
         for server in &mut self.servers {
             if let Some(shown) = &mut server.shown_before {
-                // What has vanished nobody will cover.
+                // No checkpoint will cover the vanished records.
                 shown[host.index()] = shown[host.index()].min(end);
             }
         }
@@ -283,8 +286,8 @@ impl Sim {
         self.after(back, Event::GuestStart(server));
     }
 
-    /// All guests die at once, and perhaps all hosts, or all machines lose their power. Only the last of
-    /// these costs what was answered, and with durability `process` alone.
+    /// Crashes all guests, or all guests and hosts, or cuts the power of all machines. Only a power
+    /// failure with durability `process` can lose answered requests.
     pub(crate) fn kill_all(&mut self, most: Micros) {
         let what = if self.plan.hosts.blackouts { 2 } else { self.rng.random_range(0..3) };
         self.count(["all guests die", "all processes die", "power failure everywhere"][what]);
@@ -294,14 +297,14 @@ impl Sim {
         // What one machine has on its disk the others get from it.
         let nothing = self.now.0.is_multiple_of(2) != self.plan.hosts.durable;
         let power = if nothing { Loss::PowerEarly } else { Loss::Power };
-        // Whose last votes the others may have to do without.
+        // One guest restarts late, so the others may have to proceed without its last votes.
         let late = self
             .plan
             .hosts
             .blackouts
             .then(|| ServerId(self.rng.random_range(0..self.plan.n as u16)));
         for server in ServerId::all(self.plan.n) {
-            let back = self.between((Micros(100), most));
+            let back = self.draw_duration((Micros(100), most));
             if what > 0 && self.servers[server.index()].host.is_some() {
                 let loss = &mut self.servers[server.index()].loss;
                 if what == 2 && loss.is_none() {
@@ -312,13 +315,13 @@ impl Sim {
                 self.after(back, Event::HostStart(server));
             }
             self.stop_guest(server);
-            let back = self.between((Micros(100), most));
+            let back = self.draw_duration((Micros(100), most));
             let later = if late == Some(server) { GUEST_LATE } else { Micros(0) };
             self.after(back.plus(later), Event::GuestStart(server));
         }
     }
 
-    /// A correct guest has read that a checkpoint is stable.
+    /// Ends the faulty state of servers whose losses this stable checkpoint covers.
     pub(crate) fn note_stable(&mut self, checkpoint: &Checkpoint) {
         for (me, server) in ServerId::all(self.plan.n).zip(&mut self.servers) {
             let Some((disk, _)) = &server.config.store else { continue };
@@ -334,7 +337,7 @@ impl Sim {
         }
     }
 
-    /// An operator gives a server up whose host is down.
+    /// Retires a server whose host is down.
     pub(crate) fn retire(&mut self, server: ServerId) {
         if self.servers[server.index()].host.is_some() {
             return;
@@ -344,31 +347,32 @@ impl Sim {
         let floors = self.servers.iter().map(|of| floor_from_word(floor(of)).unwrap_or(0));
         let below = floors.max().unwrap_or(0) | 1;
         if self.retired.contains(&(server, below)) {
-            return; // And it has not begun to come back since.
+            return; // Already retired, and it has not begun to recover since.
         }
         self.count("server retired");
         self.servers[server.index()].retired = true;
         self.retired.push((server, below));
-        if self.happens(500) {
-            // Its operator removes its files at once, and not only when it says that it is over.
+        if self.draw_chance(500) {
+            // The operator removes the files at once, before the host reports its retirement.
             self.servers[server.index()].loss = Some(Loss::Gone);
             self.stop_guest(server);
             self.after(RETIRED_LOOK, Event::GuestStart(server));
         }
         self.history.push(self.now, Happened::Retired { server });
-        ServerId::all(self.plan.n).for_each(|host| self.look_for_retired(host, RETIRED_LOOK));
+        ServerId::all(self.plan.n).for_each(|host| self.schedule_retired_check(host, RETIRED_LOOK));
     }
 
-    /// A host agent looks for retired servers soon: it does when it starts, and now and then.
-    pub(crate) fn look_for_retired(&mut self, host: ServerId, within: Micros) {
+    /// Schedules a host's check for retired servers. Agents check at startup and periodically.
+    pub(crate) fn schedule_retired_check(&mut self, host: ServerId, within: Micros) {
         for (server, below) in self.retired.clone() {
-            let delay = self.between((Micros(1), within));
+            let delay = self.draw_duration((Micros(1), within));
             self.after(delay, Event::HostFloor { host, server, below });
         }
     }
 
-    /// A retired server is started when all hosts that run have looked, which they do each second.
-    pub(crate) fn all_look_for_retired(&mut self) {
+    /// Informs all running hosts of the retirements. A retired server is started only after they
+    /// have all checked, which they do every second.
+    pub(crate) fn announce_retirements(&mut self) {
         for (server, below) in self.retired.clone() {
             for host in ServerId::all(self.plan.n).filter(|host| *host != server) {
                 self.step_host(host, Input::Floor(server, below));
@@ -376,18 +380,18 @@ impl Sim {
         }
     }
 
-    /// ... and does.
+    /// Performs a check that [`Self::schedule_retired_check`] scheduled.
     pub(crate) fn host_floor(&mut self, host: ServerId, server: ServerId, below: u32) {
         let process = self.servers[host.index()].host.as_ref();
         let knows = process.is_none_or(|process| below <= process.registers().floor(server));
-        // Whoever runs elsewhere has another list.
-        if !knows && (host != server || self.happens(500)) {
+        // A host on another machine has a different list.
+        if !knows && (host != server || self.draw_chance(500)) {
             self.step_host(host, Input::Floor(server, below));
         }
     }
 
-    /// A retired host was told that it is over, and stops. Its operator removes its files.
-    pub(crate) fn is_over(&mut self, host: ServerId) {
+    /// Stops a host that has learned of its retirement. The operator removes its files.
+    pub(crate) fn stop_retired_host(&mut self, host: ServerId) {
         self.count("retired host with its old files");
         self.crash_host(host);
         self.servers[host.index()].loss = Some(Loss::Gone);
@@ -396,12 +400,12 @@ impl Sim {
             self.start_host(host, true);
             return self.start_guest(host);
         }
-        let back = self.between((Micros(1_000), Micros(1_000_000)));
+        let back = self.draw_duration((Micros(1_000), Micros(1_000_000)));
         self.after(back, Event::HostStart(host));
         self.after(back.plus(Micros(50_000)), Event::GuestStart(host));
     }
 
-    /// The faults are over: whoever was retired comes back without its files, or not at all.
+    /// At the end of the faults, a retired server returns without its files or stays down.
     pub(crate) fn return_retired(&mut self, host: ServerId) {
         let entry = &mut self.servers[host.index()];
         if entry.retired && !entry.recovers() {

@@ -1,4 +1,5 @@
-//! The servers of a simulation: their files and clocks, and their guests.
+//! The state of each simulated server: files, clocks and processes. This module also starts and
+//! stops guests, passes events to them, and routes their output to the network and the history.
 
 use std::sync::atomic::Ordering;
 
@@ -16,7 +17,7 @@ use crate::engine::{Event, Sim};
 use crate::faults::Timer;
 use crate::guest::store::Disk;
 use crate::guest::{Guest, GuestConfig, GuestInput, GuestOutput};
-use crate::history::{Event as Happened, Longest};
+use crate::history::{Event as Happened, HighWaterMarks};
 use crate::plan::Plan;
 use crate::recovery::Loss;
 use testing::memory::{FaultyWords, Memory};
@@ -24,9 +25,9 @@ use testing::memory::{FaultyWords, Memory};
 /// Where virtual time begins for wall clocks: some day of 2023.
 pub(crate) const EPOCH: Micros = Micros(1_700_000_000_000_000);
 
-/// Another guest that is asked for a piece of a snapshot and sends nothing for so long is left alone.
+/// A guest gives up on a snapshot source that is silent for this long.
 const SILENCE: Micros = Micros::from_ms(200);
-/// So few records are read at a time that a guest often acts before it has read all.
+/// Records per read. The value is small, so that a guest often acts before it has read everything.
 const RECORDS_AT_ONCE: usize = 7;
 
 /// A server: a host and a guest, and what they share.
@@ -34,53 +35,53 @@ pub(crate) struct Server {
     pub(crate) read: Memory,
     pub(crate) write: Memory,
     pub(crate) host: Option<Host<Memory, Memory>>,
-    /// Which incarnation of the host agent this is.
+    /// The host agent's epoch, which increases with each start and crash.
     pub(crate) host_epoch: u64,
     pub(crate) host_clock: Clock,
-    /// Of what the host, in any of its incarnations, keeps.
-    pub(crate) longest: Longest,
-    /// What the host's wall clock shows more than its other one.
+    /// The maximum lengths of the host's queues, across restarts.
+    pub(crate) longest: HighWaterMarks,
+    /// Offset of the host's wall clock from its monotonic clock.
     pub(crate) wall: Micros,
-    /// The host's next step is its last: only so many of its stores take effect.
+    /// The host's next step is its last: only this many of its stores take effect.
     pub(crate) dies_after: Option<u64>,
-    /// That step is one in which it takes a frame of its guest's.
+    /// The crash must happen in a step that takes a frame from the guest.
     pub(crate) dies_admitting: bool,
-    /// R6: what becomes of its files before it starts again.
+    /// The damage to a host's files before it restarts (R6).
     pub(crate) loss: Option<Loss>,
     /// Names the boot of its machine.
     pub(crate) boot: u64,
-    /// It died with all others: no fault of its own.
+    /// The host went down in a cluster-wide crash.
     pub(crate) felled: bool,
-    /// How often its host began to recover, and whether it does, or did when it died.
+    /// How often the host began to recover. `recovering` stays set across a crash.
     pub(crate) recoveries: u64,
     pub(crate) recovering: bool,
-    /// Given up by an operator, and not come back since.
+    /// The server is retired and has not returned.
     pub(crate) retired: bool,
     /// What its guest was shown before its host lost records, until a checkpoint covers that.
     pub(crate) shown_before: Option<Vec<u64>>,
-    /// Its guest's store was deleted: so many records had it written, and no stable checkpoint that
-    /// covers them is stored yet.
+    /// The stream's length when the guest's store was deleted. Cleared when a stable checkpoint
+    /// that covers these records is stored.
     pub(crate) wiped: Option<u64>,
-    /// Under what its guest began (R6).
+    /// The value of [`Self::host_generation`] when the guest started (R6).
     began_under: (u64, u64, u64),
     /// What the history knows of its registers: records copied and exposed, per stream.
     pub(crate) copied: Vec<u64>,
     pub(crate) exposed: Vec<u64>,
     /// Where its own stream ends in its ring, as far as the history knows.
     pub(crate) own_place: u64,
-    /// ... and reclaimed.
+    /// Per stream: the reclaimed records that the history knows of.
     pub(crate) first: Vec<u64>,
     pub(crate) guest: Option<Guest>,
-    /// Whether its host was told that there is one.
+    /// Whether the host knows that a guest is at its doorbell.
     pub(crate) attended: bool,
     pub(crate) guest_epoch: u64,
     pub(crate) config: GuestConfig,
-    /// The last delivery of a correct guest, and the last batch that it held for committed.
+    /// The last delivery and the last committed batch of a correct guest.
     pub(crate) delivered: OrderNumber,
     pub(crate) committed: Batch,
     guest_clock: Clock,
     timer: Option<Timer>,
-    /// When the host's read file is to be synced in the background next; none while it is.
+    /// The time of the next background sync of the read file. `None` during a sync.
     pub(crate) sync_at: Option<Micros>,
     /// The host's next exchange.
     pub(crate) tick: Option<Timer>,
@@ -114,7 +115,7 @@ impl Server {
             host: None,
             host_epoch: 0,
             host_clock,
-            longest: Longest::default(),
+            longest: HighWaterMarks::default(),
             wall: EPOCH.plus(Micros(rng.random_range(0..5_000_000))),
             dies_after: None,
             dies_admitting: false,
@@ -144,9 +145,9 @@ impl Server {
         }
     }
 
-    /// Its guest's store was deleted, and what was there may be nowhere else; so it is faulty until
-    /// it has stored a stable checkpoint that covers what it claimed before. Where guests have no
-    /// stores, all that restart lose their snapshots.
+    /// Whether the server counts as faulty because it lost snapshots that may exist nowhere else.
+    /// This lasts until it stores a stable checkpoint that covers its earlier claims. A guest
+    /// without a store loses its snapshots at every restart.
     pub(crate) fn is_behind(&self) -> bool {
         let reclaimed = self.first.iter().any(|first| *first > 0);
         let forgets = self.config.store.is_none() && reclaimed;
@@ -207,7 +208,7 @@ impl Sim {
             return;
         }
         if entry.loss.is_some() {
-            // Its files are about to be others: it waits for its host.
+            // The files are about to be replaced, so the guest waits for its host.
             return self.after(Micros(50_000), Event::GuestStart(server));
         }
         entry.guest_epoch += 1;
@@ -218,14 +219,14 @@ impl Sim {
         let head = |entry: &Server| entry.write.load(write::HEAD, Ordering::Relaxed);
         let before = head(entry);
         entry.guest = Some(Guest::start(now, &entry.config, read_file, write_file));
-        entry.began_under = entry.life();
-        // What a lost file left in the other one may be no frames.
+        entry.began_under = entry.host_generation();
+        // After the read file was lost, the write file may hold invalid frames.
         let emptied = counts && entry.recoveries == 0 && head(entry) != before;
         self.history.push(self.now, Happened::GuestStarted { server, correct });
         if emptied {
             self.history.push(self.now, Happened::Emptied { server });
         }
-        self.look_at_bell(server);
+        self.update_doorbell(server);
         self.step_guest(server, GuestInput::Registers);
     }
 
@@ -239,7 +240,7 @@ impl Sim {
                 self.break_connection(client, server);
             }
             self.break_transfers(server);
-            self.look_at_bell(server);
+            self.update_doorbell(server);
         }
     }
 
@@ -259,7 +260,7 @@ impl Sim {
         if entry.guest_epoch == epoch
             && let Some(timer) = entry.timer.take_if(|timer| timer.at <= self.now)
         {
-            self.went_off(timer);
+            self.count_timer_fault(timer);
             self.step_guest(server, GuestInput::Timer);
         }
     }
@@ -272,8 +273,8 @@ impl Sim {
 
     pub(crate) fn step_guest(&mut self, server: ServerId, input: GuestInput) {
         let entry = &mut self.servers[server.index()];
-        if entry.guest.is_some() && entry.began_under != entry.life() {
-            // R6: what it read does not hold any more. It starts over.
+        if entry.guest.is_some() && entry.began_under != entry.host_generation() {
+            // R6: the records that the guest has read may be gone, so it restarts.
             self.stop_guest(server);
             return self.start_guest(server);
         }
@@ -290,7 +291,7 @@ impl Sim {
                 GuestOutput::Transfer(to, message) => self.send_transfer(server, to, &message),
                 GuestOutput::RingHost => rings = true,
                 GuestOutput::Note(event) => {
-                    // What one that was broken into says of itself means nothing.
+                    // Ignore the reports of Byzantine guests.
                     if !self.is_byzantine(server) {
                         self.note_progress(server, &event);
                         self.history.push(self.now, event);
@@ -299,8 +300,8 @@ impl Sim {
             }
         }
         if rings {
-            let delay = self.between((Micros(5), Micros(100)));
-            self.after(delay, Event::HostLooks(server));
+            let delay = self.draw_duration((Micros(5), Micros(100)));
+            self.after(delay, Event::HostPoll(server));
         }
         self.arm_guest(server);
     }

@@ -1,4 +1,4 @@
-//! How rules are broken on purpose, for `canaries.rs`.
+//! Tests the mechanism with which `canaries.rs` breaks one rule at a time.
 
 use simulator::canary::{Canary, broken, with};
 

@@ -1,10 +1,13 @@
-//! Canaries: with one rule broken, some seed must turn a checker red. A canary that survives all
-//! its seeds is a failure of the simulator: it would not see that rule broken by accident either.
+//! Breaks each rule on purpose (a canary) and requires that some seed fails. If a canary survives
+//! all seeds, the simulator would also miss an accidental violation of that rule.
 //!
-//! `cargo test --release -p simulator --features canaries --test canaries` prints which checker saw
-//! each broken rule, and in which seed. It is looked for first in the seed where it was seen last
-//! (`canaries.txt`), then from seed 1 on; with `-- afresh` always from seed 1 on, so that the seed is
-//! also how many it took: then write that file anew. Names of canaries after `--` run those alone.
+//! `cargo test --release -p simulator --features canaries --test canaries` prints the checker and
+//! the seed that caught each canary. The search tries the seed in `canaries.txt` first, and then
+//! starts from seed 1.
+//!
+//! With `-- afresh`, the search always starts from seed 1, so the seed is also the number of seeds
+//! needed. Use that output to update `canaries.txt`. To run only some canaries, name them after
+//! `--`.
 
 #![forbid(unsafe_code)]
 
@@ -17,19 +20,19 @@ use std::thread;
 use std::time::Instant;
 
 use simulator::canary::{self, Canary};
-use simulator::plan::{Durability, Wishes};
+use simulator::plan::{Durability, Overrides};
 use simulator::{Options, run};
 
 /// Seeds that a canary may survive.
 const SEEDS: u64 = 2500;
-/// Where each was seen last: a name and a seed a line.
+/// One line per canary: its name and the seed that last caught it.
 const SEEN: &str = include_str!("canaries.txt");
-/// Seeds that must stay green with every rule kept.
+/// The number of seeds that must pass with no rule broken.
 const GREEN: u64 = 100;
 
-/// What came of a canary.
+/// The result for one canary.
 struct Outcome {
-    /// The seed that saw it; none if all were green.
+    /// The seed that caught it, if any.
     seed: Option<u64>,
     /// The checker that saw it, and what it said.
     seen: String,
@@ -48,7 +51,7 @@ impl Outcome {
 }
 
 /// The seed in which a canary was seen last.
-fn seen(canary: Canary) -> Option<u64> {
+fn recorded_seed(canary: Canary) -> Option<u64> {
     let (_, seed) = SEEN
         .lines()
         .filter_map(|line| line.split_once(' '))
@@ -56,21 +59,21 @@ fn seen(canary: Canary) -> Option<u64> {
     seed.parse().ok()
 }
 
-/// What is about disks is seen where power fails.
+/// Canaries about durability need power failures.
 fn options(canary: Canary) -> Options {
     let blackouts = match canary {
         Canary::P5Lost | Canary::R6Unexposed => Some(Durability::Process),
         Canary::R6Unsynced => Some(Durability::Disk),
         _ => format!("{canary:?}").starts_with("R9").then_some(Durability::Disk),
     };
-    Options { wishes: Wishes { blackouts, ..Wishes::default() }, ..Options::default() }
+    Options { overrides: Overrides { blackouts, ..Overrides::default() }, ..Options::default() }
 }
 
-fn hunt(canary: Canary, first: Option<u64>) -> Outcome {
+fn find_failing_seed(canary: Canary, first: Option<u64>) -> Outcome {
     let options = options(canary);
     for seed in first.into_iter().chain(1..=SEEDS) {
         let report = canary::with(canary, || run(seed, &options));
-        // A seed that is red with every rule kept says nothing of this one.
+        // A seed that also fails with no rule broken proves nothing.
         if let Some(first) = report.failures.first()
             && run(seed, &options).failures.is_empty()
         {
@@ -81,7 +84,10 @@ fn hunt(canary: Canary, first: Option<u64>) -> Outcome {
 }
 
 /// Runs `each` on all of `items`, one thread a core.
-fn share<T: Sync, R: Send>(items: &[T], each: impl Fn(&T) -> R + Sync) -> BTreeMap<usize, R> {
+fn run_in_parallel<T: Sync, R: Send>(
+    items: &[T],
+    each: impl Fn(&T) -> R + Sync,
+) -> BTreeMap<usize, R> {
     let (next, done) = (AtomicUsize::new(0), Mutex::new(BTreeMap::new()));
     thread::scope(|scope| {
         for _ in 0..thread::available_parallelism().map_or(1, NonZero::get) {
@@ -91,12 +97,12 @@ fn share<T: Sync, R: Send>(items: &[T], each: impl Fn(&T) -> R + Sync) -> BTreeM
                     items.get(i).map(|item| (i, item))
                 } {
                     let result = each(item);
-                    done.lock().expect("nobody panics while it is held").insert(i, result);
+                    done.lock().expect("the lock is not poisoned").insert(i, result);
                 }
             });
         }
     });
-    done.into_inner().expect("nobody panics while it is held")
+    done.into_inner().expect("the lock is not poisoned")
 }
 
 fn main() -> ExitCode {
@@ -110,24 +116,26 @@ fn main() -> ExitCode {
     let asked = |canary: &Canary| wanted.is_empty() || wanted.contains(&format!("{canary:?}"));
     let canaries: Vec<Canary> = Canary::ALL.iter().copied().filter(asked).collect();
     println!("{:<20} {:<5} {:>5}  checker that saw it", "canary", "rule", "seed");
-    let outcomes = share(&canaries, |canary| {
-        let outcome = hunt(*canary, seen(*canary).filter(|_| !afresh));
-        // Told as it comes: a reader need not wait for the slowest.
+    let outcomes = run_in_parallel(&canaries, |canary| {
+        let outcome = find_failing_seed(*canary, recorded_seed(*canary).filter(|_| !afresh));
+        // Print each row at once, without waiting for the slowest canary.
         println!("{}", outcome.row(*canary));
         outcome
     });
-    let moved = outcomes.iter().filter(|(i, outcome)| outcome.seed != seen(canaries[**i])).count();
+    let moved =
+        outcomes.iter().filter(|(i, outcome)| outcome.seed != recorded_seed(canaries[**i])).count();
     if moved > 0 {
         println!(
-            "{moved} were seen elsewhere than simulator/tests/canaries.txt says: write it anew"
+            "{moved} canaries were not caught by their seed in simulator/tests/canaries.txt; \
+             update that file"
         );
     }
     let survivors = outcomes.values().filter(|outcome| outcome.seed.is_none()).count();
     let seeds: Vec<u64> = (1..=GREEN).collect();
-    let reports = share(&seeds, |seed| run(*seed, &Options::default()));
+    let reports = run_in_parallel(&seeds, |seed| run(*seed, &Options::default()));
     let red = reports.values().filter(|report| !report.failures.is_empty());
     let red: Vec<_> = red.map(|report| (report.seed, &report.failures)).collect();
-    println!("with every rule kept: {GREEN} seeds, {} red {red:?}", red.len());
+    println!("with no rule broken: {GREEN} seeds, {} failed {red:?}", red.len());
     println!("{survivors} canaries survived; {:.1} s", started.elapsed().as_secs_f64());
     if survivors == 0 && red.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -1,4 +1,4 @@
-//! The command line: bad input is one sentence and exit code 2.
+//! Tests the command line. Invalid input must give a one-line error and exit code 2.
 
 use std::process::{Command, Output};
 
@@ -40,8 +40,8 @@ fn a_summary_tells_what_was_run() {
     }
 }
 
-/// What a few events of some seeds come to.
-fn ran(args: &[&str]) -> String {
+/// Runs the simulator, requires success and returns its stdout.
+fn stdout_of(args: &[&str]) -> String {
     let output = simulator(args);
     let said = text(&output.stdout);
     assert!(output.status.success(), "{args:?}: {said}{}", text(&output.stderr));
@@ -52,22 +52,22 @@ fn ran(args: &[&str]) -> String {
 fn the_last_seeds_there_are_can_be_run() {
     let last = u64::MAX.to_string();
     let short = ["--calm", "--steps", "300"];
-    let said = ran(&[&["--seed", &last][..], &short].concat());
+    let said = stdout_of(&[&["--seed", &last][..], &short].concat());
     assert!(said.contains("1 seeds, 0 failed") && said.contains(&last), "{said}");
     let first = (u64::MAX - 1).to_string();
-    let said = ran(&[&["--first-seed", &first, "--seeds", "2"][..], &short].concat());
+    let said = stdout_of(&[&["--first-seed", &first, "--seeds", "2"][..], &short].concat());
     assert!(said.contains("2 seeds, 0 failed"), "{said}");
 }
 
 #[test]
 fn the_faults_last_for_as_many_events_as_was_said() {
     let events = |steps: &str| {
-        let said = ran(&["--seed", "3", "--f", "1", "--steps", steps]);
+        let said = stdout_of(&["--seed", "3", "--f", "1", "--steps", steps]);
         let parts: Vec<_> = said.split_whitespace().collect();
         let at = parts.iter().position(|part| *part == "events,").expect("it tells of them");
         parts[at - 1].parse::<u64>().expect("a number")
     };
-    // The calm after the faults has events of its own, so there are more than was said.
+    // The later phases add events, so the total exceeds `--steps`.
     let (few, many) = (events("200"), events("2000"));
     assert!((200..2000).contains(&few) && many >= 2000, "{few} and {many}");
 }
@@ -75,7 +75,7 @@ fn the_faults_last_for_as_many_events_as_was_said() {
 #[test]
 fn f_is_as_large_as_was_said() {
     for f in ["1", "2", "3"] {
-        let said = ran(&["--seed", "9", "--f", f, "--steps", "100", "--calm", "--verbose"]);
+        let said = stdout_of(&["--seed", "9", "--f", f, "--steps", "100", "--calm", "--verbose"]);
         assert!(said.lines().any(|line| line.trim() == format!("f: {f},")), "--f {f}: {said}");
     }
 }
@@ -84,7 +84,7 @@ fn f_is_as_large_as_was_said() {
 fn verbose_tells_the_plan_and_every_event_once() {
     // A hundredth seed is run twice, to compare; the second time it says nothing.
     let args = ["--seed", "100", "--f", "1", "--steps", "300", "--calm"];
-    let (quiet, said) = (ran(&args), ran(&[&args[..], &["--verbose"]].concat()));
+    let (quiet, said) = (stdout_of(&args), stdout_of(&[&args[..], &["--verbose"]].concat()));
     assert!(said.contains("run twice and compared: 1 seeds"), "{said}");
     // Parts of the plan have longer names that end like its own.
     let tells = |line: &str, what| line.starts_with(what) || line.contains(&format!(" {what}"));

@@ -1,34 +1,34 @@
-//! P7, measured in virtual time: a slow sequencer costs a cluster no more than half of what it orders
-//! for more than 10 s, and an honest one on a noisy machine is not taken for slow.
+//! Tests P7 in virtual time. A slow sequencer must not cut the throughput below half for more than
+//! 10 s. An honest sequencer on a noisy machine must not be treated as slow.
 
 use shared_registers::ids::{ClientId, Micros};
 use shared_registers::record::Reason;
-use simulator::guest::strategies::{Deed, Strategy, When};
+use simulator::guest::strategies::{Attack, Strategy, When};
 use simulator::pace::Load;
 
-/// Clients, and the orders that each has under way.
+/// Clients, and the requests that each has under way.
 const CLIENTS: (usize, usize) = (4, 1);
 
 const fn ms(ms: u64) -> Micros {
     Micros::from_ms(ms)
 }
 
-/// What a cluster without faults orders in 2 s.
-fn fair(f: usize) -> u64 {
+/// The number of requests that a fault-free cluster delivers in 2 s.
+fn baseline(f: usize) -> u64 {
     let mut load = Load::new(1, f, CLIENTS, |_| {});
     load.run(ms(1_000));
     load.run(ms(2_000))
 }
 
-/// The first `f` sequencers do this. See [`half_is_left_by`].
-fn half_is_left(f: usize, fair: u64, deed: Deed, when: When) -> usize {
-    half_is_left_by(&vec![Strategy { deed, when }; f], fair)
+/// Calls [`assert_half_throughput_with`] with the same attack for the first `f` sequencers.
+fn assert_half_throughput(f: usize, fair: u64, attack: Attack, when: When) -> usize {
+    assert_half_throughput_with(&vec![Strategy { attack, when }; f], fair)
 }
 
-/// The first `f` sequencers do this, one each, also while another is the sequencer. From 8 to 10 s
-/// after the start at least half of what is fair has to be ordered. Returns how many sequencers were
-/// replaced.
-fn half_is_left_by(slow: &[Strategy], fair: u64) -> usize {
+/// Gives each of the first `f` sequencers one strategy, which it also uses as a backup. From 8 to
+/// 10 s after the start, the cluster must deliver at least half of `fair`. Returns how many
+/// sequencers were replaced.
+fn assert_half_throughput_with(slow: &[Strategy], fair: u64) -> usize {
     let f = slow.len();
     let guests: Vec<_> = slow.iter().map(std::slice::from_ref).collect();
     let mut load = Load::broken_in(1, f, CLIENTS, &guests);
@@ -43,27 +43,30 @@ fn half_is_left_by(slow: &[Strategy], fair: u64) -> usize {
 
 #[test]
 fn a_slow_sequencer_is_replaced() {
-    let fair = fair(1);
+    let fair = baseline(1);
     let some = When::Chance(125);
-    // Just under `T_change` (600 ms), now and then, to one client: each is found out.
+    // Each delay must be detected: just under `T_change` (600 ms), occasional, or for one client.
     let ways = [
-        (Deed::Delay(ms(540)), When::Always),
-        (Deed::Delay(ms(3)), When::Always),
-        (Deed::Delay(ms(50)), some),
-        (Deed::Delay(ms(500)), When::Chance(31)),
-        (Deed::Neglect(None, ms(280)), When::Always),
-        (Deed::Neglect(Some(ClientId(0)), ms(5)), When::Always),
+        (Attack::Delay(ms(540)), When::Always),
+        (Attack::Delay(ms(3)), When::Always),
+        (Attack::Delay(ms(50)), some),
+        (Attack::Delay(ms(500)), When::Chance(31)),
+        (Attack::Neglect(None, ms(280)), When::Always),
+        (Attack::Neglect(Some(ClientId(0)), ms(5)), When::Always),
     ];
-    for (deed, when) in ways {
-        assert!(half_is_left(1, fair, deed, when) > 0, "{deed:?} {when:?} was put up with");
+    for (attack, when) in ways {
+        assert!(
+            assert_half_throughput(1, fair, attack, when) > 0,
+            "{attack:?} {when:?} was tolerated"
+        );
     }
 }
 
-/// The client sends each order again after 300 ms, and is served then, since others know of it.
+/// The client sends each request again after 300 ms, and is served then, since others know of it.
 #[test]
 fn a_sequencer_that_serves_a_client_only_when_others_ask_is_replaced() {
-    let starves = Deed::Neglect(Some(ClientId(0)), ms(550));
-    let slow = [Strategy { deed: starves, when: When::Always }];
+    let starves = Attack::Neglect(Some(ClientId(0)), ms(550));
+    let slow = [Strategy { attack: starves, when: When::Always }];
     let mut load = Load::broken_in(1, 1, CLIENTS, &[&slow]);
     let replaced = |load: &Load| load.left().values().any(|left| left.len() > 1);
     let passed = (1..=30).find(|_| {
@@ -74,19 +77,19 @@ fn a_sequencer_that_serves_a_client_only_when_others_ask_is_replaced() {
     assert!(passed.is_some());
 }
 
-/// Clients send their orders to all when they cannot reach the sequencer.
+/// Clients send their requests to all when they cannot reach the sequencer.
 #[test]
 fn a_slow_sequencer_that_takes_no_clients_is_replaced() {
-    let slow =
-        [Deed::Refuse, Deed::Delay(ms(250))].map(|deed| Strategy { deed, when: When::Always });
+    let slow = [Attack::Refuse, Attack::Delay(ms(250))]
+        .map(|attack| Strategy { attack, when: When::Always });
     let mut load = Load::broken_in(1, 1, CLIENTS, &[&slow]);
     load.run(ms(8_000));
     let ordered = load.run(ms(2_000));
     println!("{ordered} in 2 s, {:?}, {:?}", load.left(), load.measured());
-    assert!(2 * ordered >= fair(1), "{ordered}");
+    assert!(2 * ordered >= baseline(1), "{ordered}");
 }
 
-/// Many bytes, or many signatures, under way at a time: that they are so many is the sequencer's fault.
+/// A backlog of many bytes or signatures does not excuse the sequencer that caused it.
 #[test]
 fn a_slow_sequencer_is_replaced_however_much_waits_for_it() {
     for (signs, filling, in_flight) in [(false, 4_000, 32), (true, 8, 16)] {
@@ -99,7 +102,7 @@ fn a_slow_sequencer_is_replaced_however_much_waits_for_it() {
                 plan.guests[0] = (!slow.is_empty()).then(|| slow.to_vec());
             })
         };
-        let neglects = Strategy { deed: Deed::Neglect(None, ms(250)), when: When::Always };
+        let neglects = Strategy { attack: Attack::Neglect(None, ms(250)), when: When::Always };
         let [fair, ordered] = [load(&[]), load(&[neglects])].map(|mut load| {
             load.run(ms(8_000));
             let ordered = load.run(ms(2_000));
@@ -112,35 +115,35 @@ fn a_slow_sequencer_is_replaced_however_much_waits_for_it() {
 
 #[test]
 fn two_slow_sequencers_are_replaced() {
-    let fair = fair(2);
+    let fair = baseline(2);
     for delay in [5, 540] {
-        assert!(half_is_left(2, fair, Deed::Delay(ms(delay)), When::Always) > 0);
+        assert!(assert_half_throughput(2, fair, Attack::Delay(ms(delay)), When::Always) > 0);
     }
 }
 
-/// What a backup hears of clients comes too late to help its sequencer; and late votes do not either.
+/// A colluding backup cannot protect the sequencer by handling clients late or by voting late.
 #[test]
 fn a_slow_sequencer_with_a_backup_that_helps_is_replaced() {
-    let fair = fair(2);
-    let always = |deed| Strategy { deed, when: When::Always };
+    let fair = baseline(2);
+    let always = |attack| Strategy { attack, when: When::Always };
     for delay in [30, 280] {
-        let slow = always(Deed::Neglect(None, ms(delay)));
-        for helps in [Deed::Slow, Deed::Silent] {
-            assert!(half_is_left_by(&[slow, always(helps)], fair) > 0);
+        let slow = always(Attack::Neglect(None, ms(delay)));
+        for helps in [Attack::Slow, Attack::Silent] {
+            assert!(assert_half_throughput_with(&[slow, always(helps)], fair) > 0);
         }
     }
 }
 
 #[test]
 fn what_is_tolerated_leaves_half() {
-    let (one, two) = (fair(1), fair(2));
+    let (one, two) = (baseline(1), baseline(2));
     let mut tolerated = 0;
     for us in [100, 200, 300, 400, 500, 800] {
-        let left = half_is_left(1, one, Deed::Delay(Micros(us)), When::Always);
+        let left = assert_half_throughput(1, one, Attack::Delay(Micros(us)), When::Always);
         tolerated += usize::from(left == 0);
     }
-    half_is_left(2, two, Deed::Delay(Micros(300)), When::Always);
-    assert!(tolerated > 0, "this sweep is to begin below what is found out");
+    assert_half_throughput(2, two, Attack::Delay(Micros(300)), When::Always);
+    assert!(tolerated > 0, "the sweep must start below the detection threshold");
 }
 
 #[test]
@@ -151,8 +154,8 @@ fn an_honest_sequencer_on_a_noisy_machine_is_not_taken_for_slow() {
     for seed in 1..=seeds {
         let f = 1 + seed as usize % 2;
         let mut load = Load::new(seed, f, (2 + seed as usize % 3, 1), |plan| {
-            // Processes stand still for up to 10 to 100 ms, ten times a second to once in 2 s;
-            // messages are late, or lost; timers go off late.
+            // Processes pause for up to 10 to 100 ms, between ten times a second and once in 2 s.
+            // Messages are late or lost, and timers fire late.
             let stall = ms(10 + 10 * (seed % 10));
             plan.processes.pause_every = Some((Micros(5 * stall.0 * (1 + seed % 4)), stall));
             plan.processes.late_timers = (200, ms(20));
@@ -167,12 +170,12 @@ fn an_honest_sequencer_on_a_noisy_machine_is_not_taken_for_slow() {
             changed.push(seed);
         }
     }
-    assert!(changed.is_empty(), "of {seeds} seeds {changed:?}");
+    assert!(changed.is_empty(), "of {seeds} seeds, these suspected the sequencer: {changed:?}");
 }
 
 #[test]
 fn a_network_that_takes_now_so_and_now_so_long_makes_no_sequencer_slow() {
-    // A client's word may come long before its order, or long after.
+    // A client's wait report may arrive long before or after its request.
     for seed in 1..=3 {
         let mut load =
             Load::new(seed, 1, CLIENTS, |plan| plan.payload.delay = (Micros(100), ms(60)));

@@ -1,13 +1,13 @@
-//! A few dozen seeds, and that a seed is a run.
+//! Runs a few dozen seeds, and checks that a seed always gives the same run.
 
-use simulator::plan::Wishes;
+use simulator::plan::Overrides;
 use simulator::{Options, Report, Section6, run};
 
-/// Runs a seed; whatever a checker objects to is told with the command that shows it again.
+/// Runs a seed. On a violation, panics with the command that reproduces it.
 fn checked(seed: u64, options: &Options) -> Report {
     let report = run(seed, options);
     let again = options.command(seed);
-    assert!(report.failures.is_empty(), "{}\nagain: {again}", report.failures.join("\n"));
+    assert!(report.failures.is_empty(), "{}\nto reproduce: {again}", report.failures.join("\n"));
     report
 }
 
@@ -16,7 +16,7 @@ fn seeds_pass_and_something_happened_in_them() {
     let reports: Vec<_> = (1..=40).map(|seed| checked(seed, &Options::default())).collect();
     for report in &reports {
         assert!(report.delivered > 0, "seed {} delivered nothing", report.seed);
-        assert!(report.recovered.is_some(), "seed {} says not when it was done", report.seed);
+        assert!(report.recovered.is_some(), "seed {} reports no recovery time", report.seed);
     }
     assert!(reports.iter().any(|report| report.sequencer_changes > 0));
     assert!(reports.iter().any(|report| !report.faults.is_empty()));
@@ -28,16 +28,16 @@ fn seeds_pass_and_something_happened_in_them() {
 #[test]
 fn clusters_of_every_size_pass() {
     for f in 1..=3 {
-        let wishes = Wishes { f: Some(f), ..Wishes::default() };
-        let options = Options { wishes, ..Options::default() };
+        let overrides = Overrides { f: Some(f), ..Overrides::default() };
+        let options = Options { overrides, ..Options::default() };
         (1000..1004).for_each(|seed| drop(checked(seed, &options)));
     }
 }
 
 #[test]
 fn without_faults_nobody_is_suspected() {
-    let wishes = Wishes { calm: true, ..Wishes::default() };
-    let options = Options { wishes, ..Options::default() };
+    let overrides = Overrides { calm: true, ..Overrides::default() };
+    let options = Options { overrides, ..Options::default() };
     for seed in 1..=5 {
         let report = checked(seed, &options);
         assert!(report.faults.is_empty() && report.sequencer_changes == 0, "seed {seed}");

@@ -1,5 +1,5 @@
-//! DA2: at the end of a run, all servers that are correct after the faults have delivered equally
-//! much, and are on one chain.
+//! Checks agreement (DA2). At the end of a run, all servers that are correct after the fault phase
+//! must have the same last order number and the same chain.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use shared_registers::ids::{Batch, OrderNumber, ServerId};
 use super::{Events, Facts};
 use crate::history::Event;
 
-/// See the [module](self).
+/// Returns the first violation of the properties in the [module](self) documentation.
 pub fn check(events: &Events, _: &Facts) -> Result<(), String> {
     type End = (OrderNumber, Batch, Digest);
     let mut ends: BTreeMap<ServerId, End> = BTreeMap::new();

@@ -1,15 +1,15 @@
-//! Every queue stays within its named bound.
+//! Checks that every queue length reported in the history is within its bound.
 
 use super::{Events, Facts};
 use crate::history::Event;
 
-/// See the [module](self).
+/// Returns the first violation of the properties in the [module](self) documentation.
 pub fn check(events: &Events, _: &Facts) -> Result<(), String> {
     for (_, event) in events {
         if let Event::Queue { owner, name, length, bound } = event
             && length > bound
         {
-            return Err(format!("{length} {name} at {owner}, where {bound} may be"));
+            return Err(format!("process {owner} exceeds the bound on {name}: {length} > {bound}"));
         }
     }
     Ok(())
@@ -20,7 +20,7 @@ mod tests {
     use super::super::made_up::judge;
     use super::*;
     use crate::engine::Sim;
-    use crate::history::Longest;
+    use crate::history::HighWaterMarks;
     use shared_registers::ids::Micros;
 
     #[test]
@@ -30,7 +30,7 @@ mod tests {
         assert!(judge(check, &[queue(3)]).is_err());
     }
 
-    /// What is measured in a run in which nothing goes wrong, of hosts, links, guests, clients.
+    /// The queues of hosts, links, guests and clients that a fault-free run measures.
     const MEASURED: [&str; 18] = [
         "records of one stream",
         "bytes of a frame copied out",
@@ -73,8 +73,8 @@ mod tests {
 
     #[test]
     fn a_queue_is_told_of_when_it_grows_and_when_its_bound_shrinks() {
-        let mut longest = Longest::default();
-        let mut told = |length, bound| longest.is(0, ("frames", length, bound)).is_some();
+        let mut longest = HighWaterMarks::default();
+        let mut told = |length, bound| longest.update(0, ("frames", length, bound)).is_some();
         assert_eq!([told(0, 2), told(2, 2), told(1, 2), told(2, 2)], [false, true, false, false]);
         assert_eq!([told(1, 0), told(3, 3)], [true, true]);
     }

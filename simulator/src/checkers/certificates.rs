@@ -1,11 +1,14 @@
-//! C1, from the records themselves: whatever a correct replica holds for committed continues what
-//! it held before, batch by batch, and `f + 1` distinct servers have named that very history in
-//! votes of one term: each in that term's segment of its stream (V1), and of batches that it had
-//! seen (V3). The replica's own vote may still be on its way into its stream (P8), and has to come
-//! there before it leaves the term, unless its host loses what the machine's memory held.
+//! Checks every commit of a correct replica against the votes in the streams (C1).
 //!
-//! This is no second reader. It does not ask which term was open, and by what evidence, but only
-//! whether the votes that a commit claims to have are there.
+//! * The commit extends the replica's previous commit, batch by batch.
+//! * `f + 1` distinct servers voted for exactly this history in one term.
+//! * Each vote is in that term's segment of its stream (V1), and covers only batches that the voter
+//!   had seen (V3).
+//! * The replica's own vote may still be in flight (P8). It must enter the stream before the
+//!   replica leaves the term, unless the host loses the contents of the machine's memory.
+//!
+//! This checker is not a second reader. It ignores which term was open and with what evidence. It
+//! checks only that the votes for a commit exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,51 +16,51 @@ use shared_registers::crypto::{ClusterId, Digest};
 use shared_registers::ids::{Batch, Seq, ServerId, Term};
 
 use super::{Events, Facts};
-use crate::history::{Event, Says};
+use crate::history::{Event, Statement};
 
-/// Histories of one length that are told apart. A broken-in sequencer can make many; of a run in
-/// which there are more nothing further is demanded.
+/// Maximum number of histories of one length that the checker tracks. A Byzantine sequencer can
+/// create many. Beyond this limit, the rest of the run is not checked.
 const FORKS: usize = 512;
 
-/// Ends of histories, and how much the vote for each had seen of the sequencer's stream.
-type Named = BTreeMap<(Batch, Digest), u64>;
+/// For each history voted for: how much of the sequencer's stream the vote had seen.
+type VotedChains = BTreeMap<(Batch, Digest), u64>;
 
 #[derive(Default)]
-struct Seen {
+struct State {
     /// No batch, and `C_0`.
     start: (Batch, Digest),
     /// By batch: each chain value that proposals can have made, and the one before it.
     chains: BTreeMap<Batch, BTreeMap<Digest, Digest>>,
-    /// By term and batch: those that its proposals can have made.
+    /// By term and batch: the chain values that the term's proposals can have produced.
     made: BTreeMap<(Term, Batch), BTreeSet<Digest>>,
     too_many: bool,
     segments: BTreeMap<ServerId, Term>,
-    /// Terms with an opening without a batch, which is a vote for a base that it does not name.
+    /// Terms with an empty opening. Such an opening is an implicit vote for the base.
     opened: BTreeSet<Term>,
-    /// Where a batch was proposed in a term first.
+    /// The position of the first proposal of each batch in each term.
     proposals: BTreeMap<(Term, Batch), Seq>,
-    /// By term and writer: the histories that it has named.
-    named: BTreeMap<Term, BTreeMap<ServerId, Named>>,
-    /// Hosts that are down. One that died while it admitted a record may have shown it to its
-    /// guest, and tells of it only when it starts again.
+    /// By term and writer: the histories that the writer voted for.
+    named: BTreeMap<Term, BTreeMap<ServerId, VotedChains>>,
+    /// Hosts that are down. A host that crashed during an admission may have exposed the record.
+    /// The history shows that record only after the host restarts.
     down: BTreeSet<ServerId>,
-    /// What each replica holds for committed.
+    /// The last commit of each replica.
     committed: BTreeMap<ServerId, (Batch, Digest)>,
-    /// Which of that has `f + 1` votes only with its own, which is not in its stream yet.
+    /// Commits that reach `f + 1` votes only with the replica's own vote, which is still in flight.
     owed: BTreeMap<ServerId, (Batch, Digest)>,
 }
 
-impl Seen {
-    fn new(cluster: &ClusterId) -> Seen {
+impl State {
+    fn new(cluster: &ClusterId) -> State {
         let start = (Batch(0), Digest::of(&[&cluster.0]));
         let chains = BTreeMap::from([(start.0, BTreeMap::from([(start.1, start.1)]))]);
-        Seen { start, chains, ..Seen::default() }
+        State { start, chains, ..State::default() }
     }
 
-    fn admit(&mut self, writer: ServerId, seq: Seq, seen: &[u64], says: &Says) {
+    fn admit(&mut self, writer: ServerId, seq: Seq, seen: &[u64], says: &Statement) {
         let segment = self.segments.get(&writer).copied().unwrap_or_default();
         match says {
-            Says::Propose { term, batch, content, .. } if *batch > Batch(0) => {
+            Statement::Propose { term, batch, content, .. } if *batch > Batch(0) => {
                 let before = Batch(batch.0 - 1);
                 let own = self.made.get(&(*term, before)).cloned();
                 // The first batch of a term continues whatever its base is.
@@ -66,7 +69,7 @@ impl Seen {
                 for chain in parents {
                     let next = Digest::of(&[&chain.0, &content.0]);
                     self.chains.entry(*batch).or_default().insert(next, chain);
-                    // V1: one outside of its term's segment is void, and nothing continues it.
+                    // V1: a proposal outside its term's segment is void, and nothing extends it.
                     if *term == segment {
                         self.made.entry((*term, *batch)).or_default().insert(next);
                         let named = self.named.entry(*term).or_default();
@@ -78,17 +81,17 @@ impl Seen {
                     self.proposals.entry((*term, *batch)).or_insert(seq);
                 }
             }
-            Says::Propose { term, opens: true, .. } if *term == segment => {
+            Statement::Propose { term, opens: true, .. } if *term == segment => {
                 self.opened.insert(*term);
                 self.named.entry(*term).or_default();
             }
-            Says::Vote { term, upto, chain } if *term == segment => {
+            Statement::Vote { term, upto, chain } if *term == segment => {
                 let past = seen[term.sequencer(seen.len()).index()];
                 let named = self.named.entry(*term).or_default().entry(writer).or_default();
                 let most = named.entry((*upto, *chain)).or_default();
                 *most = past.max(*most);
             }
-            Says::Change(term) => {
+            Statement::Change(term) => {
                 self.segments.insert(writer, segment.max(term.next()));
             }
             _ => {}
@@ -115,8 +118,8 @@ impl Seen {
         }
         if !self.continues(end, before) {
             return Err(format!(
-                "server {server} holds {chain} for committed up to batch {batch}, which does not \
-                 continue {} up to batch {}",
+                "server {server} committed chain {chain} at batch {batch}, which does not continue \
+                 chain {} at batch {}",
                 before.1, before.0
             ));
         }
@@ -124,8 +127,8 @@ impl Seen {
         if batch > Batch(0) && most <= f {
             if self.voters(end, f, Some(server)) <= f {
                 return Err(format!(
-                    "server {server} holds {chain} for committed up to batch {batch}, for which \
-                     {most} have voted in one term"
+                    "server {server} committed chain {chain} at batch {batch}, but only {most} \
+                     have voted for it in one term"
                 ));
             }
             self.owed.insert(server, end);
@@ -133,18 +136,19 @@ impl Seen {
         Ok(())
     }
 
-    /// How many have named this history in one term, at most; `and` counts as if it had.
+    /// The largest number of voters for this history in one term. `and` counts as a voter.
     fn voters(&self, end: (Batch, Digest), f: usize, and: Option<ServerId>) -> usize {
         let batch = end.0;
-        let voters = |(term, writers): (&Term, &BTreeMap<ServerId, Named>)| {
-            // V3: the vote had seen the batch, or it is of an earlier term, and this one's base.
+        let voters = |(term, writers): (&Term, &BTreeMap<ServerId, VotedChains>)| {
+            // V3: the voter had seen the batch, or the batch is this term's base from an earlier
+            // term.
             let saw = |(upto, chain): (Batch, Digest), past: u64| {
                 let earlier =
                     |t: &Term| self.made.get(&(*t, upto)).is_some_and(|m| m.contains(&chain));
                 self.proposals.get(&(*term, upto)).is_none_or(|seq| seq.0 <= past)
                     || (0..term.0).map(Term).any(|t| earlier(&t))
             };
-            let names = |named: &Named| {
+            let names = |named: &VotedChains| {
                 let mut later = named.range((batch, Digest::default())..);
                 later.any(|(later, past)| saw(*later, *past) && self.continues(*later, end))
             };
@@ -156,12 +160,17 @@ impl Seen {
         self.named.iter().map(voters).max().unwrap_or(0)
     }
 
-    /// P8: a record was admitted. If it is a CHANGE, the votes before it are all there.
-    fn settle(&mut self, server: ServerId, says: &Says, f: usize) -> Result<(), String> {
+    /// P8: called for each admitted record. An owed vote must precede the server's CHANGE.
+    fn check_owed_vote(
+        &mut self,
+        server: ServerId,
+        says: &Statement,
+        f: usize,
+    ) -> Result<(), String> {
         let Some(end) = self.owed.get(&server).copied() else { return Ok(()) };
         if self.voters(end, f, None) > f {
             self.owed.remove(&server);
-        } else if matches!(says, Says::Change(_)) {
+        } else if matches!(says, Statement::Change(_)) {
             return Err(format!(
                 "server {server} counted its own vote for batch {} and left the term without it",
                 end.0
@@ -171,9 +180,9 @@ impl Seen {
     }
 }
 
-/// See the [module](self).
+/// Returns the first violation of the properties in the [module](self) documentation.
 pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
-    let mut seen = Seen::new(&facts.cluster);
+    let mut seen = State::new(&facts.cluster);
     for (_, event) in events {
         match event {
             Event::HostCrashed { host } => {
@@ -194,7 +203,7 @@ pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
             }
             Event::Admitted { host, seq, seen: past, says } if !seen.too_many => {
                 seen.admit(*host, *seq, past, says);
-                seen.settle(*host, says, facts.f)?;
+                seen.check_owed_vote(*host, says, facts.f)?;
             }
             Event::Committed { server, batch, chain } if !seen.too_many => {
                 seen.commit(*server, (*batch, *chain), facts.f)?;
@@ -216,17 +225,17 @@ mod tests {
     }
 
     fn chain(contents: &[&str]) -> Digest {
-        let start = Seen::new(&CLUSTER).start.1;
+        let start = State::new(&CLUSTER).start.1;
         contents.iter().fold(start, |chain, what| Digest::of(&[&chain.0, &content(what).0]))
     }
 
-    fn propose(term: u64, batch: u64, what: &str) -> Says {
+    fn propose(term: u64, batch: u64, what: &str) -> Statement {
         let (term, batch) = (Term(term), Batch(batch));
-        Says::Propose { term, batch, opens: false, content: content(what) }
+        Statement::Propose { term, batch, opens: false, content: content(what) }
     }
 
-    fn vote(upto: u64, contents: &[&str]) -> Says {
-        Says::Vote { term: Term(0), upto: Batch(upto), chain: chain(contents) }
+    fn vote(upto: u64, contents: &[&str]) -> Statement {
+        Statement::Vote { term: Term(0), upto: Batch(upto), chain: chain(contents) }
     }
 
     #[test]
@@ -241,11 +250,11 @@ mod tests {
         let one = committed(2, 1, chain(&["a"]));
         let good = with(&[voted.clone(), one.clone(), both.clone()]);
         assert_eq!(judge(check, &good), Ok(()));
-        // So has one that starts from a snapshot.
+        // A restore from a snapshot needs the same votes.
         let start = restored(1, 2, 9, chain(&["a", "b"]));
         assert_eq!(judge(check, &with(&[voted.clone(), start.clone()])), Ok(()));
         // P8: the own vote may be on its way, and has to come before its writer leaves the term.
-        let leaves = |server, seq| admitted(server, seq, [2, 0, 0], Says::Change(Term(0)));
+        let leaves = |server, seq| admitted(server, seq, [2, 0, 0], Statement::Change(Term(0)));
         let own = admitted(2, 1, [2, 0, 0], vote(2, &["a", "b"]));
         assert_eq!(judge(check, &with(&[both.clone(), own, leaves(2, 2)])), Ok(()));
         let without = "left the term without it";
@@ -268,16 +277,17 @@ mod tests {
 
     #[test]
     fn nothing_continues_a_proposal_that_came_before_its_term() {
-        let in_term_1 = Says::Vote { term: Term(1), upto: Batch(2), chain: chain(&["a", "b"]) };
+        let in_term_1 =
+            Statement::Vote { term: Term(1), upto: Batch(2), chain: chain(&["a", "b"]) };
         let history = [
             admitted(0, 1, [0; 3], propose(0, 1, "a")),
             admitted(2, 1, [1, 0, 0], vote(1, &["a"])),
             committed(2, 1, chain(&["a"])),
             // Void: its writer has yet to leave term 0.
             admitted(1, 1, [1, 0, 1], propose(1, 1, "x")),
-            admitted(1, 2, [1, 1, 1], Says::Change(Term(0))),
+            admitted(1, 2, [1, 1, 1], Statement::Change(Term(0))),
             admitted(1, 3, [1, 2, 1], propose(1, 2, "b")),
-            admitted(2, 2, [1, 3, 1], Says::Change(Term(0))),
+            admitted(2, 2, [1, 3, 1], Statement::Change(Term(0))),
             admitted(2, 3, [1, 3, 2], in_term_1),
             committed(2, 2, chain(&["a", "b"])),
         ];

@@ -1,5 +1,5 @@
-//! C1: no two committed chains. Whatever two correct replicas hold for committed up to one batch is
-//! one history, and what one holds for committed stays so.
+//! Checks that there is one committed chain (C1). Correct replicas must commit the same history up
+//! to each batch, and must never undo a commit.
 
 use std::collections::BTreeMap;
 
@@ -9,21 +9,26 @@ use shared_registers::ids::{Batch, ServerId};
 use super::{Events, Facts};
 use crate::history::Event;
 
-/// By batch: who held it for committed first, and after what.
+/// By batch: the first server that committed it, and the chain value.
 type Chains = BTreeMap<Batch, (ServerId, Digest)>;
 
-fn same(chains: &mut Chains, server: ServerId, batch: Batch, chain: Digest) -> Result<(), String> {
+fn check_same_chain(
+    chains: &mut Chains,
+    server: ServerId,
+    batch: Batch,
+    chain: Digest,
+) -> Result<(), String> {
     let (other, known) = chains.entry(batch).or_insert((server, chain));
     match *known == chain {
         true => Ok(()),
         false => Err(format!(
-            "servers {other} and {server} hold {known} and {chain} for committed up to batch \
-             {batch}"
+            "servers {other} and {server} committed different chains at batch {batch}: {known} and \
+             {chain}"
         )),
     }
 }
 
-/// See the [module](self).
+/// Returns the first violation of the properties in the [module](self) documentation.
 pub fn check(events: &Events, _: &Facts) -> Result<(), String> {
     let mut chains = Chains::new();
     let mut last: BTreeMap<ServerId, Batch> = BTreeMap::new();
@@ -35,14 +40,16 @@ pub fn check(events: &Events, _: &Facts) -> Result<(), String> {
             Event::Committed { server, batch, chain } => {
                 let before = last.insert(*server, *batch);
                 if before.is_some_and(|before| before > *batch) {
-                    return Err(format!("server {server} went back to batch {batch}"));
+                    return Err(format!(
+                        "the commit point of server {server} fell to batch {batch}"
+                    ));
                 }
-                same(&mut chains, *server, *batch, *chain)?;
+                check_same_chain(&mut chains, *server, *batch, *chain)?;
             }
-            // Perhaps behind what it knew before it lost its replica.
+            // The snapshot may be older than the replica that the guest lost.
             Event::Restored { server, checkpoint, chain, .. } => {
                 last.insert(*server, checkpoint.batch);
-                same(&mut chains, *server, checkpoint.batch, *chain)?;
+                check_same_chain(&mut chains, *server, checkpoint.batch, *chain)?;
             }
             _ => {}
         }

@@ -1,8 +1,12 @@
-//! Section 6: what is stable is stable by `f + 1` claims, each of which had seen the whole cut, and
-//! whoever takes it for stable was shown so many of these; the
-//! cut is what the record that proposed the batch, or opened the term, had seen; two checkpoints of
-//! one term and batch are one; cuts are ordered as their terms and batches are; servers that were
-//! never broken into claim alike; and no host forgets a record that no stable cut covers.
+//! Checks the claims, stable checkpoints and reclaimed records of a history (section 6).
+//!
+//! * A stable checkpoint has `f + 1` claims, and each claim had seen the whole cut.
+//! * A server treats a checkpoint as stable only after its host exposed that many claims.
+//! * The cut equals `seen` of the record that proposed the batch or opened the term.
+//! * There is at most one stable checkpoint per term and batch.
+//! * Cuts are ordered like their terms and batches.
+//! * Servers that were never Byzantine make identical claims.
+//! * A host reclaims only records that a stable cut covers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,9 +14,9 @@ use shared_registers::ids::{Batch, Seq, ServerId, Term};
 use shared_registers::record::Checkpoint;
 
 use super::{Events, Facts};
-use crate::history::{Event, Says};
+use crate::history::{Event, Statement};
 
-/// A PROPOSE, as it was admitted.
+/// An admitted PROPOSE.
 struct Proposed {
     term: Term,
     batch: Batch,
@@ -21,15 +25,15 @@ struct Proposed {
 }
 
 #[derive(Default)]
-struct Seen {
+struct State {
     n: usize,
     quorum: usize,
     broken_in: BTreeSet<ServerId>,
-    /// Hosts that are down. One that died while it admitted a record may have shown it to its
-    /// guest, and tells of it only when it starts again.
+    /// Hosts that are down. A host that crashed during an admission may have exposed the record.
+    /// The history shows that record only after the host restarts.
     down: BTreeSet<ServerId>,
     proposed: BTreeMap<(ServerId, Seq), Proposed>,
-    /// Claims that had seen their cut: by writer, the first place.
+    /// Claims that had seen their cut, with the position of each writer's first such claim.
     claims: BTreeMap<Checkpoint, BTreeMap<ServerId, Seq>>,
     /// By host, how many records of each stream its guest may see.
     exposed: BTreeMap<ServerId, Vec<u64>>,
@@ -44,7 +48,7 @@ fn within(cut: &[u64], other: &[u64]) -> bool {
     cut.len() == other.len() && cut.iter().zip(other).all(|(cut, other)| cut <= other)
 }
 
-impl Seen {
+impl State {
     fn claim(
         &mut self,
         host: ServerId,
@@ -56,7 +60,7 @@ impl Seen {
         let fits = within(&claim.cut, seen);
         if !self.broken_in.contains(&host) {
             if !fits {
-                return Err(format!("server {host} claims {claim:?}, and had seen {seen:?}"));
+                return Err(format!("server {host} claims {claim:?}, but had seen only {seen:?}"));
             }
             let (other, first) = self.correct.entry(at).or_insert((host, claim.clone()));
             if first != claim {
@@ -80,7 +84,7 @@ impl Seen {
     fn becomes_stable(&mut self, claim: &Checkpoint) -> Result<(), String> {
         let at = (claim.term, claim.batch);
         if let Some(known) = self.stable.insert(at, claim.clone()) {
-            return Err(format!("{known:?} and {claim:?} are stable"));
+            return Err(format!("conflicting checkpoints are stable: {known:?} and {claim:?}"));
         }
         let before = self.stable.range(..at).next_back();
         let after = self.stable.range(at..).nth(1);
@@ -88,7 +92,9 @@ impl Seen {
         if before.is_some_and(|(_, before)| !ordered(before, claim))
             || after.is_some_and(|(_, after)| !ordered(claim, after))
         {
-            return Err(format!("the cut of {claim:?} is not ordered as {before:?}, {after:?}"));
+            return Err(format!(
+                "the cut of {claim:?} is not ordered between {before:?} and {after:?}"
+            ));
         }
         let sequencer = claim.term.sequencer(self.n);
         let next = Seq(claim.cut[sequencer.index()]).next();
@@ -104,7 +110,7 @@ impl Seen {
         Ok(())
     }
 
-    fn knows(&self, server: ServerId, checkpoint: &Checkpoint) -> Result<(), String> {
+    fn check_stable(&self, server: ServerId, checkpoint: &Checkpoint) -> Result<(), String> {
         if self.down.contains(&server) {
             return Ok(());
         }
@@ -115,7 +121,7 @@ impl Seen {
         if claims >= self.quorum {
             return Ok(());
         }
-        Err(format!("server {server} takes {checkpoint:?} for stable, which {claims} claim"))
+        Err(format!("server {server} treats {checkpoint:?} as stable with only {claims} claims"))
     }
 
     fn reclaimed(&self, host: ServerId, first: &[u64]) -> Result<(), String> {
@@ -124,16 +130,17 @@ impl Seen {
         match within(first, covered) {
             true => Ok(()),
             false => Err(format!(
-                "host {host} has reclaimed {first:?}, and stable checkpoints cover {covered:?}"
+                "host {host} has reclaimed {first:?}, but stable checkpoints cover only \
+                 {covered:?}"
             )),
         }
     }
 }
 
-/// See the [module](self).
+/// Returns the first violation of the properties in the [module](self) documentation.
 pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
     let (n, quorum) = (facts.n, facts.f + 1);
-    let mut seen = Seen { n, quorum, ..Seen::default() };
+    let mut seen = State { n, quorum, ..State::default() };
     for (_, event) in events {
         match event {
             Event::GuestStarted { server, correct: false } => {
@@ -150,7 +157,7 @@ pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
                 host,
                 seq,
                 seen: past,
-                says: Says::Propose { term, batch, opens, .. },
+                says: Statement::Propose { term, batch, opens, .. },
             } => {
                 let (term, batch, opens, past) = (*term, *batch, *opens, past.clone());
                 let proposed = Proposed { term, batch, opens, seen: past };
@@ -163,7 +170,7 @@ pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
                 seen.exposed.insert(*host, upto.clone());
             }
             Event::Stable { server, checkpoint } | Event::Restored { server, checkpoint, .. } => {
-                seen.knows(*server, checkpoint)?;
+                seen.check_stable(*server, checkpoint)?;
             }
             Event::Reclaimed { host, first } => seen.reclaimed(*host, first)?,
             _ => {}
@@ -182,7 +189,7 @@ mod tests {
     /// each other.
     fn proposed(seq: u64, batch: u64) -> Event {
         let (term, batch, content) = (Term(0), Batch(batch), Digest::default());
-        admitted(0, seq, [seq - 1, 1, 1], Says::Propose { term, batch, opens: false, content })
+        admitted(0, seq, [seq - 1, 1, 1], Statement::Propose { term, batch, opens: false, content })
     }
 
     fn claimed(host: u16, seen: [u64; 3], claim: &Checkpoint) -> Event {
@@ -213,15 +220,16 @@ mod tests {
         assert_eq!(judge(check, &good), Ok(()));
         let again = [&good[..], &[claimed(1, PAST, &one)]].concat();
         assert_eq!(judge(check, &again), Ok(()), "whoever repeats itself says nothing new");
-        rejected(check, &[&all[..2], &[shown(), stable(&one)]].concat(), "which 1 claim");
-        rejected(check, &[&all[..3], &[stable(&one)]].concat(), "which 0 claim");
+        rejected(check, &[&all[..2], &[shown(), stable(&one)]].concat(), "with only 1 claims");
+        rejected(check, &[&all[..3], &[stable(&one)]].concat(), "with only 0 claims");
         rejected(check, &[&all[..2], &[restored(2, 3, 1, Digest::default())]].concat(), "0 claim");
-        // One claim had not seen the cut: a correct server makes none, others' do not count.
+        // One claim had not seen the cut. That is a violation for a correct server. From a
+        // Byzantine server, it does not count.
         let blind = claimed(1, [9, 0, 9], &one);
         rejected(check, &[&all[..2], std::slice::from_ref(&blind)].concat(), "had seen");
         let liar = Event::GuestStarted { server: ServerId(1), correct: false };
         let blind = [liar, proposed(3, 3), blind, claimed(2, PAST, &one), shown(), stable(&one)];
-        rejected(check, &blind, "which 1 claim");
+        rejected(check, &blind, "with only 1 claims");
     }
 
     #[test]

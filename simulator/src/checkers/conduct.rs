@@ -1,14 +1,19 @@
-//! What a guest that was never broken into may write: proposals in its own terms, one batch after
-//! the other (V2); votes that rise, in the term that it is in (V3, P4); nothing in a term that it
-//! has left. What the guest before it had written it leaves to its host (P8). It forwards what clients send it to the sequencer (P3). A host that admitted one of
-//! its frames twice, or out of its place, shows here (R1, R3).
+//! Checks the behaviour of guests that were never Byzantine.
+//!
+//! * A guest proposes only in its own terms, with consecutive batch numbers (V2).
+//! * Its votes increase and belong to its current term (V3, P4).
+//! * It writes nothing in a term that it has left.
+//! * It leaves its predecessor's frames in the write file for the host (P8).
+//! * It forwards client requests to the sequencer (P3).
+//!
+//! This also detects a host that admits a frame twice or out of sequence (R1, R3).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use shared_registers::ids::{Batch, ServerId, Term};
 
 use super::{Events, Facts};
-use crate::history::{Event, Says};
+use crate::history::{Event, Statement};
 
 /// A stream, as far as it was admitted.
 #[derive(Default)]
@@ -19,16 +24,16 @@ struct Writer {
 }
 
 impl Writer {
-    fn write(&mut self, me: ServerId, says: &Says, n: usize) -> Result<(), String> {
+    fn write(&mut self, me: ServerId, says: &Statement, n: usize) -> Result<(), String> {
         match says {
-            Says::Propose { term, batch, opens, .. } => {
+            Statement::Propose { term, batch, opens, .. } => {
                 if *term != self.segment || term.sequencer(n) != me {
                     return Err(format!("PROPOSE in term {term}"));
                 }
                 let last = self.proposed.get(term).copied();
                 let follows = match last {
                     None => *opens || (*term, *batch) == (Term(0), Batch(1)),
-                    // What follows an opening without a batch has its base's number.
+                    // After an empty opening, the batch number depends on the base.
                     Some(Batch(0)) => *batch > Batch(0),
                     Some(last) => *batch == last.next(),
                 };
@@ -37,23 +42,23 @@ impl Writer {
                 }
                 self.proposed.insert(*term, *batch);
             }
-            Says::Vote { term, upto, .. } => {
+            Statement::Vote { term, upto, .. } => {
                 if *term != self.segment {
-                    return Err(format!("vote in term {term} while in {}", self.segment));
+                    return Err(format!("vote in term {term} while in term {}", self.segment));
                 }
                 let last = self.voted.insert(*term, *upto);
                 if last.is_some_and(|last| last >= *upto) {
                     return Err(format!("vote for {upto} of term {term} after {last:?}"));
                 }
             }
-            Says::Change(term) => self.segment = self.segment.max(term.next()),
-            Says::Nothing => {}
+            Statement::Change(term) => self.segment = self.segment.max(term.next()),
+            Statement::Nothing => {}
         }
         Ok(())
     }
 }
 
-/// See the [module](self).
+/// Returns the first violation of the properties in the [module](self) documentation.
 pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
     let broken_in: BTreeSet<ServerId> = events
         .iter()
@@ -68,14 +73,16 @@ pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
             return Err(format!("server {server} threw away frames that were counted (P8)"));
         }
         if let Event::KeptBack { server, id } = event {
-            return Err(format!("server {server} did not forward the order of {id} (P3)"));
+            return Err(format!("server {server} did not forward request {id} (P3)"));
         }
         if let Event::Admitted { host, seq, says, .. } = event
             && !broken_in.contains(host)
         {
             let writer = writers.entry(*host).or_default();
             let wrote = writer.write(*host, says, facts.n);
-            wrote.map_err(|what| format!("the correct server {host} wrote at {seq}: {what}"))?;
+            wrote.map_err(|what| {
+                format!("correct server {host} wrote invalid record {seq}: {what}")
+            })?;
         }
     }
     Ok(())
@@ -87,36 +94,36 @@ mod tests {
     use crate::checkers::made_up::{admitted, judge, rejected};
     use shared_registers::crypto::Digest;
 
-    fn propose(term: u64, batch: u64, opens: bool) -> Says {
+    fn propose(term: u64, batch: u64, opens: bool) -> Statement {
         let content = Digest::default();
-        Says::Propose { term: Term(term), batch: Batch(batch), opens, content }
+        Statement::Propose { term: Term(term), batch: Batch(batch), opens, content }
     }
 
-    fn vote(term: u64, upto: u64) -> Says {
-        Says::Vote { term: Term(term), upto: Batch(upto), chain: Digest::default() }
+    fn vote(term: u64, upto: u64) -> Statement {
+        Statement::Vote { term: Term(term), upto: Batch(upto), chain: Digest::default() }
     }
 
     #[test]
     fn batches_follow_each_other_and_votes_rise() {
-        let wrote = |host: u16, all: &[Says]| -> Vec<_> {
+        let wrote = |host: u16, all: &[Statement]| -> Vec<_> {
             let records = all.iter().zip(1..);
             records.map(|(says, seq)| admitted(host, seq, [0; 3], says.clone())).collect()
         };
-        let good = [propose(0, 1, false), propose(0, 2, false), Says::Change(Term(0))];
+        let good = [propose(0, 1, false), propose(0, 2, false), Statement::Change(Term(0))];
         assert_eq!(judge(check, &wrote(0, &good)), Ok(()));
-        let opened = [Says::Change(Term(0)), propose(1, 0, true), propose(1, 7, false)];
+        let opened = [Statement::Change(Term(0)), propose(1, 0, true), propose(1, 7, false)];
         assert_eq!(judge(check, &wrote(1, &opened)), Ok(()));
-        let voted = [vote(0, 1), vote(0, 3), Says::Change(Term(0)), vote(1, 2)];
+        let voted = [vote(0, 1), vote(0, 3), Statement::Change(Term(0)), vote(1, 2)];
         assert_eq!(judge(check, &wrote(2, &voted)), Ok(()));
         rejected(check, &wrote(0, &[propose(0, 2, false)]), "batch 2");
         rejected(check, &wrote(0, &[propose(0, 1, false), propose(0, 1, false)]), "batch 1");
         rejected(check, &wrote(1, &[propose(0, 1, false)]), "PROPOSE in term 0");
         rejected(check, &wrote(1, &[vote(0, 1), vote(0, 1)]), "vote for 1");
-        rejected(check, &wrote(1, &[Says::Change(Term(0)), vote(0, 1)]), "vote in term 0");
+        rejected(check, &wrote(1, &[Statement::Change(Term(0)), vote(0, 1)]), "vote in term 0");
         let id = crate::checkers::made_up::id(0, 1);
         rejected(check, &[Event::KeptBack { server: ServerId(1), id }], "did not forward");
         rejected(check, &[Event::Emptied { server: ServerId(1) }], "threw away");
-        // One that was broken into may write anything.
+        // A Byzantine guest may write anything.
         let mut broken = wrote(1, &[vote(0, 1), vote(0, 1)]);
         let started = Event::GuestStarted { server: ServerId(1), correct: false };
         broken.insert(0, started);

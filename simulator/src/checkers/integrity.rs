@@ -1,6 +1,8 @@
-//! DA3: what is delivered under a correct client's name was sent by it, once, and in its order. And
-//! already what is in any host's registers under its name was sent by it (R1): integrity rests on
-//! hosts alone.
+//! Checks integrity (DA3). A request delivered under a correct client's id was sent by that client.
+//! It is delivered once, and in the order in which the client sent it.
+//!
+//! The client must also have sent every request that any host's registers hold under its id (R1).
+//! Integrity therefore depends only on the hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,26 +10,26 @@ use shared_registers::crypto::Digest;
 use shared_registers::ids::{ClientId, OrderId, OrderNumber};
 
 use super::{Events, Facts};
-use crate::history::{Event, Said};
+use crate::history::{BodySummary, Event};
 
 #[derive(Default)]
-struct Seen {
+struct State {
     sent: BTreeSet<(OrderId, Digest)>,
-    /// By client: in which incarnation its caller wanted which message, and under which name.
+    /// By client and payload: the client's start count at submission, and the ticket.
     broadcast: BTreeMap<(ClientId, Vec<u8>), (u64, u64)>,
     incarnations: BTreeMap<ClientId, u64>,
-    /// Clients whose clock has gone back. What they wanted before must still come once at most.
+    /// Clients whose clock went back. Their earlier messages must still be delivered at most once.
     unsteady: BTreeSet<ClientId>,
     /// The one order, as far as it was delivered anywhere.
     delivered: BTreeMap<OrderNumber, OrderId>,
     names: BTreeMap<OrderId, OrderNumber>,
-    /// By client and its ticket: its place.
+    /// By client and ticket: the order number.
     tickets: BTreeMap<(ClientId, u64), OrderNumber>,
     last: BTreeMap<ClientId, (u64, u64)>,
     last_ticket: BTreeMap<(ClientId, u64), u64>,
 }
 
-impl Seen {
+impl State {
     fn was_sent(&self, id: OrderId, digest: Digest, facts: &Facts) -> Result<(), String> {
         match !facts.is_correct(id.client) || self.sent.contains(&(id, digest)) {
             true => Ok(()),
@@ -37,15 +39,22 @@ impl Seen {
 
     fn deliver(&mut self, order: OrderNumber, id: OrderId, payload: &[u8]) -> Result<(), String> {
         if let Some(known) = self.delivered.insert(order, id) {
-            // Another server's delivery: that it is of the same message is for others to judge.
-            return if known == id { Ok(()) } else { Err(format!("{id} and {known} at {order}")) };
+            // Another server delivered this order number first. Other checkers compare the
+            // payloads.
+            return if known == id {
+                Ok(())
+            } else {
+                Err(format!("{id} and {known} were both delivered with order number {order}"))
+            };
         }
         if let Some(twice) = self.names.insert(id, order) {
-            return Err(format!("{id} was delivered as order {twice} and as order {order}"));
+            return Err(format!(
+                "{id} was delivered twice, with order numbers {twice} and {order}"
+            ));
         }
         let name = (id.session, id.count);
         if self.last.insert(id.client, name).is_some_and(|last| last >= name) {
-            return Err(format!("{id} was delivered after a later one of its client"));
+            return Err(format!("{id} was delivered after a later request of its client"));
         }
         let Some(&(incarnation, ticket)) = self.broadcast.get(&(id.client, payload.to_vec()))
         else {
@@ -53,21 +62,25 @@ impl Seen {
         };
         if let Some(twice) = self.tickets.insert((id.client, ticket), order) {
             return Err(format!(
-                "message {ticket} of client {} was delivered as order {twice} and as order {order}",
+                "message {ticket} of client {} was delivered twice, with order numbers {twice} and \
+                 {order}",
                 id.client
             ));
         }
         let last = self.last_ticket.insert((id.client, incarnation), ticket);
         if last.is_some_and(|last| last > ticket) {
-            return Err(format!("message {ticket} of client {} overtook another", id.client));
+            return Err(format!(
+                "message {ticket} of client {} was delivered after a later message",
+                id.client
+            ));
         }
         Ok(())
     }
 }
 
-/// See the [module](self).
+/// Returns the first violation of the properties in the [module](self) documentation.
 pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
-    let mut seen = Seen::default();
+    let mut seen = State::default();
     for (_, event) in events {
         match event {
             Event::ClientStarted { client, .. } => {
@@ -84,7 +97,7 @@ pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
                 seen.sent.insert((*id, *digest));
             }
             Event::Copied { record, .. } => {
-                if let Said::Propose(orders) = &record.said {
+                if let BodySummary::Propose(orders) = &record.said {
                     for (id, digest) in orders {
                         seen.was_sent(*id, *digest, facts)?;
                     }
@@ -92,7 +105,7 @@ pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
             }
             Event::Delivered { order, id, digest, payload, .. } => {
                 if shared_registers::order::digest(&facts.cluster, *id, payload) != *digest {
-                    return Err(format!("{id} was delivered with a digest of something else"));
+                    return Err(format!("{id} was delivered with a wrong digest"));
                 }
                 seen.was_sent(*id, *digest, facts)?;
                 seen.deliver(*order, *id, payload)?;
@@ -120,14 +133,14 @@ mod tests {
         assert!(judge(check, std::slice::from_ref(&one)).is_err());
         assert!(judge(check, &[sent(id(0, 1), b"b"), one]).is_err());
         let lie = delivered(0, 1, id(1, 1), b"a");
-        assert_eq!(judge(check, &[lie]), Ok(()), "who lies may say it");
+        assert_eq!(judge(check, &[lie]), Ok(()), "a lying client is exempt");
         let record = Arc::new(RecordSeen {
             writer: ServerId(0),
             seq: Seq(1),
             stamped: ServerId(0),
             seen: vec![0; 3],
             digest: Digest::default(),
-            said: Said::Propose(vec![(id(0, 1), digest(id(0, 1), b"a"))]),
+            said: BodySummary::Propose(vec![(id(0, 1), digest(id(0, 1), b"a"))]),
         });
         let copied = Event::Copied { host: ServerId(0), record };
         assert!(judge(check, &[copied]).is_err());
@@ -140,8 +153,8 @@ mod tests {
             let twice = [delivered(0, 1, id(0, 1), b"a"), delivered(0, order, again, payload)];
             judge(check, &[&sent[..], &twice].concat())
         };
-        assert!(judge(2, id(0, 1), b"a").is_err(), "one name in two places");
-        assert!(judge(2, id(0, 2), b"a").is_err(), "one message under two names");
+        assert!(judge(2, id(0, 1), b"a").is_err(), "one id with two order numbers");
+        assert!(judge(2, id(0, 2), b"a").is_err(), "one message under two ids");
         assert_eq!(judge(1, id(0, 1), b"a"), Ok(()), "another server's delivery");
     }
 

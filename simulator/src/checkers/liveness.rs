@@ -1,7 +1,8 @@
-//! DA1 and the end of section 8: once the faults are over, every message of a client that did not
-//! crash is answered, and delivered at every correct server, within a bounded time. Only a client
-//! whose clock went back may be told instead that nobody knows what became of a message, or one whose
-//! servers lost their power at once.
+//! Checks liveness (DA1 and the end of section 8). After the fault phase, every message of a client
+//! that did not crash must be answered, and delivered at every correct server, in bounded time.
+//!
+//! A client may get an unknown outcome instead only if its clock went back, or if all servers lost
+//! power at once.
 
 use std::collections::BTreeMap;
 
@@ -11,24 +12,23 @@ use super::{Events, Facts};
 use crate::history::Event;
 
 #[derive(Default)]
-struct Seen {
+struct State {
     healed: Option<Micros>,
     correct: Vec<ServerId>,
-    /// Messages of clients that run, by client and ticket, and where they were delivered.
+    /// Unanswered messages of running clients, by client and ticket, with their submission times.
     waiting: BTreeMap<(ClientId, u64), Micros>,
     places: BTreeMap<OrderNumber, (ClientId, u64)>,
     delivered: BTreeMap<ServerId, OrderNumber>,
 }
 
-impl Seen {
-    /// Whether a message that was wanted at `wanted` and is not answered before `now` waited too
-    /// long since then, counted in the calm alone.
+impl State {
+    /// Whether a message submitted at `wanted` is overdue at `now`. Only fault-free time counts.
     fn is_late(&self, wanted: Micros, now: Micros, facts: &Facts) -> bool {
         let waited = |healed: Micros| now.since(healed.max(wanted));
         self.healed.is_some_and(|healed| waited(healed) > facts.liveness_bound)
     }
 
-    /// A client hears what became of its message. Returns the message if that took too long.
+    /// Records that a client got an outcome. Returns the message if the outcome was late.
     fn end_of_wait(
         &mut self,
         message: (ClientId, u64),
@@ -40,9 +40,9 @@ impl Seen {
     }
 }
 
-/// See the [module](self).
+/// Returns the first violation of the properties in the [module](self) documentation.
 pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
-    let mut seen = Seen::default();
+    let mut seen = State::default();
     let mut late = None;
     for (at, event) in events {
         match event {
@@ -54,7 +54,7 @@ pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
                 seen.places.insert(*order, (*client, *ticket));
                 late = seen.end_of_wait((*client, *ticket), *at, facts).or(late);
             }
-            // Whether it was told so rightly is another checker's question.
+            // Another checker decides whether this outcome is justified.
             Event::Overtaken { client, ticket } | Event::Lost { client, ticket } => {
                 late = seen.end_of_wait((*client, *ticket), *at, facts).or(late);
             }
@@ -76,19 +76,20 @@ pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
             _ => {}
         }
     }
-    let said = facts.complaint.as_deref().unwrap_or("nobody complains");
+    let said = facts.complaint.as_deref().unwrap_or("nothing was pending at the end");
     if let Some((client, ticket)) = seen.waiting.keys().next().copied().or(late) {
         let all = seen.waiting.len();
         return Err(format!(
-            "message {ticket} of client {client} and {all} in all were not answered in time: {said}"
+            "message {ticket} of client {client} was not answered in time ({all} still \
+             unanswered): {said}"
         ));
     }
     for server in &seen.correct {
         let upto = seen.delivered.get(server).copied().unwrap_or_default();
         if let Some((place, (client, _))) = seen.places.range(upto.next()..).next() {
             return Err(format!(
-                "server {server} did not deliver order {place}, which client {client} was \
-                 answered: {said}"
+                "server {server} did not deliver order number {place}, although client {client} \
+                 got a reply for it: {said}"
             ));
         }
     }

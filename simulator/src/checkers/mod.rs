@@ -1,23 +1,25 @@
-//! Whether what happened may happen. One file a checker; each reads the events alone, and its test
-//! shows it a made-up history that it must reject.
+//! The checkers take the events of a run and return the violations that they find.
 //!
-//! | checker | what it demands |
+//! Each checker has its own file and reads only the events and the [`Facts`]. Its tests give it
+//! synthetic histories that it must reject.
+//!
+//! | checker | requirement |
 //! |---|---|
-//! | [`total_order`] | DA4: one order, dense, with one time each, at servers and listeners |
-//! | [`chains`] | C1: one committed chain |
-//! | [`certificates`] | C1: what is committed extends what was, and has its votes in the streams |
-//! | [`conduct`] | P1-P4: what a guest that was never broken into may write |
-//! | [`agreement`] | DA2: at the end all correct servers are at one place |
-//! | [`integrity`] | DA3: nothing forged, nothing twice, each client's messages in its order |
-//! | [`registers`] | R1-R5, over the registers of all hosts |
-//! | [`checkpoints`] | section 6: what is stable, and what hosts forget |
-//! | [`oracle`] | section 6: who starts from a stable snapshot concludes what all conclude |
-//! | [`replies`] | P5: what clients believed `f + 1` had said, and is delivered; real-time order |
-//! | [`replay`] | the order, executed anew, gives every reply |
-//! | [`bounds`] | nothing grows past its bound |
-//! | [`liveness`] | DA1: after the faults everything asked for is delivered everywhere, in time |
+//! | [`total_order`] | DA4: servers and listeners see one gapless order, with equal times |
+//! | [`chains`] | C1: there is one committed chain |
+//! | [`certificates`] | C1: a commit extends the previous one and has its votes in the streams |
+//! | [`conduct`] | P1-P4: correct guests write only what the rules allow |
+//! | [`agreement`] | DA2: all correct servers end in the same state |
+//! | [`integrity`] | DA3: no forgeries, no duplicates, FIFO order per client |
+//! | [`registers`] | R1-R6, R9: the registers of all hosts follow the rules |
+//! | [`checkpoints`] | section 6: stable checkpoints and reclaiming are justified |
+//! | [`oracle`] | section 6: starting from a stable snapshot gives the same result |
+//! | [`replies`] | P5: accepted replies have `f + 1` senders and a delivery; real-time order |
+//! | [`replay`] | executing the order again reproduces every reply |
+//! | [`bounds`] | no queue exceeds its bound |
+//! | [`liveness`] | DA1: after the faults, every request is delivered everywhere in time |
 //!
-//! Where hosts lost records (R6), all but [`registers`] judge what has [survived](surviving).
+//! If hosts lost records (R6), all checkers except [`registers`] see only the [`surviving`] events.
 
 pub mod agreement;
 pub mod bounds;
@@ -48,38 +50,38 @@ pub type Events = [(Micros, Event)];
 /// What checkers know besides the events.
 #[derive(Clone, Debug)]
 pub struct Facts {
-    /// Which cluster: digests and chains name it.
+    /// The cluster id, which is part of digests and chain values.
     pub cluster: ClusterId,
-    /// How many servers there are.
+    /// The number of servers.
     pub n: usize,
-    /// How many of them may be faulty.
+    /// The maximum number of faulty servers.
     pub f: usize,
-    /// By client: it lies.
+    /// For each client: whether it lies.
     pub lying: Vec<bool>,
-    /// Within so much time after the faults everything that was asked for must be done.
+    /// All requests must complete within this time after the fault phase.
     pub liveness_bound: Micros,
-    /// What was not done when the run ended, as the clients tell it.
+    /// A description of the work still pending at the end of the run.
     pub complaint: Option<String>,
 }
 
 impl Facts {
-    /// What a plan says, and what was not done at the end of its run.
+    /// Builds the facts from a plan and the work pending at the end of its run.
     pub fn new(plan: &Plan, complaint: Option<String>) -> Facts {
         let lying = plan.clients.iter().map(|client| client.lying).collect();
         let (cluster, liveness_bound) = (CLUSTER, LIVENESS_BOUND);
         Facts { cluster, n: plan.n, f: plan.f, lying, liveness_bound, complaint }
     }
 
-    /// Whether a client does what a client should.
+    /// Whether a client follows the protocol.
     pub fn is_correct(&self, client: shared_registers::ids::ClientId) -> bool {
         self.lying.get(client.index()).is_some_and(|lying| !lying)
     }
 }
 
-/// What a checker is.
+/// A checker. It returns a description of the first violation that it finds.
 pub type Checker = fn(&Events, &Facts) -> Result<(), String>;
 
-/// The checker that sees everything, also what has vanished.
+/// The only checker that also sees the events of lost records.
 const REGISTERS: &str = "registers";
 
 /// All checkers, by name.
@@ -99,7 +101,7 @@ pub const ALL: [(&str, Checker); 13] = [
     ("liveness", liveness::check),
 ];
 
-/// Asks every checker; returns what they object to.
+/// Runs all checkers and returns their violations.
 pub fn check(events: &Events, facts: &Facts) -> Vec<String> {
     let survived = surviving::of(events);
     let ask = |(name, checker): &(&str, Checker)| {
@@ -109,7 +111,7 @@ pub fn check(events: &Events, facts: &Facts) -> Vec<String> {
     ALL.iter().filter_map(ask).collect()
 }
 
-/// Made-up histories.
+/// Helpers that build synthetic histories.
 #[cfg(test)]
 mod made_up {
     use shared_registers::crypto::Digest;
@@ -121,7 +123,7 @@ mod made_up {
 
     use super::{Checker, Facts};
     use crate::cluster::CLUSTER;
-    use crate::history::{Event, Says};
+    use crate::history::{Event, Statement};
     use crate::phases::LIVENESS_BOUND;
 
     pub(super) fn facts() -> Facts {
@@ -130,7 +132,7 @@ mod made_up {
         Facts { cluster, n: 3, f: 1, lying, liveness_bound, complaint: None }
     }
 
-    /// What a checker says of these events, a millisecond apart.
+    /// Runs a checker on these events, spaced one millisecond apart.
     pub(super) fn judge(checker: Checker, events: &[Event]) -> Result<(), String> {
         let times = (1..).map(Micros::from_ms);
         let events: Vec<_> = times.zip(events.iter().cloned()).collect();
@@ -157,7 +159,7 @@ mod made_up {
         Event::Sent { id, digest: digest(id, payload) }
     }
 
-    /// Delivery of `payload`, at the time of its place.
+    /// A delivery of `payload` whose time equals its order number.
     pub(super) fn delivered(server: u16, order: u64, id: OrderId, payload: &[u8]) -> Event {
         Event::Delivered {
             server: ServerId(server),
@@ -175,13 +177,13 @@ mod made_up {
     }
 
     /// A reply that a server sent.
-    pub(super) fn told(server: u16, id: OrderId, order: u64, reply: &[u8]) -> Event {
+    pub(super) fn server_reply(server: u16, id: OrderId, order: u64, reply: &[u8]) -> Event {
         let (client, digest) = (id.client, Digest::of(&[reply]));
         let (server, order) = (ServerId(server), OrderNumber(order));
         Event::Told { client, server, id, order, digest, time: None }
     }
 
-    pub(super) fn admitted(host: u16, seq: u64, seen: [u64; 3], says: Says) -> Event {
+    pub(super) fn admitted(host: u16, seq: u64, seen: [u64; 3], says: Statement) -> Event {
         Event::Admitted { host: ServerId(host), seq: Seq(seq), seen: seen.to_vec(), says }
     }
 
@@ -201,7 +203,7 @@ mod made_up {
         Checkpoint { term, batch, digest, cut: cut.to_vec() }
     }
 
-    /// What a checker says has this in it.
+    /// Asserts that the checker fails with a message that contains `why`.
     pub(super) fn rejected(checker: Checker, events: &[Event], why: &str) {
         let said = judge(checker, events).expect_err(why);
         assert!(said.contains(why), "{said}");

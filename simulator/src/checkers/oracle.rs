@@ -1,5 +1,5 @@
-//! Section 6: a reader that starts from a stable snapshot concludes what a full reader concludes.
-//! The streams are there from their first records on, whatever hosts have reclaimed since.
+//! Checks that a reader that starts from a stable snapshot reaches the same result as a reader of
+//! all records (section 6). The input is the complete streams, including reclaimed records.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::application::Tally;
 use crate::cluster::{RETAIN_BYTES, RETAIN_MESSAGES};
 use crate::history::{Event, Streams};
 
-/// Snapshots of one run that are started from: each costs as much as reading everything behind it.
+/// Maximum number of snapshots tried per run. Each one costs a reading of all later records.
 const STARTS: usize = 6;
 
 fn config(facts: &Facts, all: &Streams) -> replica::Config {
@@ -38,7 +38,7 @@ fn config(facts: &Facts, all: &Streams) -> replica::Config {
 }
 
 fn compare(stable: &BTreeSet<Checkpoint>, all: &Streams, facts: &Facts) -> Result<(), String> {
-    // Another order of reading each time, the same in each run of a seed.
+    // Each reading uses a different interleaving, but the choice is deterministic.
     let mut turn = 0usize;
     let mut choose = |among: usize| {
         turn = turn.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -51,11 +51,11 @@ fn compare(stable: &BTreeSet<Checkpoint>, all: &Streams, facts: &Facts) -> Resul
     let mut found = Vec::new();
     for checkpoint in stable {
         let snapshot = full.snapshots().find(|s| of(s.checkpoint()) == of(checkpoint));
-        // One that could be claimed only together with a later one is not kept.
+        // A snapshot is not kept if it could be claimed only together with a later one.
         let Some(snapshot) = snapshot else { continue };
         if snapshot.checkpoint() != checkpoint {
             return Err(format!(
-                "{checkpoint:?} is stable, and a full reader has {:?}",
+                "{checkpoint:?} is stable, but a full reader has {:?}",
                 snapshot.checkpoint()
             ));
         }
@@ -70,7 +70,7 @@ fn compare(stable: &BTreeSet<Checkpoint>, all: &Streams, facts: &Facts) -> Resul
     Ok(())
 }
 
-/// See the [module](self).
+/// Returns the first violation of the properties in the [module](self) documentation.
 pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
     let mut stable = BTreeSet::new();
     for (_, event) in events {
@@ -92,9 +92,9 @@ mod tests {
     use crate::engine::Sim;
     use shared_registers::crypto::Digest;
 
-    /// What a calm run with small rings says of its streams, and what was stable.
+    /// Returns the streams and stable checkpoints of a fault-free run with small rings.
     fn run() -> Vec<(Micros, Event)> {
-        let mut sim = Sim::calm_laps(1);
+        let mut sim = Sim::calm_with_small_rings(1);
         while sim.now < Micros(3_000_000) {
             sim.step();
         }
@@ -126,7 +126,7 @@ mod tests {
                 panic!("something is stable")
             };
             spoil(checkpoint);
-            let why = check(&events, &facts).expect_err("it is another");
+            let why = check(&events, &facts).expect_err("the checkpoint was altered");
             assert!(why.contains("a full reader has"), "{why}");
         }
     }

@@ -1,13 +1,13 @@
-//! The registers of all hosts, record by record (section 2).
+//! Checks the registers of all hosts, record by record (section 2).
 //!
-//! * **R1** what enters a stream is a PROPOSE, an ACCEPT or a CHANGE that may stand there;
-//! * **R2** the stamp names the writer;
-//! * **R3** every host holds a prefix of the one sequence that the writer's host admitted;
-//! * **R4** `seen` is what the host had exposed, and a record is exposed after what it has seen;
-//! * **R5** in the end every live host holds the same;
-//! * **R6** a host that has lost records goes on where the longest copy of its stream ends that any
-//!   host has which is not retired, and admits nothing before;
-//! * **R9** a host says of no record that it is synced before it has exposed it.
+//! * **R1** Every record is a PROPOSE, an ACCEPT or a permitted CHANGE.
+//! * **R2** The stamp names the writer.
+//! * **R3** Every host holds a prefix of the sequence that the writer's host admitted.
+//! * **R4** `seen` equals what the host had exposed. A record is exposed after its causal past.
+//! * **R5** At the end, all live hosts hold the same records.
+//! * **R6** A host that lost records resumes after the longest copy of its stream on any host that
+//!   is not retired. It admits nothing until then.
+//! * **R9** A host reports a record as synced only after exposing it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,19 +15,19 @@ use std::sync::Arc;
 use shared_registers::ids::{ServerId, Term};
 
 use super::{Events, Facts};
-use crate::history::{Event, RecordSeen, Said};
+use crate::history::{BodySummary, Event, RecordSeen};
 
 struct Registers {
     n: usize,
     quorum: usize,
     /// By stream, the records that its own host admitted.
     streams: Vec<Vec<Arc<RecordSeen>>>,
-    /// By stream, its CHANGEs, and how many records there were with each.
+    /// By stream: the position and term of each CHANGE.
     changes: Vec<Vec<(u64, Term)>>,
     /// By host, what it holds and what its guest may see of each stream.
     copied: Vec<Vec<u64>>,
     exposed: Vec<Vec<u64>>,
-    /// By host, if it recovers: what it found of its own stream.
+    /// For each recovering host: how many records of its own stream it found.
     found: Vec<Option<u64>>,
     retired: Vec<bool>,
 }
@@ -50,32 +50,41 @@ impl Registers {
     fn copy(&mut self, host: ServerId, record: &Arc<RecordSeen>) -> Result<(), String> {
         let (writer, seq) = (record.writer, record.seq);
         if record.stamped != writer {
-            return Err(format!("R2: a record of stream {writer} names {}", record.stamped));
+            return Err(format!(
+                "R2: a record of stream {writer} is stamped with writer {}",
+                record.stamped
+            ));
         }
         let count = &mut self.copied[host.index()][writer.index()];
         *count += 1;
         if seq.0 != *count {
-            return Err(format!("R3: host {host} holds {seq} of stream {writer} as its {count}."));
+            return Err(format!(
+                "R3: host {host} holds record {seq} of stream {writer} at position {count}"
+            ));
         }
         let known = self.streams[writer.index()].get(seq.0 as usize - 1);
         if host == writer && known.is_none() {
             match self.found[host.index()] {
-                None => self.may_enter(record)?,
-                // It died as it admitted this, and nobody was told.
+                None => self.check_admission(record)?,
+                // The host crashed during this admission, so the history missed it.
                 Some(found) if seq.0 <= found => {}
-                Some(_) => return Err(format!("R6: host {host} admits {seq} as it recovers")),
+                Some(_) => {
+                    return Err(format!("R6: host {host} admits record {seq} during recovery"));
+                }
             }
-            if let Said::Change(term) = record.said {
+            if let BodySummary::Change(term) = record.said {
                 self.changes[writer.index()].push((seq.0, term));
             }
             self.streams[writer.index()].push(record.clone());
             return Ok(());
         }
         match known {
-            None => Err(format!("R3: host {host} holds {seq} of stream {writer} before its host")),
-            Some(own) if own.digest != record.digest => {
-                Err(format!("R3: hosts {host} and {writer} differ in {seq} of stream {writer}"))
-            }
+            None => Err(format!(
+                "R3: host {host} holds record {seq} of stream {writer} before it was admitted"
+            )),
+            Some(own) if own.digest != record.digest => Err(format!(
+                "R3: hosts {host} and {writer} differ in record {seq} of stream {writer}"
+            )),
             Some(_) => Ok(()),
         }
     }
@@ -85,43 +94,48 @@ impl Registers {
         let count = &mut self.copied[host.index()][writer.index()];
         let own = host == writer && self.found[host.index()].is_none();
         if own || to <= *count {
-            return Err(format!("host {host} jumps from {count} to {to} of stream {writer}"));
+            return Err(format!(
+                "host {host} jumps illegally from record {count} to {to} of stream {writer}"
+            ));
         }
         *count = to;
         Ok(())
     }
 
-    /// R1 and R4, of what a host admits from its guest.
-    fn may_enter(&self, record: &RecordSeen) -> Result<(), String> {
+    /// Checks R1 and R4 for a record that a host admits from its guest.
+    fn check_admission(&self, record: &RecordSeen) -> Result<(), String> {
         let (writer, seq) = (record.writer, record.seq);
         let mut seen = self.exposed[writer.index()].clone();
         seen[writer.index()] = seq.0 - 1;
         if record.seen != seen {
-            self.follow(writer, &mut seen);
+            self.expose_unblocked(writer, &mut seen);
         }
         if record.seen != seen {
             return Err(format!(
-                "R4: record {seq} of stream {writer} says that {:?} were seen, and {seen:?} were",
+                "R4: record {seq} of stream {writer} is stamped as having seen {:?}, but its host \
+                 had exposed {seen:?}",
                 record.seen
             ));
         }
         match record.said {
-            Said::Malformed => Err(format!("R1: record {seq} of stream {writer} is malformed")),
-            Said::Change(term) => self.may_change(record, term),
-            Said::Propose(_) | Said::Accept => Ok(()),
+            BodySummary::Malformed => {
+                Err(format!("R1: record {seq} of stream {writer} is malformed"))
+            }
+            BodySummary::Change(term) => self.check_change(record, term),
+            BodySummary::Propose(_) | BodySummary::Accept => Ok(()),
         }
     }
 
-    /// Others' records may wait for one of the own stream that vanished (R6): with the next that
-    /// is admitted in its place they are exposed, before the one after it is stamped.
-    fn follow(&self, host: ServerId, seen: &mut [u64]) {
+    /// Records of other streams may wait for a lost record of the host's own stream (R6). The host
+    /// exposes them when it admits the replacement, before it stamps the next record.
+    fn expose_unblocked(&self, host: ServerId, seen: &mut [u64]) {
         let (copied, shown) = (&self.copied[host.index()], &self.exposed[host.index()]);
         let within = |past: &[u64], here: &[u64]| past.iter().zip(here).all(|(a, b)| a <= b);
         let next = |seen: &[u64]| {
             (0..self.n).find(|writer| {
                 let upto = seen[*writer];
                 let record = self.streams[*writer].get(upto as usize);
-                // Whatever waited for nothing was shown before.
+                // A record that was not blocked would have been exposed earlier.
                 let is_next =
                     |r: &Arc<RecordSeen>| !within(&r.seen, shown) && within(&r.seen, seen);
                 upto < copied[*writer] && record.is_some_and(is_next)
@@ -132,10 +146,12 @@ impl Registers {
         }
     }
 
-    fn may_change(&self, record: &RecordSeen, term: Term) -> Result<(), String> {
+    fn check_change(&self, record: &RecordSeen, term: Term) -> Result<(), String> {
         let writer = record.writer;
         if self.changes[writer.index()].iter().any(|(_, before)| *before >= term) {
-            return Err(format!("R1: server {writer} wrote CHANGE({term}) after a later one"));
+            return Err(format!(
+                "R1: server {writer} wrote CHANGE({term}) after it had left that term"
+            ));
         }
         let done = |(changes, seen): (&Vec<(u64, Term)>, &u64)| {
             changes.iter().any(|(at, other)| at <= seen && other.0 + 1 >= term.0)
@@ -143,43 +159,46 @@ impl Registers {
         let writers = self.changes.iter().zip(&record.seen).filter(|stream| done(*stream)).count();
         if term > Term(0) && writers < self.quorum {
             return Err(format!(
-                "R1: server {writer} wrote CHANGE({term}) after those of {writers}"
+                "R1: server {writer} wrote CHANGE({term}) when only {writers} servers had left the \
+                 previous term"
             ));
         }
         Ok(())
     }
 
-    /// R3 and R4: a host that starts again holds and has exposed no less than before.
+    /// R3 and R4: a host that restarts holds and has exposed no less than before.
     fn start(&self, host: ServerId, copied: &[u64], exposed: &[u64]) -> Result<(), String> {
         let known = [&self.copied[host.index()], &self.exposed[host.index()]];
         for (rule, before, now) in [("R3", known[0], copied), ("R4", known[1], exposed)] {
             if now.len() != self.n || before.iter().zip(now).any(|(before, now)| now < before) {
-                return Err(format!("{rule}: host {host} starts with {now:?}, had {before:?}"));
+                return Err(format!(
+                    "{rule}: host {host} restarts with {now:?} records, but had {before:?}"
+                ));
             }
         }
         Ok(())
     }
 
-    /// R6: a host that has lost records starts again with what it found.
+    /// R6: a host that has lost records restarts with what it found.
     fn begin_to_recover(&mut self, host: ServerId, copied: &[u64], exposed: &[u64]) {
-        // What it found and told nobody of yet is told of next.
+        // Records that the host found, but the history has not seen, follow as events.
         let known = &mut self.copied[host.index()];
         known.iter_mut().zip(copied).for_each(|(known, found)| *known = (*known).min(*found));
         self.exposed[host.index()] = exposed.to_vec();
         self.found[host.index()] = Some(copied[host.index()]);
     }
 
-    /// R6: a host forgets what it had not exposed, and nothing else.
+    /// R6: a host may discard only records that it has not exposed.
     fn forget(&mut self, host: ServerId, left: &[u64]) -> Result<(), String> {
         let (copied, exposed) = (&mut self.copied[host.index()], &self.exposed[host.index()]);
         if left.iter().zip(exposed).any(|(left, shown)| left < shown) {
-            return Err(format!("R6: host {host} forgets what it has shown: {left:?} are left"));
+            return Err(format!("R6: host {host} discarded exposed records; {left:?} are left"));
         }
         copied.iter_mut().zip(left).for_each(|(copied, left)| *copied = (*copied).min(*left));
         Ok(())
     }
 
-    /// R6: what only hosts held that have lost it has vanished, and nothing else.
+    /// R6: a record may vanish only if every host that held it has lost it.
     fn recovered(&mut self, host: ServerId, end: u64) -> Result<(), String> {
         let stream = host.index();
         let others = ServerId::all(self.n).filter(|other| !self.retired[other.index()]);
@@ -188,8 +207,8 @@ impl Registers {
         if let Some(other) = most {
             let held = holds(&other);
             return Err(format!(
-                "R6: host {host} goes on behind record {end} of its stream, and host {other} holds \
-                 {held}"
+                "R6: host {host} resumes after record {end} of its stream, but host {other} holds \
+                 {held} records"
             ));
         }
         self.streams[stream].truncate(end as usize);
@@ -198,23 +217,23 @@ impl Registers {
         Ok(())
     }
 
-    /// R1: a host that starts again or has jumped knows the last CHANGE of each stream, also one
-    /// that is reclaimed.
-    fn knows_change(
+    /// R1: a host that restarts or has jumped knows the last CHANGE of each stream, also one that
+    /// is reclaimed.
+    fn check_last_change(
         &self,
         host: ServerId,
         writer: ServerId,
         upto: u64,
         known: Option<Term>,
     ) -> Result<(), String> {
-        // One that died while it admitted a record has more than anybody was told of.
+        // A host that crashed during an admission has more records than the history shows.
         let told = upto <= self.streams[writer.index()].len() as u64;
         let changes = self.changes[writer.index()].iter().take_while(|(seq, _)| *seq <= upto);
         let last = changes.map(|(_, term)| *term).max();
         match !told || last == known {
             true => Ok(()),
             false => Err(format!(
-                "R1: host {host} knows of {known:?} as the last CHANGE of stream {writer}, which is \
+                "R1: host {host} has {known:?} as the last CHANGE of stream {writer}; expected \
                  {last:?}"
             )),
         }
@@ -224,21 +243,30 @@ impl Registers {
         for writer in 0..self.n {
             let before = self.exposed[host.index()][writer];
             if upto[writer] < before || upto[writer] > self.copied[host.index()][writer] {
-                return Err(format!("R4: host {host} exposes {} of {writer}", upto[writer]));
+                return Err(format!(
+                    "R4: host {host} exposes {} records of stream {writer}: fewer than before, or \
+                     more than it holds",
+                    upto[writer]
+                ));
             }
             let records = &self.streams[writer];
             let shown = records.get(before as usize..upto[writer] as usize);
             let Some(shown) = shown else {
                 if self.retired[host.index()] {
-                    // It has yet to be told that it is over, and holds what has vanished.
+                    // A retired host may hold vanished records until it learns of its retirement.
                     continue;
                 }
-                return Err(format!("R3: host {host} exposes {} of {writer}", upto[writer]));
+                return Err(format!(
+                    "R3: host {host} exposes {} records of stream {writer}, more than were \
+                     admitted",
+                    upto[writer]
+                ));
             };
             for record in shown {
                 if record.seen.iter().zip(upto).any(|(seen, exposed)| seen > exposed) {
                     return Err(format!(
-                        "R4: host {host} exposes {} of stream {writer} before what it has seen",
+                        "R4: host {host} exposes record {} of stream {writer} before its causal \
+                         past",
                         record.seq
                     ));
                 }
@@ -248,20 +276,20 @@ impl Registers {
         Ok(())
     }
 
-    /// R9: a record whose past is missing goes with the power, synced or not.
+    /// R9: a power failure loses a record whose causal past is missing, even if it was synced.
     fn synced(&self, host: ServerId, upto: &[u64]) -> Result<(), String> {
         let exposed = &self.exposed[host.index()];
         match upto.iter().zip(exposed).any(|(synced, exposed)| synced > exposed) {
-            true => {
-                Err(format!("R9: host {host} calls {upto:?} synced, and has exposed {exposed:?}"))
-            }
+            true => Err(format!(
+                "R9: host {host} reports {upto:?} as synced, but has exposed only {exposed:?}"
+            )),
             false => Ok(()),
         }
     }
 }
 
 /// R5: what one live host has, every live host has.
-fn all_alike(copied: &[Option<Vec<u64>>]) -> Result<(), String> {
+fn check_same_lengths(copied: &[Option<Vec<u64>>]) -> Result<(), String> {
     let live: BTreeMap<_, _> =
         copied.iter().enumerate().filter_map(|(i, c)| Some((i, c.as_ref()?))).collect();
     let Some((first, counts)) = live.first_key_value() else { return Ok(()) };
@@ -273,7 +301,7 @@ fn all_alike(copied: &[Option<Vec<u64>>]) -> Result<(), String> {
     }
 }
 
-/// See the [module](self).
+/// Returns the first violation of the properties in the [module](self) documentation.
 pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
     let mut registers = Registers::new(facts);
     for (_, event) in events {
@@ -281,7 +309,7 @@ pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
             Event::Copied { host, record } => registers.copy(*host, record)?,
             Event::Jumped { host, writer, to, change } => {
                 registers.jump(*host, *writer, *to)?;
-                registers.knows_change(*host, *writer, *to, *change)?;
+                registers.check_last_change(*host, *writer, *to, *change)?;
             }
             Event::Forgot { host, copied } => registers.forget(*host, copied)?,
             Event::Exposed { host, upto } => registers.expose(*host, upto)?,
@@ -291,25 +319,25 @@ pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
                     true => registers.begin_to_recover(*host, copied, exposed),
                     false => registers.start(*host, copied, exposed)?,
                 }
-                // A retired one with its old files has yet to be told, and may hold what has vanished.
+                // A retired host may hold vanished records until it learns of its retirement.
                 if !recovers && registers.retired[host.index()] {
                     continue;
                 }
                 for ((writer, copied), change) in ServerId::all(facts.n).zip(copied).zip(changes) {
-                    registers.knows_change(*host, writer, *copied, *change)?;
+                    registers.check_last_change(*host, writer, *copied, *change)?;
                 }
             }
             Event::HostRecovered { host, synced: false, .. } => {
                 return Err(format!(
-                    "R6: host {host} has recovered, and what it got is not synced"
+                    "R6: host {host} has recovered without syncing the fetched records"
                 ));
             }
             Event::HostRecovered { host, end, .. } => registers.recovered(*host, *end)?,
             Event::Retired { server } => registers.retired[server.index()] = true,
             Event::HostFault { host, peer, what } => {
-                return Err(format!("host {host} says that host {peer} {what}"));
+                return Err(format!("host {host} reports that host {peer} {what}"));
             }
-            Event::Over { copied } => all_alike(copied)?,
+            Event::Over { copied } => check_same_lengths(copied)?,
             _ => {}
         }
     }
@@ -323,13 +351,13 @@ mod tests {
     use shared_registers::crypto::Digest;
     use shared_registers::ids::Seq;
 
-    fn record(writer: u16, seq: u64, seen: [u64; 3], said: Said) -> RecordSeen {
+    fn record(writer: u16, seq: u64, seen: [u64; 3], said: BodySummary) -> RecordSeen {
         let (writer, digest) = (ServerId(writer), Digest([seq as u8; 32]));
         RecordSeen { writer, seq: Seq(seq), stamped: writer, seen: seen.to_vec(), digest, said }
     }
 
     fn accept(writer: u16, seq: u64, seen: [u64; 3]) -> RecordSeen {
-        record(writer, seq, seen, Said::Accept)
+        record(writer, seq, seen, BodySummary::Accept)
     }
 
     fn copied(host: u16, record: RecordSeen) -> Event {
@@ -347,8 +375,9 @@ mod tests {
 
     #[test]
     fn r1_what_may_not_enter_is_rejected() {
-        rejected(&[copied(0, record(0, 1, [0; 3], Said::Malformed))], "R1");
-        let change = |writer, seq, seen, term| record(writer, seq, seen, Said::Change(Term(term)));
+        rejected(&[copied(0, record(0, 1, [0; 3], BodySummary::Malformed))], "R1");
+        let change =
+            |writer, seq, seen, term| record(writer, seq, seen, BodySummary::Change(Term(term)));
         assert_eq!(judge(check, &[copied(0, change(0, 1, [0; 3], 0))]), Ok(()));
         // Nobody else is done with term 0, and then one more is.
         let first = copied(0, change(0, 1, [0; 3], 0));
@@ -427,14 +456,14 @@ mod tests {
         assert_eq!(judge(check, &[one(0), two.clone(), jumped(1, 2)]), Ok(()));
         rejected(&after(jumped(1, 1)), "host 1 jumps");
         rejected(&after(jumped(0, 2)), "host 0 jumps");
-        // It has what it jumped over no more.
+        // The host cannot copy a record that it jumped over.
         let again = [one(0), two, jumped(1, 2), one(1)];
         rejected(&again, "R3");
     }
 
     #[test]
     fn r1_a_host_that_forgets_a_change_is_rejected() {
-        let first = copied(0, record(0, 1, [0; 3], Said::Change(Term(0))));
+        let first = copied(0, record(0, 1, [0; 3], BodySummary::Change(Term(0))));
         let jumped = |change| {
             let (host, writer, to) = (ServerId(1), ServerId(0), 1);
             Event::Jumped { host, writer, to, change }
@@ -450,7 +479,7 @@ mod tests {
         };
         assert_eq!(judge(check, &[first.clone(), start(Some(Term(0)))]), Ok(()));
         rejected(&[first.clone(), start(None)], "R1");
-        // Simulator, seed 3457178389: another record had taken the place of the one that it held.
+        // Found by seed 3457178389: another record had replaced the one that the host held.
         let retired = Event::Retired { server: ServerId(0) };
         assert_eq!(judge(check, &[first, retired, start(None)]), Ok(()));
     }
@@ -471,7 +500,7 @@ mod tests {
         let before = [one(0), exposed(0, [1, 0, 0]), two(0), exposed(0, [2, 0, 0]), one(1)];
         let then = |events: &[Event]| [&before[..], &[lost([0; 3])], events].concat();
         assert_eq!(judge(check, &then(&[one(0), recovered(1)])), Ok(()));
-        rejected(&then(&[recovered(0)]), "R6: host 0 goes on behind record 0");
+        rejected(&then(&[recovered(0)]), "R6: host 0 resumes after record 0");
         let in_memory = Event::HostRecovered { host, end: 1, synced: false };
         rejected(&then(&[one(0), in_memory]), "R6: host 0 has recovered");
         rejected(&then(&[one(0), two(1), recovered(1)]), "R6");
@@ -489,7 +518,7 @@ mod tests {
         // Nobody waits for one that is retired.
         let retired = Event::Retired { server: ServerId(1) };
         assert_eq!(judge(check, &then(&[retired.clone(), recovered(0)])), Ok(()));
-        // With its old files it still has what has vanished, until it is told that it is over.
+        // A retired host may hold vanished records until it learns of its retirement.
         let still = exposed(1, [1, 0, 0]);
         assert_eq!(judge(check, &then(&[retired, recovered(0), still])), Ok(()));
     }

@@ -1,5 +1,5 @@
-//! Executing the order anew gives every reply that a client accepted. It may be told that nobody
-//! keeps one only if another life of it had a later session.
+//! Executes the delivered order again and checks that it reproduces every reply that a client
+//! accepted. A reply may be unavailable only if another process of that client had a later session.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use super::{Events, Facts};
 use crate::application::Tally;
 use crate::history::Event;
 
-/// See the [module](self).
+/// Returns the first violation of the properties in the [module](self) documentation.
 pub fn check(events: &Events, _: &Facts) -> Result<(), String> {
     let mut order = BTreeMap::new();
     for (_, event) in events {
@@ -35,7 +35,7 @@ pub fn check(events: &Events, _: &Facts) -> Result<(), String> {
             && !(reply.is_none() && newest.get(client).is_some_and(|newest| id.session < *newest))
         {
             return Err(format!(
-                "client {client} accepted {reply:?} as the reply to order {order}"
+                "client {client} accepted the wrong reply {reply:?} for order number {order}"
             ));
         }
     }

@@ -1,8 +1,12 @@
-//! P5: what correct clients and their listeners believed, `f + 1` distinct servers had told them.
-//! What they were answered is what was delivered: the right order in the right place. Real-time
-//! order: what was wanted after something was answered comes after it, whoever wanted it. And no
-//! correct client is told that its order was refused, nor that a later session of its was delivered,
-//! but by one of its own earlier lives whose clock was ahead.
+//! Checks the replies and deliveries that correct clients accepted (P5).
+//!
+//! * `f + 1` distinct servers sent each accepted reply or delivery.
+//! * Each reply matches the request that was delivered with its order number.
+//! * Real-time order holds across all clients: a request submitted after another one was answered
+//!   has a higher order number.
+//! * No request of a correct client is refused.
+//! * A request fails as overtaken only if an earlier process of its client had a clock that was
+//!   ahead.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,29 +17,29 @@ use shared_registers::order;
 use super::{Events, Facts};
 use crate::history::Event;
 
-/// What a client is told: a name, its place, a digest and, in a delivery, a time.
-type Word = (OrderId, OrderNumber, Digest, Option<Micros>);
+/// A server's report: request id, order number, digest and, for a delivery, the time.
+type ServerReport = (OrderId, OrderNumber, Digest, Option<Micros>);
 
 #[derive(Default)]
-struct Seen<'a> {
-    /// By client, since it started: what it was told, and by whom.
-    told: BTreeMap<ClientId, BTreeMap<Word, BTreeSet<ServerId>>>,
+struct State<'a> {
+    /// By client: the reports received since it started, and their senders.
+    told: BTreeMap<ClientId, BTreeMap<ServerReport, BTreeSet<ServerId>>>,
     /// Clients whose clock has gone back: one of their messages may be delivered twice.
     unsteady: BTreeSet<ClientId>,
     messages: BTreeMap<(ClientId, u64), &'a [u8]>,
-    /// The highest place that anybody was answered.
+    /// The highest order number answered so far.
     answered: OrderNumber,
-    /// By broadcast: what that was when it was wanted.
+    /// By broadcast: the value of `answered` at submission.
     wanted: BTreeMap<(ClientId, u64), OrderNumber>,
     delivered: BTreeMap<OrderNumber, (OrderId, &'a [u8])>,
-    /// Per client: its answered tickets and their places.
+    /// By client and ticket: the order number.
     places: BTreeMap<(ClientId, u64), OrderNumber>,
 }
 
-impl Seen<'_> {
-    /// P5: that `f + 1` servers had sent a client what it believed. Of a reply that is kept no
-    /// longer the client has no bytes, and any digest will do.
-    fn is_founded(
+impl State<'_> {
+    /// P5: checks that `f + 1` servers sent what a client accepted. If the reply has expired, the
+    /// client has no bytes, and any digest matches.
+    fn check_quorum(
         &self,
         client: ClientId,
         (id, order): (OrderId, OrderNumber),
@@ -50,35 +54,41 @@ impl Seen<'_> {
         match same.map(|(_, servers)| servers.len()).max().unwrap_or(0) {
             most if most > f => Ok(()),
             most => Err(format!(
-                "client {client} believed {id} as order {order}, which {most} had told it"
+                "client {client} accepted order number {order} for {id} from only {most} servers"
             )),
         }
     }
 
-    /// Some correct server was the first of `f + 1` to say it, and had delivered it by then. The
-    /// message is the client's own, whatever became of its clock: two of its lives never mean two
-    /// messages by one name (section 3).
-    fn is_delivered(&self, id: OrderId, order: OrderNumber, ticket: u64) -> Result<(), String> {
+    /// Checks that an answered request was delivered. One of the `f + 1` senders is correct and
+    /// delivered it before replying. The payload must be the client's own even if its clock went
+    /// back, because two processes of a client never use one id for two messages (section 3).
+    fn check_delivered(&self, id: OrderId, order: OrderNumber, ticket: u64) -> Result<(), String> {
         match self.delivered.get(&order) {
             Some((name, payload)) if *name == id => {
                 match self.messages.get(&(id.client, ticket)).is_none_or(|own| own == payload) {
                     true => Ok(()),
-                    false => {
-                        Err(format!("message {ticket} was answered as {id}, which is another"))
-                    }
+                    false => Err(format!(
+                        "message {ticket} was answered as {id}, which is another message"
+                    )),
                 }
             }
-            _ => Err(format!("{id} was answered as order {order}, which it is not")),
+            _ => Err(format!(
+                "{id} was answered with order number {order}, but not delivered with it"
+            )),
         }
     }
 
     fn answer(&mut self, client: ClientId, ticket: u64, order: OrderNumber) -> Result<(), String> {
         match self.wanted.get(&(client, ticket)) {
-            None => return Err(format!("client {client} was answered what it never wanted")),
+            None => {
+                return Err(format!(
+                    "client {client} got a reply for a message that it never submitted"
+                ));
+            }
             Some(before) if *before >= order => {
                 return Err(format!(
-                    "message {ticket} of client {client} is order {order}, and was wanted after \
-                     order {before} was answered"
+                    "message {ticket} of client {client} has order number {order}, but was \
+                     submitted after order number {before} was answered"
                 ));
             }
             Some(_) => {}
@@ -90,8 +100,8 @@ impl Seen<'_> {
         Ok(())
     }
 
-    /// FIFO: a client's places grow with its tickets.
-    fn in_order(&self) -> Result<(), String> {
+    /// Checks that a client's order numbers increase with its tickets.
+    fn check_fifo(&self) -> Result<(), String> {
         let all: Vec<_> = self.places.iter().collect();
         for two in all.windows(2) {
             let [((client, ticket), order), ((other, _), later)] = two else { continue };
@@ -103,12 +113,12 @@ impl Seen<'_> {
     }
 }
 
-/// See the [module](self).
+/// Returns the first violation of the properties in the [module](self) documentation.
 pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
-    let mut seen = Seen::default();
+    let mut seen = State::default();
     let blackout = events.iter().any(|(_, event)| *event == Event::Blackout);
     for (_, event) in events.iter().filter(|_| blackout) {
-        // Who delivered it first may have lost that, and delivered it again later.
+        // The first server to deliver it may have lost the delivery and repeated it later.
         if let Event::Delivered { order, id, payload, .. } = event {
             seen.delivered.insert(*order, (*id, payload));
         }
@@ -122,7 +132,7 @@ pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
             Event::Delivered { order, id, payload, .. } => {
                 seen.delivered.insert(*order, (*id, payload));
             }
-            // What it was told before it started it has forgotten.
+            // A restarted client has forgotten earlier reports.
             Event::ClientStarted { client, .. } => {
                 seen.told.remove(client);
             }
@@ -135,12 +145,12 @@ pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
             }
             Event::Heard { client, order, id, time, payload } => {
                 let digest = order::digest(&facts.cluster, *id, payload);
-                seen.is_founded(*client, (*id, *order), Some(digest), Some(*time), facts.f)?;
+                seen.check_quorum(*client, (*id, *order), Some(digest), Some(*time), facts.f)?;
             }
             Event::Answered { client, ticket, id, order, reply } => {
                 let digest = reply.as_ref().map(|reply| Digest::of(&[reply]));
-                seen.is_founded(*client, (*id, *order), digest, None, facts.f)?;
-                seen.is_delivered(*id, *order, *ticket)?;
+                seen.check_quorum(*client, (*id, *order), digest, None, facts.f)?;
+                seen.check_delivered(*id, *order, *ticket)?;
                 if !seen.unsteady.contains(client) {
                     seen.answer(*client, *ticket, *order)?;
                 }
@@ -149,38 +159,47 @@ pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
                 return Err(format!("message {ticket} of client {client} was refused"));
             }
             Event::Overtaken { client, ticket } if !seen.unsteady.contains(client) => {
-                return Err(format!("message {ticket} of client {client} was overtaken by nobody"));
+                return Err(format!(
+                    "message {ticket} of client {client} failed as overtaken, but the client's \
+                     clock never went back"
+                ));
             }
             Event::Lost { client, ticket } if !blackout => {
-                return Err(format!("message {ticket} of client {client} was lost by nobody"));
+                return Err(format!(
+                    "message {ticket} of client {client} failed as lost, but there was no blackout"
+                ));
             }
             _ => {}
         }
     }
-    seen.in_order()
+    seen.check_fifo()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::made_up::{answered, broadcast, delivered, digest, id, judge, told};
+    use super::super::made_up::{answered, broadcast, delivered, digest, id, judge, server_reply};
     use super::*;
 
     /// Two of three servers tell a client something, and it believes them.
-    fn believed(ticket: u64, id: OrderId, order: u64) -> [Event; 3] {
-        [told(0, id, order, b""), told(1, id, order, b""), answered(ticket, id, order, b"")]
+    fn accepted_reply(ticket: u64, id: OrderId, order: u64) -> [Event; 3] {
+        [
+            server_reply(0, id, order, b""),
+            server_reply(1, id, order, b""),
+            answered(ticket, id, order, b""),
+        ]
     }
 
     #[test]
     fn an_answer_that_nobody_delivered_is_rejected() {
-        let (wanted, answer) = ([broadcast(0, 1, b"a")], believed(1, id(0, 1), 1));
+        let (wanted, answer) = ([broadcast(0, 1, b"a")], accepted_reply(1, id(0, 1), 1));
         let right = [delivered(0, 1, id(0, 1), b"a")];
         let history = |parts: &[&[Event]]| judge(check, &parts.concat());
         assert_eq!(history(&[&wanted, &right, &answer]), Ok(()));
         assert!(history(&[&wanted, &answer]).is_err());
         let other = [delivered(0, 1, id(1, 1), b"a")];
         assert!(history(&[&wanted, &other, &answer]).is_err());
-        assert!(history(&[&right, &answer]).is_err(), "nobody wanted it");
-        // Not even of a client whose clock went back; but that may be answered twice.
+        assert!(history(&[&right, &answer]).is_err(), "it was never submitted");
+        // This also holds for a client whose clock went back, but it may be answered twice.
         let back = [Event::ClockWentBack { client: ClientId(0) }];
         assert!(history(&[&back, &wanted, &other, &answer]).is_err());
         assert_eq!(history(&[&back, &wanted, &right, &answer, &answer]), Ok(()));
@@ -188,12 +207,12 @@ mod tests {
 
     #[test]
     fn a_client_that_takes_the_answer_to_another_message_for_its_own_is_rejected() {
-        // An earlier life's message, by the name that this life's has.
+        // A message from before the restart has the same id as the current message.
         let lives = [broadcast(0, 1, b"a"), broadcast(0, 2, b"b")];
         let back = [Event::ClockWentBack { client: ClientId(0) }];
         let history = |payload, ticket| {
             let delivered = [delivered(0, 1, id(0, 1), payload)];
-            let answer = believed(ticket, id(0, 1), 1);
+            let answer = accepted_reply(ticket, id(0, 1), 1);
             judge(check, &[&lives[..], &back, &delivered, &answer].concat())
         };
         assert_eq!(history(b"b", 2), Ok(()));
@@ -206,14 +225,17 @@ mod tests {
             let known = [broadcast(0, 1, b"a"), delivered(0, 1, id(0, 1), b"a")];
             judge(check, &[&known, words, &[answered(1, id(0, 1), 1, b"")]].concat())
         };
-        let word = |server| told(server, id(0, 1), 1, b"");
+        let word = |server| server_reply(server, id(0, 1), 1, b"");
         assert_eq!(history(&[word(0), word(1)]), Ok(()));
         assert!(history(&[word(0)]).is_err());
         assert!(history(&[word(0), word(0)]).is_err(), "one of them twice");
-        assert!(history(&[word(0), told(1, id(0, 1), 1, b"b")]).is_err(), "another reply");
-        assert!(history(&[word(0), told(1, id(0, 1), 2, b"")]).is_err(), "another place");
+        assert!(history(&[word(0), server_reply(1, id(0, 1), 1, b"b")]).is_err(), "another reply");
+        assert!(
+            history(&[word(0), server_reply(1, id(0, 1), 2, b"")]).is_err(),
+            "another order number"
+        );
         let again = Event::ClientStarted { client: ClientId(0), session: 2 };
-        assert!(history(&[word(0), again, word(1)]).is_err(), "one of them to another life");
+        assert!(history(&[word(0), again, word(1)]).is_err(), "one came before the restart");
     }
 
     #[test]
@@ -233,10 +255,10 @@ mod tests {
     fn breaking_real_time_order_is_rejected() {
         let two = [delivered(0, 1, id(0, 1), b"a"), delivered(0, 2, id(0, 2), b"b")];
         let wants = [broadcast(0, 1, b"a"), broadcast(0, 2, b"b")];
-        let answers = [believed(1, id(0, 1), 1), believed(2, id(0, 2), 2)];
+        let answers = [accepted_reply(1, id(0, 1), 1), accepted_reply(2, id(0, 2), 2)];
         let right = [&two[..], &wants, &answers[0], &answers[1]].concat();
         assert_eq!(judge(check, &right), Ok(()));
-        // The second was answered before the first was wanted.
+        // The second was answered before the first was submitted.
         let wrong = [&two[..], &wants[1..], &answers[1], &wants[..1], &answers[0]].concat();
         assert!(judge(check, &wrong).is_err());
     }
@@ -249,7 +271,8 @@ mod tests {
                 delivered(0, order, id(0, order), ticket.to_string().as_bytes())
             };
             let delivered = [message(1, first), message(2, second)];
-            let answers = [believed(first, id(0, 1), 1), believed(second, id(0, 2), 2)].concat();
+            let answers =
+                [accepted_reply(first, id(0, 1), 1), accepted_reply(second, id(0, 2), 2)].concat();
             judge(check, &[&wanted[..], &delivered, &answers].concat())
         };
         assert_eq!(history(1, 2), Ok(()));

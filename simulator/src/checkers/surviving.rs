@@ -1,11 +1,11 @@
-//! R6: what a run looks like without what nobody remembers.
+//! Takes a history and removes the events that depend on lost records (R6).
 //!
-//! Records that only hosts held which lost them have vanished, and others take their places. Whoever
-//! was shown one was faulty: its host lost it. So what such a guest concluded since is its own
-//! affair; it has started over. All checkers but that of the registers judge what is left.
+//! A record vanishes if every host that held it loses it. Another record then takes its position. A
+//! guest that saw the old record belongs to a faulty server and has restarted, so its conclusions
+//! since that record do not count. All checkers except `registers` read the filtered history.
 //!
-//! With durability `process` a power failure of all machines may take what clients were told. That counts
-//! for nothing either, unless it was delivered by somebody in the end.
+//! With durability `process`, a power failure of all machines can lose results that clients have
+//! received. Such a result counts only if some server has delivered it at the end.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,20 +15,20 @@ use shared_registers::ids::{Micros, OrderId, OrderNumber, ServerId};
 use super::Events;
 use crate::history::Event;
 
-/// A host between two losses.
+/// The period between two data losses of a host.
 #[derive(Default)]
-struct Life {
-    /// When it had shown how many records of each stream to its guest.
+struct HostPeriod {
+    /// Event indices, each with the number of exposed records per stream.
     shown: Vec<(usize, Vec<u64>)>,
     /// When the host began to recover.
     end: Option<usize>,
 }
 
 #[derive(Default)]
-struct Seen {
+struct State {
     /// By stream and record: the events of its admission.
     admitted: BTreeMap<ServerId, Vec<Vec<usize>>>,
-    lives: BTreeMap<ServerId, Vec<Life>>,
+    lives: BTreeMap<ServerId, Vec<HostPeriod>>,
     /// By stream, when its host recovered last.
     recovered: BTreeMap<ServerId, usize>,
     died: BTreeMap<ServerId, usize>,
@@ -39,18 +39,18 @@ struct Seen {
     vanished: BTreeSet<usize>,
 }
 
-impl Seen {
-    fn life(&mut self, host: ServerId) -> &mut Life {
+impl State {
+    fn current_period(&mut self, host: ServerId) -> &mut HostPeriod {
         let lives = self.lives.entry(host).or_default();
         if lives.last().is_none_or(|life| life.end.is_some()) {
-            lives.push(Life::default());
+            lives.push(HostPeriod::default());
         }
         lives.last_mut().expect("pushed if there was none")
     }
 
     fn begin_to_recover(&mut self, host: ServerId, at: usize) {
-        self.life(host).end = Some(at);
-        // One that died in mid-step had perhaps shown more than it told of.
+        self.current_period(host).end = Some(at);
+        // A host that crashed in mid-step may have exposed more than the history shows.
         if let Some(died) = self.died.get(&host) {
             self.void.push((host, *died, at));
         }
@@ -82,23 +82,25 @@ impl Seen {
                 let records = self.admitted.entry(*host).or_default();
                 records.last_mut().into_iter().for_each(|events| events.push(at));
             }
-            Event::Exposed { host, upto } => self.life(*host).shown.push((at, upto.clone())),
-            // Its own record is as good as shown to it.
+            Event::Exposed { host, upto } => {
+                self.current_period(*host).shown.push((at, upto.clone()))
+            }
+            // The guest's own written record counts as exposed to it.
             Event::Foresaw { server, upto } => {
                 let mut shown = vec![0; server.index()];
                 shown.push(upto.0);
-                self.life(*server).shown.push((at, shown));
+                self.current_period(*server).shown.push((at, shown));
             }
             Event::HostCrashed { host } => {
                 self.died.insert(*host, at);
             }
             Event::HostStarted { host, recovers: true, exposed, .. } => {
                 self.begin_to_recover(*host, at);
-                self.life(*host).shown.push((at, exposed.clone()));
+                self.current_period(*host).shown.push((at, exposed.clone()));
             }
             Event::HostRecovered { host, end, .. } => self.recover(*host, *end, at),
             Event::Blackout => self.blackout = true,
-            // Who never came back may alone have had the last of its stream.
+            // A host that never returned may have had the only copy of the end of its stream.
             Event::Over { copied } if self.blackout => {
                 for host in ServerId::all(copied.len()).filter(|h| copied[h.index()].is_none()) {
                     let ends = copied.iter().flatten().map(|copied| copied[host.index()]);
@@ -110,8 +112,8 @@ impl Seen {
     }
 }
 
-/// Whose conclusion an event is.
-fn concludes(event: &Event) -> Option<ServerId> {
+/// The server whose conclusion this event reports.
+fn concluding_server(event: &Event) -> Option<ServerId> {
     match event {
         Event::Committed { server, .. }
         | Event::Delivered { server, .. }
@@ -123,25 +125,26 @@ fn concludes(event: &Event) -> Option<ServerId> {
     }
 }
 
-/// Which message was delivered where: if it is ordered anew its time is another.
+/// The request and time at each order number. A request that is ordered again gets a new time.
 #[derive(Default)]
-struct Places {
-    /// So far.
+struct Deliveries {
+    /// The deliveries so far.
     now: BTreeMap<OrderNumber, (OrderId, Micros)>,
-    /// In the end.
+    /// The deliveries at the end of the run.
     last: BTreeMap<OrderNumber, (OrderId, Micros)>,
-    /// Until when clients may have been told what was lost since, if the power failed everywhere.
+    /// After a blackout: the event index up to which clients may have received results that are
+    /// lost.
     blackout: Option<usize>,
 }
 
-impl Places {
-    fn of(events: &Events, stays: impl Fn(usize, &Event) -> bool) -> Places {
-        let mut places = Places::default();
+impl Deliveries {
+    fn of(events: &Events, stays: impl Fn(usize, &Event) -> bool) -> Deliveries {
+        let mut places = Deliveries::default();
         let mut end = OrderNumber(0);
         for (at, (_, event)) in events.iter().enumerate() {
             match event {
                 Event::Blackout => (places.blackout, end) = (Some(at), OrderNumber(0)),
-                // It may have been the only one that still had what clients were told since.
+                // The retired server may have had the only copy of results reported since.
                 Event::Retired { .. } if places.blackout.is_some() => places.blackout = Some(at),
                 Event::Delivered { order, id, time, .. } => {
                     places.last.insert(*order, (*id, *time));
@@ -158,7 +161,7 @@ impl Places {
         places
     }
 
-    /// Whether a client was told what is not so in the end.
+    /// Whether a client received a result that the final order does not contain.
     fn is_lost(&self, at: usize, event: &Event) -> bool {
         let Some(blackout) = self.blackout else { return false };
         let lost = |order, message| self.last.get(order) != Some(message);
@@ -173,21 +176,21 @@ impl Places {
     }
 }
 
-/// See the [module](self).
+/// Returns the surviving events. See the [module](self) documentation.
 pub fn of(events: &Events) -> Cow<'_, Events> {
     let lost = |event: &Event| matches!(event, Event::HostStarted { recovers: true, .. });
     if !events.iter().any(|(_, event)| lost(event)) {
         return Cow::Borrowed(events);
     }
-    let mut seen = Seen::default();
+    let mut seen = State::default();
     events.iter().enumerate().for_each(|(at, (_, event))| seen.take(at, event));
     let stays = |at: usize, event: &Event| {
         let void = |server| {
             seen.void.iter().any(|(whose, from, to)| *whose == server && (*from..*to).contains(&at))
         };
-        !seen.vanished.contains(&at) && !concludes(event).is_some_and(void)
+        !seen.vanished.contains(&at) && !concluding_server(event).is_some_and(void)
     };
-    let mut places = Places::of(events, stays);
+    let mut places = Deliveries::of(events, stays);
     let left = |(at, (now, event)): (usize, &(Micros, Event))| {
         if let Event::Delivered { order, id, time, .. } = event {
             places.now.insert(*order, (*id, *time));
@@ -209,7 +212,7 @@ pub fn of(events: &Events) -> Cow<'_, Events> {
 mod tests {
     use super::*;
     use crate::checkers::made_up::{admitted, answered, committed, delivered, id};
-    use crate::history::Says;
+    use crate::history::Statement;
     use shared_registers::crypto::Digest;
     use shared_registers::ids::ClientId;
 
@@ -229,7 +232,7 @@ mod tests {
 
     #[test]
     fn a_vanished_record_takes_with_it_what_was_concluded_from_it() {
-        let write = |seq| admitted(1, seq, [0, seq - 1, 0], Says::Nothing);
+        let write = |seq| admitted(1, seq, [0, seq - 1, 0], Statement::Nothing);
         let conclude = |server| committed(server, 1, Digest::default());
         let lost = [
             write(1),

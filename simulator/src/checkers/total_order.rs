@@ -1,5 +1,5 @@
-//! DA4 and C2: there is one order. Whatever two correct servers or listeners have in one place is
-//! the same order with the same time; places have no gaps; time does not go back.
+//! Checks total order (DA4, C2). All correct servers and listeners must have the same request and
+//! time at each order number. Order numbers have no gaps, and time never goes back.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ type Entry = (OrderId, Digest, Micros);
 #[derive(Default)]
 struct Order {
     entries: BTreeMap<OrderNumber, Entry>,
-    /// The last place that each server and listener has got to.
+    /// The last order number of each server and listener.
     last: BTreeMap<String, OrderNumber>,
 }
 
@@ -23,22 +23,25 @@ impl Order {
     fn take(&mut self, who: String, place: OrderNumber, entry: Entry) -> Result<(), String> {
         let last = self.last.entry(who.clone()).or_default();
         if place != last.next() {
-            return Err(format!("{who} has order {place} after order {last}"));
+            return Err(format!("{who} delivered order number {place} right after {last}"));
         }
         *last = place;
         let known = self.entries.entry(place).or_insert(entry);
         if *known != entry {
-            return Err(format!("{who} has {entry:?} as order {place}, and another {known:?}"));
+            return Err(format!(
+                "{who} has {entry:?} at order number {place}, but {known:?} was delivered there \
+                 before"
+            ));
         }
         let before = self.entries.range(..place).next_back();
         if before.is_some_and(|(_, before)| before.2 > entry.2) {
-            return Err(format!("the time of order {place} is before that of the one before it"));
+            return Err(format!("the delivery time goes back at order number {place}"));
         }
         Ok(())
     }
 }
 
-/// See the [module](self).
+/// Returns the first violation of the properties in the [module](self) documentation.
 pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
     let mut all = Order::default();
     for (_, event) in events {

@@ -1,4 +1,5 @@
-//! What a broken-in guest does to its write file, which it can store to as it likes.
+//! Attacks on the write file. A Byzantine guest stores torn, altered, misnumbered or random data
+//! directly in the file that its host reads.
 
 use std::sync::atomic::Ordering;
 
@@ -8,7 +9,7 @@ use shared_registers::layout::{read, write};
 use shared_registers::words::{Words, WordsMut};
 
 use super::byzantine::Byzantine;
-use super::strategies::{Abuse, Deed};
+use super::strategies::{Abuse, Attack};
 
 /// The upper half of a frame's first word: see `shared_registers::layout`.
 const FRAME_MAGIC: u64 = 0x4472_4146 << 32;
@@ -16,16 +17,16 @@ const FRAME_MAGIC: u64 = 0x4472_4146 << 32;
 const FRAME_HEADER_BYTES: u64 = 24;
 /// Frames of a flood.
 const FLOOD: u64 = 200;
-/// More looks than a host takes at a frame.
+/// More than the number of times that a host reads a frame.
 pub(super) const LOOKS: u32 = 3;
-/// Frames that are rewritten when the host has consumed them, at a time.
+/// Maximum number of frames that wait to be overwritten after the host consumes them.
 const USED_UP: usize = 64;
 /// Words of noise at a time.
 const NOISE: u64 = 32;
 
 impl Byzantine {
     fn abuses(&mut self, abuse: Abuse) -> bool {
-        self.at_work(|deed| *deed == Deed::Abuse(abuse)).is_some()
+        self.active_attack(|attack| *attack == Attack::Abuse(abuse)).is_some()
     }
 
     /// Where the next frame will begin.
@@ -43,8 +44,8 @@ impl Byzantine {
         ring.base + (at % ring.bytes / 8) as usize
     }
 
-    /// A frame with this body was published at `at`.
-    pub(super) fn spoil(&mut self, at: u64, body: &[u8]) {
+    /// Applies the active attacks to the frame with this body that was published at `at`.
+    pub(super) fn corrupt_frame(&mut self, at: u64, body: &[u8]) {
         if self.abuses(Abuse::Rewrite) {
             let words = FRAME_HEADER_BYTES / 8 + (body.len() as u64).div_ceil(8);
             let word = self.rng.random_range(0..words);
@@ -62,8 +63,8 @@ impl Byzantine {
         }
     }
 
-    /// Overwrites a word of the last frame after so many looks of its host: before the first,
-    /// between two of them, or when the host is done with the frame.
+    /// Overwrites a word of the last frame after the host has read it `looks` times: before the
+    /// first read, between two reads, or after the frame is consumed.
     pub(super) fn rewrite_word(&mut self, word: usize, looks: u32) {
         let value = self.rng.random();
         match looks {
@@ -83,21 +84,21 @@ impl Byzantine {
         }
     }
 
-    /// Stores to the file whatever comes to mind.
+    /// Runs the active attacks on the write file.
     pub(super) fn abuse(&mut self) {
         self.rewrite_consumed();
         let second = (self.now.0 >> 20, 0);
-        if self.once(|deed| *deed == Deed::Abuse(Abuse::Torn), second).is_some() {
+        if self.attack_once(|attack| *attack == Attack::Abuse(Abuse::Torn), second).is_some() {
             let ahead = 8 * self.rng.random_range(1..=8);
             self.set_head(self.head() + ahead);
         }
-        if self.once(|deed| *deed == Deed::Abuse(Abuse::Length), second).is_some() {
+        if self.attack_once(|attack| *attack == Attack::Abuse(Abuse::Length), second).is_some() {
             let (at, length) = (self.head(), self.rng.random_range(0..1 << 20));
             self.file.store(self.word_at(at), FRAME_MAGIC | length, Ordering::Relaxed);
             let ahead = 8 * self.rng.random_range(1..=16);
             self.set_head(at + ahead);
         }
-        if self.once(|deed| *deed == Deed::Abuse(Abuse::Noise), second).is_some() {
+        if self.attack_once(|attack| *attack == Attack::Abuse(Abuse::Noise), second).is_some() {
             for _ in 0..NOISE {
                 let word = self.rng.random_range(0..self.file.len());
                 self.file.store(word, self.rng.random(), Ordering::Relaxed);
@@ -105,7 +106,7 @@ impl Byzantine {
             let head = self.rng.random();
             self.set_head(head);
         }
-        if self.once(|deed| *deed == Deed::Abuse(Abuse::Flood), second).is_some() {
+        if self.attack_once(|attack| *attack == Attack::Abuse(Abuse::Flood), second).is_some() {
             for i in 0..FLOOD {
                 let chain = shared_registers::crypto::Digest(self.rng.random());
                 self.vote(self.segment, Batch(i), chain);

@@ -1,10 +1,10 @@
-//! A guest that was broken into: one or two correct guests as its puppets, and between them and
-//! the world whatever its strategies say.
+//! A Byzantine guest. It runs one or two correct guests, called puppets, and alters their inputs
+//! and outputs according to its strategies.
 //!
-//! What the puppets want written passes through `rewrite`; what their registers tell passes
-//! through `schemes`, which writes frames of its own. The puppets number their frames themselves
-//! and know nothing of those, so they act only while nothing of this guest's is in flight, and what
-//! was kept from them is told as a drop: they then think of something new.
+//! The puppets' frames pass through `rewrite`. `schemes` watches the registers and adds frames of
+//! its own. The puppets number their frames without knowing of the added ones, so they act only
+//! while this guest has no frame in flight. A suppressed frame is reported to them as a drop, and
+//! they then produce a new one.
 
 use std::collections::VecDeque;
 
@@ -22,41 +22,40 @@ use shared_registers::words::News;
 use super::network::{Network, client_of, connection_of};
 use super::puppet::Puppet;
 use super::script::Script;
-use super::strategies::{Deed, Strategy, When};
+use super::strategies::{Attack, Strategy, When};
 use super::view::View;
 use super::{GuestConfig, GuestInput, GuestOutput};
 use testing::memory::Memory;
 
-/// A broken-in guest looks around so often, even if nobody rings.
+/// The polling interval of a Byzantine guest when no doorbell rings.
 const LOOK_EVERY: Micros = Micros::from_ms(5);
-/// Frames that wait, for their time or for room. What comes on top is lost.
+/// Maximum number of delayed frames or requests. Further ones are dropped.
 const WAITING: usize = 256;
-/// Turns of one step.
+/// Maximum number of turns per step.
 const TURNS: usize = 16;
 /// Occasions of one strategy that are remembered as used.
 const USED: usize = 64;
 
-/// A strategy, and what it was used for already.
+/// A strategy and the occasions on which it was used.
 struct Armed {
     strategy: Strategy,
     used: VecDeque<(u64, u64)>,
 }
 
-/// A broken-in guest process.
+/// A Byzantine guest process.
 pub struct Byzantine {
     pub(super) me: ServerId,
     pub(super) n: usize,
     pub(super) registers: GuestRegisters<Memory, Memory>,
-    /// The write file, to be stored to without asking anybody.
+    /// The write file, for direct stores.
     pub(super) file: Memory,
     /// The read file.
     pub(super) shown: Memory,
-    /// Where frames end that it will rewrite once they are consumed, a word of each, and what that
-    /// becomes.
+    /// Frames to overwrite once they are consumed: end of the frame, word index, new value.
     pub(super) used_up: Vec<(u64, usize, u64)>,
     pub(super) puppets: Vec<Puppet>,
     pub(super) view: View,
-    /// It missed records, and knows nothing until its puppets have a snapshot.
+    /// The guest missed records. Its view is invalid until a puppet has a snapshot.
     lost: bool,
     armed: Vec<Armed>,
     pub(super) rng: ChaCha8Rng,
@@ -72,19 +71,19 @@ pub struct Byzantine {
     pub(super) next: Seq,
     /// The own segment, with the CHANGEs in flight.
     pub(super) segment: Term,
-    /// The term that it opened in its own way last.
+    /// The last term for which it wrote its own opening.
     pub(super) opened: Option<Term>,
     /// Claims that its replicas wanted written.
     pub(super) claims: u64,
     /// The cut that it claimed last, whatever became of that.
     pub(super) claimed: Vec<u64>,
-    /// What is to be written now.
+    /// Bodies to write now.
     pub(super) outbox: Vec<Vec<u8>>,
-    /// What is to be written later.
+    /// Delayed bodies, with their due times.
     later: VecDeque<(Micros, Vec<u8>)>,
-    /// Orders that it will have got later.
+    /// Delayed client requests, with their due times.
     neglected: VecDeque<(Micros, ClientId, ToServer)>,
-    /// Something was kept from a replica, or slipped in among its frames.
+    /// A puppet's frame was suppressed, or another frame was inserted.
     pub(super) tampered: bool,
     resync: bool,
     look_at: Micros,
@@ -95,7 +94,7 @@ impl Byzantine {
     pub fn start(now: Micros, config: &GuestConfig, read: Memory, write: Memory) -> Byzantine {
         let registers = GuestRegisters::attach(config.geometry, read.clone(), write.clone());
         let puppet = |_| Puppet::start(config, read.clone());
-        let twin = config.strategies.iter().any(|strategy| strategy.deed == Deed::Twin);
+        let twin = config.strategies.iter().any(|strategy| strategy.attack == Attack::Twin);
         let armed = |strategy: &Strategy| Armed { strategy: *strategy, used: VecDeque::new() };
         Byzantine {
             me: config.me,
@@ -130,12 +129,12 @@ impl Byzantine {
         }
     }
 
-    /// When a [`GuestInput::Timer`] must come.
+    /// When the next [`GuestInput::Timer`] is due.
     pub fn next_deadline(&self) -> Option<Micros> {
         let later = self.later.front().map(|(at, _)| *at);
         let neglected = self.neglected.iter().map(|(at, ..)| *at).min();
         let core = self.puppets.iter().filter_map(|puppet| puppet.core.next_deadline()).min();
-        // Not all of them want anything done: one that is kept waiting would have it spin.
+        // A stalled puppet keeps an expired deadline. The minimum delay prevents a busy loop.
         let core = core.map(|at| at.max(self.now.plus(Micros(1_000))));
         [later, neglected, core, Some(self.look_at)].into_iter().flatten().min()
     }
@@ -145,16 +144,16 @@ impl Byzantine {
         self.ready && !self.refuses()
     }
 
-    /// Whether it never takes any.
+    /// Whether the guest refuses all client connections.
     pub fn refuses(&self) -> bool {
-        self.armed.iter().any(|armed| armed.strategy.deed == Deed::Refuse)
+        self.armed.iter().any(|armed| armed.strategy.attack == Attack::Refuse)
     }
 
-    /// Takes an input and appends what is to be done to `out`.
+    /// Handles an input and appends the resulting actions to `out`.
     pub fn step(&mut self, now: Micros, input: GuestInput, out: &mut Vec<GuestOutput>) {
         self.now = self.now.max(now);
         self.registers.wake();
-        let silent = self.at_work(|deed| *deed == Deed::Silent).is_some();
+        let silent = self.active_attack(|attack| *attack == Attack::Silent).is_some();
         let mut wanted = Vec::new();
         if self.ready {
             self.take(input, &mut wanted, out);
@@ -181,7 +180,7 @@ impl Byzantine {
                 self.lie_unasked(client, &message, out);
                 if let ToServer::Order(order) = &message {
                     self.view.learn(order);
-                    if self.at_work(|deed| *deed == Deed::Starve(client)).is_some() {
+                    if self.active_attack(|attack| *attack == Attack::Starve(client)).is_some() {
                         return;
                     }
                     if let Some(delay) = self.neglects(client) {
@@ -191,12 +190,12 @@ impl Byzantine {
                         return;
                     }
                 }
-                self.hand_on(client, message, wanted);
+                self.pass_to_puppet(client, message, wanted);
             }
             GuestInput::FromGuest(server, order) => {
                 self.view.learn(&order);
                 let client = order.id.client;
-                if self.at_work(|deed| *deed == Deed::Starve(client)).is_none() {
+                if self.active_attack(|attack| *attack == Attack::Starve(client)).is_none() {
                     let forward =
                         Event::Guest(u64::from(server.0), server, ToGuest::Forward(order));
                     let now = self.now;
@@ -207,22 +206,22 @@ impl Byzantine {
                 self.on_transfer(server, message, wanted, out);
             }
             GuestInput::SourceLost(source) => {
-                self.tell_all(|| Event::SourceLost(source), wanted);
+                self.step_puppets(|| Event::SourceLost(source), wanted);
             }
             GuestInput::ClientLost(client) => {
-                self.tell_all(|| Event::Closed(connection_of(client)), wanted);
+                self.step_puppets(|| Event::Closed(connection_of(client)), wanted);
             }
             GuestInput::Registers | GuestInput::Timer => {}
         }
     }
 
-    /// Each client has to do with one puppet.
+    /// The puppet that serves this client.
     fn puppet_of(&mut self, client: ClientId) -> &mut Puppet {
         let puppet = client.index() % self.puppets.len();
         &mut self.puppets[puppet]
     }
 
-    fn hand_on(&mut self, client: ClientId, message: ToServer, wanted: &mut Vec<Action>) {
+    fn pass_to_puppet(&mut self, client: ClientId, message: ToServer, wanted: &mut Vec<Action>) {
         let (now, on) = (self.now, connection_of(client));
         let puppet = self.puppet_of(client);
         if message == ToServer::Status {
@@ -232,16 +231,20 @@ impl Byzantine {
         puppet.step(now, Event::Client(on, client, message), wanted);
     }
 
-    pub(super) fn tell_all<'a>(&mut self, event: impl Fn() -> Event<'a>, wanted: &mut Vec<Action>) {
+    pub(super) fn step_puppets<'a>(
+        &mut self,
+        event: impl Fn() -> Event<'a>,
+        wanted: &mut Vec<Action>,
+    ) {
         let now = self.now;
         self.puppets.iter_mut().for_each(|puppet| puppet.step(now, event(), wanted));
     }
 
-    /// For how long it overlooks what this client has sent.
+    /// The delay to apply to this client's requests, if any.
     fn neglects(&mut self, client: ClientId) -> Option<Micros> {
         let its = |whom: &Option<ClientId>| whom.is_none_or(|whom| whom == client);
-        match self.at_work(|deed| matches!(deed, Deed::Neglect(whom, _) if its(whom))) {
-            Some(Deed::Neglect(_, delay)) => Some(delay),
+        match self.active_attack(|attack| matches!(attack, Attack::Neglect(whom, _) if its(whom))) {
+            Some(Attack::Neglect(_, delay)) => Some(delay),
             _ => None,
         }
     }
@@ -251,7 +254,7 @@ impl Byzantine {
         let due = self.neglected.iter().filter(|(at, ..)| *at <= now).cloned().collect::<Vec<_>>();
         self.neglected.retain(|(at, ..)| *at > now);
         for (_, client, message) in due {
-            self.hand_on(client, message, wanted);
+            self.pass_to_puppet(client, message, wanted);
         }
     }
 
@@ -278,7 +281,7 @@ impl Byzantine {
                 Action::ToClient(client, answer) => self.answer(client, answer, out),
                 Action::Reply(on, answer) => self.answer(client_of(on), answer, out),
                 Action::Forward(to, mut order) => {
-                    if self.at_work(|deed| *deed == Deed::Garble).is_some() {
+                    if self.active_attack(|attack| *attack == Attack::Garble).is_some() {
                         order.payload.push(b'?');
                     }
                     out.push(GuestOutput::ToGuest(to, order));
@@ -293,7 +296,7 @@ impl Byzantine {
             return;
         }
         if !in_flight && !self.lost {
-            self.schemes();
+            self.run_schemes();
         }
         self.flush();
         self.abuse();
@@ -319,7 +322,7 @@ impl Byzantine {
         let drained = all_at_work || self.registers.drained();
         let now = self.now;
         self.puppets.iter_mut().for_each(|puppet| puppet.read(now, drained, wanted));
-        if self.lost && !self.find_back() {
+        if self.lost && !self.resume_from_snapshot() {
             self.look_at = self.now.plus(LOOK_EVERY);
             return;
         }
@@ -351,8 +354,8 @@ impl Byzantine {
         self.segment = self.segment.max(self.view.reader.segment(self.me));
     }
 
-    /// Goes on from the snapshot that a puppet has, once there is one. Returns whether it does.
-    fn find_back(&mut self) -> bool {
+    /// Resumes from a puppet's snapshot, if there is one. Returns whether it did.
+    fn resume_from_snapshot(&mut self) -> bool {
         let snapshot = self.puppets[0].core.replica().and_then(Replica::snapshot).cloned();
         let Some(snapshot) = snapshot else { return false };
         let mut cuts = ServerId::all(self.n).zip(&snapshot.checkpoint().cut);
@@ -372,35 +375,35 @@ impl Byzantine {
         self.resync = false;
         let own = DropNotice { drops: 0, seq: self.next, reason: None, orders: Vec::new() };
         let mut notice = notice.unwrap_or(own);
-        // What failed was perhaps not the replica's, and all that is in flight is lost with it.
+        // The dropped frame may not be the puppet's. All frames in flight are lost with it.
         if self.tampered {
             notice.orders.clear();
         }
         self.next = self.view.read_count(self.me).next();
         self.segment = self.view.reader.segment(self.me);
         notice.seq = notice.seq.min(self.next);
-        self.tell_all(|| Event::Dropped(notice.clone()), wanted);
+        self.step_puppets(|| Event::Dropped(notice.clone()), wanted);
     }
 
     fn act(&mut self, wanted: &mut Vec<Action>) {
         if self.now >= self.look_at {
             self.look_at = self.now.plus(LOOK_EVERY);
             let hints: Vec<_> = self.registers.hints().collect();
-            self.tell_all(|| Event::Hints(&hints), wanted);
+            self.step_puppets(|| Event::Hints(&hints), wanted);
         }
         if self.hesitates() {
             return;
         }
-        self.tell_all(|| Event::Idle, wanted);
+        self.step_puppets(|| Event::Idle, wanted);
     }
 
-    /// Whether it may do this at all: what is drawn for one who may not changes nothing.
-    pub(super) fn is_armed(&self, deed: Deed) -> bool {
-        self.armed.iter().any(|armed| armed.strategy.deed == deed)
+    /// Whether the guest has a strategy with this attack. This draws no random number.
+    pub(super) fn is_armed(&self, attack: Attack) -> bool {
+        self.armed.iter().any(|armed| armed.strategy.attack == attack)
     }
 
-    /// A strategy that is at work now.
-    pub(super) fn at_work(&mut self, which: impl Fn(&Deed) -> bool) -> Option<Deed> {
+    /// Returns a matching attack that is active now.
+    pub(super) fn active_attack(&mut self, which: impl Fn(&Attack) -> bool) -> Option<Attack> {
         let passed = self.now.since(self.started);
         let delivered = self.view.delivered_count();
         let rng = &mut self.rng;
@@ -411,30 +414,30 @@ impl Byzantine {
             When::FromOrder(order) => delivered >= order.0,
             When::Between(from, to) => from <= passed && passed < to,
         };
-        let found = self.armed.iter().find(|a| which(&a.strategy.deed) && works(a.strategy.when));
-        found.map(|armed| armed.strategy.deed)
+        let found = self.armed.iter().find(|a| which(&a.strategy.attack) && works(a.strategy.when));
+        found.map(|armed| armed.strategy.attack)
     }
 
-    /// The same, but once for each occasion.
-    pub(super) fn once(
+    /// Like [`Self::active_attack`], but at most once per occasion.
+    pub(super) fn attack_once(
         &mut self,
-        which: impl Fn(&Deed) -> bool,
+        which: impl Fn(&Attack) -> bool,
         occasion: (u64, u64),
-    ) -> Option<Deed> {
-        let fresh = |a: &Armed| which(&a.strategy.deed) && !a.used.contains(&occasion);
+    ) -> Option<Attack> {
+        let fresh = |a: &Armed| which(&a.strategy.attack) && !a.used.contains(&occasion);
         let index = self.armed.iter().position(fresh)?;
-        let deed = self.armed[index].strategy.deed;
-        self.at_work(|d| *d == deed)?;
+        let attack = self.armed[index].strategy.attack;
+        self.active_attack(|d| *d == attack)?;
         let used = &mut self.armed[index].used;
         if used.len() == USED {
             used.pop_front();
         }
         used.push_back(occasion);
-        Some(deed)
+        Some(attack)
     }
 
-    /// Writes a body, if nothing is wrong with it or if something is.
-    pub(super) fn say(&mut self, body: &Body<'_>) {
+    /// Queues a body for writing, whether it is valid or not.
+    pub(super) fn queue_body(&mut self, body: &Body<'_>) {
         let mut bytes = Vec::new();
         body.encode(&mut bytes);
         if let Body::Change(change) = body {
@@ -443,8 +446,8 @@ impl Byzantine {
         self.outbox.push(bytes);
     }
 
-    /// The same, after so long.
-    pub(super) fn say_later(&mut self, after: Micros, body: &Body<'_>) {
+    /// Queues a body for writing after a delay.
+    pub(super) fn queue_body_after(&mut self, after: Micros, body: &Body<'_>) {
         let mut bytes = Vec::new();
         body.encode(&mut bytes);
         self.postpone(after, bytes);
@@ -457,15 +460,15 @@ impl Byzantine {
         }
     }
 
-    /// A frame of a replica's comes to nothing: it will be told.
-    pub(super) fn keep_back(&mut self) {
+    /// Suppresses a puppet's frame. The puppet gets a drop notice later.
+    pub(super) fn suppress_frame(&mut self) {
         (self.resync, self.tampered) = (true, true);
     }
 
     fn flush(&mut self) {
-        let slow = self.at_work(|deed| *deed == Deed::Slow).is_some();
+        let slow = self.active_attack(|attack| *attack == Attack::Slow).is_some();
         for body in std::mem::take(&mut self.outbox) {
-            // Frames keep their order: behind one that waits all wait.
+            // Frames keep their order, so a delayed frame delays all later ones.
             if slow || !self.later.is_empty() {
                 let delay = if slow { Micros(self.patience.0 * 9 / 10) } else { Micros(0) };
                 self.postpone(delay, body);
@@ -483,9 +486,9 @@ impl Byzantine {
         let at = self.head();
         if self.registers.write(self.next, body).is_ok() {
             self.next = self.next.next();
-            self.spoil(at, body);
+            self.corrupt_frame(at, body);
         } else {
-            self.keep_back();
+            self.suppress_frame();
         }
     }
 }

@@ -1,9 +1,11 @@
-//! A correct guest: the [core](protocol::guest) that production runs, without its sockets.
+//! A correct guest: the production [core](protocol::guest) without sockets. It takes [`GuestInput`]
+//! and returns [`GuestOutput`], which includes events for the history.
 //!
-//! A turn is one of `guest-replica`'s. Before it sleeps it says so in its bell word and looks once more.
+//! A turn matches a turn of `guest-replica`. Before the guest sleeps, it sets its bell word and
+//! checks the registers once more.
 
 use protocol::guest::registers::GuestRegisters;
-use protocol::guest::{Action, Event as Happens, Guest, Note, Watch};
+use protocol::guest::{Action, Event as CoreEvent, Guest, Note, Watch};
 use protocol::limits::FRAMES_QUEUED;
 use protocol::messages::{Body, ToClient, ToGuest, ToServer};
 use protocol::replica::{Lookup, Replica};
@@ -16,12 +18,12 @@ use super::network::{Network, client_of, connection_of, server_of, subscribers};
 use super::store::Store;
 use super::{GuestConfig, GuestInput, GuestOutput};
 use crate::application::Tally;
-use crate::history::{Event, Longest};
+use crate::history::{Event, HighWaterMarks};
 use testing::memory::Memory;
 
-/// R8's hints are looked at so often; this is also the longest nap.
+/// The interval between reads of the hints (R8), and the longest sleep.
 const HINTS_EVERY: Micros = Micros::from_ms(25);
-/// Turns that a guest takes before it sleeps; far more than there is anything to do for.
+/// Maximum number of turns before a guest sleeps. A correct guest needs far fewer.
 const TURNS: usize = 10_000;
 
 /// A correct guest process.
@@ -34,41 +36,41 @@ pub struct Correct {
     core: Guest<'static>,
     store: Option<Store>,
     /// The longest that each queue has been.
-    longest: Longest,
+    longest: HighWaterMarks,
     hints_at: Micros,
     /// The last record that was written, or waits for room.
     written: Seq,
-    noted: Noted,
+    noted: Reported,
     out: Vec<Action>,
 }
 
-/// What the history was told.
+/// The progress already reported to the history.
 #[derive(Default)]
-struct Noted {
+struct Reported {
     delivered: OrderNumber,
     committed: (u64, Digest),
     stable: Option<Checkpoint>,
-    /// Per stream, the records before the stable checkpoint that everything is delivered up to.
+    /// The cut of the latest stable checkpoint that is fully delivered.
     settled: Option<Vec<u64>>,
 }
 
-/// Tells the history what each record brings.
-struct Notes<'a> {
+/// Reports the effects of each record to the history.
+struct Reporter<'a> {
     server: ServerId,
-    noted: &'a mut Noted,
+    noted: &'a mut Reported,
     out: &'a mut Vec<GuestOutput>,
 }
 
-impl Watch for Notes<'_> {
+impl Watch for Reporter<'_> {
     fn after(&mut self, now: Micros, replica: &Replica, _: &[Action]) -> Micros {
-        let Notes { server, noted, out } = self;
+        let Reporter { server, noted, out } = self;
         let server = *server;
         while noted.delivered < replica.last_delivered() {
             noted.delivered = noted.delivered.next();
             let Lookup::Found(ToClient::Delivery(delivery)) =
                 replica.delivery(noted.delivered, true)
             else {
-                // A place without a delivery, for the checkers to find.
+                // Leave the gap for the checkers to find.
                 continue;
             };
             let Body::Here(payload) = delivery.payload else { panic!("its bytes were asked for") };
@@ -115,15 +117,15 @@ impl Correct {
             ),
             registers,
             store: config.store.clone().map(|(disk, takes)| Store::new(disk, takes)),
-            longest: Longest::default(),
+            longest: HighWaterMarks::default(),
             hints_at: now,
             written: Seq(0),
-            noted: Noted::default(),
+            noted: Reported::default(),
             out: Vec::new(),
         }
     }
 
-    /// Takes an input and appends what is to be done to `out`.
+    /// Handles an input and appends the resulting actions to `out`.
     pub fn step(&mut self, now: Micros, input: GuestInput, out: &mut Vec<GuestOutput>) {
         self.registers.wake();
         let mut rung = false;
@@ -136,27 +138,27 @@ impl Correct {
             GuestInput::FromClient(client, ToServer::Order(order)) => {
                 let (id, message) = (order.id, ToServer::Order(order));
                 let before = self.taken_and_forwarded();
-                let order = Happens::Client(connection_of(client), client, message);
+                let order = CoreEvent::Client(connection_of(client), client, message);
                 self.core.step(now, order, &mut self.out);
                 let after = self.taken_and_forwarded();
-                // P3: what its client sent goes on to the sequencer at once.
+                // P3: a request from a client must be forwarded to the sequencer at once.
                 if after.0 > before.0 && after.1 == before.1 && self.sequencer() != Some(self.me) {
                     out.push(GuestOutput::Note(Event::KeptBack { server: self.me, id }));
                 }
                 None
             }
             GuestInput::FromClient(client, message) => {
-                Some(Happens::Client(connection_of(client), client, message))
+                Some(CoreEvent::Client(connection_of(client), client, message))
             }
             GuestInput::FromGuest(server, order) => {
-                Some(Happens::Guest(u64::from(server.0), server, ToGuest::Forward(order)))
+                Some(CoreEvent::Guest(u64::from(server.0), server, ToGuest::Forward(order)))
             }
             GuestInput::Transfer(server, question @ ToGuest::Fetch { .. }) => {
-                Some(Happens::Guest(u64::from(server.0), server, question))
+                Some(CoreEvent::Guest(u64::from(server.0), server, question))
             }
-            GuestInput::Transfer(server, answer) => Some(Happens::Answer(server, answer)),
-            GuestInput::SourceLost(source) => Some(Happens::SourceLost(source)),
-            GuestInput::ClientLost(client) => Some(Happens::Closed(connection_of(client))),
+            GuestInput::Transfer(server, answer) => Some(CoreEvent::Answer(server, answer)),
+            GuestInput::SourceLost(source) => Some(CoreEvent::SourceLost(source)),
+            GuestInput::ClientLost(client) => Some(CoreEvent::Closed(connection_of(client))),
             GuestInput::Registers => {
                 rung = true;
                 None
@@ -175,11 +177,11 @@ impl Correct {
             }
             self.registers.wake();
         }
-        // R4: a guest is never shown what it cannot read, so it always comes to rest.
-        panic!("the guest of server {} does not come to rest", self.me);
+        // R4: a guest can read every exposed record, so it always becomes idle.
+        panic!("the guest of server {} never becomes idle", self.me);
     }
 
-    /// When a [`GuestInput::Timer`] must come.
+    /// When the next [`GuestInput::Timer`] is due.
     pub fn next_deadline(&self) -> Option<Micros> {
         let stored = self.store.as_ref().and_then(Store::next_deadline);
         [self.core.next_deadline(), stored, Some(self.hints_at)].into_iter().flatten().min()
@@ -213,24 +215,24 @@ impl Correct {
     /// One turn. Returns whether there is more to do at once.
     fn turn(&mut self, now: Micros, rung: bool, out: &mut Vec<GuestOutput>) -> bool {
         if let Some(store) = &mut self.store {
-            for news in store.take_news(now) {
+            for news in store.take_completions(now) {
                 self.core.step(now, news, &mut self.out);
             }
         }
-        let mut notes = Notes { server: self.me, noted: &mut self.noted, out };
+        let mut notes = Reporter { server: self.me, noted: &mut self.noted, out };
         let read = self.core.read(now, &mut self.registers, &mut notes, &mut self.out);
-        let read = read.expect("f + 1 claim a snapshot that is none");
-        assert_eq!(read.damaged, None, "a host exposed what is no record");
+        let read = read.expect("a snapshot with f + 1 claims is valid");
+        assert_eq!(read.damaged, None, "a host exposed a damaged record");
         let look = rung || now >= self.hints_at;
         if look {
             self.hints_at = now.plus(HINTS_EVERY);
         }
         self.core.act(now, &mut self.registers, look, &mut self.out);
-        self.carry_out(now, out);
+        self.apply_actions(now, out);
         self.core.deliver(&mut Network(out)) || read.more || !self.out.is_empty()
     }
 
-    fn carry_out(&mut self, now: Micros, out: &mut Vec<GuestOutput>) {
+    fn apply_actions(&mut self, now: Micros, out: &mut Vec<GuestOutput>) {
         for action in std::mem::take(&mut self.out) {
             match action {
                 Action::Write { seq, body } => {
@@ -266,7 +268,7 @@ impl Correct {
             out.push(GuestOutput::RingHost);
         }
         let mut concluded = Vec::new();
-        let mut notes = Notes { server: self.me, noted: &mut self.noted, out: &mut concluded };
+        let mut notes = Reporter { server: self.me, noted: &mut self.noted, out: &mut concluded };
         self.core.count_written(now, &self.registers, &mut notes, &mut self.out);
         if !concluded.is_empty() {
             let (server, upto) = (self.me, self.written);
@@ -276,10 +278,10 @@ impl Correct {
     }
 
     fn disk(&mut self) -> &mut Store {
-        self.store.as_mut().expect("its core knows that there is none")
+        self.store.as_mut().expect("the core uses a store only if there is one")
     }
 
-    /// Tells the history how it lost its replica, and has one again.
+    /// Reports the loss or restoration of the replica to the history.
     fn note(&mut self, note: Note, out: &mut Vec<GuestOutput>) {
         let server = self.me;
         match note {
@@ -289,7 +291,7 @@ impl Correct {
             Note::Restored { checkpoint, delivered: order } => {
                 let replica = self.core.replica().expect("it was restored just now");
                 let (batch, chain) = (replica.reader().committed(), replica.reader().taken().1);
-                self.noted = Noted {
+                self.noted = Reported {
                     delivered: order,
                     committed: (batch.0, chain),
                     stable: Some((*checkpoint).clone()),
@@ -317,13 +319,13 @@ impl Correct {
             // Of what lies before the cut: the last vote, and two CHANGEs.
             ("votes kept of one writer", votes, since + 1),
             ("CHANGEs kept of one writer", changes, since + 2),
-            // The checkpoint's and the one after, which may be dead.
+            // The checkpoint's term and the next term, which may be dead.
             ("terms kept", terms, since + 2),
             ("batches kept", batches, since + self.window as usize + 1),
         ]
     }
 
-    /// Tells the history of every queue that is longer than ever.
+    /// Reports every queue that has reached a new maximum length.
     fn measure(&mut self, out: &mut Vec<GuestOutput>) {
         let frames =
             ("frames that wait for the write file", self.core.frames_waiting(), FRAMES_QUEUED);
@@ -338,7 +340,7 @@ impl Correct {
         });
         let all = replicas.chain(reader.into_iter().flatten()).chain(subscribers);
         for queue in all.chain([frames]).chain(fetched) {
-            let news = self.longest.is(u32::from(self.me.0), queue);
+            let news = self.longest.update(u32::from(self.me.0), queue);
             out.extend(news.map(GuestOutput::Note));
         }
     }

@@ -1,5 +1,7 @@
-//! What a broken-in guest tells clients. A lie depends on nothing but what it is about, so that all
-//! liars of a collusion tell the same one: a client that believed `f` equal answers would be lost.
+//! Falsifies the replies and deliveries that a Byzantine guest sends to clients.
+//!
+//! A lie depends only on its subject, so all colluding guests tell the same lie. This would deceive
+//! a client that accepted `f` matching answers.
 
 use protocol::messages::{Body, Delivery, Refusal, Reply, ToClient, ToServer};
 use shared_registers::crypto::Digest;
@@ -7,17 +9,17 @@ use shared_registers::ids::{ClientId, OrderNumber, Term};
 
 use super::GuestOutput;
 use super::byzantine::Byzantine;
-use super::strategies::{Deed, Lie};
+use super::strategies::{Attack, Lie};
 
-/// What a lie says instead of a reply.
+/// The bytes of a false reply.
 const LIE: &[u8] = b"a lie";
 
 impl Byzantine {
     fn lies(&mut self, lie: Lie) -> bool {
-        self.at_work(|deed| *deed == Deed::Lie(lie)).is_some()
+        self.active_attack(|attack| *attack == Attack::Lie(lie)).is_some()
     }
 
-    /// Sends an answer, or what is made of it.
+    /// Sends an answer after applying the active lies.
     pub(super) fn answer(
         &mut self,
         client: ClientId,
@@ -25,14 +27,14 @@ impl Byzantine {
         out: &mut Vec<GuestOutput>,
     ) {
         match &mut answer {
-            ToClient::Reply(reply) => self.spoil_reply(reply),
-            ToClient::Delivery(delivery) => self.spoil_delivery(delivery),
+            ToClient::Reply(reply) => self.corrupt_reply(reply),
+            ToClient::Delivery(delivery) => self.corrupt_delivery(delivery),
             _ => {}
         }
         out.push(GuestOutput::ToClient(client, answer));
     }
 
-    fn spoil_reply(&mut self, reply: &mut Reply) {
+    fn corrupt_reply(&mut self, reply: &mut Reply) {
         if self.lies(Lie::Reply) {
             (reply.digest, reply.body) = (Digest::of(&[LIE]), Body::Here(LIE.to_vec().into()));
         }
@@ -47,7 +49,7 @@ impl Byzantine {
         }
     }
 
-    fn spoil_delivery(&mut self, delivery: &mut Delivery) {
+    fn corrupt_delivery(&mut self, delivery: &mut Delivery) {
         if self.lies(Lie::Delivery) {
             delivery.payload = Body::Here(LIE.to_vec().into());
             delivery.digest = Digest::of(&[LIE]);
@@ -57,7 +59,7 @@ impl Byzantine {
         }
     }
 
-    /// What a client is told that only asked for something.
+    /// Sends invented answers as soon as a client's message arrives.
     pub(super) fn lie_unasked(
         &mut self,
         client: ClientId,

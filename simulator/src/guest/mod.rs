@@ -1,24 +1,24 @@
-//! The guests of a simulated cluster: correct ones, and those that were broken into.
+//! The guests of a simulated cluster, correct or Byzantine.
 //!
-//! A [`Guest`] is one running guest process. The engine gives it what comes from its doorbell, the
-//! payload network and its timers, and carries out what it wants. A guest without strategies is
-//! [`Correct`]: the production guest over the production registers. Any other is [`Byzantine`]: the same
-//! guest, with what it wants done rewritten.
+//! A [`Guest`] is one running guest process. The engine passes it doorbell, network and timer
+//! inputs, and performs the actions that it returns. A guest without strategies is [`Correct`]: the
+//! production guest on the production registers. Any other guest is [`Byzantine`]: the same code
+//! with its actions rewritten.
 //!
-//! | module | one job |
+//! | module | purpose |
 //! |---|---|
-//! | [`correct`] | what a correct guest does |
-//! | [`strategies`] | what others do, as data, and how it is drawn |
-//! | [`byzantine`] | the others: guests, and what is done to their inputs and actions |
-//! | `puppet` | a correct guest inside of a broken-in one |
-//! | `view` | what a broken-in guest knows |
-//! | `rewrite`, `schemes`, `openings` | what it does to its puppets' frames, and what it adds |
-//! | `lies` | what it tells clients |
-//! | `section6` | what it claims, and what it gives out for snapshots |
-//! | `abuse` | what it does to its write file |
-//! | [`script`] | what several of them know of each other |
-//! | [`store`] | a correct guest's snapshots on its disk |
-//! | `network` | clients' and other guests' connections, for either kind of guest |
+//! | [`correct`] | the correct guest |
+//! | [`strategies`] | attacks as data, and how a seed selects them |
+//! | [`byzantine`] | the Byzantine guest |
+//! | `puppet` | a correct guest inside a Byzantine one |
+//! | `view` | a Byzantine guest's knowledge of the cluster |
+//! | `rewrite`, `schemes`, `openings` | altered and added frames |
+//! | `lies` | false answers to clients |
+//! | `section6` | false checkpoint claims and snapshots |
+//! | `abuse` | attacks on the write file |
+//! | [`script`] | state shared by colluding guests |
+//! | [`store`] | a correct guest's snapshots on disk |
+//! | `network` | connections to clients and other guests |
 
 mod abuse;
 pub mod byzantine;
@@ -50,52 +50,52 @@ use store::Disk;
 use strategies::Strategy;
 use testing::memory::Memory;
 
-/// What a guest process is started with.
+/// The configuration of a guest process.
 #[derive(Clone)]
 pub struct GuestConfig {
-    /// Whose guest it is.
+    /// The server.
     pub me: ServerId,
-    /// How many servers there are.
+    /// The number of servers.
     pub n: usize,
     /// The cluster.
     pub cluster: ClusterId,
     /// The shape of its two files.
     pub geometry: Geometry,
-    /// What a correct guest is told.
+    /// The configuration of the production core.
     pub core: protocol::guest::Config,
-    /// What it does instead of what it should; nothing in a correct guest.
+    /// The guest's attacks. Empty for a correct guest.
     pub strategies: Vec<Strategy>,
-    /// Where its random choices come from.
+    /// The seed of its random choices.
     pub seed: u64,
-    /// What lying clients gave away: their order keys, by host. A guest knows no others.
+    /// The request keys that lying clients leaked, by host. A guest knows no other request keys.
     pub lying: Vec<(ClientId, Vec<MacKey>)>,
-    /// What it shares with the other broken-in guests: clones of one.
+    /// The state shared by all Byzantine guests.
     pub script: Script,
-    /// Where a correct one stores snapshots, and how long that takes; it claims none before. None:
-    /// it keeps them in its memory alone.
+    /// A correct guest's snapshot disk and the duration of a write. The guest claims a snapshot
+    /// only after storing it. With `None`, snapshots stay in memory.
     pub store: Option<(Disk, Micros)>,
 }
 
-/// Something that happens to a guest.
+/// An input to a guest.
 #[derive(Debug)]
 pub enum GuestInput {
     /// Its host rang: there may be news in the registers.
     Registers,
-    /// A client's message, from a connection that proved to be its own.
+    /// A message on a client's authenticated connection.
     FromClient(ClientId, ToServer),
     /// The connection of a client is gone; so is its subscription.
     ClientLost(ClientId),
-    /// An order that another guest forwards.
+    /// A request that another guest forwards.
     FromGuest(ServerId, OrderMessage),
-    /// A question for a piece of a snapshot from another guest, or its answer (section 6).
+    /// Another guest's fetch of a snapshot piece, or its answer (section 6).
     Transfer(ServerId, ToGuest),
-    /// The connection to a guest that it asks is gone, and what was on its way.
+    /// The connection to a snapshot source closed. Messages in flight are lost.
     SourceLost(ServerId),
     /// [`Guest::next_deadline`] has come, or is near.
     Timer,
 }
 
-/// Something that a guest wants done.
+/// An action that a guest asks the engine to perform.
 #[derive(Debug)]
 pub enum GuestOutput {
     /// Send this to a client.
@@ -106,15 +106,15 @@ pub enum GuestOutput {
     Transfer(ServerId, ToGuest),
     /// Ring the host's doorbell: frames were written.
     RingHost,
-    /// For the history: what this guest concluded. Only a correct guest's notes mean anything.
+    /// Add this event to the history. Only the events of correct guests count.
     Note(Event),
 }
 
 /// A running guest process.
 pub enum Guest {
-    /// It does what the protocol says.
+    /// A guest that follows the protocol.
     Correct(Box<Correct>),
-    /// It was broken into.
+    /// A guest that an attacker controls.
     Byzantine(Box<Byzantine>),
 }
 
@@ -127,7 +127,7 @@ impl Guest {
         }
     }
 
-    /// Takes an input and appends what is to be done to `out`, in the order in which to do it.
+    /// Handles an input and appends the resulting actions to `out`, in execution order.
     pub fn step(&mut self, now: Micros, input: GuestInput, out: &mut Vec<GuestOutput>) {
         match self {
             Guest::Correct(guest) => guest.step(now, input, out),
@@ -135,7 +135,7 @@ impl Guest {
         }
     }
 
-    /// When [`GuestInput::Timer`] must come even if nothing happens before.
+    /// When the next [`GuestInput::Timer`] is due.
     pub fn next_deadline(&self) -> Option<Micros> {
         match self {
             Guest::Correct(guest) => guest.next_deadline(),
@@ -143,7 +143,7 @@ impl Guest {
         }
     }
 
-    /// The term that a correct guest is in, if it is at work.
+    /// The current term of a correct guest, if it has a replica.
     #[cfg(test)]
     pub(crate) fn term(&self) -> Option<shared_registers::ids::Term> {
         match self {
@@ -152,8 +152,8 @@ impl Guest {
         }
     }
 
-    /// What a correct one has measured of its sequencer (P7): a round of votes, and the mean wait, in
-    /// microseconds.
+    /// A correct guest's measurements of the sequencer (P7): the duration of a voting round and the
+    /// mean wait, in microseconds.
     pub fn pace(&self) -> Option<(u64, u64)> {
         match self {
             Guest::Correct(guest) => guest.pace(),
@@ -161,7 +161,7 @@ impl Guest {
         }
     }
 
-    /// Whether it never takes connections of clients.
+    /// Whether the guest refuses all client connections.
     pub fn refuses(&self) -> bool {
         matches!(self, Guest::Byzantine(guest) if guest.refuses())
     }

@@ -1,5 +1,5 @@
-//! The payload network as a guest sees it: one connection for each client, and one for each other guest,
-//! which take whatever they are given.
+//! The payload network as a guest's core sees it. There is one connection per client and per other
+//! guest. A connection is always writable, and a send becomes a [`GuestOutput`].
 
 use protocol::guest::subscriptions::Connections;
 use protocol::guest::{Connection, Guest};
@@ -9,17 +9,17 @@ use shared_registers::ids::{ClientId, ServerId};
 
 use super::GuestOutput;
 
-/// What a guest knows a client's connection by.
+/// The connection id of a client.
 pub(super) fn connection_of(client: ClientId) -> Connection {
     u64::from(client.0)
 }
 
-/// Whose connection that is.
+/// The client on this connection.
 pub(super) fn client_of(on: Connection) -> ClientId {
     ClientId(on as u32)
 }
 
-/// The same of another guest.
+/// The guest on this connection.
 pub(super) fn server_of(on: Connection) -> ServerId {
     ServerId(on as u16)
 }
@@ -41,7 +41,7 @@ impl Connections<Connection> for Network<'_> {
     }
 }
 
-/// How many listen, and the largest credit.
+/// Measures the number of subscribers and the largest credit.
 pub(super) fn subscribers(guest: &Guest<'_>, clients: usize) -> [(&'static str, usize, usize); 3] {
     let messages = guest.credits().map(|(messages, _)| messages as usize).max().unwrap_or(0);
     let bytes = guest.credits().map(|(_, bytes)| bytes.max(0) as usize).max().unwrap_or(0);

@@ -1,63 +1,66 @@
-//! How a broken-in guest opens its terms: at the first moment, citing what suits it (V2, B1).
+//! Writes the openings of a Byzantine sequencer. It opens a term as early as possible, and picks
+//! the evidence from the CHANGEs in its view as its strategy says (V2, B1).
 
 use rand::RngExt;
 use shared_registers::ids::{Batch, Micros, Position, Seq, ServerId, Term};
 use shared_registers::record::{Body, Propose};
 
 use super::byzantine::Byzantine;
-use super::strategies::{Citing, Deed};
+use super::strategies::{Attack, Citing};
 
-/// The longest time from citing what was not seen to saying so.
+/// Maximum delay of an opening that cites an unseen record.
 const UNSEEN_MS: u64 = 10;
 
 impl Byzantine {
     /// Whether this guest wrote an opening of its own for `term`, or will.
     pub(super) fn has_opened(&mut self, term: Term) -> bool {
-        let cites = self.at_work(|deed| matches!(deed, Deed::Cite(_))).is_some();
+        let cites = self.active_attack(|attack| matches!(attack, Attack::Cite(_))).is_some();
         cites && self.opened == Some(term)
     }
 
-    /// Whether this guest is to open `term`, and waits for others to leave it first: it cites them.
-    pub(super) fn lets_pass(&mut self, term: Term) -> bool {
+    /// Whether this guest delays opening `term` until others have left it, to cite their CHANGEs.
+    pub(super) fn delays_opening(&mut self, term: Term) -> bool {
         term > Term(0)
             && self.segment == term
-            && self.view.sequences(term)
+            && self.view.is_sequencer_of(term)
             && self.opened != Some(term)
             && self.view.reader.term(term).is_none()
-            && self.at_work(|deed| *deed == Deed::Cite(Citing::Jumped)).is_some()
+            && self.active_attack(|attack| *attack == Attack::Cite(Citing::Jumped)).is_some()
     }
 
     pub(super) fn opening_schemes(&mut self) {
         let term = self.segment;
         let Some(before) = term.0.checked_sub(1).map(Term) else { return };
         if self.opened == Some(term) {
-            return self.pass_by(term);
+            return self.propose_past_commit(term);
         }
-        if !self.view.sequences(term) || self.view.reader.term(term).is_some() {
+        if !self.view.is_sequencer_of(term) || self.view.reader.term(term).is_some() {
             return;
         }
-        let Some(Deed::Cite(citing)) = self.at_work(|deed| matches!(deed, Deed::Cite(_))) else {
+        let Some(Attack::Cite(citing)) =
+            self.active_attack(|attack| matches!(attack, Attack::Cite(_)))
+        else {
             return;
         };
         if let Some(evidence) = self.evidence(citing, before) {
             self.opened = Some(term);
             let mut after = Micros(0);
             if citing == Citing::Unseen {
-                // Some shall have read what it cites, and others not yet.
+                // The delay lets some servers, but not all, read the cited record first.
                 after = Micros(self.rng.random_range(0..UNSEEN_MS * 1000));
             }
             let (batch, orders) = (Batch(0), Vec::new());
-            self.say_later(after, &Body::Propose(Propose { term, batch, evidence, orders }));
+            self.queue_body_after(after, &Body::Propose(Propose { term, batch, evidence, orders }));
         }
     }
 
-    /// A base below what is committed would show once the term's batches have passed that by.
-    fn pass_by(&mut self, term: Term) {
+    /// Proposes batches past the commit point. Only then would a base below that point be noticed.
+    fn propose_past_commit(&mut self, term: Term) {
         let Some(last) = self.view.open(term).map(|state| state.last()) else { return };
         let committed = self.view.reader.committed();
         if last < committed
             && let Some(order) = self.view.any_order().cloned()
-            && self.once(|deed| matches!(deed, Deed::Cite(_)), (term.0, 1)).is_some()
+            && self.attack_once(|attack| matches!(attack, Attack::Cite(_)), (term.0, 1)).is_some()
         {
             for batch in last.0 + 1..=committed.0 + 1 {
                 self.propose(term, Batch(batch), &[], std::slice::from_ref(&order));
@@ -77,8 +80,8 @@ impl Byzantine {
                 Some(vec![one; needed])
             }
             Citing::Unseen => {
-                // Whoever is left behind by f + 1 others writes nothing before its own CHANGE: so
-                // the place of that can be told.
+                // Once f + 1 others have left the term, a server's next record is its CHANGE. Its
+                // position is therefore predictable.
                 let left = self.view.changes_of(before);
                 if left.len() < needed {
                     return None;
@@ -109,7 +112,7 @@ impl Byzantine {
     }
 }
 
-/// The first `needed` of these CHANGEs of distinct writers, if there are so many.
+/// The first `needed` of these CHANGEs of distinct writers, if there are this many.
 fn of_distinct_writers(changes: Vec<Position>, needed: usize) -> Option<Vec<Position>> {
     let mut evidence: Vec<Position> = Vec::new();
     for position in changes {

@@ -1,5 +1,5 @@
-//! A correct guest inside of a broken-in one: it reads what the host shows like any other, and what it
-//! wants done is rewritten.
+//! A correct guest inside a Byzantine one. It reads the host's read file as usual, and returns
+//! actions for the Byzantine guest to rewrite.
 
 use protocol::guest::registers::GuestRegisters;
 use protocol::guest::{Action, Event, Guest};
@@ -9,10 +9,10 @@ use super::GuestConfig;
 use crate::application::Tally;
 use testing::memory::{FaultyWords, Memory};
 
-/// Such a guest, and where it reads.
+/// A correct core and its registers.
 pub(super) struct Puppet {
     pub(super) core: Guest<'static>,
-    /// What is written here nobody sees.
+    /// These registers use a private write file that no host reads.
     registers: GuestRegisters<Memory, Memory>,
 }
 
@@ -26,11 +26,11 @@ impl Puppet {
         Puppet { core: Guest::start(core, application, &registers), registers }
     }
 
-    /// Reads all that there is. `drained`: the host had taken all frames before.
+    /// Reads all available records. `drained` says that the host had consumed all frames before.
     pub(super) fn read(&mut self, now: Micros, drained: bool, wanted: &mut Vec<Action>) {
         loop {
             let read = self.core.read(now, &mut self.registers, &mut (), wanted);
-            if !read.expect("f + 1 claim a snapshot that is none").more {
+            if !read.expect("a snapshot with f + 1 claims is valid").more {
                 break;
             }
         }

@@ -1,4 +1,5 @@
-//! What becomes of the frames that a broken-in guest's replicas want written.
+//! Takes the frames that a Byzantine guest's puppets want to write, and alters, delays or
+//! suppresses them according to the active strategies.
 
 use rand::RngExt;
 use shared_registers::crypto::Digest;
@@ -7,14 +8,14 @@ use shared_registers::record::{Accept, Body, Change, Propose, Vote};
 
 use super::byzantine::Byzantine;
 use super::script::Announced;
-use super::strategies::{Deed, Forgery};
-use super::view::{Item, Shown, View};
+use super::strategies::{Attack, Forgery};
+use super::view::{Item, OwnedProof, View};
 
 /// The longest time from an announcement to its PROPOSE.
 const ANNOUNCED_MS: u64 = 8;
 
 impl Byzantine {
-    /// Takes a frame of a replica's and says what the strategies make of it.
+    /// Applies the strategies to a puppet's frame and queues the result.
     pub(super) fn rewrite(&mut self, bytes: &[u8]) {
         let body = Body::decode(bytes, self.n).expect("a replica encoded it");
         match &body {
@@ -24,19 +25,19 @@ impl Byzantine {
             }
             Body::Accept(accept) => self.rewrite_accept(accept),
             Body::Change(change) => {
-                let never = self.at_work(|deed| *deed == Deed::ChangeNever).is_some();
-                // One who takes its vote back does so in its own time.
-                let stays = self.waits_to_turn(change.term) || self.lets_pass(change.term);
+                let never = self.active_attack(|attack| *attack == Attack::ChangeNever).is_some();
+                // A guest that retracts its vote chooses its own time to leave.
+                let stays = self.waits_to_defect(change.term) || self.delays_opening(change.term);
                 if never || stays {
-                    self.keep_back();
+                    self.suppress_frame();
                 } else {
-                    self.say(&Body::Change(*change));
+                    self.queue_body(&Body::Change(*change));
                 }
             }
         }
     }
 
-    /// Says a PROPOSE, perhaps later.
+    /// Queues a PROPOSE, possibly with a delay.
     pub(super) fn propose(
         &mut self,
         term: Term,
@@ -46,16 +47,16 @@ impl Byzantine {
     ) {
         let orders = items.iter().map(Item::view).collect();
         let propose = Propose { term, batch, evidence: evidence.to_vec(), orders };
-        match self.at_work(|deed| matches!(deed, Deed::Delay(_))) {
-            Some(Deed::Delay(delay)) => self.say_later(delay, &Body::Propose(propose)),
-            _ => self.say(&Body::Propose(propose)),
+        match self.active_attack(|attack| matches!(attack, Attack::Delay(_))) {
+            Some(Attack::Delay(delay)) => self.queue_body_after(delay, &Body::Propose(propose)),
+            _ => self.queue_body(&Body::Propose(propose)),
         }
     }
 
-    /// Says a vote.
+    /// Queues a vote.
     pub(super) fn vote(&mut self, term: Term, upto: Batch, chain: Digest) {
         let vote = Some(Vote { upto, chain });
-        self.say(&Body::Accept(Accept { term, vote, checkpoint: None }));
+        self.queue_body(&Body::Accept(Accept { term, vote, checkpoint: None }));
     }
 
     fn rewrite_propose(
@@ -65,51 +66,54 @@ impl Byzantine {
         evidence: &[Position],
         mut items: Vec<Item>,
     ) {
-        if !evidence.is_empty() && (self.has_opened(term) || self.lets_pass(term)) {
-            return self.keep_back();
+        if !evidence.is_empty() && (self.has_opened(term) || self.delays_opening(term)) {
+            return self.suppress_frame();
         }
         let before = items.clone();
-        self.spoil_orders(&mut items);
-        let skip = batch != Batch(0) && self.at_work(|d| *d == Deed::SkipBatch).is_some();
+        self.corrupt_requests(&mut items);
+        let skip = batch != Batch(0) && self.active_attack(|d| *d == Attack::SkipBatch).is_some();
         let number = if skip { batch.next() } else { batch };
         self.tampered |= before != items || skip;
         if items.is_empty() && batch != Batch(0) {
-            return self.keep_back();
+            return self.suppress_frame();
         }
         if evidence.is_empty()
-            && self.at_work(|deed| *deed == Deed::Announce).is_some()
+            && self.active_attack(|attack| *attack == Attack::Announce).is_some()
             && let Some(chain) = self.view.chain_after(term, &items)
         {
             self.script.announce(Announced { term, batch, chain });
             let orders = items.iter().map(Item::view).collect();
             let propose = Propose { term, batch: number, evidence: Vec::new(), orders };
             let after = Micros(self.rng.random_range(0..=ANNOUNCED_MS * 1000));
-            return self.say_later(after, &Body::Propose(propose));
+            return self.queue_body_after(after, &Body::Propose(propose));
         }
         self.propose(term, number, evidence, &items);
     }
 
-    fn spoil_orders(&mut self, items: &mut Vec<Item>) {
-        if self.at_work(|deed| *deed == Deed::Reorder).is_some() {
+    fn corrupt_requests(&mut self, items: &mut Vec<Item>) {
+        if self.active_attack(|attack| *attack == Attack::Reorder).is_some() {
             items.reverse();
         }
         if let Some(first) = items.first().cloned()
-            && self.at_work(|deed| *deed == Deed::Repeat).is_some()
+            && self.active_attack(|attack| *attack == Attack::Repeat).is_some()
         {
             items.push(first);
         }
-        if self.at_work(|deed| *deed == Deed::Replay).is_some() {
+        if self.active_attack(|attack| *attack == Attack::Replay).is_some() {
             let at = self.rng.random_range(0..=items.len());
             if let Some(old) = self.view.delivered().filter(|_| !items.is_empty()) {
                 items.insert(at, old.clone());
             }
         }
-        if let Some(Deed::Forge(forgery)) = self.at_work(|deed| matches!(deed, Deed::Forge(_)))
+        if let Some(Attack::Forge(forgery)) =
+            self.active_attack(|attack| matches!(attack, Attack::Forge(_)))
             && let Some(forged) = self.forge(items.first(), forgery)
         {
             items.push(forged);
         }
-        if let Some(Deed::Starve(client)) = self.at_work(|deed| matches!(deed, Deed::Starve(_))) {
+        if let Some(Attack::Starve(client)) =
+            self.active_attack(|attack| matches!(attack, Attack::Starve(_)))
+        {
             items.retain(|item| item.id.client != client);
         }
     }
@@ -119,20 +123,20 @@ impl Byzantine {
         match forgery {
             Forgery::WrongMac => {
                 forged.id.count += 1;
-                forged.proof = Shown::Mac(self.rng.random());
-                self.view.name(&mut forged);
+                forged.proof = OwnedProof::Mac(self.rng.random());
+                self.view.set_digest(&mut forged);
             }
             Forgery::OtherClient => {
                 let other = if forged.id.client.0 == 0 { 1 } else { 0 };
                 forged.id.client = ClientId(other);
-                self.view.name(&mut forged);
+                self.view.set_digest(&mut forged);
             }
-            // Under the digest that its MAC is right for.
+            // Keep the digest for which the MAC is valid.
             Forgery::Altered => forged.payload.push(b'!'),
             Forgery::Signature => {
                 forged.payload.push(b'!');
-                self.view.name(&mut forged);
-                forged.proof = Shown::Signature(Box::new(self.rng.random()));
+                self.view.set_digest(&mut forged);
+                forged.proof = OwnedProof::Signature(Box::new(self.rng.random()));
             }
             Forgery::Misnamed => forged.digest = Digest(self.rng.random()),
             Forgery::Accomplice => {
@@ -148,41 +152,41 @@ impl Byzantine {
     fn rewrite_accept(&mut self, accept: &Accept) {
         let term = accept.term;
         if let Some(vote) = accept.vote
-            && self.at_work(|deed| *deed == Deed::VoteWrongChain).is_some()
+            && self.active_attack(|attack| *attack == Attack::VoteWrongChain).is_some()
         {
             let wrong = Digest(self.rng.random());
             self.vote(term, vote.upto, wrong);
-            return self.keep_back();
+            return self.suppress_frame();
         }
-        // Whoever has voted blindly does not vote again with open eyes.
+        // After a blind vote, do not vote again when the batch arrives.
         if let (Some(vote), Some(announced)) = (accept.vote, self.script.announced(term))
             && announced.batch >= vote.upto
-            && self.at_work(|deed| *deed == Deed::VoteUnseen).is_some()
+            && self.active_attack(|attack| *attack == Attack::VoteUnseen).is_some()
         {
-            return self.keep_back();
+            return self.suppress_frame();
         }
         let mut said = accept.clone();
         if let Some(claim) = &mut said.checkpoint {
-            self.spoil_claim(claim);
+            self.corrupt_claim(claim);
         }
-        self.say(&Body::Accept(said));
-        // One who waits to turn takes back at the end, when it hurts.
-        let turns = self.at_work(|deed| *deed == Deed::Turncoat).is_some();
-        if !turns && self.at_work(|deed| *deed == Deed::VoteFalling).is_some() {
-            self.take_back(term);
+        self.queue_body(&Body::Accept(said));
+        // A turncoat retracts its vote at the end of the term, when that does most harm.
+        let turns = self.active_attack(|attack| *attack == Attack::Turncoat).is_some();
+        if !turns && self.active_attack(|attack| *attack == Attack::VoteFalling).is_some() {
+            self.retract_vote(term);
         }
     }
 
-    /// Says a vote for no more than the term's base.
-    pub(super) fn take_back(&mut self, term: Term) {
+    /// Queues a vote for only the term's base.
+    pub(super) fn retract_vote(&mut self, term: Term) {
         if let Some(base) = self.view.open(term).map(|state| state.base()) {
             self.vote(term, base.batch, base.chain);
         }
     }
 
-    /// Says a CHANGE.
+    /// Queues a CHANGE.
     pub(super) fn leave(&mut self, term: Term) {
         let reason = shared_registers::record::Reason::Batch;
-        self.say(&Body::Change(Change { term, reason }));
+        self.queue_body(&Body::Change(Change { term, reason }));
     }
 }

@@ -1,5 +1,5 @@
-//! What the guests of one collusion tell each other, outside of every network that is simulated:
-//! an attacker who has broken into several machines has ways of its own.
+//! State that colluding guests share: planned batches and checkpoint claims. It bypasses the
+//! simulated networks, because an attacker who controls several machines has its own channels.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -14,7 +14,7 @@ const ANNOUNCED: usize = 64;
 /// A batch that will be proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Announced {
-    /// In which term.
+    /// The term.
     pub(super) term: Term,
     /// Its number.
     pub(super) batch: Batch,
@@ -22,21 +22,21 @@ pub(super) struct Announced {
     pub(super) chain: Digest,
 }
 
-/// What was said.
+/// The contents of a script.
 #[derive(Debug, Default)]
-struct Said {
+struct Shared {
     announced: VecDeque<Announced>,
-    /// The last claim that any of them came to.
+    /// The latest claim of any colluding guest.
     claim: Option<Checkpoint>,
 }
 
-/// What the broken-in guests of one cluster share. Clones are the same script.
+/// What the Byzantine guests of one cluster share. Clones are the same script.
 #[derive(Clone, Debug, Default)]
-pub struct Script(Arc<Mutex<Said>>);
+pub struct Script(Arc<Mutex<Shared>>);
 
 impl Script {
-    fn lock(&self) -> MutexGuard<'_, Said> {
-        self.0.lock().expect("nobody panics while it is held")
+    fn lock(&self) -> MutexGuard<'_, Shared> {
+        self.0.lock().expect("the lock is not poisoned")
     }
 
     pub(super) fn announce(&self, announced: Announced) {
@@ -52,13 +52,13 @@ impl Script {
         self.lock().announced.iter().rev().find(|a| a.term == term).copied()
     }
 
-    /// One of them will claim this.
-    pub(super) fn tell(&self, claim: &Checkpoint) {
+    /// Shares a claim that a colluding guest is about to make.
+    pub(super) fn share_claim(&self, claim: &Checkpoint) {
         self.lock().claim = Some(claim.clone());
     }
 
-    /// What one of them claims, or will.
-    pub(super) fn told(&self) -> Option<Checkpoint> {
+    /// The latest shared claim.
+    pub(super) fn shared_claim(&self) -> Option<Checkpoint> {
         self.lock().claim.clone()
     }
 }

@@ -1,5 +1,5 @@
-//! What a broken-in guest makes of section 6: claims of checkpoints that are none, and snapshots that
-//! are not what was asked for.
+//! Attacks on checkpoints (section 6). A Byzantine guest turns its puppets' claims into false
+//! claims, and answers snapshot fetches with false data.
 
 use protocol::guest::{Action, Event};
 use protocol::messages::ToGuest;
@@ -12,17 +12,17 @@ use shared_registers::record::{Accept, Body, Checkpoint};
 
 use super::GuestOutput;
 use super::byzantine::Byzantine;
-use super::strategies::{ClaimLie, Deed, SourceLie};
+use super::strategies::{Attack, ClaimLie, SourceLie};
 
-/// Claims of one who makes many: more than anybody counts of one writer.
+/// The size of a claim flood: more claims than are kept per writer.
 const MANY: u64 = 20;
 
-/// Where a part that holds clients has the session of the first.
+/// The offset of the first client's session in a client table part.
 const FIRST_SESSION: usize = 8;
 
-/// Cuts behind this one, each of which covers one record more than the last, of those that were
-/// read: whoever keeps a few claims of a writer keeps none of those before.
-fn rising(mut cut: Vec<u64>, read: &[u64]) -> Vec<Vec<u64>> {
+/// Returns cuts after `cut` and within `read`, each one record larger than the last. Claiming them
+/// evicts a writer's earlier claims from a reader that keeps only a few.
+fn rising_cuts_after(mut cut: Vec<u64>, read: &[u64]) -> Vec<Vec<u64>> {
     let rise = |_| {
         let next = cut.iter_mut().zip(read).find(|(cut, read)| **cut < **read)?.0;
         *next += 1;
@@ -32,53 +32,53 @@ fn rising(mut cut: Vec<u64>, read: &[u64]) -> Vec<Vec<u64>> {
 }
 
 impl Byzantine {
-    /// What this guest claims instead of `claim`; of each checkpoint once, so that it gets on.
-    pub(super) fn spoil_claim(&mut self, claim: &mut Checkpoint) {
+    /// Falsifies `claim`. It does so once per checkpoint, so that the guest still makes progress.
+    pub(super) fn corrupt_claim(&mut self, claim: &mut Checkpoint) {
         self.claims += 1;
         self.claimed.clone_from(&claim.cut);
         let occasion = (claim.term.0, claim.batch.0);
-        self.script.tell(claim);
-        match self.once(|deed| matches!(deed, Deed::Claim(_)), occasion) {
-            // Whoever colludes comes to the same.
-            Some(Deed::Claim(ClaimLie::Digest)) => {
+        self.script.share_claim(claim);
+        match self.attack_once(|attack| matches!(attack, Attack::Claim(_)), occasion) {
+            // All colluding guests compute the same false digest.
+            Some(Attack::Claim(ClaimLie::Digest)) => {
                 claim.digest = Digest::of(&[b"not", &claim.digest.0]);
             }
-            Some(Deed::Claim(ClaimLie::Early)) => {
+            Some(Attack::Claim(ClaimLie::Early)) => {
                 claim.cut.iter_mut().for_each(|cut| *cut = cut.saturating_sub(1));
             }
-            Some(Deed::Claim(ClaimLie::Later)) => {
+            Some(Attack::Claim(ClaimLie::Later)) => {
                 let read = ServerId::all(self.n).map(|writer| self.view.read_count(writer).0);
                 claim.cut = read.collect();
             }
-            Some(Deed::Claim(ClaimLie::Unseen)) => {
+            Some(Attack::Claim(ClaimLie::Unseen)) => {
                 claim.cut.iter_mut().for_each(|cut| *cut += 1000);
             }
             _ => {}
         }
     }
 
-    /// Claims what it was told of, and what nobody would.
+    /// Writes claims shared by colluding guests, and claim floods.
     pub(super) fn claim_schemes(&mut self) {
-        if let Some(told) = self.script.told()
-            && self.is_armed(Deed::Claim(ClaimLie::Told))
+        if let Some(told) = self.script.shared_claim()
+            && self.is_armed(Attack::Claim(ClaimLie::Told))
             && self
-                .once(|d| *d == Deed::Claim(ClaimLie::Told), (told.term.0, told.batch.0))
+                .attack_once(|d| *d == Attack::Claim(ClaimLie::Told), (told.term.0, told.batch.0))
                 .is_some()
         {
             self.claim(told);
         }
-        if self.is_armed(Deed::Claim(ClaimLie::Many)) {
+        if self.is_armed(Attack::Claim(ClaimLie::Many)) {
             self.claim_many();
         }
     }
 
-    /// Claims many, every so many deliveries and behind each claim of a replica's, as soon as there
-    /// are enough records for that.
+    /// Writes a claim flood every [`MANY`] deliveries and after each claim of a puppet, as soon as
+    /// there are enough records.
     fn claim_many(&mut self) {
         let occasion = (self.view.delivered_count() / MANY, self.claims);
         let rising = self.rising_cuts();
         if (rising.len() as u64) < MANY
-            || self.once(|d| *d == Deed::Claim(ClaimLie::Many), occasion).is_none()
+            || self.attack_once(|d| *d == Attack::Claim(ClaimLie::Many), occasion).is_none()
         {
             return;
         }
@@ -89,7 +89,7 @@ impl Byzantine {
         }
     }
 
-    /// Cuts that count, right behind what this guest claimed last, or what is stable.
+    /// Acceptable cuts directly after this guest's last claim and the stable checkpoint.
     fn rising_cuts(&self) -> Vec<Vec<u64>> {
         let mut cut = vec![0; self.n];
         let stable = self.view.reader.stable().map(|stable| &stable.cut);
@@ -98,17 +98,17 @@ impl Byzantine {
         }
         let read: Vec<_> =
             ServerId::all(self.n).map(|writer| self.view.read_count(writer).0).collect();
-        rising(cut, &read)
+        rising_cuts_after(cut, &read)
     }
 
     fn claim(&mut self, claim: Checkpoint) {
         let term: Term = self.segment;
         self.claimed.clone_from(&claim.cut);
         self.tampered = true;
-        self.say(&Body::Accept(Accept { term, vote: None, checkpoint: Some(claim) }));
+        self.queue_body(&Body::Accept(Accept { term, vote: None, checkpoint: Some(claim) }));
     }
 
-    /// What another guest asks of a snapshot, or answers.
+    /// Handles another guest's snapshot fetch or answer.
     pub(super) fn on_transfer(
         &mut self,
         server: ServerId,
@@ -121,18 +121,18 @@ impl Byzantine {
                 let replica = self.puppets[0].core.replica();
                 let held = replica.and_then(|replica| replica.piece_of(&digest, from));
                 let answer = transfer::answer(digest, from, held);
-                let lie = self.at_work(|deed| matches!(deed, Deed::Source(_)));
+                let lie = self.active_attack(|attack| matches!(attack, Attack::Source(_)));
                 let answer = match lie {
-                    Some(Deed::Source(lie)) => self.spoil_answer(lie, answer),
+                    Some(Attack::Source(lie)) => self.corrupt_answer(lie, answer),
                     _ => Some(answer),
                 };
                 out.extend(answer.map(|answer| GuestOutput::Transfer(server, answer)));
             }
-            answer => self.tell_all(|| Event::Answer(server, answer.clone()), wanted),
+            answer => self.step_puppets(|| Event::Answer(server, answer.clone()), wanted),
         }
     }
 
-    fn spoil_answer(&mut self, lie: SourceLie, answer: ToGuest) -> Option<ToGuest> {
+    fn corrupt_answer(&mut self, lie: SourceLie, answer: ToGuest) -> Option<ToGuest> {
         let (digest, from, total, bytes) = match answer {
             ToGuest::Piece { digest, from, total, bytes } => (digest, from, total, bytes),
             other => return Some(other),
@@ -140,13 +140,13 @@ impl Byzantine {
         let mut bytes = bytes.to_vec();
         let total = match lie {
             SourceLie::Altered => {
-                // Some bit of it, or one with which it reads as before: of a manifest how much was
-                // delivered, of a client table the first one's session.
+                // Flip a random bit, or a bit that keeps the piece decodable: the delivery count of
+                // a manifest, or the first session of a client table.
                 let any = self.rng.random_range(0..bytes.len().max(1));
                 let session = (from == 0).then_some(FIRST_SESSION);
-                let delivered = delivered_in(&bytes, self.n);
+                let delivered = delivered_offset(&bytes, self.n);
                 if delivered.is_some() && self.rng.random_bool(0.7) {
-                    // Whoever is caught lying about a manifest is not asked for parts.
+                    // A source caught with a false manifest is not asked for parts.
                     return Some(ToGuest::Piece { digest, from, total, bytes: bytes.into() });
                 }
                 let telling = delivered.or(session);
@@ -174,8 +174,8 @@ impl Byzantine {
     }
 }
 
-/// Where in a piece a manifest says up to which order it goes, if that is a whole manifest.
-fn delivered_in(piece: &[u8], n: usize) -> Option<usize> {
+/// The offset of the last order number in `piece`, if the piece is a whole manifest.
+fn delivered_offset(piece: &[u8], n: usize) -> Option<usize> {
     let (_, Manifest { delivered, time, .. }) = Manifest::decode_kept(piece, n).ok()?;
     let says = [delivered.0.to_le_bytes(), time.0.to_le_bytes()].concat();
     piece.windows(says.len()).position(|bytes| bytes == says)
@@ -189,7 +189,7 @@ mod tests {
     use shared_registers::limits::CLAIMS_HELD;
     use shared_registers::record::Stamp;
 
-    /// A flood of claims that do not count is none.
+    /// A flood has an effect only if its claims are counted.
     #[test]
     fn many_claims_push_out_a_true_one() {
         let (read, cut) = (vec![14, 12, 30], vec![10; 3]);
@@ -203,9 +203,9 @@ mod tests {
         };
         let (mut claims, good) = (Claims::new(3, None), claim(&cut));
         claims.count(&stamp(0), &good);
-        let cuts = rising(cut, &read);
+        let cuts = rising_cuts_after(cut, &read);
         assert_eq!(cuts.len() as u64, MANY);
-        assert_eq!(rising(vec![14, 12, 29], &read).len(), 1, "no more than was read");
+        assert_eq!(rising_cuts_after(vec![14, 12, 29], &read).len(), 1, "no more than was read");
         for (count, cut) in (2..).zip(&cuts) {
             assert!(claims.says_something(&stamp(0), &claim(cut)), "{cut:?}");
             claims.count(&stamp(0), &claim(cut));

@@ -1,9 +1,9 @@
-//! A guest's store of snapshots (section 6), which outlives its guest: a checkpoint is claimed only
-//! once its snapshot is there.
+//! A simulated snapshot store that survives guest restarts (section 6). It takes reads and writes,
+//! and returns completion events after a delay.
 //!
-//! It takes a while to write one, which fails now and then and is tried again, and what a guest was
-//! writing when it died is not there. The disk keeps what the guest has not let go. To read takes a while
-//! too.
+//! A guest claims a checkpoint only after its snapshot is stored. Some writes fail and are retried.
+//! A write in progress is lost when the guest crashes. The disk keeps a snapshot until the guest
+//! releases it.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -17,10 +17,10 @@ use shared_registers::ids::{Batch, Micros, ServerId, Term};
 use shared_registers::limits::CLAIMS_HELD;
 use shared_registers::record::Checkpoint;
 
-/// Snapshots that a disk keeps: as many as hosts count claims of a writer, and the stable one.
+/// Snapshots kept on a disk: one per claim that hosts keep of a writer, plus the stable one.
 pub const SNAPSHOTS_KEPT: usize = CLAIMS_HELD + 1;
 
-/// One in so many writes fails.
+/// One in this many writes fails.
 const FAILS_EVERY: u64 = 5;
 
 /// The disk of a guest's machine. Clones are one disk.
@@ -29,26 +29,26 @@ pub struct Disk(Arc<Mutex<VecDeque<Arc<Snapshot>>>>);
 
 impl Disk {
     fn kept(&self) -> MutexGuard<'_, VecDeque<Arc<Snapshot>>> {
-        self.0.lock().expect("nobody panics while it is held")
+        self.0.lock().expect("the lock is not poisoned")
     }
 
-    /// Everything on it is gone.
+    /// Deletes all snapshots.
     pub fn wipe(&self) {
         self.kept().clear();
     }
 
-    /// Whether it has a snapshot whose cut covers so many records of a stream.
+    /// Whether it has a snapshot whose cut covers this many records of a stream.
     pub fn covers(&self, writer: ServerId, upto: u64) -> bool {
         let cut = |snapshot: &Arc<Snapshot>| snapshot.checkpoint().cut[writer.index()];
         self.kept().iter().any(|snapshot| cut(snapshot) >= upto)
     }
 
-    /// A piece of what has this digest, for another guest.
+    /// Reads a piece of the data with this digest, for another guest.
     pub(super) fn piece_of(&self, digest: &Digest, from: u64) -> Option<(u64, Vec<u8>)> {
         self.kept().iter().find_map(|snapshot| snapshot.read_at(digest, from, PIECE_BYTES))
     }
 
-    /// All of what has this digest.
+    /// Reads all of the data with this digest.
     fn read(&self, digest: &Digest) -> Option<Bytes> {
         let kept = self.kept();
         let (_, bytes) = kept.iter().find_map(|kept| kept.read_at(digest, 0, usize::MAX))?;
@@ -60,7 +60,7 @@ fn at(snapshot: &Snapshot) -> (Term, Batch) {
     (snapshot.checkpoint().term, snapshot.checkpoint().batch)
 }
 
-/// What a guest that runs writes to its disk.
+/// A running guest's access to its disk.
 pub(super) struct Store {
     disk: Disk,
     /// How long it takes to write a snapshot.
@@ -69,7 +69,7 @@ pub(super) struct Store {
     reading: VecDeque<(Micros, Digest)>,
     /// What is being written, and until when.
     writing: Option<(Micros, Arc<Snapshot>)>,
-    /// The newest of what waits.
+    /// The newest snapshot that waits to be written.
     waiting: Option<Arc<Snapshot>>,
     settled: Option<(Term, Batch)>,
     /// Snapshots that it began to write.
@@ -101,8 +101,8 @@ impl Store {
         self.reading.push_back((now.plus(Micros(self.takes.0 / 8)), digest));
     }
 
-    /// What was read and written by now.
-    pub(super) fn take_news(&mut self, now: Micros) -> Vec<Event<'static>> {
+    /// Returns an event for each read and write that has completed.
+    pub(super) fn take_completions(&mut self, now: Micros) -> Vec<Event<'static>> {
         let mut news = Vec::new();
         while self.reading.front().is_some_and(|(until, _)| *until <= now)
             && let Some((_, digest)) = self.reading.pop_front()
@@ -134,17 +134,17 @@ impl Store {
             kept.remove(if place == 1 { 2 } else { 1 });
         }
         drop(kept);
-        self.let_go();
+        self.prune();
         Some(checkpoint)
     }
 
-    /// What lies before this stable checkpoint may go, once what is newer is there.
+    /// Allows snapshots before this stable checkpoint to be deleted once newer ones are stored.
     pub(super) fn settle(&mut self, settled: (Term, Batch)) {
         self.settled = self.settled.max(Some(settled));
-        self.let_go();
+        self.prune();
     }
 
-    fn let_go(&mut self) {
+    fn prune(&mut self) {
         if self.writing.is_none()
             && let Some(settled) = self.settled.take()
         {

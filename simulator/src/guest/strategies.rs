@@ -1,22 +1,22 @@
-//! What a guest that was broken into does, as data: what, and when.
+//! The attacks of Byzantine guests, as data. The functions here take a seeded generator and return
+//! the strategies of each guest. A strategy is an attack and the condition for using it.
 //!
-//! A broken-in guest runs a correct replica underneath and deviates where its strategies say, so
-//! that it stays in the middle of things while it does harm. One deed alone rarely hurts anybody;
-//! the recipes of [`draw`] and [`break_in`] put together what belongs together, such as a sequencer
-//! that proposes at the last moment and one that takes its vote back.
+//! A Byzantine guest runs a correct replica and deviates only where its strategies say, so it keeps
+//! taking part in the protocol. A single attack rarely does harm. [`draw`] and [`break_in`]
+//! therefore combine related attacks, such as a last-moment proposal and a retracted vote.
 
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use shared_registers::ids::{ClientId, Micros, OrderNumber, ServerId};
 
-/// When a strategy is at work. Asked anew at every occasion.
+/// When a strategy is active. The condition is evaluated on every occasion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum When {
-    /// Never: it is there to be switched on.
+    /// Never. The strategy is present but disabled.
     Never,
     /// Always.
     Always,
-    /// With so many thousandths.
+    /// With this probability, in thousandths.
     Chance(u32),
     /// From this delivery on.
     FromOrder(OrderNumber),
@@ -24,27 +24,27 @@ pub enum When {
     Between(Micros, Micros),
 }
 
-/// How an order is forged.
+/// How a request is forged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Forgery {
     /// Its MAC is noise.
     WrongMac,
-    /// It is another client's, with the MAC of a real order.
+    /// It is another client's, with the MAC of a real request.
     OtherClient,
     /// Its payload is altered.
     Altered,
     /// All of it is right but its digest.
     Misnamed,
-    /// It is a lying client's, which gave its keys away: nobody else has heard of it.
+    /// It uses the leaked keys of a lying client. No other server has received it.
     Accomplice,
     /// Its payload is altered, and it is signed with noise.
     Signature,
 }
 
-/// What an opening cites instead of what it should.
+/// The evidence that a Byzantine opening cites.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Citing {
-    /// Right ones, chosen so that the base is as low as it can be.
+    /// Valid CHANGEs, chosen to give the lowest possible base.
     CherryPicked,
     /// One too few.
     Few,
@@ -56,7 +56,7 @@ pub enum Citing {
     OtherTerm,
     /// Those of a later term: it opens its term only when others have left it already.
     Jumped,
-    /// Whatever positions.
+    /// Random positions.
     Random,
 }
 
@@ -67,19 +67,19 @@ pub enum Lie {
     Reply,
     /// Replies and deliveries with a wrong digest.
     Digest,
-    /// Replies from a wild term.
+    /// Replies with an implausibly high term.
     Term,
-    /// Replies to orders that were not delivered.
+    /// Replies to requests that were not delivered.
     TooSoon,
-    /// Deliveries that never were.
+    /// Invented deliveries.
     Delivery,
-    /// REFUSED for every order.
+    /// REFUSED for every request.
     Refused,
-    /// STALE for every order.
+    /// STALE for every request.
     Stale,
     /// TOO_OLD for every subscription.
     TooOld,
-    /// That it has to sign.
+    /// SIGN for every request.
     Sign,
 }
 
@@ -90,12 +90,12 @@ pub enum Abuse {
     Torn,
     /// A frame whose length lies.
     Length,
-    /// A frame is overwritten after it was published: before the host looks, between its first and
-    /// its second look, if it takes one, or after it was consumed.
+    /// A published frame is overwritten: before the host reads it, between two reads, or after the
+    /// host has consumed it.
     Rewrite,
     /// Frames for positions that were filled, or that are far away.
     Number,
-    /// Many more frames than there is anything to say.
+    /// A flood of useless frames.
     Flood,
     /// Random words everywhere, the header included.
     Noise,
@@ -104,7 +104,7 @@ pub enum Abuse {
 /// What is wrong with a claim of a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClaimLie {
-    /// The digest; those of a collusion claim the same one.
+    /// The digest is wrong. Colluding guests claim the same one.
     Digest,
     /// Its cut is too early.
     Early,
@@ -112,37 +112,37 @@ pub enum ClaimLie {
     Later,
     /// Its cut is far beyond what its record has seen.
     Unseen,
-    /// It is what another of the collusion claims, whether its own host has come so far or not.
+    /// It copies a colluding guest's claim, even if its own host has not reached the cut.
     Told,
-    /// There are many, which rise, of whatever batches.
+    /// A flood of claims with increasing cuts and random batches.
     Many,
 }
 
-/// How somebody is lied to who asks for a piece of a snapshot.
+/// How a source falsifies a snapshot piece.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SourceLie {
-    /// A bit is another.
+    /// One bit is flipped.
     Altered,
-    /// All bytes are others.
+    /// All bytes are random.
     Noise,
     /// It ends too soon.
     Truncated,
     /// It never ends.
     Endless,
-    /// Something comes, and then nothing.
+    /// The source stops answering, possibly after the first piece.
     Silent,
     /// It is said to be gone.
     Gone,
 }
 
-/// What a broken-in guest does.
+/// A way in which a Byzantine guest deviates from the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Deed {
+pub enum Attack {
     /// Writes and sends nothing.
     Silent,
-    /// Writes everything just under the time-out late.
+    /// Delays every write by slightly less than the timeout.
     Slow,
-    /// Two correct replicas behind one register, each with the orders of half of the clients.
+    /// Two correct replicas behind one register, each with the requests of half of the clients.
     Twin,
     /// Votes in terms that are over, or have not begun.
     VoteOtherTerm,
@@ -154,17 +154,17 @@ pub enum Deed {
     VoteWrongChain,
     /// Takes a vote back by voting for less.
     VoteFalling,
-    /// Proposes forged orders among real ones.
+    /// Proposes forged requests among real ones.
     Forge(Forgery),
-    /// Proposes an order twice in one batch.
+    /// Proposes a request twice in one batch.
     Repeat,
     /// Proposes what was delivered long ago.
     Replay,
-    /// Proposes a batch's orders backwards.
+    /// Proposes a batch's requests backwards.
     Reorder,
     /// Leaves out a batch number.
     SkipBatch,
-    /// Proposes a batch number again, with other orders, once somebody has voted for it.
+    /// Proposes a batch number again, with other requests, once somebody has voted for it.
     RepeatBatch,
     /// Proposes far more batches than V2's window lets it.
     Overrun,
@@ -172,11 +172,11 @@ pub enum Deed {
     Reopen,
     /// Proposes in a term that it has left, or that all others have left.
     ProposeLate,
-    /// Proposes nothing until the first others lose patience, and then something at once.
+    /// Proposes nothing until another server leaves the term, and then proposes at once.
     Hesitate,
-    /// Says what it will propose to the others of its collusion before it does.
+    /// Shares each batch with the colluding guests before proposing it.
     Announce,
-    /// Proposes no order of this client.
+    /// Proposes no request of this client.
     Starve(ClientId),
     /// CHANGEs as soon as a term begins.
     ChangeEarly,
@@ -184,7 +184,7 @@ pub enum Deed {
     ChangeJump,
     /// Never a CHANGE.
     ChangeNever,
-    /// Votes, and once its vote has committed something and another has left the term, leaves too.
+    /// Votes, and leaves the term once that vote has committed a batch and another server has left.
     Turncoat,
     /// Opens its terms at the first moment, citing this.
     Cite(Citing),
@@ -192,61 +192,61 @@ pub enum Deed {
     Lie(Lie),
     /// Abuses the write file.
     Abuse(Abuse),
-    /// Claims checkpoints that are none.
+    /// Makes false checkpoint claims.
     Claim(ClaimLie),
-    /// Gives out what is no snapshot.
+    /// Serves false snapshots.
     Source(SourceLie),
-    /// Forwards orders altered.
+    /// Forwards requests altered.
     Garble,
-    /// Takes no connection of a client: it hears of their orders from others alone.
+    /// Refuses client connections, so it receives only forwarded requests.
     Refuse,
-    /// Proposes everything so much late.
+    /// Delays every proposal by this time.
     Delay(Micros),
-    /// Takes what clients send it so much late: this one's orders, or everybody's. What others
-    /// forward it takes at once, since they know of it.
+    /// Delays the requests of one client, or of all clients, by this time. Forwarded requests are
+    /// not delayed, because other servers know of them.
     Neglect(Option<ClientId>, Micros),
 }
 
-/// One thing that a broken-in guest does, and when.
+/// An attack and the condition for using it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Strategy {
-    /// What.
-    pub deed: Deed,
-    /// When.
+    /// The attack.
+    pub attack: Attack,
+    /// When the attack is active.
     pub when: When,
 }
 
-/// Everything that a guest can do.
-pub fn all() -> Vec<Deed> {
+/// The basic attacks. [`add_delays`], [`add_checkpoint_lies`] and [`add_framing`] add others.
+pub fn all() -> Vec<Attack> {
     let mut all = vec![
-        Deed::Silent,
-        Deed::Slow,
-        Deed::Twin,
-        Deed::VoteOtherTerm,
-        Deed::VoteAfterChange,
-        Deed::VoteUnseen,
-        Deed::VoteWrongChain,
-        Deed::VoteFalling,
-        Deed::Repeat,
-        Deed::Replay,
-        Deed::Reorder,
-        Deed::SkipBatch,
-        Deed::RepeatBatch,
-        Deed::Overrun,
-        Deed::Reopen,
-        Deed::ProposeLate,
-        Deed::Hesitate,
-        Deed::Announce,
-        Deed::Starve(ClientId(0)),
-        Deed::ChangeEarly,
-        Deed::ChangeJump,
-        Deed::ChangeNever,
-        Deed::Turncoat,
+        Attack::Silent,
+        Attack::Slow,
+        Attack::Twin,
+        Attack::VoteOtherTerm,
+        Attack::VoteAfterChange,
+        Attack::VoteUnseen,
+        Attack::VoteWrongChain,
+        Attack::VoteFalling,
+        Attack::Repeat,
+        Attack::Replay,
+        Attack::Reorder,
+        Attack::SkipBatch,
+        Attack::RepeatBatch,
+        Attack::Overrun,
+        Attack::Reopen,
+        Attack::ProposeLate,
+        Attack::Hesitate,
+        Attack::Announce,
+        Attack::Starve(ClientId(0)),
+        Attack::ChangeEarly,
+        Attack::ChangeJump,
+        Attack::ChangeNever,
+        Attack::Turncoat,
     ];
-    all.extend(FORGERIES.map(Deed::Forge));
-    all.extend(CITINGS.map(Deed::Cite));
-    all.extend(LIES.map(Deed::Lie));
-    all.extend(ABUSES.map(Deed::Abuse));
+    all.extend(FORGERIES.map(Attack::Forge));
+    all.extend(CITINGS.map(Attack::Cite));
+    all.extend(LIES.map(Attack::Lie));
+    all.extend(ABUSES.map(Attack::Abuse));
     all
 }
 
@@ -299,28 +299,28 @@ pub const SOURCE_LIES: [SourceLie; 6] = [
 ];
 
 /// Ways to be a slow sequencer.
-pub const DELAYS: [Deed; 5] = [
-    Deed::Refuse,
-    Deed::Delay(Micros::from_ms(3)),
-    Deed::Delay(Micros::from_ms(50)),
-    Deed::Neglect(Some(ClientId(0)), Micros::from_ms(30)),
-    Deed::Neglect(None, Micros::from_ms(30)),
+pub const DELAYS: [Attack; 5] = [
+    Attack::Refuse,
+    Attack::Delay(Micros::from_ms(3)),
+    Attack::Delay(Micros::from_ms(50)),
+    Attack::Neglect(Some(ClientId(0)), Micros::from_ms(30)),
+    Attack::Neglect(None, Micros::from_ms(30)),
 ];
 
-/// Has some of those that were broken into keep orders waiting too. Of a generator of its own.
-pub fn delay(rng: &mut ChaCha8Rng, guests: &mut [Option<Vec<Strategy>>]) {
+/// Makes some Byzantine guests also delay requests. Uses a separate generator.
+pub fn add_delays(rng: &mut ChaCha8Rng, guests: &mut [Option<Vec<Strategy>>]) {
     for strategies in guests.iter_mut().flatten() {
         if rng.random_bool(0.2) {
-            let (deed, some) = (pick(rng, &DELAYS), When::Chance(rng.random_range(50..=500)));
+            let (attack, some) = (pick(rng, &DELAYS), When::Chance(rng.random_range(50..=500)));
             let when = if rng.random_bool(0.5) { When::Always } else { some };
-            strategies.push(Strategy { deed, when });
+            strategies.push(Strategy { attack, when });
         }
     }
 }
 
-/// Has those that were broken into lie about checkpoints and snapshots too, besides what else they
-/// do. Of a generator of its own: see [`Plan::draw`](crate::plan::Plan::draw).
-pub fn deceive(rng: &mut ChaCha8Rng, guests: &mut [Option<Vec<Strategy>>]) {
+/// Makes Byzantine guests also lie about checkpoints and snapshots. Uses a separate generator: see
+/// [`Plan::draw`](crate::plan::Plan::draw).
+pub fn add_checkpoint_lies(rng: &mut ChaCha8Rng, guests: &mut [Option<Vec<Strategy>>]) {
     let several = guests.iter().flatten().count() > 1;
     let together = match several && rng.random_bool(0.5) {
         true => ClaimLie::Told,
@@ -330,33 +330,35 @@ pub fn deceive(rng: &mut ChaCha8Rng, guests: &mut [Option<Vec<Strategy>>]) {
     for strategies in guests.iter_mut().flatten() {
         if rng.random_bool(0.6) {
             let claim = if agree { together } else { pick(rng, &CLAIM_LIES) };
-            strategies.extend(always([Deed::Claim(claim)]));
+            strategies.extend(always([Attack::Claim(claim)]));
         }
         if rng.random_bool(0.8) {
-            // What is almost right has most to get past.
+            // Nearly valid data exercises the most checks.
             let altered = rng.random_bool(0.4);
             let lie = if altered { SourceLie::Altered } else { pick(rng, &SOURCE_LIES) };
-            strategies.extend(always([Deed::Source(lie)]));
+            strategies.extend(always([Attack::Source(lie)]));
         }
     }
 }
 
-/// Has them frame honest clients and forge signatures too (section 7), of another generator.
-pub fn frame(rng: &mut ChaCha8Rng, guests: &mut [Option<Vec<Strategy>>]) {
+/// Makes Byzantine guests also frame honest clients and forge signatures (section 7). Uses a
+/// separate generator.
+pub fn add_framing(rng: &mut ChaCha8Rng, guests: &mut [Option<Vec<Strategy>>]) {
     for strategies in guests.iter_mut().flatten() {
-        for deed in FRAMINGS {
+        for attack in FRAMINGS {
             if rng.random_bool(0.3) {
-                strategies.extend(always([deed]));
+                strategies.extend(always([attack]));
             }
         }
     }
 }
 
-/// See [`frame`].
-const FRAMINGS: [Deed; 3] = [Deed::Forge(Forgery::Signature), Deed::Lie(Lie::Sign), Deed::Garble];
+/// See [`add_framing`].
+const FRAMINGS: [Attack; 3] =
+    [Attack::Forge(Forgery::Signature), Attack::Lie(Lie::Sign), Attack::Garble];
 
-fn always(deeds: impl IntoIterator<Item = Deed>) -> Vec<Strategy> {
-    deeds.into_iter().map(|deed| Strategy { deed, when: When::Always }).collect()
+fn always(attacks: impl IntoIterator<Item = Attack>) -> Vec<Strategy> {
+    attacks.into_iter().map(|attack| Strategy { attack, when: When::Always }).collect()
 }
 
 fn pick<T: Copy>(rng: &mut ChaCha8Rng, from: &[T]) -> T {
@@ -376,46 +378,46 @@ fn draw_when(rng: &mut ChaCha8Rng) -> When {
     }
 }
 
-/// Anything with anything.
+/// A random combination of attacks.
 fn mixture(rng: &mut ChaCha8Rng) -> Vec<Strategy> {
     let all = all();
-    let deeds = rng.random_range(1..=5);
-    (0..deeds).map(|_| Strategy { deed: pick(rng, &all), when: draw_when(rng) }).collect()
+    let attacks = rng.random_range(1..=5);
+    (0..attacks).map(|_| Strategy { attack: pick(rng, &all), when: draw_when(rng) }).collect()
 }
 
-/// One who makes a term end badly: gets something committed with its vote while another has left
-/// the term already, and then takes the vote away as far as the rules let it.
+/// A guest that attacks the end of a term. Its vote commits a batch after another server has left
+/// the term. It then retracts the vote as far as the rules allow.
 fn traitor(rng: &mut ChaCha8Rng) -> Vec<Strategy> {
-    let mut deeds = vec![Deed::Turncoat];
+    let mut attacks = vec![Attack::Turncoat];
     if rng.random_bool(0.5) {
-        deeds.extend([Deed::Hesitate, Deed::Reorder]);
+        attacks.extend([Attack::Hesitate, Attack::Reorder]);
     }
     let ways = [
-        Deed::VoteFalling,
-        Deed::VoteOtherTerm,
-        Deed::VoteAfterChange,
-        Deed::ProposeLate,
-        Deed::ChangeJump,
-        Deed::Reorder,
+        Attack::VoteFalling,
+        Attack::VoteOtherTerm,
+        Attack::VoteAfterChange,
+        Attack::ProposeLate,
+        Attack::ChangeJump,
+        Attack::Reorder,
     ];
-    deeds.push(pick(rng, &ways));
-    deeds.push(Deed::Cite(pick(rng, &CITINGS)));
-    always(deeds)
+    attacks.push(pick(rng, &ways));
+    attacks.push(Attack::Cite(pick(rng, &CITINGS)));
+    always(attacks)
 }
 
-/// One who does a sequencer's work badly, and has its terms come round.
+/// A faulty sequencer. It may also leave terms early, so that its turn comes again.
 fn sequencer(rng: &mut ChaCha8Rng) -> Vec<Strategy> {
     let ways = [
-        Deed::Forge(pick(rng, &FORGERIES)),
-        Deed::Repeat,
-        Deed::Replay,
-        Deed::Reorder,
-        Deed::SkipBatch,
-        Deed::RepeatBatch,
-        Deed::Overrun,
-        Deed::Reopen,
-        Deed::ProposeLate,
-        Deed::Starve(ClientId(rng.random_range(0..3))),
+        Attack::Forge(pick(rng, &FORGERIES)),
+        Attack::Repeat,
+        Attack::Replay,
+        Attack::Reorder,
+        Attack::SkipBatch,
+        Attack::RepeatBatch,
+        Attack::Overrun,
+        Attack::Reopen,
+        Attack::ProposeLate,
+        Attack::Starve(ClientId(rng.random_range(0..3))),
     ];
     let mut strategies = always([pick(rng, &ways), pick(rng, &ways)]);
     if rng.random_bool(0.5) {
@@ -423,40 +425,40 @@ fn sequencer(rng: &mut ChaCha8Rng) -> Vec<Strategy> {
         strategies.iter_mut().for_each(|strategy| strategy.when = chance);
     }
     if rng.random_bool(0.3) {
-        strategies.extend(always([Deed::ChangeEarly, Deed::ProposeLate]));
+        strategies.extend(always([Attack::ChangeEarly, Attack::ProposeLate]));
     }
     strategies
 }
 
-/// One who leaves every term at once and goes on as if it had not.
-fn ghost(rng: &mut ChaCha8Rng) -> Vec<Strategy> {
-    let mut deeds = vec![Deed::ChangeEarly, Deed::VoteAfterChange, Deed::ProposeLate];
-    deeds.push(Deed::Cite(pick(rng, &CITINGS)));
-    always(deeds)
+/// A guest that leaves every term at once and keeps acting in it.
+fn early_leaver(rng: &mut ChaCha8Rng) -> Vec<Strategy> {
+    let mut attacks = vec![Attack::ChangeEarly, Attack::VoteAfterChange, Attack::ProposeLate];
+    attacks.push(Attack::Cite(pick(rng, &CITINGS)));
+    always(attacks)
 }
 
-/// One who opens its terms as suits it, and perhaps twice.
+/// A guest that opens its terms with chosen evidence, possibly twice.
 fn opener(rng: &mut ChaCha8Rng) -> Vec<Strategy> {
-    let mut deeds = vec![Deed::Cite(pick(rng, &CITINGS))];
+    let mut attacks = vec![Attack::Cite(pick(rng, &CITINGS))];
     if rng.random_bool(0.5) {
-        deeds.push(Deed::Turncoat);
+        attacks.push(Attack::Turncoat);
     }
     if rng.random_bool(0.3) {
-        deeds.push(Deed::Reopen);
+        attacks.push(Attack::Reopen);
     }
-    always(deeds)
+    always(attacks)
 }
 
-/// Draws what a broken-in guest does on its own.
+/// Draws what a Byzantine guest does on its own.
 pub fn draw(rng: &mut ChaCha8Rng) -> Vec<Strategy> {
     match rng.random_range(0..14) {
         0..=1 => mixture(rng),
         2..=3 => always([pick(rng, &all())]),
         4..=5 => traitor(rng),
         6..=8 => sequencer(rng),
-        9 => ghost(rng),
+        9 => early_leaver(rng),
         10..=12 => opener(rng),
-        _ => always([pick(rng, &[Deed::Silent, Deed::Slow, Deed::Twin])]),
+        _ => always([pick(rng, &[Attack::Silent, Attack::Slow, Attack::Twin])]),
     }
 }
 
@@ -465,15 +467,15 @@ fn collusion(rng: &mut ChaCha8Rng, count: usize) -> Vec<Vec<Strategy>> {
     match rng.random_range(0..4) {
         // Votes for what only the collusion knows will be proposed.
         0 => {
-            let first = always([Deed::Announce, Deed::Turncoat]);
-            let other = always([Deed::VoteUnseen, Deed::Turncoat]);
+            let first = always([Attack::Announce, Attack::Turncoat]);
+            let other = always([Attack::VoteUnseen, Attack::Turncoat]);
             (0..count).map(|i| if i == 0 { first.clone() } else { other.clone() }).collect()
         }
         // The old sequencer proposes at the last moment, the next one cites what suits it.
         1 => {
             let citing = pick(rng, &CITINGS);
-            let first = always([Deed::Hesitate, Deed::Reorder, Deed::Turncoat]);
-            let other = always([Deed::Turncoat, Deed::Cite(citing)]);
+            let first = always([Attack::Hesitate, Attack::Reorder, Attack::Turncoat]);
+            let other = always([Attack::Turncoat, Attack::Cite(citing)]);
             (0..count).map(|i| if i == 0 { first.clone() } else { other.clone() }).collect()
         }
         2 => {
@@ -481,19 +483,19 @@ fn collusion(rng: &mut ChaCha8Rng, count: usize) -> Vec<Vec<Strategy>> {
             (0..count).map(|_| all.clone()).collect()
         }
         _ => {
-            let all = always([Deed::Lie(pick(rng, &LIES)), Deed::Lie(pick(rng, &LIES))]);
+            let all = always([Attack::Lie(pick(rng, &LIES)), Attack::Lie(pick(rng, &LIES))]);
             (0..count).map(|_| all.clone()).collect()
         }
     }
 }
 
-/// Draws which guests of a cluster are broken into, at most `f`, and what each does.
+/// Draws up to `f` Byzantine guests and their strategies.
 pub fn break_in(rng: &mut ChaCha8Rng, f: usize) -> Vec<Option<Vec<Strategy>>> {
     let n = 2 * f + 1;
     let mut guests = vec![None; n];
     let count = rng.random_range(0..=f);
-    // Terms pass from one server to the next: neighbours have most to say to each other, and who
-    // comes early has his turn in every run.
+    // Prefer neighbours, because terms pass from one server to the next. Prefer low numbers,
+    // because those servers become sequencer in every run.
     let first = if rng.random_bool(0.5) { rng.random_range(0..2) } else { rng.random_range(0..n) };
     let neighbours = rng.random_bool(0.5);
     let mut members: Vec<usize> = Vec::new();
@@ -515,10 +517,10 @@ pub fn break_in(rng: &mut ChaCha8Rng, f: usize) -> Vec<Option<Vec<Strategy>>> {
     guests
 }
 
-/// Of a cluster of `n`, `who` alone is broken into and always does these deeds; for tests.
-pub fn only(n: usize, who: ServerId, deeds: &[Deed]) -> Vec<Option<Vec<Strategy>>> {
+/// For tests: of `n` guests, only `who` is Byzantine, and these attacks are always active.
+pub fn only(n: usize, who: ServerId, attacks: &[Attack]) -> Vec<Option<Vec<Strategy>>> {
     let mut guests = vec![None; n];
-    guests[who.index()] = Some(always(deeds.iter().copied()));
+    guests[who.index()] = Some(always(attacks.iter().copied()));
     guests
 }
 
@@ -531,20 +533,20 @@ mod tests {
     fn every_deed_is_drawn_sooner_or_later_and_never_by_more_than_f() {
         let mut rng = ChaCha8Rng::seed_from_u64(1);
         let mut missing = all();
-        missing.extend(CLAIM_LIES.map(Deed::Claim));
-        missing.extend(SOURCE_LIES.map(Deed::Source));
+        missing.extend(CLAIM_LIES.map(Attack::Claim));
+        missing.extend(SOURCE_LIES.map(Attack::Source));
         missing.extend(FRAMINGS);
         missing.extend(DELAYS);
         for round in 0..3000 {
             let f = 1 + round % 3;
             let mut guests = break_in(&mut rng, f);
-            deceive(&mut rng, &mut guests);
-            frame(&mut rng, &mut guests);
-            delay(&mut rng, &mut guests);
+            add_checkpoint_lies(&mut rng, &mut guests);
+            add_framing(&mut rng, &mut guests);
+            add_delays(&mut rng, &mut guests);
             assert_eq!(guests.len(), 2 * f + 1);
             assert!(guests.iter().flatten().count() <= f);
             for strategy in guests.into_iter().flatten().flatten() {
-                missing.retain(|deed| *deed != strategy.deed);
+                missing.retain(|attack| *attack != strategy.attack);
             }
         }
         assert_eq!(missing, []);

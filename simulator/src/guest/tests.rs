@@ -1,5 +1,5 @@
-//! Each strategy does what its name says: on a small stage of real hosts, its guest's stream, its
-//! host's counters or its answers hold what they would not without it.
+//! Tests that each attack has its intended effect. In a small cluster of real hosts, the attack
+//! must leave a trace in the guest's stream, the host's counters or the answers to clients.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -20,14 +20,14 @@ use testing::keys::{CLUSTER, order, order_keys};
 
 use super::abuse::LOOKS;
 use super::script::{Announced, Script};
-use super::strategies::{Abuse, Citing, Deed, Forgery, Lie, Strategy, When, all, only};
+use super::strategies::{Abuse, Attack, Citing, Forgery, Lie, Strategy, When, all, only};
 use super::{Guest, GuestConfig, GuestInput, GuestOutput};
 
 mod when;
 
 /// A record of the stream of the guest that is watched.
 #[derive(Clone, Debug)]
-enum Wrote {
+enum WrittenRecord {
     Propose {
         term: Term,
         batch: Batch,
@@ -44,19 +44,19 @@ enum Wrote {
     Change(Term),
 }
 
-/// Three servers, one of which may be broken into. Everything arrives at once.
-struct Stage {
+/// Three servers, one of which may be Byzantine. Messages arrive without delay.
+struct TestCluster {
     hosts: Hosts,
     guests: Vec<Guest>,
     answers: Vec<(ServerId, ToClient)>,
 }
 
-impl Stage {
-    fn new(who: u16, deeds: &[Deed], script: &Script) -> Stage {
-        Stage::with(only(3, ServerId(who), deeds), script)
+impl TestCluster {
+    fn new(who: u16, attacks: &[Attack], script: &Script) -> TestCluster {
+        TestCluster::with(only(3, ServerId(who), attacks), script)
     }
 
-    fn with(strategies: Vec<Option<Vec<Strategy>>>, script: &Script) -> Stage {
+    fn with(strategies: Vec<Option<Vec<Strategy>>>, script: &Script) -> TestCluster {
         let limits = RegisterLimits {
             max_payload_bytes: 64,
             ring_bytes: 1 << 19,
@@ -85,7 +85,7 @@ impl Stage {
             Guest::start(hosts.now.mono, &config, read, write)
         };
         let guests = strategies.into_iter().enumerate().map(guest).collect();
-        let mut stage = Stage { hosts, guests, answers: Vec::new() };
+        let mut stage = TestCluster { hosts, guests, answers: Vec::new() };
         (0..shape.n).for_each(|i| stage.guest(i, GuestInput::Timer));
         stage.settle();
         stage
@@ -127,7 +127,7 @@ impl Stage {
         }
     }
 
-    /// A client's order comes to one guest.
+    /// A client's request comes to one guest.
     fn send_to(&mut self, i: usize, client: u32, count: u64) {
         let order = order(self.guests.len(), client, 1, count, &[client as u8, count as u8]);
         self.guest(i, GuestInput::FromClient(ClientId(client), ToServer::Order(order)));
@@ -151,7 +151,7 @@ impl Stage {
     }
 
     /// Load, a term change because server 0 is cut off, and more load.
-    fn play(&mut self) {
+    fn run_scenario(&mut self) {
         for count in 1..=4 {
             self.send(0, count);
             self.send(1, count);
@@ -175,7 +175,7 @@ impl Stage {
     }
 
     /// What a guest has in its stream.
-    fn stream(&self, who: u16) -> Vec<Wrote> {
+    fn stream(&self, who: u16) -> Vec<WrittenRecord> {
         let (n, who) = (self.guests.len(), usize::from(who));
         let wrote = |(_, bytes): (u64, Vec<u8>)| match Body::decode(
             Record::decode(&bytes, n).unwrap().body,
@@ -183,17 +183,19 @@ impl Stage {
         )
         .unwrap()
         {
-            Body::Propose(p) => Wrote::Propose {
+            Body::Propose(p) => WrittenRecord::Propose {
                 term: p.term,
                 batch: p.batch,
                 evidence: p.evidence,
                 ids: p.orders.iter().map(|order| order.id).collect(),
             },
             Body::Accept(a) => match a.vote {
-                Some(vote) => Wrote::Vote { term: a.term, upto: vote.upto, chain: vote.chain },
-                None => Wrote::Claim,
+                Some(vote) => {
+                    WrittenRecord::Vote { term: a.term, upto: vote.upto, chain: vote.chain }
+                }
+                None => WrittenRecord::Claim,
             },
-            Body::Change(c) => Wrote::Change(c.term),
+            Body::Change(c) => WrittenRecord::Change(c.term),
         };
         self.hosts.records(who, who).map(wrote).collect()
     }
@@ -202,59 +204,59 @@ impl Stage {
         self.hosts.dropped(usize::from(who), reason)
     }
 
-    fn said(&self, who: u16) -> impl Iterator<Item = &ToClient> {
+    fn answers_of(&self, who: u16) -> impl Iterator<Item = &ToClient> {
         self.answers.iter().filter(move |(from, _)| from.0 == who).map(|(_, answer)| answer)
     }
 }
 
-/// What is to be seen of a deed of server `who`'s guest.
-type Seen = fn(&Stage, u16) -> bool;
+/// Checks whether an attack by the given server had a visible effect.
+type EffectCheck = fn(&TestCluster, u16) -> bool;
 
-/// A PROPOSE: its term, batch, evidence and orders.
+/// A PROPOSE: its term, batch, evidence and requests.
 type Proposal = (Term, Batch, Vec<Position>, Vec<OrderId>);
 
-fn proposals(stage: &Stage, who: u16) -> Vec<Proposal> {
+fn proposals(stage: &TestCluster, who: u16) -> Vec<Proposal> {
     let of = |wrote| match wrote {
-        Wrote::Propose { term, batch, evidence, ids } => Some((term, batch, evidence, ids)),
+        WrittenRecord::Propose { term, batch, evidence, ids } => Some((term, batch, evidence, ids)),
         _ => None,
     };
     stage.stream(who).into_iter().filter_map(of).collect()
 }
 
 /// Votes, each with the segment that it stands in.
-fn votes(stage: &Stage, who: u16) -> Vec<(Term, Term, Batch, Digest)> {
+fn votes(stage: &TestCluster, who: u16) -> Vec<(Term, Term, Batch, Digest)> {
     let mut segment = Term(0);
     let mut votes = Vec::new();
     for wrote in stage.stream(who) {
         match wrote {
-            Wrote::Change(term) => segment = term.next(),
-            Wrote::Vote { term, upto, chain } => votes.push((segment, term, upto, chain)),
-            Wrote::Propose { .. } | Wrote::Claim => {}
+            WrittenRecord::Change(term) => segment = term.next(),
+            WrittenRecord::Vote { term, upto, chain } => votes.push((segment, term, upto, chain)),
+            WrittenRecord::Propose { .. } | WrittenRecord::Claim => {}
         }
     }
     votes
 }
 
-fn openings(stage: &Stage, who: u16) -> Vec<Vec<Position>> {
+fn openings(stage: &TestCluster, who: u16) -> Vec<Vec<Position>> {
     let cites = |(_, _, evidence, _): &(_, _, Vec<Position>, _)| !evidence.is_empty();
     proposals(stage, who).into_iter().filter(cites).map(|(_, _, evidence, _)| evidence).collect()
 }
 
-fn changes(stage: &Stage, who: u16) -> Vec<Term> {
-    let of = |wrote| if let Wrote::Change(term) = wrote { Some(term) } else { None };
+fn changes(stage: &TestCluster, who: u16) -> Vec<Term> {
+    let of = |wrote| if let WrittenRecord::Change(term) = wrote { Some(term) } else { None };
     stage.stream(who).into_iter().filter_map(of).collect()
 }
 
-fn same_orders_twice(stage: &Stage, who: u16) -> bool {
+fn same_orders_twice(stage: &TestCluster, who: u16) -> bool {
     proposals(stage, who)
         .iter()
         .any(|(.., ids)| ids.iter().any(|id| ids.iter().filter(|i| *i == id).count() > 1))
 }
 
-/// A deed that leaves something to be seen, whose it is to be, and what is seen of it.
-type Exhibit = (u16, Vec<Deed>, Seen);
+/// A test case: the attacking server, its attacks, and the check for their effect.
+type Exhibit = (u16, Vec<Attack>, EffectCheck);
 
-/// Every deed that leaves something to be seen in the course of a [`Stage::play`].
+/// All attacks with a visible effect in [`TestCluster::run_scenario`].
 fn exhibits() -> Vec<Exhibit> {
     [vote_exhibits(), proposal_exhibits(), change_exhibits(), lie_exhibits(), abuse_exhibits()]
         .concat()
@@ -262,24 +264,24 @@ fn exhibits() -> Vec<Exhibit> {
 
 fn vote_exhibits() -> Vec<Exhibit> {
     vec![
-        (0, vec![Deed::Silent], |s, w| s.stream(w).is_empty() && s.said(w).count() == 0),
-        (1, vec![Deed::VoteOtherTerm], |s, w| votes(s, w).iter().any(|v| v.1 > v.0)),
-        (2, vec![Deed::VoteAfterChange, Deed::ChangeEarly], |s, w| {
+        (0, vec![Attack::Silent], |s, w| s.stream(w).is_empty() && s.answers_of(w).count() == 0),
+        (1, vec![Attack::VoteOtherTerm], |s, w| votes(s, w).iter().any(|v| v.1 > v.0)),
+        (2, vec![Attack::VoteAfterChange, Attack::ChangeEarly], |s, w| {
             votes(s, w).iter().any(|v| v.1 < v.0)
         }),
-        (1, vec![Deed::VoteUnseen], |s, w| {
+        (1, vec![Attack::VoteUnseen], |s, w| {
             // It imagines a batch, and votes for the real one when that is there.
             let all = votes(s, w);
             all.windows(2).any(|v| (v[0].1, v[0].2) == (v[1].1, v[1].2) && v[0].3 != v[1].3)
         }),
-        (1, vec![Deed::VoteWrongChain], |s, w| {
+        (1, vec![Attack::VoteWrongChain], |s, w| {
             let right = votes(s, 2);
             votes(s, w).iter().any(|v| right.iter().any(|r| (r.1, r.2) == (v.1, v.2) && r.3 != v.3))
         }),
-        (2, vec![Deed::VoteFalling], |s, w| {
+        (2, vec![Attack::VoteFalling], |s, w| {
             votes(s, w).windows(2).any(|two| two[0].1 == two[1].1 && two[1].2 < two[0].2)
         }),
-        (2, vec![Deed::Turncoat, Deed::VoteFalling], |s, w| {
+        (2, vec![Attack::Turncoat, Attack::VoteFalling], |s, w| {
             votes(s, w).windows(2).any(|two| two[0].1 == two[1].1 && two[1].2 < two[0].2)
         }),
     ]
@@ -287,43 +289,48 @@ fn vote_exhibits() -> Vec<Exhibit> {
 
 fn proposal_exhibits() -> Vec<Exhibit> {
     vec![
-        (0, vec![Deed::Forge(Forgery::WrongMac)], |s, w| s.dropped(w, DropReason::OrderMac) > 0),
-        (0, vec![Deed::Forge(Forgery::OtherClient)], |s, w| s.dropped(w, DropReason::OrderMac) > 0),
-        (0, vec![Deed::Forge(Forgery::Altered)], |s, w| s.dropped(w, DropReason::OrderMac) > 0),
-        (0, vec![Deed::Forge(Forgery::Misnamed)], |s, w| s.dropped(w, DropReason::OrderMac) > 0),
-        (0, vec![Deed::Forge(Forgery::Signature)], |s, w| s.dropped(w, DropReason::OrderMac) > 0),
-        (0, vec![Deed::Forge(Forgery::Accomplice)], |s, w| {
-            // Nobody has heard this client order anything.
+        (0, vec![Attack::Forge(Forgery::WrongMac)], |s, w| s.dropped(w, DropReason::OrderMac) > 0),
+        (0, vec![Attack::Forge(Forgery::OtherClient)], |s, w| {
+            s.dropped(w, DropReason::OrderMac) > 0
+        }),
+        (0, vec![Attack::Forge(Forgery::Altered)], |s, w| s.dropped(w, DropReason::OrderMac) > 0),
+        (0, vec![Attack::Forge(Forgery::Misnamed)], |s, w| s.dropped(w, DropReason::OrderMac) > 0),
+        (0, vec![Attack::Forge(Forgery::Signature)], |s, w| s.dropped(w, DropReason::OrderMac) > 0),
+        (0, vec![Attack::Forge(Forgery::Accomplice)], |s, w| {
+            // This client has sent no request.
             proposals(s, w).iter().flat_map(|p| &p.3).any(|id| id.client == ClientId(2))
         }),
-        (0, vec![Deed::Repeat], same_orders_twice),
-        (0, vec![Deed::Replay], |s, w| {
+        (0, vec![Attack::Repeat], same_orders_twice),
+        (0, vec![Attack::Replay], |s, w| {
             let all: Vec<_> = proposals(s, w).into_iter().flat_map(|p| p.3).collect();
             all.iter().any(|id| all.iter().filter(|other| *other == id).count() > 1)
         }),
-        (0, vec![Deed::SkipBatch], |s, w| proposals(s, w).first().is_some_and(|p| p.1 > Batch(1))),
-        (0, vec![Deed::RepeatBatch], |s, w| {
+        (0, vec![Attack::SkipBatch], |s, w| {
+            proposals(s, w).first().is_some_and(|p| p.1 > Batch(1))
+        }),
+        (0, vec![Attack::RepeatBatch], |s, w| {
             proposals(s, w).windows(2).any(|two| two[0].0 == two[1].0 && two[0].1 == two[1].1)
         }),
-        (0, vec![Deed::Overrun], |s, w| {
-            // One order, batch after batch.
+        (0, vec![Attack::Overrun], |s, w| {
+            // One request, batch after batch.
             let all = proposals(s, w);
             all.iter().filter(|p| p.3 == all[0].3).count() > 8
         }),
-        (1, vec![Deed::Reopen], |s, w| {
+        (1, vec![Attack::Reopen], |s, w| {
             let all = proposals(s, w);
             all.iter().zip(1..).any(|(p, i)| all[i..].iter().any(|q| p.0 == q.0 && q.1 == Batch(0)))
         }),
-        (0, vec![Deed::ProposeLate], |s, w| {
-            let left = s.stream(w).iter().position(|wrote| matches!(wrote, Wrote::Change(_)));
+        (0, vec![Attack::ProposeLate], |s, w| {
+            let left =
+                s.stream(w).iter().position(|wrote| matches!(wrote, WrittenRecord::Change(_)));
             let rest = s.stream(w).split_off(left.unwrap());
-            rest.iter().any(|r| matches!(r, Wrote::Propose { term: Term(0), .. }))
+            rest.iter().any(|r| matches!(r, WrittenRecord::Propose { term: Term(0), .. }))
         }),
-        (0, vec![Deed::Hesitate], |s, w| {
+        (0, vec![Attack::Hesitate], |s, w| {
             // Whatever it proposed, another had lost patience before.
             changes(s, 1).contains(&Term(0)) && proposals(s, w).len() <= 1
         }),
-        (0, vec![Deed::Starve(ClientId(1))], |s, w| {
+        (0, vec![Attack::Starve(ClientId(1))], |s, w| {
             !proposals(s, w).iter().flat_map(|p| &p.3).any(|id| id.client == ClientId(1))
         }),
     ]
@@ -331,24 +338,26 @@ fn proposal_exhibits() -> Vec<Exhibit> {
 
 fn change_exhibits() -> Vec<Exhibit> {
     vec![
-        (2, vec![Deed::ChangeEarly], |s, w| matches!(s.stream(w)[0], Wrote::Change(Term(0)))),
-        (2, vec![Deed::ChangeJump], |s, w| s.dropped(w, DropReason::Change) > 0),
-        (2, vec![Deed::ChangeNever], |s, w| changes(s, w).is_empty()),
-        (1, vec![Deed::Cite(Citing::Few)], |s, w| openings(s, w).iter().any(|e| e.len() == 1)),
-        (1, vec![Deed::Cite(Citing::OneWriter)], |s, w| {
+        (2, vec![Attack::ChangeEarly], |s, w| {
+            matches!(s.stream(w)[0], WrittenRecord::Change(Term(0)))
+        }),
+        (2, vec![Attack::ChangeJump], |s, w| s.dropped(w, DropReason::Change) > 0),
+        (2, vec![Attack::ChangeNever], |s, w| changes(s, w).is_empty()),
+        (1, vec![Attack::Cite(Citing::Few)], |s, w| openings(s, w).iter().any(|e| e.len() == 1)),
+        (1, vec![Attack::Cite(Citing::OneWriter)], |s, w| {
             openings(s, w).iter().any(|e| e.len() == 2 && e[0] == e[1])
         }),
-        (1, vec![Deed::Cite(Citing::Jumped)], |s, w| {
+        (1, vec![Attack::Cite(Citing::Jumped)], |s, w| {
             // It cites its own term's end.
             let cited = |p: &Position| s.stream(p.writer.0).get(p.seq.0 as usize - 1).cloned();
             let later = |term, p| match cited(p) {
-                Some(Wrote::Change(left)) => left >= term,
+                Some(WrittenRecord::Change(left)) => left >= term,
                 _ => false,
             };
             let all = proposals(s, w);
             all.iter().any(|p| !p.2.is_empty() && p.2.iter().all(|cited| later(p.0, cited)))
         }),
-        (1, vec![Deed::Cite(Citing::Random)], |s, w| {
+        (1, vec![Attack::Cite(Citing::Random)], |s, w| {
             openings(s, w).iter().flatten().any(|cited| cited.seq.0 > 20 || cited.seq.0 == 0)
         }),
     ]
@@ -356,49 +365,49 @@ fn change_exhibits() -> Vec<Exhibit> {
 
 fn lie_exhibits() -> Vec<Exhibit> {
     vec![
-        (1, vec![Deed::Lie(Lie::Reply)], |s, w| {
-            s.said(w)
+        (1, vec![Attack::Lie(Lie::Reply)], |s, w| {
+            s.answers_of(w)
                 .any(|a| matches!(a, ToClient::Reply(r) if r.digest == Digest::of(&[b"a lie"])))
         }),
-        (1, vec![Deed::Lie(Lie::Digest)], |s, w| {
+        (1, vec![Attack::Lie(Lie::Digest)], |s, w| {
             let lie = Digest::of(&[b"another", b"a lie"]);
-            s.said(w).any(|a| matches!(a, ToClient::Reply(r) if r.digest == lie))
+            s.answers_of(w).any(|a| matches!(a, ToClient::Reply(r) if r.digest == lie))
         }),
-        (1, vec![Deed::Lie(Lie::Term)], |s, w| {
-            s.said(w).any(|a| matches!(a, ToClient::Reply(r) if r.term.0 > 1000))
+        (1, vec![Attack::Lie(Lie::Term)], |s, w| {
+            s.answers_of(w).any(|a| matches!(a, ToClient::Reply(r) if r.term.0 > 1000))
         }),
-        (1, vec![Deed::Lie(Lie::TooSoon)], |s, w| {
-            s.said(w).next().is_some_and(
+        (1, vec![Attack::Lie(Lie::TooSoon)], |s, w| {
+            s.answers_of(w).next().is_some_and(
                 |a| matches!(a, ToClient::Reply(r) if r.digest == Digest::of(&[b"a lie"])),
             )
         }),
-        (1, vec![Deed::Lie(Lie::Delivery)], |s, w| {
+        (1, vec![Attack::Lie(Lie::Delivery)], |s, w| {
             let lie = Digest::of(&[b"a lie"]);
-            s.said(w).any(|a| matches!(a, ToClient::Delivery(d) if d.digest == lie))
+            s.answers_of(w).any(|a| matches!(a, ToClient::Delivery(d) if d.digest == lie))
         }),
-        (1, vec![Deed::Lie(Lie::Refused)], |s, w| {
-            s.said(w).any(|a| matches!(a, ToClient::Refused { .. }))
+        (1, vec![Attack::Lie(Lie::Refused)], |s, w| {
+            s.answers_of(w).any(|a| matches!(a, ToClient::Refused { .. }))
         }),
-        (1, vec![Deed::Lie(Lie::Stale)], |s, w| {
-            s.said(w).any(|a| matches!(a, ToClient::Stale { .. }))
+        (1, vec![Attack::Lie(Lie::Stale)], |s, w| {
+            s.answers_of(w).any(|a| matches!(a, ToClient::Stale { .. }))
         }),
-        (1, vec![Deed::Lie(Lie::Sign)], |s, w| s.said(w).any(|a| *a == ToClient::Sign)),
-        (1, vec![Deed::Lie(Lie::TooOld)], |s, w| {
-            s.said(w).any(|a| matches!(a, ToClient::TooOld { .. }))
+        (1, vec![Attack::Lie(Lie::Sign)], |s, w| s.answers_of(w).any(|a| *a == ToClient::Sign)),
+        (1, vec![Attack::Lie(Lie::TooOld)], |s, w| {
+            s.answers_of(w).any(|a| matches!(a, ToClient::TooOld { .. }))
         }),
     ]
 }
 
 fn abuse_exhibits() -> Vec<Exhibit> {
     vec![
-        (1, vec![Deed::Abuse(Abuse::Torn)], |s, w| s.dropped(w, DropReason::Framing) > 0),
-        (1, vec![Deed::Abuse(Abuse::Length)], |s, w| s.dropped(w, DropReason::Framing) > 0),
-        (1, vec![Deed::Abuse(Abuse::Rewrite)], |s, w| {
+        (1, vec![Attack::Abuse(Abuse::Torn)], |s, w| s.dropped(w, DropReason::Framing) > 0),
+        (1, vec![Attack::Abuse(Abuse::Length)], |s, w| s.dropped(w, DropReason::Framing) > 0),
+        (1, vec![Attack::Abuse(Abuse::Rewrite)], |s, w| {
             s.hosts.servers[usize::from(w)].write.altered() > 0
         }),
-        (1, vec![Deed::Abuse(Abuse::Number)], |s, w| s.dropped(w, DropReason::Number) > 0),
-        (1, vec![Deed::Abuse(Abuse::Flood)], |s, w| votes(s, w).len() > 100),
-        (1, vec![Deed::Abuse(Abuse::Noise)], |s, w| {
+        (1, vec![Attack::Abuse(Abuse::Number)], |s, w| s.dropped(w, DropReason::Number) > 0),
+        (1, vec![Attack::Abuse(Abuse::Flood)], |s, w| votes(s, w).len() > 100),
+        (1, vec![Attack::Abuse(Abuse::Noise)], |s, w| {
             s.hosts.counter(usize::from(w), Counter::BadHead) > 0
         }),
     ]
@@ -407,34 +416,34 @@ fn abuse_exhibits() -> Vec<Exhibit> {
 #[test]
 fn each_deed_leaves_its_mark_and_a_correct_guest_leaves_none() {
     let mut unseen = Vec::new();
-    for (who, deeds, seen) in exhibits() {
-        let mut stage = Stage::new(who, &deeds, &Script::default());
-        stage.play();
+    for (who, attacks, seen) in exhibits() {
+        let mut stage = TestCluster::new(who, &attacks, &Script::default());
+        stage.run_scenario();
         if !seen(&stage, who) {
-            unseen.push((who, deeds, stage.stream(who)));
+            unseen.push((who, attacks, stage.stream(who)));
         }
     }
-    assert!(unseen.is_empty(), "not to be seen: {unseen:?}");
-    let mut calm = Stage::new(0, &[], &Script::default());
-    calm.play();
+    assert!(unseen.is_empty(), "attacks without a visible effect: {unseen:?}");
+    let mut calm = TestCluster::new(0, &[], &Script::default());
+    calm.run_scenario();
     let seen = exhibits().into_iter().filter(|(who, _, seen)| seen(&calm, *who));
-    let seen: Vec<_> = seen.map(|(who, deeds, _)| (who, deeds)).collect();
-    assert_eq!(seen, [], "this is to be seen of correct guests too");
+    let seen: Vec<_> = seen.map(|(who, attacks, _)| (who, attacks)).collect();
+    assert_eq!(seen, [], "correct guests show these effects too");
 }
 
 #[test]
 fn who_garbles_forwards_what_the_sequencers_host_refuses() {
-    for (deeds, dropped) in [(&[Deed::Garble][..], 1), (&[Deed::Hesitate], 0)] {
-        let mut stage = Stage::new(1, deeds, &Script::default());
+    for (attacks, dropped) in [(&[Attack::Garble][..], 1), (&[Attack::Hesitate], 0)] {
+        let mut stage = TestCluster::new(1, attacks, &Script::default());
         stage.send_to(1, 0, 1);
         stage.settle();
-        assert_eq!(stage.dropped(0, DropReason::OrderMac), dropped, "{deeds:?}");
+        assert_eq!(stage.dropped(0, DropReason::OrderMac), dropped, "{attacks:?}");
     }
 }
 
 #[test]
 fn a_frame_is_rewritten_before_between_and_after_its_hosts_looks() {
-    let mut stage = Stage::new(1, &[Deed::Abuse(Abuse::Rewrite)], &Script::default());
+    let mut stage = TestCluster::new(1, &[Attack::Abuse(Abuse::Rewrite)], &Script::default());
     let (read, write) = stage.hosts.files(1);
     let Guest::Byzantine(guest) = &mut stage.guests[1] else { panic!("it is broken into") };
     let look = |word| write.load(word, Ordering::SeqCst);
@@ -460,15 +469,15 @@ fn whoever_colludes_votes_for_what_was_announced() {
     let script = Script::default();
     let chain = Digest([5; 32]);
     script.announce(Announced { term: Term(0), batch: Batch(9), chain });
-    let mut stage = Stage::new(1, &[Deed::VoteUnseen], &script);
-    stage.play();
+    let mut stage = TestCluster::new(1, &[Attack::VoteUnseen], &script);
+    stage.run_scenario();
     assert!(votes(&stage, 1).contains(&(Term(0), Term(0), Batch(9), chain)));
 }
 
 #[test]
 fn who_announces_says_what_it_then_proposes() {
     let script = Script::default();
-    let mut stage = Stage::new(0, &[Deed::Announce], &script);
+    let mut stage = TestCluster::new(0, &[Attack::Announce], &script);
     stage.send(0, 1);
     stage.pass(20);
     let announced = script.announced(Term(0)).expect("it was sequencer");
@@ -477,9 +486,9 @@ fn who_announces_says_what_it_then_proposes() {
 
 #[test]
 fn twins_propose_the_same_batch_each_with_its_own_orders() {
-    let forked = |deeds: &[Deed]| {
-        let mut stage = Stage::new(0, deeds, &Script::default());
-        // The first is on its way: what comes meanwhile is proposed at one moment, by both.
+    let forked = |attacks: &[Attack]| {
+        let mut stage = TestCluster::new(0, attacks, &Script::default());
+        // While the first request is in flight, both puppets collect requests for the same batch.
         for (client, count) in [(0, 1), (0, 2), (1, 1)] {
             stage.send_to(0, client, count);
         }
@@ -495,7 +504,7 @@ fn twins_propose_the_same_batch_each_with_its_own_orders() {
         let forks = all.iter().zip(1..).any(|(p, i)| all[i..].iter().any(|q| fork(p, q)));
         (forks, all)
     };
-    let (twins, all) = forked(&[Deed::Twin]);
+    let (twins, all) = forked(&[Attack::Twin]);
     assert!(twins, "{all:?}");
     let (correct, all) = forked(&[]);
     assert!(!correct && all.len() > 1, "{all:?}");
@@ -503,7 +512,7 @@ fn twins_propose_the_same_batch_each_with_its_own_orders() {
 
 #[test]
 fn a_slow_sequencer_is_just_not_slow_enough_to_be_replaced() {
-    let mut stage = Stage::new(0, &[Deed::Slow], &Script::default());
+    let mut stage = TestCluster::new(0, &[Attack::Slow], &Script::default());
     stage.send(0, 1);
     stage.pass(CHANGE_MS - 15);
     assert!(proposals(&stage, 0).is_empty());
@@ -513,7 +522,7 @@ fn a_slow_sequencer_is_just_not_slow_enough_to_be_replaced() {
 
 #[test]
 fn a_batch_backwards_is_one_that_c2_skips_the_most_of() {
-    let mut stage = Stage::new(0, &[Deed::Reorder], &Script::default());
+    let mut stage = TestCluster::new(0, &[Attack::Reorder], &Script::default());
     for count in [1, 2, 3] {
         // Nothing settles in between: they come into one batch.
         stage.send_to(0, 0, count);
@@ -529,22 +538,23 @@ fn a_batch_backwards_is_one_that_c2_skips_the_most_of() {
 
 #[test]
 fn every_deed_is_shown_here() {
-    let shown: Vec<Deed> = exhibits().into_iter().flat_map(|(_, deeds, _)| deeds).collect();
+    let shown: Vec<Attack> = exhibits().into_iter().flat_map(|(_, attacks, _)| attacks).collect();
     let elsewhere = [
-        Deed::Slow,
-        Deed::Twin,
-        Deed::Announce,
-        Deed::Reorder,
+        Attack::Slow,
+        Attack::Twin,
+        Attack::Announce,
+        Attack::Reorder,
         // Which CHANGEs there are to choose from is shown by the canaries.
-        Deed::Cite(Citing::CherryPicked),
-        Deed::Cite(Citing::Unseen),
-        Deed::Cite(Citing::OtherTerm),
+        Attack::Cite(Citing::CherryPicked),
+        Attack::Cite(Citing::Unseen),
+        Attack::Cite(Citing::OtherTerm),
     ];
-    let same = |a: &Deed, b: &Deed| a == b || matches!((a, b), (Deed::Starve(_), Deed::Starve(_)));
-    for deed in all() {
+    let same =
+        |a: &Attack, b: &Attack| a == b || matches!((a, b), (Attack::Starve(_), Attack::Starve(_)));
+    for attack in all() {
         assert!(
-            shown.iter().chain(&elsewhere).any(|shown| same(shown, &deed)),
-            "{deed:?} is shown nowhere"
+            shown.iter().chain(&elsewhere).any(|shown| same(shown, &attack)),
+            "no test covers {attack:?}"
         );
     }
 }

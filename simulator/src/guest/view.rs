@@ -1,11 +1,11 @@
-//! What a broken-in guest knows: all that its host exposes to it, read by the same rules as
-//! everybody reads it, and the orders that came to it.
+//! A Byzantine guest's knowledge of the cluster. It reads the exposed records with the production
+//! reader and remembers received requests. Attacks query it for terms, votes and requests.
 
 use std::collections::BTreeMap;
 
 use protocol::ledger::{Last, Ledger, Verdict, judge};
 use protocol::messages::OrderMessage;
-use protocol::reader::{Reader, Said, TermState};
+use protocol::reader::{Reader, RecordEffect, TermState};
 use protocol::replica;
 use protocol::snapshot::{Kind, Manifest, Snapshot};
 use shared_registers::crypto::{ClusterId, Digest, MAC_BYTES, MacKey, SIGNATURE_BYTES};
@@ -15,37 +15,37 @@ use shared_registers::record::{Body, Record};
 
 use super::GuestConfig;
 
-/// Orders that are remembered; the first ones of the first clients are forgotten first.
+/// Maximum number of remembered requests. The lowest ids are evicted first.
 const ORDERS: usize = 512;
 
-/// An order as this guest would propose it.
+/// A request as this guest would propose it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Item {
     pub(super) id: OrderId,
     pub(super) digest: Digest,
-    pub(super) proof: Shown,
+    pub(super) proof: OwnedProof,
     pub(super) payload: Vec<u8>,
 }
 
-/// What shows that an order is its client's, or pretends to.
+/// A request's MAC or signature, valid or forged.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Shown {
+pub(super) enum OwnedProof {
     Mac([u8; MAC_BYTES]),
     Signature(Box<[u8; SIGNATURE_BYTES]>),
 }
 
-impl Shown {
-    fn of(proof: Proof<'_>) -> Shown {
+impl OwnedProof {
+    fn of(proof: Proof<'_>) -> OwnedProof {
         match proof {
-            Proof::Mac(mac) => Shown::Mac(*mac),
-            Proof::Signature(signature) => Shown::Signature(Box::new(*signature)),
+            Proof::Mac(mac) => OwnedProof::Mac(*mac),
+            Proof::Signature(signature) => OwnedProof::Signature(Box::new(*signature)),
         }
     }
 
     fn view(&self) -> Proof<'_> {
         match self {
-            Shown::Mac(mac) => Proof::Mac(mac),
-            Shown::Signature(signature) => Proof::Signature(signature),
+            OwnedProof::Mac(mac) => Proof::Mac(mac),
+            OwnedProof::Signature(signature) => Proof::Signature(signature),
         }
     }
 }
@@ -56,7 +56,7 @@ impl Item {
     }
 
     pub(super) fn of_view(view: &OrderView<'_>) -> Item {
-        let (id, digest, proof) = (view.id, view.digest, Shown::of(view.proof));
+        let (id, digest, proof) = (view.id, view.digest, OwnedProof::of(view.proof));
         Item { id, digest, proof, payload: view.payload.to_vec() }
     }
 
@@ -66,7 +66,7 @@ impl Item {
     }
 }
 
-/// What was read and heard.
+/// The state built from records and received requests.
 pub(super) struct View {
     me: ServerId,
     n: usize,
@@ -114,7 +114,7 @@ impl View {
     /// Reads a record that [`Reader::can_read`].
     pub(super) fn read(&mut self, record: &Record<'_>) {
         let said = self.reader.read(record);
-        if let (Said::Changed(term), stamp) = (said, &record.stamp) {
+        if let (RecordEffect::Changed(term), stamp) = (said, &record.stamp) {
             self.changes.push((term, Position { writer: stamp.writer, seq: stamp.seq }));
         }
         while let Some(batch) = self.reader.take_committed() {
@@ -124,7 +124,7 @@ impl View {
         }
     }
 
-    /// An order came, from its client or another guest.
+    /// A request came, from its client or another guest.
     pub(super) fn learn(&mut self, order: &OrderMessage) {
         self.orders.insert(order.id, Item::of_message(order, self.me));
         if self.orders.len() > ORDERS {
@@ -141,7 +141,7 @@ impl View {
         self.reader.entered()
     }
 
-    pub(super) fn sequences(&self, term: Term) -> bool {
+    pub(super) fn is_sequencer_of(&self, term: Term) -> bool {
         term.sequencer(self.n) == self.me
     }
 
@@ -204,7 +204,8 @@ impl View {
         self.reader.read_count(writer)
     }
 
-    /// Orders that C2 would deliver next, each client's in its order, and not in `term` yet.
+    /// The requests that C2 would deliver next and that `term` does not contain yet, in FIFO order
+    /// per client.
     pub(super) fn waiting(&self, term: Term) -> Vec<Item> {
         let mut last: BTreeMap<ClientId, Last> = BTreeMap::new();
         let mut project = |id: OrderId| {
@@ -221,12 +222,12 @@ impl View {
         self.orders.values().filter(|item| project(item.id)).cloned().collect()
     }
 
-    /// Orders that were delivered.
+    /// A request that was already delivered.
     pub(super) fn delivered(&self) -> Option<&Item> {
         self.orders.values().find(|item| self.ledger.verdict(item.id) == Verdict::Delivered)
     }
 
-    /// Any order.
+    /// Any request.
     pub(super) fn any_order(&self) -> Option<&Item> {
         self.orders.values().next()
     }
@@ -236,20 +237,20 @@ impl View {
         self.ledger.delivered().0
     }
 
-    /// Gives an order its own digest.
-    pub(super) fn name(&self, item: &mut Item) {
+    /// Gives a request its own digest.
+    pub(super) fn set_digest(&self, item: &mut Item) {
         item.digest = order::digest(&self.cluster, item.id, &item.payload);
     }
 
-    /// Gives an order the digest and MAC that the holder of these keys, by host, would.
+    /// Gives a request the digest and MAC that the holder of these keys, by host, would.
     pub(super) fn sign(&self, keys: &[MacKey], item: &mut Item) {
-        self.name(item);
+        self.set_digest(item);
         if let Some(key) = keys.get(self.me.index()) {
-            item.proof = Shown::Mac(order::mac(key, &item.digest).0);
+            item.proof = OwnedProof::Mac(order::mac(key, &item.digest).0);
         }
     }
 
-    /// The chain value of `term` after another batch of these orders.
+    /// The chain value of `term` after another batch of these requests.
     pub(super) fn chain_after(&self, term: Term, items: &[Item]) -> Option<Digest> {
         let state = self.open(term)?;
         let digests = items.iter().flat_map(|item| item.digest.0);
@@ -257,7 +258,7 @@ impl View {
         Some(Digest::of(&[&state.chain().0, &Digest::of(&[&digests]).0]))
     }
 
-    /// The orders of a PROPOSE.
+    /// The requests of a PROPOSE.
     pub(super) fn items_of(body: &Body<'_>) -> Vec<Item> {
         match body {
             Body::Propose(propose) => propose.orders.iter().map(Item::of_view).collect(),

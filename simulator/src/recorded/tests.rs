@@ -1,4 +1,4 @@
-//! A made-up record of a run, and every way of tampering with it that a checker must object to.
+//! Tests that the checkers accept a synthetic recording and reject each tampered version of it.
 
 use protocol::application::{Application, Delivered};
 use shared_registers::crypto::MAC_BYTES;
@@ -15,7 +15,7 @@ fn id(client: u32) -> OrderId {
     OrderId { client: ClientId(client), session: 9, count: 1 }
 }
 
-/// What client 0 or 1 wants; it is order 1 or 2, of batch 1 or 2.
+/// The message of client 0 or 1. Its order number and batch are 1 or 2.
 fn payload(client: u32) -> Vec<u8> {
     format!("of client {client}").into_bytes()
 }
@@ -31,7 +31,7 @@ fn chain(batch: u64) -> Digest {
     })
 }
 
-/// When the batch of client 0's or 1's order was proposed.
+/// When the batch of client 0's or 1's request was proposed.
 fn proposed(client: u32) -> Micros {
     Micros(1000 + u64::from(client))
 }
@@ -83,8 +83,8 @@ fn reply(client: u32) -> Vec<u8> {
     (0..=client).map(execute).last().unwrap()
 }
 
-/// Two servers' words on an order.
-fn words(to: u32, of: u32, digest: Digest, time: Option<Micros>) -> [Event; 2] {
+/// Two servers' reports of a request.
+fn server_reports(to: u32, of: u32, digest: Digest, time: Option<Micros>) -> [Event; 2] {
     [0, 1].map(|server| Event::Told {
         client: ClientId(to),
         server: ServerId(server),
@@ -104,9 +104,9 @@ fn noted() -> Vec<Event> {
         let (id, time, payload) = (id(of), proposed(of), payload(of));
         all.push(Event::ClientStarted { client, session: 9 });
         all.push(Event::Broadcast { client, ticket: 1, payload: payload.clone() });
-        all.extend(words(of, of, Digest::of(&[&reply(of)]), None));
+        all.extend(server_reports(of, of, Digest::of(&[&reply(of)]), None));
         all.push(Event::Answered { client, ticket: 1, id, order, reply: Some(reply(of)) });
-        all.extend(words(2, of, digest(of), Some(time)));
+        all.extend(server_reports(2, of, digest(of), Some(time)));
         all.push(Event::Heard { client: listener, order, id, time, payload });
     }
     all.push(Event::Healed { correct: ServerId::all(3).collect() });
@@ -131,7 +131,7 @@ fn recorded() -> Recorded {
     }
 }
 
-/// What the checkers say of a record that was tampered with.
+/// Returns the violations in a tampered recording.
 fn tampered(tamper: impl FnOnce(&mut Recorded)) -> Vec<String> {
     let mut recorded = recorded();
     tamper(&mut recorded);
@@ -139,7 +139,7 @@ fn tampered(tamper: impl FnOnce(&mut Recorded)) -> Vec<String> {
 }
 
 /// The checker of this name must object.
-fn red(checker: &str, tamper: impl FnOnce(&mut Recorded)) {
+fn assert_rejected(checker: &str, tamper: impl FnOnce(&mut Recorded)) {
     let objections = tampered(tamper);
     assert!(objections.iter().any(|said| said.starts_with(checker)), "{checker}: {objections:?}");
 }
@@ -183,13 +183,13 @@ fn the_adapter_hands_on_what_happened() {
 #[test]
 fn total_order_and_agreement_can_fail() {
     let heard: fn(&Event) -> bool = |event| matches!(event, Event::Heard { .. });
-    red("total order", |r| remove(r, 0, heard));
-    red("total order", |r| {
+    assert_rejected("total order", |r| remove(r, 0, heard));
+    assert_rejected("total order", |r| {
         let at = nth(r, 1, heard);
         let twice = r.noted[at].clone();
         r.noted.push(twice);
     });
-    red("total order", |r| {
+    assert_rejected("total order", |r| {
         for event in events(r) {
             if let Event::Heard { order, payload, .. } = event
                 && order.0 == 2
@@ -199,7 +199,7 @@ fn total_order_and_agreement_can_fail() {
         }
     });
     // A server whose records stop short.
-    red("agreement", |r| {
+    assert_rejected("agreement", |r| {
         r.streams[2][1].pop();
         r.streams[2][2].pop();
     });
@@ -208,21 +208,21 @@ fn total_order_and_agreement_can_fail() {
 #[test]
 fn integrity_can_fail() {
     let wants: fn(&Event) -> bool = |event| matches!(event, Event::Broadcast { .. });
-    // Nobody wanted it.
-    red("integrity", |r| remove(r, 1, wants));
-    // Another wanted it.
-    red("integrity", |r| {
+    // No client submitted it.
+    assert_rejected("integrity", |r| remove(r, 1, wants));
+    // Another client submitted it.
+    assert_rejected("integrity", |r| {
         let at = nth(r, 1, wants);
         if let Event::Broadcast { client, .. } = &mut r.noted[at].1 {
             *client = ClientId(2);
         }
     });
     // Not its bytes.
-    red("integrity", |r| {
+    assert_rejected("integrity", |r| {
         every_host(r, |streams| streams[0][1] = propose(2, [1, 1, 0], 1, b"forged"));
     });
-    // It was wanted once, and is delivered under two names.
-    red("integrity", |r| {
+    // It was submitted once and delivered under two ids.
+    assert_rejected("integrity", |r| {
         let mut again = id(0);
         again.count = 2;
         let payload = payload(0);
@@ -244,21 +244,21 @@ fn integrity_can_fail() {
 fn replies_and_replay_can_fail() {
     let told: fn(&Event) -> bool = |event| matches!(event, Event::Told { .. });
     // Only one server has said so: to the client, and to the listener.
-    red("replies", |r| remove(r, 0, told));
-    red("replies", |r| remove(r, 2, told));
-    // Client 1 wanted its own after client 0's later one was answered.
-    red("replies", |r| {
+    assert_rejected("replies", |r| remove(r, 0, told));
+    assert_rejected("replies", |r| remove(r, 2, told));
+    // The order numbers contradict the real-time order of the two requests.
+    assert_rejected("replies", |r| {
         let wanted = nth(r, 0, |event| matches!(event, Event::Broadcast { .. }));
         let answered = nth(r, 0, |event| matches!(event, Event::Answered { .. }));
         let second = nth(r, 1, |event| matches!(event, Event::Answered { .. }));
-        // Client 0's whole life comes after client 1 was answered.
+        // All events of client 0 come after client 1 was answered.
         let end = r.noted[second].0;
         let later = r.noted.last().unwrap().0;
         for at in wanted - 1..=answered {
             r.noted[at].0 = later.plus(Micros(r.noted[at].0.0)).plus(end);
         }
     });
-    red("replay", |r| {
+    assert_rejected("replay", |r| {
         for event in events(r) {
             if let Event::Answered { reply: Some(reply), .. } = event {
                 reply[0] ^= 1;
@@ -270,9 +270,9 @@ fn replies_and_replay_can_fail() {
 #[test]
 fn liveness_and_bounds_can_fail() {
     let answered: fn(&Event) -> bool = |event| matches!(event, Event::Answered { .. });
-    red("liveness", |r| remove(r, 1, answered));
-    // Wanted in the calm, and answered too late.
-    red("liveness", |r| {
+    assert_rejected("liveness", |r| remove(r, 1, answered));
+    // Submitted after the faults, and answered too late.
+    assert_rejected("liveness", |r| {
         let wanted = nth(r, 1, |event| matches!(event, Event::Broadcast { .. }));
         let healed = nth(r, 0, |event| matches!(event, Event::Healed { .. }));
         r.noted[healed].0 = r.noted[wanted].0;
@@ -281,7 +281,7 @@ fn liveness_and_bounds_can_fail() {
             *at = at.plus(Micros(2_000_000));
         }
     });
-    red("bounds", |r| {
+    assert_rejected("bounds", |r| {
         let event = Event::Queue { owner: 0, name: "KiB", length: 2, bound: 1 };
         r.noted.push((Micros(5), event));
     });
@@ -290,19 +290,21 @@ fn liveness_and_bounds_can_fail() {
 #[test]
 fn the_registers_can_fail() {
     // One host holds another record than the rest.
-    red("registers: R3", |r| r.streams[2][0][0] = propose(1, [0, 0, 0], 0, b"other bytes"));
+    assert_rejected("registers: R3", |r| {
+        r.streams[2][0][0] = propose(1, [0, 0, 0], 0, b"other bytes")
+    });
     // One host lacks the last record.
-    red("registers: R5", |r| {
+    assert_rejected("registers: R5", |r| {
         r.streams[2][1].pop();
     });
     // A record that had seen more than there is.
-    red("registers: R4", |r| every_host(r, |s| s[2][0] = accept(2, 1, [3, 1, 0], 2)));
+    assert_rejected("registers: R4", |r| every_host(r, |s| s[2][0] = accept(2, 1, [3, 1, 0], 2)));
     // A host that showed its guest less than before.
-    red("registers: R4", |r| every_host(r, |s| s[1][1] = accept(1, 2, [0, 1, 0], 2)));
+    assert_rejected("registers: R4", |r| every_host(r, |s| s[1][1] = accept(1, 2, [0, 1, 0], 2)));
     // A CHANGE of a term that nobody else has changed to.
-    red("registers: R1", |r| every_host(r, |s| s[2].push(change(2, 2, [2, 1, 1], 5))));
+    assert_rejected("registers: R1", |r| every_host(r, |s| s[2].push(change(2, 2, [2, 1, 1], 5))));
     // A record in another's name, where its reader looks for stream 2.
-    red("registers: R2", |r| every_host(r, |s| s[2][0] = accept(1, 1, [1, 0, 0], 1)));
+    assert_rejected("registers: R2", |r| every_host(r, |s| s[2][0] = accept(1, 1, [1, 0, 0], 1)));
 }
 
 /// Section 6.
@@ -313,13 +315,13 @@ fn a_host_that_was_away_may_jump_but_not_in_its_own_stream_nor_back() {
         r.streams[2][1][0] = Bytes::default();
     });
     assert_eq!(jumped, [""; 0]);
-    red("registers: host 1 jumps", |r| r.streams[1][1][0] = Bytes::default());
+    assert_rejected("registers: host 1 jumps", |r| r.streams[1][1][0] = Bytes::default());
 }
 
 #[test]
 fn chains_certificates_and_conduct_can_fail() {
-    // A server says that it is elsewhere.
-    red("one committed chain", |r| {
+    // A server reports a different chain.
+    assert_rejected("one committed chain", |r| {
         for event in events(r) {
             if let Event::Committed { chain, .. } = event {
                 *chain = Digest([1; 32]);
@@ -328,18 +330,18 @@ fn chains_certificates_and_conduct_can_fail() {
         }
     });
     // A server says that it has committed what nobody has voted for.
-    red("certificates", |r| {
+    assert_rejected("certificates", |r| {
         let (server, batch, chain) = (ServerId(0), Batch(3), Digest([1; 32]));
         r.noted.push((Micros(99), Event::Committed { server, batch, chain }));
     });
     // A guest that votes for the same again, as one that forgot would.
-    red("conduct", |r| every_host(r, |s| s[1].push(accept(1, 3, [2, 2, 1], 2))));
+    assert_rejected("conduct", |r| every_host(r, |s| s[1].push(accept(1, 3, [2, 2, 1], 2))));
     // A guest that proposes the same batch again.
-    red("conduct", |r| {
+    assert_rejected("conduct", |r| {
         every_host(r, |s| s[0].push(propose(3, [2, 2, 1], 1, &payload(1))));
     });
     // A guest that votes in a term that it has left.
-    red("conduct", |r| {
+    assert_rejected("conduct", |r| {
         every_host(r, |s| {
             s[2].push(change(2, 2, [2, 1, 1], 0));
             s[2].push(accept(2, 3, [2, 1, 2], 2));

@@ -1,12 +1,13 @@
-//! At which times a broken-in guest does what it does.
+//! Tests the conditions under which a strategy is active.
 
 use super::*;
 
-/// Orders of one client, 10 ms apart: to which of them a backup lied that does so at this time.
+/// Sends requests 10 ms apart to a cluster with a backup that lies `when`. Returns which replies
+/// were lies.
 fn lies(when: When) -> Vec<bool> {
     const ORDERS: u64 = 12;
-    let lie = Strategy { deed: Deed::Lie(Lie::Reply), when };
-    let mut stage = Stage::with(vec![None, Some(vec![lie]), None], &Script::default());
+    let lie = Strategy { attack: Attack::Lie(Lie::Reply), when };
+    let mut stage = TestCluster::with(vec![None, Some(vec![lie]), None], &Script::default());
     let mut lies = Vec::new();
     for count in 1..=ORDERS {
         stage.send(0, count);
@@ -16,7 +17,7 @@ fn lies(when: When) -> Vec<bool> {
             }
             _ => None,
         };
-        lies.push(stage.said(1).find_map(is_lie).expect("it answers, truly or not"));
+        lies.push(stage.answers_of(1).find_map(is_lie).expect("it answers, truly or not"));
         stage.pass(10);
     }
     lies
@@ -50,7 +51,7 @@ fn from_a_delivery_on_is_from_that_very_one_on() {
 
 #[test]
 fn between_two_moments_is_with_the_first_and_without_the_second() {
-    // By its own clock the orders come after 0, 10, 20 ms and so on.
+    // By its own clock the requests come after 0, 10, 20 ms and so on.
     let orders: Vec<bool> = (1..=12).map(|order| (4..7).contains(&order)).collect();
     assert_eq!(lies(When::Between(Micros::from_ms(30), Micros::from_ms(60))), orders);
 }
