@@ -1,4 +1,4 @@
-//! What guests write, as bytes.
+//! Builds encoded record bodies (PROPOSE, ACCEPT, CHANGE) for tests to write in place of a guest.
 
 use protocol::messages::OrderMessage;
 use shared_registers::crypto::Digest;
@@ -23,7 +23,7 @@ pub fn propose(host: usize, batch: u64, orders: &[OrderMessage]) -> Vec<u8> {
     }))
 }
 
-/// A vote in term 0, for nothing that there is.
+/// A vote in term 0 for a chain that does not exist.
 pub fn accept(upto: u64) -> Vec<u8> {
     let vote = Some(Vote { upto: Batch(upto), chain: Digest::default() });
     encoded(&Body::Accept(Accept { term: Term(0), vote, checkpoint: None }))

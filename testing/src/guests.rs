@@ -1,8 +1,8 @@
-//! Real guests on real hosts, in one thread. The payload network carries everything at once; what does
-//! not move by itself is time. Guests are known by the numbers of their servers.
+//! A test cluster of production guests and hosts in one thread. A test sends requests and advances
+//! time, and then inspects the replies and each guest's state.
 //!
-//! A guest that is [killed](Guests::kill_guest) is also one that was broken into: what it writes then is
-//! the test's ([`Guests::forge`]).
+//! The payload network has no delay. Guests are identified by server number. To simulate a
+//! Byzantine guest, [kill](Guests::kill_guest) it and write its records with [`Guests::forge`].
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -23,11 +23,11 @@ use crate::hosts::{Hosts, Shape, id};
 use crate::keys::{CLUSTER, verifier};
 use crate::memory::FaultyWords;
 
-/// `T_change`, at first.
+/// The initial `T_change`.
 pub const CHANGE_MS: u64 = 100;
-/// The link to a host is broken for so long before that counts as down.
+/// A host counts as down after its link is broken for this long.
 pub const HOST_DOWN_MS: u64 = 20;
-/// Rounds until everything is everywhere: far more than there are records.
+/// Maximum number of rounds to become idle. This is far more than the number of records.
 const ROUNDS: usize = 10_000;
 
 /// `2f + 1` hosts with large rings.
@@ -38,7 +38,7 @@ pub fn roomy(f: usize) -> Shape {
     Shape { n, clients: 4, limits, exchange, durable: false, words: FaultyWords::new }
 }
 
-/// What guests are told on hosts of this shape; `me` is for each its own.
+/// The guest configuration for hosts of this shape. Set `me` for each guest.
 pub fn config(shape: &Shape) -> Config {
     let replica = replica::Config {
         me: ServerId(0),
@@ -69,12 +69,12 @@ pub fn config(shape: &Shape) -> Config {
 
 /// What a guest has besides its registers.
 #[derive(Default)]
-struct Seat {
-    /// None if it is down or broken into.
+struct GuestSlot {
+    /// `None` if the guest is down or the test plays its part.
     guest: Option<Guest<'static>>,
-    /// Snapshots that it wants stored, oldest first,
+    /// The snapshots that the guest waits to have stored, oldest first.
     storing: VecDeque<Arc<Snapshot>>,
-    /// ... and those that are on its disk.
+    /// The snapshots on its disk.
     stored: Vec<Arc<Snapshot>>,
 }
 
@@ -85,7 +85,7 @@ pub struct Guests {
     /// What each client got from each server, in the order in which it came.
     pub received: BTreeMap<(ClientId, ServerId), Vec<ToClient>>,
     config: Config,
-    seats: Vec<Seat>,
+    seats: Vec<GuestSlot>,
 }
 
 /// Counts what is read.
@@ -98,23 +98,23 @@ impl Watch for Count {
 }
 
 impl Guests {
-    /// `2f + 1` servers that are at work.
+    /// Starts `2f + 1` servers that are ready for requests.
     pub fn new(f: usize) -> Guests {
         let shape = roomy(f);
         Guests::with(shape, config(&shape))
     }
 
-    /// The same, otherwise.
+    /// Like [`Self::new`], with the given shape and configuration.
     pub fn with(shape: Shape, config: Config) -> Guests {
         let hosts = Hosts::connected(shape);
-        let seats = (0..shape.n).map(|_| Seat::default()).collect();
+        let seats = (0..shape.n).map(|_| GuestSlot::default()).collect();
         let mut this = Guests { hosts, received: BTreeMap::new(), config, seats };
         (0..shape.n).for_each(|i| this.restart_guest(i));
         this.settle();
         this
     }
 
-    /// How many servers there are.
+    /// The number of servers.
     pub fn n(&self) -> usize {
         self.seats.len()
     }
@@ -126,34 +126,34 @@ impl Guests {
 
     /// A guest that is up.
     pub fn guest(&self, i: usize) -> &Guest<'static> {
-        self.seats[i].guest.as_ref().expect("a guest that is down")
+        self.seats[i].guest.as_ref().expect("the guest is down")
     }
 
-    /// Its replica.
+    /// The replica of guest `i`.
     pub fn replica(&self, i: usize) -> &Replica {
-        self.guest(i).replica().expect("a guest that catches up")
+        self.guest(i).replica().expect("the guest is still catching up")
     }
 
-    /// Those that are up.
+    /// The guests that are up.
     pub fn live(&self) -> impl Iterator<Item = usize> + '_ {
         (0..self.n()).filter(|i| self.seats[*i].guest.is_some())
     }
 }
 
-/// What becomes of servers.
+/// Crashes, restarts and forged records.
 impl Guests {
-    /// A guest dies, or is in an attacker's hands.
+    /// Stops a guest, to simulate a crash or a takeover by an attacker.
     pub fn kill_guest(&mut self, i: usize) {
         self.seats[i].guest = None;
     }
 
-    /// A host dies, and its guest.
+    /// Crashes a host and its guest.
     pub fn kill_host(&mut self, i: usize) {
         self.kill_guest(i);
         self.hosts.crash(i);
     }
 
-    /// A clean guest in the place of whatever was there (P6). It has read what there is.
+    /// Replaces a guest with a fresh one (P6), which reads all available records.
     pub fn restart_guest(&mut self, i: usize) {
         self.hosts.admit(i);
         self.hosts.spread();
@@ -165,31 +165,31 @@ impl Guests {
         while self.read(i) {}
     }
 
-    /// What a broken-in guest writes into its stream.
+    /// Writes a body in place of guest `i`.
     pub fn forge(&mut self, i: usize, body: &Body<'_>) {
         let next = Seq(self.hosts.copied(i, i) + 1);
         self.forge_at(i, next, &encoded(body));
     }
 
-    /// The same, of any bytes and for any position.
+    /// Like [`Self::forge`], with arbitrary bytes and position.
     pub fn forge_at(&mut self, i: usize, seq: Seq, bytes: &[u8]) {
         let registers = self.hosts.guest(i);
         let _ = registers.drop_notice();
-        registers.write(seq, bytes).expect("its host has taken the last");
+        registers.write(seq, bytes).expect("the write file has room");
         self.hosts.admit(i);
         self.hosts.spread();
     }
 }
 
-/// What happens when.
+/// Scheduling and time.
 impl Guests {
-    /// Lets everything happen that happens without time passing.
+    /// Runs rounds until the cluster is idle. No time passes.
     pub fn settle(&mut self) {
         let comes_to_rest = (0..ROUNDS).any(|_| !self.round());
-        assert!(comes_to_rest, "the cluster does not come to rest");
+        assert!(comes_to_rest, "the cluster never becomes idle");
     }
 
-    /// Everybody has a turn. Returns whether anything happened.
+    /// Gives every host and guest one turn. Returns whether anything happened.
     pub fn round(&mut self) -> bool {
         let mut any = self.hosts_round();
         for i in 0..self.n() {
@@ -203,8 +203,8 @@ impl Guests {
         self.hosts.spread() | admitted
     }
 
-    /// As [`Self::settle`], but a guest looks only when its host rings it, as those do that sleep in
-    /// between. Returns how often each looked.
+    /// Like [`Self::settle`], but a guest sleeps until its host rings. Returns how often each guest
+    /// woke up.
     pub fn settle_by_ringing(&mut self) -> Vec<u32> {
         let mut looks = vec![0; self.n()];
         (0..self.n()).for_each(|i| self.doze(i));
@@ -221,10 +221,10 @@ impl Guests {
                 return looks;
             }
         }
-        panic!("the cluster does not come to rest");
+        panic!("the cluster never becomes idle");
     }
 
-    /// A guest goes to sleep, unless there is something that it wants.
+    /// Puts a guest to sleep after it has handled the records that it waits for.
     fn doze(&mut self, i: usize) {
         while let Some(guest) = &self.seats[i].guest {
             let (wanted, registers) = (guest.wanted(), &mut self.hosts.servers[i].guest);
@@ -236,7 +236,7 @@ impl Guests {
         }
     }
 
-    /// A guest reads and acts. Returns whether anything came of it.
+    /// Lets a guest read and act. Returns whether it did anything.
     pub fn turn(&mut self, i: usize) -> bool {
         self.read(i) | self.act(i)
     }
@@ -246,22 +246,22 @@ impl Guests {
         let (now, mut count, mut out) = (self.now(), Count(0), Vec::new());
         let Some(guest) = &mut self.seats[i].guest else { return false };
         let read = guest.read(now, self.hosts.guest(i), &mut count, &mut out);
-        let read = read.expect("nobody claims what is no snapshot");
-        assert_eq!(read.damaged, None, "a host exposes what is no record");
-        self.carry_out(i, out) | read.more | (count.0 > 0)
+        let read = read.expect("a claimed snapshot is valid");
+        assert_eq!(read.damaged, None, "a host exposed a damaged record");
+        self.apply_actions(i, out) | read.more | (count.0 > 0)
     }
 
-    /// A guest looks at what its host tells it, and acts. Returns whether anything came of it.
+    /// Lets a guest check its host's notices and act. Returns whether it did anything.
     pub fn act(&mut self, i: usize) -> bool {
         let (now, mut out) = (self.now(), Vec::new());
         let Some(guest) = &mut self.seats[i].guest else { return false };
         guest.act(now, self.hosts.guest(i), true, &mut out);
-        let any = self.carry_out(i, out);
+        let any = self.apply_actions(i, out);
         if let Some(guest) = &mut self.seats[i].guest {
             guest.write_waiting(self.hosts.guest(i));
             let mut out = Vec::new();
             guest.count_written(now, self.hosts.guest(i), &mut (), &mut out);
-            self.carry_out(i, out);
+            self.apply_actions(i, out);
         }
         any
     }
@@ -283,51 +283,54 @@ impl Guests {
             }
             self.pass(1);
         }
-        panic!("not within {ms} ms: {:?}", self.live().map(|i| self.status(i)).collect::<Vec<_>>());
+        panic!(
+            "timed out after {ms} ms: {:?}",
+            self.live().map(|i| self.status(i)).collect::<Vec<_>>()
+        );
     }
 }
 
 /// The payload network, and the guests' disks.
 impl Guests {
-    /// Something happens to a guest, if it is up. Returns whether anything came of it.
+    /// Passes an event to a guest, if it is up. Returns whether the guest produced actions.
     pub fn step(&mut self, i: usize, event: Event<'_>) -> bool {
         let (now, mut out) = (self.now(), Vec::new());
         let Some(guest) = &mut self.seats[i].guest else { return false };
         guest.step(now, event, &mut out);
-        self.carry_out(i, out)
+        self.apply_actions(i, out)
     }
 
-    /// A client says something to a guest.
+    /// Passes a client's message to a guest.
     pub fn say(&mut self, to: usize, client: ClientId, message: ToServer) {
         self.step(to, Event::Client(Connection::from(client.0), client, message));
     }
 
-    /// A client's order reaches a guest.
+    /// A client's request reaches a guest.
     pub fn send(&mut self, to: usize, order: OrderMessage) {
         self.say(to, order.id.client, ToServer::Order(order));
     }
 
-    /// ... or all.
+    /// Sends a request to all guests.
     pub fn send_all(&mut self, order: &OrderMessage) {
         (0..self.n()).for_each(|to| self.send(to, order.clone()));
     }
 
-    /// A client misses a reply's bytes.
+    /// Asks a guest for the bytes of a reply.
     pub fn fetch_reply(&mut self, to: usize, OrderId { client, session, count }: OrderId) {
         self.say(to, client, ToServer::FetchReply { session, count });
     }
 
-    /// Guest `from` says something to guest `to`.
+    /// Passes a message from guest `from` to guest `to`.
     pub fn tell(&mut self, from: usize, to: usize, message: ToGuest) {
         self.step(to, Event::Guest(from as Connection, id(from), message));
     }
 
-    /// Snapshots that a guest wants stored, oldest first.
+    /// The snapshots that the guest waits to have stored, oldest first.
     pub fn storing(&self, i: usize) -> &VecDeque<Arc<Snapshot>> {
         &self.seats[i].storing
     }
 
-    /// The oldest of these is on its disk. Returns whether there was one.
+    /// Stores the guest's oldest pending snapshot. Returns whether there was one.
     pub fn store(&mut self, i: usize) -> bool {
         let Some(snapshot) = self.seats[i].storing.pop_front() else { return false };
         let checkpoint = snapshot.checkpoint().clone();
@@ -336,7 +339,7 @@ impl Guests {
         true
     }
 
-    fn carry_out(&mut self, i: usize, out: Vec<Action>) -> bool {
+    fn apply_actions(&mut self, i: usize, out: Vec<Action>) -> bool {
         let any = !out.is_empty();
         for action in out {
             match action {
@@ -386,9 +389,9 @@ impl Guests {
     }
 }
 
-/// What came of it.
+/// Queries.
 impl Guests {
-    /// What a guest says of itself.
+    /// A guest's status report.
     pub fn report(&self, i: usize) -> Status {
         self.guest(i).status(self.now(), &self.hosts.servers[i].guest)
     }
@@ -410,7 +413,7 @@ impl Guests {
         self.live().all(|i| self.status(i).1.0 == count)
     }
 
-    /// The one order, as guest `i` has it: whose message, which of theirs.
+    /// The deliveries of guest `i`, as client, request count and payload.
     pub fn log(&self, i: usize) -> Vec<(u32, u64, Vec<u8>)> {
         let mut log = Vec::new();
         while let Lookup::Found(ToClient::Delivery(delivery)) =
@@ -425,12 +428,13 @@ impl Guests {
     /// Checks that all live servers have the same order; returns it.
     pub fn one_order(&self) -> Vec<(u32, u64, Vec<u8>)> {
         let mut logs = self.live().map(|i| self.log(i));
-        let first = logs.next().expect("somebody lives");
+        let first = logs.next().expect("at least one guest is up");
         assert!(logs.all(|log| log == first), "the servers disagree");
         first
     }
 
-    /// Who sent a client a reply to its order `count`, and with which order number and bytes.
+    /// The replies to a client's request `count`: server, order number, and whether it has the
+    /// bytes.
     pub fn replies(&self, client: u32, count: u64) -> Vec<(usize, u64, bool)> {
         let all = self.received.iter().filter(|((to, _), _)| to.0 == client);
         let all = all.flat_map(|((_, from), said)| said.iter().map(move |said| (from, said)));

@@ -1,7 +1,8 @@
-//! Real hosts in one thread, over plain memory. Every frame moves when the test says so.
+//! A test cluster of production hosts in one thread, with register files in memory. A frame moves
+//! only when the test moves it. Hosts are identified by number.
 //!
-//! What their guests read and write is the test's: see [`Hosts::write`] and [`Hosts::read`], or put
-//! [guests](crate::guests) there. Hosts are known by their numbers.
+//! The test plays the guests with [`Hosts::write`] and [`Hosts::read`], or uses real
+//! [guests](crate::guests).
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -21,25 +22,25 @@ use crate::memory::{FaultyWords, MakeWords, Memory};
 /// A host of these tests.
 pub type TestHost = Host<Memory, Memory>;
 
-/// What hosts are made with.
+/// The configuration of a test cluster's hosts.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
-    /// How many there are.
+    /// The number of hosts.
     pub n: usize,
-    /// How many clients they know.
+    /// The number of clients.
     pub clients: u32,
     /// Payloads and rings.
     pub limits: RegisterLimits,
-    /// They exchange lengths so often.
+    /// The interval between exchanges of lengths.
     pub exchange: Micros,
     /// Durability `disk` (R6).
     pub durable: bool,
-    /// Their register files.
+    /// The constructor of the register files.
     pub words: MakeWords,
 }
 
 impl Shape {
-    /// Small rings, of machines that can lose their power.
+    /// Small rings, in files that support simulated power failures.
     pub fn small(n: usize) -> Shape {
         let (ring_bytes, write_ring_bytes) = (1 << 16, 1 << 16);
         let limits = RegisterLimits { max_payload_bytes: 1000, ring_bytes, write_ring_bytes };
@@ -47,18 +48,18 @@ impl Shape {
         Shape { n, clients: 3, limits, exchange, durable: false, words }
     }
 
-    /// Files of a server.
+    /// The file geometry of server `i`.
     pub fn geometry(&self, i: usize) -> Geometry {
         Geometry { n: self.n, server: id(i), cluster: CLUSTER, limits: self.limits }
     }
 
-    /// Empty ones: which the host writes, and which its guest does.
+    /// Creates an empty read file and an empty write file.
     pub fn files(&self, i: usize) -> (Memory, Memory) {
         let (geometry, memory) = (self.geometry(i), |bytes| Memory::new((self.words)(bytes)));
         (memory(geometry.read_file_bytes()), memory(geometry.write_file_bytes()))
     }
 
-    /// A process of host `i`, on what it has found.
+    /// Creates a process of host `i` on these registers.
     pub fn process(
         &self,
         i: usize,
@@ -76,7 +77,7 @@ pub fn id(i: usize) -> ServerId {
     ServerId(i as u16)
 }
 
-/// Every two servers once.
+/// All unordered pairs of servers.
 pub fn pairs(n: usize) -> impl Iterator<Item = (usize, usize)> {
     (0..n).flat_map(move |a| (a + 1..n).map(move |b| (a, b)))
 }
@@ -89,7 +90,7 @@ pub struct Server {
     pub guest: GuestRegisters<Memory, Memory>,
     /// The file that the host writes, and its guest reads.
     pub read: Memory,
-    /// The other one.
+    /// The file that the guest writes and its host reads.
     pub write: Memory,
     /// The last position that the test wrote a frame for.
     pub written: u64,
@@ -107,13 +108,13 @@ impl Server {
     }
 }
 
-/// Hosts.
+/// A cluster of hosts and their links.
 pub struct Hosts {
-    /// What they were made with; what is changed here counts for those that start.
+    /// The configuration. A change applies to hosts that start later.
     pub shape: Shape,
     /// All of them have the same clocks.
     pub now: Now,
-    /// By number.
+    /// The servers, by number.
     pub servers: Vec<Server>,
     links: BTreeSet<(usize, usize)>,
     /// By host, how many records of each stream were exposed when its file was last synced in the
@@ -144,7 +145,7 @@ impl Hosts {
         this
     }
 
-    /// Everybody is connected to everybody, and all that was to be said is said.
+    /// Connects all hosts and delivers all pending frames.
     pub fn connect_all(&mut self) {
         for (a, b) in pairs(self.shape.n) {
             if !self.is_linked(a, b) {
@@ -161,20 +162,20 @@ impl Hosts {
 
     /// A host that is up.
     pub fn host(&mut self, i: usize) -> &mut TestHost {
-        self.servers[i].host.as_mut().expect("a host that is down")
+        self.servers[i].host.as_mut().expect("the host is down")
     }
 
-    /// Its registers.
+    /// The registers of host `i`.
     pub fn registers(&self, i: usize) -> &HostRegisters<Memory, Memory> {
-        self.servers[i].host.as_ref().expect("a host that is down").registers()
+        self.servers[i].host.as_ref().expect("the host is down").registers()
     }
 
-    /// Its guest's side of them.
+    /// The guest's side of the registers of host `i`.
     pub fn guest(&mut self, i: usize) -> &mut GuestRegisters<Memory, Memory> {
         &mut self.servers[i].guest
     }
 
-    /// Its guest starts again (P6): it goes on behind what its host has taken.
+    /// Restarts guest `i` (P6). It continues after the frames that its host has taken.
     pub fn restart_guest(&mut self, i: usize) {
         let ((read, write), geometry) = (self.files(i), self.shape.geometry(i));
         let attached = GuestRegisters::attach(geometry, read, write);
@@ -182,23 +183,23 @@ impl Hosts {
         self.servers[i].written = self.registers(i).appended(id(i)).0;
     }
 
-    /// Its files.
+    /// The read file and the write file of server `i`.
     pub fn files(&self, i: usize) -> (Memory, Memory) {
         (self.servers[i].read.clone(), self.servers[i].write.clone())
     }
 
-    /// A word of its read file.
+    /// Loads a word from the read file of host `i`.
     pub fn peek(&self, i: usize, word: usize) -> u64 {
         self.servers[i].read.load(word, Ordering::SeqCst)
     }
 
-    /// Another word in its place.
+    /// Changes a word in the read file of host `i`.
     pub fn poke(&self, i: usize, word: usize, change: impl Fn(u64) -> u64) {
         self.servers[i].read.store(word, change(self.peek(i, word)), Ordering::SeqCst);
     }
 }
 
-/// What is known of them.
+/// Queries.
 impl Hosts {
     /// A counter of a host.
     pub fn counter(&self, i: usize, counter: Counter) -> u64 {
@@ -221,7 +222,7 @@ impl Hosts {
         self.registers(i).copied(id(writer)).0
     }
 
-    /// The same of each stream.
+    /// How many records of each stream host `i` has.
     pub fn copied_all(&self, i: usize) -> Vec<u64> {
         (0..self.shape.n).map(|writer| self.copied(i, writer)).collect()
     }
@@ -231,18 +232,18 @@ impl Hosts {
         self.registers(i).exposed_all().to_vec()
     }
 
-    /// ... and reclaimed.
+    /// How many records of each stream host `i` has reclaimed.
     pub fn first(&self, i: usize) -> Vec<u64> {
         (0..self.shape.n).map(|writer| self.registers(i).first(id(writer)).0).collect()
     }
 
-    /// Record `seq` of a stream, as it has it.
+    /// Host `i`'s copy of record `seq` of a stream.
     pub fn record(&self, i: usize, writer: usize, seq: u64) -> Option<Vec<u8>> {
         let mut bytes = Vec::new();
         self.registers(i).record(id(writer), Seq(seq), &mut bytes).then_some(bytes)
     }
 
-    /// The same without its stamp.
+    /// Like [`Self::record`], without the stamp.
     pub fn body(&self, i: usize, writer: usize, seq: u64) -> Option<Vec<u8>> {
         let record = self.record(i, writer, seq)?;
         Some(Record::decode(&record, self.shape.n).expect("hosts keep records").body.to_vec())
@@ -256,37 +257,36 @@ impl Hosts {
 
     /// For which hosts it waits, if it recovers (R6).
     pub fn waits(&self, i: usize) -> Option<Vec<usize>> {
-        let hosts = self.servers[i].host.as_ref().expect("a host that is down").waits_for()?;
+        let hosts = self.servers[i].host.as_ref().expect("the host is down").waits_for()?;
         Some((0..self.shape.n).filter(|k| hosts >> k & 1 == 1).collect())
     }
 }
 
 /// Guests and frames.
 impl Hosts {
-    /// The guest writes `body` for the next position, and its host looks.
+    /// The guest writes `body` for the next position, and its host polls the write file.
     pub fn write(&mut self, i: usize, body: &[u8]) {
         self.write_only(i, body);
         self.look(i);
     }
 
-    /// The guest writes `body` for the next position, and nobody looks yet.
+    /// Like [`Self::write`], but the host does not poll yet.
     pub fn write_only(&mut self, i: usize, body: &[u8]) {
         let server = &mut self.servers[i];
         server.written += 1;
         server.guest.write(Seq(server.written), body).expect("the write file has room");
     }
 
-    /// A host looks at its guest's frames.
+    /// A host polls its guest's write file.
     pub fn look(&mut self, i: usize) -> Turn {
         let now = self.now;
-        let looks = |host: &mut TestHost| {
-            host.step(now, Input::Guest).expect("guests are no fault of a peer's")
-        };
+        let looks =
+            |host: &mut TestHost| host.step(now, Input::Guest).expect("only peers' frames fail");
         let turn = looks(self.host(i));
         if self.sync(i) { looks(self.host(i)) } else { turn }
     }
 
-    /// What a host wants synced in the background is synced at once. Returns whether there was anything.
+    /// Completes the background sync that a host asks for. Returns whether it asked for one.
     pub fn sync(&mut self, i: usize) -> bool {
         if !self.registers(i).wants_sync() {
             return false;
@@ -309,13 +309,14 @@ impl Hosts {
         any
     }
 
-    /// The bodies of the records of `writer` that guest `i` has not read yet, with their stamps' `seen`.
+    /// The bodies of the records of `writer` that guest `i` has not read yet, with their stamps'
+    /// `seen`.
     pub fn read(&mut self, i: usize, writer: usize) -> Vec<(Vec<u64>, Vec<u8>)> {
         let mut out = Vec::new();
         loop {
             match self.guest(i).next(id(writer)) {
                 Next::Nothing => return out,
-                Next::Reclaimed => panic!("a record that is gone"),
+                Next::Reclaimed => panic!("the record was reclaimed"),
                 Next::Damaged => panic!("a damaged record"),
                 Next::Record(Record { stamp, body }) => {
                     assert_eq!(stamp.writer, id(writer), "R2");
@@ -337,31 +338,31 @@ impl Hosts {
         true
     }
 
-    /// All that `a` owes `b` goes to it. Returns how many frames that were.
+    /// Delivers all pending frames from `a` to `b`. Returns their number.
     pub fn send_all(&mut self, a: usize, b: usize) -> usize {
         std::iter::from_fn(|| self.send(a, b).then_some(())).count()
     }
 
-    /// All that is owed goes to whom it is owed, once. Returns whether there was anything.
+    /// Delivers the pending frames of every link once. Returns whether there were any.
     pub fn spread(&mut self) -> bool {
         let pairs = pairs(self.shape.n);
         pairs.map(|(a, b)| self.send_all(a, b) + self.send_all(b, a)).sum::<usize>() > 0
     }
 
-    /// Everything goes everywhere, until nobody has anything to send.
+    /// Delivers frames until no host has any to send.
     pub fn settle(&mut self) {
         while self.spread() {}
     }
 }
 
-/// Links, time, and what becomes of hosts.
+/// Links, time, crashes and recovery.
 impl Hosts {
     /// Whether they are connected.
     pub fn is_linked(&self, a: usize, b: usize) -> bool {
         self.links.contains(&(a.min(b), a.max(b)))
     }
 
-    /// Their link is up.
+    /// Connects two hosts.
     pub fn connect(&mut self, a: usize, b: usize) {
         self.links.insert((a.min(b), a.max(b)));
         self.tell(a, Input::PeerUp(id(b)));
@@ -385,7 +386,7 @@ impl Hosts {
         }
     }
 
-    /// Something that cannot fail happens to a host, if it is up.
+    /// Passes an input to a host, if it is up. The input must not cause an error.
     pub fn tell(&mut self, i: usize, input: Input<'_>) {
         let now = self.now;
         if let Some(host) = &mut self.servers[i].host {
@@ -408,7 +409,7 @@ impl Hosts {
         self.pass(self.shape.exchange);
     }
 
-    /// So many exchanges of lengths, and all that follows from them.
+    /// Runs `count` exchanges of lengths and delivers the resulting frames.
     pub fn exchanges(&mut self, count: usize) {
         for _ in 0..count {
             self.tick();
@@ -416,19 +417,19 @@ impl Hosts {
         }
     }
 
-    /// A host dies; what it had not sent is gone with its links.
+    /// Crashes a host and breaks its links. Unsent frames are lost.
     pub fn crash(&mut self, i: usize) {
         self.servers[i].host = None;
         (0..self.shape.n).for_each(|other| self.cut(i, other));
     }
 
-    /// It starts again, with its files as they are.
+    /// Restarts a host on its existing files.
     pub fn restart(&mut self, i: usize) {
         let registers = self.reopen(i, self.files(i));
         self.start(i, registers);
     }
 
-    /// It starts again and recovers, with what is intact of its files (R6).
+    /// Restarts a host in recovery, with the intact part of its files (R6).
     pub fn recover(&mut self, i: usize) {
         let (read, write) = self.files(i);
         let registers = HostRegisters::recover(self.shape.geometry(i), read, write);
@@ -445,18 +446,20 @@ impl Hosts {
         self.servers[i].host = Some(self.shape.process(i, registers, self.now));
     }
 
-    /// Another process of the same host, on these files: it has recovered elsewhere, or was retired.
+    /// Creates a second process of host `i` on old files, after the host has recovered elsewhere or
+    /// was retired.
     pub fn zombie(&self, i: usize, files: (Memory, Memory)) -> TestHost {
         self.shape.process(i, self.reopen(i, files), self.now)
     }
 
-    /// Its files are gone; it starts again and recovers, with new ones (R6).
+    /// Restarts a host in recovery, with new, empty files (R6).
     pub fn lose(&mut self, i: usize) {
         self.servers[i] = self.server(i);
         self.recover(i);
     }
 
-    /// It dies, its files are gone, and it comes back: it recovers, connected with all that are up.
+    /// Crashes a host and deletes its files. It then starts to recover, connected to all live
+    /// hosts.
     pub fn replace(&mut self, i: usize) {
         self.crash(i);
         self.lose(i);

@@ -1,4 +1,5 @@
-//! The name and the keys of every test's cluster, and requests that are made with them.
+//! The fixed cluster id and keys for tests. The functions take client and server numbers, and
+//! return keys, key files and authenticated requests.
 
 use protocol::messages::OrderMessage;
 use protocol::signing::{SigningKey, Verifier};
@@ -7,10 +8,10 @@ use shared_registers::crypto::{ClusterId, MacKey, PublicKey, Secret};
 use shared_registers::ids::{ClientId, OrderId, ServerId};
 use shared_registers::order::OrderKey;
 
-/// The name of every test's cluster.
+/// The id of every test cluster.
 pub const CLUSTER: ClusterId = ClusterId([7; 32]);
 
-/// What two share, of so many kinds.
+/// The secret of this kind that two parties share.
 fn shared(kind: u8, one: u32, other: u16) -> Secret {
     let mut bytes = [0; 32];
     bytes[..4].copy_from_slice(&one.to_le_bytes());
@@ -19,27 +20,27 @@ fn shared(kind: u8, one: u32, other: u16) -> Secret {
     Secret::new(bytes)
 }
 
-/// The order key that a client shares with a host.
+/// The request key that a client shares with a host.
 pub fn order_key(client: ClientId, server: ServerId) -> MacKey {
     shared(0, client.0, server.0).mac_key()
 }
 
-/// All order keys of a client, by host.
+/// All request keys of a client, by host.
 pub fn order_keys(client: ClientId, n: usize) -> Vec<MacKey> {
     ServerId::all(n).map(|server| order_key(client, server)).collect()
 }
 
-/// What a host knows a client's orders by.
+/// The keys with which a host verifies a client's requests.
 pub fn host_key(client: ClientId, server: ServerId) -> OrderKey {
     OrderKey { shared: order_key(client, server), public: signing_key(client).public() }
 }
 
-/// The same of so many clients.
+/// The result of [`host_key`] for each client.
 pub fn host_keys(server: ServerId, clients: u32) -> Vec<OrderKey> {
     (0..clients).map(|client| host_key(ClientId(client), server)).collect()
 }
 
-/// What a client signs with.
+/// A client's signing key.
 pub fn signing_key(client: ClientId) -> SigningKey {
     SigningKey::new(&signing_seed(client))
 }
@@ -50,18 +51,18 @@ fn signing_seed(client: ClientId) -> Secret {
     Secret::new(seed)
 }
 
-/// What knows the signatures of so many clients.
+/// A verifier for the signatures of this many clients.
 pub fn verifier(clients: u32) -> Verifier {
     Verifier::new(CLUSTER, publics(clients))
 }
 
-/// An order with right MACs for `n` hosts.
+/// A request with right MACs for `n` hosts.
 pub fn order(n: usize, client: u32, session: u64, count: u64, payload: &[u8]) -> OrderMessage {
     let id = OrderId { client: ClientId(client), session, count };
     OrderMessage::new(&CLUSTER, id, payload.to_vec(), &order_keys(id.client, n))
 }
 
-/// The same, signed.
+/// A request with a valid signature.
 pub fn signed(n: usize, client: u32, session: u64, count: u64, payload: &[u8]) -> OrderMessage {
     order(n, client, session, count, payload).signed(&signing_key(ClientId(client)))
 }
@@ -91,14 +92,14 @@ fn publics(clients: u32) -> Vec<PublicKey> {
     (0..clients).map(|client| signing_key(ClientId(client)).public()).collect()
 }
 
-/// What is in a host's key file.
+/// The contents of a host's key file.
 pub fn host_file(me: ServerId, n: usize, clients: u32) -> HostKeys {
     let link = |peer: ServerId| shared(4, me.min(peer).0.into(), me.max(peer).0);
     let orders = (0..clients).map(|client| shared(0, client, me.0)).collect();
     HostKeys { orders, publics: publics(clients), links: with_peers(me, n, link) }
 }
 
-/// ... in a guest's,
+/// The contents of a guest's key file.
 pub fn guest_file(me: ServerId, n: usize, clients: u32) -> GuestKeys {
     GuestKeys {
         replies: (0..clients).map(|client| reply_key(ClientId(client), me)).collect(),
@@ -108,7 +109,7 @@ pub fn guest_file(me: ServerId, n: usize, clients: u32) -> GuestKeys {
     }
 }
 
-/// ... in a client's,
+/// The contents of a client's key file.
 pub fn client_file(client: ClientId, n: usize) -> ClientKeys {
     ClientKeys {
         signing: signing_seed(client),
@@ -117,7 +118,7 @@ pub fn client_file(client: ClientId, n: usize) -> ClientKeys {
     }
 }
 
-/// ... and in the operator's.
+/// The contents of the operator's key file.
 pub fn operator_file(n: usize) -> OperatorKeys {
     OperatorKeys { replies: ServerId::all(n).map(operator_key).collect() }
 }

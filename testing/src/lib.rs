@@ -1,14 +1,14 @@
-//! What the tests of all crates are made of: real hosts and guests in one thread, whose network, clock
-//! and disks a test moves. No production crate depends on this one.
+//! Test support for all crates: production hosts and guests in one thread. The test controls their
+//! network, clock and disks. No production crate depends on this one.
 //!
-//! | module | one job |
+//! | module | purpose |
 //! |---|---|
-//! | [`keys`] | the name and the keys of every test's cluster, and requests made with them |
-//! | [`bodies`] | what guests write |
-//! | [`memory`] | register files in which a process can die, and which a machine can lose |
-//! | [`hosts`] | hosts and their links; the guests' sides of the registers are the test's |
-//! | [`guests`] | the same with guests on them |
-//! | `processes` | clusters of real processes: a feature, for those who need it |
+//! | [`keys`] | the cluster id, keys and authenticated requests |
+//! | [`bodies`] | encoded record bodies |
+//! | [`memory`] | register files with simulated crashes and power failures |
+//! | [`hosts`] | hosts and their links; the test plays the guests |
+//! | [`guests`] | hosts with real guests |
+//! | `processes` | clusters of real processes (optional feature) |
 
 #![forbid(unsafe_code)]
 

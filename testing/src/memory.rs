@@ -1,15 +1,14 @@
-//! Register files as plain memory, in which a host can die in mid-store.
+//! Register files in memory, with fault injection for loads, stores and syncs.
 //!
-//! A process that is killed has stored some words of what it was about to store and not the rest.
-//! [`FaultyWords::kill_after`] makes just that happen: so many more stores reach the memory, all later
-//! ones are lost. Whoever starts anew on the memory calls [`FaultyWords::revive`] first.
-//!
-//! Who shares a file with a hostile process may find another word at its second look than at its
-//! first. [`FaultyWords::alter_after`] makes that happen between any two loads.
-//!
-//! A machine that loses its power loses what was not synced, page by page as the system had got to
-//! writing it: [`FaultyWords::power_failure`], of memory that was made [on a disk](FaultyWords::on_disk).
-//! Such a disk may also [break](FaultyWords::break_disk).
+//! * A killed process completes only some of its stores. [`FaultyWords::kill_after`] lets a given
+//!   number of stores through and drops the rest. Call [`FaultyWords::revive`] before a new process
+//!   uses the memory.
+//! * A hostile process can change a shared word between two loads. [`FaultyWords::alter_after`]
+//!   simulates this.
+//! * A power failure loses the unsynced pages that the system had not yet written.
+//!   [`FaultyWords::power_failure`] simulates this for memory created with
+//!   [`FaultyWords::on_disk`].
+//! * A disk can fail. See [`FaultyWords::break_disk`].
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,7 +21,7 @@ use shared_registers::words::{VecWords, Words, WordsMut};
 /// A register file, as host and guest of one server share it.
 pub type Memory = Arc<FaultyWords>;
 
-/// Makes a register file of so many bytes.
+/// Makes a register file of this many bytes.
 pub type MakeWords = fn(u64) -> FaultyWords;
 
 /// Which of two copies of a page.
@@ -37,7 +36,7 @@ const PAGE: usize = 512;
 /// What is on the disk.
 struct Disk {
     words: VecWords,
-    /// By page: it is not what is in memory.
+    /// By page: whether the disk differs from memory.
     dirty: Vec<AtomicBool>,
     /// It cannot be written any more.
     broken: AtomicBool,
@@ -48,18 +47,18 @@ pub struct FaultyWords {
     words: VecWords,
     /// How many more stores take effect; `u64::MAX` for all.
     stores_left: AtomicU64,
-    /// A store did not.
+    /// Whether a store was dropped.
     lost: AtomicBool,
     /// By word: after how many more loads it changes, and into what.
     traps: Mutex<BTreeMap<usize, (u32, u64)>>,
-    /// How many there are: almost always none.
+    /// The number of traps. It is almost always zero.
     set: AtomicUsize,
     altered: AtomicU64,
     disk: Option<Disk>,
 }
 
 impl FaultyWords {
-    /// So many bytes of zero.
+    /// Creates a zeroed file of `bytes` bytes.
     pub fn new(bytes: u64) -> FaultyWords {
         let words = VecWords::new((bytes / 8) as usize);
         let (stores_left, lost) = (AtomicU64::new(u64::MAX), AtomicBool::new(false));
@@ -67,7 +66,7 @@ impl FaultyWords {
         FaultyWords { words, stores_left, lost, traps, set, altered: AtomicU64::new(0), disk: None }
     }
 
-    /// The same, of a file whose machine can lose its power.
+    /// Like [`Self::new`], with a simulated disk for power failures.
     pub fn on_disk(bytes: u64) -> FaultyWords {
         let this = FaultyWords::new(bytes);
         let (len, pages) = (this.words.len(), this.words.len().div_ceil(PAGE));
@@ -76,16 +75,15 @@ impl FaultyWords {
         FaultyWords { disk: Some(disk), ..this }
     }
 
-    /// From now on its disk cannot be written, or can again.
+    /// Sets whether writes to the disk fail.
     pub fn break_disk(&self, broken: bool) {
         let disk = self.disk.as_ref().expect("it is on a disk");
         disk.broken.store(broken, Ordering::Relaxed);
     }
 
-    /// The power fails. Of what was not synced the system has written those pages that `written`
-    /// says; the rest is lost.
+    /// Simulates a power failure. `written` decides for each unsynced page whether it survives.
     pub fn power_failure(&self, mut written: impl FnMut() -> bool) {
-        self.clean(|| match written() {
+        self.resolve_dirty_pages(|| match written() {
             true => Kept::Memory,
             false => Kept::Disk,
         });
@@ -99,7 +97,7 @@ impl FaultyWords {
     }
 
     /// Makes memory and disk alike, page by page.
-    fn clean(&self, mut keep: impl FnMut() -> Kept) {
+    fn resolve_dirty_pages(&self, mut keep: impl FnMut() -> Kept) {
         let Some(disk) = &self.disk else { return };
         for (page, dirty) in disk.dirty.iter().enumerate() {
             if !dirty.swap(false, Ordering::Relaxed) {
@@ -117,7 +115,7 @@ impl FaultyWords {
 
     /// After `loads` more loads of word `index` it holds `value`, unless it is stored to before.
     pub fn alter_after(&self, index: usize, loads: u32, value: u64) {
-        let mut traps = self.traps.lock().expect("nobody panics while it is held");
+        let mut traps = self.traps.lock().expect("the lock is not poisoned");
         traps.insert(index, (loads, value));
         self.set.store(traps.len(), Ordering::Relaxed);
     }
@@ -128,11 +126,11 @@ impl FaultyWords {
     }
 
     /// Word `index` was loaded, or is about to be stored to.
-    fn touched(&self, index: usize, loaded: bool) {
+    fn update_trap(&self, index: usize, loaded: bool) {
         if self.set.load(Ordering::Relaxed) == 0 {
             return;
         }
-        let mut traps = self.traps.lock().expect("nobody panics while it is held");
+        let mut traps = self.traps.lock().expect("the lock is not poisoned");
         let Some((loads, value)) = traps.get_mut(&index) else { return };
         *loads -= u32::from(loaded);
         if *loads == 0 {
@@ -145,7 +143,7 @@ impl FaultyWords {
         }
     }
 
-    /// Only so many more stores take effect.
+    /// Only this many more stores take effect.
     pub fn kill_after(&self, stores: u64) {
         self.stores_left.store(stores, Ordering::Relaxed);
     }
@@ -169,7 +167,7 @@ impl Words for FaultyWords {
 
     fn load(&self, index: usize, order: Ordering) -> u64 {
         let value = self.words.load(index, order);
-        self.touched(index, true);
+        self.update_trap(index, true);
         value
     }
 }
@@ -181,7 +179,7 @@ impl WordsMut for FaultyWords {
             0 => return self.lost.store(true, Ordering::Relaxed),
             left => self.stores_left.store(left - 1, Ordering::Relaxed),
         }
-        self.touched(index, false);
+        self.update_trap(index, false);
         if let Some(disk) = &self.disk {
             disk.dirty[index / PAGE].store(true, Ordering::Relaxed);
         }
@@ -192,7 +190,7 @@ impl WordsMut for FaultyWords {
         if self.disk.as_ref().is_some_and(|disk| disk.broken.load(Ordering::Relaxed)) {
             return Err(io::Error::other("no such sector"));
         }
-        self.clean(|| Kept::Memory);
+        self.resolve_dirty_pages(|| Kept::Memory);
         Ok(())
     }
 }
@@ -222,7 +220,7 @@ mod tests {
         let look = || words.load(3, Ordering::Relaxed);
         words.alter_after(3, 2, 9);
         assert_eq!([look(), look(), look(), look()], [0, 0, 9, 9]);
-        // Whatever it was to become, what is stored there is there.
+        // A store cancels the pending change.
         words.alter_after(3, 1, 7);
         words.store(3, 5, Ordering::Relaxed);
         assert_eq!(([look(), look()], words.altered()), ([5, 5], 1));

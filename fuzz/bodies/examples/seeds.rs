@@ -1,5 +1,6 @@
-//! Writes the seeds that no fuzzer would find by itself: one right encoding of everything that a
-//! decoder takes. The rest of the corpus was found from these by the fuzzer, see `fuzz/README.md`.
+//! Writes the corpus seeds that a fuzzer would not find by itself: one valid encoding of everything
+//! that a decoder accepts. The fuzzer derived the rest of the corpus from these seeds. See
+//! `fuzz/README.md`.
 //!
 //! `cargo run -p fuzz-bodies --example seeds` writes them to `fuzz/corpus/<target>/seed-*`.
 
@@ -45,7 +46,7 @@ fn main() -> io::Result<()> {
     write("peer_frame", frames)?;
     write("snapshot", snapshots())?;
     write("replica", laps())?;
-    // Asks; and answers, out of the old snapshot, out of the new one, altered.
+    // Polls, then answers from the old snapshot, from the new one, and with altered bytes.
     write("fetch", vec![vec![0; 64], [[0, 0, 0, 0, 1, 0], [0, 0, 0, 0, 2, 9]].concat().repeat(9)])?;
     write("cluster_toml", vec![print(&cluster())])?;
     write("key_file", key_files())
@@ -97,7 +98,7 @@ fn to_server() -> Vec<Vec<u8>> {
     seeds
 }
 
-/// Starts at a base and past it, with a part of each kind that holds nothing.
+/// Snapshots that start at a base and after it, with one empty part of each kind.
 fn snapshots() -> Vec<Vec<u8>> {
     let mark = Mark { seq: Seq(4), chain: Digest([1; 32]), history: 9 };
     let writer =
@@ -127,8 +128,9 @@ fn snapshots() -> Vec<Vec<u8>> {
     seeds
 }
 
-/// Stories of guests in which the rings go round, and one that was away comes back: without stores, and
-/// with them. See `Act` in `guests.rs`; a variant is drawn by four bytes, of which the last is enough.
+/// Guest scenarios in which the rings wrap around and an absent guest returns, with and without
+/// snapshot stores. See `Act` in `guests.rs`. Four bytes select a variant, and setting the last
+/// byte is enough.
 fn laps() -> Vec<Vec<u8>> {
     const VARIANTS: u32 = 15;
     let act = |variant: u32, fields: &[u8]| {
@@ -137,7 +139,7 @@ fn laps() -> Vec<Vec<u8>> {
     };
     let (round, pass) = (act(9, &[]), act(10, &[5, 0]));
     let store = (0..3).flat_map(|guest| act(14, &[guest])).collect::<Vec<_>>();
-    // Sixty orders of each client, the first or later ones.
+    // Sixty requests of each client, the first or later ones.
     let orders = |from| {
         let of = |client| [act(1, &[0, client, from, 60]), round.repeat(4), store.clone()].concat();
         [of(0), of(1), round.repeat(8), store.clone(), pass.clone()].concat()
@@ -145,7 +147,7 @@ fn laps() -> Vec<Vec<u8>> {
     let more = [orders(0), orders(143), orders(158)].concat();
     let restart =
         [act(12, &[2]), round.repeat(4), orders(173), act(12, &[0]), orders(188)].concat();
-    // Calm ones, without a liar.
+    // Calm scenarios without a Byzantine guest.
     [4, 4 | 16].map(|mode| [&[mode], &more[..], &restart].concat()).into()
 }
 

@@ -1,5 +1,8 @@
-//! The authenticated channel under an attacker who owns the wire: it sees all bytes of all
-//! connections, and alters, drops, repeats, reflects and makes up what it likes.
+//! Fuzzes the authenticated channel against an attacker who controls the wire.
+//!
+//! The input is a sequence of actions. The attacker sees the bytes of all connections and can
+//! alter, drop, replay, reflect and invent bytes. The target panics if, for example, an end accepts
+//! a frame that its peer did not send.
 
 use std::collections::VecDeque;
 
@@ -14,16 +17,16 @@ use crate::acts;
 const CLIENT: Party = Party::Client(ClientId(3));
 const GUEST: Party = Party::Guest(ServerId(1));
 const MAX_FRAME: usize = 100;
-/// Received and not used: less than a frame's length, bytes and MAC.
+/// Bound on buffered input: the length, payload and MAC of one frame.
 const MAX_BUFFERED: usize = 4 + MAX_FRAME + TAG_BYTES;
-/// Bytes of the wire's log; more is not remembered.
+/// Maximum size of the wire log, in bytes.
 const MAX_LOG: usize = 1 << 16;
 
 #[derive(Arbitrary, Debug)]
 enum Act<'a> {
-    /// An end seals a frame of so many bytes.
+    /// An end seals a frame of this many bytes.
     Send { by_dialer: bool, len: u8 },
-    /// So many bytes of the wire arrive.
+    /// This many bytes of the wire arrive.
     Carry { to_dialer: bool, len: u8 },
     /// All of it arrives.
     CarryAll { to_dialer: bool },
@@ -33,7 +36,7 @@ enum Act<'a> {
     Flip { to_dialer: bool, at: u8, bit: u8 },
     /// Bytes vanish from it.
     Lose { to_dialer: bool, len: u8 },
-    /// Bytes that once passed, either way and on any connection, come again.
+    /// Replays earlier bytes from any connection and either direction.
     Replay { to_dialer: bool, at: u16, len: u8 },
     /// Both ends connect anew.
     Reconnect,
@@ -45,7 +48,7 @@ struct End {
     wire: VecDeque<u8>,
     /// Frames that the other end has sealed and this one has not taken.
     due: VecDeque<Vec<u8>>,
-    /// Nobody touched what comes here.
+    /// The attacker has not touched the input of this end.
     clean: bool,
 }
 
@@ -68,13 +71,13 @@ fn key(same: bool) -> MacKey {
     Secret::new([if same { 1 } else { 2 }; 32]).mac_key()
 }
 
-/// The channel's story: see the [module](self).
+/// Runs one scenario. See the [module](self) documentation.
 pub(crate) fn run(bytes: &[u8]) {
     let mut bytes = Unstructured::new(bytes);
     let same_key = bytes.arbitrary::<u8>().is_ok_and(|byte| !byte.is_multiple_of(4));
     let mut world = World::new(same_key);
     acts(&mut bytes, |act| world.act(act));
-    // What nobody touched arrives whole.
+    // Undisturbed frames must arrive intact.
     for _ in 0..4 {
         world.carry(0, usize::MAX);
         world.carry(1, usize::MAX);
@@ -111,7 +114,7 @@ impl World {
     }
 
     fn reconnect(&mut self) {
-        // 255 connections are more than a story has acts for.
+        // A scenario has too few actions for 255 connections.
         self.connections = self.connections.saturating_add(1);
         let mut hello = Vec::new();
         self.ends = World::connect(self.connections, self.same_key, &mut hello);
@@ -168,7 +171,7 @@ impl World {
         let open = self.ends[from].channel.is_open();
         assert!(!sealed || frame.len() <= MAX_FRAME, "a frame over the limit is sealed");
         assert!(sealed || wire.is_empty());
-        // An end that failed may still seal; nobody carries what it says.
+        // A failed end may still seal frames, but they are not transmitted.
         if sealed && open {
             self.put(1 - from, &wire);
             self.ends[1 - from].due.push_back(frame);
@@ -191,7 +194,7 @@ impl World {
         loop {
             match end.channel.next(&keys, &mut answer) {
                 Ok(Some(Event::Established(peer))) => {
-                    assert!(same_key, "somebody without the key is believed");
+                    assert!(same_key, "a peer without the key was authenticated");
                     assert_eq!(peer, if to == 0 { CLIENT } else { GUEST });
                 }
                 Ok(Some(Event::Frame(frame))) => {
@@ -208,7 +211,7 @@ impl World {
             }
         }
         assert!(end.channel.buffered() < MAX_BUFFERED, "received bytes pile up");
-        assert!(answer.len() <= NONCE_BYTES + 2 * MAC_BYTES, "an answer to nothing");
+        assert!(answer.len() <= NONCE_BYTES + 2 * MAC_BYTES, "the response exceeds a handshake");
         self.put(1 - to, &answer);
     }
 }

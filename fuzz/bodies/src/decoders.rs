@@ -1,6 +1,7 @@
-//! Decoders: no bytes make one panic, and what it takes is what its encoder writes. There is one
-//! encoding of everything, so a decoder that takes other bytes too would let a MAC or a digest
-//! mean two things.
+//! Fuzzes the decoders with arbitrary bytes.
+//!
+//! A decoder must never panic, and must accept only what its encoder writes. Every value has one
+//! encoding. A second encoding would make a MAC or a digest ambiguous.
 
 use protocol::limits::{MAX_CREDIT_BYTES, PIECE_BYTES};
 use protocol::messages::{
@@ -17,7 +18,7 @@ use shared_registers::record::{Body, Record, Stamp};
 
 use crate::drafts::N;
 
-/// What a guest takes from clients and from other guests.
+/// Decodes the messages that a guest receives from clients and other guests.
 pub(crate) fn to_server(bytes: &[u8]) {
     let client = ClientId(1);
     if let Ok(message) = decode_to_server(bytes, client, N) {
@@ -47,7 +48,7 @@ pub(crate) fn to_server(bytes: &[u8]) {
     }
 }
 
-/// What a client takes from guests, their status included.
+/// Decodes the messages that a client receives from guests, including status reports.
 pub(crate) fn to_client(bytes: &[u8]) {
     if let Ok(message) = decode::<ToClient>(bytes) {
         if let ToClient::Delivery(delivery) = &message {
@@ -57,8 +58,8 @@ pub(crate) fn to_client(bytes: &[u8]) {
     }
 }
 
-/// Records, as they stand in rings and pass between hosts, and the bodies that guests write. The
-/// first byte says whether the record's length and CRC are put right first: a fuzzer finds no CRC.
+/// Decodes records (as stored in rings and sent between hosts) and record bodies. The first byte
+/// selects whether the length and CRC are corrected first, because a fuzzer cannot guess a CRC.
 pub(crate) fn record(bytes: &[u8]) {
     let Some((first, bytes)) = bytes.split_first() else { return };
     body(bytes);
@@ -72,7 +73,7 @@ pub(crate) fn record(bytes: &[u8]) {
     for n in [1, N, 31] {
         let Ok(record) = Record::decode(&copy, n) else { continue };
         let Stamp { writer, seq, seen, .. } = &record.stamp;
-        // R2, R4: what is checked of a stamp wherever a record is read.
+        // R2, R4: every reader of a record checks these properties of the stamp.
         assert!(writer.index() < n && seen.len() == n && seen[writer.index()] + 1 == seq.0);
         let mut again = Vec::new();
         Record::encode(&record.stamp, record.body, &mut again);
@@ -90,7 +91,7 @@ fn body(bytes: &[u8]) {
     }
 }
 
-/// `cluster.toml`: what is taken can be worked with and comes back as it went.
+/// Parses `cluster.toml`. An accepted file must be usable and must survive a round trip.
 pub(crate) fn cluster_toml(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     match Cluster::parse(text) {

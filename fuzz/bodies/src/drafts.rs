@@ -1,5 +1,5 @@
-//! Bodies of records and orders that are nearly right, so that what is behind the first check is
-//! reached too.
+//! Turns fuzzer input into nearly valid requests and record bodies, so that the fuzzer reaches the
+//! code behind the first check.
 
 use arbitrary::Arbitrary;
 use protocol::messages::OrderMessage;
@@ -10,18 +10,18 @@ use shared_registers::record::{Accept, Body, Change, Checkpoint, Propose, Reason
 use testing::hosts::id;
 use testing::keys::{CLUSTER, host_key, order_key, signing_key};
 
-/// How many servers it has.
+/// The number of servers.
 pub(crate) const N: usize = 3;
-/// How many of them may be faulty.
+/// The maximum number of faulty servers.
 pub(crate) const F: usize = 1;
-/// How many clients it has.
+/// The number of clients.
 pub(crate) const CLIENTS: u32 = 3;
-/// Its largest payload.
+/// The maximum payload size.
 pub(crate) const MAX_PAYLOAD: usize = 64;
-/// Orders of one drafted PROPOSE, at most.
+/// Maximum number of requests in a drafted PROPOSE.
 const MAX_ORDERS: usize = 6;
 
-/// An order, its MACs or its signature right or wrong.
+/// A request whose MACs or signature may be invalid.
 #[derive(Arbitrary, Clone, Copy, Debug)]
 pub(crate) struct OrderDraft {
     client: u8,
@@ -32,18 +32,18 @@ pub(crate) struct OrderDraft {
     bad_macs: u8,
 }
 
-/// It is signed.
+/// The request is signed.
 const SIGNED: u8 = 0x80;
-/// ... by another client.
+/// The signature is from another client.
 const FORGED: u8 = 0x40;
 
 impl OrderDraft {
-    /// Whose; now and then a client's that does not exist.
+    /// The sender. Sometimes this client does not exist.
     pub(crate) fn client(&self) -> ClientId {
         ClientId(u32::from(self.client) % (CLIENTS + 1))
     }
 
-    /// Which; mostly one of the first of its session, seldom the last that there can be.
+    /// The request id: usually one of the first of its session, rarely the largest possible.
     pub(crate) fn id(&self) -> OrderId {
         let session = match self.session {
             0..128 => 1,
@@ -59,7 +59,7 @@ impl OrderDraft {
         OrderId { client: self.client(), session, count }
     }
 
-    /// What it says; now and then too much.
+    /// The payload. Sometimes it is too large.
     pub(crate) fn payload(&self) -> Vec<u8> {
         vec![self.payload; usize::from(self.payload) % (MAX_PAYLOAD + 2)]
     }
@@ -88,7 +88,7 @@ impl OrderDraft {
     }
 }
 
-/// Whether a host would find the digest and the MAC of an order right.
+/// Whether a host would find the digest and the MAC of a request right.
 pub(crate) fn verifies(host: usize, order: &OrderView<'_>) -> bool {
     let digest = order::digest(&CLUSTER, order.id, order.payload);
     let known = order.id.client.0 < CLIENTS && order.payload.len() <= MAX_PAYLOAD;
@@ -97,10 +97,10 @@ pub(crate) fn verifies(host: usize, order: &OrderView<'_>) -> bool {
         && host_key(order.id.client, id(host)).verify(&digest, order.proof)
 }
 
-/// What a draft may take from the state of the story, to be right where it wants to be.
+/// The cluster state from which a draft takes valid values.
 #[derive(Default)]
 pub(crate) struct Facts {
-    /// Chain values that mean something here.
+    /// Chain values that occur in this cluster.
     pub(crate) chains: Vec<Digest>,
     /// Positions of CHANGEs, with their terms.
     pub(crate) changes: Vec<(Term, Position)>,
@@ -119,16 +119,16 @@ pub(crate) enum Evidence {
     Any([(u8, u8); 2]),
 }
 
-/// A body. Terms and batches are offsets from what the cluster is at.
+/// A record body. Terms and batches are offsets from the cluster's current values.
 #[derive(Arbitrary, Clone, Debug)]
 pub(crate) enum BodyDraft<'a> {
-    /// Whatever bytes.
+    /// Arbitrary bytes.
     Raw(&'a [u8]),
     /// A batch.
     Propose { term: i8, batch: i8, orders: Vec<OrderDraft>, evidence: Evidence },
     /// A vote, a claim, or both.
     Accept { term: i8, upto: i8, chain: Option<u8>, claim: bool },
-    /// A farewell.
+    /// A CHANGE.
     Change { term: i8, reason: u8 },
     /// A well-formed body with one byte changed.
     Flipped { term: i8, order: OrderDraft, at: u8, to: u8 },
@@ -208,7 +208,7 @@ impl Evidence {
     }
 }
 
-/// A PROPOSE of these orders, each with its MAC for `host`.
+/// A PROPOSE of these requests, each with its MAC for `host`.
 fn propose(
     host: usize,
     (term, batch): (Term, Batch),

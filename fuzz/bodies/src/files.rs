@@ -1,6 +1,8 @@
-//! Both register files, holding any words. A host reads a write file that its guest fills as it
-//! likes; and a read file may be damaged on its disk, so a host that goes on with it must either
-//! say what is wrong or be able to work with it.
+//! Fuzzes both register files with arbitrary words.
+//!
+//! A guest can store anything in the write file, and its host must cope with that. A read file can
+//! be damaged on disk. A host that reopens it must either report the damage or work with the file.
+//! The targets panic otherwise.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -22,7 +24,7 @@ use crate::drafts::{CLIENTS, MAX_PAYLOAD, N};
 /// First word of a frame, upper half.
 const FRAME_MAGIC: u64 = 0x4472_4146 << 32;
 
-/// Files small enough that rings wrap and fill up within a story.
+/// Files small enough that rings wrap and fill up within one scenario.
 pub(crate) fn shape(ring_bytes: u64) -> Shape {
     let limits =
         RegisterLimits { max_payload_bytes: MAX_PAYLOAD, ring_bytes, write_ring_bytes: ring_bytes };
@@ -30,20 +32,20 @@ pub(crate) fn shape(ring_bytes: u64) -> Shape {
     Shape { n: N, clients: CLIENTS, limits, exchange, durable: false, words }
 }
 
-/// What stands in a word.
+/// A new value for a word.
 #[derive(Arbitrary, Clone, Copy, Debug)]
 pub(crate) enum Word {
     /// A small number.
     Small(u8),
-    /// So much more than now.
+    /// The current value plus this offset.
     More(i8),
     /// Any number.
     Any(u64),
-    /// A number so far below the largest.
+    /// `u64::MAX` minus this number.
     Large(u8),
     /// A frame's first word.
     Magic(u8),
-    /// One bit of it is another.
+    /// The current value with one bit flipped.
     Flip(u8),
 }
 
@@ -92,8 +94,8 @@ impl Poke {
     }
 }
 
-/// Two records of each stream, as a host would have them, all but the last exposed.
-fn filled(geometry: Geometry, files: &(Memory, Memory)) {
+/// Appends two records to each stream, as a host would. All but the last are exposed.
+fn fill_streams(geometry: Geometry, files: &(Memory, Memory)) {
     let (read, write) = files.clone();
     let mut host = HostRegisters::create(geometry, read, write).expect("files of the right size");
     for seq in 1..=2 {
@@ -114,11 +116,11 @@ fn filled(geometry: Geometry, files: &(Memory, Memory)) {
     host.expose();
 }
 
-/// A read file with any words in it, to a host that goes on with it and to its guest.
+/// Gives a read file with arbitrary words to a restarting host and to its guest.
 pub(crate) fn read_file(bytes: &[u8]) {
     let shape = shape(1 << 12);
     let (geometry, files) = (shape.geometry(0), shape.files(0));
-    filled(geometry, &files);
+    fill_streams(geometry, &files);
     let mut guest = GuestRegisters::attach(geometry, files.0.clone(), files.1.clone()).ok();
     let mut bytes = Unstructured::new(bytes);
     acts(&mut bytes, |poke: Poke| {
@@ -139,15 +141,15 @@ pub(crate) fn read_file(bytes: &[u8]) {
     };
     let before = counts(&registers);
     assert!(before.iter().all(|(copied, exposed)| exposed <= copied));
-    go_on(shape.process(0, registers, Now::default()), &files.1);
-    // What it goes on with once it can go on with again.
+    exercise_host(shape.process(0, registers, Now::default()), &files.1);
+    // A file that was reopened once can be reopened again.
     let again = HostRegisters::reopen(geometry, files.0, files.1).expect("the host's own file");
     let after = counts(&again);
     assert!(before.iter().zip(&after).all(|(before, after)| before.0 <= after.0));
 }
 
-/// A host on a file that it went on with does all that hosts do.
-fn go_on(mut host: TestHost, write: &Memory) {
+/// Exercises a host that has reopened its file.
+fn exercise_host(mut host: TestHost, write: &Memory) {
     let now = Now::default();
     Word::Any(host.registers().geometry().limits.write_ring_bytes).poke(write, write::HEAD);
     host.step(now, Input::PeerUp(ServerId(1))).expect("only peers' frames fail");
@@ -168,10 +170,10 @@ fn go_on(mut host: TestHost, write: &Memory) {
     host.must_ring();
 }
 
-/// A guest reads whatever there is, and asks everything that it can ask.
+/// Reads all available records and calls every query of the guest's side.
 fn read_all(guest: &mut GuestRegisters<Memory, Memory>) {
     for writer in ServerId::all(N) {
-        // A ring of 4096 bytes holds less than so many records.
+        // A ring of 4096 bytes holds fewer than 64 records.
         for _ in 0..64 {
             match guest.next(writer) {
                 Next::Record(record) => assert_eq!(record.stamp.writer, writer),
@@ -191,7 +193,7 @@ fn read_all(guest: &mut GuestRegisters<Memory, Memory>) {
 
 #[derive(Arbitrary, Debug)]
 enum WriteAct {
-    /// A correct guest writes a frame of so many bytes.
+    /// A correct guest writes a frame of this many bytes.
     Write { len: u8 },
     /// A correct guest starts.
     Attach,
@@ -199,11 +201,11 @@ enum WriteAct {
     Poke { at: u16, word: Word },
     /// The head changes.
     Head(Word),
-    /// The host takes so many frames.
+    /// The host takes this many frames.
     Take(u8),
-    /// The host looks at a frame and leaves it.
-    Look,
-    /// The host starts again.
+    /// The host reads a frame without consuming it.
+    Peek,
+    /// The host restarts.
     Reopen,
 }
 
@@ -224,13 +226,13 @@ pub(crate) fn write_file(bytes: &[u8]) {
         WriteAct::Poke { at, word } => word.poke(&write, usize::from(at)),
         WriteAct::Head(word) => word.poke(&write, write::HEAD),
         WriteAct::Take(count) => (0..count % 32).for_each(|_| take(&mut host, &geometry, true)),
-        WriteAct::Look => take(&mut host, &geometry, false),
+        WriteAct::Peek => take(&mut host, &geometry, false),
         WriteAct::Reopen => {
             let reopened = HostRegisters::reopen(geometry, read.clone(), write.clone());
             host = reopened.expect("the host's own file");
         }
     });
-    // A clean guest gets through, whatever the one before it left.
+    // A fresh guest must get its frames through, whatever its predecessor left in the file.
     guest = attach().expect("files of the right size");
     for _ in 0..64 {
         take(&mut host, &geometry, true);
@@ -248,7 +250,7 @@ pub(crate) fn write_file(bytes: &[u8]) {
 
 fn take(host: &mut HostRegisters<Memory, Memory>, geometry: &Geometry, consume: bool) {
     match host.take() {
-        Taken::Nothing => assert!(!host.has_frames(), "a host looks for nothing, again and again"),
+        Taken::Nothing => assert!(!host.has_frames(), "the host would spin on an empty write file"),
         Taken::Garbage => assert!(!host.has_frames(), "garbage is skipped at once"),
         Taken::Frame(frame) => {
             assert!(frame.body.len() <= geometry.limits.write_ring_bytes as usize);

@@ -1,12 +1,16 @@
-//! Two correct guests over three real hosts; the third writes what it likes, or is a correct one too.
-//! Clients say anything, frames and records move when the story says so, and guests and hosts start
-//! again. In a calm story everything also moves after every act: that gets far, to deliveries and
-//! later terms, where a wild one seldom comes. Rings are small: who was away needs a snapshot.
+//! Fuzzes three guests on real hosts. Two guests are correct, and the third may be Byzantine.
 //!
-//! After every act: nothing goes back, and every queue is within its bound. In the end everything
-//! is brought everywhere, and then the correct guests must have one order (DA2, DA4), in which
-//! nothing stands that no client sent, and nothing twice (DA3); and whoever reads the same streams
-//! in another order must conclude the same (section 4).
+//! The input is a sequence of actions: clients send arbitrary messages, frames and records move,
+//! and guests and hosts restart. A calm scenario also runs a full round after every action. It
+//! therefore reaches deliveries and later terms, which other scenarios rarely do. The rings are
+//! small, so a guest that was away needs a snapshot.
+//!
+//! After every action, the target checks that no progress is undone and that every queue is within
+//! its bound. At the end it propagates all records and checks the following:
+//!
+//! * The correct guests have the same order (DA2, DA4).
+//! * The order contains only requests that a client sent, each at most once (DA3).
+//! * Reading the same streams in another interleaving gives the same result (section 4).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,55 +35,55 @@ use crate::files::shape;
 
 /// Rings of this size are full after some hundred records.
 const RING_BYTES: u64 = 1 << 14;
-/// The guest that may be broken into: the first sequencer's.
+/// The guest that may be Byzantine: the first sequencer.
 const LIAR: usize = 0;
 /// A CHANGE and an opening are written also when the queue of frames is full.
 const MAX_FRAMES: usize = OWN_FRAMES_IN_FLIGHT + 2;
 
 #[derive(Arbitrary, Debug)]
 enum Act<'a> {
-    /// A client's order comes to a guest.
+    /// A client's request comes to a guest.
     Order { to: u8, order: OrderDraft },
-    /// So many orders of a client's session 1 come to a guest, all right, from its first on or from
-    /// a later one.
+    /// A guest receives `len` valid requests of a client's session 1, starting with the first
+    /// request or a later one.
     Orders { to: u8, client: u8, from: u8, len: u8 },
     /// A client asks for a reply.
     Fetch { to: u8, order: OrderDraft },
-    /// The guest that lies forwards an order.
+    /// The guest that lies forwards a request.
     Forward { to: u8, order: OrderDraft },
     /// The guest that lies writes.
     Lie { body: BodyDraft<'a> },
-    /// A guest's host looks at its frames.
+    /// A host polls its guest's write file.
     Admit { server: u8 },
-    /// So many frames go from one host to another.
+    /// This many frames go from one host to another.
     Relay { from: u8, to: u8, count: u8 },
-    /// A guest reads so many records of each stream.
+    /// A guest reads this many records of each stream.
     Read { guest: u8, count: u8 },
-    /// A guest hears its host's hints and drop notice, and acts.
+    /// A guest reads its host's hints and drop notice, and acts.
     Idle { guest: u8 },
-    /// Everything moves once between all.
+    /// Every host and guest takes one turn.
     Round,
     /// Time passes.
     Pass { ms: u16 },
     /// A link between hosts breaks, or is made.
     Link { between: u8, up: bool },
-    /// A guest starts again, with nothing but its registers and its disk (P6).
+    /// A guest restarts, with nothing but its registers and its disk (P6).
     RestartGuest { guest: u8 },
-    /// A host starts again with its files (R6).
+    /// A host restarts with its files (R6).
     RestartHost { server: u8 },
-    /// A snapshot that a guest wants stored is on its disk.
+    /// A guest's pending snapshot reaches its disk.
     Store { guest: u8 },
 }
 
 struct World {
     guests: Guests,
-    /// All orders that clients sent with a right MAC for at least one host.
+    /// All requests that clients sent with a right MAC for at least one host.
     sent: BTreeSet<(OrderId, Digest)>,
     /// What each guest had delivered when last seen: it never goes back.
     delivered: [OrderNumber; N],
 }
 
-/// The guests' story: see the [module](self).
+/// Runs one scenario. See the [module](self) documentation.
 pub(crate) fn run(bytes: &[u8]) {
     let mut bytes = Unstructured::new(bytes);
     let mode = bytes.arbitrary::<u8>().unwrap_or(0);
@@ -102,10 +106,10 @@ pub(crate) fn run(bytes: &[u8]) {
     world.check_second_reading();
 }
 
-/// What a guest of these stories is told.
+/// The configuration of the guests in these scenarios.
 pub(crate) fn config() -> Config {
     let mut config = guests::config(&shape(RING_BYTES));
-    // One of the largest size must leave most of a ring free (R7).
+    // A batch of the maximum size must leave most of a ring free (R7).
     config.replica.orders_per_batch = 8;
     config.records_at_once = 1;
     config
@@ -116,7 +120,7 @@ impl World {
         let server = |i: u8| usize::from(i) % N;
         match act {
             Act::Order { to, order } => {
-                self.note(order);
+                self.remember_sent(order);
                 self.guests.send(server(to), order.message());
             }
             Act::Orders { to, client, from, len } => {
@@ -134,7 +138,7 @@ impl World {
                 self.guests.say(server(to), client, ToServer::Sent { session, count, ago });
             }
             Act::Forward { to, order } => {
-                self.note(order);
+                self.remember_sent(order);
                 self.guests.tell(LIAR, server(to), ToGuest::Forward(order.message()));
             }
             Act::Lie { body } => self.lie(&body),
@@ -173,15 +177,15 @@ impl World {
         }
     }
 
-    /// Remembers that a client made this order, if any host would take it.
-    fn note(&mut self, order: OrderDraft) {
+    /// Remembers that a client made this request, if any host would take it.
+    fn remember_sent(&mut self, order: OrderDraft) {
         if (0..N).any(|host| order.is_right_for(host)) {
             let digest = order::digest(&CLUSTER, order.id(), &order.payload());
             self.sent.insert((order.id(), digest));
         }
     }
 
-    /// What is true in the cluster, for lies that are nearly true.
+    /// Collects the cluster state that nearly valid drafts need.
     fn facts(&self) -> Facts {
         let mut facts = Facts { chains: vec![Digest::of(&[&CLUSTER.0])], ..Facts::default() };
         for replica in self.replicas() {
@@ -234,16 +238,16 @@ impl World {
         }
     }
 
-    /// Those of the correct guests that have one.
+    /// The replicas of the correct guests that have one.
     fn replicas(&self) -> impl Iterator<Item = &Replica> {
         self.guests.live().filter_map(|i| self.guests.guest(i).replica())
     }
 
     fn check(&mut self) {
         for ((client, _), said) in std::mem::take(&mut self.guests.received) {
-            // Who is nobody is told at most that its signature is wrong.
+            // An unknown client gets at most a refusal of its signature.
             let refused = |said: &ToClient| matches!(said, ToClient::Refused { .. });
-            assert!(client.0 < CLIENTS || said.iter().all(refused), "to no client");
+            assert!(client.0 < CLIENTS || said.iter().all(refused), "reply to an unknown client");
         }
         for i in self.guests.live() {
             let guest = self.guests.guest(i);
@@ -257,7 +261,7 @@ impl World {
         }
     }
 
-    /// All links are made and everything is brought everywhere, without time passing.
+    /// Connects all hosts and propagates all records. No time passes.
     fn settle(&mut self) {
         for between in 0..N {
             self.link(between, false);
@@ -274,19 +278,19 @@ impl World {
         let Some(first) = logs.next() else { return };
         for log in logs {
             let common = first.len().min(log.len());
-            assert_eq!(first[..common], log[..common], "DA2, DA4: the order is not one");
+            assert_eq!(first[..common], log[..common], "DA2, DA4: the orders differ");
         }
     }
 
-    /// Section 4: what is concluded is a function of what was read. Whoever reads all of it at once,
-    /// and the streams in the other order, concludes the same.
+    /// Checks that the result depends only on the records read (section 4). A second reader reads
+    /// all records at once, with the streams in reverse order, and must reach the same result.
     fn check_second_reading(&self) {
         let application = || Box::new(Log) as _;
         for i in self.guests.live() {
             let hosts = &self.guests.hosts;
             let Some(first) = self.guests.guest(i).replica() else { continue };
             if hosts.first(i).iter().any(|first| *first > 0) {
-                continue; // There is nobody left who has read everything.
+                continue; // Records were reclaimed, so a full reading is impossible.
             }
             let stream = |writer| hosts.records(i, writer).map(|(_, record)| record).collect();
             let streams: Vec<_> = (0..N).map(stream).collect();
@@ -297,13 +301,13 @@ impl World {
                 (status.term, status.committed, status.chain, self.log(replica))
             };
             let second = conclusions(full.replica());
-            assert_eq!(conclusions(first), second, "section 4: read otherwise");
+            assert_eq!(conclusions(first), second, "section 4: a second reading differs");
             full.compare(None, ClaimsAre::Read, &mut |_| 0)
                 .expect("section 6: claims change nothing");
         }
     }
 
-    /// The order as a replica has it, each delivery judged (C2, DA3).
+    /// Returns a replica's deliveries and checks each one (C2, DA3).
     fn log(&self, replica: &Replica) -> Vec<(OrderId, Digest, Micros)> {
         let (mut log, mut last) = (Vec::new(), BTreeMap::new());
         let mut time = Micros(0);

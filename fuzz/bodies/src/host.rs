@@ -1,7 +1,12 @@
-//! A host whose guest is broken into, and whose links bring any frames. After every act its own
-//! stream is read back and judged by rules written down here a second time: only well-formed
-//! bodies, right MACs, allowed CHANGEs (R1), its own name (R2), one history (R3), causal stamps
-//! and causal exposure (R4).
+//! Fuzzes a host with a Byzantine guest and arbitrary frames from its peers.
+//!
+//! The input is a sequence of actions. After each action, a second implementation of the rules
+//! reads the streams back. It panics unless it finds:
+//!
+//! * only well-formed bodies, valid MACs and permitted CHANGEs in the host's own stream (R1);
+//! * the right writer in each stamp (R2);
+//! * one history per stream (R3);
+//! * causal stamps and causal exposure (R4).
 
 use std::collections::BTreeMap;
 
@@ -28,31 +33,31 @@ const FRAME_MAGIC: u64 = 0x4472_4146 << 32;
 
 #[derive(Arbitrary, Debug)]
 enum Act<'a> {
-    /// The guest writes a frame for a position that is so far off, having missed so many drops.
+    /// The guest writes a frame `off` positions from the right one, having missed `missed` drops.
     Frame { off: i8, missed: u8, body: BodyDraft<'a> },
-    /// The guest writes a frame that is right in its number.
+    /// The guest writes a frame with the right sequence number.
     RightFrame { body: BodyDraft<'a> },
     /// The guest changes a word of its file.
     Poke { at: u16, word: Word },
     /// The guest moves the head.
     Head(Word),
-    /// The host looks at the write file.
-    Look,
+    /// A host polls its guest's write file.
+    Poll,
     /// A link comes up, or goes down.
     Link { peer: bool, up: bool },
     /// A peer sends any bytes.
     Bytes { peer: bool, bytes: &'a [u8] },
-    /// A peer says what it has.
+    /// A peer reports its stream lengths.
     Lengths { peer: bool, linked: u8, full: u8, counts: [u8; N] },
-    /// A peer says where to go on, with a CHANGE of each writer's.
+    /// A peer sends a JUMP with a cut and one CHANGE per writer.
     Jump { peer: bool, batch: u8, cut: [u8; N], changes: [u8; N] },
-    /// A peer hands over a record, in its place or so far off.
+    /// A peer sends a record `off` positions from the right one.
     Record { peer: bool, writer: u8, off: i8, seen: [u8; N], body: BodyDraft<'a> },
     /// The host's frames to a peer are taken.
     Send { peer: bool, count: u8 },
     /// Time passes.
     Tick { ms: u16 },
-    /// The host starts again, with its files as they are (R6).
+    /// The host restarts, with its files as they are (R6).
     Restart,
 }
 
@@ -60,12 +65,12 @@ struct World {
     shape: Shape,
     server: Server,
     now: Now,
-    judge: Judge,
+    judge: StreamChecker,
 }
 
-/// What is known of the streams, from what was read back of them.
+/// Checks the streams and remembers the records read so far.
 #[derive(Default)]
-struct Judge {
+struct StreamChecker {
     /// Per stream, the records as they were first seen: they never change (R3).
     records: [BTreeMap<u64, Vec<u8>>; N],
     /// All CHANGEs.
@@ -74,7 +79,7 @@ struct Judge {
     read: [u64; N],
 }
 
-/// The host's story: see the [module](self).
+/// Runs one scenario. See the [module](self) documentation.
 pub(crate) fn run(bytes: &[u8]) {
     let mut world = World::new();
     let mut bytes = Unstructured::new(bytes);
@@ -84,8 +89,8 @@ pub(crate) fn run(bytes: &[u8]) {
     });
 }
 
-/// One frame from a peer, of any bytes. The first says whether a record's length and CRC are put
-/// right.
+/// Gives a host one arbitrary peer frame. The first byte selects whether a record's length and CRC
+/// are corrected.
 pub(crate) fn peer_frame(bytes: &[u8]) {
     let Some((first, bytes)) = bytes.split_first() else { return };
     let mut world = World::new();
@@ -110,7 +115,7 @@ impl World {
         let now = Now { wall: Micros(1_700_000_000_000_000), mono: Micros(0) };
         let shape = shape(1 << 12);
         let server = Server::new(&shape, ME.index(), now);
-        World { shape, server, now, judge: Judge::default() }
+        World { shape, server, now, judge: StreamChecker::default() }
     }
 
     fn host(&mut self) -> &mut TestHost {
@@ -123,11 +128,11 @@ impl World {
             Act::Frame { off, missed, body } => self.write(off, missed, &body),
             Act::RightFrame { body } => {
                 self.write(0, 0, &body);
-                self.look();
+                self.poll_write_file();
             }
             Act::Poke { at, word } => word.poke(&self.server.write, usize::from(at)),
             Act::Head(word) => word.poke(&self.server.write, write::HEAD),
-            Act::Look => self.look(),
+            Act::Poll => self.poll_write_file(),
             Act::Link { peer: second, up } => self.link(peer(second), up),
             Act::Bytes { peer: second, bytes } => {
                 let limit = self.shape.geometry(0).max_record_bytes() + 1;
@@ -185,7 +190,7 @@ impl World {
         self.server.write.store(write::HEAD, head, std::sync::atomic::Ordering::Release);
     }
 
-    fn look(&mut self) {
+    fn poll_write_file(&mut self) {
         let now = self.now;
         // A ring of 4096 bytes holds less than 3 turns of 64 frames.
         for _ in 0..4 {
@@ -194,7 +199,7 @@ impl World {
                 return;
             }
         }
-        panic!("a host never comes to the end of a finite write file");
+        panic!("the host never finishes reading the write file");
     }
 
     fn link(&mut self, peer: u16, up: bool) {
@@ -215,7 +220,7 @@ impl World {
         self.peer_frame(peer, &frame);
     }
 
-    /// A RECORD frame, in its place in the stream or so far off.
+    /// Builds a RECORD frame `off` positions from the right one.
     fn record(
         &mut self,
         writer: ServerId,
@@ -296,8 +301,8 @@ impl World {
     }
 }
 
-impl Judge {
-    /// Reads what is new in the streams, and judges it.
+impl StreamChecker {
+    /// Reads and checks the new records of all streams.
     fn read_back(&mut self, registers: &HostRegisters<Memory, Memory>) {
         let mut bytes = Vec::new();
         for writer in ServerId::all(N) {
@@ -305,25 +310,25 @@ impl Judge {
             let (first, copied) = (registers.first(writer).0, registers.copied(writer).0);
             assert!(known <= copied, "R3: a stream shrinks");
             let exposed = registers.exposed(writer).0;
-            assert!(first <= exposed && exposed <= copied, "reclaimed unseen, or seen unborn");
+            assert!(first <= exposed && exposed <= copied, "the stream's counts are out of order");
             for seq in first.max(known) + 1..=copied {
                 bytes.clear();
                 assert!(registers.record(writer, Seq(seq), &mut bytes));
-                self.judge(writer, Seq(seq), &bytes);
+                self.check_record(writer, Seq(seq), &bytes);
                 self.records[writer.index()].insert(seq, bytes.clone());
             }
         }
         self.check_exposure(registers);
     }
 
-    /// R1: CHANGEs that a host jumped over count, each as its peer says.
+    /// R1: the CHANGEs that a host jumped over count as its peer reports them.
     fn jumped(&mut self, frame: &[u8], had: &[Seq], has: &[Seq]) {
         for (k, (had, has)) in had.iter().zip(has).enumerate().filter(|(_, (had, has))| had < has) {
             let word = |at: usize| {
                 let bytes = &frame[49 + 16 * k + at..][..8];
                 u64::from_le_bytes(bytes.try_into().expect("eight bytes"))
             };
-            assert!(word(0) == has.0 && *had < Seq(word(0)), "jumped, and not to the cut");
+            assert!(word(0) == has.0 && *had < Seq(word(0)), "the jump missed the cut");
             if let Some(term) = word(8).checked_sub(1) {
                 let at = Position { writer: ServerId(k as u16), seq: *has };
                 self.changes.push((Term(term), at));
@@ -331,7 +336,7 @@ impl Judge {
         }
     }
 
-    fn judge(&mut self, writer: ServerId, seq: Seq, bytes: &[u8]) {
+    fn check_record(&mut self, writer: ServerId, seq: Seq, bytes: &[u8]) {
         let record = Record::decode(bytes, N).expect("only records enter a stream");
         // R2, R3
         assert_eq!((record.stamp.writer, record.stamp.seq), (writer, seq));
@@ -340,10 +345,10 @@ impl Judge {
             match body.as_ref().expect("R1: only well-formed bodies") {
                 Body::Propose(propose) => {
                     let right = propose.orders.iter().all(|order| verifies(ME.index(), order));
-                    assert!(right, "R1: an order without its MAC");
+                    assert!(right, "R1: a request without a valid MAC");
                 }
                 Body::Accept(_) => {}
-                Body::Change(change) => self.judge_change(&record.stamp, change.term),
+                Body::Change(change) => self.check_change(&record.stamp, change.term),
             }
         }
         if let Ok(Body::Change(change)) = body {
@@ -352,7 +357,7 @@ impl Judge {
     }
 
     // R1: the rule on CHANGE.
-    fn judge_change(&self, stamp: &Stamp, term: Term) {
+    fn check_change(&self, stamp: &Stamp, term: Term) {
         let seen = self.changes.iter().filter(|(_, at)| stamp.saw(*at));
         let before = |of: Term| term == Term(0) || of.next() >= term;
         let mut writers = [false; N];
@@ -361,15 +366,15 @@ impl Judge {
             writers[at.writer.index()] |= before(*of);
         }
         let count = writers.iter().filter(|w| **w).count();
-        assert!(term == Term(0) || count > F, "R1: a CHANGE that too few allow");
+        assert!(term == Term(0) || count > F, "R1: a CHANGE without a quorum");
     }
 
-    // R4: what is exposed has its causal past exposed. Looking at the newest of each stream is
-    // enough while earlier ones were looked at before.
+    // R4: the causal past of every exposed record is exposed. It is enough to check the newest
+    // record of each stream, because earlier calls checked the older ones.
     fn check_exposure(&self, registers: &HostRegisters<Memory, Memory>) {
         let exposed = registers.exposed_all();
         for writer in ServerId::all(N) {
-            // Of what it jumped over nothing is known.
+            // Records that the host jumped over are unknown.
             let newest = self.records[writer.index()].get(&exposed[writer.index()]);
             let Some(bytes) = newest else { continue };
             let record = Record::decode(bytes, N).expect("judged before");
@@ -386,7 +391,10 @@ impl Judge {
                     Next::Nothing => break,
                     Next::Reclaimed => {
                         let first = guest.first(writer);
-                        assert!(first.0 > self.read[writer.index()], "told of what is here");
+                        assert!(
+                            first.0 > self.read[writer.index()],
+                            "wrongly reported as reclaimed"
+                        );
                         self.read[writer.index()] = first.0;
                         guest.seek(writer, first).expect("nobody moves it now");
                         continue;

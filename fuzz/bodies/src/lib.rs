@@ -1,24 +1,26 @@
-//! What the fuzz targets do, as plain functions.
+//! The fuzz targets, as plain functions.
 //!
-//! Each body takes any bytes, makes an attack of them and panics if something gives way: a decoder
-//! that takes what it would not have written, a queue past its bound, a record that no guest may
-//! write. `cargo fuzz` calls a body with bytes that it finds by coverage; `cargo test` calls it
-//! with the committed corpus, with changed copies of it and with random bytes. So a finding of the
-//! fuzzer becomes a regression test by copying its file into `fuzz/corpus/`.
+//! Each function turns arbitrary bytes into an attack and panics if an invariant breaks. Examples
+//! are a decoder that accepts a second encoding, a queue that exceeds its bound, and a record that
+//! no guest may write.
 //!
-//! | module | what is attacked |
+//! `cargo fuzz` calls the functions with coverage-guided input. `cargo test` calls them with the
+//! committed corpus, mutated copies of it and random bytes. To turn a finding into a regression
+//! test, copy its file into `fuzz/corpus/`.
+//!
+//! | module | subject |
 //! |---|---|
-//! | `decoders` | the payload network's messages, records, `cluster.toml`, key files |
-//! | `channel` | the authenticated channel, in every stage of its handshake and after |
-//! | `files` | both register files, holding any words |
-//! | `host` | a host, by its guest, its peers' frames and restarts |
-//! | `guests` | two correct guests over real hosts, by a third one, clients and the network |
-//! | `session`, `listener` | a client's two sides, by the words of servers |
-//! | `snapshots` | what a replica starts from, and the transfer of it |
-//! | `drafts` | bodies and orders that are nearly right |
+//! | `decoders` | payload network messages, records, `cluster.toml`, key files |
+//! | `channel` | the authenticated channel, during and after the handshake |
+//! | `files` | both register files, with arbitrary words |
+//! | `host` | a host, against its guest, peer frames and restarts |
+//! | `guests` | two correct guests on real hosts, against a third, clients and the network |
+//! | `session`, `listener` | the two sides of a client, against server messages |
+//! | `snapshots` | snapshots and their transfer |
+//! | `drafts` | helpers for nearly valid bodies and requests |
 //!
-//! Those from `files` on, but `snapshot`, read their bytes as a sequence of acts (`arbitrary`), so that a fuzzer's small
-//! change to the bytes is a small change to the story.
+//! The stateful targets parse their input as a sequence of actions, using `arbitrary`. A small
+//! change to the bytes is then a small change to the scenario.
 
 #![forbid(unsafe_code)]
 
@@ -34,7 +36,7 @@ mod snapshots;
 
 use arbitrary::{Arbitrary, Unstructured};
 
-/// A target: its name, which is also its corpus' folder, and its body.
+/// A target's name and function. The name is also the name of its corpus folder.
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All targets.
@@ -56,21 +58,21 @@ pub const TARGETS: &[Target] = &[
     ("fetch", snapshots::fetch),
 ];
 
-/// Runs the target of this name.
+/// Runs the target with this name.
 ///
 /// # Panics
 ///
-/// If there is none, or if the bytes break something.
+/// If the target does not exist, or if the input breaks an invariant.
 pub fn run(name: &str, bytes: &[u8]) {
     let target = TARGETS.iter().find(|(known, _)| *known == name);
     let (_, body) = target.unwrap_or_else(|| panic!("there is no target {name}"));
     body(bytes);
 }
 
-/// Acts of one story, at most: longer ones only repeat themselves, slowly.
+/// Maximum number of actions in a scenario. Longer scenarios are slow and add nothing.
 const MAX_ACTS: usize = 400;
 
-/// Reads acts off `bytes` until they are used up.
+/// Parses actions from `bytes` until the input ends.
 fn acts<'a, A: Arbitrary<'a>>(bytes: &mut Unstructured<'a>, mut each: impl FnMut(A)) {
     for _ in 0..MAX_ACTS {
         if bytes.is_empty() {

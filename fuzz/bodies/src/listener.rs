@@ -1,6 +1,8 @@
-//! The listening side of a client, by servers that say anything. Whatever they say, deliveries
-//! leave in order and without holes, each as `f + 1` servers said alike, with the payload of the
-//! agreed digest, and never more than the caller has room for.
+//! Fuzzes a client's listener with arbitrary server messages.
+//!
+//! The listener must deliver in order and without gaps. Each delivery needs `f + 1` matching
+//! reports and a payload that matches the agreed digest. The listener must never deliver more than
+//! its caller has room for. The target panics otherwise.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,14 +21,14 @@ use crate::drafts::{F, MAX_PAYLOAD, N};
 
 #[derive(Arbitrary, Debug)]
 enum Act {
-    /// A server names a delivery; `version` tells its several lies apart.
+    /// A server reports a delivery. `version` selects one of several conflicting reports.
     Delivery {
         server: u8,
         at: u8,
         version: u8,
         body: u8,
     },
-    /// It names so many in a row, truly.
+    /// A server correctly reports `len` consecutive deliveries.
     Run {
         server: u8,
         from: u8,
@@ -56,24 +58,24 @@ enum Act {
     },
 }
 
-/// What a delivery says.
-type Word = (OrderNumber, OrderId, Digest, Micros);
+/// The contents of a delivery report.
+type ServerReport = (OrderNumber, OrderId, Digest, Micros);
 
 struct World {
     listener: Listener,
     now: Micros,
     from: OrderNumber,
     next: OrderNumber,
-    said: BTreeMap<Word, BTreeSet<ServerId>>,
-    agreed: BTreeSet<Word>,
+    said: BTreeMap<ServerReport, BTreeSet<ServerId>>,
+    agreed: BTreeSet<ServerReport>,
     connected: [bool; N],
     room_messages: u64,
-    /// The last delivery may take more than there is.
+    /// Signed, because the last delivery may exceed the remaining room.
     room_bytes: i64,
     ended: bool,
 }
 
-/// The listener's story: see the [module](self).
+/// Runs one scenario. See the [module](self) documentation.
 pub(crate) fn run(bytes: &[u8]) {
     let mut bytes = Unstructured::new(bytes);
     let from = match bytes.arbitrary::<u8>() {
@@ -85,7 +87,7 @@ pub(crate) fn run(bytes: &[u8]) {
     acts(&mut bytes, |act| world.act(act));
 }
 
-/// The delivery at a place, and a server's version of it.
+/// Returns one version of the delivery with this order number.
 fn delivery(order: OrderNumber, version: u8) -> (OrderId, Digest, Micros, Vec<u8>) {
     let version = if version >= 4 { 0 } else { version };
     let id = OrderId { client: ClientId(0), session: 1, count: order.0 };
@@ -128,12 +130,17 @@ impl World {
         let known = |id: u8| ServerId(u16::from(id) % N as u16);
         match act {
             Act::Delivery { server, at, version, body } => {
-                self.name(any(server), self.order(at), version, body);
+                self.report_delivery(any(server), self.order(at), version, body);
             }
             Act::Run { server, from, len, bytes } => {
                 let from = self.order(from);
                 for order in (0..u64::from(len)).map_while(|i| from.0.checked_add(i)) {
-                    self.name(any(server), OrderNumber(order), 0, if bytes { 255 } else { 2 });
+                    self.report_delivery(
+                        any(server),
+                        OrderNumber(order),
+                        0,
+                        if bytes { 255 } else { 2 },
+                    );
                 }
             }
             Act::TooOld { server, at, first } => {
@@ -172,7 +179,7 @@ impl World {
         assert_eq!(self.listener.next(), self.next);
     }
 
-    fn name(&mut self, server: ServerId, order: OrderNumber, version: u8, body: u8) {
+    fn report_delivery(&mut self, server: ServerId, order: OrderNumber, version: u8, body: u8) {
         let (id, digest, time, payload) = delivery(order, version);
         let payload = match body % 8 {
             0 => Body::Gone,
@@ -194,12 +201,12 @@ impl World {
     fn step(&mut self, input: Input) {
         let mut out = Vec::new();
         self.listener.step(self.now, input, &mut out);
-        assert!(out.len() as u64 <= WINDOW_MESSAGES + 4 * N as u64, "too much is said at once");
+        assert!(out.len() as u64 <= WINDOW_MESSAGES + 4 * N as u64, "too many outputs in one step");
         for output in out {
-            assert!(!self.ended, "a listener that has ended goes on");
+            assert!(!self.ended, "output after the listener ended");
             match output {
                 Output::Send(to, _) => {
-                    assert!(self.connected[to.index()], "sent to one that is not connected");
+                    assert!(self.connected[to.index()], "sent to a disconnected server");
                 }
                 Output::Deliver(delivered) => {
                     assert_eq!(delivered.order, self.next, "out of order");
@@ -208,7 +215,7 @@ impl World {
                     self.room_bytes -= delivered.payload.len() as i64;
                     let digest = order::digest(&CLUSTER, delivered.id, &delivered.payload);
                     let word = (delivered.order, delivered.id, digest, delivered.time);
-                    assert!(self.agreed.contains(&word), "P5: fewer than f + 1 said so");
+                    assert!(self.agreed.contains(&word), "P5: fewer than f + 1 servers agree");
                     self.next = self.next.next();
                 }
                 Output::TooOld { first } => {
@@ -216,7 +223,7 @@ impl World {
                     self.ended = true;
                 }
                 Output::Lost { first } => {
-                    assert!(first < self.next && first >= self.from, "none of it was heard here");
+                    assert!(first < self.next && first >= self.from, "lost, but never delivered");
                     self.ended = true;
                 }
             }

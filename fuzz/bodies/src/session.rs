@@ -1,6 +1,8 @@
-//! The ordering side of a client, by servers that say anything. Of the three one at most lies; what
-//! the story's servers say may break that, so what is checked holds whatever they say: an order is
-//! done at most once, and only as `f + 1` servers said alike (P5).
+//! Fuzzes a client session with arbitrary server messages.
+//!
+//! The protocol assumes that at most one of three servers lies, but the input may break this
+//! assumption. The target therefore checks only properties that always hold: a request completes at
+//! most once, and only with a result that `f + 1` servers reported (P5).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -69,8 +71,8 @@ enum Act {
     },
 }
 
-/// What a reply says.
-type Word = (OrderId, OrderNumber, Digest);
+/// The contents of a reply.
+type ServerReport = (OrderId, OrderNumber, Digest);
 
 struct World {
     session: ClientSession,
@@ -78,14 +80,14 @@ struct World {
     tickets: u64,
     /// Tickets that are neither done nor failed.
     open: BTreeSet<Ticket>,
-    /// Who said what of which order, since it came back last.
-    said: BTreeMap<Word, BTreeSet<ServerId>>,
-    /// What `f + 1` have said at one time.
-    agreed: BTreeSet<Word>,
+    /// The servers that have sent each report since they last connected.
+    said: BTreeMap<ServerReport, BTreeSet<ServerId>>,
+    /// The reports on which `f + 1` servers agreed at some time.
+    agreed: BTreeSet<ServerReport>,
     connected: [bool; N],
 }
 
-/// The session's story: see the [module](self).
+/// Runs one scenario. See the [module](self) documentation.
 pub(crate) fn run(bytes: &[u8]) {
     let mut world = World::new();
     let mut bytes = Unstructured::new(bytes);
@@ -93,7 +95,7 @@ pub(crate) fn run(bytes: &[u8]) {
 }
 
 fn server(id: u8) -> ServerId {
-    // One that does not exist among them.
+    // The range includes one server that does not exist.
     ServerId(u16::from(id) % (N as u16 + 1))
 }
 
@@ -132,7 +134,7 @@ impl World {
         }
     }
 
-    /// The order that a key means: one of the present session, mostly.
+    /// The request that a key means: one of the present session, mostly.
     fn id(&self, key: Key) -> OrderId {
         let session = match key.session {
             255 => u64::MAX,
@@ -161,22 +163,22 @@ impl World {
             }
             Act::Stale { server: from, key } => {
                 let OrderId { session, count, .. } = self.id(key);
-                self.hear(server(from), ToClient::Stale { session, count });
+                self.receive(server(from), ToClient::Stale { session, count });
             }
             Act::Refused { server: from, key, large } => {
                 let OrderId { session, count, .. } = self.id(key);
                 let reason = if large { Refusal::TooLarge } else { Refusal::BadMac };
-                self.hear(server(from), ToClient::Refused { session, count, reason });
+                self.receive(server(from), ToClient::Refused { session, count, reason });
             }
             Act::Other { server: from } => {
                 let sign = from >= 128;
                 let message = if sign { ToClient::Sign } else { ToClient::Status(Box::default()) };
-                self.hear(server(from), message);
+                self.receive(server(from), message);
             }
             Act::Connected { server: id } => {
                 let id = ServerId(u16::from(id) % N as u16);
                 self.connected[id.index()] = true;
-                // P5: what it said before counts no more.
+                // P5: the server's earlier reports no longer count.
                 self.said.values_mut().for_each(|who| _ = who.remove(&id));
                 self.step(Input::Connected(id));
             }
@@ -209,10 +211,10 @@ impl World {
         }
         let (session, count) = (id.session, id.count);
         let term = if term == 255 { Term(u64::MAX) } else { Term(u64::from(term % 8)) };
-        self.hear(from, ToClient::Reply(Reply { session, count, order, digest, term, body }));
+        self.receive(from, ToClient::Reply(Reply { session, count, order, digest, term, body }));
     }
 
-    fn hear(&mut self, from: ServerId, message: ToClient) {
+    fn receive(&mut self, from: ServerId, message: ToClient) {
         self.step(Input::FromServer(from, message));
     }
 
@@ -226,11 +228,11 @@ impl World {
     fn step(&mut self, input: Input) {
         let mut out = Vec::new();
         self.session.step(self.now, input, &mut out);
-        assert!(out.len() <= MAX_IN_FLIGHT * (N + 2), "too much is said at once");
+        assert!(out.len() <= MAX_IN_FLIGHT * (N + 2), "too many outputs in one step");
         for output in out {
             match output {
                 Output::Send(to, message) => {
-                    assert!(self.connected[to.index()], "sent to one that is not connected");
+                    assert!(self.connected[to.index()], "sent to a disconnected server");
                     if let ToServer::Order(order) = message {
                         assert_eq!(order.id.client, CLIENT);
                         assert!(order.is_signed() || order.macs.len() == N);
@@ -249,10 +251,10 @@ impl World {
 
     // P5: f + 1 servers said this order number and this digest.
     fn check_done(&self, id: OrderId, order: OrderNumber, reply: Option<Vec<u8>>) {
-        let alike = |word: &&Word| {
+        let alike = |word: &&ServerReport| {
             let bytes = reply.as_ref().is_none_or(|bytes| Digest::of(&[bytes]) == word.2);
             word.0 == id && word.1 == order && bytes
         };
-        assert!(self.agreed.iter().any(|word| alike(&word)), "fewer than f + 1 said so");
+        assert!(self.agreed.iter().any(|word| alike(&word)), "fewer than f + 1 servers agree");
     }
 }

@@ -1,7 +1,8 @@
-//! Snapshots that others sent (section 6). A manifest counts only under the digest that `f + 1`
-//! claims name, so what is decoded is right or the work of more than `f` liars. Even so nothing may
-//! panic, and one manifest, and one part, has one encoding. And a transfer is attacked by sources
-//! that say anything, at any time.
+//! Fuzzes snapshot decoding and snapshot transfer (section 6).
+//!
+//! A manifest is accepted only if `f + 1` claims name its digest, so an invalid one requires more
+//! than `f` faulty servers. Even then nothing may panic, and each manifest and part must have one
+//! encoding. The transfer target uses sources that send arbitrary messages at any time.
 
 use std::sync::Arc;
 
@@ -28,7 +29,7 @@ const KINDS: [Kind; 3] = [Kind::History, Kind::Clients, Kind::Application];
 const MAX_PARTS: usize = 8;
 /// How long a source may be silent.
 const SILENCE: Micros = Micros(1000);
-/// Honest turns after which a transfer must be done, whatever was before.
+/// A transfer must finish within this many honest turns, whatever happened before.
 const TURNS: usize = 2000;
 
 /// A snapshot as words: a start, four counters, then parts, each `kind u8, head u16, body u16`.
@@ -82,18 +83,17 @@ fn content(from: &mut Reader<'_>) -> Option<Content> {
 
 #[derive(Arbitrary, Debug)]
 enum Act {
-    /// Asks whoever is to be asked.
+    /// The transfer sends its due fetches.
     Poll,
-    /// The oldest request is answered rightly, by whoever was asked, out of the old snapshot or
-    /// the new one.
+    /// The source correctly answers the oldest fetch, from the old or the new snapshot.
     Answer { new: bool },
     /// It is answered with other bytes, or of another length.
     Alter { byte: u8, xor: u8, total: u8 },
     /// It is not answered.
     Lose,
-    /// Somebody sends something of a digest that is wanted or not, from any byte on.
+    /// A source sends a piece at any offset, for a wanted or an unknown digest.
     Say { source: u8, known: bool, from: u16, total: u16, len: u16 },
-    /// Somebody says that it has none.
+    /// A source reports that it does not have the data.
     Gone { source: u8, known: bool },
     /// A link breaks.
     Break { source: u8 },
@@ -111,7 +111,7 @@ struct Transfer {
     asked: Vec<(ServerId, Digest, u64)>,
 }
 
-/// A transfer from sources that say anything; in the end they are honest, and it has to be done.
+/// Runs a transfer with arbitrary sources. They turn honest at the end, and it must then finish.
 pub(crate) fn fetch(bytes: &[u8]) {
     let (old, new) = (sample(8, &[1, 2, 3, 4]), sample(9, &[1, 3, 5, 6]));
     let config = FetchConfig { me: ServerId(0), n: N, cluster: CLUSTER, silence: SILENCE };
@@ -161,8 +161,8 @@ impl Transfer {
         let mut out = Vec::new();
         self.fetch.poll(self.now, &mut out);
         for (source, message) in out {
-            let ToGuest::Fetch { digest, from } = message else { panic!("it asks {message:?}") };
-            assert!(source != ServerId(0) && source.index() < N, "it asks {source}");
+            let ToGuest::Fetch { digest, from } = message else { panic!("unexpected {message:?}") };
+            assert!(source != ServerId(0) && source.index() < N, "invalid source {source}");
             self.asked.push((source, digest, from));
         }
     }
@@ -178,7 +178,7 @@ impl Transfer {
         self.fetch.on_message(self.now, source, answer);
     }
 
-    /// From now on everyone has what is wanted, and says so.
+    /// Answers all further fetches correctly until the transfer finishes.
     fn finish(&mut self) {
         for _ in 0..TURNS {
             if let Some(done) = self.fetch.snapshot() {

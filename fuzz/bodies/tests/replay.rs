@@ -1,5 +1,5 @@
-//! Every target's corpus, changed copies of it, and random bytes: what the fuzzer found once stays
-//! found, without a fuzzer.
+//! Runs every fuzz target on its corpus, on mutated copies of it and on random bytes. This keeps
+//! the fuzzer's findings as regression tests that need no fuzzer.
 
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -27,11 +27,11 @@ fn corpus(target: &str) -> Vec<(String, Vec<u8>)> {
     files
 }
 
-/// Runs a body; if it panics, says what to do first.
+/// Runs a target. If it panics, prints how to reproduce the failure.
 fn run(target: &str, what: &str, body: fn(&[u8]), bytes: &[u8]) {
     if let Err(panic) = catch_unwind(AssertUnwindSafe(|| body(bytes))) {
         let input: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-        eprintln!("target {target} fails on {what}; to go on, store it and run it alone:");
+        eprintln!("target {target} fails on {what}; to reproduce, run:");
         eprintln!("echo {input} | xxd -r -p > finding");
         eprintln!("RUSTC_BOOTSTRAP=1 cargo fuzz run {target} finding");
         resume_unwind(panic);
