@@ -1,11 +1,11 @@
-//! The sharpest test of section 6: whoever starts from a snapshot must conclude exactly what
-//! whoever has read everything concludes. For tests and simulators: give it whole streams.
+//! Checks that a replica restored from a snapshot reaches the same conclusions as one that read
+//! every record (section 6). Tests and simulators pass in whole streams, and get a [`Difference`]
+//! if the two disagree.
 //!
-//! A [`FullReading`] reads all records with the claims taken out, so that it never prunes, and
-//! keeps every snapshot that could be claimed on the way. [`FullReading::compare`] then starts from
-//! one of them, or from nothing, reads what lies after its cut in another order, and compares: the
-//! verdict on every record, what is committed and delivered, what every term is, where a next one
-//! would begin, and every later checkpoint's digest.
+//! A [`FullReading`] reads all records without their claims, so it never prunes. It keeps every
+//! claimable snapshot. [`FullReading::compare`] starts from one of them, or from the beginning, and
+//! reads the remaining records in another order. It compares the effect of each record, commits,
+//! deliveries, the state of each term, the next term's base, and all later checkpoint digests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,17 +14,17 @@ use shared_registers::ids::{Batch, Micros, ServerId, Term};
 use shared_registers::record::{Accept, Body, Record};
 
 use crate::application::Application;
-use crate::reader::{Reader, Said, Start};
+use crate::reader::{Reader, RecordEffect, Start};
 use crate::replica::{Config, Input, Replica};
 use crate::snapshot::{Content, Manifest, Snapshot};
 
 /// Streams: per server, its records from the first on, as hosts encode them.
 pub type Streams = [Vec<Vec<u8>>];
 
-/// Makes the application anew.
+/// Makes the application again.
 pub type MakeApplication<'a> = &'a dyn Fn() -> Box<dyn Application>;
 
-/// Picks one of so many: the order in which records are read.
+/// Picks an index below its argument. This decides the order in which records are read.
 pub type Choose<'a> = &'a mut dyn FnMut(usize) -> usize;
 
 /// Where the two disagree.
@@ -46,13 +46,13 @@ pub struct Compared {
     pub checkpoints: usize,
 }
 
-/// One who has read everything.
+/// The reference: a replica that has read every record.
 pub struct FullReading<'a> {
     config: Config,
     application: MakeApplication<'a>,
     streams: &'a Streams,
     replica: Replica,
-    verdicts: Vec<Vec<Said>>,
+    verdicts: Vec<Vec<RecordEffect>>,
     snapshots: BTreeMap<(Term, Batch), Arc<Snapshot>>,
 }
 
@@ -65,8 +65,8 @@ pub enum ClaimsAre {
     Read,
 }
 
-/// Reads all that can be read after `read`, and tells of each record.
-fn read_on(
+/// Feeds all remaining readable records to the replica, and calls `tell` after each.
+fn read_remaining(
     replica: &mut Replica,
     streams: &Streams,
     claims: ClaimsAre,
@@ -99,7 +99,7 @@ fn without_claim(body: &[u8], n: usize) -> Vec<u8> {
         Ok(Body::Accept(accept)) if accept.vote.is_some() => {
             Body::Accept(Accept { checkpoint: None, ..accept }).encode(&mut out);
         }
-        // One that says nothing else says nothing.
+        // An ACCEPT with only a claim becomes an empty body.
         Ok(Body::Accept(_)) | Err(_) => {}
         Ok(_) => out.extend_from_slice(body),
     }
@@ -129,7 +129,7 @@ impl<'a> FullReading<'a> {
         let mut replica = Replica::new(config.clone(), application());
         let mut verdicts = vec![Vec::new(); streams.len()];
         let mut snapshots = BTreeMap::new();
-        read_on(&mut replica, streams, ClaimsAre::LeftOut, choose, |replica, record| {
+        read_remaining(&mut replica, streams, ClaimsAre::LeftOut, choose, |replica, record| {
             verdicts[record.stamp.writer.index()].push(replica.reader().said());
             if let Some(snapshot) = replica.claimable_snapshot() {
                 let checkpoint = snapshot.checkpoint();
@@ -144,13 +144,13 @@ impl<'a> FullReading<'a> {
         self.snapshots.values()
     }
 
-    /// What it concludes.
+    /// The reference replica.
     pub fn replica(&self) -> &Replica {
         &self.replica
     }
 
-    /// Compares with one who starts from `snapshot`, or who reads everything from the first record
-    /// on. `choose` may pick another order.
+    /// Compares the reference with a replica that starts from `snapshot`, or from the first record.
+    /// `choose` may pick another reading order.
     pub fn compare(
         &mut self,
         snapshot: Option<&Snapshot>,
@@ -171,7 +171,7 @@ impl<'a> FullReading<'a> {
         let mut compared = Compared::default();
         let mut wrong = None;
         let (verdicts, snapshots) = (&self.verdicts, &self.snapshots);
-        read_on(&mut other, self.streams, claims, choose, |other, record| {
+        read_remaining(&mut other, self.streams, claims, choose, |other, record| {
             let stamp = &record.stamp;
             let (said, expected) =
                 (other.reader().said(), verdicts[stamp.writer.index()][stamp.seq.0 as usize - 1]);
@@ -179,7 +179,9 @@ impl<'a> FullReading<'a> {
             let ours = start.as_ref().is_none_or(|start| !settled(start, record)) && !pruned;
             if ours && said != expected {
                 let at = (stamp.writer, stamp.seq);
-                wrong.get_or_insert(format!("record {at:?} said {said:?}, not {expected:?}"));
+                wrong.get_or_insert(format!(
+                    "record {at:?} has the effect {said:?}, not {expected:?}"
+                ));
             }
             compared.verdicts += usize::from(ours);
             let Some(mine) = other.claimable_snapshot() else { return };
@@ -196,7 +198,7 @@ impl<'a> FullReading<'a> {
         if let Some(what) = wrong {
             return Err(differs(what));
         }
-        self.conclusions(&mut other, claims).map_err(differs)?;
+        self.compare_conclusions(&mut other, claims).map_err(differs)?;
         Ok(compared)
     }
 
@@ -205,16 +207,20 @@ impl<'a> FullReading<'a> {
         let copy = Snapshot::assemble(checkpoint, manifest, snapshot.parts().to_vec());
         let copy = copy.map_err(|_| "the snapshot is malformed".to_owned())?;
         Replica::from_snapshot(self.config.clone(), (self.application)(), copy)
-            .map_err(|_| "nothing can start from the snapshot".to_owned())
+            .map_err(|_| "the snapshot cannot be restored".to_owned())
     }
 
     /// Compares what both conclude now that everything is read.
-    fn conclusions(&mut self, other: &mut Replica, claims: ClaimsAre) -> Result<(), String> {
+    fn compare_conclusions(
+        &mut self,
+        other: &mut Replica,
+        claims: ClaimsAre,
+    ) -> Result<(), String> {
         let (mine, theirs) = (other.reader(), self.replica.reader());
         for writer in ServerId::all(self.config.n) {
             let read = (mine.read_count(writer), mine.segment(writer));
             if read != (theirs.read_count(writer), theirs.segment(writer)) {
-                return Err(format!("it comes to {read:?} of stream {writer}"));
+                return Err(format!("reading ended at {read:?} in stream {writer}"));
             }
         }
         let so_far = |reader: &Reader| (reader.taken(), reader.committed(), reader.entered());
@@ -223,7 +229,7 @@ impl<'a> FullReading<'a> {
         }
         // P3, P4: the term that it is in, and those that may come of it.
         for term in (mine.oldest().0..=mine.entered().0 + 1).map(Term) {
-            let (mine, theirs) = (about(mine, term), about(theirs, term));
+            let (mine, theirs) = (term_summary(mine, term), term_summary(theirs, term));
             if mine != theirs {
                 return Err(format!("term {term}: {mine:?}, not {theirs:?}"));
             }
@@ -244,7 +250,7 @@ impl<'a> FullReading<'a> {
 }
 
 /// All that a reader says of a term, and of how the next may begin.
-fn about(reader: &Reader, term: Term) -> impl PartialEq + std::fmt::Debug {
+fn term_summary(reader: &Reader, term: Term) -> impl PartialEq + std::fmt::Debug {
     let state = reader.term(term).map(|state| {
         let committed = state.committed();
         (

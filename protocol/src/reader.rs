@@ -1,11 +1,14 @@
-//! Reading the streams (section 4): the rules V0 to V3, B1 and C1.
+//! Turns the records of all streams into committed batches.
 //!
-//! Everything here is a pure function of the stream prefixes that were read. Two readers that have
-//! read the same conclude the same, and reading more never retracts anything: each record is judged
-//! once, when it is read, by what lies within its own causal past.
+//! [`Reader::read`] takes a record and returns its [`RecordEffect`]. [`Reader::take_committed`]
+//! returns the committed batches in sequence. The rules are V0 to V3, B1 and C1 (section 4).
 //!
-//! A reader need not start at the beginning: `start` is how it starts from a checkpoint, and how
-//! one that has read everything forgets what such a one does not know (section 6).
+//! The result is a pure function of the stream prefixes read. Each record is evaluated once,
+//! against its own causal past. Readers of the same records therefore agree, and further records
+//! never retract a conclusion.
+//!
+//! The module `start` starts a reader from a checkpoint, and prunes a running reader to one
+//! (section 6).
 
 mod start;
 mod term;
@@ -27,10 +30,10 @@ use term::{LiveBatch, Opening};
 pub use term::{Mark, TermState};
 use writer::{ChangeAt, Writer};
 
-/// An order of a batch that was read.
+/// A request of a batch that was read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadOrder {
-    /// Whose, and which of theirs.
+    /// The request's id: client, session and count.
     pub id: OrderId,
     /// Its digest: see [`order::digest`].
     pub digest: Digest,
@@ -51,10 +54,10 @@ pub struct CommittedBatch {
     pub term: Term,
     /// When the host of its proposer admitted it.
     pub time: Micros,
-    /// Whether the weight of the history passes a multiple of `K` with it: then a checkpoint at it
-    /// is due in its term (section 6).
+    /// Whether this batch takes the history's weight past a multiple of `K`. If so, a checkpoint is
+    /// due here in its term (section 6).
     pub due: bool,
-    /// Its orders.
+    /// Its requests.
     pub orders: Arc<[ReadOrder]>,
 }
 
@@ -69,18 +72,22 @@ pub struct Base {
     pub chain: Digest,
 }
 
-/// What a record said, as far as a replica has to act on it.
+/// The effect of a record under the reading rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum RecordEffect {
     /// A live batch, or opening, of a term.
     Proposed(Term),
     /// A vote that counts.
     Voted(Term),
     /// A CHANGE.
     Changed(Term),
-    /// Nothing that counts: reading rules ignore it.
+    /// The reading rules ignore the record.
     Nothing,
 }
+
+// An alias that keeps existing callers compiling.
+#[doc(hidden)]
+pub use self::RecordEffect as Said;
 
 /// The reader of all streams of a cluster.
 pub struct Reader {
@@ -97,7 +104,7 @@ pub struct Reader {
     oldest: Term,
     /// Where open terms begin: with a base, a checkpoint of the term is due.
     bases: BTreeSet<(Batch, Term)>,
-    /// Terms that still hold the orders of undelivered batches.
+    /// Terms that still hold the requests of undelivered batches.
     holding: BTreeSet<Term>,
     committed: (Term, Batch),
     /// P8: a vote that is sure to be read.
@@ -106,7 +113,7 @@ pub struct Reader {
     claims: Claims,
     /// The claim of the record that was read last, and what else it said.
     claim: Option<Checkpoint>,
-    said: Said,
+    said: RecordEffect,
     /// Weight of the history at the stable checkpoint.
     stable_history: u64,
     /// The checkpoint that everything is pruned to.
@@ -138,7 +145,7 @@ impl Reader {
             taken: (Batch(0), start),
             claims: Claims::new(n, None),
             claim: None,
-            said: Said::Nothing,
+            said: RecordEffect::Nothing,
             stable_history: 0,
             pruned: None,
         }
@@ -155,7 +162,7 @@ impl Reader {
     }
 
     /// Reads a record, for which [`Self::can_read`] must hold.
-    pub fn read(&mut self, record: &Record<'_>) -> Said {
+    pub fn read(&mut self, record: &Record<'_>) -> RecordEffect {
         let stamp = &record.stamp;
         assert!(self.can_read(stamp), "V0: a record was read before its causal past");
         self.writers[stamp.writer.index()].read = stamp.seq;
@@ -168,22 +175,22 @@ impl Reader {
                 said
             }
             Ok(Body::Change(change)) => self.read_change(stamp, change.term),
-            // Hosts admit only well-formed bodies (R1); what is not says nothing.
-            Err(_) => Said::Nothing,
+            // Hosts admit only well-formed bodies (R1). Anything else has no effect.
+            Err(_) => RecordEffect::Nothing,
         };
         self.said
     }
 
-    /// What the record said that was read last.
-    pub fn said(&self) -> Said {
+    /// The effect of the last record read.
+    pub fn said(&self) -> RecordEffect {
         self.said
     }
 
     // V1: a CHANGE closes its writer's segments up to its term.
-    fn read_change(&mut self, stamp: &Stamp, term: Term) -> Said {
+    fn read_change(&mut self, stamp: &Stamp, term: Term) -> RecordEffect {
         let writer = &mut self.writers[stamp.writer.index()];
         if term < writer.segment {
-            return Said::Nothing; // R1 does not admit it.
+            return RecordEffect::Nothing; // R1 does not admit it.
         }
         let highest = writer.highest();
         writer.changes.insert(term, ChangeAt { seq: stamp.seq, highest });
@@ -196,19 +203,19 @@ impl Reader {
         if *writers == self.f + 1 {
             self.entered = self.entered.max(term.next());
         }
-        Said::Changed(term)
+        RecordEffect::Changed(term)
     }
 
     // V2: proposals of term t stand in segment t of its sequencer's stream.
-    fn read_propose(&mut self, stamp: &Stamp, propose: &Propose<'_>) -> Said {
+    fn read_propose(&mut self, stamp: &Stamp, propose: &Propose<'_>) -> RecordEffect {
         let term = propose.term;
         let in_segment =
             self.writers[stamp.writer.index()].segment == term || broken(Canary::V1Propose);
         if !in_segment || term.sequencer(self.n) != stamp.writer {
-            return Said::Nothing; // V1
+            return RecordEffect::Nothing; // V1
         }
         if term < self.oldest {
-            return Said::Nothing; // Nothing before a stable checkpoint's term counts any more.
+            return RecordEffect::Nothing; // The term precedes the stable checkpoint.
         }
         let reopens = broken(Canary::V2Reopened) && term.0 > 0 && propose.orders.is_empty();
         let known = self.terms.get(&term).filter(|_| !reopens);
@@ -219,7 +226,7 @@ impl Reader {
             self.terms.insert(term, opening);
         }
         if self.terms[&term].is_dead() {
-            return Said::Nothing;
+            return RecordEffect::Nothing;
         }
         let empty_opening = opens && propose.orders.is_empty();
         if !empty_opening && !self.extend(stamp, propose) {
@@ -229,7 +236,7 @@ impl Reader {
             } else {
                 self.terms.get_mut(&term).expect("inserted above").kill();
             }
-            return Said::Nothing;
+            return RecordEffect::Nothing;
         }
         if opens {
             self.bases.insert((self.terms[&term].base().batch, term));
@@ -239,7 +246,7 @@ impl Reader {
             let last = self.terms[&term].last();
             self.count_vote(stamp, term, last);
         }
-        Said::Proposed(term)
+        RecordEffect::Proposed(term)
     }
 
     // V2: the first proposal of a later term must cite f + 1 CHANGEs of the term before.
@@ -282,7 +289,7 @@ impl Reader {
         })
     }
 
-    /// `f + 1` CHANGEs of the term before `term`, if so many were read.
+    /// `f + 1` CHANGEs of the term before `term`, if enough were read.
     pub fn evidence_for(&self, term: Term) -> Option<Vec<Position>> {
         let before = Term(term.0.checked_sub(1)?);
         let cited = ServerId::all(self.n).filter_map(|writer| {
@@ -312,7 +319,7 @@ impl Reader {
         for order in orders.iter() {
             digests.extend_from_slice(&order.digest.0);
         }
-        // C_b = H(C_{b-1} || digest of batch b), over its orders without their MACs.
+        // C_b = H(C_{b-1} || digest of batch b), over its requests without their MACs.
         let before = term.last_mark();
         let chain = Digest::of(&[&before.chain.0, &Digest::of(&[&digests]).0]);
         let weight: u64 = orders.iter().map(|o| order::weight(o.payload.len())).sum();
@@ -369,13 +376,13 @@ impl Reader {
     }
 
     // V3: whether an ACCEPT is a vote.
-    fn read_accept(&mut self, stamp: &Stamp, accept: &Accept) -> Said {
-        let (Some(vote), term) = (accept.vote, accept.term) else { return Said::Nothing };
+    fn read_accept(&mut self, stamp: &Stamp, accept: &Accept) -> RecordEffect {
+        let (Some(vote), term) = (accept.vote, accept.term) else { return RecordEffect::Nothing };
         let writer = &self.writers[stamp.writer.index()];
         if writer.segment != term && !broken(Canary::V1Vote) {
-            return Said::Nothing; // V1
+            return RecordEffect::Nothing; // V1
         }
-        let Some(state) = self.terms.get(&term) else { return Said::Nothing };
+        let Some(state) = self.terms.get(&term) else { return RecordEffect::Nothing };
         let seen = Seq(stamp.seen[term.sequencer(self.n).index()]);
         let stands = match state.opening() {
             Opening::At(opening) => {
@@ -388,10 +395,10 @@ impl Reader {
         let rising =
             writer.vote_within(term, stamp.seq.0) <= Some(vote.upto) || broken(Canary::V3Falling);
         if !(stands && chain && rising) {
-            return Said::Nothing;
+            return RecordEffect::Nothing;
         }
         self.count_vote(stamp, term, vote.upto);
-        Said::Voted(term)
+        RecordEffect::Voted(term)
     }
 
     // C1: f + 1 votes of one term commit its chain.
@@ -400,7 +407,7 @@ impl Reader {
         self.commit(term);
     }
 
-    /// P8: counts a vote for all that commits, though its record is still to be read.
+    /// P8: counts a vote towards commits before its record is read.
     pub fn foresee(&mut self, (writer, term, upto): (ServerId, Term, Batch)) {
         if self.segment(writer) == term || broken(Canary::P8Behind) {
             self.foreseen = Some((writer, term, upto));
@@ -452,7 +459,7 @@ impl Reader {
         term
     }
 
-    /// The orders of the batches of `term`'s chain that are not taken yet, in sequence.
+    /// The requests of the batches of `term`'s chain that are not taken yet, in sequence.
     pub fn untaken(&self, term: Term) -> impl Iterator<Item = &Arc<[ReadOrder]>> {
         let last = self.terms.get(&term).map_or(Batch(0), TermState::last);
         (self.taken.0.0 + 1..=last.0).filter_map(move |batch| {

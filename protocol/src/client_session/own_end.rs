@@ -1,10 +1,12 @@
-//! What waits at a client's own end is no sequencer's fault (P7).
+//! Estimates the delay inside the client, so that P7 does not blame the sequencer for it.
 //!
-//! Orders leave a client one after the other: its line takes its time for each byte, and its processor
-//! for each signature. How long, nobody tells it. But what was answered has left it, so it is at least
-//! as fast as the most that was answered in a short while. Half of that is counted on: a sequencer
-//! that makes a client twice as slow as it was is told of, and a line that is not always the same is
-//! seldom taken for one.
+//! The input is the sizes and times of sent and answered requests. The output is the estimated time
+//! at which a request has left the client.
+//!
+//! Requests leave one by one: each byte takes link time, and each signature CPU time. The client
+//! cannot measure this directly, but its peak rate of answered requests is a lower bound on its
+//! speed. The estimate uses half that rate. A sequencer that halves the client's speed is then
+//! reported, while a link of varying speed rarely causes a false report.
 
 use shared_registers::ids::Micros;
 
@@ -13,7 +15,7 @@ use crate::limits::{
     SAMPLED_BEHIND_BYTES, SAMPLED_BEHIND_SIGNED,
 };
 
-/// So many orders, with so many signatures and bytes of payload.
+/// The signatures and payload bytes of a set of requests.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Load {
     pub(super) signatures: usize,
@@ -22,50 +24,55 @@ pub(super) struct Load {
 
 impl Load {
     /// How long it takes the slowest client to send it, in microseconds.
-    fn takes(self) -> u64 {
+    fn send_time_us(self) -> u64 {
         self.bytes as u64 / CLIENT_BYTES_PER_US + self.signatures as u64 * CLIENT_SIGNATURE_US
     }
 }
 
-/// How fast orders leave a client.
+/// How fast requests leave a client.
 #[derive(Default)]
-pub(super) struct OwnEnd {
+pub(super) struct LocalDelay {
     /// Until when what was sent may take to leave it.
     busy_until: Micros,
-    /// Since when it is watched how much is answered of what was sent after which order, and how much
-    /// that is, by how long it takes the slowest.
+    /// The current measurement began at `since` and covers requests after `after`. `answered` is
+    /// the time that the slowest client would need to send those that were answered.
     since: Micros,
     after: (u64, u64),
     answered: u64,
-    /// How many times as fast as the slowest it was at best, lately and before that.
+    /// Peak speed as a multiple of the slowest client's, in the current and the previous period.
     best: [u64; 2],
     lately: Micros,
-    /// By when the sequencer has read what it was sent, if it reads only so many orders a second of one
-    /// client.
+    /// When a rate-limited sequencer will have read all sent requests.
     read_by: Micros,
 }
 
-impl OwnEnd {
-    /// An order is sent behind others that are not answered. By when it has left the client, if others
-    /// may be told that: not if it waits at this end for nobody knows how long.
-    pub(super) fn sends(&mut self, now: Micros, order: Load, ahead: Load) -> Option<Micros> {
+impl LocalDelay {
+    /// Records a request that is sent after the unanswered load `ahead`. Returns when it will have
+    /// left the client, or `None` if its local delay is unknown and it must not be reported.
+    pub(super) fn estimate_departure(
+        &mut self,
+        now: Micros,
+        order: Load,
+        ahead: Load,
+    ) -> Option<Micros> {
         let speed = (self.best[0].max(self.best[1]) / 2).max(1);
         // What is answered has left, however long it was thought to take.
-        let latest = now.plus(Micros(ahead.takes() / speed));
+        let latest = now.plus(Micros(ahead.send_time_us() / speed));
         let free = self.busy_until.min(latest).max(now);
-        self.busy_until = free.plus(Micros(order.takes() / speed));
+        self.busy_until = free.plus(Micros(order.send_time_us() / speed));
         let few = ahead.bytes < SAMPLED_BEHIND_BYTES && ahead.signatures < SAMPLED_BEHIND_SIGNED;
         ((free == now || few) && self.read_by <= now).then_some(self.busy_until)
     }
 
-    /// So many orders went to the sequencer, copies too, which reads so many a second (`client_rate`).
-    /// One that reads faster for a while is not to be safe for long.
+    /// Records requests, including resends, that went to a sequencer with the `client_rate`
+    /// `per_second`. The backlog is capped, so that reading faster for a while does not excuse a
+    /// sequencer for long.
     pub(super) fn on_sent(&mut self, now: Micros, orders: usize, per_second: u64) {
         let takes = orders as u64 * 1_000_000u64.div_ceil(per_second);
         self.read_by = self.read_by.max(now).plus(Micros(takes)).min(now.plus(READ_WITHIN));
     }
 
-    /// An order, named by session and count, was answered; the last that was sent is `newest`.
+    /// A request, named by session and count, was answered; the last that was sent is `newest`.
     pub(super) fn on_answer(
         &mut self,
         now: Micros,
@@ -73,7 +80,7 @@ impl OwnEnd {
         load: Load,
     ) {
         if order > self.after {
-            self.answered += load.takes();
+            self.answered += load.send_time_us();
         }
         let over = now.since(self.since);
         if over < OWN_END_OVER {
@@ -97,30 +104,32 @@ mod tests {
         Load { signatures: 0, bytes }
     }
 
-    /// Has orders of 4096 bytes sent and answered for so long, 64 under way, so many a second.
+    /// Has requests of 4096 bytes sent and answered for so long, 64 in flight, this many a second.
     /// Returns how many may be told of.
-    fn serve(end: &mut OwnEnd, from: &mut (Micros, u64), seconds: u64, per_s: u64) -> u64 {
+    fn serve(end: &mut LocalDelay, from: &mut (Micros, u64), seconds: u64, per_s: u64) -> u64 {
         let mut told = 0;
         for _ in 0..seconds * per_s {
             *from = (from.0.plus(Micros(1_000_000 / per_s)), from.1 + 1);
             let (now, count) = *from;
             end.on_answer(now, ((1, count), (1, count + 63)), bytes(4096));
-            told += u64::from(end.sends(now, bytes(4096), bytes(63 * 4096)).is_some());
+            told += u64::from(end.estimate_departure(now, bytes(4096), bytes(63 * 4096)).is_some());
         }
         told
     }
 
     #[test]
     fn what_waits_at_the_clients_own_end_is_not_told_and_what_waits_elsewhere_is() {
-        let mut end = OwnEnd::default();
+        let mut end = LocalDelay::default();
         let at = Micros::from_ms;
-        let sends = |end: &mut OwnEnd, ms, order, ahead| end.sends(at(ms), order, ahead).is_some();
+        let sends = |end: &mut LocalDelay, ms, order, ahead| {
+            end.estimate_departure(at(ms), order, ahead).is_some()
+        };
         // A burst: all but the first wait for those before them.
         let burst = [1, 2, 3].map(|_| sends(&mut end, 1_000, bytes(50_000), MANY));
         assert_eq!(burst, [true, false, false]);
         assert!(!sends(&mut end, 1_100, bytes(0), MANY));
         assert_eq!(
-            end.sends(at(1_200), bytes(4_000), MANY),
+            end.estimate_departure(at(1_200), bytes(4_000), MANY),
             Some(at(1_204)),
             "it has left by then"
         );
@@ -130,14 +139,14 @@ mod tests {
         let burst = [1, 2, 3].map(|_| sends(&mut end, 2_000, signed, ahead));
         assert_eq!(burst, [true, false, false]);
         assert!(sends(&mut end, 2_100, signed, ahead), "as many wait, but elsewhere");
-        // Few that are under way do not wait.
-        let mut end = OwnEnd::default();
+        // Few that are in flight do not wait.
+        let mut end = LocalDelay::default();
         assert!((0..10).all(|_| sends(&mut end, 0, bytes(4_000), bytes(60_000))));
     }
 
     #[test]
     fn a_sequencer_that_was_fast_before_is_told_of_as_soon_as_it_is_slow() {
-        let (mut end, mut from) = (OwnEnd::default(), (Micros::from_ms(1), 0));
+        let (mut end, mut from) = (LocalDelay::default(), (Micros::from_ms(1), 0));
         serve(&mut end, &mut from, 60, 20_000);
         assert_eq!(serve(&mut end, &mut from, 1, 20_000), 0, "nobody knows where they wait");
         // More than a megabyte a second still, and so few that nothing waits at this end.
@@ -152,20 +161,22 @@ mod tests {
 
     #[test]
     fn what_is_over_the_clients_rate_waits_for_nobody_else() {
-        let (mut end, mut now, nothing) = (OwnEnd::default(), Micros::from_ms(1), Load::default());
-        // How many of 100 may be told of, one sent each so many milliseconds, and 50 a second read.
+        let (mut end, mut now, nothing) =
+            (LocalDelay::default(), Micros::from_ms(1), Load::default());
+        // How many of 100 may be told of, one sent each this many milliseconds, and 50 a second
+        // read.
         let mut told = |ms| {
             let mut sends = |_: &u64| {
                 now = now.plus(Micros::from_ms(ms));
-                let told = end.sends(now, nothing, nothing).is_some();
+                let told = end.estimate_departure(now, nothing, nothing).is_some();
                 end.on_sent(now, 1, 50);
                 told
             };
             (0..100).filter(|order| sends(order)).count()
         };
         assert_eq!([told(25), told(20)], [100, 100]);
-        // Seven hundred at once wait for 14 seconds, if they do; one that reads them sooner and is slow
-        // then is heard of after ten.
+        // Seven hundred at once wait for 14 seconds, if they do; one that reads them sooner and is
+        // slow then is heard of after ten.
         assert_eq!((0..7).map(|_| told(1)).sum::<usize>(), 0);
         assert_eq!(told(110), 0);
         assert!((80..95).contains(&told(110)));

@@ -1,11 +1,12 @@
-//! What has a session begin anew, and its open orders get new counts: a clock that went back (P1),
-//! and an order that is refused (section 7).
+//! Handles `STALE` and `REFUSED`. They can fail requests, or move the open requests to a new
+//! session with new counts. The causes are a clock that went back (P1) and a refused request
+//! (section 7).
 
 use shared_registers::canary::{Canary, broken};
 use shared_registers::ids::{Micros, ServerId};
 
 use super::lost::Lost;
-use super::{Account, ClientSession, Failure, Output, ignoring};
+use super::{ClientSession, Failure, Output, ResponseState, ignoring};
 use crate::messages::Refusal;
 
 impl ClientSession {
@@ -16,7 +17,7 @@ impl ClientSession {
         newest: (u64, u64),
         out: &mut Vec<Output>,
     ) {
-        let let_go = self.let_go(now, server, newest.0, out);
+        let let_go = self.mark_replies_gone(now, server, newest.0, out);
         if self.resumed.is_some() {
             return self.on_last(server, newest, out);
         }
@@ -25,15 +26,15 @@ impl ClientSession {
         {
             return;
         }
-        // A correct server that names our own session means an older one's late copy: nothing of
-        // this session is stale, and to number it anew could get it delivered twice.
+        // A correct server that reports our own session is answering a late copy from an older one.
+        // Renumbering our requests could deliver them twice.
         let ignored = &mut self.ignored[server.index()];
         if newest.0 <= self.session || self.stale[server.index()] == Some(newest) {
             ignored.stray += u64::from(!let_go);
             return;
         }
         let before = self.stale[server.index()].replace(newest);
-        // Its count may rise while the orders of that session are still delivered.
+        // Its count may rise while the requests of that session are still delivered.
         ignored.unconfirmed += u64::from(before.is_none_or(|said| said.0 != newest.0));
         let equal = self.stale.iter().filter(|s| **s == Some(newest)).count();
         if equal > self.config.f && newest.0 < u64::MAX {
@@ -42,15 +43,15 @@ impl ClientSession {
             let leap = if broken(Canary::P1Leap) { 0 } else { self.config.leap };
             let leap = 1 + u64::from(leap);
             if self.is_of_another_process(now, newest.0) {
-                self.give_up_sent(newest.0, out);
+                self.fail_overtaken(newest.0, out);
             }
             self.new_session(now, newest.0.saturating_add(leap), out);
         }
     }
 
-    /// A server that delivered something of a later session keeps no replies of earlier ones: whoever
-    /// asked it for such bytes waits for them in vain. Returns whether that is news.
-    fn let_go(
+    /// Marks this server's replies from sessions before `newest` as gone, since servers do not keep
+    /// them. Returns whether anything changed.
+    fn mark_replies_gone(
         &mut self,
         now: Micros,
         server: ServerId,
@@ -65,7 +66,7 @@ impl ClientSession {
             }
         }
         let news = !gone.is_empty();
-        gone.into_iter().for_each(|(key, value)| self.settle(now, key, value, out));
+        gone.into_iter().for_each(|(key, value)| self.complete_if_agreed(now, key, value, out));
         news
     }
 
@@ -103,27 +104,27 @@ impl ClientSession {
         let said = |reason: &Refusal| refusals().filter(|r| r == reason).count();
         let reason = reasons.into_iter().max_by_key(said).unwrap_or(reason);
         entry.failed = true;
-        let confirmed = |account: &Account| account.refused.is_some();
+        let confirmed = |account: &ResponseState| account.refused.is_some();
         ignoring::confirm(&mut self.ignored, entry.accounts.iter().map(confirmed));
         let (ticket, why) = (entry.ticket, Failure::Refused { servers, reason });
         out.push(Output::Failed { ticket, why });
-        self.pass_failed(now, out);
+        self.renew_after_refusal(now, out);
     }
 
-    /// Starts a new session once the oldest order that is not agreed on is one that failed: those
-    /// behind it can never be delivered in this one (C2), those before it still can.
-    pub(super) fn pass_failed(&mut self, now: Micros, out: &mut Vec<Output>) {
+    /// Starts a new session if the oldest request without agreement has failed. Later requests
+    /// cannot be delivered in this session (C2). Earlier ones can, so this waits for them.
+    pub(super) fn renew_after_refusal(&mut self, now: Micros, out: &mut Vec<Output>) {
         let oldest = self.entries.values().find(|e| e.agreed.is_none());
         if self.resumed.is_some() {
-            return; // Those behind it may be delivered under their names if it is sent once more.
+            return; // AnsweredBy requests may be delivered under their ids if this one is resent.
         }
         if oldest.is_some_and(|e| e.failed) {
             self.new_session(now, self.session.saturating_add(1), out);
         }
     }
 
-    /// Gives the orders that are not agreed on new counts, in their order, in a new session. An
-    /// order that is agreed on was delivered: it keeps its name, and only its bytes are missing.
+    /// Gives the requests that are not agreed on new counts, in their order, in a new session. A
+    /// request that is agreed on was delivered: it keeps its id, and only its bytes are missing.
     pub(super) fn new_session(&mut self, now: Micros, session: u64, out: &mut Vec<Output>) {
         if session <= self.session {
             return; // The last session that there can be has begun.
@@ -139,7 +140,7 @@ impl ClientSession {
         let moved: Vec<_> = open.into_iter().filter_map(|key| self.remove(key)).collect();
         for entry in moved.into_iter().filter(|e| !e.failed) {
             self.counters.resends += 1;
-            self.enter(now, entry.ticket, entry.message.payload, out);
+            self.number_and_send(now, entry.ticket, entry.message.payload, out);
         }
     }
 }

@@ -1,5 +1,7 @@
-//! What a guest tells its replica of its host before that acts, and the frames that it writes (R1, R7,
-//! R8).
+//! Lets the replica act, and writes its frames.
+//!
+//! The input is the host's drop notices (R1), free ring space (R7) and hints (R8). The output is
+//! actions, and frames in the write file.
 
 use shared_registers::ids::{Micros, Seq, ServerId};
 use shared_registers::words::{Words, WordsMut};
@@ -9,8 +11,8 @@ use super::{Action, Core, Guest, Note, Watch};
 use crate::replica::Input;
 
 impl Guest<'_> {
-    /// Tells the replica what the registers say of frames and hosts, and lets it act. To be called after
-    /// [`Guest::read`]; with `look` when the host rang, and now and then.
+    /// Passes the host's state to the replica and lets it act. Call this after [`Guest::read`]. Set
+    /// `look` to reread the hints, both when the host rang and periodically.
     pub fn act<R: Words, W: WordsMut>(
         &mut self,
         now: Micros,
@@ -19,9 +21,9 @@ impl Guest<'_> {
         out: &mut Vec<Action>,
     ) {
         if look {
-            self.pulse.look(now, registers.hints());
+            self.pulse.update(now, registers.hints());
         }
-        // P6: its own stream has to be whole before it goes on with it.
+        // P6: the guest must read all of its own stream before it appends to it.
         if self.is_at_work() && !self.reads_only {
             let mut notice = registers.drop_notice();
             if notice.is_none() {
@@ -30,40 +32,40 @@ impl Guest<'_> {
             if let Some(notice) = notice {
                 self.on_dropped(now, notice, out);
             }
-            if look && let Some(replica) = self.core.at_work() {
+            if look && let Some(replica) = self.core.active_replica() {
                 replica.step(now, Input::Hints(self.pulse.hints()), out);
             }
             self.on_room(registers.room(self.config.replica.me));
         }
         self.on_idle(now, out);
-        self.settle(registers, out);
-        if let Some(replica) = self.core.at_work() {
-            self.held.want(now, replica, registers);
+        self.release_old_snapshots(registers, out);
+        if let Some(replica) = self.core.active_replica() {
+            self.held.request_sync(now, replica, registers);
         }
     }
 
-    /// Frames behind a dropped one are void (R1), whether they were written or not: the replica writes
-    /// them anew.
+    /// Frames behind a dropped one are void (R1), whether they were written or not: the replica
+    /// writes them again.
     pub(super) fn on_dropped(&mut self, now: Micros, notice: DropNotice, out: &mut Vec<Action>) {
         self.forget_frames(out);
-        self.inform(now, Input::Dropped(notice), out);
+        self.pass_host_input(now, Input::Dropped(notice), out);
     }
 
     pub(super) fn on_room(&mut self, free: u64) {
-        if let Some(replica) = self.core.at_work() {
+        if let Some(replica) = self.core.active_replica() {
             replica.on_room(free, &self.limits);
         }
     }
 
     pub(super) fn on_idle(&mut self, now: Micros, out: &mut Vec<Action>) {
         if !self.reads_only {
-            self.inform(now, Input::Idle, out);
+            self.pass_host_input(now, Input::Idle, out);
         }
         let Core::Replica { replica, at_work } = &mut self.core else { return };
         if let Some((term, reason)) = replica.take_left() {
             out.push(Action::Note(Note::Left(term, reason)));
         }
-        // On the way through old records it is past one checkpoint after the other.
+        // Do not store every checkpoint that is passed while replaying old records.
         if !*at_work && self.unread {
             return;
         }
@@ -72,9 +74,10 @@ impl Guest<'_> {
         }
     }
 
-    /// Section 6: lets the store forget what a stable checkpoint makes needless, once the own disk has the
-    /// claims that make it stable: without them nobody would believe the newer one after a power failure.
-    fn settle<R: Words, W: WordsMut>(
+    /// Section 6: lets the store delete older snapshots once the claims of the stable checkpoint
+    /// are on the local disk. After a power failure, the newer snapshot cannot be trusted without
+    /// them.
+    fn release_old_snapshots<R: Words, W: WordsMut>(
         &mut self,
         registers: &GuestRegisters<R, W>,
         out: &mut Vec<Action>,
@@ -98,15 +101,15 @@ impl Guest<'_> {
         }
     }
 
-    /// Tells the replica something that concerns nobody else.
-    pub(super) fn inform(&mut self, now: Micros, input: Input<'_>, out: &mut Vec<Action>) {
-        if let Some(replica) = self.core.at_work() {
+    /// Passes a local input to the replica, if it may act.
+    pub(super) fn pass_host_input(&mut self, now: Micros, input: Input<'_>, out: &mut Vec<Action>) {
+        if let Some(replica) = self.core.active_replica() {
             replica.step(now, input, out);
         }
     }
 
-    /// Writes the frame of an [`Action::Write`], or keeps it until there is room. Whoever calls this sees
-    /// afterwards whether the host [must be rung](GuestRegisters::must_ring).
+    /// Writes the frame of an [`Action::Write`], or queues it until there is room. The caller must
+    /// then check [`GuestRegisters::must_ring`].
     pub fn write<R: Words, W: WordsMut>(
         &mut self,
         (seq, body): (Seq, Vec<u8>),
@@ -120,11 +123,11 @@ impl Guest<'_> {
 
     /// Writes frames that wait, as far as there is room.
     pub fn write_waiting<R: Words, W: WordsMut>(&mut self, registers: &mut GuestRegisters<R, W>) {
-        self.frames.pump(registers, &mut self.counters);
+        self.frames.flush(registers, &mut self.counters);
     }
 
-    /// P8: counts the own votes that are written, and delivers what they commit. To be called after frames
-    /// were written, and the host was rung for them.
+    /// P8: counts the own votes that are written, and delivers what they commit. Call this after
+    /// frames were written, and the host was rung for them.
     pub fn count_written<R: Words, W: WordsMut>(
         &mut self,
         now: Micros,
@@ -133,7 +136,7 @@ impl Guest<'_> {
         out: &mut Vec<Action>,
     ) {
         let Some(written) = self.frames.take_written() else { return };
-        let Some(replica) = self.core.at_work() else { return };
+        let Some(replica) = self.core.active_replica() else { return };
         let from = out.len();
         if registers.votes_count_at_once() && replica.count_written(now, written, out) {
             watch.after(now, replica, &out[from..]);
@@ -146,7 +149,7 @@ impl Guest<'_> {
         self.frames.len()
     }
 
-    /// What was to be written is void.
+    /// Discards all frames that are not yet written.
     pub(super) fn forget_frames(&mut self, out: &mut Vec<Action>) {
         out.retain(|action| !matches!(action, Action::Write { .. }));
         self.frames.clear();

@@ -1,9 +1,8 @@
-//! Own frames: written, not yet read back, and perhaps dropped by the host (R1).
+//! Tracks frames that the replica has written but not yet read back.
 //!
-//! A frame is meant for one position of the own stream, so what is in flight is always the run of
-//! positions behind what was read of it. The registers are the memory (P6): everything here can be
-//! forgotten, and is when the host drops a frame, because what it stood for is still in the pool or
-//! in the streams.
+//! Record bodies go in, and come out as [`Action::Write`] with consecutive stream positions. A drop
+//! notice discards the dropped frame and all later ones (R1). That is safe, because they can be
+//! rebuilt from the pool and the streams (P6).
 
 use std::collections::VecDeque;
 
@@ -18,8 +17,8 @@ use crate::limits::{DROP_BACKOFF_US, OWN_FRAMES_IN_FLIGHT};
 use crate::messages::{Refusal, ToClient};
 use crate::pool::Source;
 
-/// What a frame in flight will have said.
-pub(super) enum What {
+/// A summary of a frame in flight.
+pub(super) enum FrameSummary {
     Propose { term: Term, orders: Vec<(Source, OrderId)>, weight: u64 },
     Vote { term: Term, upto: Batch, claim: Option<(Term, Batch)> },
     Claim { at: (Term, Batch) },
@@ -29,7 +28,7 @@ pub(super) enum What {
 #[derive(Default)]
 pub(super) struct Frames {
     /// Each with the bytes of its body.
-    in_flight: VecDeque<(Seq, What, u64)>,
+    in_flight: VecDeque<(Seq, FrameSummary, u64)>,
     /// P8: the own votes up to here are counted.
     counted: Seq,
     hold: Option<Micros>,
@@ -39,7 +38,7 @@ impl Frames {
     /// The segment that follows the CHANGEs in flight.
     pub(super) fn segment(&self) -> Term {
         let changes = self.in_flight.iter().filter_map(|(_, what, _)| match what {
-            What::Change { term } => Some(term.next()),
+            FrameSummary::Change { term } => Some(term.next()),
             _ => None,
         });
         changes.max().unwrap_or_default()
@@ -48,24 +47,24 @@ impl Frames {
     /// The highest vote of a term in flight.
     pub(super) fn voted(&self, in_term: Term) -> Option<Batch> {
         let votes = self.in_flight.iter().filter_map(|(_, what, _)| match what {
-            What::Vote { term, upto, .. } if *term == in_term => Some(*upto),
+            FrameSummary::Vote { term, upto, .. } if *term == in_term => Some(*upto),
             _ => None,
         });
         votes.max()
     }
 
-    /// The orders of each proposal of a term in flight; an opening without a batch has none.
+    /// The requests of each proposal of a term in flight; an opening without a batch has none.
     pub(super) fn proposals(&self, in_term: Term) -> impl Iterator<Item = &[(Source, OrderId)]> {
         self.in_flight.iter().filter_map(move |(_, what, _)| match what {
-            What::Propose { term, orders, .. } if *term == in_term => Some(&orders[..]),
+            FrameSummary::Propose { term, orders, .. } if *term == in_term => Some(&orders[..]),
             _ => None,
         })
     }
 
-    /// What the orders of the proposals of a term in flight weigh.
+    /// What the requests of the proposals of a term in flight weigh.
     pub(super) fn weight(&self, in_term: Term) -> u64 {
         let weights = self.in_flight.iter().map(|(_, what, _)| match what {
-            What::Propose { term, weight, .. } if *term == in_term => *weight,
+            FrameSummary::Propose { term, weight, .. } if *term == in_term => *weight,
             _ => 0,
         });
         weights.sum()
@@ -74,8 +73,8 @@ impl Frames {
     /// Whether a claim of this checkpoint is in flight.
     pub(super) fn claimed(&self, wanted: (Term, Batch)) -> bool {
         self.in_flight.iter().any(|(_, what, _)| match what {
-            What::Vote { claim, .. } => *claim == Some(wanted),
-            What::Claim { at } => *at == wanted,
+            FrameSummary::Vote { claim, .. } => *claim == Some(wanted),
+            FrameSummary::Claim { at } => *at == wanted,
             _ => false,
         })
     }
@@ -88,21 +87,22 @@ impl Frames {
         self.in_flight.len()
     }
 
-    /// Whether what is in flight is known to the last frame.
+    /// Whether all frames in flight are already counted (P8).
     pub(super) fn settled(&self) -> bool {
         self.in_flight.back().is_none_or(|(seq, ..)| *seq <= self.counted)
     }
 
-    /// P8: the last vote that is sure to become a record, now that all frames up to `written` are in the
-    /// write file, if it is not counted yet. Behind a PROPOSE or a CHANGE, which the host may drop, none is.
+    /// P8: the last uncounted vote up to `written` that is certain to become a record. A vote after
+    /// a PROPOSE or CHANGE is not certain, because the host may drop those.
     fn count(&mut self, written: Seq) -> Option<(Term, Batch)> {
         let mut last = None;
         for (seq, what, _) in self.in_flight.iter().take_while(|(seq, ..)| *seq <= written) {
             match what {
-                What::Vote { term, upto, .. } => last = Some((*seq, (*term, *upto))),
-                What::Claim { .. } => {}
-                What::Propose { .. } | What::Change { .. } if broken(Canary::P8Behind) => {}
-                What::Propose { .. } | What::Change { .. } => break,
+                FrameSummary::Vote { term, upto, .. } => last = Some((*seq, (*term, *upto))),
+                FrameSummary::Claim { .. } => {}
+                FrameSummary::Propose { .. } | FrameSummary::Change { .. }
+                    if broken(Canary::P8Behind) => {}
+                FrameSummary::Propose { .. } | FrameSummary::Change { .. } => break,
             }
         }
         let (seq, vote) = last.filter(|(seq, _)| *seq > self.counted)?;
@@ -121,7 +121,7 @@ impl Frames {
         }
     }
 
-    /// Whether writing waits, after a drop that writing the same again would not mend.
+    /// Whether writing is paused after a drop that rewriting would not fix.
     pub(super) fn on_hold(&mut self, now: Micros) -> bool {
         if self.hold.is_some_and(|until| now >= until) {
             self.hold = None;
@@ -134,7 +134,7 @@ impl Frames {
     }
 
     /// Forgets the frames from `seq` on; returns the first, which is the one that was dropped.
-    fn lose(&mut self, seq: Seq) -> Option<What> {
+    fn discard_from(&mut self, seq: Seq) -> Option<FrameSummary> {
         let keep = self.in_flight.partition_point(|(sent, ..)| *sent < seq);
         self.counted = self.counted.min(Seq(seq.0.saturating_sub(1)));
         self.in_flight.drain(keep..).next().map(|(_, what, _)| what)
@@ -143,21 +143,21 @@ impl Frames {
 
 impl Replica {
     /// Writes a frame behind those in flight.
-    pub(super) fn write(&mut self, what: What, body: &Body<'_>, out: &mut Vec<Action>) {
+    pub(super) fn write(&mut self, what: FrameSummary, body: &Body<'_>, out: &mut Vec<Action>) {
         let mut bytes = Vec::new();
         body.encode(&mut bytes);
         self.write_bytes(what, bytes, out);
     }
 
-    pub(super) fn write_bytes(&mut self, what: What, body: Vec<u8>, out: &mut Vec<Action>) {
+    pub(super) fn write_bytes(&mut self, what: FrameSummary, body: Vec<u8>, out: &mut Vec<Action>) {
         let read = self.reader.read_count(self.config.me).0;
         let seq = Seq(read + self.frames.in_flight.len() as u64 + 1);
         self.frames.in_flight.push_back((seq, what, body.len() as u64));
         out.push(Action::Write { seq, body });
     }
 
-    /// P8: all own frames up to `written` are in the write file. Counts the votes among them that the host
-    /// cannot drop, and delivers what they commit. Returns whether there were any.
+    /// P8: all own frames up to `written` are in the write file. Counts the votes among them that
+    /// the host cannot drop, and delivers what they commit. Returns whether there were any.
     pub fn count_written(&mut self, now: Micros, written: Seq, out: &mut Vec<Action>) -> bool {
         let Some((term, upto)) = self.frames.count(written) else { return false };
         self.reader.foresee((self.config.me, term, upto));
@@ -165,14 +165,14 @@ impl Replica {
         true
     }
 
-    // P1: when its host names an order whose MAC fails it drops that copy, not the identity, and
+    // P1: when its host names a request whose MAC fails it drops that copy, not the identity, and
     // proposes the rest. All frames behind the dropped one are lost with it (R1).
     pub(super) fn on_drop(&mut self, now: Micros, notice: &DropNotice, out: &mut Vec<Action>) {
         self.counters.drops_noticed += 1;
-        let dropped = self.frames.lose(notice.seq);
+        let dropped = self.frames.discard_from(notice.seq);
         self.sequencing.reset();
         let orders = match dropped {
-            Some(What::Propose { orders, .. }) => orders,
+            Some(FrameSummary::Propose { orders, .. }) => orders,
             _ => Vec::new(),
         };
         let failed: Vec<_> = notice.orders.iter().filter_map(|i| orders.get(*i)).collect();
@@ -186,7 +186,7 @@ impl Replica {
         for (source, id) in failed {
             self.pool.fail(*source, *id);
             self.counters.orders_refused += 1;
-            // Of a signed one there is nothing to say: its client's key here is not the host's.
+            // Send no refusal for a signed copy: guest and host have different keys for its client.
             if let Source::Client(client) = source {
                 let (session, count) = (id.session, id.count);
                 let refused = ToClient::Refused { session, count, reason };
@@ -200,13 +200,13 @@ impl Replica {
 mod tests {
     use super::*;
 
-    fn frames(sent: impl IntoIterator<Item = What>) -> Frames {
+    fn frames(sent: impl IntoIterator<Item = FrameSummary>) -> Frames {
         let in_flight = (1..).map(Seq).zip(sent).map(|(seq, what)| (seq, what, 8)).collect();
         Frames { in_flight, ..Frames::default() }
     }
 
-    fn vote(upto: u64) -> What {
-        What::Vote { term: Term(0), upto: Batch(upto), claim: None }
+    fn vote(upto: u64) -> FrameSummary {
+        FrameSummary::Vote { term: Term(0), upto: Batch(upto), claim: None }
     }
 
     #[test]
@@ -221,8 +221,8 @@ mod tests {
 
     #[test]
     fn p8_no_vote_counts_behind_what_the_host_may_drop() {
-        let propose = What::Propose { term: Term(0), orders: Vec::new(), weight: 0 };
-        for before in [propose, What::Change { term: Term(0) }] {
+        let propose = FrameSummary::Propose { term: Term(0), orders: Vec::new(), weight: 0 };
+        for before in [propose, FrameSummary::Change { term: Term(0) }] {
             let mut frames = frames([vote(1), before, vote(2)]);
             assert_eq!(frames.count(Seq(3)), Some((Term(0), Batch(1))));
             assert!(!frames.settled());
@@ -235,7 +235,7 @@ mod tests {
     fn p8_a_vote_that_was_lost_with_a_drop_counts_anew() {
         let mut frames = frames([vote(1), vote(2)]);
         assert!(frames.count(Seq(2)).is_some());
-        assert!(frames.lose(Seq(2)).is_some());
+        assert!(frames.discard_from(Seq(2)).is_some());
         frames.in_flight.push_back((Seq(2), vote(2), 8));
         assert_eq!(frames.count(Seq(2)), Some((Term(0), Batch(2))));
     }

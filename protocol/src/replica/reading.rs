@@ -1,4 +1,5 @@
-//! Records that were read, and the deliveries that follow from them (C1, C2, P5).
+//! Passes records to the reader and executes the batches that they commit. The output is replies,
+//! and deliveries in the history (C1, C2, P5).
 
 use shared_registers::crypto::Digest;
 use shared_registers::ids::Micros;
@@ -7,7 +8,7 @@ use shared_registers::record::{Body, Change, Reason, Record};
 use super::{Action, Replica};
 use crate::application::Delivered;
 use crate::history::Kept;
-use crate::reader::{CommittedBatch, ReadOrder, Said};
+use crate::reader::{CommittedBatch, ReadOrder, RecordEffect};
 
 impl Replica {
     pub(super) fn on_record(&mut self, now: Micros, record: &Record<'_>, out: &mut Vec<Action>) {
@@ -19,17 +20,17 @@ impl Replica {
             if let Some(claim) = self.reader.claim() {
                 self.checkpoints.on_own_claim(claim);
             }
-            if matches!(said, Said::Changed(_)) && left_as_slow(record, self.config.n) {
+            if matches!(said, RecordEffect::Changed(_)) && left_as_slow(record, self.config.n) {
                 self.pace.on_left();
             }
         }
         match said {
-            Said::Changed(_) if self.reader.entered() > self.term => {
+            RecordEffect::Changed(_) if self.reader.entered() > self.term => {
                 self.term = self.reader.entered();
                 self.suspicion.on_term(now);
                 self.pace.on_term(now);
             }
-            Said::Proposed(term) if term == self.term => {
+            RecordEffect::Proposed(term) if term == self.term => {
                 if let Some(last) = self.reader.term(term).map(|state| state.last()) {
                     self.suspicion.on_proposal(now, last);
                     if !self.is_sequencer() {
@@ -53,7 +54,7 @@ impl Replica {
             self.checkpoints.on_taken(&batch);
         }
         self.time_votes(now);
-        self.settle_checkpoint();
+        self.prune_to_stable();
         self.suspicion.on_committed(self.reader.committed());
     }
 
@@ -84,14 +85,14 @@ impl Replica {
         let (payload, digest) = (order.payload.clone(), order.digest);
         self.history.push(Kept { id, digest, time, payload });
         self.pool.forget(id.client, self.ledger.last(id.client));
-        self.sequencing.news_of_forwarded();
+        self.sequencing.recheck_forwarded();
         self.suspicion.on_delivery(now, id.client);
         self.pace.on_delivery(id.client, number, (order.payload.len(), order.signed));
         self.answer(id, false, out);
     }
 }
 
-/// P7: whether its writer says so in this CHANGE.
+/// P7: whether the record is a CHANGE with the reason `Slow`.
 fn left_as_slow(record: &Record<'_>, n: usize) -> bool {
     matches!(Body::decode(record.body, n), Ok(Body::Change(Change { reason: Reason::Slow, .. })))
 }

@@ -4,7 +4,7 @@ const ROUND: Micros = Micros(100);
 const LONG: Micros = Micros(100_000);
 const CHANGE: Micros = Micros::from_ms(600);
 
-/// What the only backup of three that is looked at makes of its sequencers.
+/// One backup of a three-server cluster, which judges its sequencers.
 struct Story {
     pace: Pace,
     now: Micros,
@@ -15,14 +15,14 @@ impl Story {
         Story { pace: Pace::of(1, 4, CHANGE), now: Micros::from_ms(1_000) }
     }
 
-    /// Each client's orders wait so long, four times a second, for so long. Whether the sequencer is
-    /// found to be slow; then another takes its place.
+    /// Each client's requests wait so long, four times a second, for so long. Whether the sequencer
+    /// is found to be slow; then another takes its place.
     fn is_slow_for(&mut self, waits: &[Micros], seconds: u64) -> bool {
         for _ in 0..4 * seconds {
             self.now = self.now.plus(Micros::from_ms(250));
             self.pace.on_own_record(self.now);
             for (wait, client) in waits.iter().zip(0..) {
-                self.pace.rate(self.now, ClientId(client), wait.0 as i64, ROUND.0);
+                self.pace.record_wait(self.now, ClientId(client), wait.0 as i64, ROUND.0);
             }
             if self.pace.is_slow(self.now) {
                 self.pace.on_left();
@@ -37,7 +37,7 @@ impl Story {
         self.is_slow_for(waits, 20)
     }
 
-    /// An order of `bytes` that is sent, proposed `wait` later, and delivered at once. Its client
+    /// A request of `bytes` that is sent, proposed `wait` later, and delivered at once. Its client
     /// says so.
     fn order(&mut self, number: u64, wait: Micros, bytes: usize) {
         let sent = self.now;
@@ -74,7 +74,7 @@ fn p7_a_few_stalls_make_no_sequencer_slow() {
     for _ in 0..5 {
         for wait in [200_000, 100, 80_000] {
             story.now = story.now.plus(Micros::from_ms(50));
-            (0..3).for_each(|c| story.pace.rate(story.now, ClientId(c), wait, ROUND.0));
+            (0..3).for_each(|c| story.pace.record_wait(story.now, ClientId(c), wait, ROUND.0));
         }
         assert!(!story.is_slow(&[ROUND; 3]));
     }
@@ -107,7 +107,7 @@ fn p7_one_of_many_clients_that_is_starved_is_heard() {
             now = now.plus(Micros(every.0 / u64::from(clients)));
             let client = ClientId((word % u64::from(clients)) as u32);
             let wait = if client.0 == 7 { LONG } else { ROUND };
-            pace.rate(now, client, wait.0 as i64, ROUND.0);
+            pace.record_wait(now, client, wait.0 as i64, ROUND.0);
             pace.is_slow(now)
         });
         assert!(words.is_some(), "{clients} clients");
@@ -121,8 +121,8 @@ fn p7_no_sequencer_may_hide_in_a_burst() {
     assert!(shared_registers::cluster::Limits::default().window <= PIPELINE);
 }
 
-/// One client that lies, most of them, all; always, or with calm terms between: the changes that they
-/// get out of it in six hours, and in the dearest of them.
+/// Counts the changes that lying clients cause in six hours, and in the worst hour. One, most or
+/// all clients lie, always or with calm terms in between.
 #[test]
 fn p7_whoever_lies_makes_few_changes() {
     for (lies, calm) in [(1, 0), (2, 0), (3, 0), (2, 3), (3, 20)] {
@@ -151,7 +151,7 @@ fn p7_proposals_that_a_snapshot_already_holds_do_not_count() {
     // The snapshot that it started from already holds these three.
     (1..=3).for_each(|batch| story.pace.on_proposal(sent.plus(ROUND), Batch(batch)));
     (4..=100).for_each(|number| story.order(number, ROUND, 100));
-    let (read, fair) = story.pace.fair(sent, ClientId(0), OrderNumber(100)).unwrap();
+    let (read, fair) = story.pace.fair_wait(sent, ClientId(0), OrderNumber(100)).unwrap();
     assert_eq!(read, story.now);
     assert!((ROUND.0..10 * ROUND.0).contains(&fair), "{fair}");
 }
@@ -219,7 +219,7 @@ fn p7_no_round_is_learnt_from_who_was_away() {
         story.pace.on_proposal(story.now, Batch(batch));
     }
     assert!(story.pace.proposals.iter().rev().take(100).all(|proposal| proposal.late));
-    assert!(!story.pace.times());
+    assert!(!story.pace.is_timing_round());
     // And nobody's late votes outlast the term.
     story.pace.on_term(story.now);
     assert_eq!(story.pace.round, None);
