@@ -149,7 +149,7 @@ fn keys_of_another_cluster_are_said_to_be_so() {
     mixed.insert("replies".into(), tables[1]["replies"].clone());
     fs::write(&file, mixed.to_string()).unwrap();
     let said = cluster.folder.command("send", &["--client", "1", "hello"]);
-    verdict.expect(&said, &["order", "MAC does not verify", "client-1.key"]);
+    verdict.expect(&said, &["refused the request", "MAC does not verify", "client-1.key"]);
 
     fs::write(&file, own).unwrap();
     assert_eq!(cluster.folder.command("send", &["--client", "1", "hello"]).done(), "1\n");

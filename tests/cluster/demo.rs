@@ -20,11 +20,11 @@ fn the_demo_shows_it_all_and_leaves_nothing_behind() {
         "p50 us",
         "\n0/0 ",
         "\n16/64 ",
-        "In term 0 server 0 puts the messages in order",
+        "In term 0 server 0 is the sequencer",
         "Killed its guest (pid ",
         "Service paused for ",
-        "In term 1 server 1 goes on",
-        "Two listeners heard the same messages",
+        "In term 1 server 1 took over",
+        "Two listeners received the same messages",
         "everything is stopped and removed",
     ];
     for words in shown {

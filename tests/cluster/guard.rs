@@ -68,7 +68,7 @@ fn every_guest_is_replaced_twice_under_load_and_no_request_is_lost() {
         for id in cluster.ids() {
             until(&format!("guest {id} is replaced, and back, {times} times"), || {
                 count(&cluster, id, "is replaced by a clean one: it is its turn") >= times
-                    && count(&cluster, id, "is back at work") >= times
+                    && count(&cluster, id, "is active again") >= times
             });
         }
     }
@@ -105,7 +105,7 @@ fn guests_of_an_idle_cluster_are_not_replaced_until_there_is_one_request_each_ha
     until("all are replaced", || {
         orders.push(caller.invoke("still here").order.0);
         std::thread::sleep(HALF_TURN.mul_f64(0.9));
-        cluster.ids().all(|id| replaced(id) > 0 && count(&cluster, id, "is back at work") > 0)
+        cluster.ids().all(|id| replaced(id) > 0 && count(&cluster, id, "is active again") > 0)
     });
     assert!(orders.iter().copied().eq(1..=orders.len() as u64), "{orders:?}");
 }
@@ -150,7 +150,7 @@ fn while_others_order_without_one_guest_no_other_is_replaced_until_it_is_back() 
     assert!(wall() < begins + LONG_TURN / 2, "in this turn");
     until("it is back", || {
         caller.invoke("still here");
-        count(&cluster, due, "is back at work") == 2
+        count(&cluster, due, "is active again") == 2
     });
     cluster.assert_all_run();
 }
@@ -197,7 +197,7 @@ fn a_sequencer_that_proposes_what_it_must_not_is_replaced_at_once() {
     let first = children_of(cluster.pid(Role::Guest, 0))[0].0;
     kill(children_of(first)[0].0);
     let mut attacker = Attacker::attach(&cluster, 0);
-    let lives_before = count(&cluster, 0, "all is read; at work");
+    let lives_before = count(&cluster, 0, "caught up; now active");
     let client = HandClient::new(&cluster, 2);
     let order = Taken::of(&client.order(&cluster, 1, "sent"), 0);
     let first = attacker.proposal(0, 1, std::slice::from_ref(&order));
@@ -207,9 +207,13 @@ fn a_sequencer_that_proposes_what_it_must_not_is_replaced_at_once() {
     let gap = attacker.proposal(0, 7, &[order]);
     let change = Change { term: Term(0), reason: Reason::Batch };
     assert_eq!(attacker.write_two(&gap, &encoded(&Body::Change(change))), Fate::Admitted);
-    until("the guard replaces its guest", || count(&cluster, 0, "others convict it") == 1);
+    until("the guard replaces its guest", || {
+        count(&cluster, 0, "report its invalid proposal") == 1
+    });
     drop(attacker);
-    until("the clean one is at work", || count(&cluster, 0, "all is read; at work") > lives_before);
+    until("the clean one is at work", || {
+        count(&cluster, 0, "caught up; now active") > lives_before
+    });
     let caller = Caller::new(&cluster.folder, 1);
     let last = caller.invoke_all("honest", 5)[4];
     cluster.ids().for_each(|id| cluster.await_delivered(id, last));

@@ -29,11 +29,11 @@ fn assert_orders_nothing(folder: &Folder, words: &[&str]) {
     let said = status(folder, &[]);
     assert_eq!(said.code, Some(1), "{said}");
     let last = said.lines().pop().unwrap_or_default().to_owned();
-    assert!(last.starts_with("this cluster orders nothing: "), "{said}");
+    assert!(last.starts_with("this cluster cannot order requests: "), "{said}");
     words.iter().for_each(|word| assert!(last.contains(word), "{word}: {said}"));
     let said = status(folder, &["--json"]);
     assert_eq!(said.code, Some(1), "{said}");
-    assert!(said.stderr.contains("this cluster orders nothing: "), "{said}");
+    assert!(said.stderr.contains("this cluster cannot order requests: "), "{said}");
     assert!(serde_json::from_str::<Vec<Value>>(&said.stdout).is_ok_and(|all| all.len() == 3));
 }
 
@@ -61,13 +61,14 @@ fn status_says_whether_the_cluster_can_order() {
         cluster.kill(Role::Guest, id);
         fs::remove_dir_all(cluster.folder.paths().registers(ServerId(id))).unwrap();
     }
-    let nobody = ["0 of 3 servers are at work, and it takes 2", "server 0", "server 1", "server 2"];
+    let nobody =
+        ["0 of 3 servers are active, but 2 are needed", "server 0", "server 1", "server 2"];
     assert_orders_nothing(&cluster.folder, &nobody);
     for role in [Role::Host, Role::Guest] {
         (1..=2).for_each(|id| cluster.start(role, id));
     }
     until("two servers answer", || cluster.ask().iter().flatten().count() == 2);
-    let waits = ["the host of server 1 recovers and waits for host", "does not answer"];
+    let waits = ["the host of server 1 is recovering and waiting for host", "does not answer"];
     assert_orders_nothing(&cluster.folder, &waits);
 }
 
@@ -138,7 +139,9 @@ fn up_says_when_the_cluster_no_longer_works_and_when_it_does_again() {
     signal(running.pid(), "guest-replica", &["1", "2"], Signal::SIGSTOP);
     until("it says that the cluster does not work", || {
         let said = running.stderr();
-        said.contains("this cluster orders nothing: 1 of 3 servers are at work, and it takes 2")
+        said.contains(
+            "this cluster cannot order requests: 1 of 3 servers are active, but 2 are needed",
+        )
     });
     signal(running.pid(), "guest-replica", &["1", "2"], Signal::SIGCONT);
     until("it says that it works", || running.stdout().matches("up and serving").count() == 2);
@@ -153,8 +156,7 @@ fn a_host_agent_that_stands_still_is_not_at_work() {
     let running = up(&folder);
     // Guests whose host agents do not move answer as ever.
     signal(running.pid(), "host-agent", &["1", "2"], Signal::SIGSTOP);
-    let words =
-        ["the host agent of server 1 stands still", "the host agent of server 2 stands still"];
+    let words = ["the host agent of server 1 is stalled", "the host agent of server 2 is stalled"];
     // Each guest notices by itself, one sooner than the other.
     until("status says so", || {
         let said = status(&folder, &[]);

@@ -45,8 +45,8 @@ fn whatever_a_guest_does_on_purpose_honest_clients_are_answered_right() {
         let many: Vec<&str> = many.iter().map(String::as_str).collect();
         let said = cluster.folder.command("send", &[&["--client", "1"], &many[..]].concat());
         assert_eq!(said.lines().last(), Some(&"62"), "{said}");
-        assert!(!said.stderr.contains("of server 1") && !said.stderr.contains("of server 2"));
-        let named = |said: Said| said.stderr.contains("ignored of server 0: ");
+        assert!(!said.stderr.contains("from server 1") && !said.stderr.contains("from server 2"));
+        let named = |said: Said| said.stderr.contains("ignored from server 0: ");
         match fault {
             "liar" => {
                 // The others' answers may all be there before it is heard.

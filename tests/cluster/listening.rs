@@ -95,7 +95,7 @@ fn a_listener_says_when_servers_answer_and_order_nothing() {
     let mut cluster = Builder::new(DIFATO).start();
     let listener = listen(&cluster, &["--count", "1"]);
     cluster.ids().for_each(|id| cluster.kill(Role::Host, id));
-    until("it says so", || listener.stderr().contains("this cluster orders nothing: "));
+    until("it says so", || listener.stderr().contains("this cluster cannot order requests: "));
     assert!(listener.stderr().contains("the host agent of server 0 is not running"));
     cluster.ids().for_each(|id| cluster.start(Role::Host, id));
     until("it says so", || listener.stderr().contains("this cluster orders requests again"));
@@ -108,7 +108,7 @@ fn a_listener_says_when_servers_do_not_answer_and_when_they_are_back() {
     let mut cluster = Builder::new(DIFATO).start();
     cluster.kill_all();
     let listener = listen(&cluster, &["--count", "1"]);
-    until("it says so", || listener.stderr().contains("goes on trying"));
+    until("it says so", || listener.stderr().contains("; retrying"));
     let said = listener.stderr();
     assert_eq!(said.lines().count(), 1, "{said}");
     assert!(said.contains("connected to 0 of 3 servers, and 2 are needed: server 0"), "{said}");

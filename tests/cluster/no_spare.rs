@@ -45,7 +45,7 @@ fn a_host_that_nobody_believes_is_named_though_the_others_go_on() {
     let running = difato(["cluster", "up", path(&folder.dir)]).spawn();
     until("`cluster up` names it", || {
         let said = running.stderr();
-        said.contains("this cluster orders requests, but not all of its servers serve: ")
+        said.contains("this cluster orders requests, but not all of its servers are healthy: ")
             && said.contains("the host agent of server 1 is connected with no other")
     });
     assert!(!running.stdout().contains("serving"), "{}", running.stdout());
@@ -60,8 +60,8 @@ fn a_server_that_was_retired_is_called_so_and_one_at_work_not_without_a_word() {
     cluster.kill(Role::Host, 2);
     cluster.kill(Role::Guest, 2);
     let said = retire(&cluster, "1");
-    assert!(said.stderr.contains("server 1 is at work"), "{said}");
-    assert!(said.stderr.contains("and 0 more may fail"), "{said}");
+    assert!(said.stderr.contains("server 1 is still running"), "{said}");
+    assert!(said.stderr.contains("then tolerates 0 more failed"), "{said}");
     said.done();
     // That was the wrong one. The way out is named, and is one.
     let said = retire(&cluster, "2");

@@ -60,7 +60,7 @@ fn comes_back(guest_lives: bool, harm: impl FnOnce(&Cluster), says: &str) {
     harm(&cluster);
     cluster.start(Role::Host, victim);
     await_log(&cluster, victim, says);
-    await_log(&cluster, victim, "host agent 1 recovers and waits for");
+    await_log(&cluster, victim, "host agent 1 is recovering and waits for");
     await_log(&cluster, victim, "host agent 1 has recovered");
     if !guest_lives {
         cluster.restart(Role::Guest, victim);
@@ -71,7 +71,11 @@ fn comes_back(guest_lives: bool, harm: impl FnOnce(&Cluster), says: &str) {
 #[test]
 fn a_read_file_that_is_missing_comes_back_from_the_others() {
     let harm = |cluster: &Cluster| fs::remove_file(read_file(cluster, 1)).unwrap();
-    comes_back(true, harm, "read is missing; it takes nothing of its guest until all other hosts");
+    comes_back(
+        true,
+        harm,
+        "read is missing; it admits no records from its guest until all other hosts",
+    );
 }
 
 #[test]
@@ -79,7 +83,7 @@ fn a_folder_that_is_deleted_whole_comes_back_from_the_others() {
     let harm = |cluster: &Cluster| {
         fs::remove_dir_all(cluster.folder.paths().registers(ServerId(1))).unwrap();
     };
-    comes_back(true, harm, "read is missing; it takes nothing");
+    comes_back(true, harm, "read is missing; it admits no records");
 }
 
 #[test]
@@ -103,7 +107,7 @@ fn a_byte_that_is_flipped_is_found_and_mended_by_the_others() {
         file.read_exact_at(&mut byte, at).unwrap();
         file.write_all_at(&[byte[0] ^ 0x10], at).unwrap();
     };
-    comes_back(true, harm, "of stream 0; it takes nothing of its guest");
+    comes_back(true, harm, "of stream 0; it admits no records from its guest");
 }
 
 #[test]
@@ -145,7 +149,7 @@ fn after_a_clean_stop_a_machine_that_was_started_again_asks_nobody() {
     cluster.start(Role::Host, 1);
     let orders = caller.invoke_all("after", 20);
     assert_eq!(orders, (21..=40).collect::<Vec<_>>());
-    assert!(!log(&cluster, 1).contains("recovers"), "{}", log(&cluster, 1));
+    assert!(!log(&cluster, 1).contains("is recovering"), "{}", log(&cluster, 1));
     assert_eq!(word(&file, read::CLEAN), 0, "it is in use");
 }
 
@@ -161,13 +165,13 @@ fn it_waits_for_a_host_that_is_away_until_that_is_retired_or_comes_back() {
     fs::remove_dir_all(registers(3)).unwrap();
     let gone = registers(4);
     cluster.start(Role::Host, 3);
-    await_log(&cluster, 3, "host agent 3 recovers and waits for host 4");
+    await_log(&cluster, 3, "host agent 3 is recovering and waits for host 4");
     cluster.restart(Role::Guest, 3);
     // Meanwhile the others go on, and it serves what it gets.
     orders.extend(caller.invoke_all("meanwhile", 20));
     cluster.await_delivered(3, 40);
     let said = cluster.folder.command("status", &[]).done();
-    assert!(said.contains("server 3: its host recovers and waits for host 4"), "{said}");
+    assert!(said.contains("server 3: its host is recovering and waiting for host 4"), "{said}");
 
     assert!(retire(&cluster, "4").done().contains("Server 4 is retired"));
     let again = retire(&cluster, "4");
@@ -181,7 +185,7 @@ fn it_waits_for_a_host_that_is_away_until_that_is_retired_or_comes_back() {
 
     // With its old files it is refused, and says so; without it comes back.
     cluster.start(Role::Host, 4);
-    await_log(&cluster, 4, "server 4 was retired, or goes on with other files");
+    await_log(&cluster, 4, "server 4 was retired or now runs with other files");
     cluster.reap(Role::Host, 4);
     fs::remove_dir_all(gone).unwrap();
     cluster.start(Role::Host, 4);
@@ -207,7 +211,7 @@ fn whoever_may_lose_messages_by_retiring_a_server_is_asked_first() {
     cluster.kill(Role::Host, 2);
     fs::remove_dir_all(cluster.folder.paths().registers(ServerId(0))).unwrap();
     cluster.start(Role::Host, 0);
-    await_log(&cluster, 0, "host agent 0 recovers and waits for host 2");
+    await_log(&cluster, 0, "host agent 0 is recovering and waits for host 2");
     let warning = "host 0 lost records, and server 2 may have the only copy";
     // The same in another folder, so that nobody has heard of it.
     let copy = cluster.folder.dir.with_file_name("copy");
@@ -291,7 +295,7 @@ fn up_goes_on_without_a_server_that_is_retired_until_its_files_are_removed() {
     let mut running = difato(["cluster", "up", path(&folder.dir)]).spawn();
     until("`cluster up` says that one is not wanted any more", || {
         assert!(!running.has_ended(), "{}\n{}", running.stdout(), running.stderr());
-        running.stderr().contains("server 2 was retired, or goes on with other files")
+        running.stderr().contains("server 2 was retired or now runs with other files")
     });
     assert_eq!(send("two"), "2\n");
     interrupt(running);

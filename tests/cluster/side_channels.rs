@@ -162,7 +162,7 @@ fn a_cluster_whose_log_folder_cannot_be_made_runs_without_logs() {
     fs::write(folder.paths().logs(), "in the way").unwrap();
     let up = up(&folder);
     let said = up.stderr();
-    assert!(said.contains("what host agent 0 says is lost"), "{said}");
+    assert!(said.contains("the log of host agent 0 is discarded"), "{said}");
     assert_eq!(folder.command("send", &["--client", "0", "one"]).done(), "1\n");
     interrupt(up);
 }
@@ -177,7 +177,7 @@ fn a_log_that_is_a_pipe_without_a_reader_stops_nobody() {
     let up = up(&folder);
     // Whoever looks for the reason of a failure reads all logs.
     fs::remove_file(&log).unwrap();
-    assert!(up.stderr().contains("what host agent 0 says is lost"), "{}", up.stderr());
+    assert!(up.stderr().contains("the log of host agent 0 is discarded"), "{}", up.stderr());
     interrupt(up);
 }
 

@@ -75,7 +75,7 @@ fn a_guest_outlives_a_file_that_is_cut_short_under_it() {
     cluster.kill(Role::Host, VICTIM);
     cut_short(&cluster.folder.paths(), 0);
     guest_says(&cluster, "was cut short, or its disk is full or broken");
-    guest_says(&cluster, "to make or mend the register file");
+    guest_says(&cluster, "to create or repair the register file");
     orders.extend(caller.invoke_all("meanwhile", 20));
     assert!(runs(pid));
     cluster.restart(Role::Host, VICTIM);
@@ -88,7 +88,7 @@ fn a_guest_outlives_a_host_agent_that_is_killed_again_and_again_while_it_recover
     cluster.kill(Role::Guest, VICTIM);
     cluster.kill(Role::Host, VICTIM);
     cluster.start(Role::Guest, VICTIM);
-    guest_says(&cluster, "which does not run: start it");
+    guest_says(&cluster, "which is not running; start it");
     for round in 0..12 {
         if round % 3 == 0 {
             cut_short(&cluster.folder.paths(), 5000 * round);
@@ -170,7 +170,7 @@ fn a_file_where_snapshots_belong_is_named() {
     let said = folder.command("guest-replica", &["--id", "1"]);
     assert_eq!(said.code, Some(2), "{said}");
     assert!(said.stderr.contains("cannot keep snapshots in"), "{said}");
-    assert!(said.stderr.contains("Move away what is there"), "{said}");
+    assert!(said.stderr.contains("If it is not a folder, move it away"), "{said}");
     assert_eq!(fs::read(&snapshots).unwrap(), b"mine");
 }
 

@@ -171,7 +171,7 @@ fn without_rules(cluster: &Cluster) {
     assert!(stopped.iter().all(|(kind, _)| *kind == "bridge-poison"), "{stopped:?}");
     kill(runner, Signal::SIGCONT).unwrap();
     until("its machine has ended", || {
-        cluster.log("run-guest-2.log").contains("are not what they were").then_some(())
+        cluster.log("run-guest-2.log").contains("have changed; restore them").then_some(())
     });
     let heard = heard_outside(cluster);
     assert!(heard.values().all(|count| *count == 0), "{heard:?}");

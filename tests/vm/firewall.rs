@@ -34,7 +34,7 @@ fn said(cluster: &Cluster, words: &str) -> usize {
 
 fn ends_disconnected(cluster: &Cluster, times: usize) {
     until("its machine has ended", || {
-        (said(cluster, "are not what they were; vm/network makes them") >= times).then_some(())
+        (said(cluster, "have changed; restore them with vm/network") >= times).then_some(())
     });
 }
 
@@ -62,7 +62,7 @@ fn a_machine_ends_with_the_rules_around_it_and_comes_back_with_them() {
     // The same rules again are no harm; one less is, though the tables stay.
     network(&cluster, "rules");
     assert_eq!(cluster.send("0", &["four"]), [4]);
-    assert_eq!(said(&cluster, "are not what they were"), 1);
+    assert_eq!(said(&cluster, "have changed; restore them"), 1);
     cluster.inside("h1", &["nft", "flush", "chain", "bridge", "difato", "from_guest"]);
     ends_disconnected(&cluster, 2);
     network(&cluster, "rules");

@@ -94,7 +94,7 @@ fn every_machine_is_replaced_twice_under_load_and_no_request_is_lost() {
     let replaced = |server: u16| {
         let said = cluster.log(&format!("run-guest-{server}.log"));
         let count = |what: &str| said.matches(what).count();
-        count("is replaced by a clean one: it is its turn").min(count("is back at work"))
+        count("is replaced by a clean one: it is its turn").min(count("is active again"))
     };
     while (0..3).any(|server| replaced(server) < 2) {
         assert!(load.goes_on(), "the client has ended");
@@ -140,7 +140,7 @@ fn a_sequencers_machine_that_proposes_what_it_must_not_is_replaced_at_once() {
     symlink(clean_image().join("initramfs"), &initramfs).unwrap();
     // To ask for their status would be to tell it.
     until("the others are at work", || {
-        let at_work = |i| cluster.log(&format!("guest-{i}.log")).contains("all is read; at work");
+        let at_work = |i| cluster.log(&format!("guest-{i}.log")).contains("caught up; now active");
         (1..3).all(at_work).then_some(())
     });
     let said = |server: u16, what: &str| {
@@ -153,7 +153,7 @@ fn a_sequencers_machine_that_proposes_what_it_must_not_is_replaced_at_once() {
     try_run(&["ip", "netns", "exec", &space, "timeout", "10", "bash", "-c", connect]).unwrap();
     let told = Instant::now();
     until("its guard hears that others convict it", || {
-        (said(0, "others convict it of what it proposed in term 0") > 0).then_some(())
+        (said(0, "f + 1 servers report its invalid proposal in term 0") > 0).then_some(())
     });
     let heard = told.elapsed();
     cluster.until_at_work(0, 0);

@@ -23,10 +23,10 @@ fn kvm_is_tried_once_a_boot_and_its_absence_is_said_each_time() {
     let found: Vec<_> = said.lines().filter(|line| line.contains("guest 1 runs under")).collect();
     // Where the unit has not made a folder for it, it is not kept.
     let words = [
-        ["kvm", "(tried)"],
-        ["kvm", "(tried)"],
+        ["kvm", "(probed)"],
+        ["kvm", "(probed)"],
         ["kvm", "found"],
-        ["tcg", "(tried)"],
+        ["tcg", "(probed)"],
         ["tcg", "found"],
     ];
     assert_eq!(found.len(), words.len(), "{said}");
@@ -57,7 +57,7 @@ fn an_image_of_the_release_before_is_started_as_it_was() {
     assert!(said.contains(" rdinit=/difato -- guest-replica --vm"), "{said}");
     fs::write(old.join("image.txt"), list.replace("virtio_ring", "qemu_fw_cfg")).unwrap();
     let said = started("--image $bin/old");
-    assert!(said.contains("is an older release's: build one with vm/build-image"), "{said}");
+    assert!(said.contains("is from an older release; rebuild it with vm/build-image"), "{said}");
 }
 
 /// What a guest says is in its own file, so that it is nobody else's word, and does not fill the disk.

@@ -23,14 +23,17 @@ fn every_script_says_what_it_does() {
         let text = String::from_utf8(help.stdout).unwrap();
         assert!(text.starts_with("usage: ") && text.lines().count() > 3, "{script}: {text}");
         let wrong = run(script, &["--nonsense"]);
-        refused(&wrong, "--help tells");
+        refused(&wrong, &format!("; see {} --help", script.rsplit('/').next().unwrap()));
         assert_eq!(wrong.stderr.iter().filter(|byte| **byte == b'\n').count(), 1, "{script}");
     }
 }
 
 #[test]
 fn what_cannot_be_is_refused_in_a_sentence() {
-    refused(&run("vm/run-guest", &["--accel", "magic"]), "--accel magic can be kvm, tcg or auto");
+    refused(
+        &run("vm/run-guest", &["--accel", "magic"]),
+        "--accel magic is unknown; use kvm, tcg or auto",
+    );
     refused(&run("vm/run-guest", &["--id"]), "--id needs a value");
     refused(&run("vm/network", &["up", "--name", "Much-Too-Long"]), "--name Much-Too-Long");
     refused(&run("vm/cluster", &["up"]), "needs the cluster's folder");
