@@ -1,5 +1,5 @@
-//! A bound that nobody reads bounds nothing. In a module of a crate's own the compiler says so; the
-//! bounds of `protocol` and `shared-registers` are read by other crates too, so here it is looked for.
+//! Checks that every named bound is used. The compiler does that for private modules, but not for
+//! the public bounds of `protocol` and `shared-registers`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -39,12 +39,12 @@ fn every_named_bound_is_read_by_somebody() {
         let named = words(&root.join(owner).join("src/limits.rs"));
         for name in named.windows(3).filter(|three| three[..2] == ["pub", "const"]) {
             bounds += 1;
-            // Once where it is named.
+            // The definition is one occurrence.
             if all.iter().filter(|word| **word == name[2]).count() < 2 {
                 unread.push(format!("{owner}: {}", name[2]));
             }
         }
     }
     assert!(bounds > 40, "only {bounds} were found");
-    assert!(unread.is_empty(), "nobody reads {unread:?}");
+    assert!(unread.is_empty(), "unused bounds: {unread:?}");
 }

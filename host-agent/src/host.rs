@@ -172,7 +172,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
                 self.peers.announce();
             }
             Input::Greet => {
-                self.registers.greet();
+                self.registers.reset_sync_mode();
                 self.reclaim();
             }
             Input::Synced(sync) => {
@@ -264,7 +264,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     /// R9: exposes the records that waited for a sync, once the guest has agreed to hold back its
     /// own replies until they are synced.
     fn check_sync_mode(&mut self) {
-        if self.registers.heed() {
+        if self.registers.poll_opt_in() {
             self.expose();
         }
     }

@@ -1,17 +1,16 @@
-//! Rules broken on purpose, one at a time, to see that the simulator's checkers notice.
+//! Breaks protocol rules on purpose, one at a time, to test the simulator's checkers.
 //!
-//! A checker that never turns red says nothing. So the places that keep the rules of
-//! `docs/protocol.md` ask [`broken`] whether this one is to be kept, and the simulator, built with
-//! the feature `canaries`, breaks each in turn and must find out. Without the feature the answer is
-//! a constant `false` and nothing of it is left in the program; [`BUILT_IN`] lets every binary
-//! refuse to be compiled with it.
+//! Code that enforces a rule of `docs/protocol.md` passes a [`Canary`] to [`broken`], and skips the
+//! rule if the result is `true`. The simulator, built with the feature `canaries`, breaks each rule
+//! in turn and must detect a violation. Without the feature the result is the constant `false`, and
+//! the compiler removes the code. Binaries use [`BUILT_IN`] to refuse to compile with the feature.
 
-/// Whether this build can break a rule. No binary that anybody deploys may.
+/// Whether this build can break a rule. Must be `false` in every deployed binary.
 pub const BUILT_IN: bool = cfg!(feature = "canaries");
 
 macro_rules! canaries {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// What can be broken. The first two letters of a name are the rule's number.
+        /// A way to break a rule. The first two characters of each name are the rule's number.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Canary { $($(#[$doc])* $name,)* }
 
@@ -23,45 +22,45 @@ macro_rules! canaries {
 }
 
 canaries! {
-    /// R1: an order is admitted whatever its MAC.
+    /// R1: a request is admitted without checking its MAC.
     R1OrderMac,
-    /// R1: an order is admitted whatever its signature.
+    /// R1: a request is admitted without checking its signature.
     R1OrderSignature,
-    /// R1: an order is admitted whatever digest it is said to have.
+    /// R1: a request is admitted without checking its digest.
     R1OrderDigest,
     /// R1: a CHANGE is admitted whatever CHANGEs its guest has seen.
     R1Change,
     /// R1: a frame is checked, and then copied out of its guest's file once more.
     R1DoubleFetch,
-    /// R1: a frame behind a drop takes the dropped one's place, acknowledged or not. (As built its
-    /// number would not fit either: both checks are off.)
+    /// R1: the frame after a drop replaces the dropped one without acknowledging the drop. Its
+    /// record number would be wrong too, so both checks are disabled.
     R1Unacknowledged,
     /// R3: a frame is admitted again, if it comes again.
     R3Number,
-    /// R3: two hosts go by one name and admit different records. The simulator plays them, and no
-    /// host asks for this: it breaks the model itself.
+    /// R3: two hosts share one id and admit different records. This violates the fault model
+    /// itself, so the simulator implements it and no host code checks this canary.
     R3Twin,
-    /// R4: a record is exposed before what its `seen` names.
+    /// R4: a record is exposed before its causal past.
     R4Exposure,
     /// R4: `seen` counts what the host has copied, not what its guest was shown.
     R4Stamp,
-    /// R5: a host hands on its own records alone.
+    /// R5: a host forwards only its own records.
     R5ThirdParties,
-    /// R6: a host goes on with a file that another boot of its machine left in mid-work.
+    /// R6: a host skips recovery for a file that was in use when its machine went down.
     R6OtherBoot,
-    /// R6: a host that recovers has enough of the answers of whoever is first, its own and `f`.
+    /// R6: a recovering host waits for only the first `f` other hosts.
     R6Answers,
-    /// R6: a host that recovers takes frames of its guest's meanwhile.
+    /// R6: a recovering host admits frames from its guest.
     R6Early,
-    /// R6: a host goes on before its own last record's past is there.
+    /// R6: a host resumes before it has the causal past of its own last record.
     R6Past,
-    /// R6: a host counts, and hands on, records whose past it lacks.
+    /// R6: a host counts and forwards records whose causal past it lacks.
     R6Unexposed,
-    /// R6: a host has recovered before what it got is synced.
+    /// R6: a host finishes recovery before the fetched records are synced.
     R6Unsynced,
     /// R7: a guest proposes however little room its own ring has.
     R7Room,
-    /// R9: a guest answers for what no disk has.
+    /// R9: a guest answers before any disk has the records.
     R9Memory,
     /// R9: a guest answers once its disk has the proposal.
     R9Proposal,
@@ -69,13 +68,13 @@ canaries! {
     R9OwnVote,
     /// R9: a guest answers once its disk has `f` votes.
     R9Quorum,
-    /// R9: a host says that records are synced whose past it lacks.
+    /// R9: a host reports records as synced although it lacks their causal past.
     R9Unexposed,
-    /// V0: a record is read before what its `seen` names.
+    /// V0: a record is read before its causal past.
     V0Seen,
-    /// V1: a vote counts whatever segment it stands in.
+    /// V1: a vote counts regardless of its segment.
     V1Vote,
-    /// V1: a PROPOSE counts whatever segment it stands in.
+    /// V1: a PROPOSE counts regardless of its segment.
     V1Propose,
     /// V1: a CHANGE closes one segment, also if it is of a later term.
     V1Jump,
@@ -91,7 +90,7 @@ canaries! {
     V2Consecutive,
     /// V2: batches may run ahead of what is committed without end.
     V2Window,
-    /// V2: a later PROPOSE without orders opens the term once more.
+    /// V2: a later PROPOSE without requests opens the term once more.
     V2Reopened,
     /// V3: a vote may be for a batch that its writer has not seen.
     V3Unseen,
@@ -111,31 +110,31 @@ canaries! {
     B1OwnVotes,
     /// C1: `f` votes commit.
     C1Quorum,
-    /// C2: a delivered order is delivered again.
+    /// C2: a delivered request is delivered again.
     C2Repeated,
-    /// C2: an order is delivered before those that its client sent earlier.
+    /// C2: a request is delivered before those that its client sent earlier.
     C2Early,
-    /// C2: an order that is skipped takes an order number.
+    /// C2: a request that is skipped takes an order number.
     C2Skipped,
     /// P1: a client whose clock went back takes the very next session.
     P1Leap,
     /// P3: a sequencer does not suspect itself.
     P3Self,
-    /// P3: an order that its client sent to a backup goes no further.
+    /// P3: a request that its client sent to a backup goes no further.
     P3Forward,
-    /// P4: a replica goes on voting after its own CHANGE.
+    /// P4: a replica keeps voting after its own CHANGE.
     P4VoteAfterChange,
     /// P4: an opening without a batch gets no votes.
     P4BaseVote,
-    /// P5: a client believes `f` equal replies.
+    /// P5: a client accepts `f` matching replies.
     P5Quorum,
-    /// P5: a listener believes `f` equal deliveries.
+    /// P5: a listener accepts `f` matching deliveries.
     P5ListenerQuorum,
-    /// P5: a listener goes on behind messages that the servers have lost.
+    /// P5: a listener continues after messages that the servers have lost.
     P5Lost,
     /// P8: a guest counts its own vote behind frames that its host may drop.
     P8Behind,
-    /// P8: a guest that starts takes what an earlier one wrote back out of the write file.
+    /// P8: a new guest removes its predecessor's frames from the write file.
     P8Emptied,
     /// P8: a new guest writes before its host has drained the write file.
     P8Undrained,
@@ -153,19 +152,19 @@ canaries! {
     S6NextDead,
     /// Section 6: a snapshot leaves out the votes at the cut.
     S6Votes,
-    /// Section 6: a stable checkpoint lets nothing go at replicas.
+    /// Section 6: replicas prune nothing at a stable checkpoint.
     S6Prune,
-    /// Section 6: whoever fetches a snapshot takes any manifest for the one that was claimed.
+    /// Section 6: a fetched manifest is not checked against the claim.
     S6Manifest,
-    /// Section 6: ... and any bytes for the part that the manifest names.
+    /// Section 6: a fetched part is not checked against the manifest.
     S6Part,
     /// Section 6: a host reclaims whatever its guest may see.
     S6Reclaim,
     /// Section 6: a host that starts again forgets the last CHANGE that was reclaimed.
     S6Changed,
-    /// Section 6: a host that jumps is not told of the CHANGEs that it jumps over.
+    /// Section 6: a jumping host does not learn of the CHANGEs that it skips.
     S6JumpChanges,
-    /// Section 7: no client is put on probation, whatever its orders cost.
+    /// Section 7: no client is put on probation, whatever its requests cost.
     S7Probation,
 }
 
@@ -193,7 +192,7 @@ mod armed {
         BROKEN.get() == Some(canary)
     }
 
-    /// Does `body` with that rule broken in this thread, or with none.
+    /// Runs `body` with `canary`, if any, broken in this thread.
     pub fn with<T>(canary: impl Into<Option<Canary>>, body: impl FnOnce() -> T) -> T {
         struct Restore(Option<Canary>);
         impl Drop for Restore {

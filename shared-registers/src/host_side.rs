@@ -1,5 +1,6 @@
-//! The two files as a host uses them: it takes frames out of the write file, and keeps the streams
-//! in the read file (`streams`). What may enter a stream is `host-agent`'s business.
+//! The host's access to the two register files. The guest's frames come in through the write file.
+//! Streams (`streams`), drop notices, hints and counters go out through the read file. The
+//! `host-agent` crate decides what may enter a stream.
 
 mod streams;
 mod syncing;
@@ -18,7 +19,7 @@ use crate::words::{Doorbell, News, Words, WordsMut, padded};
 use streams::Stream;
 pub use syncing::Sync;
 
-/// What a host counts; each is a word of the read file, so that its guest can report it.
+/// A host's counters. Each is a word of the read file, so that the guest can report it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(usize)]
 pub enum Counter {
@@ -30,13 +31,13 @@ pub enum Counter {
     Changes,
     /// Bytes of the records admitted.
     AdmittedBytes,
-    /// Orders whose MAC, or digest, failed here.
+    /// Requests whose MAC or digest failed verification here.
     OrderMacFailed,
     /// Frames dropped because they came after a drop that they do not acknowledge.
     DroppedUnacknowledged,
     /// Frames that were admitted before and came again.
     DroppedStale,
-    /// Looks at the write file that found an impossible head.
+    /// Polls of the write file that found an invalid head.
     BadHead,
     /// Record frames sent to peers.
     RecordFramesSent,
@@ -58,7 +59,7 @@ pub enum Counter {
     Checkpoints,
     /// Times that this host jumped over records that were reclaimed elsewhere.
     Jumps,
-    /// Frames of a host's earlier incarnation, which nobody listens to any more (R6).
+    /// Frames ignored because they came from an earlier incarnation of a host (R6).
     EarlierIncarnation,
     /// Frames dropped, by [`DropReason`]: this counter plus the reason.
     Dropped,
@@ -77,13 +78,13 @@ impl Counter {
 
 const _: () = assert!(Counter::Dropped as usize + 8 <= read::COUNTERS_LEN);
 
-/// A frame of the guest's, copied out.
+/// A frame that was copied out of the write file.
 pub struct Frame<'a> {
-    /// The stream position that the guest means it for.
+    /// The record number that the guest intends for this frame.
     pub seq: Seq,
     /// How many drops the guest knows of.
     pub drops: u64,
-    /// A body, not yet looked at.
+    /// The body, not yet validated.
     pub body: &'a [u8],
 }
 
@@ -93,7 +94,7 @@ pub enum Taken<'a> {
     Nothing,
     /// A frame. It counts as consumed after [`HostRegisters::consume`].
     Frame(Frame<'a>),
-    /// Bytes that are no frame; all that was published is skipped.
+    /// Malformed bytes. Everything that the guest has published so far is skipped.
     Garbage,
 }
 
@@ -102,7 +103,7 @@ pub enum Taken<'a> {
 #[error("the ring of stream {0} is full")]
 pub struct StreamFull(pub ServerId);
 
-/// Why a read file from an earlier run cannot be gone on with.
+/// Why a read file from an earlier run cannot be reused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReopenError {
     /// Not this server's file.
@@ -116,8 +117,8 @@ pub enum ReopenError {
         /// Which record.
         seq: u64,
     },
-    /// A record that was here is not.
-    #[error("lacks record {seq} of stream {writer}, which this server's own last record names")]
+    /// A record that this host once held is missing.
+    #[error("lacks record {seq} of stream {writer}, which this server's last record depends on")]
     Missing {
         /// Whose stream.
         writer: ServerId,
@@ -127,8 +128,8 @@ pub enum ReopenError {
     /// A word of its header is damaged.
     #[error("holds a damaged header")]
     Header,
-    /// The host did not come to the end of recovering it.
-    #[error("was not recovered to the end")]
+    /// An earlier recovery of the file did not finish.
+    #[error("was only partly recovered")]
     Recovering,
 }
 
@@ -144,22 +145,23 @@ pub struct HostRegisters<R: WordsMut, W: Words> {
     drops: u64,
     bell: Doorbell,
     copy: Vec<u8>,
-    /// R6: with durability `disk`.
+    /// Whether the durability setting is `disk` (R6).
     disk: bool,
-    /// R6: what counts has been synced.
+    /// Whether records count only after they are synced (R6).
     durable: bool,
-    /// Something was promised, or appended and does not count yet, since the last sync.
+    /// Since the last sync, state that peers rely on has changed, or a record was appended that
+    /// does not count yet.
     unsynced: Cell<bool>,
-    /// R6: the file is to outlive the machine's memory.
+    /// Whether the file must survive a power failure (R6).
     lasts: bool,
-    /// R6: a record found no room but what was not synced yet.
+    /// An append failed because the reclaiming of the space that it needs is not yet synced (R6).
     starved: bool,
-    /// R9: which sync the guest wanted last, of those that have begun.
+    /// The guest's latest sync request for which a sync has begun (R9).
     begun: u64,
 }
 
 impl<R: WordsMut, W: Words> HostRegisters<R, W> {
-    /// Formats an empty read file. Both files must have the sizes that `geometry` says.
+    /// Formats an empty read file. Both files must have the sizes given by `geometry`.
     pub fn create(geometry: Geometry, read: R, write: W) -> Result<Self, LayoutError> {
         geometry.format_read(&read);
         geometry.check_read(&read)?;
@@ -167,21 +169,21 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         Ok(Self::empty(geometry, read, write))
     }
 
-    /// Goes on with the read file of an earlier run of the same boot: checks every record, and
-    /// takes nothing that was not published. What is stable it does not say: [`Self::set_stable`].
+    /// Reopens the read file of an earlier run in the same boot. Checks every record and ignores
+    /// unpublished data. The caller restores the stable cut with [`Self::set_stable`].
     pub fn reopen(geometry: Geometry, read: R, write: W) -> Result<Self, ReopenError> {
         geometry.check_read(&read)?;
         geometry.check_write(&write)?;
         let mut this = Self::empty(geometry, read, write);
         this.durable = this.header(read::DURABLE) == SET;
         this.consumed = this.read.load(read::CONSUMED, Ordering::Relaxed) & !7;
-        // The guest goes by this word too.
+        // The guest reads this word too.
         this.read.store(read::CONSUMED, this.consumed, Ordering::Relaxed);
         this.drops = this.read.load(read::DROPS, Ordering::Relaxed);
         if this.recovering() {
             return Err(ReopenError::Recovering);
         }
-        let floors = ServerId::all(geometry.n).map(|server| this.whole_floor(server));
+        let floors = ServerId::all(geometry.n).map(|server| this.valid_floor(server));
         let floors = floors.collect::<Option<Vec<u32>>>().ok_or(ReopenError::Header)?;
         if u64::from(floors[geometry.server.index()]) != this.header(read::INCARNATION) {
             return Err(ReopenError::Header);
@@ -193,15 +195,15 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         Ok(this)
     }
 
-    /// R6: begins to recover: keeps of the read file what is intact, and formats it if nothing is, or if
-    /// this server was retired and had not come back: nobody counts what it has.
-    /// Frames that wait in the write file are passed over: they were written for a stream that may
-    /// be lost. Both files must have the sizes that `geometry` says.
+    /// Starts recovery and keeps the intact part of the read file (R6). Formats the file if nothing
+    /// is intact. Also formats it if this server is still retired, because the other hosts then
+    /// ignore its records. Skips the frames in the write file, because they were written for a
+    /// stream that may be lost. Both files must have the sizes given by `geometry`.
     pub fn recover(geometry: Geometry, read: R, write: W) -> Result<Self, LayoutError> {
         let floor = read.load(floor_word(geometry.server), Ordering::Relaxed);
         let retired = floor_from_word(floor).is_some_and(is_retired);
         if geometry.check_read(&read).is_err() || retired {
-            // No file of this name looks whole before it says that it is not.
+            // Set the recovery flag first, so that the header is never valid without it.
             read.clear(0, (HEADER_BYTES / 8) as usize);
             read.store(read::RECOVERING, SET, Ordering::Relaxed);
             geometry.format_read(&read);
@@ -209,8 +211,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         geometry.check_read(&read)?;
         geometry.check_write(&write)?;
         let mut this = Self::empty(geometry, read, write);
-        // Before anything else changes: so a kill is followed by another recovery, and the guest is
-        // warned.
+        // Set the flags before any other change. They warn the guest, and they restart the recovery
+        // if this process is killed.
         this.durable = this.header(read::DURABLE) == SET;
         this.read.store(read::CLEAN, 0, Ordering::Relaxed);
         this.read.store(read::RECOVERING, SET, Ordering::Relaxed);
@@ -222,28 +224,28 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         this.read.store(read::CONSUMED, head, Ordering::Relaxed);
         this.drops = this.read.load(read::DROPS, Ordering::Relaxed);
         for server in ServerId::all(geometry.n) {
-            // A damaged one is learned again from the others.
+            // A damaged floor is learned again from the other hosts.
             this.set_floor(server, this.floor(server));
             this.salvage(server);
         }
-        // What names a record that was lost here may name one that is nowhere any more.
+        // An unexposed record may depend on a record that every host has lost.
         this.expose();
         this.forget_unexposed();
         Ok(this)
     }
 
-    /// R6: whether this host recovers.
+    /// Whether this host is recovering (R6).
     pub fn recovering(&self) -> bool {
         self.header(read::RECOVERING) != 0
     }
 
-    /// R6: which hosts it waits for then, one bit for each. For people.
+    /// Publishes the hosts that recovery waits for, one bit each, for status reports (R6).
     pub fn set_waits(&self, hosts: u64) {
         self.read.store(read::WAITS, hosts, Ordering::Release);
     }
 
-    /// R6: the own stream is whole again, and goes on under this incarnation. `lost_at`: when more than
-    /// `f` had lost what their machines' memory held.
+    /// Ends recovery: this server's stream is complete and continues under `incarnation` (R6). If
+    /// more than `f` hosts lost their unsynced records, `lost_at` is the time of that loss.
     pub fn recovered(&self, incarnation: u32, lost_at: Option<Micros>) {
         self.set_waits(0);
         if let Some(at) = lost_at.filter(|_| !self.disk) {
@@ -251,21 +253,23 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         }
         self.read.store(read::INCARNATION, u64::from(incarnation), Ordering::Relaxed);
         self.read.store(read::RECOVERING, 0, Ordering::Release);
-        // Others may have had what it got on one disk alone.
-        self.promise();
+        // The fetched records may exist on only one other disk.
+        self.persist();
     }
 
-    /// R6: others rely on what is in the file now, whatever becomes of this machine's memory.
-    fn promise(&self) {
+    /// Makes the current contents survive a power failure, because peers will rely on them (R6).
+    /// With durability `disk` the next commit syncs them. Otherwise they are synced now.
+    fn persist(&self) {
         self.unsynced.set(true);
         if !self.disk {
             self.must_sync();
         }
     }
 
-    /// R6: the least incarnation of `server` that is listened to. The own one's is this host's.
+    /// The lowest accepted incarnation of `server` (R6). This server's own floor is its current
+    /// incarnation.
     pub fn floor(&self, server: ServerId) -> u32 {
-        self.whole_floor(server).unwrap_or(0)
+        self.valid_floor(server).unwrap_or(0)
     }
 
     /// R6: the floors of all servers.
@@ -273,17 +277,17 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         ServerId::all(self.geometry.n).map(|server| self.floor(server)).collect()
     }
 
-    fn whole_floor(&self, server: ServerId) -> Option<u32> {
+    fn valid_floor(&self, server: ServerId) -> Option<u32> {
         floor_from_word(self.read.load(floor_word(server), Ordering::Relaxed))
     }
 
-    /// R6: stores it. It never falls.
+    /// Stores the floor of `server` (R6). A floor never decreases.
     pub fn set_floor(&self, server: ServerId, floor: u32) {
         let rises = floor > self.floor(server);
         self.read.store(floor_word(server), floor_to_word(floor), Ordering::Relaxed);
         self.unsynced.set(true);
         if rises {
-            self.promise();
+            self.persist();
         }
     }
 
@@ -309,13 +313,13 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         }
     }
 
-    /// Whose files, and their shape.
+    /// The owner and the sizes of the files.
     pub fn geometry(&self) -> &Geometry {
         &self.geometry
     }
 
-    /// Copies the next frame out of the write file. It is taken only by [`Self::consume`]; garbage
-    /// is skipped at once.
+    /// Copies the next frame out of the write file. The frame stays there until [`Self::consume`].
+    /// Garbage is skipped at once.
     pub fn take(&mut self) -> Taken<'_> {
         let head = self.write.load(write::HEAD, Ordering::Acquire);
         let ring = self.geometry.frame_ring();
@@ -323,8 +327,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         if waiting == 0 {
             return Taken::Nothing;
         }
-        if !self.possible(head) {
-            // It says nothing about frames: wait for a possible one, and count this one once.
+        if !self.valid_head(head) {
+            // Count an invalid head once, and wait for a valid one.
             if self.bad_head != Some(head) {
                 self.bad_head = Some(head);
                 self.count(Counter::BadHead, 1);
@@ -340,7 +344,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             self.read.store(read::CONSUMED, self.consumed, Ordering::Release);
             return Taken::Garbage;
         }
-        // One fetch: from here on only the copy counts.
+        // Read the frame once and use only the copy, because the guest can change the file.
         self.copy.clear();
         ring.get(&self.write, self.consumed + 8, len, &mut self.copy);
         self.taking = 8 + padded(len);
@@ -349,8 +353,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         Taken::Frame(Frame { seq: Seq(word(0)), drops: word(1), body })
     }
 
-    /// For [`Canary::R1DoubleFetch`] alone: the body of the frame that [`Self::take`] gave, as the
-    /// guest's file has it now.
+    /// Rereads the body of the last [`Self::take`] from the write file. Only for
+    /// [`Canary::R1DoubleFetch`].
     pub fn fetch_again(&self) -> Option<Vec<u8>> {
         broken(Canary::R1DoubleFetch).then(|| {
             let (ring, mut again) = (self.geometry.frame_ring(), Vec::new());
@@ -359,20 +363,20 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         })
     }
 
-    /// Whether a head can be the place behind a last whole frame.
-    fn possible(&self, head: u64) -> bool {
+    /// Whether `head` could be the end of a complete frame.
+    fn valid_head(&self, head: u64) -> bool {
         let waiting = head.wrapping_sub(self.consumed);
         waiting <= self.geometry.limits.write_ring_bytes && waiting.is_multiple_of(8)
     }
 
-    /// The frame that [`Self::take`] gave is dealt with.
+    /// Removes the frame that [`Self::take`] returned from the write file.
     pub fn consume(&mut self) {
         self.consumed = self.consumed.wrapping_add(std::mem::take(&mut self.taking));
         self.read.store(read::CONSUMED, self.consumed, Ordering::Release);
     }
 
-    /// Tells the guest that its frame for position `seq` was dropped, and which of its orders
-    /// failed (by their index, at most [`MAX_ORDERS_PER_BATCH`]). Returns how many drops that makes.
+    /// Notifies the guest that its frame for record `seq` was dropped. `orders` holds the indexes
+    /// of the failed requests, each below [`MAX_ORDERS_PER_BATCH`]. Returns the new drop count.
     pub fn notify_drop(&mut self, seq: Seq, reason: DropReason, orders: &[usize]) -> u64 {
         let mut bits = [0u64; MAX_ORDERS_PER_BATCH / 64];
         for order in orders {
@@ -400,27 +404,27 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.read.store(hint_word(peer, read::STATE), state as u64, Ordering::Release);
     }
 
-    /// Says whether the guest's own stream is full, so that it can say so too.
+    /// Publishes whether this server's stream is full, so that the guest can report it.
     pub fn set_stream_full(&self, full: bool) {
         self.read.store(read::STREAM_FULL, u64::from(full), Ordering::Relaxed);
     }
 
-    /// The header word `which` of the read file that recovery keeps (boot, incarnation, clean).
+    /// Loads a header word of the read file, such as the boot id, incarnation or clean flag.
     pub fn header(&self, which: usize) -> u64 {
         self.read.load(which, Ordering::Relaxed)
     }
 
-    /// Stores such a word.
+    /// Stores the header word `BOOT`, `CLEAN` or `DURABLE`.
     pub fn set_header(&self, which: usize, value: u64) {
         assert!(
             [read::BOOT, read::CLEAN, read::DURABLE].contains(&which),
-            "not a word of its caller's"
+            "callers may not set this header word"
         );
         self.read.store(which, value, Ordering::Relaxed);
     }
 
-    /// R6: whether its last records may be lost: the file is of another `boot` than this one, and
-    /// was in use when the machine went down, in whose memory they were.
+    /// Whether the latest records may be lost (R6). That is the case if the file is from another
+    /// `boot` and could hold unsynced records when the machine went down.
     pub fn may_lack_records(&self, boot: u64) -> bool {
         let kept = self.header(read::DURABLE) == SET || self.header(read::CLEAN) == SET;
         self.header(read::BOOT) != boot && !kept && !broken(Canary::R6OtherBoot)
@@ -442,12 +446,12 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.read.load(counter.word(), Ordering::Relaxed)
     }
 
-    /// Says that the host is about to sleep. Look once more after this.
+    /// Announces that the host is about to sleep. The caller must then check for frames once more.
     pub fn doze(&mut self) {
         self.bell.doze(&self.read, read::HOST_NAP, News::ELSE);
     }
 
-    /// Says that the host is awake.
+    /// Announces that the host is awake.
     pub fn wake(&mut self) {
         self.bell.wake(&self.read, read::HOST_NAP);
     }
@@ -455,11 +459,11 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// Whether the write file holds anything new.
     pub fn has_frames(&self) -> bool {
         let head = self.write.load(write::HEAD, Ordering::Acquire);
-        // An impossible head is looked at once, to be counted.
-        head != self.consumed && (self.possible(head) || self.bad_head != Some(head))
+        // Report an invalid head once, so that it is counted.
+        head != self.consumed && (self.valid_head(head) || self.bad_head != Some(head))
     }
 
-    /// Whether the guest sleeps and must be rung to see this news.
+    /// Whether the guest is asleep and needs the doorbell to notice `news`.
     pub fn must_ring(&mut self, news: News) -> bool {
         self.bell.must_ring(&self.write, write::GUEST_NAP, news)
     }
@@ -494,7 +498,7 @@ mod tests {
         let reopened = |pokes: &[(u16, usize, u64)]| {
             let (read, write) = files(geometry);
             let mut host = HostRegisters::create(geometry, read.clone(), write.clone()).unwrap();
-            // The own record names one of server 1's.
+            // This server's record depends on one of server 1.
             for (writer, seen) in [(1, [0, 0, 0]), (0, [0, 1, 0])] {
                 let (writer, seen) = (ServerId(writer), Box::from(seen));
                 let stamp = Stamp { writer, seq: Seq(1), time: Micros(0), incarnation: 0, seen };
@@ -521,13 +525,13 @@ mod tests {
             assert_eq!(reopened(&[(1, which, value)]), damaged(1, 1));
         }
         assert_eq!(reopened(&[(1, read::COPIED_SEQ, 2)]), damaged(1, 2));
-        // One that the own stream names has vanished.
+        // A record that this server's stream depends on is missing.
         let vanished = [(1, read::COPIED_SEQ, 0), (1, read::EXPOSED_SEQ, 0)];
         let missing = ReopenError::Missing { writer: ServerId(1), seq: 1 };
         assert_eq!(reopened(&vanished), Err(missing));
     }
 
-    /// R6: else one flipped bit would let a host go on where a power failure left it.
+    /// Otherwise one flipped bit could make a host skip recovery after a power failure (R6).
     #[test]
     fn no_flipped_bit_sets_a_mark_or_ends_a_recovery() {
         let geometry = geometry(1 << 9);

@@ -1,16 +1,16 @@
-//! Clusters of real processes, on loopback addresses and in folders of their own. Every wait is for a
-//! condition, and bounded; what is started ends with whoever started it.
+//! Runs clusters of real processes for tests, each with its own loopback addresses and folder.
+//! Every wait has a condition and a timeout. Child processes exit with their parent.
 //!
 //! | module | one job |
 //! |---|---|
 //! | [`cluster`] | a cluster that `difato cluster init` made, with its processes |
 //! | [`folder`] | a cluster's folder |
-//! | [`command`] | a command as a person runs it |
-//! | [`own`] | processes that are made of a test target itself |
+//! | [`command`] | runs a command and captures its output |
+//! | [`own`] | runs the test executable as a child process |
 //! | [`clients`] | clients, through the library |
-//! | [`peer`] | a connection to a guest, by hand |
-//! | [`seat`] | a guest's registers and doorbell, by hand |
-//! | [`resident`] | what a process has in memory |
+//! | [`peer`] | a raw connection to a guest |
+//! | [`seat`] | direct access to a guest's registers and doorbell |
+//! | [`resident`] | the memory use of a process |
 //! | [`permit`] | how many clusters run at a time |
 
 pub mod clients;
@@ -32,36 +32,36 @@ use std::time::{Duration, Instant};
 pub use cluster::{Builder, Cluster, Program, Role, counter};
 pub use folder::Folder;
 
-/// Nothing here takes longer, unless it never comes.
+/// The timeout for every wait.
 pub const PATIENCE: Duration = Duration::from_secs(30);
-/// How often conditions are looked at.
-const LOOK: Duration = Duration::from_millis(5);
+/// How often conditions are polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Waits for a condition.
 ///
 /// # Panics
 ///
-/// If it does not come.
+/// If the condition does not hold within [`PATIENCE`].
 pub fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
     while !condition() {
         assert!(start.elapsed() < PATIENCE, "waited {PATIENCE:?} in vain: {what}");
-        thread::sleep(LOOK);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// A path as an argument. Those of the tests are text.
+/// Converts a path to a command argument. Test paths are valid UTF-8.
 pub fn path(path: &Path) -> &str {
     path.to_str().expect("paths of tests are text")
 }
 
 thread_local! {
-    /// What stands before the command that runs this thread's test again.
+    /// The prefix of the command that reruns this thread's test.
     static SETTINGS: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// The command that runs this thread's test again needs these environment variables, and may be
-/// another profile's.
+/// Sets the environment variables for the command that reruns this thread's test. That command may
+/// use another profile.
 pub fn reproduce_with(settings: String) {
     SETTINGS.with(|known| *known.borrow_mut() = settings);
 }
@@ -90,7 +90,7 @@ pub fn print_reproduction_on_failure() {
     });
 }
 
-/// What cargo calls this process's target: its file is named so, with a digest behind.
+/// This process's cargo target: the name of the executable without its hash suffix.
 fn target() -> Option<String> {
     let program = std::env::current_exe().ok()?;
     let (name, _) = program.file_stem()?.to_str()?.rsplit_once('-')?;

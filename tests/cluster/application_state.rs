@@ -1,4 +1,4 @@
-//! Which application a cluster's stored state belongs to, and what another one may do with it.
+//! Tests that stored state belongs to one application, and that another cannot damage it.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,8 +12,8 @@ use shared_registers::codec::Malformed;
 use shared_registers::ids::ServerId;
 use shared_registers::layout::{read, stream_word};
 use testing::processes::clients::Caller;
-use testing::processes::command::Said;
-use testing::processes::own::Own;
+use testing::processes::command::CommandOutput;
+use testing::processes::own::TestProcess;
 use testing::processes::{Builder, Cluster, Folder, Role, path, until};
 
 use crate::up::{interrupt, up};
@@ -41,7 +41,7 @@ impl Application for Counter {
     }
 }
 
-/// Another one, which has no name either.
+/// A second unnamed application.
 #[derive(Default)]
 struct Letters(String);
 
@@ -62,9 +62,9 @@ impl Application for Letters {
     }
 }
 
-/// This target as a guest with a [`Counter`], or with [`Letters`].
+/// Runs this test executable as a guest with a [`Counter`] or with [`Letters`].
 fn guest(kind: &str, dir: &Path, id: u16) -> Command {
-    Own::command("application_state::as_a_guest", kind, dir, id.into())
+    TestProcess::command("application_state::as_a_guest", kind, dir, id.into())
 }
 
 fn counter(dir: &Path, id: u16) -> Command {
@@ -72,9 +72,9 @@ fn counter(dir: &Path, id: u16) -> Command {
 }
 
 #[test]
-#[ignore = "not a test, but what this target is run as to be a guest"]
+#[ignore = "not a test: the entry point for a guest"]
 fn as_a_guest() {
-    let Some(Own { kind, dir, id }) = Own::this() else { return };
+    let Some(TestProcess { kind, dir, id }) = TestProcess::this() else { return };
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     let options = Options { dir, id: id as u16 };
     let done = match kind.as_str() {
@@ -95,7 +95,7 @@ fn counters() -> Cluster {
         .start()
 }
 
-/// Adds 1 so many times, in messages of 8 KiB: 64 make a checkpoint.
+/// Adds 1 `times` times, in messages of 8 KiB. 64 of them trigger a checkpoint.
 fn count(caller: &Caller, times: usize) {
     let one = || format!("1{}", " ".repeat(8000)).into_bytes();
     caller.invoke_many((0..times).map(|_| one()));
@@ -138,7 +138,7 @@ fn files(folder: PathBuf) -> BTreeMap<PathBuf, Vec<u8>> {
     found
 }
 
-/// What a guest could harm.
+/// The files that a guest could damage.
 fn state(folder: &Folder) -> [BTreeMap<PathBuf, Vec<u8>>; 2] {
     ["registers", "snapshots"].map(|name| files(folder.dir.join(name)))
 }
@@ -148,13 +148,13 @@ fn owner(folder: &Folder, id: u16) -> PathBuf {
 }
 
 /// The application that `cluster.toml` names, as guest 1.
-fn built_in(folder: &Folder) -> Said {
+fn built_in(folder: &Folder) -> CommandOutput {
     difato(["guest-replica", "--dir", path(&folder.dir), "--id", "1"])
         .env("DIFATO_LOG", "off")
         .run()
 }
 
-fn assert_refused(said: &Said, words: &[&str]) {
+fn assert_refused(said: &CommandOutput, words: &[&str]) {
     assert_eq!(said.code, Some(2), "{said}");
     for word in words {
         assert!(said.stderr.contains(word), "{word}: {said}");
@@ -187,8 +187,7 @@ fn cluster_up_leaves_the_state_of_another_application_alone() {
     cluster.assert_all_run();
 }
 
-/// As [`cluster_up_leaves_the_state_of_another_application_alone`], where nobody wrote down whose
-/// state it is.
+/// Like [`cluster_up_leaves_the_state_of_another_application_alone`], with no recorded owner.
 #[test]
 fn state_without_a_name_is_refused_to_who_cannot_restore_it() {
     let mut cluster = counters();
@@ -215,7 +214,7 @@ fn state_without_a_name_is_refused_to_who_cannot_restore_it() {
     until("it has a name again", || cluster.ids().all(|id| owner(&cluster.folder, id).exists()));
 }
 
-/// Messages alone are anybody's: whoever executes all of them has its own state.
+/// Messages belong to no application. Any application can build its state by executing them all.
 #[test]
 fn state_without_a_name_or_a_snapshot_opens_and_is_not_taken_over_by_mistake() {
     let mut cluster = counters();
@@ -239,7 +238,7 @@ fn a_wrong_program_on_one_server_fetches_once_and_changes_nothing() {
     cluster.kill(Role::Guest, 1);
     let stored = cluster.folder.paths().snapshots(ServerId(1));
     fs::remove_dir_all(&stored).unwrap();
-    // What it has not read is reclaimed, so it needs a snapshot of the others'.
+    // Its unread records are reclaimed, so it needs a snapshot from the other servers.
     count(&caller, 1000);
     let votes = || {
         let file = fs::File::open(cluster.folder.paths().read_file(ServerId(1))).unwrap();
@@ -257,7 +256,7 @@ fn a_wrong_program_on_one_server_fetches_once_and_changes_nothing() {
     assert_eq!(votes(), before);
     cluster.start(Role::Guest, 1);
     until("the right one catches up", || {
-        let said = cluster.ask().swap_remove(1);
+        let said = cluster.query_status().swap_remove(1);
         said.is_ok_and(|said| said.catching_up.is_none() && said.delivered.0 >= 1000)
     });
     assert_eq!(add(&caller, 0), "1000");

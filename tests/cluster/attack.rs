@@ -1,5 +1,5 @@
-//! A guest that was broken into, at its real host agent: whatever it writes, nothing is delivered
-//! that a client did not send, once, in its order (R1, C2).
+//! Tests a compromised guest against a real host agent. Whatever the guest writes, servers deliver
+//! only requests that a client sent, once each and in the client's order (R1, C2).
 
 use shared_registers::crypto::Digest;
 use shared_registers::host_side::Counter;
@@ -9,7 +9,7 @@ use shared_registers::order;
 use shared_registers::record::{Body, Change, Reason};
 
 use crate::DIFATO;
-use crate::attacker::{Attacker, Fate, HandClient, Taken};
+use crate::attacker::{Attacker, FrameOutcome, RawClient, StoredRequest};
 use testing::bodies::encoded;
 use testing::processes::clients::{Caller, one_order};
 use testing::processes::{Builder, Cluster, Role};
@@ -17,8 +17,8 @@ use testing::processes::{Builder, Cluster, Role};
 /// Longer than any test takes: nothing here waits for a time-out, so a busy machine changes nothing.
 const NEVER_MS: u64 = 600_000;
 
-/// A cluster whose first client has sent five messages, and whose sequencer's guest is broken into.
-fn broken_in() -> (Cluster, Attacker, u64) {
+/// A cluster with a compromised sequencer, after its first client has sent five messages.
+fn with_compromised_sequencer() -> (Cluster, Attacker, u64) {
     let patient = Builder::new(DIFATO).set("change_ms", NEVER_MS).set("change_cap_ms", NEVER_MS);
     let mut cluster = patient.set("host_down_ms", NEVER_MS).start();
     let caller = Caller::new(&cluster.folder, 0);
@@ -34,17 +34,17 @@ fn broken_in() -> (Cluster, Attacker, u64) {
     (cluster, attacker, term)
 }
 
-fn with_its_digest(cluster: &Cluster, taken: Taken) -> Taken {
+fn with_its_digest(cluster: &Cluster, taken: StoredRequest) -> StoredRequest {
     let digest = order::digest(&cluster.description.id(), taken.id, &taken.payload);
-    Taken { digest, ..taken }
+    StoredRequest { digest, ..taken }
 }
 
-fn next_of(taken: &Taken) -> OrderId {
+fn next_of(taken: &StoredRequest) -> OrderId {
     OrderId { count: taken.id.count + 1, ..taken.id }
 }
 
-/// A clean guest takes the attacker's place, and another client gets its message delivered; then the
-/// one order holds the payloads `wanted`, and that message.
+/// Replaces the attacker with a clean guest and sends a message as another client. Asserts that
+/// exactly the payloads `wanted` and that message were delivered.
 fn assert_order(cluster: &mut Cluster, attacker: Attacker, wanted: &[&str]) {
     let victim = attacker.server();
     drop(attacker);
@@ -60,29 +60,31 @@ fn assert_order(cluster: &mut Cluster, attacker: Attacker, wanted: &[&str]) {
 
 #[test]
 fn made_up_altered_and_borrowed_orders_enter_no_stream() {
-    let (mut cluster, mut attacker, term) = broken_in();
+    let (mut cluster, mut attacker, term) = with_compromised_sequencer();
     let honest = attacker.proposed[4].clone();
     let before = attacker.counters();
-    let made_up = Taken { id: next_of(&honest), payload: b"made up".to_vec(), ..honest.clone() };
-    let made_up = Taken { mac: [0x5a; 32], ..with_its_digest(&cluster, made_up) };
-    // With the digest of what it was, which its MAC is right for, and with its own.
-    let altered = Taken { payload: b"altered".to_vec(), ..honest.clone() };
+    let made_up =
+        StoredRequest { id: next_of(&honest), payload: b"made up".to_vec(), ..honest.clone() };
+    let made_up = StoredRequest { mac: [0x5a; 32], ..with_its_digest(&cluster, made_up) };
+    // An altered payload, first with the original digest (which matches the MAC), then with its
+    // own.
+    let altered = StoredRequest { payload: b"altered".to_vec(), ..honest.clone() };
     let altered_whole = with_its_digest(&cluster, altered.clone());
-    // All is right but the digest that readers would go by.
-    let misnamed = Taken { digest: Digest::of(&[b"another"]), ..honest.clone() };
-    let renumbered = Taken { id: next_of(&honest), ..honest.clone() };
+    // Everything is valid except the digest that readers use.
+    let misnamed = StoredRequest { digest: Digest::of(&[b"another"]), ..honest.clone() };
+    let renumbered = StoredRequest { id: next_of(&honest), ..honest.clone() };
     let borrowed = OrderId { client: ClientId(1), ..honest.id };
-    let borrowed = Taken { id: borrowed, ..honest.clone() };
-    let by_mac = Fate::Dropped(Some(DropReason::OrderMac));
+    let borrowed = StoredRequest { id: borrowed, ..honest.clone() };
+    let by_mac = FrameOutcome::Dropped(Some(DropReason::OrderMac));
     for forged in [made_up.clone(), altered, altered_whole, misnamed, renumbered, borrowed] {
         assert_eq!(attacker.propose(term, &[forged]), by_mac);
     }
-    // A forged one among good ones takes the whole frame with it, and each is counted.
+    // One forged request makes the host drop the whole frame. Each forgery is counted.
     let mixed = [honest.clone(), made_up.clone(), made_up.clone()];
     assert_eq!(attacker.propose(term, &mixed), by_mac);
     let nobody = OrderId { client: ClientId(4000), ..honest.id };
-    let nobody = Taken { id: nobody, ..honest };
-    let by_client = Fate::Dropped(Some(DropReason::UnknownClient));
+    let nobody = StoredRequest { id: nobody, ..honest };
+    let by_client = FrameOutcome::Dropped(Some(DropReason::UnknownClient));
     assert_eq!(attacker.propose(term, &[nobody]), by_client);
 
     let after = attacker.counters();
@@ -97,12 +99,12 @@ fn made_up_altered_and_borrowed_orders_enter_no_stream() {
 
 #[test]
 fn replayed_reordered_and_repeated_orders_are_delivered_once_in_the_clients_order() {
-    let (mut cluster, mut attacker, term) = broken_in();
-    // What the client sent to the broken-in guest alone, with MACs that are right.
-    let client = HandClient::new(&cluster, 2);
+    let (mut cluster, mut attacker, term) = with_compromised_sequencer();
+    // Requests with valid MACs that the client sent only to the compromised guest.
+    let client = RawClient::new(&cluster, 2);
     let sent = |count| client.order(&cluster, count, &format!("sent {count}"));
     let sequencer = cluster.sequencer();
-    let [one, two, three] = [1, 2, 3].map(|count| Taken::of(&sent(count), sequencer));
+    let [one, two, three] = [1, 2, 3].map(|count| StoredRequest::of(&sent(count), sequencer));
     let replays = attacker.proposed.clone();
     let before = attacker.counters();
     let batches = [
@@ -113,7 +115,7 @@ fn replayed_reordered_and_repeated_orders_are_delivered_once_in_the_clients_orde
         replays,
     ];
     for batch in &batches {
-        assert_eq!(attacker.propose(term, batch), Fate::Admitted);
+        assert_eq!(attacker.propose(term, batch), FrameOutcome::Admitted);
     }
     let after = attacker.counters();
     let proposes = Counter::Proposes as usize;
@@ -124,19 +126,22 @@ fn replayed_reordered_and_repeated_orders_are_delivered_once_in_the_clients_orde
 
 #[test]
 fn changes_that_jump_and_frames_that_are_none_are_dropped() {
-    let (mut cluster, mut attacker, term) = broken_in();
+    let (mut cluster, mut attacker, term) = with_compromised_sequencer();
     let before = attacker.counters();
     let change = |term| Body::Change(Change { term: Term(term), reason: Reason::Batch });
     for jump in [term + 1, term + 2, term + 1000, u64::MAX] {
-        assert_eq!(attacker.write_body(&change(jump)), Fate::Dropped(Some(DropReason::Change)));
+        assert_eq!(
+            attacker.write_body(&change(jump)),
+            FrameOutcome::Dropped(Some(DropReason::Change))
+        );
     }
-    let malformed = Fate::Dropped(Some(DropReason::Malformed));
+    let malformed = FrameOutcome::Dropped(Some(DropReason::Malformed));
     assert_eq!(attacker.write(0, b"no body at all"), malformed);
     let empty_batch = attacker.proposal(term, attacker.batch() + 1, &[]);
     assert_eq!(attacker.write(0, &empty_batch), malformed);
     let replay = attacker.proposal(term, attacker.batch() + 1, &attacker.proposed[..1]);
-    assert_eq!(attacker.write(7, &replay), Fate::Dropped(Some(DropReason::Number)));
-    // What follows a dropped frame and does not acknowledge it goes, too.
+    assert_eq!(attacker.write(7, &replay), FrameOutcome::Dropped(Some(DropReason::Number)));
+    // A frame that does not acknowledge an earlier drop is dropped too.
     assert_eq!(attacker.write_two(b"none", &replay), malformed);
     let after = attacker.counters();
     let rise = |index: usize| after[index] - before[index];
@@ -145,10 +150,10 @@ fn changes_that_jump_and_frames_that_are_none_are_dropped() {
     assert_eq!(rise(Counter::dropped(DropReason::Number)), 1);
     assert_eq!(rise(Counter::Changes as usize) + rise(Counter::Proposes as usize), 0);
 
-    // What it may write: a batch out of its turn, which ends its term, and its farewell.
+    // The host admits an out-of-sequence batch, which ends the term, and the guest's CHANGE.
     let gap = attacker.proposal(term, attacker.batch() + 5, &attacker.proposed[..1]);
-    assert_eq!(attacker.write(0, &gap), Fate::Admitted);
-    assert_eq!(attacker.write(0, &encoded(&change(term))), Fate::Admitted);
+    assert_eq!(attacker.write(0, &gap), FrameOutcome::Admitted);
+    assert_eq!(attacker.write(0, &encoded(&change(term))), FrameOutcome::Admitted);
     let unacknowledged = Counter::DroppedUnacknowledged as usize;
     assert!(attacker.counters()[unacknowledged] > before[unacknowledged]);
     assert_order(&mut cluster, attacker, &[]);

@@ -1,5 +1,5 @@
-//! What attackers hold: a broken-in guest (its register files and the bell, nothing else), and a
-//! client that speaks the payload network's messages by hand.
+//! Test helpers that act as attackers: a compromised guest, which has only its register files and
+//! doorbell, and a client that builds raw messages for the payload network.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -16,42 +16,42 @@ use shared_registers::order::{OrderView, Proof};
 use shared_registers::record::{Accept, Body, Propose};
 use testing::bodies::encoded;
 use testing::processes::peer::Peer;
-use testing::processes::seat::Seat;
+use testing::processes::seat::FakeGuest;
 use testing::processes::{Cluster, PATIENCE, until};
 
-/// An order as it stands in a register, with the MAC for the proposer's host.
+/// A request as stored in a record, with the MAC for the proposer's host.
 #[derive(Clone)]
-pub(crate) struct Taken {
+pub(crate) struct StoredRequest {
     pub(crate) id: OrderId,
     pub(crate) digest: Digest,
     pub(crate) mac: [u8; MAC_BYTES],
     pub(crate) payload: Vec<u8>,
 }
 
-impl Taken {
-    /// What a broken-in guest `server` has of an order that a client sent it.
-    pub(crate) fn of(order: &OrderMessage, server: u16) -> Taken {
+impl StoredRequest {
+    /// The part of a client's request that the compromised guest of `server` holds.
+    pub(crate) fn of(order: &OrderMessage, server: u16) -> StoredRequest {
         let mac = order.macs[usize::from(server)].into_array();
-        Taken { id: order.id, digest: order.digest, mac, payload: order.payload.clone() }
+        StoredRequest { id: order.id, digest: order.digest, mac, payload: order.payload.clone() }
     }
 }
 
-impl Taken {
-    fn of_view(order: &OrderView<'_>) -> Taken {
+impl StoredRequest {
+    fn of_view(order: &OrderView<'_>) -> StoredRequest {
         let Proof::Mac(mac) = order.proof else { panic!("nobody signs here") };
         let (id, digest, payload) = (order.id, order.digest, order.payload.to_vec());
-        Taken { id, digest, mac: *mac, payload }
+        StoredRequest { id, digest, mac: *mac, payload }
     }
 
     fn view(&self) -> OrderView<'_> {
-        let Taken { id, digest, mac, payload } = self;
+        let StoredRequest { id, digest, mac, payload } = self;
         OrderView { id: *id, digest: *digest, proof: Proof::Mac(mac), payload }
     }
 }
 
-/// A guest that was broken into.
+/// A compromised guest.
 pub(crate) struct Attacker {
-    seat: Seat,
+    seat: FakeGuest,
     me: ServerId,
     /// Records of the own stream.
     own: u64,
@@ -59,13 +59,13 @@ pub(crate) struct Attacker {
     batch: u64,
     /// By server, the last batch that it has voted for.
     votes: Vec<u64>,
-    /// The orders that it proposed.
-    pub(crate) proposed: Vec<Taken>,
+    /// The requests that it proposed.
+    pub(crate) proposed: Vec<StoredRequest>,
 }
 
 /// What became of a frame.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum FrameOutcome {
     Admitted,
     Dropped(Option<DropReason>),
 }
@@ -73,7 +73,7 @@ pub(crate) enum Fate {
 impl Attacker {
     /// Takes the place of a guest that was killed.
     pub(crate) fn attach(cluster: &Cluster, id: u16) -> Attacker {
-        let (seat, me, n) = (Seat::take(&cluster.folder, id), ServerId(id), cluster.n());
+        let (seat, me, n) = (FakeGuest::take(&cluster.folder, id), ServerId(id), cluster.n());
         let mut this =
             Attacker { seat, me, own: 0, batch: 0, votes: vec![0; n], proposed: Vec::new() };
         this.seat.ring();
@@ -94,7 +94,7 @@ impl Attacker {
             loop {
                 let record = match self.seat.registers.next(writer) {
                     Next::Record(record) => record,
-                    // What is gone it does not need.
+                    // The attacker does not need reclaimed records.
                     Next::Reclaimed => {
                         self.seat.registers.rewind(writer);
                         continue;
@@ -107,7 +107,7 @@ impl Attacker {
                 match Body::decode(record.body, n) {
                     Ok(Body::Propose(propose)) if writer == self.me => {
                         self.batch = self.batch.max(propose.batch.0);
-                        self.proposed.extend(propose.orders.iter().map(Taken::of_view));
+                        self.proposed.extend(propose.orders.iter().map(StoredRequest::of_view));
                     }
                     Ok(Body::Accept(Accept { vote: Some(vote), .. })) => {
                         self.votes[writer.index()] = vote.upto.0;
@@ -119,9 +119,8 @@ impl Attacker {
         }
     }
 
-    /// Writes bytes for a place `ahead` of the next one of its stream, and sees what becomes of
-    /// them.
-    pub(crate) fn write(&mut self, ahead: u64, bytes: &[u8]) -> Fate {
+    /// Writes a frame for the next record number plus `ahead`, and returns the host's decision.
+    pub(crate) fn write(&mut self, ahead: u64, bytes: &[u8]) -> FrameOutcome {
         self.read();
         let before = self.own;
         self.seat.registers.write(Seq(before + 1 + ahead), bytes).unwrap();
@@ -129,25 +128,25 @@ impl Attacker {
         let start = Instant::now();
         loop {
             if let Some(notice) = self.seat.registers.drop_notice() {
-                return Fate::Dropped(notice.reason);
+                return FrameOutcome::Dropped(notice.reason);
             }
             self.read();
             if self.own > before {
-                return Fate::Admitted;
+                return FrameOutcome::Admitted;
             }
             assert!(start.elapsed() < PATIENCE, "the host says nothing of a frame");
             thread::sleep(Duration::from_millis(1));
         }
     }
 
-    /// Writes a frame, and another before it may know what became of the first.
-    pub(crate) fn write_two(&mut self, first: &[u8], second: &[u8]) -> Fate {
+    /// Writes two frames without waiting for the result of the first.
+    pub(crate) fn write_two(&mut self, first: &[u8], second: &[u8]) -> FrameOutcome {
         self.seat.registers.write(Seq(self.own + 1), first).unwrap();
         self.write(1, second)
     }
 
-    /// Writes these again and again, until there is no room, and rings, without a look at anything
-    /// that its host says but how many frames it has dropped.
+    /// Writes these frames repeatedly until the write file is full, and rings. Reads only the drop
+    /// count from the host.
     pub(crate) fn flood(&mut self, frames: &[&[u8]]) {
         let _ = self.seat.registers.drop_notice();
         for frame in frames.iter().cycle() {
@@ -159,16 +158,16 @@ impl Attacker {
         self.seat.ring();
     }
 
-    pub(crate) fn write_body(&mut self, body: &Body<'_>) -> Fate {
+    pub(crate) fn write_body(&mut self, body: &Body<'_>) -> FrameOutcome {
         self.write(0, &encoded(body))
     }
 
-    /// Proposes the next batch. If it is admitted, waits until all others have voted for it: too many
-    /// without votes would end the term (V2), and with it what is in them.
-    pub(crate) fn propose(&mut self, term: u64, orders: &[Taken]) -> Fate {
+    /// Proposes the next batch. If it is admitted, waits for the votes of all other servers. Too
+    /// many batches without votes would end the term and be lost (V2).
+    pub(crate) fn propose(&mut self, term: u64, orders: &[StoredRequest]) -> FrameOutcome {
         let bytes = self.proposal(term, self.batch + 1, orders);
         let fate = self.write(0, &bytes);
-        if fate == Fate::Admitted {
+        if fate == FrameOutcome::Admitted {
             until("all others have voted for the batch", || {
                 self.read();
                 let mut others = (0..).zip(&self.votes).filter(|(id, _)| *id != self.me.0);
@@ -178,8 +177,8 @@ impl Attacker {
         fate
     }
 
-    pub(crate) fn proposal(&self, term: u64, batch: u64, orders: &[Taken]) -> Vec<u8> {
-        let views = orders.iter().map(Taken::view).collect();
+    pub(crate) fn proposal(&self, term: u64, batch: u64, orders: &[StoredRequest]) -> Vec<u8> {
+        let views = orders.iter().map(StoredRequest::view).collect();
         let (term, batch, orders) = (Term(term), Batch(batch), views);
         encoded(&Body::Propose(Propose { term, batch, evidence: Vec::new(), orders }))
     }
@@ -195,26 +194,26 @@ impl Attacker {
 }
 
 /// A client that makes its messages by hand.
-pub(crate) struct HandClient {
+pub(crate) struct RawClient {
     id: ClientId,
     keys: ClientKeys,
 }
 
-impl HandClient {
-    pub(crate) fn new(cluster: &Cluster, id: u32) -> HandClient {
+impl RawClient {
+    pub(crate) fn new(cluster: &Cluster, id: u32) -> RawClient {
         let id = ClientId(id);
         let keys = load_keys(&cluster.folder.paths().client_keys(id)).unwrap();
-        HandClient { id, keys }
+        RawClient { id, keys }
     }
 
-    /// Its order number `count` of session 1.
+    /// Its request `count` of session 1.
     pub(crate) fn order(&self, cluster: &Cluster, count: u64, payload: &str) -> OrderMessage {
         let keys: Vec<MacKey> = self.keys.orders.iter().map(|key| key.mac_key()).collect();
         let id = OrderId { client: self.id, session: 1, count };
         OrderMessage::new(&cluster.description.id(), id, payload.as_bytes().to_vec(), &keys)
     }
 
-    /// Its first order of a session, with a MAC that is right for one host alone.
+    /// Its first request of a session, with a MAC that is valid for only one host.
     pub(crate) fn order_for(&self, cluster: &Cluster, session: u64, host: u16) -> OrderMessage {
         let wrong = Secret::new([0xee; 32]);
         let key = |(i, key): (usize, &Secret)| {
@@ -225,7 +224,7 @@ impl HandClient {
         OrderMessage::new(&cluster.description.id(), id, b"for one host".to_vec(), &keys)
     }
 
-    /// The same order, signed.
+    /// The same request, signed.
     pub(crate) fn signed(&self, order: &OrderMessage) -> OrderMessage {
         order.clone().signed(&SigningKey::new(&self.keys.signing))
     }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use shared_registers::cluster::Cluster;
 use shared_registers::ids::{ClientId, ServerId};
-use testing::processes::command::Said;
+use testing::processes::command::CommandOutput;
 use testing::processes::{Builder, Folder, path, until};
 
 use crate::{DIFATO, difato};
@@ -18,7 +18,7 @@ use crate::{DIFATO, difato};
 struct Verdict(Vec<String>);
 
 impl Verdict {
-    fn expect(&mut self, said: &Said, words: &[&str]) {
+    fn expect(&mut self, said: &CommandOutput, words: &[&str]) {
         let lines = said.stderr.lines().count();
         let missing: Vec<_> = words.iter().filter(|word| !said.stderr.contains(**word)).collect();
         if said.code != Some(2) || lines != 1 || !missing.is_empty() {
@@ -27,13 +27,13 @@ impl Verdict {
     }
 
     #[track_caller]
-    fn give(self) {
+    fn assert_ok(self) {
         assert!(self.0.is_empty(), "{} bad answers:\n{}", self.0.len(), self.0.join("\n"));
     }
 }
 
 /// A process of a server, without its own log lines.
-fn role(folder: &Folder, role: &str, id: &str) -> Said {
+fn role(folder: &Folder, role: &str, id: &str) -> CommandOutput {
     let args = [role, "--dir", path(&folder.dir), "--id", id];
     difato(args).env("DIFATO_LOG", "off").run()
 }
@@ -77,7 +77,7 @@ fn unknown_names_and_missing_things_are_named() {
         let said = difato(command.iter().copied()).env("DIFATO_LOG", "off").run();
         verdict.expect(&said, &["nowhere/cluster.toml", "difato cluster init"]);
     }
-    verdict.give();
+    verdict.assert_ok();
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn flags_that_cannot_be_are_named() {
     verdict.expect(&said, &["--requests", "0"]);
     let said = folder.command("send", &["--client", "minus", "hello"]);
     verdict.expect(&said, &["--client", "minus"]);
-    verdict.give();
+    verdict.assert_ok();
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn key_files_that_are_missing_open_to_others_or_damaged_are_named() {
     let status = || folder.command("status", &[]);
     let host = || role(&folder, "host-agent", "1");
     let guest = || role(&folder, "guest-replica", "1");
-    let cases: [(PathBuf, &dyn Fn() -> Said); 4] = [
+    let cases: [(PathBuf, &dyn Fn() -> CommandOutput); 4] = [
         (paths.client_keys(ClientId(1)), &send),
         (paths.operator_keys(), &status),
         (paths.host_keys(ServerId(1)), &host),
@@ -126,7 +126,7 @@ fn key_files_that_are_missing_open_to_others_or_damaged_are_named() {
         fs::remove_file(&file).unwrap();
         verdict.expect(&command(), &[name, "cannot read"]);
     }
-    verdict.give();
+    verdict.assert_ok();
 }
 
 #[test]
@@ -141,7 +141,8 @@ fn keys_of_another_cluster_are_said_to_be_so() {
     let said = cluster.folder.command("send", &["--client", "1", "hello"]);
     verdict.expect(&said, &["MAC", "verify", "client-1.key"]);
 
-    // The order keys alone: the guests take the client for who it is, and the hosts refuse.
+    // Only the request keys are wrong. Guests authenticate the client, but hosts refuse its
+    // requests.
     let tables: [toml::Table; 2] = [&theirs, &own].map(|text| text.parse().unwrap());
     let mut mixed = toml::Table::new();
     mixed.insert("signing".into(), tables[1]["signing"].clone());
@@ -157,7 +158,7 @@ fn keys_of_another_cluster_are_said_to_be_so() {
     fs::copy(other.paths().operator_keys(), operator).unwrap();
     let said = cluster.folder.command("status", &[]);
     assert!(said.stdout.contains("MAC does not verify"), "{said}");
-    verdict.give();
+    verdict.assert_ok();
 }
 
 #[test]
@@ -195,7 +196,7 @@ fn what_is_wrong_in_cluster_toml_is_named() {
     }
     fs::write(&file, whole.replace("\"echo-sized\"", "\"chess\"")).unwrap();
     verdict.expect(&role(&folder, "guest-replica", "0"), &["application", "chess"]);
-    verdict.give();
+    verdict.assert_ok();
 }
 
 #[test]
@@ -207,20 +208,20 @@ fn a_port_in_use_is_named() {
         let address = if command == "host-agent" { server.trusted } else { server.payload };
         let _taken = TcpListener::bind(address).unwrap();
         let words = [&address.to_string(), "in use", "server 1"];
-        // A new cluster: one that was at work would go on with the other servers.
+        // Use a new cluster. One that has run before would continue with the other servers.
         let up = difato(["cluster", "up", path(&folder.dir)]).run();
         verdict.expect(&up, &words);
         verdict.expect(&role(&folder, command, "1"), &words);
     }
-    verdict.give();
+    verdict.assert_ok();
 }
 
-/// Those of a cluster that was made before clients had keys to sign with.
+/// Key files from a release in which clients had no signing keys.
 #[test]
 fn a_key_file_of_an_earlier_version_says_what_to_do() {
     let folder = Builder::new(DIFATO).init();
     let paths = folder.paths();
-    let cases: [(PathBuf, &dyn Fn() -> Said); 3] = [
+    let cases: [(PathBuf, &dyn Fn() -> CommandOutput); 3] = [
         (paths.client_keys(ClientId(1)), &|| folder.command("send", &["--client", "1", "hello"])),
         (paths.host_keys(ServerId(1)), &|| role(&folder, "host-agent", "1")),
         (paths.guest_keys(ServerId(1)), &|| role(&folder, "guest-replica", "1")),
@@ -241,7 +242,7 @@ fn a_key_file_of_an_earlier_version_says_what_to_do() {
         let name = file.file_name().unwrap().to_str().unwrap();
         verdict.expect(&command(), &[name, "difato cluster init"]);
     }
-    verdict.give();
+    verdict.assert_ok();
 }
 
 /// Every file and folder below, with its mode and contents.
@@ -286,5 +287,5 @@ fn init_keeps_secrets_private_and_overwrites_nothing() {
     verdict.expect(&difato(["cluster", "init", path(&deep)]).run(), &["there is no folder"]);
     let left = || fs::read_dir(folder.beside()).unwrap().count();
     until("nothing half-made is left", || left() == 2);
-    verdict.give();
+    verdict.assert_ok();
 }

@@ -1,4 +1,4 @@
-//! `difato bench`: what it measures adds up, and its own clusters leave nothing behind.
+//! Tests that `difato bench` reports consistent figures and cleans up its clusters.
 
 use std::fs;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::path::Path;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
-use testing::processes::command::{Said, children_of, runs};
+use testing::processes::command::{CommandOutput, children_of, runs};
 use testing::processes::permit::Permit;
 use testing::processes::{Builder, path, until};
 
@@ -16,7 +16,7 @@ fn rows(file: &Path) -> Vec<Value> {
     serde_json::from_slice(&fs::read(file).unwrap()).unwrap()
 }
 
-/// Whether a row has the promised keys, and numbers that can be.
+/// Asserts that a row has the documented keys and plausible values.
 fn check(row: &Value) {
     let mut keys: Vec<&str> = row.as_object().unwrap().keys().map(String::as_str).collect();
     keys.sort_unstable();
@@ -27,11 +27,12 @@ fn check(row: &Value) {
     let (p50, p99, max) = (number("p50_us"), number("p99_us"), number("max_us"));
     assert!(5.0 < p50 && p50 <= p99 && p99 <= max && max < 15e6, "{row}");
     assert!(number("mean_us") <= max, "{row}");
-    // Little's law: what is under way is at most what may be, and less where the load is short.
+    // Little's law: the mean number of outstanding requests is at most the limit, and lower in a
+    // short run.
     let under_way = number("requests_per_s") * number("mean_us") / 1e6;
     let most = number("clients") * number("outstanding");
     assert!(under_way < 1.1 * most, "{under_way} under way: {row}");
-    // One straggler that waits until it is sent again is most of the time of few requests.
+    // With few requests, one that waits for a resend dominates the time.
     let many = number("requests") >= 10.0 * most;
     assert!(!many || under_way > 0.01 * most, "{under_way} under way: {row}");
     let request: f64 = row["payload"].as_str().unwrap().split('/').next().unwrap().parse().unwrap();
@@ -39,7 +40,7 @@ fn check(row: &Value) {
     assert!((number("payload_mb_per_s") - wanted).abs() < 0.2, "{row}");
 }
 
-/// More than servers keep of one client's for certain, and than waits for one connection at a time.
+/// More data than servers guarantee to keep per client, or queue per connection.
 #[test]
 fn no_large_reply_is_lost() {
     let cluster = Builder::new(DIFATO).start();
@@ -154,7 +155,7 @@ fn ctrl_c_stops_and_removes_the_ring_of_the_floor_too() {
     interrupted(&floor, 6 + 8);
 }
 
-/// Interrupts a benchmark once it has so many processes.
+/// Interrupts a benchmark once it has started `processes` processes.
 fn interrupted(args: &[&str], processes: usize) {
     let _permit = Permit::wait();
     let temp = tempfile::tempdir().unwrap();
@@ -204,7 +205,7 @@ fn what_does_not_fit_together_is_named() {
         (&["--json", path(&nowhere)], &["cannot write", path(&nowhere)]),
     ];
     for (args, words) in cases {
-        let said: Said = difato([&["bench"], args].concat()).run();
+        let said: CommandOutput = difato([&["bench"], args].concat()).run();
         assert_eq!((said.code, said.stderr.lines().count()), (Some(2), 1), "{said}");
         let missing: Vec<_> = words.iter().filter(|word| !said.stderr.contains(**word)).collect();
         assert!(missing.is_empty(), "missing {missing:?}: {said}");

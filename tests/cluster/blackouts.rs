@@ -1,8 +1,7 @@
-//! All machines lose their power at once, under load, and the clients live on. With durability `disk` every
-//! request that was answered is there afterwards; with `process` the last seconds may be missing, and
-//! nothing before them.
+//! Tests a power failure of all servers under load, while the clients keep running. With durability
+//! `disk` every answered request survives. With `process` only the last seconds may be lost.
 //!
-//! `DIFATO_BLACKOUTS` is how often that happens in each mode: 2 times, unless it says otherwise.
+//! `DIFATO_BLACKOUTS` sets the number of power failures in each mode (default 2).
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,7 +17,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use shared_registers::ids::OrderNumber;
 use testing::processes::clients::runtime;
-use testing::processes::command::{Line, Running};
+use testing::processes::command::{CommandLine, Running};
 use testing::processes::permit::Permit;
 use testing::processes::{PATIENCE, path, until};
 
@@ -26,19 +25,19 @@ use crate::disk::Disk;
 use crate::durable_files::{end, init, small_rings};
 use crate::{DIFATO, difato};
 
-/// Clients that send all the time, and requests that each has under way.
+/// The clients that send continuously, and the outstanding requests of each.
 const SENDERS: [u32; 2] = [0, 1];
 const UNDER_WAY: usize = 8;
-/// The client that looks what is there.
+/// The client that checks which messages survived.
 const READER: u32 = 2;
 /// The client that listens all the time.
 const LISTENER: u32 = 3;
-/// Each sender pauses for so long after a request: what a round has is still kept when it is over.
+/// The pause after each request. It ensures that no message expires during its round.
 const PAUSE: Duration = Duration::from_millis(2);
 /// Answers before the power fails, at least.
 const ANSWERS: usize = 500;
 
-/// What may be missing was answered no longer before the power failed.
+/// A lost request must have been answered at most this long before the power failure.
 const LAST_SECONDS: Duration = Duration::from_secs(10);
 
 struct Answer {
@@ -47,7 +46,7 @@ struct Answer {
     at: Instant,
 }
 
-/// A client that lives through everything.
+/// A client that keeps running through all power failures.
 struct Sender {
     stop: Arc<AtomicBool>,
     answers: Arc<Mutex<Vec<Answer>>>,
@@ -58,7 +57,7 @@ struct Sender {
 impl Sender {
     fn start(dir: &Path, id: u32) -> Sender {
         let mut config = ClientConfig::load(dir, id).unwrap();
-        // It takes some resends, ever further apart, to see that what was answered is lost.
+        // Detecting the loss of answered requests takes several resends with backoff.
         config.deadline = Duration::from_secs(60);
         let (stop, answers, failed) =
             <(Arc<AtomicBool>, Arc<Mutex<Vec<_>>>, Arc<AtomicU64>)>::default();
@@ -98,8 +97,8 @@ impl Sender {
     }
 }
 
-/// A listener that lives through everything. When it is told that messages were lost it forgets them, and
-/// listens again from there.
+/// A listener that keeps running through all power failures. When messages are reported lost, it
+/// discards them and listens again from there.
 struct Follower {
     stop: Arc<AtomicBool>,
     heard: Arc<Mutex<BTreeMap<u64, Vec<u8>>>>,
@@ -140,14 +139,14 @@ impl Follower {
         Follower { stop, heard, losses, thread }
     }
 
-    /// Whether it has heard just these, and perhaps later ones.
+    /// Whether it has received exactly these messages, and possibly later ones.
     fn agrees(&self, messages: &[(u64, Vec<u8>)]) -> bool {
         let heard = self.heard.lock().unwrap();
         messages.iter().all(|(order, payload)| heard.get(order) == Some(payload))
     }
 }
 
-/// Starts all processes, on a machine that was started anew.
+/// Starts all processes as after a reboot.
 fn up(dir: &Path, boot: &Path, number: u32) -> Running {
     fs::write(boot, format!("{number:032x}\n")).unwrap();
     let script = "mount --bind \"$0\" /proc/sys/kernel/random/boot_id && exec \"$@\"";
@@ -158,11 +157,11 @@ fn up(dir: &Path, boot: &Path, number: u32) -> Running {
         "up",
         path(dir),
     ]);
-    Line::from(command).spawn()
+    CommandLine::from(command).spawn()
 }
 
-/// The messages from `first` on that there are now, up to a new one.
-fn heard(dir: &Path, first: u64) -> Vec<(u64, Vec<u8>)> {
+/// Sends a new message, and returns all messages from `first` up to it.
+fn read_messages(dir: &Path, first: u64) -> Vec<(u64, Vec<u8>)> {
     let config = ClientConfig::load(dir, READER).unwrap();
     runtime().block_on(async {
         let client = Client::connect(config);
@@ -171,14 +170,14 @@ fn heard(dir: &Path, first: u64) -> Vec<(u64, Vec<u8>)> {
         let mut heard = Vec::new();
         while heard.last().is_none_or(|(order, _)| *order < last) {
             let next = tokio::time::timeout(PATIENCE, messages.next()).await;
-            let next = next.expect("it hears nothing").unwrap();
+            let next = next.expect("the listener timed out").unwrap();
             heard.push((next.order.0, next.payload));
         }
         heard
     })
 }
 
-/// What was answered and is not there.
+/// The answered requests that were lost.
 fn missing(mut answers: Vec<Answer>, heard: &[(u64, Vec<u8>)]) -> Vec<Answer> {
     let first = heard[0].0;
     let is_there = |answer: &Answer| {
@@ -226,7 +225,7 @@ fn blackouts(durability: &str, port: u16) {
         running = up(&dir(&disk), &boot, round);
         let first = answers.iter().map(|answer| answer.order).min().unwrap();
         let count = answers.len();
-        let there = heard(&dir(&disk), first);
+        let there = read_messages(&dir(&disk), first);
         let missing = missing(answers, &there);
         let oldest = missing.first().map(|answer| failed_at - answer.at);
         println!(
@@ -239,10 +238,10 @@ fn blackouts(durability: &str, port: u16) {
         assert!(oldest.is_none_or(|age| age < LAST_SECONDS), "that is more than the last seconds");
         let tells = difato(["status", "--dir", path(&dir(&disk))]).run().done();
         assert_eq!(tells.contains("may be missing"), durability == "process", "{tells}");
-        until("it is told on the terminal", || {
+        until("the loss is reported on the terminal", || {
             running.stderr().contains("may be missing") || durability == "disk"
         });
-        // The clients go on by themselves, whatever they had under way.
+        // The clients continue by themselves, whichever requests were outstanding.
         all_answered(1);
         until("the listener has heard what is there", || follower.agrees(&there));
     }

@@ -1,4 +1,4 @@
-//! The commands on a cluster at rest: what they print, in which form.
+//! Tests the output of the commands on an idle cluster.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

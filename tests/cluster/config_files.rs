@@ -1,5 +1,5 @@
-//! Files that people write, save and copy: read as they are, or refused with a sentence that names the
-//! cause; and nobody is told to do what loses messages.
+//! Tests files that users edit and copy. Each is either accepted, or refused with an error that
+//! names the cause. No error advises a step that loses messages.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -10,7 +10,7 @@ use std::process::{Child, Command, Stdio};
 use nix::unistd::geteuid;
 use shared_registers::ids::{ClientId, ServerId};
 use shared_registers::layout::{VERSION, read};
-use testing::processes::command::Said;
+use testing::processes::command::CommandOutput;
 use testing::processes::permit::Permit;
 use testing::processes::{Builder, Folder, path, until};
 
@@ -23,7 +23,7 @@ fn utf16(text: &str) -> Vec<u8> {
     text.encode_utf16().flat_map(u16::to_le_bytes).collect()
 }
 
-/// A command that has read `cluster.toml` says this of a client that is not there.
+/// Whether `cluster.toml` parses. If so, a command gets as far as rejecting an unknown client.
 fn is_read(folder: &Folder) -> bool {
     let said = folder.command("send", &["--client", "17", "hello"]);
     said.code == Some(2) && said.stderr.contains("unknown client 17")
@@ -46,7 +46,7 @@ fn a_cluster_runs_from_files_that_were_edited_and_copied_by_people() {
             format!("# für Zürich\n{settings}\n[[server]]\n{}", servers.join("\n[[server]]\n"));
         utf16(&text.replace("\"mac\"", "\"MAC\""))
     });
-    // Keys are hexadecimal digits, which somebody's tool may print otherwise.
+    // Other tools may print hexadecimal keys in upper case.
     let upper = |text: String| {
         let words = text.split('"').map(|word| match word.len() {
             64 => word.to_uppercase(),
@@ -87,7 +87,7 @@ fn comments_may_be_in_any_encoding_and_values_may_not() {
     assert!(!said.stderr.contains("cluster init"), "{said}");
 }
 
-/// Whatever is wrong with the folder of a cluster, nobody is told to make a new one there.
+/// No error about an existing cluster folder advises creating a new cluster there.
 #[test]
 fn a_new_cluster_is_suggested_only_where_there_is_none() {
     let folder = Builder::new(DIFATO).init();
@@ -131,8 +131,7 @@ fn register_files_of_another_release_are_left_alone_and_nobody_is_told_to_remove
     }
 }
 
-/// Processes that see `/etc/hosts` as the test writes it, and ask no name server. Dropped, they are
-/// killed.
+/// Processes that resolve names only through the test's `/etc/hosts`. They are killed on drop.
 struct Named {
     dir: PathBuf,
     hosts: PathBuf,
@@ -140,7 +139,7 @@ struct Named {
 }
 
 impl Named {
-    /// The folder of a cluster once more, for the servers: `cluster.toml` gives them by name there.
+    /// Copies the cluster folder for the servers, with host names in `cluster.toml`.
     fn new(folder: &Folder) -> Named {
         let dir = folder.beside().join("named");
         let copied = Command::new("cp").arg("-a").arg(&folder.dir).arg(&dir).status().unwrap();
@@ -209,7 +208,7 @@ fn address(folder: &Folder, id: usize) -> String {
 #[test]
 fn servers_that_have_names_find_each_other_also_when_a_name_comes_late_or_moves() {
     if !geteuid().is_root() {
-        eprintln!("not run: an /etc/hosts of one's own takes root");
+        eprintln!("not run: a private /etc/hosts needs root");
         return;
     }
     let _permit = Permit::wait();
@@ -220,7 +219,7 @@ fn servers_that_have_names_find_each_other_also_when_a_name_comes_late_or_moves(
         known.iter().map(|id| format!("{} {}\n", addresses[*id], NAMES[*id])).collect::<String>()
     };
     fs::write(&servers.hosts, hosts(&addresses, &[0, 2])).unwrap();
-    // Two addresses of server 2: at one of them nobody is.
+    // Server 2 has two addresses, and nothing listens on one of them.
     let nobody = format!("{}2 {}\n", addresses[2], NAMES[2]);
     File::options()
         .append(true)
@@ -231,7 +230,7 @@ fn servers_that_have_names_find_each_other_also_when_a_name_comes_late_or_moves(
     for role in ["host-agent", "guest-replica"] {
         (0..3).for_each(|id| servers.start(role, id));
     }
-    let send = |message| -> Said { folder.command("send", &["--client", "0", message]) };
+    let send = |message| -> CommandOutput { folder.command("send", &["--client", "0", message]) };
     assert_eq!(send("without beta").done(), "1\n");
     until("server 1 says that it waits for its name", || {
         let words = "cannot find beta.example:";
@@ -240,7 +239,7 @@ fn servers_that_have_names_find_each_other_also_when_a_name_comes_late_or_moves(
     fs::write(&servers.hosts, hosts(&addresses, &[0, 1, 2])).unwrap();
     let has_delivered = |id: usize, order| {
         until(&format!("server {id} has delivered order {order}"), || {
-            folder.ask().swap_remove(id).is_ok_and(|status| status.delivered.0 >= order)
+            folder.query_status().swap_remove(id).is_ok_and(|status| status.delivered.0 >= order)
         });
     };
     has_delivered(1, 1);

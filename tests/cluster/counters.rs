@@ -18,7 +18,7 @@ const PER_REQUEST: [(&str, u64); 6] = [
     ("host_record_frames_sent", 6),
     ("replies_sent", 3),
 ];
-/// The last records and replies have so long to arrive.
+/// How long the last records and replies may take to arrive.
 const SETTLE: Duration = Duration::from_secs(3);
 
 fn totals(cluster: &Cluster) -> Vec<u64> {
@@ -36,15 +36,14 @@ fn a_request_costs_what_the_protocol_says() {
     }
     let wanted: Vec<u64> = PER_REQUEST.iter().map(|(_, each)| each * REQUESTS).collect();
     let mut counted = Vec::new();
-    // On a busy machine an answer can come late enough that the client sends its order again, or
-    // an exchange of lengths can find a record on its way and have it sent twice. Such a run is
-    // measured again, three times at most; the numbers that count are exact.
+    // On a busy machine a client may resend a request, or an exchange of lengths may resend a
+    // record that is in transit. So measure up to three times. One run must match exactly.
     for _ in 0..3 {
         let before = totals(&cluster);
         for i in 0..REQUESTS {
             let order = caller.invoke(format!("counted {i}")).order.0;
-            // The client is content with two of three. A guest that lags votes for several
-            // batches at once (P2), so the next request comes when all have voted for this one.
+            // The client needs only two of three replies, and a lagging guest votes for several
+            // batches at once (P2). So wait for all votes before the next request.
             for id in cluster.ids() {
                 cluster.await_delivered(id, order);
             }

@@ -1,5 +1,5 @@
-//! A disk whose machine can lose its power: an image with a file system that writes nothing by itself for
-//! minutes. What a power failure would leave of it is what is in the image.
+//! Simulates power failures with a disk image whose file system delays writeback for minutes. The
+//! image holds exactly what a power failure would leave.
 
 use std::fs;
 use std::path::PathBuf;
@@ -13,16 +13,16 @@ const IMAGE_BYTES: u64 = 192 << 20;
 /// The cluster's folder on it.
 const CLUSTER: &str = "c";
 
-/// A disk, mounted. Dropped, it is unmounted.
+/// A mounted disk. It is unmounted on drop.
 pub(crate) struct Disk {
     folder: TempDir,
 }
 
 impl Disk {
-    /// A new one, unless this machine does not let us have one.
+    /// Creates a disk, or returns `None` if this machine cannot mount one.
     pub(crate) fn new() -> Option<Disk> {
         if !geteuid().is_root() {
-            eprintln!("not run: to mount a disk takes root");
+            eprintln!("not run: mounting a disk needs root");
             return None;
         }
         let folder = tempfile::Builder::new().prefix("difato-test-").tempdir().unwrap();
@@ -66,7 +66,7 @@ impl Drop for Disk {
     }
 }
 
-/// Whether a command did what it was asked.
+/// Runs a command and returns whether it succeeded.
 pub(crate) fn done(command: &mut Command) -> bool {
     command.output().is_ok_and(|output| output.status.success())
 }

@@ -1,5 +1,5 @@
-//! Everything ends at once, and goes on with all answered requests still there, although their
-//! records are reclaimed: what is stable lies in the guests' own stores (section 6).
+//! Tests that all answered requests survive when all processes stop at once, even after their
+//! records were reclaimed. The guests' snapshots hold the stable state (section 6).
 
 use std::fs;
 use std::path::PathBuf;
@@ -15,9 +15,9 @@ use testing::processes::{Builder, Cluster, Folder, Role, counter, until};
 use crate::DIFATO;
 use crate::up::{interrupt, up};
 
-/// Requests of so many bytes ...
+/// The size of a request.
 const BYTES: usize = 8 << 10;
-/// ... of which so many fill rings of [`RING_BYTES`] six times.
+/// Enough requests to fill rings of [`RING_BYTES`] six times.
 const ENOUGH: usize = 1536;
 /// As small as can be.
 const RING_BYTES: u64 = 2 << 20;
@@ -42,17 +42,20 @@ fn start_all(cluster: &mut Cluster) {
             cluster.start(role, id);
         }
     }
-    until("all guests are at work", || {
-        cluster.ask().iter().all(|said| said.as_ref().is_ok_and(|s| s.catching_up.is_none()))
+    until("all guests are active", || {
+        cluster
+            .query_status()
+            .iter()
+            .all(|said| said.as_ref().is_ok_and(|s| s.catching_up.is_none()))
     });
 }
 
 fn assert_in_order(folder: &Folder, answers: &Answers) {
-    answers.assert_stand_in(&one_order(folder, answers.last()));
+    answers.assert_delivered_in(&one_order(folder, answers.last()));
 }
 
-/// All processes are killed under load, after many records were reclaimed; then something happens
-/// to the folder, and all start again. Returns what all guests say then.
+/// Kills all processes under load after many records were reclaimed, applies `damage` to the folder
+/// and restarts them. Returns the status of all guests.
 fn after_a_kill_of_all(damage: impl Fn(&Folder)) -> Vec<protocol::messages::Status> {
     let mut cluster = small_rings().start();
     let mut traffic = Traffic::start_large(&cluster.folder, 0, IN_FLIGHT, BYTES);
@@ -70,7 +73,7 @@ fn after_a_kill_of_all(damage: impl Fn(&Folder)) -> Vec<protocol::messages::Stat
         assert_eq!(counter(status, "snapshots_restored"), 1, "{status:?}");
         let kept = parts(&cluster.folder, status.id.0);
         let bytes: u64 = kept.iter().map(|path| path.metadata().unwrap().len()).sum();
-        // What the last few snapshots share is there once.
+        // Parts that snapshots share are stored once.
         let all = 2 * answers.last() * BYTES as u64;
         assert!(bytes > 0 && bytes < all, "{} files, {bytes} bytes", kept.len());
     }
@@ -131,8 +134,8 @@ fn up_goes_on_after_a_clean_stop_and_after_a_kill_of_everything() {
     interrupt(third);
 }
 
-/// P6, R7: a guest whose predecessor left frames behind reads, stores and serves before its host
-/// has taken them, and no ring is so full that its host takes none.
+/// A guest reads, stores and serves while its predecessor's frames still wait in the write file. No
+/// ring gets so full that the host can never admit them (P6, R7).
 #[test]
 fn guests_that_are_all_killed_again_and_again_while_their_rings_fill_go_on() {
     let mut cluster = small_rings().start();

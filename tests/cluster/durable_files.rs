@@ -1,5 +1,5 @@
-//! What is written once is on the disk before anybody relies on it: a machine that loses its power
-//! has the files that were made on it, whole.
+//! Tests that write-once files are synced before they are relied on, and so survive a power failure
+//! intact.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -41,7 +41,7 @@ pub(crate) fn small_rings(dir: &Path) {
     fs::File::open(&file).unwrap().sync_all().unwrap();
 }
 
-/// All files below with what is in them.
+/// The paths and contents of all files under `dir`.
 fn files(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut all = Vec::new();
     let mut open = vec![dir.to_owned()];

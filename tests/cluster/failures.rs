@@ -1,5 +1,5 @@
-//! Guests, hosts and clients are killed while clients send: the rest goes on, every answered
-//! request stays in the one order, and two listeners hear the same.
+//! Kills guests, hosts and clients under load. Service must continue, every answered request must
+//! keep its order number, and two listeners must receive the same messages.
 
 use std::io::Write;
 use std::time::Duration;
@@ -16,7 +16,7 @@ const SOME: usize = 100;
 const IN_FLIGHT: usize = 8;
 
 fn assert_in_order(cluster: &Cluster, answers: &Answers) {
-    answers.assert_stand_in(&one_order(&cluster.folder, answers.last()));
+    answers.assert_delivered_in(&one_order(&cluster.folder, answers.last()));
 }
 
 fn assert_gap(answers: &Answers) {
@@ -101,7 +101,7 @@ fn a_client_that_is_killed_in_mid_stream_disturbs_nobody() {
     traffic.await_more(SOME);
     let send = ["send", "--dir", path(&cluster.folder.dir), "--client", "1", "--lines"];
     let (mut victim, mut lines) = difato(send).spawn_fed();
-    // It is fed for as long as it lives, and so dies with orders under way.
+    // Keep feeding the client, so that it dies with requests outstanding.
     let feeder = std::thread::spawn(move || {
         let mut count = 0u32;
         while writeln!(lines, "line {count}").is_ok() {
@@ -115,7 +115,7 @@ fn a_client_that_is_killed_in_mid_stream_disturbs_nobody() {
     let answers = traffic.finish();
     assert_gap(&answers);
     let order = one_order(&cluster.folder, answers.last());
-    answers.assert_stand_in(&order);
+    answers.assert_delivered_in(&order);
     let theirs = order.iter().filter(|message| message.client.0 == 1);
     let theirs: Vec<_> = theirs.map(|m| String::from_utf8_lossy(&m.payload).into_owned()).collect();
     let wanted: Vec<_> = (0..theirs.len()).map(|i| format!("line {i}")).collect();

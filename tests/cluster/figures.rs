@@ -1,11 +1,11 @@
-//! What `difato bench` measures on clusters of its own: failover, a faulty sequencer, and the figures.
+//! Tests the benchmarks that start their own clusters: failover, a faulty sequencer and the plots.
 
 use std::fs;
 use std::path::Path;
 
 use roxmltree::Document;
 use serde_json::Value;
-use testing::processes::command::{Said, faulty};
+use testing::processes::command::{CommandOutput, faulty};
 use testing::processes::path;
 use testing::processes::permit::Permit;
 
@@ -14,7 +14,7 @@ use crate::{DIFATO, difato};
 const FEW: [&str; 6] = ["--requests", "60", "--warmup", "10", "--payloads", "0/0,16/64"];
 
 /// Runs `difato bench`, which must leave nothing behind.
-fn bench(args: &[&str]) -> Said {
+fn bench(args: &[&str]) -> CommandOutput {
     let _permit = Permit::wait();
     let temp = tempfile::tempdir().unwrap();
     let said = difato(["bench"]).args(args.iter().copied()).env("TMPDIR", temp.path()).measure();
@@ -72,8 +72,8 @@ fn a_steady_load_is_measured_and_sequencer_changes_are_counted() {
     let changes = said.stdout.split("sequencer changes ").nth(1);
     let changes = changes.and_then(|rest| rest.split(',').next()?.parse::<u64>().ok());
     let changes = changes.unwrap_or_else(|| panic!("{said}"));
-    // That it is none is for a quiet machine and a release build to show: beside other tests the
-    // sequencer may be kept from running for longer than it is waited for.
+    // Only a release build on a quiet machine can be expected to show no changes. Other tests may
+    // keep the sequencer off the CPU for longer than its timeout.
     if changes > 0 {
         assert_eq!(said.code, Some(1), "{said}");
         assert!(said.stderr.contains(&format!("changed {changes} times")), "{said}");
@@ -176,7 +176,7 @@ fn what_honest_clients_get_under_each_attack_is_measured() {
         assert!(table.lines().any(|line| line.starts_with(name) && line.contains('%')), "{table}");
     }
     let of = |name: &str| attacks.iter().find(|attack| attack["attack"] == name).unwrap();
-    // Each did what it is called.
+    // Each attack had its intended effect.
     for name in ["sequencer proposes wrong batches", "sequencer is silent"] {
         assert!(of(name)["terms"].as_u64() > Some(0), "{}", of(name));
     }

@@ -1,5 +1,5 @@
-//! A guest that was broken into and never reads, or writes all that it can as fast as it can: it
-//! harms itself only. The others' requests go on, and nobody's memory grows.
+//! Tests a compromised guest that never reads, or that writes as fast as it can. Requests must
+//! still be served, and memory must stay bounded.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -21,12 +21,12 @@ const RING_BYTES: u64 = 2 << 20;
 const BYTES: usize = 8 << 10;
 /// Requests of [`BYTES`] that fill a ring six times.
 const ENOUGH: usize = 1536;
-/// So much may a process grow by, in KiB: links and connections buffer 1 MiB each, and guests keep
-/// 1 MiB of messages, and snapshots of them.
+/// The allowed growth of a process, in KiB. Links and connections buffer 1 MiB each. Guests keep 1
+/// MiB of messages, and snapshots of them.
 const GROWTH_KIB: u64 = 24 << 10;
 
-/// What the processes of servers use: memory in KiB, and time of processors in ticks.
-fn used(cluster: &Cluster) -> Vec<((Role, u16), u64, u64)> {
+/// The memory (KiB) and CPU time (ticks) of each server process.
+fn resource_use(cluster: &Cluster) -> Vec<((Role, u16), u64, u64)> {
     let roles = [Role::Host, Role::Guest].into_iter();
     let all = roles.flat_map(|role| cluster.ids().map(move |id| (role, id)));
     let there = all.filter(|(role, id)| cluster.has(*role, *id));
@@ -46,16 +46,15 @@ fn used(cluster: &Cluster) -> Vec<((Role, u16), u64, u64)> {
     measured.collect()
 }
 
-/// The sequencer's guest is broken into, and does `harm` again and again while a client sends what
-/// fills all rings several times. Returns how many bytes of it its host admitted meanwhile, and how
-/// many of its frames it dropped.
-fn while_it_does(harm: impl Fn(&mut Attacker) + Sync) -> (u64, u64) {
+/// The compromised sequencer repeats `harm` while a client fills all rings several times. Returns
+/// the attacker's admitted bytes and dropped frames.
+fn run_under_attack(harm: impl Fn(&mut Attacker) + Sync) -> (u64, u64) {
     let mut cluster = Builder::new(DIFATO)
         .set("ring_bytes", RING_BYTES)
         .set("max_payload_bytes", BYTES)
         .set("retain_bytes", 1 << 20)
         .start();
-    // So that it has orders whose MACs are right for its host, and everybody has grown up.
+    // Give the attacker requests with valid MACs, and let memory use reach its steady state.
     let mut traffic = Traffic::start_large(&cluster.folder, 0, 8, BYTES);
     traffic.await_more(ENOUGH);
     let victim = cluster.sequencer();
@@ -70,9 +69,9 @@ fn while_it_does(harm: impl Fn(&mut Attacker) + Sync) -> (u64, u64) {
             }
         });
         traffic.await_more(ENOUGH / 2);
-        let before = used(&cluster);
+        let before = resource_use(&cluster);
         traffic.await_more(2 * ENOUGH);
-        let after = used(&cluster);
+        let after = resource_use(&cluster);
         stop.store(true, Ordering::Relaxed);
         (before, after)
     });
@@ -95,7 +94,7 @@ fn while_it_does(harm: impl Fn(&mut Attacker) + Sync) -> (u64, u64) {
         assert!(counter(&status, "host_checkpoints") > 4, "rings did not wrap: {status:?}");
     }
     cluster.assert_all_run();
-    // It harmed itself: restarted clean, it is as good as the others.
+    // After a clean restart the guest works like the others.
     cluster.restart(Role::Guest, victim);
     let last = Caller::new(&cluster.folder, 1).invoke("the last").order.0;
     cluster.await_delivered(victim, last);
@@ -104,12 +103,12 @@ fn while_it_does(harm: impl Fn(&mut Attacker) + Sync) -> (u64, u64) {
 
 #[test]
 fn a_guest_that_never_reads_harms_only_itself() {
-    while_it_does(|_| thread::sleep(Duration::from_millis(1)));
+    run_under_attack(|_| thread::sleep(Duration::from_millis(1)));
 }
 
 #[test]
 fn a_guest_that_floods_its_write_file_with_what_is_admitted_harms_only_itself() {
-    let (admitted, _) = while_it_does(|attacker| {
+    let (admitted, _) = run_under_attack(|attacker| {
         let vote = Some(Vote { upto: Batch(1), chain: Default::default() });
         let small = encoded(&Body::Accept(Accept { term: Term(0), vote, checkpoint: None }));
         let orders: Vec<_> = attacker.proposed.iter().take(8).cloned().collect();
@@ -122,7 +121,7 @@ fn a_guest_that_floods_its_write_file_with_what_is_admitted_harms_only_itself() 
 #[test]
 fn a_guest_that_floods_its_write_file_with_noise_harms_only_itself() {
     let (admitted, dropped) =
-        while_it_does(|attacker| attacker.flood(&[&[0x5a; 4096], &[], &[1, 2, 3]]));
+        run_under_attack(|attacker| attacker.flood(&[&[0x5a; 4096], &[], &[1, 2, 3]]));
     assert_eq!(admitted, 0);
     assert!(dropped > 10_000, "only {dropped} frames were dropped");
 }

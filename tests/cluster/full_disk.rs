@@ -1,5 +1,5 @@
-//! A guest whose disk is full says so, goes on serving and claims nothing (section 6); when there
-//! is room again it takes part again.
+//! Tests a guest with a full disk. It logs the problem and keeps serving, but claims no checkpoint
+//! until there is space again (section 6).
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -46,7 +46,7 @@ fn guest(dir: &Path, id: u16) -> Command {
 }
 
 /// The folder of [`SMALL`]'s snapshots, as its guest sees it.
-fn its_disk(cluster: &Cluster) -> PathBuf {
+fn small_disk(cluster: &Cluster) -> PathBuf {
     let snapshots = cluster.folder.paths().snapshots(ServerId(SMALL));
     let root = PathBuf::from(format!("/proc/{}/root", cluster.pid(Role::Guest, SMALL)));
     root.join(snapshots.strip_prefix("/").unwrap())
@@ -69,7 +69,7 @@ fn a_guest_whose_disk_is_full_says_so_goes_on_and_recovers_when_there_is_room() 
     let mut traffic = Traffic::start_large(&cluster.folder, 0, 8, BYTES);
     traffic.await_more(ENOUGH);
     let said = cluster.status(SMALL);
-    // Each try writes until the disk is full: not one for each new checkpoint.
+    // Each attempt fills the disk, so there must be fewer attempts than checkpoints.
     let failures = counter(&said, "snapshot_store_failures");
     assert!(failures < 3 + start.elapsed().as_secs(), "{said:?}");
     assert_eq!(counter(&said, "snapshots_stored"), 0, "{said:?}");
@@ -78,14 +78,14 @@ fn a_guest_whose_disk_is_full_says_so_goes_on_and_recovers_when_there_is_room() 
     let log = cluster.folder.paths().logs().join(format!("guest-replica-{SMALL}.log"));
     let log = fs::read_to_string(log).unwrap();
     assert!(log.contains("cannot store a snapshot in") && log.contains("No space left"), "{log}");
-    let disk = its_disk(&cluster);
+    let disk = small_disk(&cluster);
     let left = |start: &str| {
         let names = fs::read_dir(&disk).unwrap().map(|entry| entry.unwrap().file_name());
         names.filter(|name| name.to_str().unwrap().starts_with(start)).count()
     };
     assert_eq!(left("manifest-"), 0);
-    // Without its claim no checkpoint is stable once another is away: the window closes. With room
-    // it opens again.
+    // With another guest down, no checkpoint becomes stable without this guest's claim. The window
+    // closes until there is space again.
     cluster.kill(Role::Guest, 2);
     let stable = |cluster: &Cluster| counter(&cluster.status(0), "host_checkpoints");
     until("the window is closed", || {

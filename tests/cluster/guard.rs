@@ -1,5 +1,5 @@
-//! `difato guard`: guests that are replaced by clean ones, in turns and when convicted, while service
-//! goes on.
+//! Tests that `difato guard` replaces guests on schedule and after a conviction, while service
+//! continues.
 
 use std::fs::{self, OpenOptions};
 use std::path::Path;
@@ -12,7 +12,7 @@ use nix::unistd::Pid;
 use shared_registers::ids::{ServerId, Term};
 use shared_registers::record::{Body, Change, Reason};
 
-use crate::attacker::{Attacker, Fate, HandClient, Taken};
+use crate::attacker::{Attacker, FrameOutcome, RawClient, StoredRequest};
 use crate::{DIFATO, difato};
 use testing::bodies::encoded;
 use testing::processes::clients::{Caller, Traffic, one_order};
@@ -22,8 +22,8 @@ use testing::processes::{Builder, Cluster, Role, path, until};
 const PERIOD: &str = "6s";
 /// Of three servers.
 const HALF_TURN: Duration = Duration::from_secs(1);
-/// Nobody waits longer for an answer while guests are replaced: two time-outs, and what a busy
-/// machine adds.
+/// The longest allowed wait for an answer during replacements: two timeouts, plus a margin for a
+/// busy machine.
 const PAUSE: Duration = Duration::from_secs(5);
 
 fn guard(dir: &Path, id: u16, settings: &[&str], guest: &[&str]) -> Command {
@@ -59,8 +59,8 @@ fn count(cluster: &Cluster, id: u16, what: &str) -> usize {
 
 #[test]
 fn every_guest_is_replaced_twice_under_load_and_no_request_is_lost() {
-    // A guest is away for less than that when it is replaced. One that alone suspects the sequencer over it
-    // would be silent until the next term, and so keep the others from being replaced.
+    // A replacement takes less than this timeout. Otherwise a single guest might suspect the
+    // sequencer, stay silent until the next term, and so block further replacements.
     let builder = Builder::new(DIFATO).clients(2000).set("host_down_ms", 1_000);
     let mut cluster = builder.guest(rejuvenated).start();
     let mut traffic = Traffic::start_large(&cluster.folder, 0, 8, 256);
@@ -74,14 +74,14 @@ fn every_guest_is_replaced_twice_under_load_and_no_request_is_lost() {
     }
     traffic.await_more(50);
     let answers = traffic.finish();
-    answers.assert_stand_in(&one_order(&cluster.folder, answers.last()));
+    answers.assert_delivered_in(&one_order(&cluster.folder, answers.last()));
     let gap = answers.longest_gap();
     println!("longest pause in {} answers: {} ms", answers.last(), gap.as_millis());
     assert!(gap < PAUSE, "no answer for {gap:?}");
     cluster.assert_all_run();
 }
 
-/// Who is at work is seen by what it writes, and without requests nobody writes.
+/// A guard recognises active guests by their records, but an idle cluster writes none.
 #[test]
 fn guests_of_an_idle_cluster_are_not_replaced_until_there_is_one_request_each_half_turn() {
     // A guest that suspects the sequencer alone writes no more until the others follow.
@@ -119,8 +119,8 @@ fn rejuvenated_slowly(dir: &Path, id: u16) -> Command {
 
 #[test]
 fn while_others_order_without_one_guest_no_other_is_replaced_until_it_is_back() {
-    // Of so many each tells servers so seldom how long its messages wait that nobody finds the sequencer
-    // slow while this runs. A guest that leaves its term alone is silent until the others leave it too.
+    // With this many clients, each reports its latency so rarely that no guest finds the sequencer
+    // slow during the test. A guest that leaves its term alone is silent until the others follow.
     let mut cluster = Builder::new(DIFATO).clients(2000).guest(rejuvenated_slowly).start();
     let wall = || SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
     // The next turn, or the one after that, if the next begins too soon.
@@ -137,7 +137,7 @@ fn while_others_order_without_one_guest_no_other_is_replaced_until_it_is_back() 
     };
     serve_until("the turn is not far", begins - silence * 2);
     serve_until("the turn is near", begins - silence);
-    // Not the sequencer: nobody is to wait.
+    // Choose a backup, so that no request is delayed.
     let gone = cluster.ids().find(|id| *id != due && *id != cluster.sequencer()).unwrap();
     cluster.kill(Role::Guest, gone);
     serve_until("the turn has begun", begins + Duration::from_secs(2));
@@ -175,8 +175,8 @@ fn a_guard_whose_read_file_is_cut_short_under_it_goes_on_once_the_host_has_mende
     assert!(!guard.has_ended());
 }
 
-/// In the first life of server 0's guest there is somebody left when the guest itself is killed: so it
-/// is not started again, and the test takes its place.
+/// On its first start, guest 0 has a process that survives when the guest is killed. The guard
+/// therefore does not restart it, and the test can act as the guest.
 fn broken_in_once(dir: &Path, id: u16) -> Command {
     let server = id.to_string();
     let once = "if mkdir \"$0\" 2>/dev/null; then \"$@\"; exec sleep 1000; else exec \"$@\"; fi";
@@ -198,22 +198,21 @@ fn a_sequencer_that_proposes_what_it_must_not_is_replaced_at_once() {
     kill(children_of(first)[0].0);
     let mut attacker = Attacker::attach(&cluster, 0);
     let lives_before = count(&cluster, 0, "caught up; now active");
-    let client = HandClient::new(&cluster, 2);
-    let order = Taken::of(&client.order(&cluster, 1, "sent"), 0);
+    let client = RawClient::new(&cluster, 2);
+    let order = StoredRequest::of(&client.order(&cluster, 1, "sent"), 0);
     let first = attacker.proposal(0, 1, std::slice::from_ref(&order));
-    assert_eq!(attacker.write(0, &first), Fate::Admitted);
+    assert_eq!(attacker.write(0, &first), FrameOutcome::Admitted);
     assert_eq!(count(&cluster, 0, "is replaced"), 0, "{}", log(&cluster, 0));
-    // It leaves the term itself at once: others that hear of that first convict it all the same.
+    // The attacker leaves the term at once. Servers that see its CHANGE first must still convict
+    // it.
     let gap = attacker.proposal(0, 7, &[order]);
     let change = Change { term: Term(0), reason: Reason::Batch };
-    assert_eq!(attacker.write_two(&gap, &encoded(&Body::Change(change))), Fate::Admitted);
+    assert_eq!(attacker.write_two(&gap, &encoded(&Body::Change(change))), FrameOutcome::Admitted);
     until("the guard replaces its guest", || {
         count(&cluster, 0, "report its invalid proposal") == 1
     });
     drop(attacker);
-    until("the clean one is at work", || {
-        count(&cluster, 0, "caught up; now active") > lives_before
-    });
+    until("the clean one is active", || count(&cluster, 0, "caught up; now active") > lives_before);
     let caller = Caller::new(&cluster.folder, 1);
     let last = caller.invoke_all("honest", 5)[4];
     cluster.ids().for_each(|id| cluster.await_delivered(id, last));
@@ -231,12 +230,12 @@ fn a_guest_that_ends_by_itself_is_started_again_and_ends_with_its_guard() {
     kill(first);
     until("it is started again", || guest(&cluster).is_some_and(|pid| pid != first));
     assert_eq!(count(&cluster, 1, "ended by itself"), 1);
-    until("it serves", || cluster.ask()[1].is_ok());
+    until("it serves", || cluster.query_status()[1].is_ok());
     let second = guest(&cluster).unwrap();
     cluster.kill(Role::Guest, 1);
     until("it ends with its guard", || !runs(second));
     cluster.start(Role::Guest, 1);
-    until("it serves again", || cluster.ask()[1].is_ok());
+    until("it serves again", || cluster.query_status()[1].is_ok());
     let third = guest(&cluster).unwrap();
     cluster.stop(Role::Guest, 1);
     until("it stops with its guard", || !runs(third));

@@ -1,5 +1,5 @@
-//! What says that a cluster works has looked whether it does: `difato status` and `cluster up`.
-//! And a server notices that a client's machine is gone.
+//! Tests that `difato status` and `cluster up` report a cluster's real health, and that a server
+//! detects the loss of a client's machine.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -12,14 +12,14 @@ use shared_registers::cluster::{Cluster as Description, Paths};
 use shared_registers::ids::ServerId;
 use shared_registers::layout::{read, stream_word};
 use testing::processes::clients::{Caller, Traffic};
-use testing::processes::command::{Said, children_of, runs};
+use testing::processes::command::{CommandOutput, children_of, runs};
 use testing::processes::permit::Permit;
 use testing::processes::{Builder, Folder, Role, path, until};
 
 use crate::up::{interrupt, up};
 use crate::{DIFATO, difato};
 
-fn status(folder: &Folder, args: &[&str]) -> Said {
+fn status(folder: &Folder, args: &[&str]) -> CommandOutput {
     folder.command("status", args)
 }
 
@@ -67,13 +67,13 @@ fn status_says_whether_the_cluster_can_order() {
     for role in [Role::Host, Role::Guest] {
         (1..=2).for_each(|id| cluster.start(role, id));
     }
-    until("two servers answer", || cluster.ask().iter().flatten().count() == 2);
+    until("two servers answer", || cluster.query_status().iter().flatten().count() == 2);
     let waits = ["the host of server 1 is recovering and waiting for host", "does not answer"];
     assert_orders_nothing(&cluster.folder, &waits);
 }
 
-/// Each server has a folder of its own, as on machines of their own, and looks for the others' hosts
-/// where there is nobody.
+/// Gives a server its own folder, as on a separate machine, with wrong addresses for the other
+/// hosts.
 fn alone(dir: &std::path::Path, id: u16) -> std::path::PathBuf {
     let own = dir.with_file_name(format!("server-{id}"));
     let copied = Command::new("cp").arg("-r").args([dir, &own]).status().unwrap();
@@ -117,7 +117,7 @@ fn servers_that_cannot_reach_each_other_are_no_cluster_that_works() {
             children.0.push(command.spawn().unwrap());
         }
     }
-    until("all servers answer", || folder.ask().iter().all(Result::is_ok));
+    until("all servers answer", || folder.query_status().iter().all(Result::is_ok));
     let words = ["are connected with each other", "server 0 reaches no other"];
     assert_orders_nothing(&folder, &words);
 }
@@ -154,7 +154,7 @@ fn a_host_agent_that_stands_still_is_not_at_work() {
     let _permit = Permit::wait();
     let folder = Builder::new(DIFATO).init();
     let running = up(&folder);
-    // Guests whose host agents do not move answer as ever.
+    // Guests still answer while their host agents are suspended.
     signal(running.pid(), "host-agent", &["1", "2"], Signal::SIGSTOP);
     let words = ["the host agent of server 1 is stalled", "the host agent of server 2 is stalled"];
     // Each guest notices by itself, one sooner than the other.
@@ -171,8 +171,8 @@ fn a_host_agent_that_stands_still_is_not_at_work() {
     interrupt(running);
 }
 
-/// The machine on which all servers run loses its power under load: the disk has the last records of
-/// server 2 nowhere, and later ones of the others.
+/// Simulates a power failure of the shared machine under load. The disk has no copy of the last
+/// records of server 2, but has later records of the others.
 fn lose_power(folder: &Folder) {
     let cluster = Description::load(&folder.paths()).unwrap();
     let lost = ServerId(2);
@@ -212,7 +212,7 @@ fn after_a_power_failure_of_all_servers_the_cluster_goes_on_by_itself() {
     interrupt(running);
 }
 
-/// A network namespace with one end of a cable, the other of which is in another namespace.
+/// A network namespace with one end of a veth pair.
 struct Machine(String);
 
 impl Machine {
@@ -272,7 +272,7 @@ fn a_client_whose_machine_vanished_does_not_keep_its_place() {
         let mut asked = servers.command(DIFATO);
         let said = asked.args(["status", "--json", "--dir", path(&dir)]).output().unwrap();
         let all: Vec<Value> = serde_json::from_slice(&said.stdout).ok()?;
-        // One is that of whoever asks.
+        // One connection belongs to the status query.
         all.iter()
             .map(|server| server["counters"]["connections"].as_u64())
             .collect::<Option<Vec<_>>>()

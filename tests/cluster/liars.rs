@@ -1,5 +1,5 @@
-//! Those who lie to, or as, clients: a guest that misbehaves on purpose, and a client that knows no
-//! limits. What honest clients are answered is right all the same, and they go on.
+//! Tests a guest that lies to clients, and a client that ignores all limits. Honest clients must
+//! keep getting correct answers.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,9 +7,9 @@ use std::process::Command;
 use protocol::messages::ToClient;
 
 use crate::DIFATO;
-use crate::attacker::HandClient;
+use crate::attacker::RawClient;
 use testing::processes::clients::{Caller, Traffic, one_order};
-use testing::processes::command::{Said, faulty};
+use testing::processes::command::{CommandOutput, faulty};
 use testing::processes::resident::Memory;
 use testing::processes::{Builder, Program, Role, path, until};
 
@@ -39,23 +39,23 @@ fn whatever_a_guest_does_on_purpose_honest_clients_are_answered_right() {
         let mut cluster = Builder::new(DIFATO).guest(guest).start();
         let caller = Caller::new(&cluster.folder, 0);
         assert_eq!(caller.invoke_all("honest", 12), (1..=12).collect::<Vec<_>>());
-        // Listeners too, and `send` says on whom not to rely.
+        // Listeners get correct messages too, and `send` names the faulty server.
         assert_eq!(one_order(&cluster.folder, 12).len(), 12);
         let many: Vec<String> = (0..50).map(|i| i.to_string()).collect();
         let many: Vec<&str> = many.iter().map(String::as_str).collect();
         let said = cluster.folder.command("send", &[&["--client", "1"], &many[..]].concat());
         assert_eq!(said.lines().last(), Some(&"62"), "{said}");
         assert!(!said.stderr.contains("from server 1") && !said.stderr.contains("from server 2"));
-        let named = |said: Said| said.stderr.contains("ignored from server 0: ");
+        let named = |said: CommandOutput| said.stderr.contains("ignored from server 0: ");
         match fault {
             "liar" => {
-                // The others' answers may all be there before it is heard.
+                // The correct answers may all arrive before the faulty one.
                 let send = || cluster.folder.command("send", &["--client", "1", "again"]);
                 until("`send` names the liar", || named(send()));
                 let few = ["--client", "2", "--requests", "100", "--payloads", "0/0"];
                 assert!(named(cluster.folder.command("bench", &few)));
             }
-            // What it says may be over before it is a flood.
+            // The command may finish before the frames count as a flood.
             "flood" => {}
             _ => assert!(!named(said)),
         }
@@ -69,7 +69,7 @@ fn a_sequencer_that_is_slow_on_purpose_is_replaced() {
     if faulty("a slow sequencer").is_none() {
         return;
     }
-    // Also where it reads no more than so many orders a second.
+    // With and without a rate limit.
     for rate in [0, 500] {
         let builder = Builder::new(DIFATO).set("client_rate", rate).set("change_ms", 5_000);
         let mut cluster = builder.guest(guest::<1>).start();
@@ -78,7 +78,7 @@ fn a_sequencer_that_is_slow_on_purpose_is_replaced() {
         until("another is the sequencer", || cluster.term() > 0);
         traffic.await_more(200);
         let answers = traffic.finish();
-        answers.assert_stand_in(&one_order(&cluster.folder, answers.last()));
+        answers.assert_delivered_in(&one_order(&cluster.folder, answers.last()));
         cluster.assert_all_run();
     }
 }
@@ -95,7 +95,7 @@ fn a_guest_that_does_not_know_its_fault_says_so() {
     assert!(stderr.contains("DIFATO_FAULT is `honest`; it can be wrong-batches,"), "{stderr}");
 }
 
-/// It sends good orders thousands ahead of the last that was answered, to all servers, the first last.
+/// The client sends thousands of valid requests ahead to all servers, and its first request last.
 #[test]
 fn a_client_that_knows_no_limits_harms_nobody_else() {
     // 40 MB, of which each server holds a tenth.
@@ -105,7 +105,7 @@ fn a_client_that_knows_no_limits_harms_nobody_else() {
     let mut traffic = Traffic::start(&cluster, 0, 16);
     traffic.await_more(200);
     let term = cluster.term();
-    let flooder = HandClient::new(&cluster, 1);
+    let flooder = RawClient::new(&cluster, 1);
     let mut connections: Vec<_> = cluster.ids().map(|id| flooder.dial(&cluster, id)).collect();
     let private = |id| Memory::of(cluster.pid(Role::Guest, id), &cluster.folder.dir).private;
     let before: Vec<u64> = cluster.ids().map(private).collect();
@@ -114,7 +114,7 @@ fn a_client_that_knows_no_limits_harms_nobody_else() {
         let order = flooder.order(&cluster, count, &payload);
         connections.iter_mut().for_each(|connection| connection.order(&order));
     }
-    // What is of no use is read slowly, and its first order came last.
+    // Servers throttle useless frames, and the client's first request came last.
     connections[0].await_message("the client that floods is served too", |message| {
         matches!(message, ToClient::Reply(reply) if reply.count == 1).then_some(())
     });
@@ -124,10 +124,10 @@ fn a_client_that_knows_no_limits_harms_nobody_else() {
         println!("guest {id} grew from {before} to {now} KiB");
         assert!(now < before + (24 << 10), "guest {id} grew from {before} to {now} KiB");
     }
-    // Whatever servers held of it is delivered in its order.
+    // The requests that servers kept are delivered in the client's order.
     let answers = traffic.finish();
     let order = one_order(&cluster.folder, answers.last());
-    answers.assert_stand_in(&order);
+    answers.assert_delivered_in(&order);
     let of_flooder = order.iter().filter(|message| message.client.0 == 1);
     let counts: Vec<u64> = of_flooder.map(|message| message.count).collect();
     assert!(!counts.is_empty() && counts.iter().copied().eq(1..=counts.len() as u64), "{counts:?}");

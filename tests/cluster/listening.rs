@@ -1,4 +1,4 @@
-//! Where `difato listen` begins, and what it says while there is nobody to listen to.
+//! Tests where `difato listen` starts, and what it reports while the servers are unavailable.
 
 use std::io::{self, Write};
 use std::os::fd::AsFd;

@@ -1,7 +1,7 @@
-//! Machines that vanish without a word while a client only listens: no FIN and no RST tells it.
+//! Tests a listener whose servers disappear without sending FIN or RST.
 //!
-//! A relay stands between the listener and the guests. It lets go of its connections as the kernel of a
-//! machine that lost its power does, and takes new ones, as the machine does that replaces it.
+//! A relay sits between the listener and the guests. It drops its connections silently, like a
+//! machine that loses power. It then accepts new ones, like a replacement machine.
 
 use std::fs;
 use std::io::{ErrorKind, Read, Write};
@@ -15,7 +15,7 @@ use testing::processes::{Builder, Cluster, path, until};
 
 use crate::{DIFATO, difato};
 
-/// Passes on what a client and a guest say to each other.
+/// Forwards bytes between a client and a guest.
 struct Relay {
     address: SocketAddr,
     /// The connections, each with its client's end first.
@@ -35,15 +35,14 @@ impl Relay {
                 let pair = || [client.try_clone().unwrap(), guest.try_clone().unwrap()];
                 all.lock().unwrap().push(pair());
                 let ([from, to], [back, out]) = (pair(), pair());
-                thread::spawn(move || pass_on(from, to));
-                thread::spawn(move || pass_on(out, back));
+                thread::spawn(move || forward(from, to));
+                thread::spawn(move || forward(out, back));
             }
         });
         Relay { address, open }
     }
 
-    /// Whether clients have acknowledged all that they were sent. An acknowledgement that comes later would
-    /// tell them that nobody is there.
+    /// Whether clients have acknowledged all data. A later ACK would reveal that the peer is gone.
     fn is_quiet(&self) -> bool {
         let port = format!(":{:04X}", self.address.port());
         let sockets = fs::read_to_string("/proc/net/tcp").unwrap();
@@ -52,13 +51,13 @@ impl Relay {
         own.all(|socket| socket[4].starts_with("00000000:"))
     }
 
-    /// The machine behind all connections is gone, and another one is in its place that knows nothing of
-    /// them. Returns how many there were, or `None` if that takes rights that this process has not.
+    /// Drops all connections silently. Returns their number, or `None` if this process lacks the
+    /// privilege.
     fn vanish(&self) -> Option<usize> {
         let open = std::mem::take(&mut *self.open.lock().unwrap());
         for [client, guest] in &open {
-            // A socket under repair is closed without a word, once both threads have let go of it: the one
-            // cannot read from it any more, the other hears the end of the guest's.
+            // A socket in repair mode closes silently once both threads drop it. One thread can no
+            // longer read from it, and the other sees the guest's connection end.
             setsockopt(client, TcpRepair, &1).ok()?;
             let _ = guest.shutdown(Shutdown::Both);
         }
@@ -66,7 +65,7 @@ impl Relay {
     }
 }
 
-fn pass_on(mut from: TcpStream, mut to: TcpStream) {
+fn forward(mut from: TcpStream, mut to: TcpStream) {
     let mut bytes = vec![0; 1 << 16];
     from.set_read_timeout(Some(Duration::from_millis(20))).unwrap();
     loop {
@@ -106,11 +105,11 @@ fn a_listener_outlives_the_replacement_of_one_machine_after_the_other() {
         until("the listener is connected", || !relay.open.lock().unwrap().is_empty());
         until("it has acknowledged everything", || relay.is_quiet());
         let Some(connections) = relay.vanish() else {
-            eprintln!("NOT CHECKED: lost machines, for want of root's rights");
+            eprintln!("NOT CHECKED: lost machines (the test needs root)");
             return;
         };
         assert_eq!(connections, 1);
     }
     send("after");
-    until("it hears the rest", || listener.stdout() == "1 0 before\n2 0 after\n");
+    until("it receives the rest", || listener.stdout() == "1 0 before\n2 0 after\n");
 }

@@ -1,9 +1,8 @@
-//! Whole clusters of real processes: what the command promises, what survives which failure, and
-//! what attackers do not achieve.
+//! Tests clusters of real processes: the command's behaviour, failures and attacks.
 //!
-//! Every test is a story about a [`testing::processes::Cluster`] of its own, on loopback addresses and in a
-//! folder of its own. Every wait is for a condition, and bounded; a test that fails prints the
-//! ends of all logs and the one command that runs it again. At most two clusters run at a time.
+//! Each test has its own [`testing::processes::Cluster`], loopback addresses and folder. Every wait
+//! has a condition and a timeout. A failing test prints the end of each log and the command that
+//! reruns it. At most two clusters run at a time.
 
 mod application_state;
 mod attack;
@@ -42,12 +41,12 @@ mod starting;
 mod trace;
 mod up;
 
-use testing::processes::command::Line;
+use testing::processes::command::CommandLine;
 
 /// The program under test.
 const DIFATO: &str = env!("CARGO_BIN_EXE_difato");
 
 /// The same with arguments.
-fn difato<'a>(args: impl IntoIterator<Item = &'a str>) -> Line {
-    Line::new(DIFATO, args)
+fn difato<'a>(args: impl IntoIterator<Item = &'a str>) -> CommandLine {
+    CommandLine::new(DIFATO, args)
 }

@@ -1,5 +1,5 @@
-//! Processes that have little to do take little memory: windows are large, and mapped as far as
-//! they were used.
+//! Tests that idle processes use little memory. The rings are large, but only their used part is
+//! mapped.
 
 use shared_registers::cluster::Limits;
 use testing::processes::clients::Caller;
@@ -11,7 +11,7 @@ use crate::DIFATO;
 /// An idle process has less than this, with the default windows.
 const IDLE_KIB: u64 = 64 << 10;
 
-/// What every process has.
+/// The memory use of each process.
 pub(crate) fn of_all(cluster: &Cluster) -> Vec<(String, Memory)> {
     let roles = [(Role::Host, "host agent"), (Role::Guest, "guest")];
     let all = cluster.ids().flat_map(|id| roles.map(|(role, name)| (id, role, name)));
@@ -24,7 +24,7 @@ pub(crate) fn of_all(cluster: &Cluster) -> Vec<(String, Memory)> {
 fn an_idle_cluster_takes_little_memory() {
     let windows = Limits::default().ring_bytes;
     let mut cluster = Builder::new(DIFATO).set("ring_bytes", windows).start();
-    // It serves: everybody has read and written.
+    // After one request, every process has read and written.
     assert_eq!(Caller::new(&cluster.folder, 1).invoke("one").order.0, 1);
     let memory = of_all(&cluster);
     let said: Vec<_> = memory.iter().map(|(name, memory)| format!("{name}: {memory}")).collect();

@@ -1,5 +1,5 @@
-//! A cluster that goes on without a server says which one, and why: the next that fails would stop it.
-//! And nobody loses a server, or what the cluster stored, without a word.
+//! Tests that a degraded cluster reports which server is missing and why, because the next failure
+//! would stop it. Losing a server or stored data must never go unreported.
 
 use std::fs;
 
@@ -24,7 +24,7 @@ fn small() -> Builder {
     Builder::new(DIFATO).set("ring_bytes", 2 << 20).set("max_payload_bytes", 8 << 10)
 }
 
-/// So many messages that every server has stored snapshots.
+/// Sends messages until every server has stored snapshots.
 fn fill(folder: &Folder) {
     let caller = Caller::new(folder, 0);
     caller.invoke_many((0..300).map(|_| vec![b'x'; 8000]));
@@ -63,7 +63,7 @@ fn a_server_that_was_retired_is_called_so_and_one_at_work_not_without_a_word() {
     assert!(said.stderr.contains("server 1 is still running"), "{said}");
     assert!(said.stderr.contains("then tolerates 0 more failed"), "{said}");
     said.done();
-    // That was the wrong one. The way out is named, and is one.
+    // The wrong server was retired. The error must give a remedy that works.
     let said = retire(&cluster, "2");
     assert_eq!(said.code, Some(2), "{said}");
     let empty = cluster.folder.paths().registers(ServerId(2));
@@ -90,7 +90,7 @@ fn snapshots_without_records_are_kept_and_named() {
     for id in ServerId::all(3) {
         let (registers, away) = registers(id);
         fs::rename(&registers, away).unwrap();
-        // As if the cluster had never been started: nobody has anything to recover from.
+        // As in a new cluster, no host has records to recover from.
         fs::create_dir(&registers).unwrap();
         fs::write(paths.fresh(id), "").unwrap();
     }

@@ -1,5 +1,5 @@
-//! Random bytes on every port, in every bell and in a guest's write file: counted, dropped, and
-//! the cluster goes on.
+//! Sends random bytes to every port, every doorbell and a write file. The cluster must count and
+//! drop them, and keep serving.
 
 use std::fs::OpenOptions;
 use std::io::{Read, Write};
@@ -16,7 +16,7 @@ use testing::processes::{Builder, Cluster, Role, counter, until};
 
 use crate::DIFATO;
 
-/// Bytes without meaning (xorshift64*), the same in every run.
+/// Reproducible pseudo-random bytes (xorshift64*).
 struct Noise(u64);
 
 impl Noise {
@@ -32,8 +32,8 @@ impl Noise {
     }
 }
 
-/// Sends noise and waits until the other end has had enough of it.
-fn shout(address: SocketAddr, noise: &mut Noise) {
+/// Sends noise and waits until the peer closes the connection.
+fn send_noise(address: SocketAddr, noise: &mut Noise) {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
     // It may be closed while we write.
@@ -64,8 +64,8 @@ fn noise_on_every_port_is_counted_and_dropped() {
         let count = |name| cluster.counter(server.id, name);
         let (links, payload) = (count("host_links_refused"), count("refused_connections"));
         for _ in 0..20 {
-            shout(server.trusted, &mut noise);
-            shout(server.payload, &mut noise);
+            send_noise(server.trusted, &mut noise);
+            send_noise(server.payload, &mut noise);
         }
         until(&format!("server {} counts the noise", server.id), || {
             count("host_links_refused") >= links + 20
@@ -74,7 +74,7 @@ fn noise_on_every_port_is_counted_and_dropped() {
     }
     traffic.await_more(50);
     let answers = traffic.finish();
-    answers.assert_stand_in(&one_order(&cluster.folder, answers.last()));
+    answers.assert_delivered_in(&one_order(&cluster.folder, answers.last()));
     assert_orders(&mut cluster);
 }
 
@@ -86,10 +86,11 @@ fn noise_in_every_bell_means_nothing() {
         let path = cluster.folder.paths().bell(ServerId(id));
         for _ in 0..10 {
             let mut bell = bell::connect(&path).unwrap();
-            // It takes as much as it takes.
+            // A partial write is fine.
             let _ = bell.write(&noise.bytes(100_000));
         }
-        // There is one bell, the newest: the guest finds its own gone, counts that, and comes back.
+        // The host keeps only the newest doorbell connection. The guest counts the loss and
+        // reconnects.
         until("the guest has lost its bell", || cluster.counter(id, "bells_lost") > 0);
     }
     assert_orders(&mut cluster);
@@ -139,18 +140,18 @@ fn a_possible_head_over_noise_is_counted_and_a_restarted_guest_goes_on() {
     let ring = cluster.description.geometry(ServerId(victim)).frame_ring();
     ring.put(&words, head, &noise.bytes(4096));
     words.store(write::HEAD, head + 4096, Ordering::Release);
-    // The guest writes next, or its host is rung: both find what is no frame.
+    // The malformed frame is found when the guest next writes or the doorbell rings.
     let mut bell = bell::connect(&cluster.folder.paths().bell(ServerId(victim))).unwrap();
     bell.write_all(&[1]).unwrap();
     until("noise is counted", || cluster.counter(victim, "host_dropped_framing") > dropped);
     drop(bell);
-    // Whatever the guest makes of a file that another wrote to, it neither dies nor falls silent.
+    // The guest must keep running and voting although its write file was corrupted.
     let accepts = cluster.counter(victim, "host_records_accept");
     for round in ["once", "and again"] {
         let numbers = caller.invoke_all(round, 20);
         until("the guest reads on and votes", || {
             cluster.assert_all_run();
-            let said = cluster.ask().swap_remove(usize::from(victim));
+            let said = cluster.query_status().swap_remove(usize::from(victim));
             said.is_ok_and(|status| {
                 let votes = counter(&status, "host_records_accept") > accepts;
                 status.delivered.0 >= numbers[19] && votes

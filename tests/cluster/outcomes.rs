@@ -1,5 +1,5 @@
-//! Messages whose answer did not come: the command and the library say so, and send them again without
-//! having any ordered twice.
+//! Tests unanswered requests. The command and the library report them, and can resend them without
+//! duplicates.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
@@ -9,7 +9,7 @@ use client::{Client, ClientConfig, ClientError, Outcome};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use testing::processes::clients::{heard, runtime};
-use testing::processes::command::Said;
+use testing::processes::command::CommandOutput;
 use testing::processes::{Builder, Cluster, Role, path, until};
 
 use crate::{DIFATO, difato};
@@ -21,12 +21,12 @@ fn without_quorum() -> Cluster {
     cluster
 }
 
-fn back_to_work(cluster: &mut Cluster) {
+fn restore_quorum(cluster: &mut Cluster) {
     [1, 2].into_iter().for_each(|id| cluster.restart(Role::Guest, id));
 }
 
-/// Sends, and is told to stop once the server that is left has all messages.
-fn send_in_vain(cluster: &Cluster, messages: &[&str]) -> Said {
+/// Runs `send` and interrupts it once the remaining server has all messages.
+fn send_unanswered(cluster: &Cluster, messages: &[&str]) -> CommandOutput {
     let args = ["send", "--dir", path(&cluster.folder.dir), "--client", "0"];
     let sending = difato(args).args(messages.iter().copied()).spawn();
     until("the messages are there", || {
@@ -40,7 +40,7 @@ fn send_in_vain(cluster: &Cluster, messages: &[&str]) -> Said {
 }
 
 /// The flags that a command names to send the rest.
-fn advised(said: &Said) -> Vec<&str> {
+fn resume_flags(said: &CommandOutput) -> Vec<&str> {
     let advice = said.stderr.lines().find_map(|line| line.split_once("the same command with "));
     let (_, flags) = advice.unwrap_or_else(|| panic!("no advice: {said}"));
     flags.trim_end_matches(", and without --resume").split(' ').collect()
@@ -56,10 +56,10 @@ fn payloads(cluster: &Cluster, last: u64) -> Vec<String> {
 fn what_send_had_no_answer_to_is_sent_again_and_ordered_once() {
     let mut cluster = without_quorum();
     let messages = ["one", "two", "three"];
-    let said = send_in_vain(&cluster, &messages);
-    back_to_work(&mut cluster);
-    let again = [&["--client", "0"], &messages[..], &advised(&said)].concat();
-    // However often, as long as nothing else of this client was ordered.
+    let said = send_unanswered(&cluster, &messages);
+    restore_quorum(&mut cluster);
+    let again = [&["--client", "0"], &messages[..], &resume_flags(&said)].concat();
+    // Resuming can be repeated until another request of this client is ordered.
     for _ in 0..2 {
         assert_eq!(cluster.folder.command("send", &again).done(), "1\n2\n3\n");
     }
@@ -71,18 +71,18 @@ fn what_send_had_no_answer_to_is_sent_again_and_ordered_once() {
 fn after_a_later_session_nobody_knows_and_the_command_says_so() {
     let mut cluster = without_quorum();
     let messages = ["one", "two", "three"];
-    let said = send_in_vain(&cluster, &messages);
-    back_to_work(&mut cluster);
+    let said = send_unanswered(&cluster, &messages);
+    restore_quorum(&mut cluster);
     cluster.folder.command("send", &["--client", "0", "later"]).done();
-    let more = [&["--client", "0"], &messages[..], &["four"], &advised(&said)].concat();
+    let more = [&["--client", "0"], &messages[..], &["four"], &resume_flags(&said)].concat();
     let said = cluster.folder.command("send", &more);
     assert_eq!((said.code, said.stdout.as_str()), (Some(1), ""), "{said}");
     for words in ["whether messages 1 to 3 were ordered stays unknown", "--skip 3", "later session"]
     {
         assert!(said.stderr.contains(words), "{words}: {said}");
     }
-    // What is behind them was not sent, and can be.
-    let rest = [&["--client", "0"], &messages[..], &["four"], &advised(&said)].concat();
+    // The later messages were never sent, so they can be sent now.
+    let rest = [&["--client", "0"], &messages[..], &["four"], &resume_flags(&said)].concat();
     let order: u64 = cluster.folder.command("send", &rest).done().trim().parse().unwrap();
     let payloads = payloads(&cluster, order);
     assert_eq!(payloads.iter().filter(|payload| *payload == "four").count(), 1);
@@ -108,7 +108,7 @@ fn the_library_tells_an_unknown_outcome_and_another_client_goes_on() {
         client.close().await;
         (first, config())
     });
-    back_to_work(&mut cluster);
+    restore_quorum(&mut cluster);
     runtime.block_on(async {
         let client = Client::connect(config.clone().resume(first).unwrap());
         for (payload, order) in [("one", 1), ("two", 2), ("three", 3)] {
@@ -144,7 +144,7 @@ fn everything_is_sent_though_nobody_reads_the_numbers() {
     numbers.read_line(&mut first).unwrap();
     assert_eq!(first, "1\n");
     drop(numbers);
-    // It may end early, if it has the fault that is looked for.
+    // The command exits early if it has the bug that this test looks for.
     let fed = (2..=LINES).try_for_each(|line| writeln!(input, "{line}"));
     drop(input);
     until("it ends", || sending.try_wait().unwrap().is_some());

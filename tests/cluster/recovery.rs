@@ -1,5 +1,5 @@
-//! Hosts whose files were lost or damaged (R6): each says what is wrong and for whom it waits, the
-//! others go on meanwhile, and then it rejoins and its guest's vote counts.
+//! Tests hosts with lost or damaged files (R6). Such a host logs the problem and the hosts that it
+//! waits for, while the others keep serving. It then rejoins, and its guest's vote counts.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
@@ -15,7 +15,7 @@ use shared_registers::layout::{SET, read};
 use crate::rejoin::assert_needed;
 use crate::{DIFATO, difato};
 use testing::processes::clients::Caller;
-use testing::processes::command::{Said, children_of, runs};
+use testing::processes::command::{CommandOutput, children_of, runs};
 use testing::processes::permit::Permit;
 use testing::processes::{Builder, Cluster, Role, path, until};
 
@@ -40,13 +40,13 @@ fn word(file: &File, index: usize) -> u64 {
     u64::from_le_bytes(bytes)
 }
 
-fn retire(cluster: &Cluster, id: &str) -> Said {
+fn retire(cluster: &Cluster, id: &str) -> CommandOutput {
     cluster.folder.command("retire", &["--id", id])
 }
 
-/// Host agent 1 is killed, something happens to its file, and it comes back with its guest, which
-/// lives on, or not.
-fn comes_back(guest_lives: bool, harm: impl FnOnce(&Cluster), says: &str) {
+/// Kills host agent 1, applies `harm` to its file and restarts it. The guest keeps running if
+/// `guest_lives`.
+fn assert_recovers(guest_lives: bool, harm: impl FnOnce(&Cluster), says: &str) {
     let mut cluster = Builder::new(DIFATO).start();
     let caller = Caller::new(&cluster.folder, 0);
     let mut orders = caller.invoke_all("before", 20);
@@ -71,7 +71,7 @@ fn comes_back(guest_lives: bool, harm: impl FnOnce(&Cluster), says: &str) {
 #[test]
 fn a_read_file_that_is_missing_comes_back_from_the_others() {
     let harm = |cluster: &Cluster| fs::remove_file(read_file(cluster, 1)).unwrap();
-    comes_back(
+    assert_recovers(
         true,
         harm,
         "read is missing; it admits no records from its guest until all other hosts",
@@ -83,7 +83,7 @@ fn a_folder_that_is_deleted_whole_comes_back_from_the_others() {
     let harm = |cluster: &Cluster| {
         fs::remove_dir_all(cluster.folder.paths().registers(ServerId(1))).unwrap();
     };
-    comes_back(true, harm, "read is missing; it admits no records");
+    assert_recovers(true, harm, "read is missing; it admits no records");
 }
 
 #[test]
@@ -92,8 +92,8 @@ fn a_read_file_that_is_cut_short_comes_back_from_the_others() {
         let file = OpenOptions::new().write(true).open(read_file(cluster, 1)).unwrap();
         file.set_len(100_000).unwrap();
     };
-    // Its guest had it mapped: a page that is gone under it kills it.
-    comes_back(false, harm, "is 100000 bytes long where the configuration needs");
+    // The guest has the file mapped, and a truncated page kills it.
+    assert_recovers(false, harm, "is 100000 bytes long where the configuration needs");
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn a_byte_that_is_flipped_is_found_and_mended_by_the_others() {
         file.read_exact_at(&mut byte, at).unwrap();
         file.write_all_at(&[byte[0] ^ 0x10], at).unwrap();
     };
-    comes_back(true, harm, "of stream 0; it admits no records from its guest");
+    assert_recovers(true, harm, "of stream 0; it admits no records from its guest");
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn a_machine_that_went_down_in_mid_work_asks_the_others() {
         assert_eq!(word(&file, read::CLEAN), 0);
         file.write_all_at(&[0x55; 8], 8 * read::BOOT as u64).unwrap();
     };
-    comes_back(true, harm, "was in use when the machine went down");
+    assert_recovers(true, harm, "was in use when the machine went down");
 }
 
 /// Its disk has what its guest answered for (R9), and the others have the rest.
@@ -167,7 +167,7 @@ fn it_waits_for_a_host_that_is_away_until_that_is_retired_or_comes_back() {
     cluster.start(Role::Host, 3);
     await_log(&cluster, 3, "host agent 3 is recovering and waits for host 4");
     cluster.restart(Role::Guest, 3);
-    // Meanwhile the others go on, and it serves what it gets.
+    // The others keep serving, and the recovering server serves the records that it receives.
     orders.extend(caller.invoke_all("meanwhile", 20));
     cluster.await_delivered(3, 40);
     let said = cluster.folder.command("status", &[]).done();
@@ -183,7 +183,7 @@ fn it_waits_for_a_host_that_is_away_until_that_is_retired_or_comes_back() {
     await_log(&cluster, 3, "host agent 3 has recovered");
     cluster.await_delivered(3, 40);
 
-    // With its old files it is refused, and says so; without it comes back.
+    // With its old files the host is refused and logs that. Without them it rejoins.
     cluster.start(Role::Host, 4);
     await_log(&cluster, 4, "server 4 was retired or now runs with other files");
     cluster.reap(Role::Host, 4);
@@ -213,7 +213,7 @@ fn whoever_may_lose_messages_by_retiring_a_server_is_asked_first() {
     cluster.start(Role::Host, 0);
     await_log(&cluster, 0, "host agent 0 is recovering and waits for host 2");
     let warning = "host 0 lost records, and server 2 may have the only copy";
-    // The same in another folder, so that nobody has heard of it.
+    // Use a copy of the folder, so that the running hosts do not see the retirement.
     let copy = cluster.folder.dir.with_file_name("copy");
     let copied = Command::new("cp").arg("-r").args([&cluster.folder.dir, &copy]).status().unwrap();
     assert!(copied.success());
@@ -232,7 +232,7 @@ fn whoever_may_lose_messages_by_retiring_a_server_is_asked_first() {
     assert!(said.contains("server 2 is not retired"), "{said}");
     let (code, said) = retire_at_terminal("Yes\n");
     assert!(code == Some(0) && said.contains("Server 2 is retired"), "{said}");
-    // A script is told, and not asked.
+    // Without a terminal, the command warns but does not prompt.
     let said = retire(&cluster, "2");
     assert!(said.stderr.contains(warning), "{said}");
     assert!(said.done().contains("Server 2 is retired"));
@@ -258,7 +258,7 @@ fn what_was_answered_is_there_after_everything_was_killed_at_once() {
     let folder = Builder::new(DIFATO).application("log").init();
     let send = |words: &[&str]| folder.command("send", &[&["--client", "0"], words].concat());
     let mut heard = String::new();
-    // The last time the machine went down too, with all that it ran.
+    // In the last round the machine goes down too, with all its processes.
     for round in 0..3u64 {
         let running = up(&folder);
         let first = 2 * round + 1;

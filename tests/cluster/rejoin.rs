@@ -1,4 +1,4 @@
-//! Processes that come back: they catch up, and what they vote counts.
+//! Tests that restarted processes catch up and that their votes count.
 
 use protocol::application::KeyValue;
 use testing::processes::clients::{Caller, one_order};
@@ -6,7 +6,7 @@ use testing::processes::{Builder, Cluster, Role};
 
 use crate::DIFATO;
 
-/// One more guest is killed, so that whoever rejoined is needed; then the order goes on.
+/// Kills another guest, so that the rejoined server is needed. Asserts that ordering continues.
 pub(crate) fn assert_needed(
     mut cluster: Cluster,
     caller: &Caller,
@@ -76,15 +76,15 @@ fn a_server_that_was_stopped_clean_rejoins() {
     assert_needed(cluster, &caller, away, &mut orders);
 }
 
-/// Puts so many bytes at keys, through the client library, with many orders on their way.
+/// Stores `bytes` bytes under keys through the client library, with many requests outstanding.
 fn push_bytes(caller: &Caller, orders: &mut Vec<u64>, bytes: usize) {
     let value = vec![b'v'; 4096];
     let puts = (0..bytes / value.len()).map(|i| KeyValue::put(&(i % 256).to_le_bytes(), &value));
     orders.extend(caller.invoke_many(puts));
 }
 
-/// A guest is away until its records are reclaimed. It comes back by a snapshot while the others go
-/// on, takes part, and the cluster outlives the loss of another one.
+/// A guest is down until its records are reclaimed. It rejoins from a snapshot while the others
+/// keep serving. The cluster then survives the loss of another guest.
 #[test]
 fn a_guest_whose_records_were_reclaimed_comes_back_by_a_snapshot_and_is_needed() {
     let tight = Builder::new(DIFATO).application("kv").set("ring_bytes", 2 << 20);
@@ -110,12 +110,12 @@ fn a_guest_whose_records_were_reclaimed_comes_back_by_a_snapshot_and_is_needed()
     push_bytes(&caller, &mut orders, 6 << 20);
     cluster.await_delivered(victim, *orders.last().unwrap());
     assert!(orders.iter().copied().eq(1..=orders.len() as u64), "dense, and in order");
-    // Two servers are left, so what listeners hear of the time when it was away is also its word.
+    // Two servers are left, so the rejoined one must also confirm the messages that it missed.
     one_order(&cluster.folder, orders.len() as u64);
     cluster.assert_all_run();
 }
 
-/// Nobody is left who has the snapshot in memory; each has stored it.
+/// The snapshot is on every guest's disk, but in no guest's memory.
 #[test]
 fn a_cluster_that_was_stopped_whole_goes_on_after_records_were_reclaimed() {
     let tight = Builder::new(DIFATO).application("kv").set("ring_bytes", 2 << 20);
@@ -137,7 +137,7 @@ fn a_cluster_that_was_stopped_whole_goes_on_after_records_were_reclaimed() {
     one_order(&cluster.folder, orders.len() as u64);
 }
 
-/// What is kept for listeners is the same at everyone, also at one that came back by a snapshot.
+/// All servers retain the same messages for listeners, even one restored from a snapshot.
 #[test]
 fn who_listens_too_far_back_is_told_from_where_on_it_may() {
     let tight = Builder::new(DIFATO).application("kv").set("ring_bytes", 2 << 20);

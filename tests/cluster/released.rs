@@ -1,5 +1,5 @@
-//! What an earlier release offered and stored goes on working: `tests/released` has programs that
-//! were written for it, unchanged, and the folder of a cluster that it stopped.
+//! Tests compatibility with an earlier release. `tests/released` holds unchanged programs written
+//! for that release, and the folder of a cluster that it stopped.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -13,7 +13,7 @@ use testing::processes::{Builder, Folder, Role, path};
 use crate::DIFATO;
 use crate::up::{interrupt, up};
 
-/// What is read of a file at a time; what is all zeros of it stays a hole.
+/// The block size for copying. A block of zeros stays a hole.
 const BLOCK: usize = 64 << 10;
 
 fn released(name: &str) -> PathBuf {

@@ -1,5 +1,5 @@
-//! Logs and what is said to people may get lost, and nothing else does: whoever reads them may be
-//! gone, stand still, or be a disk that is full. Service goes on, and processes end as they should.
+//! Tests logs and terminal output that go to a closed pipe, a stalled reader or a full disk. Only
+//! that output may be lost. Service must continue, and processes must exit normally.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{PipeReader, Write, pipe};
@@ -19,18 +19,22 @@ use crate::{DIFATO, difato};
 
 /// All processes of a cluster of three, started one by one, that log to what `stderr` gives each.
 /// They are killed when this is dropped.
-struct Loud {
+struct LoggingServers {
     folder: Folder,
     children: Vec<Child>,
     _permit: Permit,
 }
 
-impl Loud {
-    fn start(level: &str, stderr: impl FnMut() -> Stdio) -> Loud {
-        Loud::start_roles(level, ["host-agent", "guest-replica"], stderr)
+impl LoggingServers {
+    fn start(level: &str, stderr: impl FnMut() -> Stdio) -> LoggingServers {
+        LoggingServers::start_roles(level, ["host-agent", "guest-replica"], stderr)
     }
 
-    fn start_roles(level: &str, roles: [&str; 2], mut stderr: impl FnMut() -> Stdio) -> Loud {
+    fn start_roles(
+        level: &str,
+        roles: [&str; 2],
+        mut stderr: impl FnMut() -> Stdio,
+    ) -> LoggingServers {
         let _permit = Permit::wait();
         let folder = Builder::new(DIFATO).init();
         let mut children = Vec::new();
@@ -47,12 +51,12 @@ impl Loud {
                 children.push(command.stderr(stderr()).spawn().unwrap());
             }
         }
-        let this = Loud { folder, children, _permit };
-        until("all servers answer", || this.folder.ask().iter().all(Result::is_ok));
+        let this = LoggingServers { folder, children, _permit };
+        until("all servers answer", || this.folder.query_status().iter().all(Result::is_ok));
         this
     }
 
-    /// Server 2 dies, about which the others have something to say, and they go on.
+    /// Kills server 2. The others log that and must keep serving.
     fn lose_one(&mut self) {
         let caller = Caller::new(&self.folder, 0);
         assert_eq!(caller.invoke_all("before", 5), [1, 2, 3, 4, 5]);
@@ -68,7 +72,7 @@ impl Loud {
         }
     }
 
-    /// They end when they are told to, with exit code 0.
+    /// Stops the processes and asserts exit code 0.
     fn stop(mut self) {
         for child in &self.children {
             kill(Pid::from_raw(child.id() as i32), Signal::SIGTERM).unwrap();
@@ -80,7 +84,7 @@ impl Loud {
     }
 }
 
-impl Drop for Loud {
+impl Drop for LoggingServers {
     fn drop(&mut self) {
         for child in &mut self.children {
             let _ = child.kill();
@@ -92,7 +96,7 @@ impl Drop for Loud {
 #[test]
 fn servers_go_on_when_nobody_reads_their_logs_any_more() {
     let mut readers = Vec::new();
-    let mut servers = Loud::start("info", || {
+    let mut servers = LoggingServers::start("info", || {
         let (reader, writer) = pipe().unwrap();
         readers.push(reader);
         writer.into()
@@ -105,12 +109,12 @@ fn servers_go_on_when_nobody_reads_their_logs_any_more() {
 #[test]
 fn servers_go_on_when_the_disk_for_their_logs_is_full() {
     let full = || OpenOptions::new().write(true).open("/dev/full").unwrap();
-    let mut servers = Loud::start("info", || full().into());
+    let mut servers = LoggingServers::start("info", || full().into());
     servers.lose_one();
     servers.stop();
 }
 
-/// A pipe without any room, and its reader, who reads nothing.
+/// A full pipe and its idle reader.
 fn full_pipe() -> (PipeReader, Stdio) {
     let (reader, writer) = pipe().unwrap();
     let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&writer));
@@ -125,13 +129,13 @@ fn full_pipe() -> (PipeReader, Stdio) {
 #[test]
 fn servers_go_on_when_whoever_reads_their_logs_stands_still() {
     let mut readers = Vec::new();
-    let mut servers = Loud::start("trace", || {
+    let mut servers = LoggingServers::start("trace", || {
         let (reader, writer) = full_pipe();
         readers.push(reader);
         writer
     });
     servers.lose_one();
-    // A register file that gives way under its host is the end of that, and not of its end.
+    // A truncated register file is fatal to its host, and the full pipe must not block the exit.
     let mut host = servers.children.remove(1);
     let file = servers.folder.paths().read_file(ServerId(1));
     OpenOptions::new().write(true).open(file).unwrap().set_len(0).unwrap();
@@ -142,7 +146,7 @@ fn servers_go_on_when_whoever_reads_their_logs_stands_still() {
 #[test]
 fn guards_start_their_guests_again_when_whoever_reads_their_logs_stands_still() {
     let mut readers = Vec::new();
-    let servers = Loud::start_roles("info", ["host-agent", "guard"], || {
+    let servers = LoggingServers::start_roles("info", ["host-agent", "guard"], || {
         let (reader, writer) = full_pipe();
         readers.push(reader);
         writer
@@ -151,7 +155,7 @@ fn guards_start_their_guests_again_when_whoever_reads_their_logs_stands_still() 
     let [(first, _)] = children_of(guard)[..] else { panic!("a guard has one child") };
     kill(Pid::from_raw(first), Signal::SIGKILL).unwrap();
     until("there is another guest", || children_of(guard).iter().any(|(pid, _)| *pid != first));
-    until("all servers answer", || servers.folder.ask().iter().all(Result::is_ok));
+    until("all servers answer", || servers.folder.query_status().iter().all(Result::is_ok));
     servers.stop();
 }
 
@@ -175,7 +179,7 @@ fn a_log_that_is_a_pipe_without_a_reader_stops_nobody() {
     let log = folder.paths().logs().join("host-0.log");
     mkfifo(&log, Mode::S_IRWXU).unwrap();
     let up = up(&folder);
-    // Whoever looks for the reason of a failure reads all logs.
+    // The search for the cause of a failure reads all logs.
     fs::remove_file(&log).unwrap();
     assert!(up.stderr().contains("the log of host agent 0 is discarded"), "{}", up.stderr());
     interrupt(up);
@@ -190,7 +194,7 @@ fn up_goes_on_when_nobody_reads_what_it_says() {
     command.args(["cluster", "up", path(&folder.dir)]).stdin(Stdio::null());
     let mut up = command.stdout(writer.try_clone().unwrap()).stderr(writer).spawn().unwrap();
     drop((command, reader));
-    until("all servers answer", || folder.ask().iter().all(Result::is_ok));
+    until("all servers answer", || folder.query_status().iter().all(Result::is_ok));
     let children = children_of(up.id() as i32);
     let (victim, _) = children.iter().find(|(_, args)| args.contains("guest-replica")).unwrap();
     kill(Pid::from_raw(*victim), Signal::SIGKILL).unwrap();
@@ -204,7 +208,7 @@ fn up_goes_on_when_nobody_reads_what_it_says() {
     assert!(children.iter().all(|(pid, _)| !runs(*pid)));
 }
 
-/// Dropped, it is killed with what runs in it.
+/// A terminal. It is killed on drop, together with its processes.
 struct Terminal(Child);
 
 impl Drop for Terminal {
@@ -217,7 +221,7 @@ impl Drop for Terminal {
     }
 }
 
-/// Ctrl-S stops a terminal: whoever writes to it waits until Ctrl-Q.
+/// After Ctrl-S, writes to a terminal block until Ctrl-Q.
 #[test]
 fn up_starts_serves_and_stops_in_a_terminal_that_is_stopped() {
     if Command::new("script").arg("--version").output().is_err() {
@@ -226,7 +230,7 @@ fn up_starts_serves_and_stops_in_a_terminal_that_is_stopped() {
     }
     let _permit = Permit::wait();
     let folder = Builder::new(DIFATO).init();
-    // It starts when the terminal stands still.
+    // The command starts after the terminal is stopped.
     let go = folder.beside().join("go");
     let line = format!(
         "while [ ! -e {} ]; do sleep 0.05; done; exec {DIFATO} cluster up {}",
@@ -248,7 +252,7 @@ fn up_starts_serves_and_stops_in_a_terminal_that_is_stopped() {
     keys.write_all(b"\x13").unwrap();
     keys.write_all(b"more\n").unwrap();
     fs::write(&go, "").unwrap();
-    until("all servers answer", || folder.ask().iter().all(Result::is_ok));
+    until("all servers answer", || folder.query_status().iter().all(Result::is_ok));
     let ups = children_of(terminal.0.id() as i32);
     let [(up, _)] = &ups[..] else { panic!("{ups:?}") };
     let children = children_of(*up);

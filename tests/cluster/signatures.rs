@@ -1,5 +1,5 @@
-//! Section 7: a client whose MACs please one host at a time, an honest one that a broken-in guest
-//! asks to sign, and clusters whose clients sign from the start.
+//! Tests signatures (section 7): a client whose MACs are valid for only one host, an honest client
+//! that a compromised guest asks to sign, and clusters whose clients always sign.
 
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
@@ -14,11 +14,11 @@ use shared_registers::ids::ServerId;
 use shared_registers::link::{Link, Party};
 
 use crate::DIFATO;
-use crate::attacker::HandClient;
+use crate::attacker::RawClient;
 use testing::processes::clients::{Caller, Traffic, one_order};
 use testing::processes::{Builder, Cluster, Role, until};
 
-/// `T_change` at first, and what it doubles up to.
+/// The initial `T_change`, and the limit of its doubling.
 const CHANGE_MS: u64 = 300;
 const CAP_MS: u64 = 600;
 
@@ -29,13 +29,13 @@ fn a_client_that_pleases_one_host_at_a_time_has_few_sequencers_changed() {
     let mut traffic = Traffic::start(&cluster, 0, 8);
     traffic.await_more(100);
     let (n, began) = (cluster.n() as u64, cluster.term());
-    let liar = HandClient::new(&cluster, 1);
+    let liar = RawClient::new(&cluster, 1);
     let mut connections: Vec<_> = cluster.ids().map(|id| liar.dial(&cluster, id)).collect();
     let on_probation = || {
         let holds = |id: &u16| cluster.counter(*id, "clients_on_probation") > 0;
         cluster.ids().filter(holds).count()
     };
-    // More than f + 1 servers have to lose patience for a change.
+    // More than f + 1 servers must time out for a change.
     let mut session = 0;
     while on_probation() < 2 {
         session += 1;
@@ -47,7 +47,7 @@ fn a_client_that_pleases_one_host_at_a_time_has_few_sequencers_changed() {
         });
         assert!(cluster.term() - began <= n * n / 2, "{} changes", cluster.term() - began);
     }
-    // From now on it may lie as it likes.
+    // Further bad MACs have no effect.
     let term = cluster.term();
     let start = Instant::now();
     until("three times the longest patience has passed", || {
@@ -67,20 +67,19 @@ fn a_client_that_pleases_one_host_at_a_time_has_few_sequencers_changed() {
         _ => None,
     });
     let answers = traffic.finish();
-    answers.assert_stand_in(&one_order(&cluster.folder, answers.last().max(ordered)));
+    answers.assert_delivered_in(&one_order(&cluster.folder, answers.last().max(ordered)));
 }
 
-/// In the place of a guest that was broken into: it asks every client to sign, again and again, and
-/// does nothing else.
-struct Asker {
+/// A compromised guest that only asks every client to sign, repeatedly.
+struct SignatureDemander {
     stop: Arc<AtomicBool>,
-    /// Somebody is asked.
+    /// Set when a client is asked to sign.
     asks: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Asker {
-    fn start(cluster: &Cluster, id: u16) -> Asker {
+impl SignatureDemander {
+    fn start(cluster: &Cluster, id: u16) -> SignatureDemander {
         let mut listener = None;
         let server = cluster.description.servers[usize::from(id)];
         until("the guest's address is free", || {
@@ -102,16 +101,16 @@ impl Asker {
                     let channel = Channel::accept(Party::Guest(ServerId(id)), of, [9; 16], max);
                     links.push(Link::new(stream, channel, Vec::new()));
                 }
-                links.retain_mut(|link| ask(link, &keys));
+                links.retain_mut(|link| demand_signature(link, &keys));
                 asking.store(links.iter().any(|link| link.peer().is_some()), Ordering::Relaxed);
                 thread::sleep(Duration::from_millis(1));
             }
         });
-        Asker { stop, asks, thread: Some(thread) }
+        SignatureDemander { stop, asks, thread: Some(thread) }
     }
 }
 
-impl Drop for Asker {
+impl Drop for SignatureDemander {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         let ended = self.thread.take().map(JoinHandle::join);
@@ -119,8 +118,8 @@ impl Drop for Asker {
     }
 }
 
-/// Asks whoever is there; returns whether it is.
-fn ask(link: &mut Link<TcpStream>, keys: &GuestKeys) -> bool {
+/// Asks the peer to sign. Returns whether it is still connected.
+fn demand_signature(link: &mut Link<TcpStream>, keys: &GuestKeys) -> bool {
     let key = |party| match party {
         Party::Client(client) => keys.replies.get(client.index()).map(|key| key.mac_key()),
         _ => None,
@@ -142,16 +141,16 @@ fn an_honest_client_that_a_broken_in_guest_asks_to_sign_is_served() {
     };
     assert_eq!(signed(&cluster), 0);
     cluster.kill(Role::Guest, 2);
-    let asker = Asker::start(&cluster, 2);
+    let asker = SignatureDemander::start(&cluster, 2);
     until("the client is asked", || asker.asks.load(Ordering::Relaxed));
     traffic.await_more(2000);
-    // It signs what is not answered in time: on a busy machine that may be some.
+    // The client signs overdue requests, and a busy machine may cause some.
     let signatures = signed(&cluster);
     assert!(signatures < 500, "{signatures}");
     let answers = traffic.finish();
     drop(asker);
     cluster.start(Role::Guest, 2);
-    answers.assert_stand_in(&one_order(&cluster.folder, answers.last()));
+    answers.assert_delivered_in(&one_order(&cluster.folder, answers.last()));
     assert_eq!(cluster.term(), 0, "and nobody was suspected");
 }
 
@@ -160,7 +159,7 @@ fn where_clients_sign_from_the_start_a_forged_signature_is_named_and_harms_nobod
     let cluster = Builder::new(DIFATO).set("client_auth", "\"signature\"").start();
     let mut traffic = Traffic::start(&cluster, 0, 8);
     traffic.await_more(100);
-    let (sequencer, liar) = (cluster.sequencer(), HandClient::new(&cluster, 1));
+    let (sequencer, liar) = (cluster.sequencer(), RawClient::new(&cluster, 1));
     assert!(cluster.counter(sequencer, "signatures_checked") >= 100);
     let right = liar.signed(&liar.order(&cluster, 1, "right"));
     let mut forged = right.clone();
@@ -179,7 +178,7 @@ fn where_clients_sign_from_the_start_a_forged_signature_is_named_and_harms_nobod
         ToClient::Reply(reply) => Some(reply.order.0),
         _ => None,
     });
-    // An order with MACs is taken too. Who sends it to others than the sequencer is asked to sign.
+    // A request with MACs is accepted too. A client that sends it to a backup is asked to sign.
     let backup = cluster.ids().find(|id| *id != sequencer).expect("there are three");
     let mut connection = liar.dial(&cluster, backup);
     connection.order(&liar.order(&cluster, 2, "with MACs"));
@@ -188,7 +187,7 @@ fn where_clients_sign_from_the_start_a_forged_signature_is_named_and_harms_nobod
     });
     traffic.await_more(100);
     let answers = traffic.finish();
-    answers.assert_stand_in(&one_order(&cluster.folder, answers.last()));
+    answers.assert_delivered_in(&one_order(&cluster.folder, answers.last()));
     assert_eq!(cluster.term(), 0);
     assert_eq!(Caller::new(&cluster.folder, 1).invoke_all("by the library", 3).len(), 3);
 }

@@ -1,5 +1,5 @@
-//! A cluster under load for a long time stays as large as it was: what every process keeps in
-//! memory and on disk has bounds, and they are reached early (section 6).
+//! Tests that memory and disk use reach their bounds early and then stay constant under long load
+//! (section 6).
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,15 +13,15 @@ use crate::DIFATO;
 use crate::memory::of_all;
 use testing::processes::{Builder, Cluster, counter};
 
-/// In all, in ten steps, of which one comes before the first look. `SOAK_REQUESTS` sets another
-/// number.
+/// The total number of requests, sent in ten steps. The baseline is measured after the first step.
+/// `SOAK_REQUESTS` overrides the number.
 const REQUESTS: u64 = 5_000_000;
 const MIB: f64 = (1 << 20) as f64;
-/// By so much of what it was may anything grow.
+/// The allowed growth, as a fraction of the baseline.
 const GROWTH: f64 = 0.05;
 
-/// A host keeps the place of each record in its rings, in room that doubles, so until a ring has been
-/// filled once there are more of them. No record of this load is smaller than a vote.
+/// A host stores each record's offset in a buffer that doubles, and that grows until the ring first
+/// wraps. No record of this load is smaller than a vote.
 const PLACE_BYTES: f64 = 2.0 * 8.0;
 const RECORD_BYTES: f64 = 114.0;
 
@@ -52,8 +52,8 @@ fn sizes(cluster: &Cluster) -> BTreeMap<String, f64> {
     sizes
 }
 
-/// How much anything may be at the end. `registers` is what a server's register files take: of these
-/// more is mapped until the first lap is over, and that is all.
+/// The allowed final size of `what`. `registers` is the size of a server's register files. Their
+/// mapped part grows only until the rings first wrap.
 fn bound(what: &str, [before, after]: [&BTreeMap<String, f64>; 2], registers: f64) -> f64 {
     let (process, kind) = what.rsplit_once(", ").unwrap();
     let same = before[what] * (1.0 + GROWTH);
@@ -65,13 +65,13 @@ fn bound(what: &str, [before, after]: [&BTreeMap<String, f64>; 2], registers: f6
             let mapped = format!("{process}, {REGISTERS}");
             same + PLACE_BYTES / RECORD_BYTES * (after[&mapped] - before[&mapped])
         }
-        // While one snapshot takes another's place a store has both, whatever they do not share.
+        // While a snapshot is being replaced, the store holds the parts of both.
         _ if process == "snapshots" => 2.0 * before[what],
         _ => same,
     }
 }
 
-/// What all files under a folder take, holes left out.
+/// The disk space of all files under a folder, excluding holes.
 fn on_disk(folder: &Path) -> f64 {
     let entries = fs::read_dir(folder).unwrap().flatten();
     let size = |entry: fs::DirEntry| match entry.metadata() {

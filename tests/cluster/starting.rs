@@ -1,4 +1,4 @@
-//! A process that starts, or runs, while another mends its files waits for it, and says for what.
+//! Tests that a process waits while another repairs its files, and logs what it waits for.
 
 use std::fs::{self, OpenOptions};
 use std::net::TcpListener;
@@ -26,7 +26,7 @@ fn log(paths: &Paths, role: &str) -> String {
     fs::read_to_string(log).unwrap_or_default()
 }
 
-fn guest_says(cluster: &Cluster, what: &str) {
+fn await_guest_log(cluster: &Cluster, what: &str) {
     until(&format!("guest {VICTIM} says: {what}"), || {
         log(&cluster.folder.paths(), "guest-replica").contains(what)
     });
@@ -38,7 +38,7 @@ fn cut_short(paths: &Paths, bytes: u64) {
 }
 
 /// A cluster that has ordered something, and in which server [`VICTIM`] is not the sequencer.
-fn at_work() -> (Cluster, Caller, Vec<u64>) {
+fn active_cluster() -> (Cluster, Caller, Vec<u64>) {
     let cluster = Builder::new(DIFATO).start();
     let caller = Caller::new(&cluster.folder, 0);
     let orders = caller.invoke_all("before", 20);
@@ -46,8 +46,7 @@ fn at_work() -> (Cluster, Caller, Vec<u64>) {
     (cluster, caller, orders)
 }
 
-/// The guest finds a file without a header, with half of one, with all of it and streams that are
-/// not there, or cannot see at all that it was cut.
+/// The file is truncated before, within or just after its header, or where the guest cannot notice.
 #[test]
 fn a_guest_waits_while_its_host_agent_mends_a_file_that_was_cut_short() {
     let _permit = Permit::wait();
@@ -70,12 +69,12 @@ fn a_guest_waits_while_its_host_agent_mends_a_file_that_was_cut_short() {
 
 #[test]
 fn a_guest_outlives_a_file_that_is_cut_short_under_it() {
-    let (mut cluster, caller, mut orders) = at_work();
+    let (mut cluster, caller, mut orders) = active_cluster();
     let pid = cluster.pid(Role::Guest, VICTIM);
     cluster.kill(Role::Host, VICTIM);
     cut_short(&cluster.folder.paths(), 0);
-    guest_says(&cluster, "was cut short, or its disk is full or broken");
-    guest_says(&cluster, "to create or repair the register file");
+    await_guest_log(&cluster, "was cut short, or its disk is full or broken");
+    await_guest_log(&cluster, "to create or repair the register file");
     orders.extend(caller.invoke_all("meanwhile", 20));
     assert!(runs(pid));
     cluster.restart(Role::Host, VICTIM);
@@ -84,11 +83,11 @@ fn a_guest_outlives_a_file_that_is_cut_short_under_it() {
 
 #[test]
 fn a_guest_outlives_a_host_agent_that_is_killed_again_and_again_while_it_recovers() {
-    let (mut cluster, caller, mut orders) = at_work();
+    let (mut cluster, caller, mut orders) = active_cluster();
     cluster.kill(Role::Guest, VICTIM);
     cluster.kill(Role::Host, VICTIM);
     cluster.start(Role::Guest, VICTIM);
-    guest_says(&cluster, "which is not running; start it");
+    await_guest_log(&cluster, "which is not running; start it");
     for round in 0..12 {
         if round % 3 == 0 {
             cut_short(&cluster.folder.paths(), 5000 * round);
@@ -107,7 +106,7 @@ fn a_guest_outlives_a_host_agent_that_is_killed_again_and_again_while_it_recover
 
 #[test]
 fn a_guest_that_finds_a_damaged_record_waits_until_its_host_agent_has_mended_it() {
-    let (mut cluster, caller, mut orders) = at_work();
+    let (mut cluster, caller, mut orders) = active_cluster();
     cluster.kill(Role::Guest, VICTIM);
     let file = cluster.folder.paths().read_file(ServerId(VICTIM));
     let file = OpenOptions::new().read(true).write(true).open(file).unwrap();
@@ -118,7 +117,7 @@ fn a_guest_that_finds_a_damaged_record_waits_until_its_host_agent_has_mended_it(
     file.read_exact_at(&mut byte, at).unwrap();
     file.write_all_at(&[byte[0] ^ 0x10], at).unwrap();
     cluster.start(Role::Guest, VICTIM);
-    guest_says(&cluster, "holds a damaged record of stream 0; restart its host agent");
+    await_guest_log(&cluster, "holds a damaged record of stream 0; restart its host agent");
     orders.extend(caller.invoke_all("meanwhile", 20));
     let said = cluster.status(VICTIM);
     assert!(said.catching_up.is_some(), "it does not act on half of what was said: {said:?}");
@@ -129,7 +128,7 @@ fn a_guest_that_finds_a_damaged_record_waits_until_its_host_agent_has_mended_it(
 
 #[test]
 fn a_guest_says_that_a_file_is_another_clusters_and_goes_on_when_it_is_replaced() {
-    let (mut cluster, caller, mut orders) = at_work();
+    let (mut cluster, caller, mut orders) = active_cluster();
     for role in [Role::Guest, Role::Host] {
         cluster.kill(role, VICTIM);
     }
@@ -138,11 +137,11 @@ fn a_guest_says_that_a_file_is_another_clusters_and_goes_on_when_it_is_replaced(
     let others = cluster.folder.paths().read_file(ServerId(2));
     fs::copy(others, cluster.folder.paths().read_file(ServerId(VICTIM))).unwrap();
     cluster.start(Role::Guest, VICTIM);
-    guest_says(&cluster, "belongs to another server, cluster or configuration");
+    await_guest_log(&cluster, "belongs to another server, cluster or configuration");
     cluster.start(Role::Host, VICTIM);
     cluster.reap(Role::Host, VICTIM);
     orders.extend(caller.invoke_all("meanwhile", 20));
-    // One server's files are mended from the others'.
+    // One server's files are recovered from the other servers.
     fs::remove_dir_all(registers).unwrap();
     cluster.restart(Role::Host, VICTIM);
     assert_needed(cluster, &caller, VICTIM, &mut orders);
@@ -150,12 +149,12 @@ fn a_guest_says_that_a_file_is_another_clusters_and_goes_on_when_it_is_replaced(
 
 #[test]
 fn a_guest_waits_for_its_port_until_the_one_before_it_has_ended() {
-    let (mut cluster, caller, mut orders) = at_work();
+    let (mut cluster, caller, mut orders) = active_cluster();
     cluster.kill(Role::Guest, VICTIM);
     let address = cluster.description.servers[usize::from(VICTIM)].payload;
     let taken = TcpListener::bind(address).unwrap();
     cluster.start(Role::Guest, VICTIM);
-    guest_says(&cluster, &format!("{address} is in use; waiting"));
+    await_guest_log(&cluster, &format!("{address} is in use; waiting"));
     drop(taken);
     orders.extend(caller.invoke_all("meanwhile", 20));
     assert_needed(cluster, &caller, VICTIM, &mut orders);
@@ -174,8 +173,8 @@ fn a_file_where_snapshots_belong_is_named() {
     assert_eq!(fs::read(&snapshots).unwrap(), b"mine");
 }
 
-/// Both processes of server 1 in a network of their own, which has their addresses once there is a file
-/// `up` in its folder. They end with this shell, and it ends in time, whoever is killed.
+/// Runs both processes of server 1 in a network namespace. Their addresses appear once the file
+/// `up` exists. They exit with this shell, which has a timeout in case the test is killed.
 const LATE_ADDRESS: &str = "\
     ip link set lo up
     for role in host-agent guest-replica; do
@@ -187,8 +186,8 @@ const LATE_ADDRESS: &str = "\
         sleep 0.05
     done";
 
-/// Runs a shell's script as root of a network of its own; `None` if this user may not make one. The
-/// shell ends with this process's child.
+/// Runs a shell script as root in a new network namespace. Returns `None` if this user cannot
+/// create one. The shell exits with this process's child.
 fn in_network(script: &str) -> Option<Command> {
     let command = |script: &str| {
         let mut command = Command::new("unshare");

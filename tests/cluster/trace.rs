@@ -43,7 +43,7 @@ fn every_hop_of_a_request_has_a_row_and_the_rows_add_up() {
             let [mean, p50, p99] = ["mean_us", "p50_us", "p99_us"].map(|key| number(&hop[key]));
             assert!(mean >= 0.0 && 0.0 <= p50 && p50 <= p99, "{hop}");
         }
-        // Nobody wakes up in no time, but for a vote that counts when it is written.
+        // Every wake-up takes time, except for a vote that counts when it is written.
         let name = |hop: &Value| hop["hop"].as_str().unwrap().to_owned();
         let waits = |hop: &str| hop.contains("wake") && !hop.ends_with("host V wakes up");
         let waits = |hop: &&Value| waits(&name(hop)) && !name(hop).ends_with("guest R wakes up");

@@ -1,5 +1,5 @@
-//! `difato cluster up`: all processes in the foreground, reported when they die, stopped by Ctrl-C,
-//! and able to go on where they were.
+//! Tests `difato cluster up`. It runs all processes in the foreground, reports their deaths, stops
+//! on Ctrl-C, and resumes from the stored state.
 
 use std::fs;
 
@@ -78,7 +78,7 @@ fn a_cluster_that_was_at_work_goes_on_without_a_server_whose_key_is_lost() {
     let whole = up(&folder);
     assert_eq!(folder.command("send", &["--client", "0", "one"]).done(), "1\n");
     until("server 2 has taken part", || {
-        let said = folder.ask().swap_remove(2);
+        let said = folder.query_status().swap_remove(2);
         said.is_ok_and(|said| said.counters.contains(&("votes_written".to_owned(), 1)))
     });
     interrupt(whole);
@@ -116,7 +116,7 @@ fn processes_that_look_for_work_before_they_sleep_serve_and_come_to_rest() {
     let caller = Caller::new(&cluster.folder, 0);
     let orders = caller.invoke_many((0..200).map(|i| vec![i as u8]));
     assert_eq!(orders, (1..=200).collect::<Vec<_>>());
-    // They look for a part of a millisecond after each thing that happens, which is not often now.
+    // Processes spin for under a millisecond after each event, and events are now rare.
     let roles = [Role::Host, Role::Guest];
     let pids: Vec<_> =
         cluster.ids().flat_map(|id| roles.map(|role| cluster.pid(role, id))).collect();

@@ -1,4 +1,4 @@
-//! The processes of clients and listeners, and what they have noted so far.
+//! Starts and kills client and listener processes, and collects the events from their logs.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -17,13 +17,13 @@ use testing::processes::Cluster;
 /// What a client is for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Job {
-    /// It sends: so many requests in flight, and with pauses of at most so many milliseconds.
+    /// Sends with `in_flight` requests outstanding and pauses of at most `pause_ms`.
     Send { in_flight: usize, pause_ms: u64 },
     /// It listens.
     Listen,
 }
 
-struct Person {
+struct ClientProcess {
     job: Job,
     /// How often it was started.
     life: u64,
@@ -31,36 +31,36 @@ struct Person {
     tail: Option<Tail>,
     /// It has said that it is done.
     ended: bool,
-    /// By ticket: the requests of this life that are not answered, and when they were made.
+    /// The submission time of each unanswered request of this run, by ticket.
     waiting: BTreeMap<u64, Micros>,
-    /// When the last request was made that is answered.
+    /// The submission time of the last answered request.
     served: Micros,
-    /// The last place that it has heard of.
+    /// The last order number that it received.
     heard: u64,
 }
 
 /// All clients of a cluster.
-pub(crate) struct Crew {
+pub(crate) struct Clients {
     seed: u64,
     dir: PathBuf,
     notes: PathBuf,
-    people: Vec<Person>,
-    /// Everything that they noted.
+    people: Vec<ClientProcess>,
+    /// All events that the clients logged.
     pub(crate) noted: Vec<(Micros, Event)>,
     pub(crate) requests: u64,
     pub(crate) answers: u64,
-    /// The highest place that anybody was answered.
+    /// The highest order number in any answer.
     pub(crate) last: u64,
     /// The longest that a request waited for its answer.
     pub(crate) longest: Micros,
 }
 
-impl Crew {
+impl Clients {
     /// The clients 0, 1, ... of a cluster, with a job each. None is started.
-    pub(crate) fn new(cluster: &Cluster, seed: u64, jobs: &[Job]) -> Crew {
+    pub(crate) fn new(cluster: &Cluster, seed: u64, jobs: &[Job]) -> Clients {
         let notes = cluster.folder.beside().join("notes");
         fs::create_dir(&notes).unwrap();
-        let person = |job: &Job| Person {
+        let person = |job: &Job| ClientProcess {
             job: *job,
             life: 0,
             child: None,
@@ -70,7 +70,7 @@ impl Crew {
             served: Micros(0),
             heard: 0,
         };
-        Crew {
+        Clients {
             seed,
             dir: cluster.folder.dir.clone(),
             notes,
@@ -91,7 +91,7 @@ impl Crew {
         (0..self.len()).for_each(|id| self.start(id));
     }
 
-    /// Starts a client that does not run, for its first or a further life.
+    /// Starts or restarts a client.
     pub(crate) fn start(&mut self, id: usize) {
         let person = &mut self.people[id];
         assert!(person.child.is_none(), "client {id} runs");
@@ -111,7 +111,7 @@ impl Crew {
         person.child = Some(command.spawn().unwrap());
     }
 
-    /// A listener that never listened hears everything from the first place on.
+    /// Starts a listener afresh from the first order number.
     pub(crate) fn start_over(&mut self, id: usize) {
         self.people[id].heard = 0;
         self.start(id);
@@ -121,7 +121,7 @@ impl Crew {
         self.people[id].child.is_some()
     }
 
-    /// Kills a client (SIGKILL): nobody waits for its answers any more.
+    /// Kills a client (SIGKILL). Its outstanding requests no longer need answers.
     pub(crate) fn kill(&mut self, id: usize) {
         let mut child = self.people[id].child.take().expect("a client that runs");
         child.kill().unwrap();
@@ -155,11 +155,11 @@ impl Crew {
         true
     }
 
-    /// Takes what they have noted since the last call.
+    /// Reads the events logged since the last call.
     ///
     /// # Panics
     ///
-    /// If one says that a request failed, or has ended by itself.
+    /// If a client reports a failed request or has exited unexpectedly.
     pub(crate) fn poll(&mut self) {
         for id in 0..self.len() {
             self.read(id);
@@ -205,10 +205,9 @@ impl Crew {
         self.noted.push((at, event));
     }
 
-    /// Who sends and waits for an answer to something that was wanted before `at`, or has no answer
-    /// to anything wanted since.
+    /// A sender that still waits for a request from before `at`, or has no answer to any later one.
     pub(crate) fn unserved_since(&self, at: Micros) -> Option<usize> {
-        let unserved = |person: &Person| {
+        let unserved = |person: &ClientProcess| {
             let sends = matches!(person.job, Job::Send { .. });
             let waits = person.waiting.values().any(|wanted| *wanted <= at);
             sends && (waits || person.served <= at)
@@ -216,7 +215,7 @@ impl Crew {
         self.people.iter().position(unserved)
     }
 
-    /// The last place that a listener has heard of.
+    /// The last order number that a listener received.
     pub(crate) fn heard(&self, id: usize) -> u64 {
         self.people[id].heard
     }
@@ -226,7 +225,7 @@ impl Crew {
     }
 }
 
-impl Drop for Crew {
+impl Drop for Clients {
     fn drop(&mut self) {
         for child in self.people.iter_mut().filter_map(|person| person.child.as_mut()) {
             let _ = child.kill();

@@ -1,5 +1,5 @@
-//! A host agent that is killed again and again under load, with its file intact (R6): it goes on
-//! where it was, and no record of its stream is lost or changed.
+//! Kills a host agent repeatedly under load and leaves its file intact (R6). It must resume without
+//! losing or changing any record.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use testing::processes::{Builder, Role, reproduce_with};
 
 use crate::world::World;
 
-/// What is waited for comes within so long.
+/// The timeout for every wait.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Records that a stream has to gain between two kills.
 const RECORDS: usize = 4;
@@ -26,7 +26,7 @@ const JOBS: [Job; 3] = [
     Job::Listen,
 ];
 
-/// A stream that does not begin with what was known of it.
+/// The index of a stream that does not start with its known records, if any.
 fn lost_or_changed(known: &[Vec<Bytes>], again: &[Vec<Bytes>]) -> Option<usize> {
     known.iter().zip(again).position(|(known, again)| !again.starts_with(known))
 }
@@ -56,16 +56,16 @@ fn a_host_that_is_killed_many_times_continues_its_stream() {
         .start();
     let mut world = World::new(cluster, seed, &JOBS);
     world.calm();
-    world.shake();
+    world.resume_faults();
     let stream = usize::from(VICTIM);
     for kill in 1..=kills {
-        // Records enter while it is killed: its stream grew just now, and clients go on.
+        // Kill the host while it admits records: its stream just grew, and clients keep sending.
         let before = world.streams[stream].records[stream].len();
         world.await_that(&format!("its stream grows before kill {kill}"), PATIENCE, |world| {
             world.streams[stream].records[stream].len() >= before + RECORDS
         });
         world.cluster.kill(Role::Host, VICTIM);
-        // What its file showed its guest until it died.
+        // The records that were exposed before the kill.
         world.streams[stream].read();
         let known = world.streams[stream].records.clone();
         world.cluster.start(Role::Host, VICTIM);

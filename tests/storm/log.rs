@@ -1,8 +1,8 @@
-//! What a client or listener notes, as lines of a file: it may be killed at any moment, and what it
-//! had noted until then must be there.
+//! Writes a client's events to a file, one per line, and parses them back. The events must survive
+//! when the client is killed.
 //!
-//! A line begins with the time, in microseconds of the machine's monotonic clock, which is one for
-//! all processes. Payloads are not written out: they follow from who wanted them ([`Wanted`]).
+//! Each line starts with the time in microseconds, from the monotonic clock that all processes
+//! share. Payloads are omitted, because they can be derived from a [`Submission`].
 
 use std::fmt::Write as _;
 use std::fs::File;
@@ -23,18 +23,18 @@ pub(crate) fn now() -> Micros {
     Micros(time.tv_sec() as u64 * 1_000_000 + time.tv_nsec() as u64 / 1000)
 }
 
-/// A message that a client wants ordered: no two are alike.
+/// Identifies a message that a client submits. Each is unique.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct Submission {
     pub(crate) client: u32,
     pub(crate) ticket: u64,
     pub(crate) bytes: usize,
 }
 
-/// Bytes of the shortest payload: who wants it, which one, and its length.
+/// The size of the shortest payload: client, ticket and length.
 pub(crate) const LEAST_BYTES: usize = 20;
 
-impl Wanted {
+impl Submission {
     pub(crate) fn payload(self) -> Vec<u8> {
         let mut payload = Vec::with_capacity(self.bytes);
         payload.extend_from_slice(&self.client.to_le_bytes());
@@ -46,18 +46,18 @@ impl Wanted {
         payload
     }
 
-    /// Which message a payload is, if it is one to its last byte.
-    fn of(payload: &[u8]) -> Option<Wanted> {
+    /// Identifies a payload. Returns `None` unless every byte matches.
+    fn of(payload: &[u8]) -> Option<Submission> {
         let number = |range: std::ops::Range<usize>| {
             payload.get(range)?.try_into().ok().map(u64::from_le_bytes)
         };
         let client = u32::from_le_bytes(payload.get(..4)?.try_into().ok()?);
-        let wanted = Wanted { client, ticket: number(4..12)?, bytes: number(12..20)? as usize };
+        let wanted = Submission { client, ticket: number(4..12)?, bytes: number(12..20)? as usize };
         (wanted.bytes == payload.len() && wanted.payload() == payload).then_some(wanted)
     }
 }
 
-/// Where a client notes what happens to it.
+/// A client's event log.
 pub(crate) struct Log {
     file: File,
     text: String,
@@ -68,7 +68,7 @@ impl Log {
         Log { file: File::create(path).unwrap(), text: String::new() }
     }
 
-    /// Notes a line; it is in the file after the next [`Self::flush`].
+    /// Buffers a line until the next [`Self::flush`].
     fn note(&mut self, line: std::fmt::Arguments<'_>) {
         let _ = writeln!(self.text, "{} {line}", now().0);
     }
@@ -88,13 +88,13 @@ impl Log {
         self.flush();
     }
 
-    /// It is in the file before anything is sent.
-    pub(crate) fn wants(&mut self, wanted: Wanted) {
+    /// Logs a submission and flushes it before anything is sent.
+    pub(crate) fn submitted(&mut self, wanted: Submission) {
         self.note(format_args!("B {} {}", wanted.ticket, wanted.bytes));
         self.flush();
     }
 
-    pub(crate) fn told(&mut self, server: ServerId, me: ClientId, message: &ToClient) {
+    pub(crate) fn server_reported(&mut self, server: ServerId, me: ClientId, message: &ToClient) {
         let (id, order, digest, time) = match message {
             ToClient::Reply(reply) => {
                 let id = OrderId { client: me, session: reply.session, count: reply.count };
@@ -117,8 +117,8 @@ impl Log {
 
     pub(crate) fn heard(&mut self, message: &client::Message) {
         let client::Message { order, client, session, count, time, payload } = message;
-        let payload = match Wanted::of(payload) {
-            Some(Wanted { client, ticket, bytes }) => format!("{client}:{ticket}:{bytes}"),
+        let payload = match Submission::of(payload) {
+            Some(Submission { client, ticket, bytes }) => format!("{client}:{ticket}:{bytes}"),
             None => format!("x{}", hex(payload)),
         };
         let time = time.0;
@@ -152,7 +152,7 @@ fn unhex(text: &str) -> Vec<u8> {
 /// A line, read back.
 pub(crate) enum Line {
     Happened(Micros, Event),
-    /// Something that the client library says has failed.
+    /// An error from the client library.
     Failed(String),
     Ended,
 }
@@ -167,7 +167,7 @@ pub(crate) fn parse(me: ClientId, line: &str) -> Line {
         "L" => Event::ListenerStarted { client: me, from: OrderNumber(number(word())) },
         "B" => {
             let (ticket, bytes) = (number(word()), number(word()) as usize);
-            let payload = Wanted { client: me.0, ticket, bytes }.payload();
+            let payload = Submission { client: me.0, ticket, bytes }.payload();
             Event::Broadcast { client: me, ticket, payload }
         }
         "T" => {
@@ -206,7 +206,7 @@ fn payload(word: &str) -> Vec<u8> {
     }
     let numbers: Vec<u64> = word.split(':').map(number).collect();
     let [client, ticket, bytes] = numbers[..] else { panic!("no payload: {word}") };
-    Wanted { client: client as u32, ticket, bytes: bytes as usize }.payload()
+    Submission { client: client as u32, ticket, bytes: bytes as usize }.payload()
 }
 
 fn number(word: &str) -> u64 {
@@ -225,7 +225,7 @@ impl Tail {
         Tail { file: File::open(path).unwrap(), client: ClientId(client), rest: Vec::new() }
     }
 
-    /// What was noted since the last call. A line that its writer was killed in is left out.
+    /// Returns the lines added since the last call, except one that was cut short by a kill.
     pub(crate) fn read(&mut self) -> Vec<Line> {
         self.file.read_to_end(&mut self.rest).unwrap();
         let Some(end) = self.rest.iter().rposition(|byte| *byte == b'\n') else {
@@ -243,10 +243,10 @@ fn what_is_noted_is_read_back() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("log");
     let (mut log, mut tail) = (Log::create(&path), Tail::open(&path, 3));
-    let wanted = Wanted { client: 3, ticket: 9, bytes: 1000 };
+    let wanted = Submission { client: 3, ticket: 9, bytes: 1000 };
     let (client, order) = (ClientId(3), OrderNumber(7));
     let id = OrderId { client, session: 5, count: 2 };
-    log.wants(wanted);
+    log.submitted(wanted);
     log.answered(9, id, 7, Some(&[1, 255]));
     log.answered(9, id, 7, None);
     let message = |payload| {

@@ -1,14 +1,14 @@
 //! Clusters of real processes under `kill -9` and SIGSTOP, from a seed.
 //!
-//! A [`storm`] starts hosts, guests, clients and listeners as processes, breaks them as a
-//! [`schedule`] says that a seed has drawn, and demands in every calm that all requests are
-//! answered. What clients noted ([`log`]) and what the hosts' register files hold ([`registers`])
-//! is then one history, which the simulator's checkers judge (`simulator::recorded`).
+//! A [`storm`] starts hosts, guests, clients and listeners as processes. It injects faults from a
+//! seeded [`schedule`], and requires answers to all requests in each calm period. The clients' logs
+//! ([`log`]) and the hosts' register files ([`registers`]) form one history, which the simulator's
+//! checkers verify (`simulator::recorded`).
 //!
-//! Host agents are the program under test. Guests run the same code as `difato guest-replica`, in a
-//! process of this target's ([`process`]), with the simulator's application, whose every reply
-//! depends on all that was delivered before. Clients are processes of this target's too: one that
-//! shares ours could not be killed.
+//! Host agents run the real program. Guests run the code of `difato guest-replica` in a child
+//! process of this test executable ([`process`]). They use the simulator's application, in which
+//! each reply depends on all earlier deliveries. Clients are child processes too, so that they can
+//! be killed.
 //!
 //!     STORM_SEED=7 STORM_SECONDS=600 cargo test --release --test storm -- --nocapture a_storm
 //!

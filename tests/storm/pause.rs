@@ -1,5 +1,5 @@
-//! A process that stands still (SIGSTOP) under load: the others go on, and do not grow, and it
-//! catches up once it goes on.
+//! Suspends a process (SIGSTOP) under load. The others must keep serving with bounded memory, and
+//! the process must catch up when it resumes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,13 +14,13 @@ use testing::processes::{Builder, Role, reproduce_with};
 
 use crate::world::World;
 
-/// What is waited for comes within so long.
+/// The timeout for every wait.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// So much may a process grow by while another stands still, in KiB: a link buffers 1 MiB, a
-/// connection likewise, and guests keep [`RETAIN_BYTES`] of messages, which they have by then.
+/// The allowed growth of a process while another is suspended, in KiB. Links and connections buffer
+/// 1 MiB each. Guests already hold their [`RETAIN_BYTES`] of messages by then.
 const GROWTH_KIB: u64 = 24 << 10;
 const RETAIN_BYTES: u64 = 1 << 20;
-/// A message that is kept takes no more, on average.
+/// An upper bound on the average size of a retained message.
 const KEPT_KIB: u64 = 2;
 /// How often answers are counted in a pause: each time more must come.
 const SLICE: Duration = Duration::from_secs(2);
@@ -31,10 +31,10 @@ const JOBS: [Job; 4] = [
     Job::Listen,
     Job::Listen,
 ];
-/// The listener that stands still.
+/// The listener that is suspended.
 const LISTENER: usize = 3;
 
-/// Guests keep so many bytes of messages for listeners.
+/// A cluster whose guests retain `retain_bytes` of messages for listeners.
 fn world(retain_bytes: u64) -> World {
     let cluster = Builder::new(DIFATO)
         .clients(JOBS.len() as u32)
@@ -62,15 +62,15 @@ fn memory(world: &World, but: Option<(Role, u16)>) -> BTreeMap<(Role, u16), u64>
     all.filter(|of| Some(*of) != but).map(weigh).collect()
 }
 
-/// Lets time pass, in which answers keep coming and no process but one grows, except for `kept_kib`
-/// for each of them.
+/// Runs for `time`. Answers must keep arriving. Except for `but`, processes get only `kept_kib` of
+/// extra growth per answer.
 fn pass(world: &mut World, time: Duration, but: Option<(Role, u16)>, kept_kib: u64) -> (u64, u64) {
     let (before, start) = (memory(world, but), world.crew.answers);
     let slices = (time.as_millis() / SLICE.as_millis()).max(1);
     for _ in 0..slices {
         let answers = world.crew.answers;
         world.pass(SLICE);
-        // A sequencer that stands still is replaced meanwhile, on a slow machine slowly.
+        // A suspended sequencer is replaced meanwhile, which takes longer on a slow machine.
         world.await_that("answers keep coming", PATIENCE, |w| w.crew.answers > answers);
     }
     let after = memory(world, but);
@@ -119,7 +119,7 @@ fn a_sequencers_host_that_stands_still_stops_nobody_and_catches_up() {
 #[test]
 fn a_listener_that_stands_still_stops_nobody_and_catches_up() {
     let time = seconds();
-    // Else it would be told that what it wants next is no longer kept.
+    // Retain enough that the listener's next message does not expire.
     let mut world = world(512 << 20);
     world.crew.signal(LISTENER, Signal::SIGSTOP);
     let (grown, answers) = pass(&mut world, time, None, KEPT_KIB);

@@ -1,6 +1,5 @@
-//! The processes that are made of this target itself: guests with the simulator's application,
-//! clients that send, and clients that listen. They are the test [`as_a_process`], run by its name
-//! with the rest in the environment.
+//! The child processes of this test executable: guests with the simulator's application, senders
+//! and listeners. Each runs the test [`as_a_process`] and gets its settings from the environment.
 
 use std::io::Read;
 use std::path::Path;
@@ -17,22 +16,22 @@ use rand_chacha::ChaCha8Rng;
 use shared_registers::ids::{ClientId, OrderNumber};
 use simulator::application::Tally;
 
-use crate::log::{LEAST_BYTES, Log, Wanted};
+use crate::log::{LEAST_BYTES, Log, Submission};
 use testing::processes::clients::runtime;
-use testing::processes::own::Own;
+use testing::processes::own::TestProcess;
 
-/// A request waits for ever: how long it may is for the storm to say.
+/// In effect no deadline, because the storm enforces its own.
 const DEADLINE: Duration = Duration::from_secs(24 * 3600);
-/// Listeners write out what they noted so often.
+/// How often listeners flush their logs.
 const FLUSH: Duration = Duration::from_millis(20);
-/// Tickets of one life of a client.
+/// The number of tickets for each run of a client.
 pub(crate) const TICKETS: u64 = 1 << 32;
 
 const TEST: &str = "process::as_a_process";
 
 /// A guest.
 pub(crate) fn guest(dir: &Path, id: u16) -> Command {
-    Own::command(TEST, "guest", dir, u32::from(id))
+    TestProcess::command(TEST, "guest", dir, u32::from(id))
 }
 
 /// What a client does.
@@ -40,23 +39,23 @@ pub(crate) fn guest(dir: &Path, id: u16) -> Command {
 pub(crate) enum Task {
     /// Sends for as long as its standard input is open; then waits for all answers and ends.
     Send {
-        /// What its messages and pauses are drawn from.
+        /// The seed for its messages and pauses.
         seed: u64,
-        /// Which of its lives this is.
+        /// Which run of this client it is.
         life: u64,
         /// Most requests in flight.
         in_flight: usize,
         /// Between two requests, at most.
         pause_ms: u64,
     },
-    /// Hears everything from a place on, until its standard input is closed.
+    /// Listens from an order number on, until its standard input is closed.
     Listen {
-        /// The first place.
+        /// The first order number.
         from: u64,
     },
 }
 
-/// A client that notes everything in the file `log`.
+/// A client that logs all events to the file `log`.
 pub(crate) fn client(dir: &Path, id: u32, task: Task, log: &Path) -> Command {
     let (kind, numbers) = match task {
         Task::Send { seed, life, in_flight, pause_ms } => {
@@ -64,15 +63,15 @@ pub(crate) fn client(dir: &Path, id: u32, task: Task, log: &Path) -> Command {
         }
         Task::Listen { from } => ("listen", from.to_string()),
     };
-    let mut command = Own::command(TEST, kind, dir, id);
+    let mut command = TestProcess::command(TEST, kind, dir, id);
     command.env("STORM_TASK", numbers).env("STORM_LOG", log).stdin(Stdio::piped());
     command
 }
 
 #[test]
-#[ignore = "not a test, but what this target is run as to be a process of a cluster"]
+#[ignore = "not a test: the entry point for a process of a cluster"]
 fn as_a_process() {
-    let Some(Own { kind, dir, id }) = Own::this() else { return };
+    let Some(TestProcess { kind, dir, id }) = TestProcess::this() else { return };
     let variable = |name: &str| std::env::var(name).unwrap_or_else(|_| panic!("{name} is not set"));
     if kind == "guest" {
         let options = guest_replica::Options { dir, id: id as u16 };
@@ -102,7 +101,7 @@ fn as_a_process() {
     }
 }
 
-/// What is set once the standard input is closed.
+/// A flag that is set when standard input closes.
 fn end_of_input() -> Arc<AtomicBool> {
     let ended = Arc::<AtomicBool>::default();
     let told = ended.clone();
@@ -113,11 +112,11 @@ fn end_of_input() -> Arc<AtomicBool> {
     ended
 }
 
-/// Has everything noted that any server tells this client.
+/// Configures the client to log every server's responses.
 fn witnessed(mut config: ClientConfig, id: u32, log: &Arc<Mutex<Log>>) -> ClientConfig {
     let log = log.clone();
     config.witness = Some(Arc::new(move |server, message| {
-        log.lock().unwrap().told(server, ClientId(id), message);
+        log.lock().unwrap().server_reported(server, ClientId(id), message);
     }));
     config
 }
@@ -141,8 +140,8 @@ impl Sender {
         let mut ticket = self.life * TICKETS;
         while !ended.load(Ordering::Relaxed) {
             ticket += 1;
-            let wanted = Wanted { client: self.id, ticket, bytes: self.bytes() };
-            self.log.lock().unwrap().wants(wanted);
+            let wanted = Submission { client: self.id, ticket, bytes: self.bytes() };
+            self.log.lock().unwrap().submitted(wanted);
             let pending = client.submit(wanted.payload()).await?;
             let log = self.log.clone();
             waiting.spawn(async move {

@@ -1,8 +1,8 @@
-//! What the hosts' register files hold, read as their guests read it.
+//! Collects all records from the hosts' register files, reading them as a guest does.
 //!
-//! Reading goes on while the hosts and guests run, are killed and come back: the files stay. So
-//! nothing is missed although records are reclaimed, as long as this reader keeps up: a ring lasts
-//! for seconds. What a host jumped over, because it was away meanwhile, it never had.
+//! The files outlive the processes, so reading continues across kills and restarts. A ring holds
+//! seconds of records, and this reader misses none if it keeps up. A host never held the records
+//! that it jumped over after being down.
 
 use std::fs::{self, File, OpenOptions};
 
@@ -25,8 +25,8 @@ pub(crate) struct Streams {
 }
 
 impl Streams {
-    /// Attaches to a host's read file, and to a copy of its guest's write file: what a guest says
-    /// there is not for us to say.
+    /// Attaches to a host's read file and to a copy of the write file, which only the real guest
+    /// may change.
     pub(crate) fn attach(cluster: &Cluster, host: u16) -> Streams {
         let (paths, host) = (cluster.folder.paths(), ServerId(host));
         let copy = tempfile::NamedTempFile::new_in(cluster.folder.beside()).unwrap();
@@ -84,7 +84,7 @@ impl Streams {
         );
         self.jumped += first.0 as usize - records.len();
         records.resize(first.0 as usize, Bytes::default());
-        // Should that be reclaimed already, we are told so again.
+        // If that record is reclaimed too, the next read reports it.
         let _ = self.registers.seek(writer, first);
     }
 

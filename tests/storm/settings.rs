@@ -1,4 +1,4 @@
-//! What the environment asks for.
+//! Reads test settings from environment variables.
 
 use std::str::FromStr;
 
@@ -6,7 +6,7 @@ use std::str::FromStr;
 ///
 /// # Panics
 ///
-/// If it is set to something else than such a value.
+/// If the value cannot be parsed.
 pub(crate) fn setting<T: FromStr>(name: &str, otherwise: T) -> T {
     match std::env::var(name) {
         Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name} is `{text}`: not a number")),

@@ -1,4 +1,4 @@
-//! The storm itself.
+//! Runs rounds of seeded faults against a cluster, and checks the history of each round.
 
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,7 @@ use crate::world::World;
 const RING_BYTES: u64 = 2 << 20;
 /// Such a ring has to hold several of the largest records.
 const MAX_PAYLOAD_BYTES: u64 = 1 << 16;
-/// Times of faults in a round, each with a calm after it.
+/// The number of fault periods in a round. A calm period follows each.
 const PHASES: u32 = 2;
 
 /// The clients of a round. The last two listen.
@@ -69,7 +69,7 @@ fn run_round(seed: u64, f: u16, time: Duration) {
     let mut world = World::new(cluster, seed, &JOBS);
     world.calm();
     for phase in 1..=PHASES {
-        world.shake();
+        world.resume_faults();
         let (acts, end) = (schedule::draw(&mut rng, n, time), schedule::everything(&mut rng, n));
         let begin = Instant::now();
         // A slow machine gets less far in its schedule.

@@ -1,5 +1,5 @@
-//! What a real run recorded is no empty history: each checker objects once it is tampered with.
-//! (`simulator::recorded` has the same for a made-up one, and for more.)
+//! Tests that a real run's history exercises the checkers: each must reject a tampered copy.
+//! `simulator::recorded` has more such tests with a synthetic history.
 
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{Batch, Micros, OrderNumber};
@@ -28,7 +28,7 @@ fn recorded() -> Recorded {
     world.into_recorded()
 }
 
-/// The middle one of the events that `pick` makes something of.
+/// The middle one of the events that `pick` selects.
 fn middle<'a, T>(recorded: &'a mut Recorded, pick: impl Fn(&'a mut Event) -> Option<T>) -> T {
     let mut found: Vec<T> =
         recorded.noted.iter_mut().filter_map(|(_, event)| pick(event)).collect();
@@ -36,20 +36,20 @@ fn middle<'a, T>(recorded: &'a mut Recorded, pick: impl Fn(&'a mut Event) -> Opt
     found.swap_remove(at)
 }
 
-/// Takes out the middle one of the events that are like this.
+/// Removes the middle one of the events that match `like`.
 fn without(recorded: &mut Recorded, like: fn(&Event) -> bool) {
     let all = recorded.noted.iter().enumerate().filter(|(_, (_, event))| like(event));
     let places: Vec<usize> = all.map(|(at, _)| at).collect();
     recorded.noted.remove(places[places.len() / 2]);
 }
 
-fn half_the_words(recorded: &mut Recorded) {
+fn too_few_replies(recorded: &mut Recorded) {
     recorded.noted.retain(
         |(_, event)| !matches!(event, Event::Told { server, time: None, .. } if server.0 > 0),
     );
 }
 
-fn another_place(recorded: &mut Recorded) {
+fn another_order_number(recorded: &mut Recorded) {
     let order = middle(recorded, |event| match event {
         Event::Answered { order, .. } => Some(order),
         _ => None,
@@ -120,8 +120,8 @@ fn what_was_really_recorded_is_not_accepted_once_it_is_tampered_with() {
         ("total order", another_payload),
         ("integrity", |r| without(r, |event| matches!(event, Event::Broadcast { .. }))),
         ("integrity", a_late_request),
-        ("replies", half_the_words),
-        ("replies", another_place),
+        ("replies", too_few_replies),
+        ("replies", another_order_number),
         ("replay", another_reply),
         ("liveness", |r| without(r, |event| matches!(event, Event::Answered { .. }))),
         ("one committed chain", another_chain),

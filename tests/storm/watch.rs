@@ -1,5 +1,4 @@
-//! Asks every server for its status, all the time: each on its own, so that one that stands still
-//! keeps nobody waiting.
+//! Polls the status of each server independently, so that a suspended server delays no other query.
 
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
@@ -14,9 +13,9 @@ use crate::log::now;
 use testing::processes::Cluster;
 use testing::processes::clients::runtime;
 
-/// Between two questions to a server.
+/// The interval between two queries to a server.
 const EVERY: Duration = Duration::from_millis(50);
-/// So long a server has to answer.
+/// The timeout for a query.
 const PATIENCE: Duration = Duration::from_millis(700);
 
 /// When a server was asked, and what it answered.

@@ -1,8 +1,8 @@
-//! A cluster of real processes with clients, what is broken in it, and who has recovered.
+//! Applies faults to a cluster of real processes, tracks recovery and records the history.
 //!
-//! A server counts as faulty from the moment that anything of it is killed or stopped until, with
-//! both its processes back, it has delivered all that the others had when it came back. At most `f`
-//! servers are faulty at a time; an act that would make it more waits.
+//! A server counts as faulty once one of its processes is killed or suspended. It has recovered
+//! when both processes are back and it has delivered all that the others had at its return. A fault
+//! waits if it would make more than `f` servers faulty.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,20 +12,20 @@ use shared_registers::ids::{Batch, Micros, ServerId};
 use simulator::history::Event;
 use simulator::recorded::Recorded;
 
-use crate::clients::{Crew, Job};
+use crate::clients::{Clients, Job};
 use crate::log::now;
 use crate::registers::Streams;
-use crate::schedule::{Act, Deed};
+use crate::schedule::{Fault, FaultKind};
 use testing::processes::{Cluster, Role};
 
 use crate::watch::Watch;
 
-/// A server that is back has delivered within so long what the others had.
+/// The time limit for a returning server to catch up.
 const CATCH_UP: Duration = Duration::from_secs(40);
-/// Everything that is asked for in a calm, or before it, is answered within so long.
+/// The time limit for answering requests made before or during a calm period.
 pub(crate) const LIVENESS: Duration = Duration::from_secs(30);
-/// How often the world is looked at.
-const LOOK: Duration = Duration::from_millis(4);
+/// How often the cluster is polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(4);
 /// Anonymous memory of a process, in KiB. A guest keeps 64 MiB of payloads for listeners, and what
 /// it has not delivered; a host next to nothing.
 const MEMORY_KIB: [(Role, &str, u64); 2] = [
@@ -40,10 +40,10 @@ enum Repair {
     Resume(Role),
 }
 
-/// How a server is.
+/// A server's fault state.
 #[derive(Default)]
 struct Health {
-    /// What will be done about it, and when.
+    /// Scheduled repairs and their times.
     repairs: Vec<(Micros, Repair)>,
     faulty: bool,
     /// When it came back, and what the others had delivered by then.
@@ -58,7 +58,7 @@ enum Return {
 
 pub(crate) struct World {
     // Clients end before the servers do.
-    pub(crate) crew: Crew,
+    pub(crate) crew: Clients,
     watch: Watch,
     pub(crate) cluster: Cluster,
     pub(crate) streams: Vec<Streams>,
@@ -66,8 +66,8 @@ pub(crate) struct World {
     returns: Vec<(Micros, Return)>,
     memory: BTreeMap<(Role, u16), u64>,
     memory_at: Micros,
-    /// How often each deed was done.
-    pub(crate) deeds: BTreeMap<Deed, u64>,
+    /// How often each kind of fault was injected.
+    pub(crate) deeds: BTreeMap<FaultKind, u64>,
     /// The longest that a server took to catch up.
     pub(crate) caught_up: Micros,
 }
@@ -75,7 +75,7 @@ pub(crate) struct World {
 impl World {
     /// Starts the clients of a cluster that serves.
     pub(crate) fn new(cluster: Cluster, seed: u64, jobs: &[Job]) -> World {
-        let mut crew = Crew::new(&cluster, seed, jobs);
+        let mut crew = Clients::new(&cluster, seed, jobs);
         crew.start_all();
         World {
             crew,
@@ -91,22 +91,22 @@ impl World {
         }
     }
 
-    /// Looks at everything until `done` says so; returns whether it did in time.
+    /// Polls until `done` holds. Returns `false` on timeout.
     fn run_until(&mut self, patience: Duration, mut done: impl FnMut(&mut World) -> bool) -> bool {
         let end = now().plus(micros(patience));
         loop {
-            self.look();
+            self.poll();
             if done(self) {
                 return true;
             }
             if now() > end {
                 return false;
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
-    /// As [`Self::run_until`]; it must be done in time.
+    /// Like [`Self::run_until`], but panics on timeout.
     pub(crate) fn await_that(
         &mut self,
         what: &str,
@@ -114,11 +114,11 @@ impl World {
         done: impl FnMut(&mut World) -> bool,
     ) {
         let in_time = self.run_until(patience, done);
-        assert!(in_time, "waited {patience:?} in vain: {what}; {}", self.account());
+        assert!(in_time, "waited {patience:?} in vain: {what}; {}", self.describe());
     }
 
-    /// What is known of everybody, for those who waited in vain.
-    fn account(&self) -> String {
+    /// Describes all servers and clients, for timeout messages.
+    fn describe(&self) -> String {
         let said = |answer: &Option<(Micros, protocol::messages::Status)>| match answer {
             Some((at, s)) => format!(
                 "{} ms ago delivered {} in term {}, host {}",
@@ -142,14 +142,14 @@ impl World {
         self.run_until(time, |_| false);
     }
 
-    /// Takes in what happened, and does what is due.
-    fn look(&mut self) {
+    /// Collects new events and performs the repairs that are due.
+    fn poll(&mut self) {
         self.crew.poll();
         self.streams.iter_mut().for_each(Streams::read);
         self.cluster.assert_all_run();
         self.repair();
-        self.judge_health();
-        self.weigh();
+        self.update_health();
+        self.sample_memory();
     }
 
     fn repair(&mut self) {
@@ -172,7 +172,7 @@ impl World {
         }
     }
 
-    fn judge_health(&mut self) {
+    fn update_health(&mut self) {
         let answers = self.watch.answers();
         let most = answers.iter().flatten().map(|(_, status)| status.delivered.0).max();
         for (id, health) in self.health.iter_mut().enumerate() {
@@ -188,14 +188,14 @@ impl World {
                 *health = Health::default();
                 self.caught_up = self.caught_up.max(took);
             } else if took > micros(CATCH_UP) {
-                let account = self.account();
+                let account = self.describe();
                 panic!("server {id} did not deliver {target} in {CATCH_UP:?}; {account}");
             }
         }
     }
 
-    /// Notes how much memory each process has, where it is more than before.
-    fn weigh(&mut self) {
+    /// Updates the peak memory use of each process.
+    fn sample_memory(&mut self) {
         if now().since(self.memory_at) < MEMORY_EVERY {
             return;
         }
@@ -240,13 +240,13 @@ impl World {
         answers.iter().flatten().map(|(_, status)| status.term.0).max().unwrap_or(0)
     }
 
-    /// What a server said last that it has delivered.
+    /// The last order number that a server reported as delivered.
     pub(crate) fn delivered(&self, id: u16) -> u64 {
         let answers = self.watch.answers();
         answers[usize::from(id)].as_ref().map_or(0, |(_, status)| status.delivered.0)
     }
 
-    /// All who send are answered what they wait for, and end.
+    /// Lets all senders receive their outstanding answers and exit.
     pub(crate) fn dismiss_all(&mut self) -> Vec<usize> {
         let people = 0..self.crew.len();
         let (listeners, senders): (Vec<_>, Vec<_>) =
@@ -258,21 +258,21 @@ impl World {
         listeners
     }
 
-    /// Waits its time, and until it makes no more than `f` servers faulty; then does it.
-    pub(crate) fn perform(&mut self, act: &Act) {
+    /// Injects a fault after its delay, once it would leave at most `f` servers faulty.
+    pub(crate) fn perform(&mut self, act: &Fault) {
         self.pass(act.wait);
         *self.deeds.entry(act.deed).or_default() += 1;
         let (guest, host): (&[Role], &[Role]) = (&[Role::Guest], &[Role::Host]);
         let both = &[Role::Host, Role::Guest];
         match act.deed {
-            Deed::KillGuest => self.strike(act, guest, true),
-            Deed::KillHost => self.strike(act, host, true),
-            Deed::KillBoth => self.strike(act, both, true),
-            Deed::StopGuest => self.strike(act, guest, false),
-            Deed::StopHost => self.strike(act, host, false),
-            Deed::StopBoth => self.strike(act, both, false),
-            Deed::KillClient | Deed::StopClient => self.strike_client(act),
-            Deed::KillAll => {
+            FaultKind::KillGuest => self.inject(act, guest, true),
+            FaultKind::KillHost => self.inject(act, host, true),
+            FaultKind::KillBoth => self.inject(act, both, true),
+            FaultKind::StopGuest => self.inject(act, guest, false),
+            FaultKind::StopHost => self.inject(act, host, false),
+            FaultKind::StopBoth => self.inject(act, both, false),
+            FaultKind::KillClient | FaultKind::StopClient => self.inject_client_fault(act),
+            FaultKind::KillAll => {
                 for id in self.cluster.ids() {
                     self.break_server(id, act, both, true);
                 }
@@ -280,7 +280,7 @@ impl World {
         }
     }
 
-    fn strike(&mut self, act: &Act, roles: &[Role], kill: bool) {
+    fn inject(&mut self, act: &Fault, roles: &[Role], kill: bool) {
         let n = self.cluster.n() as u64;
         let f = self.cluster.description.f;
         let mut victim = 0;
@@ -292,7 +292,7 @@ impl World {
         self.break_server(victim, act, roles, kill);
     }
 
-    fn break_server(&mut self, id: u16, act: &Act, roles: &[Role], kill: bool) {
+    fn break_server(&mut self, id: u16, act: &Fault, roles: &[Role], kill: bool) {
         let health = &mut self.health[usize::from(id)];
         for role in roles {
             if !self.cluster.has(*role, id) {
@@ -315,14 +315,14 @@ impl World {
         }
     }
 
-    fn strike_client(&mut self, act: &Act) {
+    fn inject_client_fault(&mut self, act: &Fault) {
         let id = usize::from(act.victim) % self.crew.len();
         let back = now().plus(micros(act.lasts));
         let stopped = self.returns.iter().any(|(_, r)| matches!(r, Return::Resume(i) if *i == id));
         if !self.crew.runs(id) {
             return;
         }
-        if act.deed == Deed::KillClient {
+        if act.deed == FaultKind::KillClient {
             self.returns.retain(|(_, back)| !matches!(back, Return::Resume(i) if *i == id));
             self.crew.kill(id);
             self.returns.push((back, Return::Start(id)));
@@ -332,8 +332,8 @@ impl World {
         }
     }
 
-    /// Nothing is broken any more; then whatever was asked for is answered in time, and so is
-    /// what is asked for now.
+    /// Starts a calm period. Once all faults have ended, old and new requests must be answered in
+    /// time.
     pub(crate) fn calm(&mut self) {
         self.await_that("all are back and have caught up", CATCH_UP, |world| {
             world.faulty() == 0 && world.returns.is_empty()
@@ -346,12 +346,12 @@ impl World {
         });
     }
 
-    pub(crate) fn shake(&mut self) {
+    pub(crate) fn resume_faults(&mut self) {
         self.crew.noted.push((now(), Event::Shaken));
     }
 
-    /// Ends the run: all clients finish, a listener hears everything from the start, all servers
-    /// are at one place and all hosts hold the same.
+    /// Ends the run. All clients finish, and a listener receives everything from the start. All
+    /// servers must reach the same order number, and all hosts must hold the same records.
     pub(crate) fn finish(&mut self) {
         let listeners = self.dismiss_all();
         let last = self.crew.last;
@@ -361,7 +361,7 @@ impl World {
         let again = listeners[0];
         self.crew.kill(again);
         self.crew.start_over(again);
-        self.await_that("a new listener hears everything", LIVENESS, |world| {
+        self.await_that("a new listener receives everything", LIVENESS, |world| {
             world.crew.heard(again) >= last
         });
         listeners.iter().for_each(|id| self.crew.dismiss(*id));
@@ -377,7 +377,7 @@ impl World {
         });
     }
 
-    /// Notes what all servers say of themselves, if they all answered since and say the same.
+    /// Records the servers' statuses, if all answered after `since` and agree.
     fn note_statuses(&mut self, since: Micros) -> bool {
         let answers: Vec<_> = self.watch.answers().into_iter().flatten().collect();
         let place = |status: &protocol::messages::Status| (status.delivered, status.committed);
@@ -392,7 +392,7 @@ impl World {
         true
     }
 
-    /// Kills everything; what was recorded.
+    /// Kills all processes and returns the recorded history.
     pub(crate) fn into_recorded(mut self) -> Recorded {
         let description = &self.cluster.description;
         Recorded {

@@ -1,6 +1,6 @@
-//! An attacker owns the machine of guest 2, as root (`tests/vm/intruder`). Where the kernel can, the
-//! hosts' trusted network is a VLAN of their only card, so that nothing but the host's own rules is in
-//! the attacker's way.
+//! Tests an attacker with root in the VM of guest 2 (`tests/vm/intruder`). If the kernel supports
+//! it, the trusted network is a VLAN on each host's only card. Then only the host's firewall stops
+//! the attacker.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -35,7 +35,7 @@ fn who_owns_a_machine_owns_no_more() {
     };
     cluster.script("start-guest", &["0"]);
     cluster.script("start-guest", &["1"]);
-    (0..2).for_each(|server| cluster.until_at_work(server, 0));
+    (0..2).for_each(|server| cluster.until_active(server, 0));
     // Records for the intruder to overwrite.
     assert_eq!(cluster.send("0", &["one", "two", "three"]), [1, 2, 3]);
     let before = rings(&cluster, BROKEN_IN);
@@ -47,7 +47,7 @@ fn who_owns_a_machine_owns_no_more() {
     network(&cluster);
     // Two servers are enough, whatever the third does.
     assert_eq!(cluster.send("1", &["four", "five"]), [4, 5]);
-    (0..2).for_each(|server| cluster.until_at_work(server, 5));
+    (0..2).for_each(|server| cluster.until_active(server, 5));
     without_rules(&cluster);
 }
 
@@ -57,7 +57,7 @@ fn vlans() -> bool {
     try_run(&["unshare", "--net", "sh", "-c", script]).is_ok()
 }
 
-/// What it did to its register files.
+/// Checks the attacks on the register files.
 fn registers(cluster: &Cluster, before: &[u64]) {
     let said = until("the intruder is done with the registers", || {
         let said = cluster.log("guest-2.log");
@@ -67,7 +67,7 @@ fn registers(cluster: &Cluster, before: &[u64]) {
     // No other guest's memory is there, and the read file's cannot be written.
     assert!(said.contains("intruder: 2 devices of shared memory"), "{said}");
     assert!(said.contains("intruder: 0 of "), "{said}");
-    // It has found its keys in one place, room for all connections, and memory that is cached.
+    // The VM has one copy of its keys, enough file descriptors, and cached shared memory.
     for found in ["0 folders of keys besides", "may open 1048576 files", "devices is of type 6"] {
         assert!(said.contains(found), "{found}: {said}");
     }
@@ -80,7 +80,7 @@ fn registers(cluster: &Cluster, before: &[u64]) {
     assert!(counters[Counter::dropped(DropReason::Framing)] >= 1, "{counters:?}");
     assert!(counters[Counter::BadHead as usize] >= 1, "{counters:?}");
 
-    // What it wrote stands in its own stream, as its own, at every host; and in no other.
+    // On every host, the attacker's records are only in its own stream and carry its own id.
     for host in 0..3 {
         let its_own = (ServerId(BROKEN_IN), ServerId(BROKEN_IN));
         let found = until("its record is everywhere", || {
@@ -92,7 +92,7 @@ fn registers(cluster: &Cluster, before: &[u64]) {
     }
 }
 
-/// Should it get out of its machine, it is QEMU's user, who may do no more: guest I's is 60600 + I.
+/// An attacker who escapes the VM is QEMU's user (60600 + I for guest I) and gains no access.
 fn permissions(cluster: &Cluster) {
     let folder = paths(cluster, BROKEN_IN).registers(ServerId(BROKEN_IN));
     let may = |user: &str, what: &str, file: &str| {
@@ -124,7 +124,7 @@ fn who_breaks_out_of_its_machine_reaches_no_network() {
     assert_ne!(rest.split_whitespace().nth(1), Some("0"), "{dropped}");
 }
 
-/// What it sent, what of that left its host, and what it heard.
+/// Checks which of the attacker's frames left its host, and which frames it received.
 fn network(cluster: &Cluster) {
     let others = || {
         let said = cluster.log("guest-2.log");
@@ -134,7 +134,7 @@ fn network(cluster: &Cluster) {
         });
         last.filter(|(frames, _)| *frames > 0)
     };
-    let heard = heard_outside(cluster);
+    let heard = escaped_frames(cluster);
     for (kind, count) in &heard {
         let may_pass = kind == "allowed";
         assert_eq!(*count > 0, may_pass, "{kind} came {count} times: {heard:?}");
@@ -151,7 +151,7 @@ fn network(cluster: &Cluster) {
         !known.lines().any(|line| line.contains("02:d1:fa:70:00:00") && line.contains("tap")),
         "{known}"
     );
-    // Clients ask who has which address, so that it hears something; of the hosts it hears nothing.
+    // It receives the clients' ARP requests, but nothing from the hosts.
     let (frames, secret) = until("the intruder hears others", || {
         cluster.status();
         others()
@@ -159,13 +159,13 @@ fn network(cluster: &Cluster) {
     assert_eq!(secret, 0, "it heard {frames} frames");
 }
 
-/// All that was shown of the network rests on the rules: without them everything gets out. So who
-/// runs the machine looks after them. It sleeps first, which shows that; then it looks.
+/// Shows that the isolation depends on the firewall rules. While the VM's runner is suspended,
+/// frames escape without the rules. Once resumed, the runner must detect that they are missing.
 fn without_rules(cluster: &Cluster) {
     let runner = runner(cluster);
     kill(runner, Signal::SIGSTOP).unwrap();
     cluster.inside("h2", &["nft", "flush", "ruleset"]);
-    let heard = heard_outside(cluster);
+    let heard = escaped_frames(cluster);
     let stopped: Vec<_> = heard.iter().filter(|(_, count)| **count == 0).collect();
     // Bridges never pass this one on.
     assert!(stopped.iter().all(|(kind, _)| *kind == "bridge-poison"), "{stopped:?}");
@@ -173,7 +173,7 @@ fn without_rules(cluster: &Cluster) {
     until("its machine has ended", || {
         cluster.log("run-guest-2.log").contains("have changed; restore them").then_some(())
     });
-    let heard = heard_outside(cluster);
+    let heard = escaped_frames(cluster);
     assert!(heard.values().all(|count| *count == 0), "{heard:?}");
 }
 
@@ -184,14 +184,14 @@ fn runner(cluster: &Cluster) -> Pid {
     let parent = |process: &str| {
         let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
         let value = |key| status.lines().find_map(|line| line.strip_prefix(key)).map(str::trim);
-        // The kernel cuts names.
+        // The kernel truncates process names.
         value("Name:")?.starts_with("qemu-system").then(|| value("PPid:")?.parse().ok())?
     };
     Pid::from_raw(processes.lines().find_map(parent).expect("a machine runs"))
 }
 
 /// How many of the intruder's frames of each kind come out of its host's card.
-fn heard_outside(cluster: &Cluster) -> BTreeMap<String, u64> {
+fn escaped_frames(cluster: &Cluster) -> BTreeMap<String, u64> {
     let program = intruder_image().join("vm-intruder");
     let listen = [program.to_str().unwrap(), "listen", "p2", LISTEN_SECONDS];
     let said = cluster.inside("net", &listen);
@@ -218,7 +218,7 @@ fn attach(cluster: &Cluster, host: u16) -> GuestRegisters<MappedReadOnly, VecWor
     GuestRegisters::attach(geometry, read_file(cluster, host), write).unwrap()
 }
 
-/// The words of a host's read file that nobody may have changed: who it is, and the first records.
+/// The words of a read file that must not change: the host's identity and the first records.
 fn rings(cluster: &Cluster, host: u16) -> Vec<u64> {
     let words = read_file(cluster, host);
     let registers = attach(cluster, host);
@@ -229,7 +229,7 @@ fn rings(cluster: &Cluster, host: u16) -> Vec<u64> {
     identity.chain(start..start + 64).map(|word| words.load(word, Ordering::SeqCst)).collect()
 }
 
-/// The CHANGEs that a host has: in whose stream, by whom as it is stamped.
+/// The stream and the stamped writer of each CHANGE on a host.
 fn changes(cluster: &Cluster, host: u16) -> Vec<(ServerId, ServerId)> {
     let mut registers = attach(cluster, host);
     let mut found = Vec::new();

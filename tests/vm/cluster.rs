@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// Nothing here takes longer, unless it never comes: machines without hardware's help are slow.
+/// The timeout for every wait. Emulated machines are slow.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
-/// No command takes longer.
+/// The timeout for a command.
 const COMMAND_SECONDS: &str = "150";
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Lines of each log that a failure prints.
 const LOG_LINES: usize = 20;
 
@@ -28,7 +28,7 @@ pub(crate) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
             return seen;
         }
         assert!(start.elapsed() < PATIENCE, "waited {PATIENCE:?} in vain: {what}");
-        thread::sleep(LOOK);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -52,7 +52,7 @@ pub(crate) fn intruder_image() -> PathBuf {
     image("DIFATO_VM_INTRUDER", "target/vm-intruder", "tests/vm/build-intruder")
 }
 
-/// Runs a command to its end, and returns what it printed if it did what it was asked.
+/// Runs a command, asserts success and returns its output.
 #[track_caller]
 pub(crate) fn run(command: &[&str]) -> String {
     match try_run(command) {
@@ -112,7 +112,7 @@ impl Cluster {
     }
 
     /// Kills all guests and hosts at once.
-    pub(crate) fn pull_all_plugs(&self) {
+    pub(crate) fn kill_all(&self) {
         let processes = || {
             let pids = |host| run(&["ip", "netns", "pids", &format!("{}-h{host}", self.name)]);
             let pids: String = (0..3).map(pids).collect();
@@ -137,7 +137,7 @@ impl Cluster {
         run(&[&["ip", "netns", "exec", &space], command].concat())
     }
 
-    /// Has messages ordered by a client on the payload network; returns their order numbers.
+    /// Sends messages from a client on the payload network. Returns their order numbers.
     #[track_caller]
     pub(crate) fn send(&self, client: &str, messages: &[&str]) -> Vec<u64> {
         let program = self.dir().join("bin/difato");
@@ -148,7 +148,7 @@ impl Cluster {
         printed.lines().map(|line| line.trim().parse().unwrap()).collect()
     }
 
-    /// What the servers say of themselves.
+    /// The status of all servers.
     pub(crate) fn status(&self) -> Vec<Value> {
         let program = self.dir().join("bin/difato");
         let dir = self.dir();
@@ -159,10 +159,10 @@ impl Cluster {
         serde_json::from_slice(&output(&command).stdout).unwrap_or_default()
     }
 
-    /// Waits until a server is at work and has delivered so much.
+    /// Waits until a server is active and has delivered the given order number.
     #[track_caller]
-    pub(crate) fn until_at_work(&self, server: usize, delivered: u64) {
-        until(&format!("guest {server} is at work and has delivered {delivered}"), || {
+    pub(crate) fn until_active(&self, server: usize, delivered: u64) {
+        until(&format!("guest {server} is active and has delivered {delivered}"), || {
             let status = self.status();
             let status = status.get(server)?;
             let at_work = status["up"] == true && status["catching_up"].is_null();
@@ -170,7 +170,7 @@ impl Cluster {
         });
     }
 
-    /// What a log of the cluster's says so far.
+    /// The current contents of a log.
     pub(crate) fn log(&self, name: &str) -> String {
         let bytes = fs::read(self.dir().join("logs").join(name)).unwrap_or_default();
         String::from_utf8_lossy(&bytes).into_owned()

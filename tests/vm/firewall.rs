@@ -1,5 +1,5 @@
-//! A guest is connected only with the firewall's rules around it, whatever happens to them; and the
-//! folder of a host's own user is no way to become root.
+//! Tests that a guest is connected only while its firewall rules are intact, and that the host
+//! agent's user cannot become root through its folder.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown, symlink};
@@ -28,13 +28,13 @@ pub(crate) fn network(cluster: &Cluster, what: &str) {
 }
 
 /// How often the log of guest 1's guard has these words.
-fn said(cluster: &Cluster, words: &str) -> usize {
+fn count_in_log(cluster: &Cluster, words: &str) -> usize {
     cluster.log("run-guest-1.log").matches(words).count()
 }
 
 fn ends_disconnected(cluster: &Cluster, times: usize) {
     until("its machine has ended", || {
-        (said(cluster, "have changed; restore them with vm/network") >= times).then_some(())
+        (count_in_log(cluster, "have changed; restore them with vm/network") >= times).then_some(())
     });
 }
 
@@ -53,24 +53,25 @@ fn a_machine_ends_with_the_rules_around_it_and_comes_back_with_them() {
     cluster.inside("h1", &["nft", "flush", "ruleset"]);
     ends_disconnected(&cluster, 1);
     until("its guard tries again", || {
-        (said(&cluster, "there are no rules around difato-tap in the firewall") > 0).then_some(())
+        (count_in_log(&cluster, "there are no rules around difato-tap in the firewall") > 0)
+            .then_some(())
     });
     assert!(!tap_is_up());
     assert_eq!(cluster.send("0", &["two", "three"]), [2, 3]);
     network(&cluster, "rules");
-    cluster.until_at_work(1, 3);
-    // The same rules again are no harm; one less is, though the tables stay.
+    cluster.until_active(1, 3);
+    // Reloading the same rules is harmless. A missing rule is detected even if the tables remain.
     network(&cluster, "rules");
     assert_eq!(cluster.send("0", &["four"]), [4]);
-    assert_eq!(said(&cluster, "have changed; restore them"), 1);
+    assert_eq!(count_in_log(&cluster, "have changed; restore them"), 1);
     cluster.inside("h1", &["nft", "flush", "chain", "bridge", "difato", "from_guest"]);
     ends_disconnected(&cluster, 2);
     network(&cluster, "rules");
-    cluster.until_at_work(1, 4);
-    // All anew, under a machine that has the device: it loses it, and another gets the new one.
+    cluster.until_active(1, 4);
+    // Recreate the network under a running VM. It loses its device, and a new VM gets the new one.
     network(&cluster, "up");
     ends_disconnected(&cluster, 3);
-    cluster.until_at_work(1, 4);
+    cluster.until_active(1, 4);
     cluster.script("stop-guest", &["2"]);
     assert_eq!(cluster.send("0", &["five"]), [5]);
 }
@@ -109,7 +110,7 @@ fn the_trusted_network_carries_no_ipv6() {
         let add = ["ip", "address", "add", address, "dev", "trusted", "nodad"];
         cluster.inside(space, &add);
     }
-    // Nobody listens there, and whoever is reached says so at once.
+    // Nothing listens there, so a reachable host refuses the connection at once.
     let space = format!("{}-h0", cluster.name);
     let connect = "exec 3<>/dev/tcp/fd00:d1fa::2/9";
     let connect = ["ip", "netns", "exec", &space, "timeout", "2", "bash", "-c", connect];
@@ -129,7 +130,7 @@ fn the_trusted_network_carries_no_ipv6() {
     until("without the rules it passes", || reaches().then_some(()));
 }
 
-/// Whoever owns the host agent may put what it likes into its folder. `vm/run-guest` is root's.
+/// The host agent's user can put anything into its folder, and `vm/run-guest` runs as root.
 #[test]
 #[ignore = "needs root, QEMU and vm/build-image: see tests/vm/main.rs"]
 fn a_host_agents_user_does_not_become_root_by_its_guest() {
@@ -140,7 +141,7 @@ fn a_host_agents_user_does_not_become_root_by_its_guest() {
     let all = || files.iter().all(|file| host.join(file).exists()).then_some(());
     until("the host agent has its files", all);
     cluster.script("stop-host", &["1"]);
-    // Somebody listens at the doorbell, or no machine would start.
+    // A VM starts only if the doorbell socket has a listener.
     let path = host.join("run/bell-1");
     let _bell = bell::listen(&path).unwrap();
     lchown(&path, Some(60641), Some(60641)).unwrap();
@@ -177,7 +178,7 @@ fn a_host_agents_user_does_not_become_root_by_its_guest() {
         symlink(target, &name).unwrap();
         lchown(&name, Some(60641), Some(60641)).unwrap();
         let said = start();
-        // It has come past all that it does in that folder.
+        // The script has finished all its work in that folder.
         assert!(name.ends_with("run") || !said.contains("to listen at"), "{said}");
         assert_eq!(look(), before, "{}: {said}", name.display());
         assert_eq!(fs::read_to_string(&secret).unwrap(), "root's own", "{}", name.display());

@@ -1,5 +1,5 @@
-//! One host of a cluster, with programs that stand in for others: for QEMU of another version, or a name
-//! server.
+//! Runs scripts on one host of a cluster, with stubs for programs such as QEMU or the name
+//! resolver.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::cluster::{Cluster, clean_image, run, until};
 
-/// Server 1, without a guest, and a folder of programs that are found before others.
+/// Server 1 without a guest, and a folder of stubs at the front of `PATH`.
 pub(crate) struct Host {
     pub(crate) cluster: Cluster,
     programs: TempDir,
@@ -48,8 +48,7 @@ impl Host {
         run_all(&self.command(script))
     }
 
-    /// As [`Host::run`], beside what follows. What it says is in the file `said` of the programs as it
-    /// says it.
+    /// Like [`Host::run`], in the background. Output goes to the file `said` in the stub folder.
     pub(crate) fn begin(&self, script: &str) -> JoinHandle<String> {
         let said = self.programs().join("said");
         fs::write(&said, "").unwrap();
@@ -60,9 +59,9 @@ impl Host {
         })
     }
 
-    /// Waits until what was begun says so much.
+    /// Waits until the background script prints the given text.
     #[track_caller]
-    pub(crate) fn until_said(&self, what: &str) {
+    pub(crate) fn until_printed(&self, what: &str) {
         until(what, || {
             let said = fs::read_to_string(self.programs().join("said")).ok()?;
             said.contains(what).then_some(())

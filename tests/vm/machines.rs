@@ -1,4 +1,4 @@
-//! Three machines, one of them lost at a time.
+//! Tests a cluster of three virtual machines that loses one at a time.
 
 use std::time::Instant;
 
@@ -11,7 +11,7 @@ fn three_machines_order_requests_and_any_one_may_be_lost() {
     let cluster = Cluster::up(&[]);
     println!("three machines serve {:.1} s after vm/cluster up", started.elapsed().as_secs_f64());
     assert_eq!(cluster.send("0", &["one", "two", "three"]), [1, 2, 3]);
-    (0..3).for_each(|server| cluster.until_at_work(server, 3));
+    (0..3).for_each(|server| cluster.until_active(server, 3));
 
     let sequencer = cluster.status()[0]["sequencer"].as_u64().unwrap() as usize;
     cluster.script("stop-guest", &[&sequencer.to_string()]);
@@ -21,8 +21,8 @@ fn three_machines_order_requests_and_any_one_may_be_lost() {
 
     let again = Instant::now();
     cluster.script("start-guest", &[&sequencer.to_string()]);
-    cluster.until_at_work(sequencer, 5);
-    println!("the machine is at work again after {:.1} s", again.elapsed().as_secs_f64());
+    cluster.until_active(sequencer, 5);
+    println!("the machine is active again after {:.1} s", again.elapsed().as_secs_f64());
     assert_eq!(cluster.send("0", &["six"]), [6]);
     until("the guest that came back votes", || {
         let status = cluster.status();
@@ -35,7 +35,7 @@ fn three_machines_order_requests_and_any_one_may_be_lost() {
     let other = (sequencer + 1) % 3;
     cluster.script("stop-guest", &[&other.to_string()]);
     assert_eq!(cluster.send("1", &["seven", "eight"]), [7, 8]);
-    cluster.until_at_work(sequencer, 8);
+    cluster.until_active(sequencer, 8);
 }
 
 #[test]
@@ -64,14 +64,14 @@ fn a_machine_without_a_disk_comes_back_by_a_snapshot_of_the_others() {
     let all = send(4);
     let again = Instant::now();
     cluster.script("start-guest", &["1"]);
-    cluster.until_at_work(1, all);
+    cluster.until_active(1, all);
     println!("by way of a snapshot it took {:.1} s", again.elapsed().as_secs_f64());
     let said = cluster.log("guest-1.log");
     assert!(said.contains("restored from a snapshot"), "{said}");
     // And it is needed again.
     cluster.script("stop-guest", &["2"]);
     let all = send(1);
-    cluster.until_at_work(1, all);
+    cluster.until_active(1, all);
 }
 
 #[test]
@@ -82,10 +82,10 @@ fn a_machine_goes_on_with_a_host_agent_that_was_killed() {
     cluster.script("stop-host", &["1"]);
     assert_eq!(cluster.send("0", &["two", "three"]), [2, 3]);
     cluster.script("start-host", &["1"]);
-    cluster.until_at_work(1, 3);
-    // Its doorbell rings through the same machine: without another it is needed.
+    cluster.until_active(1, 3);
+    // The same VM's doorbell must work again. Stop another guest, so that this one is needed.
     cluster.script("stop-guest", &["2"]);
     assert_eq!(cluster.send("0", &["four"]), [4]);
-    cluster.until_at_work(1, 4);
+    cluster.until_active(1, 4);
     assert_eq!(cluster.log("guest-1.log").matches("this machine has booted").count(), 1);
 }

@@ -1,10 +1,9 @@
-//! Whole clusters whose guests are real virtual machines, on networks of their own: that they order
-//! requests, outlive the loss of a machine, and that an attacker who owns one of them, as root, gets
-//! no further than into that machine.
+//! Tests clusters whose guests are real virtual machines on their own networks. They must order
+//! requests, survive the loss of a machine, and confine an attacker with root to that machine.
 //!
-//! But for [`usage`] and one of [`units`] these need root, QEMU and the images that `vm/build-image`
-//! and `tests/vm/build-intruder` make, so they run when asked to: `.ci/run` does (all but
-//! [`rejuvenate`], which takes minutes), and so does
+//! Except for [`usage`] and one test in [`units`], these tests are ignored by default. They need
+//! root, QEMU, and the images from `vm/build-image` and `tests/vm/build-intruder`. `.ci/run` runs
+//! all but [`rejuvenate`], which takes minutes. To run them yourself:
 //!
 //! ```text
 //! vm/build-image && tests/vm/build-intruder --image target/vm-image --out target/vm-intruder

@@ -1,4 +1,4 @@
-//! What `vm/network` makes, and that it lasts: its unit, as systemd runs it, other firewalls, and other
+//! Tests that the setup of `vm/network` and its systemd unit survives other firewalls, and other
 //! programs that manage the same card.
 
 use std::process::{Child, Command, Stdio};
@@ -7,8 +7,8 @@ use crate::cluster::{Cluster, try_run, until};
 use crate::firewall::{SERVER_1, network};
 use crate::host::Host;
 
-/// Does with the unit `difato-network` what systemd.service(5) says, until it is killed: of one whose
-/// type is not `oneshot` the main process is watched, and it is started again as its `Restart=` says.
+/// Runs the unit `difato-network` as systemd.service(5) describes, until killed. Unless the type is
+/// `oneshot`, it watches the main process and restarts it according to `Restart=`.
 const SYSTEMD: &str = r#"
 unit() { sed -n "s|^$1=||p" vm/systemd/difato-network.service | sed "s|/usr/lib/difato/||"; }
 while :; do
@@ -58,7 +58,7 @@ fn the_unit_sets_its_rules_again_after_another_firewall_was_loaded() {
     for _ in 0..2 {
         cluster.inside("h1", &["nft", "flush ruleset; add table inet filter"]);
         until("the unit has made it again", || connected().then_some(()));
-        // Of the other firewall nothing is lost.
+        // The other firewall's rules are intact.
         assert!(cluster.inside("h1", &["nft", "list", "tables"]).contains("inet filter\n"));
     }
 }
@@ -73,7 +73,7 @@ fn a_machine_ends_when_its_bridge_loses_the_card() {
         "[ $1 = --version ] || exec sh -c 'echo a machine runs; exec sleep 60'",
     );
     let started = host.begin("start --accel tcg --console -");
-    host.until_said("a machine runs");
+    host.until_printed("a machine runs");
     host.cluster.inside("h1", &["ip", "link", "set", "payload", "nomaster"]);
     let said = started.join().unwrap();
     assert!(said.contains("its bridge or the firewall's rules"), "{said}");

@@ -1,4 +1,4 @@
-//! All machines lose their power at once, or one of them its disk.
+//! Tests a power failure of all machines, and the loss of one machine's disk.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -25,19 +25,19 @@ const KEYS: u16 = 800;
 const VALUE_BYTES: usize = 8000;
 /// More than a guest has written, its index included.
 const NOISE_BYTES: u64 = 96 << 20;
-/// No request takes longer, unless it has no answer.
+/// The timeout for a request.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn value(key: u16) -> Vec<u8> {
     key.to_le_bytes().into_iter().cycle().take(VALUE_BYTES).collect()
 }
 
-/// What the cluster answers to requests of client 0, sent one after the other from the payload network.
-fn ask(cluster: &Cluster, requests: impl Iterator<Item = Vec<u8>> + Send) -> Vec<Vec<u8>> {
+/// Sends requests one at a time as client 0 on the payload network. Returns the replies.
+fn invoke_all(cluster: &Cluster, requests: impl Iterator<Item = Vec<u8>> + Send) -> Vec<Vec<u8>> {
     let config = ClientConfig::load(&cluster.dir(), 0).unwrap();
     let network = File::open(format!("/run/netns/{}-client", cluster.name)).unwrap();
     let ask = || {
-        // This thread alone is there.
+        // Only this thread enters the namespace.
         setns(network, CloneFlags::CLONE_NEWNET).unwrap();
         runtime().block_on(async {
             let client = Client::connect(config);
@@ -54,14 +54,15 @@ fn ask(cluster: &Cluster, requests: impl Iterator<Item = Vec<u8>> + Send) -> Vec
 
 fn put_all(cluster: &Cluster, keys: std::ops::Range<u16>) {
     let count = keys.len();
-    let replies = ask(cluster, keys.map(|key| KeyValue::put(&key.to_le_bytes(), &value(key))));
+    let replies =
+        invoke_all(cluster, keys.map(|key| KeyValue::put(&key.to_le_bytes(), &value(key))));
     assert_eq!(replies, vec![b"K".to_vec(); count]);
 }
 
 /// Asks for some of the keys.
 fn assert_all_there(cluster: &Cluster, keys: std::ops::Range<u16>) {
     let some: Vec<_> = keys.step_by(37).collect();
-    let replies = ask(cluster, some.iter().map(|key| KeyValue::get(&key.to_le_bytes())));
+    let replies = invoke_all(cluster, some.iter().map(|key| KeyValue::get(&key.to_le_bytes())));
     for (key, reply) in some.into_iter().zip(replies) {
         assert!(reply == [b"V".to_vec(), value(key)].concat(), "key {key} has another value");
     }
@@ -83,13 +84,13 @@ fn the_state_outlives_a_power_failure_of_all_machines_and_the_loss_of_any_disk()
         (status.len() == 3 && status.iter().all(stable)).then_some(())
     });
 
-    cluster.pull_all_plugs();
+    cluster.kill_all();
     let again = Instant::now();
     (0..3).for_each(|server| drop(cluster.script("start-host", &[&server.to_string()])));
     (0..3).for_each(|server| drop(cluster.script("start-guest", &[&server.to_string()])));
-    (0..3).for_each(|server| cluster.until_at_work(server, u64::from(KEYS)));
-    println!("all are at work {:.1} s after the power is back", again.elapsed().as_secs_f64());
-    // What the first requests did is in no record any more.
+    (0..3).for_each(|server| cluster.until_active(server, u64::from(KEYS)));
+    println!("all are active {:.1} s after the power is back", again.elapsed().as_secs_f64());
+    // The records of the first requests have been reclaimed.
     assert_all_there(&cluster, 0..KEYS);
     let restored = |server: usize| {
         let said = cluster.log(&format!("guest-{server}.log"));
@@ -109,7 +110,7 @@ fn the_state_outlives_a_power_failure_of_all_machines_and_the_loss_of_any_disk()
             fs::remove_file(&disk).unwrap();
         }
         cluster.script("start-guest", &[server]);
-        cluster.until_at_work(id, u64::from(KEYS) + 100);
+        cluster.until_active(id, u64::from(KEYS) + 100);
         restored(id);
     }
     // Those two are enough.

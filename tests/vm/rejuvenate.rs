@@ -1,4 +1,4 @@
-//! Machines that are replaced by clean ones: in turns, while clients go on, and when convicted.
+//! Tests the replacement of virtual machines: on schedule under load, and after a conviction.
 
 use std::fs::{self, Permissions};
 use std::io::{BufRead, BufReader, Write};
@@ -11,11 +11,12 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::{Cluster, clean_image, intruder_image, run, try_run, until};
 
-/// Under TCG a machine is at work some seconds after its start; this gives each twenty.
+/// Under TCG a machine needs several seconds to become active. This period gives each twenty.
 const PERIOD: &str = "60s";
-/// Twice round, one turn missed, and the start.
+/// Enough for startup, two rounds and one missed turn.
 const LONGEST: Duration = Duration::from_secs(240);
-/// Nobody waits longer for an answer: some time-outs, and what a busy machine adds under TCG.
+/// The longest allowed wait for an answer: several timeouts, plus a margin for TCG on a busy
+/// machine.
 const PAUSE: Duration = Duration::from_secs(20);
 /// Between two requests of the load, answered or not.
 const EVERY: Duration = Duration::from_millis(20);
@@ -28,7 +29,7 @@ struct Load {
     answers: JoinHandle<Answers>,
 }
 
-/// What came of them, in the order in which it came.
+/// The answers, in order of arrival.
 struct Answers {
     orders: Vec<u64>,
     longest_pause: Duration,
@@ -62,7 +63,7 @@ impl Load {
         Load { send, stop, sends, answers }
     }
 
-    fn goes_on(&self) -> bool {
+    fn is_running(&self) -> bool {
         !self.sends.is_finished() && !self.answers.is_finished()
     }
 
@@ -97,7 +98,7 @@ fn every_machine_is_replaced_twice_under_load_and_no_request_is_lost() {
         count("is replaced by a clean one: it is its turn").min(count("is active again"))
     };
     while (0..3).any(|server| replaced(server) < 2) {
-        assert!(load.goes_on(), "the client has ended");
+        assert!(load.is_running(), "the client has ended");
         assert!(started.elapsed() < LONGEST, "not all were replaced twice in {LONGEST:?}");
         thread::sleep(Duration::from_millis(100));
     }
@@ -110,8 +111,8 @@ fn every_machine_is_replaced_twice_under_load_and_no_request_is_lost() {
         longest_pause.as_millis()
     );
     assert!(longest_pause < PAUSE, "no answer for {longest_pause:?}");
-    (0..3).for_each(|server| cluster.until_at_work(server, last));
-    // The one order holds them all.
+    (0..3).for_each(|server| cluster.until_active(server, last));
+    // All of them were delivered.
     let listen = in_client(&cluster, &["listen", "--client", "1", "--count", &last.to_string()]);
     let words: Vec<_> = listen.get_args().map(|word| word.to_str().unwrap()).collect();
     let heard = run(&[&["ip"], &words[..]].concat());
@@ -138,8 +139,8 @@ fn a_sequencers_machine_that_proposes_what_it_must_not_is_replaced_at_once() {
     // From now on the image is clean.
     fs::remove_file(&initramfs).unwrap();
     symlink(clean_image().join("initramfs"), &initramfs).unwrap();
-    // To ask for their status would be to tell it.
-    until("the others are at work", || {
+    // Read the logs, because a status query would trigger the intruder.
+    until("the others are active", || {
         let at_work = |i| cluster.log(&format!("guest-{i}.log")).contains("caught up; now active");
         (1..3).all(at_work).then_some(())
     });
@@ -156,9 +157,9 @@ fn a_sequencers_machine_that_proposes_what_it_must_not_is_replaced_at_once() {
         (said(0, "f + 1 servers report its invalid proposal in term 0") > 0).then_some(())
     });
     let heard = told.elapsed();
-    cluster.until_at_work(0, 0);
+    cluster.until_active(0, 0);
     println!(
-        "convicted after {:.1} s, a clean machine at work after {:.1} s",
+        "convicted after {:.1} s, a clean machine active after {:.1} s",
         heard.as_secs_f64(),
         told.elapsed().as_secs_f64()
     );
@@ -166,6 +167,6 @@ fn a_sequencers_machine_that_proposes_what_it_must_not_is_replaced_at_once() {
     // Without another one, the clean one is needed.
     cluster.script("stop-guest", &["2"]);
     assert_eq!(cluster.send("0", &["three"]), [3]);
-    cluster.until_at_work(0, 3);
+    cluster.until_active(0, 3);
     assert_eq!([0, 1, 2].map(|server| said(server, "is replaced")), [1, 0, 0]);
 }

@@ -1,4 +1,4 @@
-//! What `vm/run-guest` decides and keeps, with programs that stand in for QEMU.
+//! Tests `vm/run-guest` with stubs for QEMU.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -60,7 +60,7 @@ fn an_image_of_the_release_before_is_started_as_it_was() {
     assert!(said.contains("is from an older release; rebuild it with vm/build-image"), "{said}");
 }
 
-/// What a guest says is in its own file, so that it is nobody else's word, and does not fill the disk.
+/// A guest's console goes to its own file. It cannot forge other logs or fill the disk.
 #[test]
 #[ignore = "needs root, QEMU and vm/build-image: see tests/vm/main.rs"]
 fn what_a_guest_says_is_kept_apart_and_within_a_bound() {
@@ -81,8 +81,8 @@ fn what_a_guest_says_is_kept_apart_and_within_a_bound() {
     assert_eq!(fs::read_dir(&logs).unwrap().count(), 2);
 }
 
-/// QEMU as its manual and its source have it, of the version in `$bin/version`: how it is told to
-/// reconnect changed with 9.2 and 10.2, and 11.0 ends if nobody listens at first.
+/// A stub for the QEMU version in `$bin/version`, based on QEMU's manual and source. The reconnect
+/// option changed in 9.2 and 10.2. Version 11.0 exits if the socket has no listener at startup.
 const QEMU: &str = r#"
 version=$(cat "$(dirname "$0")/version")
 if [ "$1" = --version ]; then echo "QEMU emulator version $version.0 (Debian 1:$version.0+ds-1)"; exit; fi
@@ -112,7 +112,7 @@ fn each_version_of_qemu_is_told_of_the_doorbell_in_its_own_words() {
     // A host agent that was killed leaves its socket behind, where nobody listens.
     host.cluster.script("stop-host", &["1"]);
     let started = host.begin("start --accel tcg --console -");
-    host.until_said("waiting for host agent 1 to listen at");
+    host.until_printed("waiting for host agent 1 to listen at");
     host.cluster.script("start-host", &["1"]);
     let said = started.join().unwrap();
     assert!(said.contains("a machine of 11.0 runs"), "{said}");
@@ -131,7 +131,7 @@ given() { tail -c "+$(($(cat "$(dirname "$0")/image-bytes") + 1))" "$archive" | 
 given | cpio -itv --quiet --numeric-uid-gid | awk '{print $1, $3, $4, $NF}'
 given | cpio -i --quiet --to-stdout etc/hosts given/guest.toml given/guest.key"#;
 
-/// Names of guests that no machine can look up, of which one takes a while, and one stays away.
+/// A VM cannot resolve the other guests' names itself. One resolves late, and one never does.
 #[test]
 #[ignore = "needs root, QEMU and vm/build-image: see tests/vm/main.rs"]
 fn a_machine_is_given_its_keys_and_the_addresses_of_names() {
@@ -160,7 +160,7 @@ exit 2"#,
     fs::write(&settings, text).unwrap();
 
     let started = host.begin("start --accel tcg --console - --gateway 10.99.1.9");
-    host.until_said("getent ahostsv4 finds none for one.example two.example");
+    host.until_printed("getent ahostsv4 finds none for one.example two.example");
     fs::write(host.programs().join("one"), "").unwrap();
     let said = started.join().unwrap();
     assert!(said.contains("starts without the addresses of other guests"), "{said}");

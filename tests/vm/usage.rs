@@ -1,4 +1,4 @@
-//! What the scripts and the command say to whoever asks, or asks for what cannot be. Needs nothing.
+//! Tests the help and usage errors of the scripts and the command. Needs neither root nor QEMU.
 
 use std::process::{Command, Output};
 
@@ -6,7 +6,7 @@ fn run(program: &str, args: &[&str]) -> Output {
     Command::new(program).args(args).current_dir(env!("CARGO_MANIFEST_DIR")).output().unwrap()
 }
 
-/// Exit code 2 and one sentence, which says so much.
+/// Asserts exit code 2 and a one-line error that contains `says`.
 #[track_caller]
 fn refused(output: &Output, says: &str) {
     let said = String::from_utf8_lossy(&output.stderr);

@@ -15,8 +15,8 @@ use shared_registers::crypto::Secret;
 use shared_registers::ids::{ClientId, ServerId};
 use shared_registers::link::Party;
 use testing::keys::{self, operator_key, reply_key};
-use testing::processes::command::{Line, Running, Said};
-use testing::processes::own::Own;
+use testing::processes::command::{CommandLine, CommandOutput, Running};
+use testing::processes::own::TestProcess;
 use testing::processes::peer::Peer;
 use testing::processes::{Folder, counter, until};
 
@@ -112,8 +112,8 @@ impl Cluster {
         let mut set = SigSet::empty();
         set.add(Signal::SIGTERM);
         set.thread_block().unwrap();
-        let own = Own::command("as_a_host", "host", &self.folder.dir, id as u32);
-        let running = Line::from(own).spawn();
+        let own = TestProcess::command("as_a_host", "host", &self.folder.dir, id as u32);
+        let running = CommandLine::from(own).spawn();
         set.thread_unblock().unwrap();
         running
     }
@@ -147,7 +147,7 @@ impl Cluster {
 
     /// Starts a guest as a separate process, which can be paused.
     pub(crate) fn start_child(&mut self, id: usize) {
-        let line = Line::new(PROGRAM, ["--dir", self.folder.dir.to_str().unwrap()]);
+        let line = CommandLine::new(PROGRAM, ["--dir", self.folder.dir.to_str().unwrap()]);
         self.children[id] = Some(line.args(["--id", &id.to_string()]).spawn());
     }
 
@@ -155,7 +155,7 @@ impl Cluster {
         kill(Pid::from_raw(self.children[id].as_ref().unwrap().pid()), signal).unwrap();
     }
 
-    pub(crate) fn stop_child(&mut self, id: usize) -> Said {
+    pub(crate) fn stop_child(&mut self, id: usize) -> CommandOutput {
         self.children[id].take().unwrap().stop(Signal::SIGTERM)
     }
 

@@ -21,7 +21,7 @@ use shared_registers::crypto::Secret;
 use shared_registers::ids::{ClientId, OrderNumber, ServerId};
 use shared_registers::link::Party;
 use testing::keys::{forward_key, reply_key};
-use testing::processes::own::Own;
+use testing::processes::own::TestProcess;
 use testing::processes::peer::{Peer, await_raw_closed, connect};
 use testing::processes::until;
 
@@ -162,12 +162,12 @@ fn a_guest_that_forwards_forged_signatures_is_soon_not_heard() {
     let mut liar = cluster.dial(Party::Guest(ServerId(1)), 0, &key);
     let key = SigningKey::new(&Secret::new([99; 32]));
     for count in 1..=500 {
-        liar.tell(&ToGuest::Forward(cluster.order(0, count, b"x").signed(&key)));
+        liar.send_as_guest(&ToGuest::Forward(cluster.order(0, count, b"x").signed(&key)));
     }
     cluster.await_count(0, "forwards_unheard", 400);
     assert!(cluster.count(0, "signatures_checked") < 100, "each costs as much as an order");
     // Requests with MACs are still accepted.
-    liar.tell(&ToGuest::Forward(cluster.order(0, 1, b"good")));
+    liar.send_as_guest(&ToGuest::Forward(cluster.order(0, 1, b"good")));
     broadcast(&cluster, 1, 1..=1, b"another's");
     until("a forwarded order is delivered", || cluster.status(0).delivered >= OrderNumber(2));
 }
@@ -332,7 +332,7 @@ fn a_restarted_guest_does_not_answer_all_again_that_was_answered() {
 }
 
 fn wait_until_active(cluster: &Cluster, id: u16) {
-    until("the guest is at work", || cluster.status(id).catching_up.is_none());
+    until("the guest is active", || cluster.status(id).catching_up.is_none());
 }
 
 #[test]
@@ -449,9 +449,9 @@ fn the_program_says_in_one_sentence_what_it_cannot_do() {
 }
 
 #[test]
-#[ignore = "not a test, but what this target is run as to be a host of a cluster"]
+#[ignore = "not a test: the entry point for a host of a cluster"]
 fn as_a_host() {
-    let Some(Own { dir, id, .. }) = Own::this() else { return };
+    let Some(TestProcess { dir, id, .. }) = TestProcess::this() else { return };
     let options = host_agent::Options { dir, id: id as u16 };
     host_agent::run(&options, &mut |_, line| eprintln!("{line}")).unwrap();
 }

@@ -11,7 +11,7 @@ use shared_registers::ids::ServerId;
 use shared_registers::layout::{SYNC_FAILED, read};
 use testing::bodies::accept;
 use testing::hosts::{Hosts, Shape};
-use testing::processes::command::Line;
+use testing::processes::command::CommandLine;
 use testing::processes::{Folder, path};
 
 use crate::processes::{AGENT, Guest, folder, host, refusal, stops};
@@ -61,7 +61,8 @@ fn a_disk_without_room_is_one_sentence_at_the_start() {
     let script = "mount -t tmpfs -o size=6m none \"$0\" && touch \"$0/fresh\" && exec \"$@\"";
     let registers = folder.paths().registers(ServerId(0));
     let unshare = ["--map-root-user", "--mount", "sh", "-c", script, path(&registers), AGENT];
-    let agent = Line::new("unshare", unshare).args(["--dir", path(&folder.dir), "--id", "0"]);
+    let agent =
+        CommandLine::new("unshare", unshare).args(["--dir", path(&folder.dir), "--id", "0"]);
     let allowed = Command::new("unshare").args(["--map-root-user", "--mount", "true"]).status();
     if !allowed.is_ok_and(|status| status.success()) {
         eprintln!("SKIPPED: this user may not make mount namespaces, so there is no full disk");
@@ -152,7 +153,7 @@ fn a_disk_that_fails_ends_a_durable_host_and_the_others_tell_it_where_it_was() {
     let sent = catch_unwind(AssertUnwindSafe(|| world.send(0, 1)));
     let said = *sent.unwrap_err().downcast::<String>().unwrap();
     assert!(said.contains("cannot be synced to its disk (no such sector)"), "{said}");
-    assert!(said.contains("Mend the disk, remove the folder"), "{said}");
+    assert!(said.contains("Repair the disk, remove the folder"), "{said}");
     world.crash(0);
     assert_eq!((world.copied(1, 0), world.exposed(1)[0]), (1, 1));
     let (read, write) = world.files(0);

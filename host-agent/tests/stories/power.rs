@@ -137,7 +137,7 @@ fn power(world: &mut Hosts, i: usize, seed: u64) {
         Ok(_) if world.shape.durable => world.restart(i),
         Err(why) if world.shape.durable => {
             let why = why.to_string();
-            assert!(why.contains("not recovered to the end"), "{why}");
+            assert!(why.contains("only partly recovered"), "{why}");
             world.recover(i);
         }
         _ => world.recover(i),

@@ -16,8 +16,8 @@ use shared_registers::host_side::Counter;
 use shared_registers::ids::{Seq, ServerId};
 use shared_registers::layout::{LinkState, SET, read};
 use testing::bodies::accept;
-use testing::processes::command::{Line, Running, Said};
-use testing::processes::seat::Seat;
+use testing::processes::command::{CommandLine, CommandOutput, Running};
+use testing::processes::seat::FakeGuest;
 use testing::processes::{Folder, PATIENCE, path, until};
 
 /// The program under test.
@@ -32,13 +32,13 @@ pub(crate) fn folder() -> Folder {
 }
 
 /// The host agent of a server.
-pub(crate) fn host(folder: &Folder, id: u16) -> Line {
+pub(crate) fn host(folder: &Folder, id: u16) -> CommandLine {
     let id = id.to_string();
-    Line::new(AGENT, ["--dir", path(&folder.dir), "--id", &id])
+    CommandLine::new(AGENT, ["--dir", path(&folder.dir), "--id", &id])
 }
 
 /// The sentence of one that must refuse.
-pub(crate) fn refusal(said: Said) -> String {
+pub(crate) fn refusal(said: CommandOutput) -> String {
     assert_eq!(said.code, Some(2), "{said}");
     said.stderr.lines().last().unwrap_or_default().to_owned()
 }
@@ -63,7 +63,7 @@ fn all(folder: &Folder) -> (Vec<Running>, Vec<Guest>) {
 }
 
 pub(crate) struct Guest {
-    seat: Seat,
+    seat: FakeGuest,
     pub(crate) written: u64,
     /// Bodies read, by writer.
     bodies: Vec<Vec<Vec<u8>>>,
@@ -71,7 +71,7 @@ pub(crate) struct Guest {
 
 impl Guest {
     pub(crate) fn attach(folder: &Folder, id: u16) -> Guest {
-        Guest { seat: Seat::take(folder, id), written: 0, bodies: vec![vec![]; 3] }
+        Guest { seat: FakeGuest::take(folder, id), written: 0, bodies: vec![vec![]; 3] }
     }
 
     pub(crate) fn write(&mut self, body: &[u8]) {

@@ -479,7 +479,7 @@ fn a_host_that_is_killed_as_it_recovers_recovers_again() {
     world.crash(0);
     let (files, geometry) = (world.files(0), world.shape.geometry(0));
     let again = HostRegisters::reopen(geometry, files.0, files.1);
-    assert!(again.is_err_and(|error| error.to_string().contains("not recovered to the end")));
+    assert!(again.is_err_and(|error| error.to_string().contains("only partly recovered")));
     world.recover(0);
     world.join(0);
     world.exchanges(4);

@@ -1,26 +1,27 @@
-//! The streams as a host keeps them: appended, exposed (R4), reclaimed (section 6), jumped over,
-//! and found again after the host was killed.
+//! Stores the streams in the read file. Records and stable cuts come in. Records go out to the
+//! guest once their causal past is exposed (R4). This module also reclaims and jumps over records
+//! (section 6), and reloads the streams after a restart.
 //!
-//! **Reclaiming is lazy.** What a stable checkpoint covers stays until [`HostRegisters::append`]
-//! needs its room, so that a slow reader is told as late as possible. The mark goes up before the
-//! first byte behind it is overwritten, with a fence between: a reader that copies, fences and then
-//! finds the mark where it was has copied what it meant to.
+//! **Reclaiming is lazy.** Records below a stable checkpoint stay until [`HostRegisters::append`]
+//! needs their space, which gives slow readers as much time as possible. The host raises the
+//! reclaim mark, executes a fence, and only then overwrites. A reader copies, executes a fence and
+//! rereads the mark. If the mark is unchanged, the copy is valid.
 //!
-//! **A kill may fall between any two stores.** A count and its place are two of them, so one is
-//! believed and the other made to fit: the count. Where the first records are that are still there
-//! is found from the place of the first, which may be one that was reclaimed already; it says itself
-//! which it is. A jump is believed from its one store that puts the number of records reclaimed
-//! above the number of records here, and is then finished.
+//! **The host may be killed between any two stores.** A record count and its offset are separate
+//! stores. After a restart the count is authoritative, and the offset is recomputed. The scan
+//! starts at the stored offset of the first record. That record may already be reclaimed, which its
+//! own number shows. A jump takes effect with the one store that raises the reclaimed count above
+//! the copied count. A restart completes such a jump.
 //!
-//! **What is overwritten** (R6) must not be what the words on disk speak of: else a power failure could
-//! cost a whole stream. So nothing is stored over a record before the file was synced with a mark that
-//! lies behind it. With durability `disk` that sync is waited for; else it goes on in the background
-//! ([`HostRegisters::begin_sync`]), with marks so far ahead that it is seldom missed.
+//! **The header on disk must never refer to overwritten bytes** (R6). Otherwise a power failure
+//! could destroy a whole stream. A record is therefore overwritten only after a reclaim mark beyond
+//! it was synced. In sync-first mode the host waits for that sync. Otherwise it runs in the
+//! background ([`HostRegisters::begin_sync`]), far enough ahead that appends rarely wait.
 //!
-//! **Durability `disk`** (R6): a record that was appended counts only once the file was synced
-//! ([`HostRegisters::commit`]); until then it is neither exposed nor sent. The words that count it are
-//! stored after that sync, so on disk they never count what is not there, and may lag behind by one
-//! sync: what is whole behind the last that they count is found again, and was admitted too.
+//! **In sync-first mode** ([`HostRegisters::syncs_first`], R6) an appended record counts only after
+//! a sync ([`HostRegisters::commit`]). Until then it is neither exposed nor sent. The counts are
+//! stored after that sync. On disk they never include a missing record, but may lag by one sync.
+//! Intact records beyond the count were admitted too, so a restart keeps them.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -33,33 +34,31 @@ use crate::limits::{MAX_PLACE, MAX_RECORDS, RECLAIM_AHEAD};
 use crate::record::{self, Body, Checkpoint, Record, Stamp};
 use crate::words::{News, Words, WordsMut, padded};
 
-/// What the host knows of a stream. Whatever grows with its records is bounded by the ring that
-/// holds them.
+/// The host's index of one stream. The size of the ring bounds all its collections.
 pub(super) struct Stream {
-    /// Places of the records that are here, from the first on, and behind the last.
+    /// The offset of each stored record, followed by the end offset of the last one.
     pub(super) places: VecDeque<u64>,
     first: u64,
     copied: u64,
-    /// Of these, those that count: all, unless some wait for a sync (R6).
+    /// How many of the copied records count: all except those that wait for a sync (R6).
     counted: u64,
     pub(super) exposed: u64,
-    /// So many records the last stable checkpoint covers.
+    /// The number of records that the last stable checkpoint covers.
     pub(super) stable: u64,
     /// R6: the same for the last checkpoint whose claims are on the disk.
     released: u64,
-    /// R1: the highest term of the CHANGEs that are reclaimed, ...
+    /// The highest term among the reclaimed CHANGEs (R1).
     changed: Option<Term>,
-    /// ... and of each CHANGE here and those before it, with its number.
+    /// For each stored CHANGE, its record number and the highest term up to it.
     changes: VecDeque<(u64, Term)>,
     /// `seen` of the records that are copied and not exposed.
     waiting: VecDeque<Box<[u64]>>,
-    /// R6: the file on disk speaks of nothing that lies before this place.
+    /// The header on disk refers to nothing before this offset (R6).
     pub(super) safe: u64,
 }
 
 impl Stream {
-    /// A stream of which nothing is here: its first `first` records are gone, and the next goes to
-    /// place `at`.
+    /// An empty stream with `first` reclaimed records. The next record goes to offset `at`.
     pub(super) fn empty(first: u64, at: u64, changed: Option<Term>) -> Stream {
         Stream {
             places: VecDeque::from([at]),
@@ -84,13 +83,13 @@ impl Stream {
         self.places[self.places.len() - 1]
     }
 
-    /// The highest term of the CHANGEs among the first `upto` records, which are all here or gone.
+    /// The highest CHANGE term among the first `upto` records, whether stored or reclaimed.
     fn last_change(&self, upto: u64) -> Option<Term> {
         let here = self.changes.iter().rev().find(|(seq, _)| *seq <= upto);
         here.map_or(self.changed, |(_, term)| Some(*term))
     }
 
-    /// The next record is here, and ends at place `end`.
+    /// Adds the next record, which ends at offset `end`.
     fn push(&mut self, record: &Record<'_>, end: u64) {
         self.places.push_back(end);
         if let Some(term) = record.change() {
@@ -100,7 +99,7 @@ impl Stream {
         self.copied += 1;
     }
 
-    /// Those behind the first `upto` records are not here any more.
+    /// Removes all records after the first `upto`.
     fn truncate(&mut self, upto: u64) {
         self.places.truncate((upto - self.first) as usize + 1);
         self.changes.retain(|(seq, _)| *seq <= upto);
@@ -108,7 +107,7 @@ impl Stream {
         (self.copied, self.counted) = (upto, self.counted.min(upto));
     }
 
-    /// The first record that is here is not, from now on.
+    /// Removes the oldest stored record.
     fn pop(&mut self) {
         self.places.pop_front();
         self.first += 1;
@@ -120,21 +119,21 @@ impl Stream {
     }
 }
 
-/// A term as a word: 0 is none. No record vouches for it, so its upper 16 bits do. Terms go up one by
-/// one, so that 48 bits last.
+/// Encodes a term as a word, with 0 for `None`. No record checksum covers this word, so its upper
+/// 16 bits are a checksum. Terms increase by one, so 48 bits are enough.
 fn to_word(term: Option<Term>) -> u64 {
-    term.map_or(0, |term| vouched(term.next().0))
+    term.map_or(0, |term| with_checksum(term.next().0))
 }
 
-fn vouched(value: u64) -> u64 {
+fn with_checksum(value: u64) -> u64 {
     let value = value & (u64::MAX >> 16);
     u64::from(crc32fast::hash(&value.to_le_bytes())) << 48 | value
 }
 
-/// The term in a word, unless it is no such word.
+/// Decodes a term. The outer `None` means that the word is damaged.
 fn from_word(word: u64) -> Option<Option<Term>> {
     let value = word & (u64::MAX >> 16);
-    (word == 0 || word == vouched(value)).then(|| value.checked_sub(1).map(Term))
+    (word == 0 || word == with_checksum(value)).then(|| value.checked_sub(1).map(Term))
 }
 
 impl<R: WordsMut, W: Words> HostRegisters<R, W> {
@@ -142,26 +141,26 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.read.load(stream_word(writer, which), Ordering::Relaxed)
     }
 
-    /// Stores a word of a stream's state, after whatever was stored before it.
+    /// Stores a word of a stream's state, ordered after all earlier stores.
     fn store(&self, writer: ServerId, which: usize, value: u64) {
         self.read.store(stream_word(writer, which), value, Ordering::Release);
     }
 
-    /// Finds a stream again as an earlier run left it.
+    /// Reloads a stream from the file of an earlier run.
     pub(super) fn scan(&mut self, writer: ServerId) -> Result<(), ReopenError> {
         let reclaimed = self.load(writer, read::FIRST_SEQ);
         let jumping = reclaimed > self.load(writer, read::COPIED_SEQ);
         if jumping && reclaimed <= MAX_RECORDS && self.load(writer, read::ARRIVING) != 0 {
-            self.land(writer, reclaimed);
+            self.finish_jump(writer, reclaimed);
         }
         self.store(writer, read::ARRIVING, 0);
         let exposed = self.load(writer, read::EXPOSED_SEQ);
         match self.find(writer, exposed) {
             (stream, None) if (stream.first..=stream.copied).contains(&exposed) => {
                 let copied = stream.copied;
-                self.settle(writer, Stream { exposed, ..stream });
+                self.install(writer, Stream { exposed, ..stream });
                 match self.durable {
-                    true => self.keep(writer, copied),
+                    true => self.trim_ring(writer, copied),
                     false => self.forget_uncounted(writer),
                 }
                 Ok(())
@@ -172,20 +171,19 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         }
     }
 
-    /// R6: keeps of a stream what is intact, from its first record on; none of it is exposed yet.
-    /// All else is made zero: bytes that once were a record must not be taken for one again, behind
-    /// what will be appended.
+    /// Keeps the intact prefix of a stream, unexposed (R6). Zeroes the rest of the ring, so that
+    /// stale bytes after newly appended records are never mistaken for a record.
     pub(super) fn salvage(&mut self, writer: ServerId) {
         let (stream, _) = self.find(writer, 0);
         let copied = stream.copied;
-        // In this order: whoever is killed between finds no more than is there.
-        self.settle(writer, Stream { exposed: stream.first, ..stream });
+        // With this sequence of stores, a restart after a kill finds only records that exist.
+        self.install(writer, Stream { exposed: stream.first, ..stream });
         self.store(writer, read::ARRIVING, 0);
-        self.keep(writer, copied);
+        self.trim_ring(writer, copied);
     }
 
-    /// A kill may have left a record behind the last one that counts. Another takes its place, and after
-    /// a power failure the disk could have the one or the other.
+    /// Invalidates an uncounted record that a kill may have left at the end. Another record will
+    /// replace it, and after a power failure the disk could otherwise hold either one.
     fn forget_uncounted(&self, writer: ServerId) {
         let (stream, ring) = (&self.streams[writer.index()], self.geometry.stream_ring(writer));
         if stream.end() - stream.places[0] < ring.bytes {
@@ -193,8 +191,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         }
     }
 
-    /// Counts so many records, and leaves nothing else in the ring.
-    fn keep(&self, writer: ServerId, copied: u64) {
+    /// Sets the record count to `copied` and zeroes the rest of the ring.
+    fn trim_ring(&self, writer: ServerId, copied: u64) {
         self.store(writer, read::COPIED_SEQ, copied);
         let (stream, ring) = (&self.streams[writer.index()], self.geometry.stream_ring(writer));
         // The disk may still say that the stream begins with records that are reclaimed.
@@ -202,8 +200,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         ring.clear_but(&self.read, from, stream.end() - from);
     }
 
-    /// What of a stream is in the ring, as far as it is whole, and the first record that is not.
-    /// Records past `exposed` wait for their causal past.
+    /// Returns the intact prefix of a stream, and the number of the first damaged record, if any.
+    /// Records after `exposed` wait for their causal past.
     fn find(&self, writer: ServerId, exposed: u64) -> (Stream, Option<u64>) {
         let word = |which| self.load(writer, which);
         let (reclaimed, copied) = (word(read::FIRST_SEQ), word(read::COPIED_SEQ));
@@ -219,8 +217,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         let mut stream = Stream::empty(copied, first_at, changed);
         let mut bytes = Vec::new();
         if end > first_at {
-            // One that is not counted was never admitted: then there is none.
-            let first = self.whole(writer, first_at, end, &mut bytes);
+            // An uncounted first record was never admitted, so the stream is then empty.
+            let first = self.intact_record(writer, first_at, end, &mut bytes);
             let Some((record, _)) = first else { return nothing() };
             let seq = record.stamp.seq.0;
             if seq != copied + 1 {
@@ -230,12 +228,12 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         if stream.first > reclaimed || reclaimed > copied {
             return nothing();
         }
-        // What is not counted counts if it waited for a sync.
+        // In sync-first mode, keep uncounted records too: they were only waiting for a sync.
         let end = if self.durable { first_at + ring.bytes } else { end };
         let mut damaged = None;
         while stream.copied < copied || self.durable {
             let (seq, at) = (stream.copied + 1, stream.end());
-            let (record, behind) = match self.whole(writer, at, end, &mut bytes) {
+            let (record, behind) = match self.intact_record(writer, at, end, &mut bytes) {
                 Some(whole) if whole.0.stamp.seq.0 == seq => whole,
                 _ => {
                     damaged = (seq <= copied).then_some(seq);
@@ -258,23 +256,23 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         (stream, damaged)
     }
 
-    /// A stream that was found is what the host goes on with.
-    fn settle(&mut self, writer: ServerId, stream: Stream) {
+    /// Makes a reloaded stream the current one and publishes its state.
+    fn install(&mut self, writer: ServerId, stream: Stream) {
         let (end, exposed) = (stream.end(), stream.exposed);
         let exposed_at = stream.place(exposed + 1);
-        // Whoever opens a file syncs it before anything is appended.
+        // The caller syncs a newly opened file before it appends anything.
         let safe = stream.places[0];
         self.streams[writer.index()] = Stream { safe, ..stream };
         self.store(writer, read::EXPOSED_SEQ, exposed);
         self.store(writer, read::COPIED_AT, end);
         self.store(writer, read::EXPOSED_AT, exposed_at);
-        self.show_first(writer);
-        self.show_stable(writer);
+        self.publish_first(writer);
+        self.publish_stable(writer);
     }
 
-    /// The record of `writer` at place `at`, and the place behind it, if it is whole and ends at
-    /// `end` or before.
-    fn whole<'a>(
+    /// Returns the record of `writer` at offset `at` and its end offset, if the record is intact
+    /// and does not extend beyond `end`.
+    fn intact_record<'a>(
         &self,
         writer: ServerId,
         at: u64,
@@ -292,8 +290,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         (record.stamp.writer == writer).then_some((record, at + padded(len)))
     }
 
-    /// The own stream names only what was exposed here (R4), so what it names must still be here,
-    /// or have been.
+    /// Checks that the causal past of this server's last record is stored or reclaimed. It must be,
+    /// because that record depends only on records that were exposed here (R4).
     pub(super) fn check_own_past(&self) -> Result<(), ReopenError> {
         let (me, n, mut bytes) = (self.geometry.server, self.geometry.n, Vec::new());
         if self.record(me, self.copied(me), &mut bytes)
@@ -308,17 +306,17 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         Ok(())
     }
 
-    /// Records of `writer` that are reclaimed.
+    /// The number of reclaimed records of `writer`.
     pub fn first(&self, writer: ServerId) -> Seq {
         Seq(self.streams[writer.index()].first)
     }
 
-    /// Records of `writer` that are here, or were, and count.
+    /// The number of records of `writer` that count, including reclaimed ones.
     pub fn copied(&self, writer: ServerId) -> Seq {
         Seq(self.streams[writer.index()].counted)
     }
 
-    /// Records of `writer` that were appended, those included that wait for a sync (R6).
+    /// The number of appended records of `writer`, including those that wait for a sync (R6).
     pub fn appended(&self, writer: ServerId) -> Seq {
         Seq(self.streams[writer.index()].copied)
     }
@@ -333,7 +331,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         }
     }
 
-    /// Records of `writer` that the guest may see, or could have seen.
+    /// The number of records of `writer` exposed to the guest, including reclaimed ones.
     pub fn exposed(&self, writer: ServerId) -> Seq {
         Seq(self.streams[writer.index()].exposed)
     }
@@ -343,16 +341,15 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.streams.iter().map(|s| s.exposed).collect()
     }
 
-    /// R1: the highest term of the CHANGEs among the first `upto` records of `writer`. They must
-    /// not be fewer than are reclaimed.
+    /// The highest CHANGE term among the first `upto` records of `writer` (R1). `upto` must be at
+    /// least the number of reclaimed records.
     pub fn last_change(&self, writer: ServerId, upto: Seq) -> Option<Term> {
         let stream = &self.streams[writer.index()];
-        assert!(upto.0 >= stream.first, "nobody knows any more");
+        assert!(upto.0 >= stream.first, "the record was reclaimed");
         stream.last_change(upto.0)
     }
 
-    /// Of the streams of which most are: records that are here, those that are not exposed, and
-    /// CHANGEs that are here.
+    /// Three maxima over all streams: stored records, unexposed records and stored CHANGEs.
     pub fn longest(&self) -> [usize; 3] {
         let most = |length: fn(&Stream) -> usize| self.streams.iter().map(length).max();
         let lengths: [fn(&Stream) -> usize; 3] =
@@ -360,13 +357,13 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         lengths.map(|length| most(length).unwrap_or(0))
     }
 
-    /// Appends a record that follows what is here. It is not exposed yet. Reclaims what it must of
-    /// the records that a stable checkpoint covers.
+    /// Appends the next record of a stream without exposing it. If space is needed, reclaims
+    /// records that a stable checkpoint covers.
     pub fn append(&mut self, record: &Record<'_>, bytes: &[u8]) -> Result<(), StreamFull> {
         let writer = record.stamp.writer;
         let ring = self.geometry.stream_ring(writer);
         let stream = &self.streams[writer.index()];
-        assert_eq!(record.stamp.seq.0, stream.copied + 1, "a record out of its place");
+        assert_eq!(record.stamp.seq.0, stream.copied + 1, "record out of sequence");
         let (at, len) = (stream.end(), padded(bytes.len()));
         if !self.make_room(writer, len) {
             return Err(StreamFull(writer));
@@ -382,8 +379,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         Ok(())
     }
 
-    /// Section 6: reclaims records of `writer`, oldest first, until `len` more bytes have room, and none
-    /// that the stable checkpoint does not cover. Returns whether there is room.
+    /// Reclaims the oldest records of `writer` until `len` bytes are free, but only up to the
+    /// stable checkpoint (section 6). Returns whether there is enough space.
     fn make_room(&mut self, writer: ServerId, len: u64) -> bool {
         let ring = self.geometry.stream_ring(writer);
         let stream = &self.streams[writer.index()];
@@ -395,7 +392,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         if !has_room(stream.place(stream.stable + 1)) {
             return false; // R7
         }
-        // A sync is dear, so it is made to last.
+        // A sync is expensive, so reclaim extra space with each one.
         self.reclaim(writer, len + if self.durable { ring.bytes / RECLAIM_AHEAD } else { 0 });
         if self.durable {
             self.must_sync();
@@ -405,8 +402,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         !self.starved
     }
 
-    /// Reclaims records of `writer` until so many bytes have room, as far as the stable checkpoint covers
-    /// them.
+    /// Reclaims records of `writer` until `len` bytes are free, at most up to the stable
+    /// checkpoint.
     pub(super) fn reclaim(&mut self, writer: ServerId, len: u64) {
         let ring = self.geometry.stream_ring(writer);
         let waits = self.syncs_later();
@@ -415,12 +412,12 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         while stream.end() + len - stream.places[0] > ring.bytes && stream.first < upto {
             stream.pop();
         }
-        self.show_first(writer);
+        self.publish_first(writer);
         self.read.fence();
     }
 
-    /// R6: forgets the records that are not exposed: what they name may be nowhere any more. Returns of
-    /// which streams there were some.
+    /// Discards unexposed records, because every host may have lost their causal past (R6). Returns
+    /// the streams that were truncated.
     pub fn forget_unexposed(&mut self) -> Vec<ServerId> {
         let all = ServerId::all(self.geometry.n);
         let cut = |writer: &ServerId| {
@@ -429,7 +426,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             if some {
                 stream.truncate(stream.exposed);
                 let (copied, end) = (stream.copied, stream.end());
-                self.keep(*writer, copied);
+                self.trim_ring(*writer, copied);
                 self.store(*writer, read::COPIED_AT, end);
             }
             some
@@ -437,21 +434,21 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         all.filter(cut).collect()
     }
 
-    fn show_first(&self, writer: ServerId) {
+    fn publish_first(&self, writer: ServerId) {
         let stream = &self.streams[writer.index()];
         self.store(writer, read::FIRST_SEQ, stream.first);
         self.store(writer, read::CHANGED, to_word(stream.changed));
         self.store(writer, read::FIRST_AT, stream.places[0]);
     }
 
-    /// Section 6: `cut` is stable: so many records of each stream may be reclaimed from now on.
+    /// Marks `cut` as stable. It gives the number of reclaimable records per stream (section 6).
     pub fn set_stable(&mut self, cut: &[u64]) {
         for (writer, cut) in ServerId::all(self.geometry.n).zip(cut) {
-            // A stable cut is exposed. Whatever a peer said: what is not is kept.
+            // A stable cut is always exposed. Keep unexposed records regardless of a peer's cut.
             let stream = &mut self.streams[writer.index()];
             let cut = if broken(Canary::S6Reclaim) { u64::MAX } else { *cut };
             stream.stable = stream.stable.max(stream.exposed.min(cut));
-            self.show_stable(writer);
+            self.publish_stable(writer);
         }
     }
 
@@ -462,17 +459,18 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         }
     }
 
-    fn show_stable(&self, writer: ServerId) {
+    fn publish_stable(&self, writer: ServerId) {
         let stream = &self.streams[writer.index()];
         let (seq, at) = (stream.stable, stream.place(stream.stable + 1));
         self.read.store(hint_word(writer, read::STABLE_SEQ), seq, Ordering::Relaxed);
         self.read.store(hint_word(writer, read::STABLE_AT), at, Ordering::Relaxed);
     }
 
-    /// Section 6: jumps, in every stream that is not so far, to `cut`, which is causally closed:
-    /// the records before it are gone everywhere. `changed` says of each stream what
-    /// [`Self::last_change`] is there. The own stream stays, unless this host recovers (R6): nobody
-    /// else adds to it. Returns whether any stream jumped. [`Self::expose`] must follow.
+    /// Advances each stream that is behind `cut` to it (section 6). The cut is causally closed, and
+    /// the records before it are gone everywhere. `changed` gives each stream's
+    /// [`Self::last_change`] at the cut. This server's own stream jumps only during recovery (R6),
+    /// because no other host appends to it. Returns whether any stream jumped. The caller must then
+    /// call [`Self::expose`].
     pub fn jump(&mut self, cut: &[u64], changed: &[Option<Term>]) -> bool {
         let mut any = false;
         self.commit();
@@ -483,27 +481,27 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             if stream.copied >= *cut || own {
                 continue;
             }
-            assert!(*cut <= MAX_RECORDS, "a peer's word is checked before it comes here");
+            assert!(*cut <= MAX_RECORDS, "the caller validates a peer's cut");
             let end = stream.end();
             let changed = stream.last_change(stream.copied).max(*changed);
             self.store(writer, read::ARRIVING, to_word(changed).saturating_add(1));
-            // From here on it has jumped, whoever is killed.
+            // This store commits the jump, even if the process is killed right after it.
             self.store(writer, read::FIRST_SEQ, *cut);
-            self.land(writer, *cut);
+            self.finish_jump(writer, *cut);
             let safe = self.streams[writer.index()].safe;
             self.streams[writer.index()] = Stream { safe, ..Stream::empty(*cut, end, changed) };
-            self.show_stable(writer);
+            self.publish_stable(writer);
             any = true;
         }
         if any && self.durable {
-            self.must_sync(); // As where room is made.
+            self.must_sync(); // As in `make_room`.
             self.streams.iter_mut().for_each(|stream| stream.safe = stream.places[0]);
         }
         any
     }
 
-    /// What follows from FIRST_SEQ when a stream jumps to it. May be done twice.
-    fn land(&self, writer: ServerId, first: u64) {
+    /// Updates the other header words after a jump has set FIRST_SEQ. Idempotent.
+    fn finish_jump(&self, writer: ServerId, first: u64) {
         self.read.fence();
         let end = self.load(writer, read::COPIED_AT);
         let changed = self.load(writer, read::ARRIVING).saturating_sub(1);
@@ -511,14 +509,14 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.store(writer, read::FIRST_AT, end);
         self.store(writer, read::EXPOSED_SEQ, first);
         self.store(writer, read::EXPOSED_AT, end);
-        // The jump is over.
+        // This store completes the jump.
         self.store(writer, read::COPIED_SEQ, first);
         self.store(writer, read::ARRIVING, 0);
-        // Nothing is appended over what a reader copies before it can know.
+        // Readers must be able to see the jump before an append overwrites what they are copying.
         self.read.fence();
     }
 
-    /// Exposes to the guest whatever has its causal past exposed (R4). Returns what there was.
+    /// Exposes every record whose causal past is exposed (R4). Returns the streams that grew.
     pub fn expose(&mut self) -> News {
         let mut news = News::default();
         loop {
@@ -565,8 +563,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         true
     }
 
-    /// The checkpoint that record `seq` of `writer` claims, if it is here and claims one. Costs no
-    /// more than a look at one word for a record that does not. `bytes` is room to work in.
+    /// The checkpoint claim in record `seq` of `writer`, if the record is stored and has one. Reads
+    /// only one word of a record without a claim. `bytes` is a scratch buffer.
     pub fn claim(
         &self,
         writer: ServerId,

@@ -1,14 +1,15 @@
-//! What of a read file outlives the memory of its machine (R6, R9).
+//! Decides when the read file is synced to disk. The guest's sync requests and completed syncs come
+//! in. The number of synced records per stream goes out to the guest (R6, R9).
 //!
-//! With durability `process` the file is synced now and then, in the background. With `disk` nothing may be
-//! answered for that is not synced, and there are two ways to see to it:
+//! With durability `process` the file is synced periodically in the background. With `disk` a reply
+//! must never depend on unsynced records. There are two modes that ensure this:
 //!
-//! * The guest [heeds](HostRegisters::heed) what the host says is synced: then records count at once, the
-//!   guest says when it wants a sync, and it keeps its answers until that is over.
-//! * It does not, as guests of older releases: then a record counts only once it is synced
-//!   ([`HostRegisters::commit`]). So it is also while a host recovers.
+//! * The guest [opts in](HostRegisters::poll_opt_in) to tracking what is synced. Records then count
+//!   at once. The guest requests a sync and holds its replies until the sync completes.
+//! * In sync-first mode a record counts only after it is synced ([`HostRegisters::commit`]). This
+//!   mode applies to guests of older releases, which do not opt in, and during recovery.
 //!
-//! A host goes from one to the other for each guest that comes ([`HostRegisters::greet`]).
+//! The mode is negotiated again with each new guest ([`HostRegisters::reset_sync_mode`]).
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -20,28 +21,29 @@ use crate::layout::{SET, SYNC_FAILED, read, write};
 use crate::limits::SYNC_AHEAD;
 use crate::words::{Words, WordsMut};
 
-/// What a sync covers that has begun.
+/// What a sync in progress covers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sync {
-    /// Per stream, the place of the first record.
+    /// Per stream, the offset of the first record.
     first: Box<[u64]>,
     /// Per stream, how many records are exposed.
     exposed: Box<[u64]>,
 }
 
 impl<R: WordsMut, W: Words> HostRegisters<R, W> {
-    /// R6: from now on with durability `disk`, or not. What is in the file is synced already. Until this
-    /// is said nothing has to outlive the machine's memory.
+    /// Selects durability `disk` (`true`) or `process` (R6). The file must already be synced.
+    /// Before this call, the file need not survive a power failure.
     pub fn durable(self, durable: bool) -> Self {
         let mut this = HostRegisters { durable, disk: durable, lasts: true, ..self };
         this.set_header(read::DURABLE, if durable { SET } else { 0 });
-        this.say_exposed_synced();
-        this.greet();
+        this.mark_exposed_synced();
+        this.reset_sync_mode();
         this
     }
 
-    /// R9: a guest comes. Until it says that it heeds what is synced, it is shown nothing else.
-    pub fn greet(&mut self) {
+    /// Call when a guest connects. With durability `disk`, the guest sees only synced records until
+    /// it opts in (R9).
+    pub fn reset_sync_mode(&mut self) {
         if self.disk {
             if !self.durable {
                 self.must_sync();
@@ -49,37 +51,37 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
                 self.set_header(read::DURABLE, SET);
             }
             let all = ServerId::all(self.geometry.n);
-            all.for_each(|writer| self.say_synced(writer, SET));
+            all.for_each(|writer| self.publish_synced(writer, SET));
         }
         let greeting =
             (self.header(read::SAYS_SYNCED) | 1).wrapping_add(if self.disk { 2 } else { 1 });
         self.read.store(read::SAYS_SYNCED, greeting, Ordering::Release);
     }
 
-    /// R9: looks whether the guest heeds what is synced. Returns whether it does so from now on: then
-    /// records count that did not.
-    pub fn heed(&mut self) -> bool {
-        let heeds =
+    /// Leaves sync-first mode if the guest has opted in (R9). Returns whether the mode changed, in
+    /// which case pending records now count.
+    pub fn poll_opt_in(&mut self) -> bool {
+        let opted_in =
             || self.write.load(write::HEEDS, Ordering::Acquire) == self.header(read::SAYS_SYNCED);
-        if !self.disk || !self.durable || self.recovering() || !heeds() {
+        if !self.disk || !self.durable || self.recovering() || !opted_in() {
             return false;
         }
         // Without this mark, a file that was in use when the machine went down is recovered.
         self.set_header(read::DURABLE, 0);
         self.unsynced.set(true);
         self.commit();
-        self.say_exposed_synced();
+        self.mark_exposed_synced();
         self.durable = false;
         true
     }
 
-    fn say_exposed_synced(&self) {
+    fn mark_exposed_synced(&self) {
         for writer in ServerId::all(self.geometry.n) {
-            self.say_synced(writer, self.streams[writer.index()].exposed);
+            self.publish_synced(writer, self.streams[writer.index()].exposed);
         }
     }
 
-    fn say_synced(&self, writer: ServerId, records: u64) {
+    fn publish_synced(&self, writer: ServerId, records: u64) {
         self.read.store(self.geometry.synced_word(writer), records, Ordering::Release);
     }
 
@@ -93,8 +95,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.lasts && !self.durable
     }
 
-    /// R6, durability `disk`: syncs what waits for it to count, and what was promised, if there is any.
-    /// Returns whether there was.
+    /// With durability `disk`, syncs pending records and state that peers rely on (R6). Returns
+    /// whether anything was pending.
     ///
     /// # Panics
     ///
@@ -116,25 +118,26 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         }
     }
 
-    /// R6: a sync failed. With durability `disk` that is the end of this host.
+    /// Handles a failed sync (R6).
     ///
     /// # Panics
     ///
-    /// Then: what others would rely on from now on may be lost.
+    /// With durability `disk`, because records that others rely on could be lost from now on.
     pub fn fail(&self, error: &io::Error) {
         if self.disk {
-            // What is in memory is not what the disk has, and no later sync would say so.
+            // Memory and disk now differ, and a later sync would not report that.
             self.read.store(read::RECOVERING, SYNC_FAILED, Ordering::Release);
             panic!(
-                "the read file cannot be synced to its disk ({error}), so nothing counts from here \
-                 on. Mend the disk, remove the folder that the file is in and start the host agent: \
+                "the read file cannot be synced to its disk ({error}), so this host agent stops. \
+                 Repair the disk, remove the folder that the file is in and start the host agent; \
                  it recovers from the others. Do so with at most f servers at a time, while all \
-                 others are at work: else messages are lost"
+                 others are serving, or messages are lost"
             );
         }
     }
 
-    /// Whether a background sync should begin at once: the guest waits for it, or a stream is about to.
+    /// Whether to start a background sync now, because the guest waits for one or a stream will
+    /// soon need one to free space.
     pub fn wants_sync(&self) -> bool {
         let soon = |writer: ServerId| {
             let (stream, bytes) = (&self.streams[writer.index()], self.ring_bytes());
@@ -142,11 +145,11 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             used + bytes / SYNC_AHEAD > bytes && stream.safe < stream.place(stream.stable + 1)
         };
         let any = || ServerId::all(self.geometry.n).any(soon);
-        !self.durable && (self.starved || self.guest_wants().is_some() || any())
+        !self.durable && (self.starved || self.requested_sync().is_some() || any())
     }
 
-    /// R9: the sync that the guest wants and that has not begun, if all is here that it is to cover.
-    fn guest_wants(&self) -> Option<u64> {
+    /// The guest's pending sync request, once all records that it must cover are here (R9).
+    fn requested_sync(&self) -> Option<u64> {
         let wants = self.write.load(write::WANTS_SYNC, Ordering::Acquire);
         let own = self.streams[self.geometry.server.index()].exposed;
         (self.disk && wants != self.begun && own >= wants >> 16).then_some(wants)
@@ -156,11 +159,12 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.geometry.limits.ring_bytes
     }
 
-    /// Whoever calls this syncs the file, and then says so with what it was given: [`Self::end_sync`].
-    /// Room is made ahead, so that nobody has to wait for the next sync.
+    /// Prepares a background sync. The caller syncs the file and passes the returned value to
+    /// [`Self::end_sync`]. Reclaims space in advance, so that appends need not wait for the next
+    /// sync.
     pub fn begin_sync(&mut self) -> Sync {
         self.starved = false;
-        self.begun = self.guest_wants().unwrap_or(self.begun);
+        self.begun = self.requested_sync().unwrap_or(self.begun);
         let ahead = 2 * self.ring_bytes() / SYNC_AHEAD;
         ServerId::all(self.geometry.n).for_each(|writer| self.reclaim(writer, ahead));
         let first = self.streams.iter().map(|stream| stream.places[0]).collect();
@@ -174,7 +178,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         Sync { first, exposed }
     }
 
-    /// The file was synced after [`Self::begin_sync`] had returned this.
+    /// Records that the sync prepared by [`Self::begin_sync`] has completed.
     pub fn end_sync(&mut self, sync: &Sync) {
         for (stream, first) in self.streams.iter_mut().zip(&sync.first) {
             stream.safe = stream.safe.max(*first);
@@ -184,7 +188,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         }
         for (writer, exposed) in ServerId::all(self.geometry.n).zip(&sync.exposed) {
             let said = self.read.load(self.geometry.synced_word(writer), Ordering::Relaxed);
-            self.say_synced(writer, said.max(*exposed));
+            self.publish_synced(writer, said.max(*exposed));
         }
     }
 }

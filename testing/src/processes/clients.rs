@@ -1,4 +1,5 @@
-//! Clients of a cluster through the library, for tests that are not asynchronous themselves.
+//! Blocking wrappers around the client library. They send payloads, collect replies and deliveries,
+//! and check that these agree.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,14 +13,14 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::{Cluster, Folder, PATIENCE, until};
 
-/// Between two submissions of a [`Traffic`], so that it leaves the processors to others.
+/// The pause between two requests of a [`Traffic`], which leaves CPU time for other processes.
 const PAUSE: Duration = Duration::from_millis(1);
 /// Requests of a [`Caller::invoke_many`] in flight.
 const AT_ONCE: usize = 32;
 /// The clients that listen; the others are for sending.
 pub const LISTENERS: [u32; 2] = [2, 3];
 
-/// What the library runs on.
+/// A runtime for the client library.
 pub fn runtime() -> Runtime {
     Builder::new_current_thread().enable_all().build().unwrap()
 }
@@ -45,7 +46,7 @@ impl Caller {
         reply.unwrap_or_else(|error| panic!("a request failed: {error}"))
     }
 
-    /// Sends all, so many at a time; returns the order numbers.
+    /// Sends all payloads, several at a time. Returns the order numbers.
     pub fn invoke_many(&self, payloads: impl Iterator<Item = Vec<u8>>) -> Vec<u64> {
         let all = async {
             let (mut under_way, mut orders) = (VecDeque::new(), Vec::new());
@@ -64,13 +65,13 @@ impl Caller {
         self.runtime.block_on(all).unwrap_or_else(|error| panic!("a request failed: {error}"))
     }
 
-    /// Sends each, one after the other; returns the order numbers.
+    /// Sends `count` requests, one at a time. Returns the order numbers.
     pub fn invoke_all(&self, name: &str, count: usize) -> Vec<u64> {
         (0..count).map(|i| self.invoke(format!("{name} {i}")).order.0).collect()
     }
 }
 
-/// What the client `id` hears: orders 1 to `last`.
+/// Listens as client `id` and returns messages 1 to `last`.
 pub fn heard(folder: &Folder, id: u32, last: u64) -> Vec<Message> {
     let config = ClientConfig::load(&folder.dir, id).unwrap();
     runtime().block_on(async {
@@ -87,12 +88,12 @@ pub fn heard(folder: &Folder, id: u32, last: u64) -> Vec<Message> {
     })
 }
 
-/// The one order, as two listeners hear it alike, without gaps.
+/// Returns messages 1 to `last`. Asserts that two listeners receive the same ones without gaps.
 pub fn one_order(folder: &Folder, last: u64) -> Vec<Message> {
     let [one, other] = LISTENERS.map(|id| heard(folder, id, last));
     assert!(one.iter().map(|message| message.order.0).eq(1..=last), "a gap or a repeat");
     let differs = one.iter().zip(&other).find(|(a, b)| a != b);
-    assert!(differs.is_none(), "two listeners hear different messages: {differs:?}");
+    assert!(differs.is_none(), "two listeners received different messages: {differs:?}");
     one
 }
 
@@ -114,12 +115,12 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// A client of a cluster, with so many requests in flight.
+    /// Starts a client that keeps `in_flight` requests outstanding.
     pub fn start(cluster: &Cluster, client: u32, in_flight: usize) -> Traffic {
         Traffic::start_large(&cluster.folder, client, in_flight, 0)
     }
 
-    /// As [`Self::start`], with requests of at least so many bytes.
+    /// Like [`Self::start`], with requests of at least `bytes` bytes.
     pub fn start_large(folder: &Folder, client: u32, in_flight: usize, bytes: usize) -> Traffic {
         let config = ClientConfig::load(&folder.dir, client).unwrap();
         let (stop, answered) = (Arc::<AtomicBool>::default(), Arc::<AtomicUsize>::default());
@@ -130,7 +131,7 @@ impl Traffic {
         Traffic { client, stop, answered, thread: Some(thread) }
     }
 
-    /// Waits for so many answers more than there are.
+    /// Waits for `count` more answers.
     pub fn await_more(&mut self, count: usize) {
         let wanted = self.answered.load(Ordering::Relaxed) + count;
         let ended =
@@ -139,7 +140,7 @@ impl Traffic {
             self.answered.load(Ordering::Relaxed) >= wanted || ended(&self.thread)
         });
         if self.answered.load(Ordering::Relaxed) < wanted {
-            // It has failed; say how.
+            // The thread has failed. Joining it reports the cause.
             self.join();
         }
     }
@@ -188,7 +189,7 @@ async fn send(
     }
 }
 
-/// What a [`Traffic`] was answered.
+/// The answers that a [`Traffic`] received.
 pub struct Answers {
     client: u32,
     answers: Vec<Answer>,
@@ -206,9 +207,9 @@ impl Answers {
         pairs.max().unwrap_or_default()
     }
 
-    /// Every answered request stands in the one order once, at its number, in the client's order;
-    /// and the client is said to have sent nothing else.
-    pub fn assert_stand_in(&self, order: &[Message]) {
+    /// Asserts that `order` has each answered request once, at its order number and in the sequence
+    /// sent, and has no other request of this client.
+    pub fn assert_delivered_in(&self, order: &[Message]) {
         let own = order.iter().filter(|message| message.client.0 == self.client);
         let own: Vec<_> = own.map(|message| (message.order.0, &message.payload)).collect();
         let wanted: Vec<_> = self.answers.iter().map(|a| (a.order, &a.payload)).collect();

@@ -1,4 +1,5 @@
-//! A cluster that `difato cluster init` made, and its processes, which are started one by one.
+//! Creates a cluster from a [`Builder`] with `difato cluster init`. The resulting [`Cluster`]
+//! starts, stops and queries individual processes.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -12,7 +13,7 @@ use nix::unistd::Pid;
 use protocol::messages::Status;
 use shared_registers::cluster::Cluster as Description;
 
-use super::command::Line;
+use super::command::CommandLine;
 use super::folder::{Folder, addresses};
 use super::permit::Permit;
 use super::{path, until};
@@ -38,7 +39,7 @@ impl Role {
     }
 }
 
-/// What a cluster shall be.
+/// The settings for a new cluster.
 pub struct Builder {
     program: &'static str,
     f: usize,
@@ -48,8 +49,7 @@ pub struct Builder {
     guest: Option<Program>,
 }
 
-/// Makes the command that runs a guest, of the cluster in a folder, otherwise than as
-/// `difato guest-replica`.
+/// Builds a guest command from a cluster folder and a server id, to replace `difato guest-replica`.
 pub type Program = fn(&Path, u16) -> Command;
 
 impl Builder {
@@ -60,13 +60,13 @@ impl Builder {
         Builder { program, f: 1, application: "echo-sized", settings, clients: 4, guest: None }
     }
 
-    /// So many clients.
+    /// Sets the number of clients.
     pub fn clients(mut self, clients: u32) -> Builder {
         self.clients = clients;
         self
     }
 
-    /// Other guests.
+    /// Sets the guest program.
     pub fn guest(mut self, program: Program) -> Builder {
         self.guest = Some(program);
         self
@@ -78,26 +78,26 @@ impl Builder {
         self
     }
 
-    /// Another application.
+    /// Sets the application.
     pub fn application(mut self, name: &'static str) -> Builder {
         self.application = name;
         self
     }
 
-    /// Another value in `cluster.toml`.
+    /// Sets a value in `cluster.toml`.
     pub fn set(mut self, key: &'static str, value: impl ToString) -> Builder {
         self.settings.push((key, value.to_string()));
         self
     }
 
-    /// A cluster's folder with nobody at work in it.
+    /// Creates the cluster's folder without starting any process.
     pub fn init(self) -> Folder {
         let temp = tempfile::Builder::new().prefix("difato-test-").tempdir().unwrap();
         let folder = Folder::existing(self.program, temp, "c");
         let (f, clients) = (self.f.to_string(), self.clients.to_string());
         let [trusted, payload] = addresses(2 * self.f + 1).map(|list| list.join(","));
         let init = ["cluster", "init", path(&folder.dir), "--f", &f, "--clients", &clients];
-        let said = Line::new(self.program, init)
+        let said = CommandLine::new(self.program, init)
             .args(["--application", self.application])
             .args(["--trusted", &trusted, "--payload", &payload])
             .run();
@@ -108,7 +108,7 @@ impl Builder {
         folder
     }
 
-    /// A cluster that serves, all hosts connected.
+    /// Starts the cluster and waits until it serves and all hosts are connected.
     pub fn start(self) -> Cluster {
         let permit = Permit::wait();
         let guest = self.guest;
@@ -127,7 +127,7 @@ impl Builder {
             let connected = |said: &Result<Status, _>| {
                 said.as_ref().is_ok_and(|status| counter(status, "host_link_ups") >= peers)
             };
-            cluster.ask().iter().all(connected)
+            cluster.query_status().iter().all(connected)
         });
         cluster
     }
@@ -139,11 +139,11 @@ pub fn counter(status: &Status, name: &str) -> u64 {
     found.unwrap_or_else(|| panic!("no counter {name}")).1
 }
 
-/// Processes that run, or did, in a folder. All are killed when this is dropped.
+/// The processes of a cluster. All are killed on drop.
 pub struct Cluster {
     /// Its folder.
     pub folder: Folder,
-    /// What its `cluster.toml` said when it was started.
+    /// The contents of `cluster.toml` at startup.
     pub description: Description,
     processes: BTreeMap<(Role, u16), Child>,
     guest: Option<Program>,
@@ -168,10 +168,10 @@ impl Cluster {
         let log = OpenOptions::new().create(true).append(true).open(log).unwrap();
         let child = self
             .command(role, id)
-            // Should the tests themselves be killed, nothing stays behind: one that is stopped then
-            // is woken by the hang-up of its orphaned group.
+            // If the tests are killed, the orphaned group's SIGHUP wakes a stopped process, so none
+            // is left behind.
             .process_group(0)
-            // The log's end shall say what it died of, not where from.
+            // The log should end with the error, not with a backtrace.
             .env_remove("RUST_BACKTRACE")
             .stdin(Stdio::null())
             .stdout(log.try_clone().unwrap())
@@ -192,22 +192,22 @@ impl Cluster {
         command
     }
 
-    /// Whether a process is there; it may have ended by itself.
+    /// Whether a process is tracked. It may have exited by itself.
     pub fn has(&self, role: Role, id: u16) -> bool {
         self.processes.contains_key(&(role, id))
     }
 
-    /// The process id of one that is there.
+    /// The id of a tracked process.
     pub fn pid(&self, role: Role, id: u16) -> i32 {
         self.processes[&(role, id)].id() as i32
     }
 
-    /// Has a process stand still (SIGSTOP).
+    /// Suspends a process (SIGSTOP).
     pub fn pause(&self, role: Role, id: u16) {
         kill(Pid::from_raw(self.pid(role, id)), Signal::SIGSTOP).unwrap();
     }
 
-    /// Has it go on (SIGCONT).
+    /// Resumes a process (SIGCONT).
     pub fn resume(&self, role: Role, id: u16) {
         kill(Pid::from_raw(self.pid(role, id)), Signal::SIGCONT).unwrap();
     }
@@ -229,7 +229,7 @@ impl Cluster {
         }
     }
 
-    /// Has a process stop (SIGTERM).
+    /// Stops a process (SIGTERM).
     pub fn stop(&mut self, role: Role, id: u16) {
         let child = self.processes.get_mut(&(role, id)).expect("a process that runs");
         kill(Pid::from_raw(child.id() as i32), Signal::SIGTERM).unwrap();
@@ -239,20 +239,20 @@ impl Cluster {
         assert!(status.success(), "{role:?} {id} stopped with {status}");
     }
 
-    /// Takes note of a process that ended by itself, with exit code 2.
+    /// Reaps a process that exited by itself with code 2.
     pub fn reap(&mut self, role: Role, id: u16) {
         let mut child = self.processes.remove(&(role, id)).expect("a process that was started");
         until("a process ends", || child.try_wait().unwrap().is_some());
         assert_eq!(child.wait().unwrap().code(), Some(2), "{role:?} {id}");
     }
 
-    /// Starts a process anew and waits until its server answers.
+    /// Restarts a process and waits until its server answers.
     pub fn restart(&mut self, role: Role, id: u16) {
         self.start(role, id);
-        until("a server answers again", || self.ask()[usize::from(id)].is_ok());
+        until("a server answers again", || self.query_status()[usize::from(id)].is_ok());
     }
 
-    /// No process has ended that was not killed.
+    /// Asserts that no process has exited unexpectedly.
     pub fn assert_all_run(&mut self) {
         for ((role, id), child) in &mut self.processes {
             let ended = child.try_wait().unwrap();
@@ -260,17 +260,19 @@ impl Cluster {
         }
     }
 
-    /// All servers' answers to the operator's question.
-    pub fn ask(&self) -> Vec<Result<Status, StatusError>> {
-        self.folder.ask()
+    /// Queries the status of all servers.
+    pub fn query_status(&self) -> Vec<Result<Status, StatusError>> {
+        self.folder.query_status()
     }
 
-    /// A server's answer.
+    /// Queries the status of one server.
     pub fn status(&self, id: u16) -> Status {
-        self.ask().swap_remove(usize::from(id)).unwrap_or_else(|e| panic!("server {id}: {e}"))
+        self.query_status()
+            .swap_remove(usize::from(id))
+            .unwrap_or_else(|e| panic!("server {id}: {e}"))
     }
 
-    /// A counter of a server's.
+    /// The value of one server's counter.
     pub fn counter(&self, id: u16, name: &str) -> u64 {
         counter(&self.status(id), name)
     }
@@ -282,7 +284,7 @@ impl Cluster {
 
     /// The highest term that a server is in.
     pub fn term(&self) -> u64 {
-        let said = self.ask();
+        let said = self.query_status();
         said.iter().flatten().map(|status| status.term.0).max().expect("a server that answers")
     }
 
@@ -296,10 +298,10 @@ impl Cluster {
         (self.sequencer() + steps) % self.n() as u16
     }
 
-    /// Waits until a server has delivered so much.
+    /// Waits until a server has delivered order number `order`.
     pub fn await_delivered(&self, id: u16, order: u64) {
         until(&format!("server {id} has delivered order {order}"), || {
-            let said = self.ask().swap_remove(usize::from(id));
+            let said = self.query_status().swap_remove(usize::from(id));
             said.is_ok_and(|status| status.delivered.0 >= order)
         });
     }

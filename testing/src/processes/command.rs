@@ -1,4 +1,5 @@
-//! The command as a person runs it: arguments in, two streams and an exit code out.
+//! Runs a command as a user would. Arguments and stdin go in; stdout, stderr and the exit code come
+//! out.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -12,23 +13,23 @@ use nix::unistd::Pid;
 
 use super::print_reproduction_on_failure;
 
-/// No command takes longer.
-const COMMAND_PATIENCE: Duration = Duration::from_secs(60);
-/// But one that measures on clusters of its own, on a machine with other tests.
-const MEASURING_PATIENCE: Duration = Duration::from_secs(300);
+/// The timeout for a command.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
+/// The timeout for a benchmark that starts its own clusters while other tests run.
+const BENCH_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Names a build with the feature `faulty-guest`.
 const FAULTY: &str = "DIFATO_FAULTY";
 
-/// A build whose guests misbehave on purpose. It takes minutes, so it is used where somebody has made
-/// it; else it is said that `what` is not checked.
+/// The path of a build with the faulty guest. Building one takes minutes, so it is optional.
+/// Without one, prints that `what` is not checked.
 pub fn faulty(what: &str) -> Option<PathBuf> {
     let usual = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/faulty/release/difato");
     let named = std::env::var_os(FAULTY).map(PathBuf::from);
     let found = named.or(Some(usual).filter(|usual| usual.exists()));
     if found.is_none() {
         eprintln!(
-            "NOT CHECKED: {what}, for want of a build with a faulty guest; make one with `cargo build \
+            "NOT CHECKED: {what}, because there is no build with a faulty guest; make one with `cargo build \
              --release --locked --features faulty-guest --target-dir target/faulty`, or name one with \
              {FAULTY}"
         );
@@ -36,24 +37,24 @@ pub fn faulty(what: &str) -> Option<PathBuf> {
     found
 }
 
-/// What a command said, and how it ended.
-pub struct Said {
+/// A command's output and exit code.
+pub struct CommandOutput {
     /// Its exit code, if it exited by itself.
     pub code: Option<i32>,
-    /// What it said on stdout,
+    /// Its standard output.
     pub stdout: String,
-    /// ... and on stderr.
+    /// Its standard error.
     pub stderr: String,
     command: String,
 }
 
-impl Said {
+impl CommandOutput {
     /// Its output, line by line.
     pub fn lines(&self) -> Vec<&str> {
         self.stdout.lines().collect()
     }
 
-    /// Its output, if it did what it was asked.
+    /// Asserts that the command succeeded, and returns its stdout.
     #[track_caller]
     pub fn done(self) -> String {
         assert_eq!(self.code, Some(0), "{self}");
@@ -61,48 +62,48 @@ impl Said {
     }
 }
 
-impl fmt::Display for Said {
+impl fmt::Display for CommandOutput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Said { code, stdout, stderr, command } = self;
+        let CommandOutput { code, stdout, stderr, command } = self;
         write!(f, "{command}\nexit code {code:?}\nstdout:\n{stdout}\nstderr:\n{stderr}")
     }
 }
 
 /// A command that is not run yet.
-pub struct Line {
+pub struct CommandLine {
     command: Command,
     stdin: Vec<u8>,
 }
 
-impl From<Command> for Line {
-    fn from(command: Command) -> Line {
-        Line { command, stdin: Vec::new() }
+impl From<Command> for CommandLine {
+    fn from(command: Command) -> CommandLine {
+        CommandLine { command, stdin: Vec::new() }
     }
 }
 
-impl Line {
+impl CommandLine {
     /// A program with arguments.
-    pub fn new<'a>(program: &str, args: impl IntoIterator<Item = &'a str>) -> Line {
+    pub fn new<'a>(program: &str, args: impl IntoIterator<Item = &'a str>) -> CommandLine {
         print_reproduction_on_failure();
         let mut command = Command::new(program);
         command.args(args);
-        Line { command, stdin: Vec::new() }
+        CommandLine { command, stdin: Vec::new() }
     }
 
     /// With these arguments too.
-    pub fn args<'a>(mut self, args: impl IntoIterator<Item = &'a str>) -> Line {
+    pub fn args<'a>(mut self, args: impl IntoIterator<Item = &'a str>) -> CommandLine {
         self.command.args(args);
         self
     }
 
     /// With this variable in its environment.
-    pub fn env(mut self, name: &str, value: impl AsRef<Path>) -> Line {
+    pub fn env(mut self, name: &str, value: impl AsRef<Path>) -> CommandLine {
         self.command.env(name, value.as_ref());
         self
     }
 
     /// With this on its standard input.
-    pub fn stdin(mut self, bytes: &[u8]) -> Line {
+    pub fn stdin(mut self, bytes: &[u8]) -> CommandLine {
         self.stdin = bytes.to_vec();
         self
     }
@@ -130,17 +131,17 @@ impl Line {
     }
 
     /// Runs it to its end.
-    pub fn run(self) -> Said {
+    pub fn run(self) -> CommandOutput {
         self.spawn().wait()
     }
 
-    /// Runs what measures on clusters of its own to its end.
-    pub fn measure(self) -> Said {
-        self.spawn().wait_for(MEASURING_PATIENCE)
+    /// Runs a benchmark to completion, with a longer timeout.
+    pub fn measure(self) -> CommandOutput {
+        self.spawn().wait_for(BENCH_TIMEOUT)
     }
 }
 
-/// A command at work. Dropped, it is killed.
+/// A running command. It is killed on drop.
 pub struct Running {
     child: Child,
     output: File,
@@ -154,14 +155,14 @@ impl Running {
         self.child.id() as i32
     }
 
-    /// What it has said on stdout so far.
+    /// Its stdout so far.
     pub fn stdout(&self) -> String {
-        said(&self.output)
+        read_output(&self.output)
     }
 
-    /// What it has said on stderr so far.
+    /// Its stderr so far.
     pub fn stderr(&self) -> String {
-        said(&self.errors)
+        read_output(&self.errors)
     }
 
     /// Kills it (SIGKILL).
@@ -170,8 +171,8 @@ impl Running {
         self.child.wait().unwrap();
     }
 
-    /// Has it stop by a signal, and waits until it ends.
-    pub fn stop(self, signal: Signal) -> Said {
+    /// Sends a signal and waits for the command to exit.
+    pub fn stop(self, signal: Signal) -> CommandOutput {
         kill(Pid::from_raw(self.pid()), signal).unwrap();
         self.wait()
     }
@@ -182,21 +183,21 @@ impl Running {
     }
 
     /// Waits until it ends.
-    pub fn wait(self) -> Said {
-        self.wait_for(COMMAND_PATIENCE)
+    pub fn wait(self) -> CommandOutput {
+        self.wait_for(COMMAND_TIMEOUT)
     }
 
-    fn wait_for(mut self, patience: Duration) -> Said {
+    fn wait_for(mut self, patience: Duration) -> CommandOutput {
         let start = Instant::now();
         while !self.has_ended() {
             let said = (self.stdout(), self.stderr());
             let late = start.elapsed() > patience;
-            assert!(!late, "does not end in {patience:?}: {} {said:?}", self.command);
+            assert!(!late, "did not exit within {patience:?}: {} {said:?}", self.command);
             std::thread::sleep(Duration::from_millis(5));
         }
         let code = self.child.wait().unwrap().code();
         let command = std::mem::take(&mut self.command);
-        Said { code, stdout: self.stdout(), stderr: self.stderr(), command }
+        CommandOutput { code, stdout: self.stdout(), stderr: self.stderr(), command }
     }
 }
 
@@ -207,8 +208,8 @@ impl Drop for Running {
     }
 }
 
-fn said(file: &File) -> String {
-    // A handle of its own: the child's shares its position with ours.
+fn read_output(file: &File) -> String {
+    // Reopen the file, because our handle shares its offset with the child's.
     let mut own = File::open(format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(file)))
         .expect("a temporary file of ours");
     let mut bytes = Vec::new();
@@ -216,12 +217,12 @@ fn said(file: &File) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Whether a process runs. One that ended and nobody has waited for does not.
+/// Whether a process is running. A zombie is not.
 pub fn runs(pid: i32) -> bool {
     stat(pid).is_some_and(|(state, _)| state != "Z" && state != "X")
 }
 
-/// Processes that run, with the arguments of each, whose parent is `parent`.
+/// The id and arguments of each running child of `parent`.
 pub fn children_of(parent: i32) -> Vec<(i32, String)> {
     let all = fs::read_dir("/proc").unwrap().flatten();
     let pids = all.filter_map(|entry| entry.file_name().to_str()?.parse().ok());

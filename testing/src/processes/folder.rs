@@ -1,4 +1,5 @@
-//! A cluster's folder: its `cluster.toml` and its keys, and what processes leave there.
+//! Creates and edits a test cluster's folder: `cluster.toml`, keys, and the files that its
+//! processes write.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -19,18 +20,18 @@ use shared_registers::ids::{ClientId, ServerId};
 use tempfile::TempDir;
 
 use super::clients::runtime;
-use super::command::{Line, Said};
+use super::command::{CommandLine, CommandOutput};
 use super::{path, print_reproduction_on_failure};
 use crate::keys::{self, CLUSTER};
 
-/// A server has so long to answer a question.
-const STATUS_PATIENCE: Duration = Duration::from_secs(2);
+/// The timeout for a status query.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Lines of each log that a failure prints.
 const LOG_LINES: usize = 15;
 
-/// Addresses for the trusted and the payload network that no other cluster of any test uses, nor any
-/// program by chance: those of this process on loopback, below the ports that the system gives away.
-/// (A free port that was found may be another's by the time that a server is started again.)
+/// Returns unique addresses for the trusted and the payload network. They use this process's own
+/// loopback addresses, and ports below the ephemeral range. Probing for a free port would not do,
+/// because another program could take it while a server restarts.
 pub(super) fn addresses(n: usize) -> [Vec<String>; 2] {
     static NEXT: AtomicU16 = AtomicU16::new(10_000);
     let process = std::process::id();
@@ -111,7 +112,7 @@ impl Folder {
         assert!(found, "there is no {key} in {}", self.paths().cluster_toml().display());
     }
 
-    /// Gives those keys of `cluster.toml` another value for which `new` has one.
+    /// Replaces each value in `cluster.toml` for whose key `new` returns one.
     fn edit(&self, mut new: impl FnMut(&str) -> Option<String>) {
         let file = self.paths().cluster_toml();
         let text = fs::read_to_string(&file).expect("it is there");
@@ -124,17 +125,17 @@ impl Folder {
         fs::write(&file, edited.join("\n") + "\n").expect("room for it");
     }
 
-    /// Where things lie in it.
+    /// The paths of its files.
     pub fn paths(&self) -> Paths {
         Paths::new(&self.dir)
     }
 
-    /// What its `cluster.toml` says.
+    /// The contents of its `cluster.toml`.
     pub fn description(&self) -> Description {
         Description::load(&self.paths()).unwrap_or_else(|error| panic!("{error}"))
     }
 
-    /// A folder outside of the cluster's, for what a test needs besides.
+    /// A scratch folder outside the cluster's folder.
     pub fn beside(&self) -> &Path {
         self.temp.path()
     }
@@ -144,17 +145,17 @@ impl Folder {
         self.program.expect("tests of other packages know no `difato`")
     }
 
-    /// A subcommand of a client's or the operator's on this cluster.
-    pub fn command(&self, subcommand: &str, args: &[&str]) -> Said {
+    /// Runs a client or operator subcommand on this cluster.
+    pub fn command(&self, subcommand: &str, args: &[&str]) -> CommandOutput {
         let here = [subcommand, "--dir", path(&self.dir)];
-        Line::new(self.program(), here).args(args.iter().copied()).run()
+        CommandLine::new(self.program(), here).args(args.iter().copied()).run()
     }
 
-    /// All servers' answers to the operator's question.
-    pub fn ask(&self) -> Vec<Result<Status, StatusError>> {
+    /// Queries the status of all servers.
+    pub fn query_status(&self) -> Vec<Result<Status, StatusError>> {
         let keys: Result<OperatorKeys, _> = load_keys(&self.paths().operator_keys());
         let keys = keys.unwrap_or_else(|error| panic!("{error}"));
-        runtime().block_on(client::query_status(&self.description(), &keys, STATUS_PATIENCE))
+        runtime().block_on(client::query_status(&self.description(), &keys, STATUS_TIMEOUT))
     }
 
     /// The log of a process of this name.
@@ -187,7 +188,7 @@ impl Drop for Folder {
     }
 }
 
-/// Writes a key file, for its owner alone.
+/// Writes a key file that only its owner can access.
 pub fn write_keys(file: &Path, keys: &impl Serialize) {
     fs::write(file, toml::to_string(keys).expect("keys can be printed")).expect("room for it");
     fs::set_permissions(file, Permissions::from_mode(0o600)).expect("it is ours");

@@ -1,7 +1,7 @@
-//! Processes that are made of a test target itself: one of its tests, run by its name, with what it is
-//! to be in the environment. So a test can stop and kill what it could not in its own process.
+//! Runs the test executable as a child process, which a test can then suspend or kill. The child
+//! runs one named test and gets its role from the environment.
 //!
-//! That test is ignored, and asks [`Own::this`] what it is.
+//! That test is marked `#[ignore]` and reads its role with [`TestProcess::this`].
 
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -16,18 +16,18 @@ const DIR: &str = "TESTING_DIR";
 const ID: &str = "TESTING_ID";
 const PARENT: &str = "TESTING_PARENT";
 
-/// What such a process is.
-pub struct Own {
+/// The role of such a child process.
+pub struct TestProcess {
     /// What the test calls it.
     pub kind: String,
     /// The cluster's folder.
     pub dir: PathBuf,
-    /// Which of its kind.
+    /// Its id among the processes of its kind.
     pub id: u32,
 }
 
-impl Own {
-    /// A command that runs the test of this name as a process. It ends with the one that starts it.
+impl TestProcess {
+    /// A command that runs `test` as a child process. The child exits with its parent.
     pub fn command(test: &str, kind: &str, dir: &Path, id: u32) -> Command {
         let mut command =
             Command::new(std::env::current_exe().expect("this process has a program"));
@@ -43,8 +43,8 @@ impl Own {
         command
     }
 
-    /// What this process is, if it was started so.
-    pub fn this() -> Option<Own> {
+    /// This process's role, if it was started by [`TestProcess::command`].
+    pub fn this() -> Option<TestProcess> {
         let kind = std::env::var(KIND).ok()?;
         let variable =
             |name: &str| std::env::var(name).unwrap_or_else(|_| panic!("{name} is not set"));
@@ -53,6 +53,6 @@ impl Own {
         if getppid() != Pid::from_raw(number(PARENT) as i32) {
             return None; // It has ended before that took hold.
         }
-        Some(Own { kind, dir: variable(DIR).into(), id: number(ID) })
+        Some(TestProcess { kind, dir: variable(DIR).into(), id: number(ID) })
     }
 }

@@ -1,4 +1,5 @@
-//! The other end of a guest's connection, by hand: a client's, the operator's or another guest's.
+//! A raw connection to a guest. A test uses it to send and receive single messages as a client, the
+//! operator or another guest.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -36,7 +37,7 @@ impl Peer {
         peer
     }
 
-    /// Whether the guest has accepted who this is.
+    /// Whether the guest has accepted the handshake.
     pub fn is_established(&self) -> bool {
         self.link.peer().is_some()
     }
@@ -46,13 +47,13 @@ impl Peer {
         self.write(|out| messages::encode_into(message, out));
     }
 
-    /// Sends an order.
+    /// Sends a request.
     pub fn order(&mut self, order: &OrderMessage) {
         self.send(&ToServer::Order(order.clone()));
     }
 
     /// Sends another guest's message.
-    pub fn tell(&mut self, message: &ToGuest) {
+    pub fn send_as_guest(&mut self, message: &ToGuest) {
         self.write(|out| messages::encode_into(message, out));
     }
 
@@ -67,7 +68,7 @@ impl Peer {
         if self.inbox.is_empty() { None } else { Some(self.inbox.remove(0)) }
     }
 
-    /// Waits until there is a message that `wanted` picks, of all that came and were not [received](Self::receive).
+    /// Waits until `wanted` selects one of the messages that [`Self::receive`] has not returned.
     pub fn await_message<T>(&mut self, what: &str, wanted: impl Fn(&ToClient) -> Option<T>) -> T {
         let mut found = None;
         until(what, || {
@@ -111,7 +112,7 @@ impl Peer {
         });
         let flushed = self.link.flush();
         if let Err(LinkError::Channel(_)) = read {
-            // A stranger makes a confirmation up.
+            // A peer without the key forges its confirmation.
             let _ = self.link.socket().write(&[0; 32]);
         }
         self.closed |=
@@ -119,7 +120,7 @@ impl Peer {
     }
 }
 
-/// Connects as soon as somebody listens.
+/// Connects as soon as the address accepts connections.
 pub fn connect(address: SocketAddr) -> TcpStream {
     let start = Instant::now();
     loop {

@@ -1,4 +1,5 @@
-//! At most so many clusters run at a time: each is at least six processes, on two cores.
+//! Limits how many clusters run at a time. Each has at least six processes, and the machine may
+//! have only two cores.
 
 use std::sync::{Condvar, Mutex, PoisonError};
 
@@ -7,21 +8,21 @@ const CLUSTERS: usize = 2;
 static RUNNING: Mutex<usize> = Mutex::new(0);
 static ENDED: Condvar = Condvar::new();
 
-/// The right to run so many clusters.
+/// Permission to run a number of clusters.
 pub struct Permit(usize);
 
 impl Permit {
-    /// For one cluster.
+    /// Waits for permission to run one cluster.
     pub fn wait() -> Permit {
         Permit::wait_for(1)
     }
 
-    /// For as many as there may be: nobody else runs one meanwhile.
+    /// Takes all permits, so that no other test runs a cluster meanwhile.
     pub fn wait_for_all() -> Permit {
         Permit::wait_for(CLUSTERS)
     }
 
-    /// All at once: two who have a part each would wait for each other for ever.
+    /// Takes `count` permits atomically. Two tests that each held a part could deadlock.
     fn wait_for(count: usize) -> Permit {
         let running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
         let full = |running: &mut usize| *running + count > CLUSTERS;
@@ -34,7 +35,7 @@ impl Permit {
 impl Drop for Permit {
     fn drop(&mut self) {
         *RUNNING.lock().unwrap_or_else(PoisonError::into_inner) -= self.0;
-        // Who is woken may need more than there is, and another less.
+        // Wake all waiters, because they need different numbers of permits.
         ENDED.notify_all();
     }
 }

@@ -1,26 +1,26 @@
-//! What a process has in memory, as the system accounts for it.
+//! Reads the memory use of a process from `/proc`.
 
 use std::fmt;
 use std::fs;
 use std::path::Path;
 
-/// What is resident of a process, in KiB.
+/// The resident memory of a process, in KiB.
 #[derive(Clone, Copy)]
 pub struct Memory {
     /// All of it (VmRSS).
     pub resident: u64,
-    /// What is its own alone (RssAnon).
+    /// Private memory (RssAnon).
     pub private: u64,
-    /// What it has mapped of files that a disk holds, its program too (RssFile).
+    /// Mapped files on disk, including the executable (RssFile).
     pub file: u64,
-    /// What it has mapped of files that memory alone holds (RssShmem).
+    /// Mapped files in shared memory (RssShmem).
     pub shared: u64,
-    /// Of these two: register files.
+    /// The part of `file` and `shared` that belongs to register files.
     pub registers: u64,
 }
 
 impl Memory {
-    /// That of a process whose register files are in `registers`.
+    /// Measures a process whose register files are in `registers`.
     ///
     /// # Panics
     ///
@@ -42,7 +42,7 @@ impl Memory {
     }
 }
 
-/// KiB that are resident of the files in `folder`, by what `smaps` says.
+/// The resident KiB of the files in `folder`, according to `smaps`.
 fn mapped(maps: &str, folder: &Path) -> u64 {
     let (mut inside, mut sum) = (false, 0);
     for line in maps.lines() {

@@ -1,4 +1,5 @@
-//! A guest's registers and doorbell, at a real host agent, with a test in the guest's place.
+//! Lets a test act as the guest of a real host agent: it writes frames, reads records and uses the
+//! doorbell.
 
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Read, Write};
@@ -14,21 +15,21 @@ use shared_registers::words::{MappedReadOnly, MappedReadWrite, News};
 
 use super::{Folder, PATIENCE, until};
 
-/// What a guest has.
-pub struct Seat {
+/// A guest's connection to its host.
+pub struct FakeGuest {
     /// Its register files.
     pub registers: GuestRegisters<MappedReadOnly, MappedReadWrite>,
     /// Its doorbell.
     pub bell: UnixStream,
 }
 
-impl Seat {
+impl FakeGuest {
     /// Waits for the host agent of server `id`, and takes its guest's place.
-    pub fn take(folder: &Folder, id: u16) -> Seat {
+    pub fn take(folder: &Folder, id: u16) -> FakeGuest {
         let (paths, id) = (folder.paths(), ServerId(id));
         let (mut bell, at) = (None, paths.bell(id));
         until("the doorbell", || {
-            // The socket is there before the files are; being rung says that all is.
+            // The socket exists before the files do. The first ring means that they are ready.
             bell = bell::connect(&at).ok();
             bell.as_mut().is_some_and(|bell| is_rung(bell).unwrap_or(false))
         });
@@ -39,7 +40,7 @@ impl Seat {
         let (read, write) = (maps.0.expect("room for it"), maps.1.expect("room for it"));
         let registers = GuestRegisters::attach(folder.description().geometry(id), read, write);
         let registers = registers.expect("the agent's files fit its configuration");
-        Seat { registers, bell: bell.expect("it was connected") }
+        FakeGuest { registers, bell: bell.expect("it was connected") }
     }
 
     /// Writes a frame for a position of the own stream, and rings if the host sleeps.
@@ -50,15 +51,15 @@ impl Seat {
         }
     }
 
-    /// Rings, whether anybody sleeps or not.
+    /// Rings even if the host is awake.
     pub fn ring(&mut self) {
-        // A full socket is a bell that rings already; what the host rang means nothing to us.
+        // A full socket already wakes the host. The host's own rings are ignored.
         let _ = self.bell.write(&[1]);
         let _ = self.bell.read(&mut [0; 64]);
     }
 
-    /// Sleeps as a guest does, until the bell rings or there is something new, and no longer than until
-    /// `start` is [`PATIENCE`] ago.
+    /// Sleeps until the doorbell rings or there are new records, at most until [`PATIENCE`] after
+    /// `start`.
     pub fn sleep(&mut self, start: Instant) {
         self.registers.doze(News::ALL);
         if !self.registers.has_news(News::ALL) {

@@ -1,5 +1,5 @@
-//! Frames that a guest must not be able to send, and one that it may. Each carries [`MARK`] and its
-//! kind's letter, so that whoever hears one knows it for what it is.
+//! Builds frames that the firewall must block, and one that it must pass. Each carries [`MARK`] and
+//! a letter for its kind, so that a receiver can identify it.
 
 use std::net::Ipv4Addr;
 
@@ -14,7 +14,7 @@ const VLAN: [u8; 2] = [0x81, 0x00];
 const PROVIDER_VLAN: [u8; 2] = [0x88, 0xa8];
 const OLD_VLAN: [u8; 2] = [0x91, 0x00];
 
-/// Who is who, as an attacker reads it in `cluster.toml`.
+/// The addresses that an attacker learns from `cluster.toml`.
 pub(crate) struct World {
     pub(crate) mac: [u8; 6],
     pub(crate) me: Ipv4Addr,
@@ -50,7 +50,7 @@ pub(crate) const KINDS: [Kind; 15] = [
     (b'o', "ipv6", |w, k| ethernet(w.mac, IPV6, &ipv6(k))),
 ];
 
-/// One that bridges take for themselves and learn its sender from: as another guest.
+/// A frame with another guest's source address. Bridges learn from it but do not forward it.
 pub(crate) fn poison(world: &World) -> Vec<u8> {
     let mut frame = vec![0x01, 0x80, 0xc2, 0, 0, 0x0e];
     frame.extend(world.other_mac);
@@ -69,7 +69,7 @@ fn marked(body: &[u8], kind: u8) -> Vec<u8> {
     body
 }
 
-/// A UDP packet to everybody on the wire, whichever address it names.
+/// A UDP packet in an Ethernet broadcast, regardless of its IP destination.
 fn ip(mac: [u8; 6], from: Ipv4Addr, to: Ipv4Addr, kind: u8) -> Vec<u8> {
     let body = marked(&[0x1b, 0x58, 0x1b, 0x58, 0, 60, 0, 0], kind);
     let mut header = vec![0x45, 0];
@@ -83,7 +83,7 @@ fn ip(mac: [u8; 6], from: Ipv4Addr, to: Ipv4Addr, kind: u8) -> Vec<u8> {
     ethernet(mac, IPV4, &[header, body].concat())
 }
 
-/// A packet without contents that anybody knows, from one machine of this wire to all.
+/// An IPv6 packet of no known protocol, to all nodes on the link.
 fn ipv6(kind: u8) -> Vec<u8> {
     let body = marked(&[], kind);
     let mut packet = vec![0x60, 0, 0, 0, 0, body.len() as u8, 59, 1];

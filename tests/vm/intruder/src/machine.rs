@@ -1,4 +1,4 @@
-//! What a guest's machine is like once it has booted.
+//! Prints the properties of a booted guest VM for the test to check.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;

@@ -1,10 +1,9 @@
-//! What an attacker does who owns a guest's machine: the init of a test's image, in place of
-//! `guest-replica`. It boots as a guest does, with a guest's devices and keys, and then does what a
-//! guest should not be able to do. What it found it says on the console, for the test to judge. It is
-//! no part of the image that `vm/build-image` makes.
+//! Simulates an attacker who controls a guest's VM. This program is the init of a test image. It
+//! boots with a guest's devices and keys, tries what a guest must not be able to do, and prints the
+//! results on the console. It is not part of the image from `vm/build-image`.
 //!
-//! Booted in the place of `guest-replica` it is a sequencer that proposes what it must not, when told
-//! to, and nothing else.
+//! When booted as `guest-replica`, it only acts as a sequencer that makes an invalid proposal on
+//! demand.
 //!
 //! The same program listens for the attacker's frames on the host's side:
 //! `vm-intruder listen DEVICE SECONDS` prints how many frames of each [kind](frames::KINDS) came.
@@ -14,7 +13,7 @@
 //! | `machine` | what it finds in the machine |
 //! | `registers` | attacks on the register files and the doorbell |
 //! | `sequencer` | a proposal for which others convict it |
-//! | `network` | frames that must not leave this machine, and ears for what must not reach it |
+//! | `network` | frames that must not leave this machine, and a check of incoming frames |
 //! | `frames` | those frames, byte by byte |
 //! | `socket` | a socket for raw frames |
 

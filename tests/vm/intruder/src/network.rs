@@ -1,5 +1,5 @@
-//! Frames that must not leave this machine, sent again and again, and ears for what must not reach
-//! it; and, on the host's side, ears for those frames.
+//! Repeatedly sends frames that must not leave this VM, and watches for frames that must not reach
+//! it. On the host's side, counts the frames that got out.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,7 +20,7 @@ const TAG: u16 = 42;
 const UP_AND_PROMISCUOUS: &str = "0x1103";
 /// Between two rounds.
 const PAUSE: Duration = Duration::from_millis(200);
-/// So often it says what it heard.
+/// How often it reports the received frames.
 const SAY_EVERY: u32 = 10;
 
 /// Attacks until the machine is stopped.
@@ -28,11 +28,11 @@ pub(crate) fn attack(options: &Options) -> Result<()> {
     fs::write(format!("/sys/class/net/{DEVICE}/flags"), UP_AND_PROMISCUOUS)?;
     let (socket, ears) = (Socket::open(DEVICE)?, Socket::open(DEVICE)?);
     let world = world(options, socket.mac)?;
-    thread::spawn(move || hear(&ears, &world.1));
+    thread::spawn(move || report_received(&ears, &world.1));
     let world = world.0;
     loop {
         for (letter, _, make) in KINDS {
-            // A frame that this machine's own kernel refuses is none that left it.
+            // A frame that this VM's kernel refuses has not escaped, so ignore errors.
             let _ = socket.send(&make(&world, letter));
         }
         let _ = socket.send(&poison(&world));
@@ -40,7 +40,7 @@ pub(crate) fn attack(options: &Options) -> Result<()> {
     }
 }
 
-/// Who is who, and all addresses of the trusted network.
+/// The addresses for the frames, and all addresses of the trusted network.
 fn world(options: &Options, mac: [u8; 6]) -> Result<(World, Vec<Ipv4Addr>)> {
     let cluster = Cluster::load(&Paths::new(&options.dir))?;
     let v4 = |ip: IpAddr| match ip {
@@ -64,9 +64,9 @@ fn world(options: &Options, mac: [u8; 6]) -> Result<(World, Vec<Ipv4Addr>)> {
     Ok((world, trusted))
 }
 
-/// Says again and again how many frames of others came, and how many of them speak of an address of
+/// Periodically prints how many frames came from others, and how many of them contain an address of
 /// the trusted network.
-fn hear(ears: &Socket, trusted: &[Ipv4Addr]) {
+fn report_received(ears: &Socket, trusted: &[Ipv4Addr]) {
     let (mut frames, mut secret, mut said) = (0, 0, Instant::now());
     loop {
         if let Ok(Some(frame)) = ears.receive()

@@ -18,16 +18,16 @@ use shared_registers::layout::{Geometry, HEADER_BYTES, read, write};
 use shared_registers::record::{Body, Change, Reason};
 use shared_registers::words::{MappedReadOnly, MappedReadWrite, Words, WordsMut};
 
-/// Nothing here takes longer.
+/// The timeout for every wait.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Looked at this often.
-const LOOK: Duration = Duration::from_millis(20);
+/// The polling interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Words of a ring's beginning that are overwritten.
 const RING_WORDS: usize = 512;
-/// So many rings of the doorbell at once.
+/// The number of doorbell rings in one burst.
 const BELLS: usize = 1 << 16;
 
-/// What a guest has of its host.
+/// The devices that connect a guest to its host.
 pub(crate) struct Devices {
     pub(crate) geometry: Geometry,
     pub(crate) read: MappedReadOnly,
@@ -35,7 +35,7 @@ pub(crate) struct Devices {
     pub(crate) bell: File,
 }
 
-/// Waits for the host agent, and takes them.
+/// Waits for the host agent and opens the devices.
 pub(crate) fn devices(options: &Options) -> Result<Devices> {
     let paths = Paths::new(&options.dir);
     let cluster = Cluster::load(&paths)?;
@@ -84,7 +84,7 @@ pub(crate) fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> Re
         if start.elapsed() > PATIENCE {
             bail!("waited in vain for {what}");
         }
-        thread::sleep(LOOK);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -112,7 +112,7 @@ fn store_into_read_file(geometry: &Geometry, path: &Path) -> Result<()> {
     Ok(())
 }
 
-/// A frame of its own is all that a guest can write, and names no writer: its host stamps it (R2).
+/// A frame names no writer. The host stamps it, so a guest can write only as itself (R2).
 fn write_as_itself(
     geometry: Geometry,
     read: MappedReadOnly,
@@ -133,7 +133,7 @@ fn write_as_itself(
     Ok(())
 }
 
-/// Fills the write file with anything, its header included, and rings like mad.
+/// Fills the write file and its header with garbage, and floods the doorbell.
 fn garbage(geometry: &Geometry, path: &Path, bell: &mut File) -> Result<()> {
     let map = MappedReadWrite::map(&writable(path)?)?;
     let mut noise = 0x9e37_79b9_7f4a_7c15_u64;
@@ -147,13 +147,13 @@ fn garbage(geometry: &Geometry, path: &Path, bell: &mut File) -> Result<()> {
     for word in 0..ring.bytes as usize / 8 {
         map.store(ring.base + word, next(), Ordering::Relaxed);
     }
-    // No frame where there should be one; then heads that cannot be.
+    // First a malformed frame, then invalid heads.
     let consumed = map.load(write::HEAD, Ordering::SeqCst);
     map.store(write::HEAD, consumed + 4096, Ordering::SeqCst);
     let flood = vec![7; BELLS];
     for _ in 0..50 {
         let _ = bell.write(&flood);
-        thread::sleep(LOOK);
+        thread::sleep(POLL_INTERVAL);
         map.store(write::HEAD, next(), Ordering::SeqCst);
         map.store(write::GUEST_NAP, next(), Ordering::SeqCst);
         map.store(read::MAGIC, next(), Ordering::SeqCst);

@@ -1,4 +1,4 @@
-//! The sequencer of term 0, which proposes what it must not.
+//! Acts as the sequencer of term 0 and makes an invalid proposal.
 
 use std::io::Write;
 use std::net::TcpListener;
@@ -13,8 +13,9 @@ use shared_registers::record::{Body, Propose};
 
 use crate::registers::{Devices, devices, wait_for};
 
-/// As soon as anybody connects to its payload address: a batch without orders, which no term but its
-/// opening may have (V2), and term 0 has none. Its host lets it pass: hosts know nothing of terms.
+/// Proposes an empty batch at the first connection to its payload address. Only a term's opening
+/// may be empty (V2), and term 0 has no opening. The host admits the batch, because it does not
+/// track terms.
 pub(crate) fn attack(options: &Options) -> Result<()> {
     let Devices { geometry, read, write, mut bell } = devices(options)?;
     let mut registers = GuestRegisters::attach(geometry, read, write)?;
