@@ -16,7 +16,7 @@ use shared_registers::ids::{OrderNumber, ServerId, Term};
 use tokio::time::{sleep, timeout};
 
 use crate::bench::cpu::Meter;
-use crate::bench::own::{self, Own, Spec};
+use crate::bench::own::{self, Spec, TempCluster};
 use crate::bench::payload::Shape;
 use crate::bench::run::{Group, Load};
 use crate::bench::table::{Row, render};
@@ -54,7 +54,8 @@ pub(crate) fn run(args: DemoArgs) -> Result<()> {
 }
 
 async fn demo(args: &DemoArgs) -> Result<()> {
-    let mut own = Own::start(&Spec::new(usize::from(args.f), 1 + LISTENERS.len() as u32)).await?;
+    let mut own =
+        TempCluster::start(&Spec::new(usize::from(args.f), 1 + LISTENERS.len() as u32)).await?;
     for shape in &args.measure.payloads {
         shape.check(&own.operator.cluster)?;
     }
@@ -84,7 +85,7 @@ async fn demo(args: &DemoArgs) -> Result<()> {
     own.close()
 }
 
-fn print_processes(own: &Own) -> Result<()> {
+fn print_processes(own: &TempCluster) -> Result<()> {
     let cluster = &own.operator.cluster;
     let (f, n) = (cluster.f, cluster.n());
     print(&format!(
@@ -132,10 +133,15 @@ struct LightLoad {
     gap: Duration,
 }
 
-async fn kill_the_sequencer(own: &mut Own, client: &Client, last: &mut OrderNumber) -> Result<()> {
-    let Own { supervisor, operator, .. } = own;
+async fn kill_the_sequencer(
+    own: &mut TempCluster,
+    client: &Client,
+    last: &mut OrderNumber,
+) -> Result<()> {
+    let TempCluster { supervisor, operator, .. } = own;
     let n = operator.cluster.n();
-    let before = most_advanced(&operator.ask(STATUS_TIMEOUT).await).context("no server answers")?;
+    let before =
+        most_advanced(&operator.query_status(STATUS_TIMEOUT).await).context("no server answers")?;
     let sequencer = before.term.sequencer(n);
     print(&format!(
         "\nIn term {} server {sequencer} is the sequencer. The last order number is {last}.",
@@ -205,7 +211,7 @@ async fn wait_for_new_term(
     let n = operator.cluster.n();
     let start = Instant::now();
     while start.elapsed() < DEADLINE {
-        let reports = operator.ask(STATUS_TIMEOUT).await;
+        let reports = operator.query_status(STATUS_TIMEOUT).await;
         let there = reports.iter().flatten().filter(|s| s.term > term && s.delivered >= last);
         let is_killed = |status: &Status| status.id == killed;
         if there.filter(|status| !is_killed(status)).count() == n - 1

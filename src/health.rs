@@ -57,7 +57,7 @@ pub(crate) async fn check(
 ) -> (Vec<StatusReport>, Result<(), Trouble>) {
     let start = Instant::now();
     loop {
-        let reports = operator.ask(time_limit).await;
+        let reports = operator.query_status(time_limit).await;
         let orders = can_order(operator.cluster.f, &reports);
         match &orders {
             Err(trouble) if trouble.transient && start.elapsed() < TRANSIENT_WAIT => {

@@ -1,6 +1,6 @@
 //! `difato cluster init`: creates the folder of a new cluster.
 //!
-//! [`Wanted`] goes in. `cluster.toml`, all key files and a marker for each new server come out.
+//! [`ClusterSettings`] goes in. `cluster.toml`, all key files and a marker for each new server come out.
 //!
 //! The files are written to a hidden sibling folder, which is then renamed. So creation is atomic,
 //! and an existing cluster is never changed. All files are synced, because they are written only
@@ -90,7 +90,7 @@ const EXPLANATION: &str = "\
 ";
 
 /// The settings of a new cluster.
-pub(crate) struct Wanted {
+pub(crate) struct ClusterSettings {
     /// How many faulty servers it tolerates.
     pub(crate) f: usize,
     /// How many clients get keys.
@@ -111,7 +111,7 @@ pub(crate) struct Wanted {
 
 /// Runs `difato cluster init`.
 pub(crate) fn run(args: InitArgs) -> Result<()> {
-    let wanted = Wanted {
+    let wanted = ClusterSettings {
         f: usize::from(args.f),
         clients: args.clients,
         application: args.application.name(),
@@ -153,7 +153,7 @@ fn summary(dir: &Path, cluster: &Cluster) -> String {
 }
 
 /// Atomically creates the folder `dir` with a new cluster in it.
-pub(crate) fn create(dir: &Path, wanted: &Wanted) -> Result<Cluster> {
+pub(crate) fn create(dir: &Path, wanted: &ClusterSettings) -> Result<Cluster> {
     refuse_to_overwrite(dir)?;
     let parent = match (dir.file_name(), dir.parent()) {
         (Some(_), Some(parent)) if parent.as_os_str().is_empty() => Path::new("."),
@@ -214,7 +214,7 @@ fn exists(dir: &Path) -> anyhow::Error {
     ))
 }
 
-fn build_config(wanted: &Wanted) -> Result<Cluster> {
+fn build_config(wanted: &ClusterSettings) -> Result<Cluster> {
     let n = 2 * wanted.f + 1;
     let trusted = addresses("trusted", wanted.trusted.as_deref(), n, 1)?;
     let payload = addresses("payload", wanted.payload.as_deref(), n, 2)?;
@@ -359,9 +359,9 @@ mod tests {
 
     use super::*;
 
-    fn wanted(f: usize) -> Wanted {
+    fn wanted(f: usize) -> ClusterSettings {
         let (durability, client_auth) = (Durability::Process, ClientAuth::Signature);
-        Wanted {
+        ClusterSettings {
             f,
             clients: 3,
             application: "log",
@@ -458,7 +458,7 @@ mod tests {
         let dir = temp.path().join("c");
         let parse = |list: &[&str]| Some(list.iter().map(|a| a.parse().unwrap()).collect());
         let error_of = |trusted, payload| {
-            let wanted = Wanted { trusted, payload, ..wanted(1) };
+            let wanted = ClusterSettings { trusted, payload, ..wanted(1) };
             create(&dir, &wanted).map(|_| ()).unwrap_err().to_string()
         };
         let two = parse(&["127.0.0.1:1", "127.0.0.1:2"]);

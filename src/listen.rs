@@ -34,7 +34,7 @@ pub(crate) fn run(args: ListenArgs) -> Result<()> {
         tokio::select! {
             done = listen(&client, &args) => done,
             () = outages::report(&client, &args.dir) => Ok(()),
-            () = interrupt.came() => Ok(()),
+            () = interrupt.wait() => Ok(()),
             () = output::reader_gone() => Ok(()),
         }
     })

@@ -41,7 +41,7 @@ pub(crate) fn run_guard(args: GuardArgs) -> Result<()> {
     let stderr = io::stderr().as_fd().try_clone_to_owned().context("cannot share stderr")?;
     log::never_wait();
     if let Some(parent) = args.supervised_by {
-        end_with(parent)?;
+        exit_with_parent(parent)?;
     }
     let GuardArgs { dir, id, rejuvenate, command, .. } = args;
     let mut log = |level, line: &str| match level {
@@ -58,7 +58,7 @@ pub(crate) fn run_guarded(args: &GuardedArgs) -> Result<()> {
 
 fn prepare(supervised_by: Option<i32>) -> Result<()> {
     if let Some(parent) = supervised_by {
-        end_with(parent)?;
+        exit_with_parent(parent)?;
     }
     log_to_stderr()
 }
@@ -69,7 +69,7 @@ fn log_to_stderr() -> Result<()> {
 }
 
 /// Arranges for SIGTERM when the parent process exits, for any reason.
-pub(crate) fn end_with(parent: i32) -> Result<()> {
+pub(crate) fn exit_with_parent(parent: i32) -> Result<()> {
     prctl::set_pdeathsig(Signal::SIGTERM).context("cannot tie this process to its parent")?;
     // The parent may have exited before the call.
     if getppid() != Pid::from_raw(parent) {

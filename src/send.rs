@@ -51,7 +51,7 @@ pub(crate) fn run(args: SendArgs) -> Result<()> {
         let sent = tokio::select! {
             sent = sending.send_all(&client, &mut messages, &numbers) => sent,
             () = outages::report(&client, &args.dir) => Ok(()),
-            () = interrupt.came() => Err(Stopped::other(anyhow!("interrupted"))),
+            () = interrupt.wait() => Err(Stopped::other(anyhow!("interrupted"))),
         };
         if let Err(stopped) = sent {
             let (rest, error) = sending.collect_outcomes(&client, &numbers, stopped).await;
@@ -63,7 +63,7 @@ pub(crate) fn run(args: SendArgs) -> Result<()> {
         session::report_liars([&client]).await;
         tokio::select! {
             () = numbers.finish() => {}
-            () = interrupt.came() => {}
+            () = interrupt.wait() => {}
         }
         Ok(())
     })

@@ -85,7 +85,7 @@ impl Interrupt {
     }
 
     /// Waits for SIGINT or SIGTERM.
-    pub(crate) async fn came(&mut self) {
+    pub(crate) async fn wait(&mut self) {
         tokio::select! {
             _ = self.int.recv() => {}
             _ = self.term.recv() => {}
@@ -97,7 +97,7 @@ impl Interrupt {
 pub(crate) fn force_exit_after_interrupt() {
     std::thread::spawn(|| -> Result<()> {
         runtime()?.block_on(async {
-            Interrupt::new()?.came().await;
+            Interrupt::new()?.wait().await;
             sleep(UNREAD).await;
             std::process::exit(0)
         })
@@ -121,12 +121,15 @@ impl Operator {
     }
 
     /// Queries all servers in parallel, for at most `time_limit`. Returns the results by server id.
-    pub(crate) async fn ask(&self, time_limit: Duration) -> Vec<Result<Status, StatusError>> {
+    pub(crate) async fn query_status(
+        &self,
+        time_limit: Duration,
+    ) -> Vec<Result<Status, StatusError>> {
         client::query_status(&self.cluster, &self.keys, time_limit).await
     }
 
     /// Fetches one server's trace points, starting at number `from`.
-    pub(crate) async fn ask_trace(
+    pub(crate) async fn query_trace(
         &self,
         server: ServerId,
         from: u64,

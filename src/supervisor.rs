@@ -262,7 +262,7 @@ impl Supervisor {
 
     /// Sends SIGKILL without waiting. Call [`Self::kill`] before [`Self::deaths`], which would
     /// otherwise report this exit as unexpected.
-    pub(crate) fn strike(&self, role: Role, id: ServerId) -> Result<()> {
+    pub(crate) fn send_sigkill(&self, role: Role, id: ServerId) -> Result<()> {
         self.processes[self.find(role, id)?].signal(Signal::SIGKILL);
         Ok(())
     }

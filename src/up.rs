@@ -44,7 +44,7 @@ pub(crate) fn run(args: UpArgs) -> Result<()> {
         let mut supervisor = Supervisor::start(&args.dir, &operator.cluster)?;
         let done = tokio::select! {
             done = watch(&mut supervisor, &paths, &operator, began) => done,
-            () = interrupt.came() => Ok(()),
+            () = interrupt.wait() => Ok(()),
         };
         let unclean = supervisor.stop();
         for what in &unclean {
@@ -102,7 +102,7 @@ async fn watch(
                     output::print_nonblocking(&serving_message(supervisor, operator));
                     if !has_served
                         && let Some(lost) =
-                            lost::warning_since(began, &operator.ask(STATUS_TIMEOUT).await)
+                            lost::warning_since(began, &operator.query_status(STATUS_TIMEOUT).await)
                     {
                         output::eprint_nonblocking(&lost);
                     }
@@ -167,7 +167,7 @@ impl Reported {
 }
 
 async fn query_state(supervisor: &Supervisor, operator: &Operator) -> State {
-    let reports = operator.ask(STATUS_TIMEOUT).await;
+    let reports = operator.query_status(STATUS_TIMEOUT).await;
     if let Err(trouble) = health::can_order(operator.cluster.f, &reports) {
         return State::Unavailable(trouble.to_string());
     }

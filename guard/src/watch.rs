@@ -13,7 +13,7 @@ use protocol::guest::registers::Next;
 use shared_registers::ids::{ServerId, Term};
 use shared_registers::layout::{Geometry, LinkState, floor_from_word, floor_word, is_retired};
 use shared_registers::record::{Body, Reason};
-use shared_registers::words::{MappedReadOnly, Spared, Words};
+use shared_registers::words::{MappedReadOnly, SigbusGuard, Words};
 
 use crate::read_file::{Streams, attach, open_regular};
 
@@ -84,7 +84,7 @@ pub(crate) struct Watch {
 struct Open {
     /// Keeps the guard alive if the file is cut short. Declared first, so that it is dropped before
     /// the mapping that it covers.
-    spared: Spared,
+    sigbus: SigbusGuard,
     registers: Streams,
     header: Arc<MappedReadOnly>,
     inode: u64,
@@ -114,12 +114,12 @@ impl Watch {
         if self.looked.is_none_or(|at| now.duration_since(at) >= SAME_FILE) {
             self.looked = Some(now);
             // The file was truncated. The host agent repairs it when it starts.
-            if self.open.as_ref().is_some_and(|open| open.spared.gave_way()) {
+            if self.open.as_ref().is_some_and(|open| open.sigbus.faulted()) {
                 self.open = None;
             }
             let inode = std::fs::metadata(&self.path).map(|data| data.ino()).ok();
             if self.open.as_ref().map(|open| open.inode) != inode {
-                // A process can have only one `Spared` at a time.
+                // A process can have only one `SigbusGuard` at a time.
                 self.open = None;
                 self.open = self.open();
                 // These records are of unknown age, so they do not count as activity.
@@ -135,9 +135,9 @@ impl Watch {
         let file = open_regular(&self.path).ok()?;
         let inode = file.metadata().ok()?.ino();
         let header = Arc::new(MappedReadOnly::map(&file).ok()?);
-        let spared = Spared::new(&header, None);
+        let sigbus = SigbusGuard::new(&header, None);
         let registers = attach(self.geometry, header.clone()).ok()?;
-        Some(Open { spared, registers, header, inode })
+        Some(Open { sigbus, registers, header, inode })
     }
 
     /// Reads a stream to its end.

@@ -190,7 +190,7 @@ impl Guest<'_> {
         let mut ready = Vec::new();
         loop {
             if self.registers.is_stale() {
-                return Ok(if self.registers.gave_way() { End::FileFailed } else { End::Stale });
+                return Ok(if self.registers.faulted() { End::FileFailed } else { End::Stale });
             }
             let more = self.turn(&ready)?;
             ready.clear();
@@ -340,7 +340,7 @@ impl Guest<'_> {
         for news in self.peers.take_events() {
             self.core.step(self.now, news, &mut self.out);
         }
-        let was_at_work = self.core.is_at_work();
+        let was_at_work = self.core.is_active();
         let Guest { core, registers, out, connections, counters, trace, clock, now, .. } = self;
         let mut looking_on = RecordHooks { connections, counters, trace, clock, now };
         let read = core.read(*looking_on.now, &mut registers.files, &mut looking_on, out);
@@ -360,7 +360,7 @@ impl Guest<'_> {
         if let Some(writer) = read.damaged {
             self.registers.on_damage(writer);
         }
-        if !was_at_work && self.core.is_at_work() && self.has_lost_its_records() {
+        if !was_at_work && self.core.is_active() && self.has_lost_its_records() {
             return Err(owner::records_lost(self.setup));
         }
         Ok(read.more)

@@ -20,7 +20,7 @@ use protocol::guest::registers::GuestRegisters;
 use shared_registers::cluster::Paths;
 use shared_registers::ids::{Micros, ServerId};
 use shared_registers::layout::{Geometry, LayoutError};
-use shared_registers::words::{MappedReadOnly, MappedReadWrite, Spared};
+use shared_registers::words::{MappedReadOnly, MappedReadWrite, SigbusGuard};
 
 use crate::bell::Doorbell;
 use crate::counters::Counters;
@@ -56,7 +56,7 @@ type HostState = (u64, bool);
 /// Both files, mapped but not yet read.
 struct Mapped {
     /// Declared first, so that it is dropped before the mappings that it covers.
-    spared: Spared,
+    sigbus: SigbusGuard,
     read: Arc<MappedReadOnly>,
     write: MappedReadWrite,
     inodes: [Inode; 2],
@@ -96,8 +96,8 @@ impl Mapped {
         };
         let read = Arc::new(MappedReadOnly::map(&read).map_err(map(&places.read))?);
         let write = MappedReadWrite::map(&write).map_err(map(&places.write))?;
-        let (spared, inodes) = (Spared::new(&read, Some(&write)), [read_inode, write_inode]);
-        let mapped = Mapped { read, write, spared, inodes };
+        let (sigbus, inodes) = (SigbusGuard::new(&read, Some(&write)), [read_inode, write_inode]);
+        let mapped = Mapped { read, write, sigbus, inodes };
         let checked = geometry.check_read(&mapped.read).map_err(|why| (&places.read, why));
         let checked = checked
             .and_then(|()| geometry.check_write(&mapped.write).map_err(|why| (&places.write, why)));
@@ -123,7 +123,7 @@ pub(crate) fn check_ready(
 /// The register files and the doorbell.
 pub(crate) struct Registers {
     /// Keeps the guest alive if a file is truncated. Declared first, as in [`Mapped`].
-    spared: Spared,
+    sigbus: SigbusGuard,
     pub(crate) files: Files,
     /// The read file once more, to check its header.
     header: Arc<MappedReadOnly>,
@@ -145,7 +145,7 @@ impl Registers {
         places: &RegisterPaths,
         door: &mut Doorbell,
     ) -> Result<Result<Registers, Unready>, GuestError> {
-        let Mapped { read, write, spared, inodes } = match Mapped::open(&geometry, places)? {
+        let Mapped { read, write, sigbus, inodes } = match Mapped::open(&geometry, places)? {
             Ok(mapped) => mapped,
             Err(unready) => return Ok(Err(unready)),
         };
@@ -160,7 +160,7 @@ impl Registers {
             host_state: (files.incarnation(), files.recovering().is_some()),
             files,
             header: read,
-            spared,
+            sigbus,
             places: places.clone(),
             inodes,
             door: std::mem::replace(door, Doorbell::new(&places.bell)),
@@ -210,13 +210,13 @@ impl Registers {
     /// recovery, the files were replaced, or a file has failed.
     pub(crate) fn is_stale(&self) -> bool {
         self.over
-            || self.gave_way()
+            || self.faulted()
             || self.host_state != (self.files.incarnation(), self.files.recovering().is_some())
     }
 
     /// Whether a file was truncated or lost its disk space.
-    pub(crate) fn gave_way(&self) -> bool {
-        self.spared.gave_way()
+    pub(crate) fn faulted(&self) -> bool {
+        self.sigbus.faulted()
     }
 
     /// Handles an invalid record. If the host has truncated the stream (R6), the event loop is

@@ -187,7 +187,7 @@ pub enum Action {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Note {
     /// The guest has read all exposed records and may act (P6).
-    AtWork {
+    Active {
         /// The last delivery.
         delivered: OrderNumber,
         /// Nothing was ever delivered.
@@ -353,7 +353,7 @@ impl<'a> Guest<'a> {
     }
 
     /// Whether it has read all that it must before it acts (P6).
-    pub fn is_at_work(&self) -> bool {
+    pub fn is_active(&self) -> bool {
         matches!(self.core, Core::Replica { at_work: true, .. })
     }
 

@@ -20,7 +20,7 @@ use crate::limits::{MAX_SERVERS, POPULATED_BYTES};
 
 mod bus;
 
-pub use bus::{Spared, explain_bus_errors};
+pub use bus::{SigbusGuard, explain_bus_errors};
 
 /// Pages of a file that are made zero together begin and end at multiples of this.
 const PAGE_BYTES: usize = 4096;

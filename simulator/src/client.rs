@@ -252,7 +252,7 @@ impl Client {
                     listener::Output::Deliver(delivered) => {
                         (messages, bytes) = (messages + 1, bytes + delivered.payload.len() as u64);
                         let listener::Delivered { order, id, time, payload } = delivered;
-                        let note = Event::Heard { client, order, id, time, payload };
+                        let note = Event::ListenerDelivered { client, order, id, time, payload };
                         out.push(Output::Note(note));
                     }
                     listener::Output::TooOld { first } => {
@@ -309,11 +309,11 @@ fn server_report_event(client: ClientId, server: ServerId, message: &ToClient) -
         ToClient::Reply(Reply { session, count, order, digest, .. }) => {
             let id = OrderId { client, session: *session, count: *count };
             let (order, digest) = (*order, *digest);
-            Some(Event::Told { client, server, id, order, digest, time: None })
+            Some(Event::ServerReported { client, server, id, order, digest, time: None })
         }
         ToClient::Delivery(Delivery { order, id, digest, time, .. }) => {
             let (id, order, digest, time) = (*id, *order, *digest, Some(*time));
-            Some(Event::Told { client, server, id, order, digest, time })
+            Some(Event::ServerReported { client, server, id, order, digest, time })
         }
         _ => None,
     }

@@ -48,7 +48,7 @@ pub enum Event {
         digest: Digest,
     },
     /// A server reported a delivery to a correct client. The report may be false.
-    Told {
+    ServerReported {
         /// The client.
         client: ClientId,
         /// The reporting server.
@@ -99,7 +99,7 @@ pub enum Event {
         ticket: u64,
     },
     /// A correct client's listener delivered a message.
-    Heard {
+    ListenerDelivered {
         /// The client.
         client: ClientId,
         /// The order number.
@@ -331,7 +331,7 @@ pub enum Event {
         correct: Vec<ServerId>,
     },
     /// Faults resume after a fault-free period.
-    Shaken,
+    FaultsResumed,
     /// Every record that was admitted, at the end of the run.
     Streams(Arc<Streams>),
     /// The run ended.

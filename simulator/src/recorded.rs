@@ -113,9 +113,9 @@ fn rank(event: &Event) -> u8 {
 fn known_at(noted: &[(Micros, Event)], end: Micros) -> BTreeMap<OrderNumber, Micros> {
     let mut known = BTreeMap::new();
     for (at, event) in noted {
-        if let Event::Told { order, .. }
+        if let Event::ServerReported { order, .. }
         | Event::Answered { order, .. }
-        | Event::Heard { order, .. } = event
+        | Event::ListenerDelivered { order, .. } = event
         {
             known.entry(*order).or_insert(*at);
         }

@@ -19,7 +19,7 @@ use tokio::time::sleep;
 use super::campaign::turns;
 use super::failover::{AnswerTimes, under_load};
 use super::hostile::{Hostile, Misbehavior};
-use super::own::{Own, Spec};
+use super::own::{Spec, TempCluster};
 use super::payload::Shape;
 use super::table::{Row, columns};
 use super::tally::{CLUSTER, Tally};
@@ -147,13 +147,13 @@ async fn measure_attack(
 
 /// A cluster and its honest clients.
 struct Honest {
-    own: Own,
+    own: TempCluster,
     clients: Vec<Client>,
 }
 
 impl Honest {
     async fn start(spec: &Spec) -> Result<Honest> {
-        let own = Own::start(spec).await?;
+        let own = TempCluster::start(spec).await?;
         let clients = (0..CLIENTS).map(|client| session::connect(own.dir(), client));
         Ok(Honest { clients: clients.collect::<Result<_>>()?, own })
     }

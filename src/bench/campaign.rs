@@ -21,7 +21,7 @@ use shared_registers::ids::{ServerId, Term};
 
 use super::cpu::Meter;
 use super::floor::Floor;
-use super::own::{Own, Spec};
+use super::own::{Spec, TempCluster};
 use super::payload::Shape;
 use super::run::{Group, Load};
 use super::table::Row;
@@ -99,12 +99,12 @@ impl Plan {
         Load { requests, warmup: (requests / 10).min(200).max(many), outstanding }
     }
 
-    async fn start(&self, clients: u32) -> Result<Own> {
-        Own::start(&Spec::new(self.f, clients)).await
+    async fn start(&self, clients: u32) -> Result<TempCluster> {
+        TempCluster::start(&Spec::new(self.f, clients)).await
     }
 
     /// Connects clients and warms up the cluster.
-    async fn clients(&self, own: &Own, clients: (u32, u32)) -> Result<Group> {
+    async fn clients(&self, own: &TempCluster, clients: (u32, u32)) -> Result<Group> {
         let meter = Meter::of(own);
         let group = Group::connect(own.dir(), &own.operator.cluster, clients, meter)?;
         let load = Load { requests: WARMUP.min(self.requests), warmup: 0, outstanding: 1 };
@@ -128,12 +128,12 @@ pub(crate) async fn measure(f: usize, requests: u64) -> Result<Measured> {
 
 /// A cluster while it is measured, and its term when that began.
 struct Watched<'a> {
-    own: &'a Own,
+    own: &'a TempCluster,
     began: Term,
 }
 
 impl Watched<'_> {
-    async fn begin(own: &Own) -> Result<Watched<'_>> {
+    async fn begin(own: &TempCluster) -> Result<Watched<'_>> {
         Ok(Watched { own, began: own.newest_term().await? })
     }
 
@@ -214,7 +214,7 @@ async fn latency(plan: &Plan) -> Result<Measured> {
 }
 
 /// Kills the guests and hosts of `f` servers, starting `first` places after the sequencer.
-async fn kill_f(own: &mut Own, f: usize, first: usize) -> Result<Vec<ServerId>> {
+async fn kill_f(own: &mut TempCluster, f: usize, first: usize) -> Result<Vec<ServerId>> {
     let n = own.operator.cluster.n();
     let term = own.newest_term().await?;
     let turns = (first..first + f).map(|turn| Term(term.0 + turn as u64).sequencer(n));
@@ -228,7 +228,7 @@ async fn kill_f(own: &mut Own, f: usize, first: usize) -> Result<Vec<ServerId>> 
 }
 
 /// Fails if the current sequencer is one of the dead servers.
-async fn ensure_live_sequencer(own: &Own, dead: &[ServerId]) -> Result<()> {
+async fn ensure_live_sequencer(own: &TempCluster, dead: &[ServerId]) -> Result<()> {
     let term = own.newest_term().await?;
     let sequencer = term.sequencer(own.operator.cluster.n());
     ensure!(
@@ -274,7 +274,7 @@ async fn signatures(plan: &Plan) -> Result<Measured> {
 
 /// The same loads on two clusters, in turns.
 async fn paired(plan: &Plan, requests: u64, pair: [(&'static str, Spec); 2]) -> Result<Measured> {
-    let owns = [Own::start(&pair[0].1).await?, Own::start(&pair[1].1).await?];
+    let owns = [TempCluster::start(&pair[0].1).await?, TempCluster::start(&pair[1].1).await?];
     let groups = [plan.clients(&owns[0], (0, 1)).await?, plan.clients(&owns[1], (0, 1)).await?];
     let series = |scenario| {
         PAIRED.map(|(shape, clients, outstanding)| {
@@ -296,7 +296,7 @@ async fn paired(plan: &Plan, requests: u64, pair: [(&'static str, Spec); 2]) -> 
     for (scenario, watched) in scenarios.into_iter().zip(watched) {
         changes.push((scenario, watched.changes().await?));
     }
-    owns.into_iter().try_for_each(Own::close)?;
+    owns.into_iter().try_for_each(TempCluster::close)?;
     let rows = all.iter().flatten().map(Series::row).collect();
     Ok(Measured { rows, beside: Vec::new(), changes })
 }

@@ -12,7 +12,7 @@ use nix::time::ClockId;
 use nix::unistd::Pid;
 use serde::Serialize;
 
-use super::own::Own;
+use super::own::TempCluster;
 use crate::supervisor::Role;
 
 /// CPU seconds by role, or those for a million requests.
@@ -69,7 +69,7 @@ pub(crate) struct Meter {
 
 impl Meter {
     /// This process and those of a cluster of its own that run now.
-    pub(crate) fn of(own: &Own) -> Meter {
+    pub(crate) fn of(own: &TempCluster) -> Meter {
         Meter {
             servers: Some((
                 own.supervisor.pids(Role::GuestReplica),

@@ -25,7 +25,7 @@ use shared_registers::words::MappedReadOnly;
 use tokio::time::sleep;
 
 use super::cpu::Meter;
-use super::own::{Own, Spec, Statuses};
+use super::own::{Spec, Statuses, TempCluster};
 use super::payload::Shape;
 use super::table::{Latencies, Row, columns};
 use super::tally::Tally;
@@ -169,7 +169,7 @@ struct Change {
 /// Kills the sequencer's guest and the sequencer's host `kills` times each, and prints a table.
 /// Returns a row of each: the gaps.
 pub(crate) async fn measure(kills: u16) -> Result<Vec<Row>> {
-    let mut own = Own::start(&Spec::new(1, 1)).await?;
+    let mut own = TempCluster::start(&Spec::new(1, 1)).await?;
     let client = [session::connect(own.dir(), 0)?];
     let pulse = AnswerTimes::new();
     let mut lines = vec![head()];
@@ -252,7 +252,7 @@ fn ms(duration: Duration) -> String {
 }
 
 async fn kill_repeatedly(
-    own: &mut Own,
+    own: &mut TempCluster,
     role: Role,
     kills: u16,
     pulse: &AnswerTimes,
@@ -267,14 +267,14 @@ async fn kill_repeatedly(
     Ok(done)
 }
 
-async fn kill_once(own: &mut Own, role: Role, pulse: &AnswerTimes) -> Result<Kill> {
+async fn kill_once(own: &mut TempCluster, role: Role, pulse: &AnswerTimes) -> Result<Kill> {
     let n = own.operator.cluster.n();
     let term = own.newest_term().await?;
     let (sequencer, witness) = (term.sequencer(n), term.next().sequencer(n));
     pulse.start_recording();
     let killed = SystemTime::now().duration_since(UNIX_EPOCH)?.as_micros() as u64;
     let killed_at = Instant::now();
-    own.supervisor.strike(role, sequencer)?;
+    own.supervisor.send_sigkill(role, sequencer)?;
     let served = poll_until(|| async { (pulse.recorded() > ANSWERS).then_some(()) }).await;
     served.with_context(|| format!("no service after {role} {sequencer} was killed"))?;
     own.supervisor.kill(role, sequencer)?;
@@ -307,11 +307,11 @@ async fn poll_until<T, F: Future<Output = Option<T>>>(mut look: impl FnMut() -> 
 }
 
 /// Waits until all servers serve in the same term, and returns that term.
-async fn wait_until_all_serve(own: &Own) -> Result<Term> {
+async fn wait_until_all_serve(own: &TempCluster) -> Result<Term> {
     let n = own.operator.cluster.n();
     let last = RefCell::new(Statuses::default());
     let looked = poll_until(|| async {
-        *last.borrow_mut() = own.ask().await;
+        *last.borrow_mut() = own.query_status().await;
         let said = last.borrow();
         let mut work = said.servers().filter(|s| s.host_up && s.catching_up.is_none());
         let term = said.newest_term().ok()?;
@@ -323,7 +323,7 @@ async fn wait_until_all_serve(own: &Own) -> Result<Term> {
 }
 
 /// Reads from a host's file when each server left `term`, and when `next` was opened.
-fn read_change(own: &Own, host: ServerId, term: Term, next: Term) -> Result<Change> {
+fn read_change(own: &TempCluster, host: ServerId, term: Term, next: Term) -> Result<Change> {
     let cluster = &own.operator.cluster;
     let path = Paths::new(own.dir()).read_file(host);
     let cannot_read = || format!("cannot read {}", path.display());
@@ -358,7 +358,7 @@ fn read_change(own: &Own, host: ServerId, term: Term, next: Term) -> Result<Chan
 
 /// Runs a cluster at full load and returns the row. Fails if the sequencer changes.
 pub(crate) async fn steady(seconds: u64) -> Result<Row> {
-    let own = Own::start(&Spec::new(1, STEADY_CLIENTS)).await?;
+    let own = TempCluster::start(&Spec::new(1, STEADY_CLIENTS)).await?;
     let clients = (0..STEADY_CLIENTS).map(|client| session::connect(own.dir(), client));
     let clients = clients.collect::<Result<Vec<_>>>()?;
     let (pulse, meter) = (AnswerTimes::new(), Meter::of(&own));

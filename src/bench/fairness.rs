@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::hostile::{Hostile, Misbehavior};
-use super::own::{Own, Spec};
+use super::own::{Spec, TempCluster};
 use super::payload::Shape;
 use super::table::{Latencies, Row, render};
 use super::tally::Tally;
@@ -116,7 +116,7 @@ async fn measure_scenarios(
     rounds: u64,
     slice: Duration,
 ) -> Result<([Tally; 5], [(u64, u64); 2])> {
-    let own = Own::start(&spec).await?;
+    let own = TempCluster::start(&spec).await?;
     let quiet = session::connect(own.dir(), QUIET)?;
     let others = Others::start(own.dir());
     let mut tallies = SCENARIOS.map(|_| Tally::new(Shape::EMPTY, 1, 1));
@@ -149,7 +149,11 @@ async fn measure_scenarios(
 }
 
 /// Returns the quiet client's latencies for one slice, and the rate of all other ordered requests.
-async fn measure_quiet(own: &Own, quiet: &Client, slice: Duration) -> Result<(Latencies, u64)> {
+async fn measure_quiet(
+    own: &TempCluster,
+    quiet: &Client,
+    slice: Duration,
+) -> Result<(Latencies, u64)> {
     let before = delivered(own).await?;
     let (mut latencies, start) = (Latencies::new(), Instant::now());
     while start.elapsed() < slice {
@@ -163,14 +167,14 @@ async fn measure_quiet(own: &Own, quiet: &Client, slice: Duration) -> Result<(La
 }
 
 /// How many requests were delivered so far.
-async fn delivered(own: &Own) -> Result<u64> {
+async fn delivered(own: &TempCluster) -> Result<u64> {
     let said = own.ask_all().await?;
     Ok(said.servers().map(|status| status.delivered.0).max().unwrap_or(0))
 }
 
 /// The quiet client's requests beside a flooder.
 async fn measure_with_flood(
-    own: &Own,
+    own: &TempCluster,
     misbehavior: Misbehavior,
     (quiet, slice): (&Client, Duration),
 ) -> Result<(Latencies, u64)> {
@@ -203,7 +207,7 @@ impl Others {
     async fn beside(
         &self,
         rate: u64,
-        own: &Own,
+        own: &TempCluster,
         (quiet, slice): (&Client, Duration),
     ) -> Result<(Latencies, u64)> {
         self.rate.send(rate).context("the well-behaved clients have stopped")?;

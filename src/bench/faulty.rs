@@ -14,7 +14,7 @@ use guest_replica::FAULTY_VERSION;
 use shared_registers::ids::ServerId;
 
 use super::cpu::Meter;
-use super::own::{Own, Spec};
+use super::own::{Spec, TempCluster};
 use super::payload::Shape;
 use super::run::{Group, Load};
 use super::table::Row;
@@ -59,12 +59,12 @@ pub(crate) async fn measure(
     let scenario = format!("faulty sequencer, {faulty} of {n} servers");
     let mut rows = Vec::new();
     for shape in shapes {
-        let own = Own::start(&spec).await?;
+        let own = TempCluster::start(&spec).await?;
         shape.check(&own.operator.cluster)?;
         let group = Group::connect(own.dir(), &own.operator.cluster, (0, 1), Meter::of(&own))?;
         let mut tally = Tally::new(*shape, 1, load.outstanding);
         group.measure(*shape, Load { warmup: WARMUP, ..load }, &mut tally).await?;
-        let said = own.ask().await;
+        let said = own.query_status().await;
         let (terms, wrong) = (said.newest_term()?, said.sum("wrong_proposals"));
         output::print(&format!(
             "{scenario}, {shape}: {wrong} wrong proposals, {terms} terms left"

@@ -4,7 +4,7 @@
 use anyhow::{Context, Result};
 
 use super::cpu::Meter;
-use super::own::{Own, Spec};
+use super::own::{Spec, TempCluster};
 use super::payload::Shape;
 use super::plot::{self, Axis, Panel, Point, Series};
 use super::run::{Group, Load};
@@ -83,7 +83,7 @@ pub(crate) async fn measure(args: &BenchArgs) -> Result<Vec<Row>> {
 
 /// Measures each load with each payload on one default cluster.
 async fn measure_plain(shapes: &[Shape], loads: &[Load]) -> Result<Vec<Row>> {
-    let own = Own::start(&Spec::new(1, 1)).await?;
+    let own = TempCluster::start(&Spec::new(1, 1)).await?;
     let cluster = &own.operator.cluster;
     shapes.iter().try_for_each(|shape| shape.check(cluster))?;
     let group = Group::connect(own.dir(), cluster, (0, 1), Meter::of(&own))?;

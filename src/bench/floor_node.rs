@@ -39,7 +39,7 @@ const WORD: usize = size_of::<u64>();
 
 /// Runs `difato floor-node`.
 pub(crate) fn run(args: FloorNodeArgs) -> Result<()> {
-    role::end_with(args.supervised_by)?;
+    role::exit_with_parent(args.supervised_by)?;
     let hops = hops(args.shape, args.servers);
     let Some(out) = hops.get(args.node) else {
         return Err(bad_input(format!("--node {} is not below {HOPS}", args.node)));

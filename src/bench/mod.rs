@@ -56,7 +56,7 @@ use self::attacks::Attack;
 use self::cpu::Meter;
 use self::floor::Floor;
 use self::hops::HOPS;
-use self::own::{Own, Spec};
+use self::own::{Spec, TempCluster};
 use self::path::Trace;
 use self::run::{Group, Load};
 use self::table::{Row, render};
@@ -108,7 +108,7 @@ async fn measure(args: &BenchArgs) -> Result<Vec<Element>> {
         spec.durability = args.durability.map_or(Durability::Process, Durability::from);
         spec.client_auth = args.client_auth.map_or(ClientAuth::Mac, ClientAuth::from);
         spec.spin_us = args.spin_us.unwrap_or(0);
-        let own = Own::start(&spec).await?;
+        let own = TempCluster::start(&spec).await?;
         let cluster = &own.operator.cluster;
         let group = connect(args, own.dir(), cluster, 0, Meter::of(&own))?;
         let traced = args.trace.then_some((&own.operator, own.dir(), 0));

@@ -1,7 +1,7 @@
 //! Takes a [`Spec`] and starts a temporary cluster of real processes for one measurement.
 //!
 //! However the measurement ends (success, failure, Ctrl-C), the processes are killed first and the
-//! folder is then removed. [`Own`] does both when dropped, and [`run`] drops it on a signal.
+//! folder is then removed. [`TempCluster`] does both when dropped, and [`run`] drops it on a signal.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use tokio::time::sleep;
 
 use crate::cli::ApplicationName;
-use crate::init::{self, Wanted};
+use crate::init::{self, ClusterSettings};
 use crate::session::{self, Interrupt, Operator};
 use crate::supervisor::{Programs, Supervisor};
 use crate::up;
@@ -52,7 +52,7 @@ impl Spec {
 }
 
 /// A running temporary cluster. Dropping it kills its processes and removes its folder.
-pub(crate) struct Own {
+pub(crate) struct TempCluster {
     /// Its processes. The first field: they must be dead before their folder goes.
     pub(crate) supervisor: Supervisor,
     /// Queries the servers' status, and holds the cluster's configuration.
@@ -61,16 +61,16 @@ pub(crate) struct Own {
     folder: TempDir,
 }
 
-impl Own {
+impl TempCluster {
     /// Makes a cluster, starts it, and waits until all its servers serve. To be called on the main
     /// thread (see [`Supervisor::start`]).
-    pub(crate) async fn start(spec: &Spec) -> Result<Own> {
+    pub(crate) async fn start(spec: &Spec) -> Result<TempCluster> {
         let folder = tempfile::Builder::new()
             .prefix("difato-")
             .tempdir()
             .context("cannot make a temporary folder")?;
         let dir = folder.path().join("cluster");
-        let wanted = Wanted {
+        let wanted = ClusterSettings {
             f: spec.f,
             clients: spec.clients,
             application: ApplicationName::EchoSized.name(),
@@ -83,7 +83,7 @@ impl Own {
         let cluster = init::create(&dir, &wanted)?;
         let operator = Operator::load(&dir)?;
         let supervisor = Supervisor::start_with(&dir, &cluster, &spec.programs)?;
-        let mut own = Own { supervisor, operator, dir, folder };
+        let mut own = TempCluster { supervisor, operator, dir, folder };
         up::until_serving(&mut own.supervisor, &own.operator).await?;
         Ok(own)
     }
@@ -94,8 +94,8 @@ impl Own {
     }
 
     /// Queries the status of all servers once.
-    pub(crate) async fn ask(&self) -> Statuses {
-        Statuses(self.operator.ask(TIMEOUT).await)
+    pub(crate) async fn query_status(&self) -> Statuses {
+        Statuses(self.operator.query_status(TIMEOUT).await)
     }
 
     /// Queries until all servers answer. A query can fail while many clients connect, because a
@@ -103,7 +103,7 @@ impl Own {
     pub(crate) async fn ask_all(&self) -> Result<Statuses> {
         let start = Instant::now();
         loop {
-            let said = self.ask().await;
+            let said = self.query_status().await;
             let all = said.all_answered();
             if all.is_ok() || start.elapsed() > ALL_TIMEOUT {
                 return all.map(|()| said);
@@ -114,7 +114,7 @@ impl Own {
 
     /// The newest term that any server is in.
     pub(crate) async fn newest_term(&self) -> Result<Term> {
-        self.ask().await.newest_term()
+        self.query_status().await.newest_term()
     }
 
     /// Ends it. It is an error if a process has died that was not killed on purpose, or if the
@@ -171,7 +171,7 @@ pub(crate) fn run<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
         let mut interrupt = Interrupt::new()?;
         tokio::select! {
             done = work => done,
-            () = interrupt.came() => bail!("interrupted; all processes are stopped"),
+            () = interrupt.wait() => bail!("interrupted; all processes are stopped"),
         }
     })
 }

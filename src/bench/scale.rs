@@ -7,7 +7,7 @@
 use anyhow::Result;
 
 use super::cpu::Meter;
-use super::own::{Own, Spec};
+use super::own::{Spec, TempCluster};
 use super::payload::Shape;
 use super::run::{Group, Load};
 use super::table::{CPU_LEGEND, Row, columns, seconds};
@@ -64,14 +64,14 @@ struct Counts {
     frames: u64,
 }
 
-async fn counts(own: &Own) -> Result<Counts> {
+async fn counts(own: &TempCluster) -> Result<Counts> {
     let said = own.ask_all().await?;
     let (batches, frames) = (said.sum("batches_proposed"), said.sum("host_record_frames_sent"));
     Ok(Counts { batches, frames })
 }
 
 /// Measures one load on a cluster, or more of it if that is too short.
-async fn measure_one(own: &Own, group: &Group, shape: Shape, load: Load) -> Result<Scaled> {
+async fn measure_one(own: &TempCluster, group: &Group, shape: Shape, load: Load) -> Result<Scaled> {
     let load = load.long_enough(group.len(), shape);
     let before = counts(own).await?;
     let mut tally = Tally::new(shape, group.len(), load.outstanding);
@@ -94,7 +94,7 @@ pub(crate) async fn measure(requests: u64, warmup: u64) -> Result<Scale> {
     let mut scale = Scale::default();
     let load = |outstanding| Load { requests, warmup, outstanding };
     for f in FAULTS {
-        let own = Own::start(&Spec::new(f, 1)).await?;
+        let own = TempCluster::start(&Spec::new(f, 1)).await?;
         let group = connect(&own, 1)?;
         for outstanding in OUTSTANDING {
             let scaled = measure_one(&own, &group, Shape::EMPTY, load(outstanding)).await?;
@@ -104,7 +104,7 @@ pub(crate) async fn measure(requests: u64, warmup: u64) -> Result<Scale> {
         own.close()?;
     }
     print("By servers and by outstanding requests", &scale.faults)?;
-    let own = Own::start(&Spec::new(1, CLIENTS[CLIENTS.len() - 1])).await?;
+    let own = TempCluster::start(&Spec::new(1, CLIENTS[CLIENTS.len() - 1])).await?;
     for count in CLIENTS {
         let group = connect(&own, count)?;
         for outstanding in EACH {
@@ -115,7 +115,7 @@ pub(crate) async fn measure(requests: u64, warmup: u64) -> Result<Scale> {
     own.close()?;
     print("By clients", &scale.clients)?;
     for request in PAYLOADS {
-        let own = Own::start(&Spec::new(1, 1)).await?;
+        let own = TempCluster::start(&Spec::new(1, 1)).await?;
         let group = connect(&own, 1)?;
         let most = (PAYLOAD_BYTES / u64::from(request.max(1))).max(LEAST);
         for outstanding in PAYLOADS_OUTSTANDING {
@@ -132,7 +132,7 @@ pub(crate) async fn measure(requests: u64, warmup: u64) -> Result<Scale> {
     Ok(scale)
 }
 
-fn connect(own: &Own, clients: u32) -> Result<Group> {
+fn connect(own: &TempCluster, clients: u32) -> Result<Group> {
     Group::connect(own.dir(), &own.operator.cluster, (0, clients), Meter::of(own))
 }
 

@@ -73,7 +73,7 @@ impl<'a> Tracer<'a> {
         while left > 0 {
             // Skip earlier points, which belong to other requests.
             for server in ServerId::all(n) {
-                let points = self.ask(server, u64::MAX).await;
+                let points = self.query_traces(server, u64::MAX).await;
                 self.next[server.index()] = points.map(|points| points.end);
             }
             let now = left.min(round as u64);
@@ -125,8 +125,8 @@ impl<'a> Tracer<'a> {
         std::mem::take(&mut *self.witnessed.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    async fn ask(&self, server: ServerId, from: u64) -> Option<Points> {
-        self.operator.ask_trace(server, from, TIMEOUT).await.ok()
+    async fn query_traces(&self, server: ServerId, from: u64) -> Option<Points> {
+        self.operator.query_trace(server, from, TIMEOUT).await.ok()
     }
 
     /// What a guest has noted since it was asked last.
@@ -134,7 +134,9 @@ impl<'a> Tracer<'a> {
         let mut noted = GuestPoints::default();
         let Some(mut next) = self.next[server.index()] else { return noted };
         for _ in 0..PAGES_PER_ROUND {
-            let Some(Points { first, end, points }) = self.ask(server, next).await else { break };
+            let Some(Points { first, end, points }) = self.query_traces(server, next).await else {
+                break;
+            };
             next = first.saturating_add(points.len() as u64);
             points.into_iter().take(TRACE_PAGE_POINTS).for_each(|point| noted.take(point));
             if next >= end {

@@ -301,13 +301,13 @@ impl Guests {
     }
 
     /// Passes a client's message to a guest.
-    pub fn say(&mut self, to: usize, client: ClientId, message: ToServer) {
+    pub fn send_from_client(&mut self, to: usize, client: ClientId, message: ToServer) {
         self.step(to, Event::Client(Connection::from(client.0), client, message));
     }
 
     /// A client's request reaches a guest.
     pub fn send(&mut self, to: usize, order: OrderMessage) {
-        self.say(to, order.id.client, ToServer::Order(order));
+        self.send_from_client(to, order.id.client, ToServer::Order(order));
     }
 
     /// Sends a request to all guests.
@@ -317,11 +317,11 @@ impl Guests {
 
     /// Asks a guest for the bytes of a reply.
     pub fn fetch_reply(&mut self, to: usize, OrderId { client, session, count }: OrderId) {
-        self.say(to, client, ToServer::FetchReply { session, count });
+        self.send_from_client(to, client, ToServer::FetchReply { session, count });
     }
 
     /// Passes a message from guest `from` to guest `to`.
-    pub fn tell(&mut self, from: usize, to: usize, message: ToGuest) {
+    pub fn send_from_guest(&mut self, from: usize, to: usize, message: ToGuest) {
         self.step(to, Event::Guest(from as Connection, id(from), message));
     }
 
@@ -352,12 +352,12 @@ impl Guests {
                 Action::Reply(on, answer) => self.answer(i, ClientId(on as u32), answer),
                 Action::Forward(to, order) => {
                     assert_ne!(to, id(i), "forwarded to itself");
-                    self.tell(i, to.index(), ToGuest::Forward(order));
+                    self.send_from_guest(i, to.index(), ToGuest::Forward(order));
                 }
                 Action::Ask(to, _) if self.seats[to.index()].guest.is_none() => {
                     self.step(i, Event::SourceLost(to));
                 }
-                Action::Ask(to, question) => self.tell(i, to.index(), question),
+                Action::Ask(to, question) => self.send_from_guest(i, to.index(), question),
                 Action::Piece(on, piece) => {
                     self.step(on as usize, Event::Answer(id(i), piece));
                 }

@@ -267,7 +267,7 @@ impl Hosts {
     /// The guest writes `body` for the next position, and its host polls the write file.
     pub fn write(&mut self, i: usize, body: &[u8]) {
         self.write_only(i, body);
-        self.look(i);
+        self.poll_write_file(i);
     }
 
     /// Like [`Self::write`], but the host does not poll yet.
@@ -278,7 +278,7 @@ impl Hosts {
     }
 
     /// A host polls its guest's write file.
-    pub fn look(&mut self, i: usize) -> Turn {
+    pub fn poll_write_file(&mut self, i: usize) -> Turn {
         let now = self.now;
         let looks =
             |host: &mut TestHost| host.step(now, Input::Guest).expect("only peers' frames fail");
@@ -303,7 +303,7 @@ impl Hosts {
         let first = self.host(i).begin_sync();
         self.synced[i] = self.exposed(i);
         if self.servers[i].read.sync().is_ok() {
-            self.tell(i, Input::Synced(first));
+            self.step(i, Input::Synced(first));
         }
     }
 
@@ -312,7 +312,7 @@ impl Hosts {
         let up = |this: &Hosts| this.servers[i].host.as_ref().is_some_and(Host::has_frames);
         let any = up(self);
         while up(self) {
-            self.look(i);
+            self.poll_write_file(i);
         }
         any
     }
@@ -373,15 +373,15 @@ impl Hosts {
     /// Connects two hosts.
     pub fn connect(&mut self, a: usize, b: usize) {
         self.links.insert((a.min(b), a.max(b)));
-        self.tell(a, Input::PeerUp(id(b)));
-        self.tell(b, Input::PeerUp(id(a)));
+        self.step(a, Input::PeerUp(id(b)));
+        self.step(b, Input::PeerUp(id(a)));
     }
 
     /// Their link breaks, if they have one; what was on its way is lost.
     pub fn cut(&mut self, a: usize, b: usize) {
         if self.links.remove(&(a.min(b), a.max(b))) {
-            self.tell(a, Input::PeerDown(id(b)));
-            self.tell(b, Input::PeerDown(id(a)));
+            self.step(a, Input::PeerDown(id(b)));
+            self.step(b, Input::PeerDown(id(a)));
         }
     }
 
@@ -395,7 +395,7 @@ impl Hosts {
     }
 
     /// Passes an input to a host, if it is up. The input must not cause an error.
-    pub fn tell(&mut self, i: usize, input: Input<'_>) {
+    pub fn step(&mut self, i: usize, input: Input<'_>) {
         let now = self.now;
         if let Some(host) = &mut self.servers[i].host {
             host.step(now, input).expect("nothing came from a peer");
@@ -408,7 +408,7 @@ impl Hosts {
         let before = periods(self.now, self.shape.exchange);
         self.now = Now { wall: self.now.wall.plus(time), mono: self.now.mono.plus(time) };
         if periods(self.now, self.shape.exchange) > before {
-            (0..self.shape.n).for_each(|i| self.tell(i, Input::Tick));
+            (0..self.shape.n).for_each(|i| self.step(i, Input::Tick));
         }
     }
 

@@ -199,7 +199,7 @@ impl Clients {
                     self.longest = self.longest.max(at.since(wanted));
                 }
             }
-            Event::Heard { order, .. } => person.heard = order.0,
+            Event::ListenerDelivered { order, .. } => person.heard = order.0,
             _ => {}
         }
         self.noted.push((at, event));

@@ -177,7 +177,7 @@ pub(crate) fn parse(me: ClientId, line: &str) -> Line {
             let order = OrderNumber(number(word()));
             let digest = Digest(unhex(word()).try_into().expect("32 bytes"));
             let time = Some(word()).filter(|time| *time != "-").map(|time| Micros(number(time)));
-            Event::Told { client: me, server, id, order, digest, time }
+            Event::ServerReported { client: me, server, id, order, digest, time }
         }
         "A" => {
             let ticket = number(word());
@@ -191,7 +191,7 @@ pub(crate) fn parse(me: ClientId, line: &str) -> Line {
             let client = ClientId(number(word()) as u32);
             let id = OrderId { client, session: number(word()), count: number(word()) };
             let time = Micros(number(word()));
-            Event::Heard { client: me, order, id, time, payload: payload(word()) }
+            Event::ListenerDelivered { client: me, order, id, time, payload: payload(word()) }
         }
         "F" => return Line::Failed(line.to_owned()),
         "E" => return Line::Ended,
@@ -259,7 +259,7 @@ fn what_is_noted_is_read_back() {
     log.heard(&message(forged.clone()));
     log.ended();
     let events: Vec<Event> = tail.read().into_iter().filter_map(happened).collect();
-    let heard = |payload| Event::Heard { client, order, id, time: Micros(8), payload };
+    let heard = |payload| Event::ListenerDelivered { client, order, id, time: Micros(8), payload };
     let answered = |reply| Event::Answered { client, ticket: 9, id, order, reply };
     let payload = wanted.payload();
     let broadcast = Event::Broadcast { client, ticket: 9, payload: payload.clone() };

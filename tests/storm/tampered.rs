@@ -45,7 +45,7 @@ fn without(recorded: &mut Recorded, like: fn(&Event) -> bool) {
 
 fn too_few_replies(recorded: &mut Recorded) {
     recorded.noted.retain(
-        |(_, event)| !matches!(event, Event::Told { server, time: None, .. } if server.0 > 0),
+        |(_, event)| !matches!(event, Event::ServerReported { server, time: None, .. } if server.0 > 0),
     );
 }
 
@@ -67,7 +67,7 @@ fn another_reply(recorded: &mut Recorded) {
 
 fn another_payload(recorded: &mut Recorded) {
     let payload = middle(recorded, |event| match event {
-        Event::Heard { payload, .. } => Some(payload),
+        Event::ListenerDelivered { payload, .. } => Some(payload),
         _ => None,
     });
     payload[0] ^= 1;
@@ -116,7 +116,7 @@ fn what_was_really_recorded_is_not_accepted_once_it_is_tampered_with() {
     assert_eq!(recorded.clone().check(), Vec::<String>::new());
     type Tamper = fn(&mut Recorded);
     let all: [(&str, Tamper); 12] = [
-        ("total order", |r| without(r, |event| matches!(event, Event::Heard { .. }))),
+        ("total order", |r| without(r, |event| matches!(event, Event::ListenerDelivered { .. }))),
         ("total order", another_payload),
         ("integrity", |r| without(r, |event| matches!(event, Event::Broadcast { .. }))),
         ("integrity", a_late_request),

@@ -347,7 +347,7 @@ impl World {
     }
 
     pub(crate) fn resume_faults(&mut self) {
-        self.crew.noted.push((now(), Event::Shaken));
+        self.crew.noted.push((now(), Event::FaultsResumed));
     }
 
     /// Ends the run. All clients finish, and a listener receives everything from the start. All

@@ -133,13 +133,21 @@ impl World {
             }
             Act::Fetch { to, order } => {
                 let OrderId { client, session, count } = order.id();
-                self.guests.say(server(to), client, ToServer::FetchReply { session, count });
+                self.guests.send_from_client(
+                    server(to),
+                    client,
+                    ToServer::FetchReply { session, count },
+                );
                 let ago = 1 << (count % 64);
-                self.guests.say(server(to), client, ToServer::Sent { session, count, ago });
+                self.guests.send_from_client(
+                    server(to),
+                    client,
+                    ToServer::Sent { session, count, ago },
+                );
             }
             Act::Forward { to, order } => {
                 self.remember_sent(order);
-                self.guests.tell(LIAR, server(to), ToGuest::Forward(order.message()));
+                self.guests.send_from_guest(LIAR, server(to), ToGuest::Forward(order.message()));
             }
             Act::Lie { body } => self.lie(&body),
             Act::Admit { server: i } => {

@@ -113,7 +113,7 @@ impl Guest<'_> {
                 let taken = |guest: &Guest<'_>| guest.core.replica().map(Replica::orders_taken);
                 let before = taken(self);
                 self.step(Event::Client(token, client, message));
-                if self.core.is_at_work() && taken(self) == before {
+                if self.core.is_active() && taken(self) == before {
                     self.useless.take(self.now, client.index());
                 }
                 return;

@@ -128,7 +128,7 @@ impl Guest<'_> {
                 }
             }
             Action::Note(note) => {
-                if let Note::AtWork { fresh, .. } = note {
+                if let Note::Active { fresh, .. } = note {
                     store.set_owner(self.name, fresh);
                 }
                 self.log(now, &note);

@@ -36,7 +36,7 @@ impl Watch for RecordHooks<'_> {
         *self.now
     }
 
-    fn relieve(&mut self, out: &mut Vec<Action>) {
+    fn flush_actions(&mut self, out: &mut Vec<Action>) {
         if out.len() >= ACTIONS_HELD {
             let RecordHooks { connections, counters, trace, .. } = self;
             out.retain(|action| match action {

@@ -42,7 +42,7 @@ impl Guest<'_> {
     /// Logs what the core noted.
     pub(super) fn log(&mut self, now: Micros, note: &Note) {
         match note {
-            Note::AtWork { delivered, .. } => tracing::info!(%delivered, "caught up; now active"),
+            Note::Active { delivered, .. } => tracing::info!(%delivered, "caught up; now active"),
             Note::FellBehind { writer, delivered } => {
                 self.transfer = Some(Transfer { began: now, log_at: now.plus(TRANSFER_LOG_EVERY) });
                 tracing::warn!(

@@ -98,7 +98,7 @@ fn after_a_drop_everything_is_dropped_until_it_is_acknowledged() {
     world.write_only(0, b"bad");
     world.write_only(0, &accept(1));
     world.write_only(0, b"bad too");
-    world.look(0);
+    world.poll_write_file(0);
     assert_eq!(world.copied(0, 0), 0);
     assert_eq!(world.host(0).registers().drops(), 1);
     assert_eq!(world.counter(0, Counter::DroppedUnacknowledged), 2);
@@ -137,7 +137,7 @@ fn garbage_in_the_write_file_is_told_and_skipped() {
     world.write_only(0, &accept(1));
     let frames = world.shape.geometry(0).frame_ring();
     world.servers[0].write.store(frames.base, 0x1234, Ordering::SeqCst);
-    world.look(0);
+    world.poll_write_file(0);
     let notice = world.guest(0).drop_notice().unwrap();
     assert_eq!((notice.reason, notice.seq), (Some(DropReason::Framing), Seq(1)));
     world.servers[0].written = 0;
@@ -232,7 +232,7 @@ fn a_killed_host_goes_on_where_it_was_and_admits_no_frame_twice() {
     world.poke(0, stream_word(ServerId(0), read::COPIED_AT), |at| at + 64);
     world.poke(0, stream_word(ServerId(0), read::EXPOSED_AT), |_| 0);
     world.restart(0);
-    world.look(0);
+    world.poll_write_file(0);
     assert_eq!((world.copied(0, 0), world.counter(0, Counter::DroppedStale)), (2, 1));
     world.write(0, &accept(3));
     world.connect(0, 1);
@@ -250,11 +250,11 @@ fn a_drop_outlives_its_host() {
     let consumed = world.peek(0, read::CONSUMED);
     world.write_only(0, b"bad");
     world.write_only(0, &accept(1));
-    world.look(0);
+    world.poll_write_file(0);
     world.crash(0);
     world.poke(0, read::CONSUMED, |_| consumed);
     world.restart(0);
-    world.look(0);
+    world.poll_write_file(0);
     assert_eq!((world.copied(0, 0), world.host(0).registers().drops()), (0, 1));
     assert_eq!(world.counter(0, Counter::DroppedUnacknowledged), 3);
 }

@@ -82,7 +82,7 @@ proptest! {
         let mut world = Hosts::new(3);
         for next in acts {
             act(&mut world, next);
-            world.look(0);
+            world.poll_write_file(0);
         }
         // R3: what was admitted is one sequence, whole at every host.
         world.write(1, &accept(1));
@@ -93,7 +93,7 @@ proptest! {
         prop_assert_eq!(world.exposed(0)[1], 1);
         // A guest that is started clean gets through: its host's word is enough to go on from.
         world.restart_guest(0);
-        while world.look(0).more {}
+        while world.poll_write_file(0).more {}
         prop_assert!(world.guest(0).drained());
         world.servers[0].written = world.copied(0, 0);
         let before = world.copied(0, 0);

@@ -82,7 +82,7 @@ impl Model {
 
     /// Host `i` looks at its guest's frames.
     fn look(&mut self, i: usize) {
-        while self.world.look(i).more {}
+        while self.world.poll_write_file(i).more {}
         for seq in self.log[i].len() as u64 + 1..=self.world.copied(i, i) {
             let body = self.world.body(i, i, seq).expect("it was admitted just now");
             self.log[i].push(body);

@@ -45,7 +45,7 @@ fn a_full_ring_goes_on_after_a_checkpoint() {
         more |= world.host(0).step(now, Input::PeerFrame(ServerId(2), &frame)).unwrap().more;
     }
     assert!(more && world.host(0).has_frames() && !world.guest(0).stream_full());
-    world.look(0);
+    world.poll_write_file(0);
     world.settle();
     for i in 0..3 {
         assert_eq!(world.copied_all(i), [full + 1, 1, 1], "host {i}");
@@ -73,7 +73,7 @@ fn what_a_full_peer_refused_is_sent_again_once_a_checkpoint_is_stable() {
     world.write(2, &claim(1, 7, &cut));
     world.send_all(2, 0);
     world.send_all(1, 0);
-    world.look(0);
+    world.poll_write_file(0);
     assert_eq!(world.copied(0, 0), full + 2);
     let (now, mut frame, mut told) = (world.now, Vec::new(), Vec::new());
     while world.host(0).next_frame(ServerId(2), &mut frame) {
@@ -138,7 +138,7 @@ pub(crate) fn laps(world: &mut Hosts, away: usize) -> Vec<u64> {
             world.write(i, &claim(batch, 7, &cut));
         }
         world.settle();
-        world.look(0);
+        world.poll_write_file(0);
         world.settle();
     }
     cut
@@ -282,7 +282,7 @@ fn a_guest_that_reads_nothing_is_told_and_one_that_keeps_up_reads_all() {
             world.write(i, &claim(batch, 7, &cut));
         }
         world.settle();
-        world.look(0);
+        world.poll_write_file(0);
         world.settle();
     }
     assert!(matches!(world.guest(2).next(ServerId(0)), Next::Reclaimed));

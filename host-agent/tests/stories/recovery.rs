@@ -62,7 +62,7 @@ fn a_lost_file_comes_back_from_the_others_and_its_stream_goes_on() {
     world.crash(0);
     world.lose(0);
     world.write_only(0, &accept(1)); // What a guest writes now, its host takes nothing of.
-    assert_eq!(world.look(0), Default::default());
+    assert_eq!(world.poll_write_file(0), Default::default());
     assert_eq!((world.waits(0), world.copied(0, 0)), (Some(vec![1, 2]), 0));
     world.join(0);
     world.exchanges(3);
@@ -70,7 +70,7 @@ fn a_lost_file_comes_back_from_the_others_and_its_stream_goes_on() {
     assert_eq!(incarnation(&mut world, 0, 0), 2);
     assert_eq!(incarnation(&mut world, 1, 0), 2);
     // R3: its frame was meant for record 1, which there is.
-    world.look(0);
+    world.poll_write_file(0);
     assert_eq!((world.copied(0, 0), world.counter(0, Counter::DroppedStale)), (5, 1));
     new_guest(&mut world, 0);
     write_some(&mut world, 0, 1);
@@ -448,7 +448,7 @@ fn a_record_that_never_counted_does_not_come_back_in_another_ones_place() {
     world.tick();
     world.restart(0);
     // The same frame is admitted again, at another time.
-    world.look(0);
+    world.poll_write_file(0);
     assert_eq!(world.copied(0, 0), 1);
     world.join(0);
     world.connect(1, 2);

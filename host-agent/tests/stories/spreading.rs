@@ -180,7 +180,7 @@ fn a_full_ring_is_loud_and_only_its_writer_waits() {
     let mut told = Vec::new();
     for _ in 0..25 {
         world.write_only(0, &body);
-        told.extend(world.look(0).full);
+        told.extend(world.poll_write_file(0).full);
         world.settle();
         if !told.is_empty() {
             break;
@@ -191,7 +191,7 @@ fn a_full_ring_is_loud_and_only_its_writer_waits() {
     assert!(admitted > 10 && world.guest(0).stream_full());
     // The frame stays where it is, nothing is dropped, and the host does not turn in circles.
     assert!(!world.guest(0).drained() && !world.host(0).has_frames());
-    assert_eq!(world.look(0), Default::default());
+    assert_eq!(world.poll_write_file(0), Default::default());
     assert_eq!(world.host(0).registers().drops(), 0);
     for i in [1, 2] {
         world.write(i, &accept(1));

@@ -21,7 +21,7 @@ fn heeded() -> Hosts {
 
 /// What the guest of `i` sees to be synced.
 fn synced(world: &mut Hosts, i: usize) -> Vec<u64> {
-    world.guest(i).look_synced();
+    world.guest(i).refresh_synced();
     assert!(world.guest(i).answers_wait());
     world.guest(i).synced().to_vec()
 }
@@ -65,7 +65,7 @@ fn what_the_guest_asked_for_and_was_told_to_be_synced_outlives_a_blackout() {
 fn another_guest_is_shown_only_what_is_synced_until_it_heeds_that_too() {
     let mut world = heeded();
     world.write(0, &accept(1));
-    world.tell(0, Input::Greet);
+    world.step(0, Input::Greet);
     assert!(world.registers(0).syncs_first());
     // An older one knows nothing of it: whatever it answers for is on the disk.
     world.restart_guest(0);
@@ -88,7 +88,7 @@ fn whoever_was_retired_and_is_not_back_yet_keeps_nothing_that_others_may_have_lo
     let mut world = Hosts::connected(Shape::small(3));
     world.crash(2);
     for i in 0..2 {
-        world.tell(i, Input::Floor(id(2), 1));
+        world.step(i, Input::Floor(id(2), 1));
     }
     // It comes back without its files, and has what host 1 wrote before it has asked everybody.
     world.lose(2);

@@ -24,7 +24,7 @@ impl Guest<'_> {
             self.pulse.update(now, registers.hints());
         }
         // P6: the guest must read all of its own stream before it appends to it.
-        if self.is_at_work() && !self.reads_only {
+        if self.is_active() && !self.reads_only {
             let mut notice = registers.drop_notice();
             if notice.is_none() {
                 notice = self.frames.take_lost().map(|seq| registers.given_up(seq));

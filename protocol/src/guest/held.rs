@@ -51,7 +51,7 @@ impl Held {
         registers: &mut GuestRegisters<R, W>,
         out: &mut Vec<Action>,
     ) {
-        registers.look_synced();
+        registers.refresh_synced();
         self.waits = registers.answers_wait() && !broken(Canary::R9Memory);
         let synced = registers.synced();
         let Some(replica) = replica else { return };

@@ -49,7 +49,7 @@ pub trait Watch {
     }
 
     /// Lets the driver carry out pending actions early, except for frame writes.
-    fn relieve(&mut self, _: &mut Vec<Action>) {}
+    fn flush_actions(&mut self, _: &mut Vec<Action>) {}
 }
 
 /// No observer.
@@ -70,7 +70,7 @@ impl Guest<'_> {
     ) -> Result<Read, NotRestored> {
         self.held.release_synced(self.core.replica(), registers, out);
         // P6: whatever an earlier guest wrote is in the own stream, and will have been read.
-        let drained = !self.is_at_work() && (registers.drained() || broken(Canary::P8Undrained));
+        let drained = !self.is_active() && (registers.drained() || broken(Canary::P8Undrained));
         let read = match &self.core {
             Core::Replica { .. } => self.read_records(now, registers, watch, out),
             Core::CatchingUp(_) => self.catch_up(now, registers, out)?,
@@ -120,7 +120,7 @@ impl Guest<'_> {
                             }
                             now = watch.after(now, replica, &out[len..]);
                             self.held.hold_unsynced(replica, out, len);
-                            watch.relieve(out);
+                            watch.flush_actions(out);
                         }
                     }
                     registers.advance(writer);
@@ -194,7 +194,7 @@ impl Guest<'_> {
             *at_work = true;
             let delivered = replica.last_delivered();
             let fresh = delivered == OrderNumber(0) && replica.stable().is_none();
-            out.push(Action::Note(Note::AtWork { delivered, fresh }));
+            out.push(Action::Note(Note::Active { delivered, fresh }));
         }
     }
 }

@@ -154,7 +154,7 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
 
     /// R9: refreshes the synced record count of each stream. [`SET`](shared_registers::layout::SET)
     /// means all records exposed so far. After this call the host may expose unsynced records.
-    pub fn look_synced(&mut self) {
+    pub fn refresh_synced(&mut self) {
         self.synced.clear();
         let says = self.read.load(read::SAYS_SYNCED, Ordering::Acquire);
         if says == 0 {
@@ -168,12 +168,12 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
         self.synced.extend(ServerId::all(self.geometry.n).map(word));
     }
 
-    /// R9: the counts from the last [`Self::look_synced`]; empty if the host reports none.
+    /// R9: the counts from the last [`Self::refresh_synced`]; empty if the host reports none.
     pub fn synced(&self) -> &[u64] {
         &self.synced
     }
 
-    /// R9: whether answers must wait for a sync, as of the last [`Self::look_synced`].
+    /// R9: whether answers must wait for a sync, as of the last [`Self::refresh_synced`].
     pub fn answers_wait(&self) -> bool {
         self.write.load(write::HEEDS, Ordering::Relaxed) & 1 == 1 && !self.synced.is_empty()
     }
@@ -186,7 +186,7 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
         !waits && self.read.load(read::DROPS, Ordering::Acquire) == self.drops
     }
 
-    /// R9: whether each stream was synced up to `upto` at the last [`Self::look_synced`]. True if
+    /// R9: whether each stream was synced up to `upto` at the last [`Self::refresh_synced`]. True if
     /// the host reports no counts.
     pub fn has_synced(&self, upto: &[u64]) -> bool {
         self.synced.iter().zip(upto).all(|(synced, upto)| synced >= upto)

@@ -128,13 +128,13 @@ fn s7_a_signed_order_is_its_clients_whoever_brings_it_and_a_forged_one_nobodys()
     cluster.kill_guest(0);
     // Brought by another guest it makes a server suspect its sequencer, as if it came directly.
     for to in [1, 2] {
-        cluster.tell(0, to, ToGuest::Forward(signed(3, 0, 1, 1, b"signed")));
+        cluster.send_from_guest(0, to, ToGuest::Forward(signed(3, 0, 1, 1, b"signed")));
     }
     cluster.pass(CHANGE_MS * 2);
     assert_eq!(cluster.status(1).0, Term(1));
     assert_eq!(cluster.one_order().len(), 1);
     let forged = order(3, 0, 2, 1, b"forged").signed(&signing_key(ClientId(LIAR)));
-    cluster.tell(0, 1, ToGuest::Forward(forged));
+    cluster.send_from_guest(0, 1, ToGuest::Forward(forged));
     cluster.pass(CHANGE_MS * 4);
     assert_eq!((cluster.status(1).0, cluster.one_order().len()), (Term(1), 1));
 }

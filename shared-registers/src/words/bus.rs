@@ -1,7 +1,7 @@
 //! Handles SIGBUS, which occurs when a mapped file is truncated or its disk is full or broken.
 //!
 //! A host agent prints an error and exits, because its stores are lost. A guest keeps running,
-//! because it can reread everything once the host agent has repaired the file. See [`Spared`].
+//! because it can reread everything once the host agent has repaired the file. See [`SigbusGuard`].
 
 use std::io;
 use std::ptr;
@@ -12,35 +12,35 @@ use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction
 
 use super::{MappedReadOnly, MappedReadWrite, Mapping, PAGE_BYTES};
 
-/// Address and bytes of a guest's two mappings, as long as there is a [`Spared`].
-static SPARED: [[AtomicUsize; 2]; 2] = [const { [const { AtomicUsize::new(0) }; 2] }; 2];
-static GAVE_WAY: AtomicBool = AtomicBool::new(false);
+/// Address and bytes of a guest's two mappings, as long as there is a [`SigbusGuard`].
+static GUARDED: [[AtomicUsize; 2]; 2] = [const { [const { AtomicUsize::new(0) }; 2] }; 2];
+static FAULTED: AtomicBool = AtomicBool::new(false);
 
 /// While this value exists, a page of a guest's files that causes SIGBUS is replaced by a private
-/// page of zeros. A process may have only one `Spared`.
-pub struct Spared(());
+/// page of zeros. A process may have only one `SigbusGuard`.
+pub struct SigbusGuard(());
 
-impl Spared {
+impl SigbusGuard {
     /// Protects these mappings, which must outlive the result. An observer has no write file.
-    pub fn new(read: &MappedReadOnly, write: Option<&MappedReadWrite>) -> Spared {
-        GAVE_WAY.store(false, Ordering::Relaxed);
+    pub fn new(read: &MappedReadOnly, write: Option<&MappedReadWrite>) -> SigbusGuard {
+        FAULTED.store(false, Ordering::Relaxed);
         let mappings = [Some(&read.0), write.map(|write| &write.0)].into_iter().flatten();
-        for ([start, bytes], Mapping { words, map, .. }) in SPARED.iter().zip(mappings) {
+        for ([start, bytes], Mapping { words, map, .. }) in GUARDED.iter().zip(mappings) {
             start.store(words.as_ptr() as usize, Ordering::Relaxed);
             bytes.store(map.len(), Ordering::Relaxed);
         }
-        Spared(())
+        SigbusGuard(())
     }
 
     /// Whether a page has caused SIGBUS. If so, all reads and writes since then are invalid.
-    pub fn gave_way(&self) -> bool {
-        GAVE_WAY.load(Ordering::Relaxed)
+    pub fn faulted(&self) -> bool {
+        FAULTED.load(Ordering::Relaxed)
     }
 }
 
-impl Drop for Spared {
+impl Drop for SigbusGuard {
     fn drop(&mut self) {
-        SPARED.iter().for_each(|[_, bytes]| bytes.store(0, Ordering::Relaxed));
+        GUARDED.iter().for_each(|[_, bytes]| bytes.store(0, Ordering::Relaxed));
     }
 }
 
@@ -50,8 +50,8 @@ extern "C" fn on_bus_error(_: libc::c_int, info: *mut libc::siginfo_t, _: *mut l
     let holds = |[start, bytes]: &[AtomicUsize; 2]| {
         at.wrapping_sub(start.load(Ordering::Relaxed)) < bytes.load(Ordering::Relaxed)
     };
-    if SPARED.iter().any(holds) {
-        GAVE_WAY.store(true, Ordering::Relaxed);
+    if GUARDED.iter().any(holds) {
+        FAULTED.store(true, Ordering::Relaxed);
         let page = ptr::with_exposed_provenance_mut(at & !(PAGE_BYTES - 1));
         let access = libc::PROT_READ | libc::PROT_WRITE;
         let how = libc::MAP_FIXED | libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
@@ -71,7 +71,7 @@ extern "C" fn on_bus_error(_: libc::c_int, info: *mut libc::siginfo_t, _: *mut l
 }
 
 /// Installs a SIGBUS handler that prints an error and exits with code 1, unless the file is
-/// [`Spared`]. Without it, the process would die silently.
+/// [`SigbusGuard`]. Without it, the process would die silently.
 pub fn explain_bus_errors() -> io::Result<()> {
     let handler = SigHandler::SigAction(on_bus_error);
     let action = SigAction::new(handler, SaFlags::SA_SIGINFO, SigSet::empty());
@@ -96,15 +96,15 @@ mod tests {
         (0..all.len()).for_each(|word| all.store(word, 7, Ordering::Relaxed));
         let reads = MappedReadOnly::map(&read).unwrap();
         let writes = MappedReadWrite::map(&write).unwrap();
-        let spared = Spared::new(&reads, Some(&writes));
+        let sigbus = SigbusGuard::new(&reads, Some(&writes));
         read.set_len(PAGE_BYTES as u64).unwrap();
         let word = |page: usize| reads.load(page * PAGE_BYTES / 8, Ordering::Relaxed);
-        assert_eq!((word(0), spared.gave_way()), (7, false));
-        assert_eq!((word(1), word(3), word(0), spared.gave_way()), (0, 0, 7, true));
+        assert_eq!((word(0), sigbus.faulted()), (7, false));
+        assert_eq!((word(1), word(3), word(0), sigbus.faulted()), (0, 0, 7, true));
         write.set_len(0).unwrap();
         writes.store(5, 42, Ordering::Relaxed);
-        drop(spared);
-        let spared = Spared::new(&reads, Some(&writes));
-        assert!(!spared.gave_way(), "that was said");
+        drop(sigbus);
+        let sigbus = SigbusGuard::new(&reads, Some(&writes));
+        assert!(!sigbus.faulted(), "that was said");
     }
 }

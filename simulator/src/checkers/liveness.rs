@@ -68,7 +68,7 @@ pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
                 seen.healed = Some(*at);
                 seen.correct = correct.clone();
             }
-            Event::Shaken => {
+            Event::FaultsResumed => {
                 let old = |(_, wanted): &(_, &Micros)| seen.is_late(**wanted, *at, facts);
                 late = late.or(seen.waiting.iter().find(old).map(|(message, _)| *message));
                 seen.healed = None;
@@ -148,7 +148,7 @@ mod tests {
             let events = [
                 (Micros(1), wanted.clone()),
                 (Micros(2), healed()),
-                (shaken, Event::Shaken),
+                (shaken, Event::FaultsResumed),
                 (again, healed()),
                 (answered, answer.clone()),
             ];

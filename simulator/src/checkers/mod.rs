@@ -180,7 +180,7 @@ mod made_up {
     pub(super) fn server_reply(server: u16, id: OrderId, order: u64, reply: &[u8]) -> Event {
         let (client, digest) = (id.client, Digest::of(&[reply]));
         let (server, order) = (ServerId(server), OrderNumber(order));
-        Event::Told { client, server, id, order, digest, time: None }
+        Event::ServerReported { client, server, id, order, digest, time: None }
     }
 
     pub(super) fn admitted(host: u16, seq: u64, seen: [u64; 3], says: Statement) -> Event {

@@ -139,11 +139,11 @@ pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
             Event::ClockWentBack { client } => {
                 seen.unsteady.insert(*client);
             }
-            Event::Told { client, server, id, order, digest, time } => {
+            Event::ServerReported { client, server, id, order, digest, time } => {
                 let words = seen.told.entry(*client).or_default();
                 words.entry((*id, *order, *digest, *time)).or_default().insert(*server);
             }
-            Event::Heard { client, order, id, time, payload } => {
+            Event::ListenerDelivered { client, order, id, time, payload } => {
                 let digest = order::digest(&facts.cluster, *id, payload);
                 seen.check_quorum(*client, (*id, *order), Some(digest), Some(*time), facts.f)?;
             }
@@ -243,9 +243,9 @@ mod tests {
         let (client, order, time, id) = (ClientId(0), OrderNumber(1), Micros(1), id(1, 1));
         let word = |server, time| {
             let (server, time) = (ServerId(server), Some(Micros(time)));
-            Event::Told { client, server, id, order, digest: digest(id, b"a"), time }
+            Event::ServerReported { client, server, id, order, digest: digest(id, b"a"), time }
         };
-        let heard = Event::Heard { client, order, id, time, payload: b"a".to_vec() };
+        let heard = Event::ListenerDelivered { client, order, id, time, payload: b"a".to_vec() };
         assert_eq!(judge(check, &[word(0, 1), word(1, 1), heard.clone()]), Ok(()));
         assert!(judge(check, &[word(0, 1), word(1, 2), heard.clone()]).is_err(), "another time");
         assert!(judge(check, &[word(0, 1), heard]).is_err());

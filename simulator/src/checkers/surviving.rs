@@ -166,7 +166,7 @@ impl Deliveries {
         let Some(blackout) = self.blackout else { return false };
         let lost = |order, message| self.last.get(order) != Some(message);
         match event {
-            Event::Heard { order, id, time, .. } => lost(order, &(*id, *time)),
+            Event::ListenerDelivered { order, id, time, .. } => lost(order, &(*id, *time)),
             Event::Answered { order, id, .. } if at < blackout => {
                 let message = self.now.get(order).filter(|(delivered, _)| delivered == id);
                 message.is_some_and(|message| lost(order, message))
@@ -265,7 +265,7 @@ mod tests {
         let heard = |order, name| {
             let (client, order, time, payload) =
                 (ClientId(0), OrderNumber(order), Micros(order), b"a".to_vec());
-            Event::Heard { client, order, id: name, time, payload }
+            Event::ListenerDelivered { client, order, id: name, time, payload }
         };
         let (old, new) = (id(0, 2), id(1, 2));
         let told = [

@@ -59,7 +59,7 @@ pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
             Event::Delivered { server, order, id, digest, time, .. } => {
                 all.take(format!("server {server}"), *order, (*id, *digest, *time))?;
             }
-            Event::Heard { client, order, id, time, payload } => {
+            Event::ListenerDelivered { client, order, id, time, payload } => {
                 let digest = order::digest(&facts.cluster, *id, payload);
                 all.take(format!("listener {client}"), *order, (*id, digest, *time))?;
             }
@@ -82,7 +82,8 @@ mod tests {
         assert!(judge(check, &[a.clone(), b]).is_err());
         let client = ClientId(0);
         let (order, time) = (OrderNumber(1), Micros(1));
-        let heard = Event::Heard { client, order, id: id(0, 1), time, payload: b"b".to_vec() };
+        let heard =
+            Event::ListenerDelivered { client, order, id: id(0, 1), time, payload: b"b".to_vec() };
         assert!(judge(check, &[a, heard]).is_err());
     }
 
@@ -100,7 +101,7 @@ mod tests {
         let started = |from| Event::ListenerStarted { client, from: OrderNumber(from) };
         let heard = |place| {
             let (order, payload) = (OrderNumber(place), b"a".to_vec());
-            Event::Heard { client, order, id: id(0, place), time, payload }
+            Event::ListenerDelivered { client, order, id: id(0, place), time, payload }
         };
         assert_eq!(judge(check, &[started(5), heard(5), heard(6)]), Ok(()));
         assert!(judge(check, &[started(5), heard(6)]).is_err());

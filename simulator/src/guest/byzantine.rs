@@ -318,7 +318,7 @@ impl Byzantine {
     }
 
     fn read_records(&mut self, wanted: &mut Vec<Action>) {
-        let all_at_work = self.puppets.iter().all(|puppet| puppet.core.is_at_work());
+        let all_at_work = self.puppets.iter().all(|puppet| puppet.core.is_active());
         let drained = all_at_work || self.registers.drained();
         let now = self.now;
         self.puppets.iter_mut().for_each(|puppet| puppet.read(now, drained, wanted));

@@ -200,7 +200,7 @@ impl Correct {
 
     /// Whether it takes connections yet (P6).
     pub fn serves(&self) -> bool {
-        self.core.is_at_work()
+        self.core.is_active()
     }
 
     fn sequencer(&self) -> Option<ServerId> {

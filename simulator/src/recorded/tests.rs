@@ -85,7 +85,7 @@ fn reply(client: u32) -> Vec<u8> {
 
 /// Two servers' reports of a request.
 fn server_reports(to: u32, of: u32, digest: Digest, time: Option<Micros>) -> [Event; 2] {
-    [0, 1].map(|server| Event::Told {
+    [0, 1].map(|server| Event::ServerReported {
         client: ClientId(to),
         server: ServerId(server),
         id: id(of),
@@ -107,7 +107,7 @@ fn noted() -> Vec<Event> {
         all.extend(server_reports(of, of, Digest::of(&[&reply(of)]), None));
         all.push(Event::Answered { client, ticket: 1, id, order, reply: Some(reply(of)) });
         all.extend(server_reports(2, of, digest(of), Some(time)));
-        all.push(Event::Heard { client: listener, order, id, time, payload });
+        all.push(Event::ListenerDelivered { client: listener, order, id, time, payload });
     }
     all.push(Event::Healed { correct: ServerId::all(3).collect() });
     let statuses = ServerId::all(3);
@@ -182,7 +182,7 @@ fn the_adapter_hands_on_what_happened() {
 
 #[test]
 fn total_order_and_agreement_can_fail() {
-    let heard: fn(&Event) -> bool = |event| matches!(event, Event::Heard { .. });
+    let heard: fn(&Event) -> bool = |event| matches!(event, Event::ListenerDelivered { .. });
     assert_rejected("total order", |r| remove(r, 0, heard));
     assert_rejected("total order", |r| {
         let at = nth(r, 1, heard);
@@ -191,7 +191,7 @@ fn total_order_and_agreement_can_fail() {
     });
     assert_rejected("total order", |r| {
         for event in events(r) {
-            if let Event::Heard { order, payload, .. } = event
+            if let Event::ListenerDelivered { order, payload, .. } = event
                 && order.0 == 2
             {
                 *payload = b"something else".to_vec();
@@ -242,7 +242,7 @@ fn integrity_can_fail() {
 
 #[test]
 fn replies_and_replay_can_fail() {
-    let told: fn(&Event) -> bool = |event| matches!(event, Event::Told { .. });
+    let told: fn(&Event) -> bool = |event| matches!(event, Event::ServerReported { .. });
     // Only one server has said so: to the client, and to the listener.
     assert_rejected("replies", |r| remove(r, 0, told));
     assert_rejected("replies", |r| remove(r, 2, told));
