@@ -1,6 +1,7 @@
 //! `difato cluster init`: creates the folder of a new cluster.
 //!
-//! [`ClusterSettings`] goes in. `cluster.toml`, all key files and a marker for each new server come out.
+//! [`ClusterSettings`] goes in. `cluster.toml`, all key files and a marker for each new server come
+//! out.
 //!
 //! The files are written to a hidden sibling folder, which is then renamed. So creation is atomic,
 //! and an existing cluster is never changed. All files are synced, because they are written only

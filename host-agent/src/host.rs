@@ -108,8 +108,8 @@ pub struct Host<R: WordsMut, W: Words> {
     bytes: Vec<u8>,
     /// Per stream: its ring is full, and this was reported to the caller (R7).
     full: Vec<bool>,
-    /// R6: the last stable checkpoint whose claims are on the disk. Records are reclaimed, and peers
-    /// jump, no further than its cut: a power failure could undo a later checkpoint.
+    /// R6: the last stable checkpoint whose claims are on the disk. Records are reclaimed, and
+    /// peers jump, no further than its cut: a power failure could undo a later checkpoint.
     synced: Option<Checkpoint>,
     /// The checkpoint that was stable when the running sync began.
     syncing: Option<Checkpoint>,

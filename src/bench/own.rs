@@ -1,7 +1,8 @@
 //! Takes a [`Spec`] and starts a temporary cluster of real processes for one measurement.
 //!
 //! However the measurement ends (success, failure, Ctrl-C), the processes are killed first and the
-//! folder is then removed. [`TempCluster`] does both when dropped, and [`run`] drops it on a signal.
+//! folder is then removed. [`TempCluster`] does both when dropped, and [`run`] drops it on a
+//! signal.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

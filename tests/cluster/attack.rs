@@ -14,7 +14,8 @@ use testing::bodies::encoded;
 use testing::processes::clients::{Caller, one_order};
 use testing::processes::{Builder, Cluster, Role};
 
-/// Longer than any test takes: nothing here waits for a time-out, so a busy machine changes nothing.
+/// Longer than any test takes: nothing here waits for a time-out, so a busy machine changes
+/// nothing.
 const NEVER_MS: u64 = 600_000;
 
 /// A cluster with a compromised sequencer, after its first client has sent five messages.

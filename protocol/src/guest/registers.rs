@@ -186,8 +186,8 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
         !waits && self.read.load(read::DROPS, Ordering::Acquire) == self.drops
     }
 
-    /// R9: whether each stream was synced up to `upto` at the last [`Self::refresh_synced`]. True if
-    /// the host reports no counts.
+    /// R9: whether each stream was synced up to `upto` at the last [`Self::refresh_synced`]. True
+    /// if the host reports no counts.
     pub fn has_synced(&self, upto: &[u64]) -> bool {
         self.synced.iter().zip(upto).all(|(synced, upto)| synced >= upto)
     }

@@ -53,8 +53,8 @@ pub struct Builder {
 pub type Program = fn(&Path, u16) -> Command;
 
 impl Builder {
-    /// Three servers and four clients. `program` is the path of `difato`, which only the tests of its
-    /// own package know.
+    /// Three servers and four clients. `program` is the path of `difato`, which only the tests of
+    /// its own package know.
     pub fn new(program: &'static str) -> Builder {
         let settings = vec![("ring_bytes", RING_BYTES.to_string())];
         Builder { program, f: 1, application: "echo-sized", settings, clients: 4, guest: None }

@@ -60,7 +60,8 @@ impl Folder {
         Folder { program: Some(program), temp, dir }
     }
 
-    /// The folder of a new cluster with the [keys of all tests](crate::keys), made without the command.
+    /// The folder of a new cluster with the [keys of all tests](crate::keys), made without the
+    /// command.
     pub fn made(f: usize, clients: u32, change: impl FnOnce(&mut Description)) -> Folder {
         let temp = tempfile::Builder::new().prefix("difato-test-").tempdir().expect("a new folder");
         let [trusted, payload] = addresses(2 * f + 1);
