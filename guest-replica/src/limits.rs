@@ -70,9 +70,6 @@ pub(crate) const STORE_BUFFER_BYTES: usize = 256 << 10;
 pub(crate) const DISK_INDEX_BYTES: usize = 16 << 20;
 /// Bytes of the application's name in a guest's store.
 pub(crate) const OWNER_BYTES: usize = 200;
-/// A pending sync of the application's name waits until the store has been idle this long. A sync
-/// blocks writers of mapped files on the same disk, which would delay a cluster's first clients.
-pub(crate) const STORE_QUIET_MS: u64 = 5_000;
 /// The interval between retries of a failed write to the store.
 pub(crate) const STORE_RETRY_MS: u64 = 1_000;
 /// One in this many consecutive failures is logged.

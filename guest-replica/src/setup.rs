@@ -73,9 +73,7 @@ impl Setup {
 
     /// Opens this guest's own store of snapshots.
     pub(crate) fn store(&self) -> Result<Store, GuestError> {
-        // Snapshots replace reclaimed records, so they are synced before they are claimed, whatever
-        // the durability setting (R6).
-        Store::open(self.paths.snapshots(self.me), self.cluster.n(), true)
+        Store::open(self.paths.snapshots(self.me), self.cluster.n())
     }
 
     /// The core's configuration.

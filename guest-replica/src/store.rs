@@ -42,7 +42,7 @@ use shared_registers::record::Checkpoint;
 
 use crate::counters::Counters;
 use crate::error::GuestError;
-use crate::limits::{STORE_LOG_EVERY, STORE_QUIET_MS, STORE_RETRY_MS};
+use crate::limits::{STORE_LOG_EVERY, STORE_RETRY_MS};
 use disk::Disk;
 use files::Files;
 use folder::Folder;
@@ -106,14 +106,16 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    /// Opens the store, a folder or a disk, for a cluster of `n` servers. Set `sync` if it must
-    /// survive a crash of the machine.
-    pub(crate) fn open(path: PathBuf, n: usize, sync: bool) -> Result<Store, GuestError> {
+    /// Opens the store, a folder or a disk, for a cluster of `n` servers.
+    ///
+    /// Snapshots replace reclaimed records, so they are synced before they are claimed, whatever
+    /// the durability setting (R6).
+    pub(crate) fn open(path: PathBuf, n: usize) -> Result<Store, GuestError> {
         let failed = |source| GuestError::Store { path: path.clone(), source };
         let (files, owner): (Arc<dyn Files>, _) = if disk::is_disk(&path) {
             (Arc::new(Disk::open(&path).map_err(failed)?), None)
         } else {
-            let folder = Folder::new(&path, sync);
+            let folder = Folder::new(&path);
             (Arc::new(folder.clone()), Some(Owner::of(folder)))
         };
         let snapshots = Snapshots::open(files.clone(), owner, n).map_err(failed)?;
@@ -236,7 +238,7 @@ impl Drop for Store {
 /// The writer thread's loop. `path` and `remedy` appear in the warning about a failed write.
 fn run_writer(mut snapshots: Snapshots, (path, remedy): (&Path, &str), shared: &Shared) {
     let mut failed = 0;
-    while let Some(wanted) = wait_for_work(&mut snapshots, shared) {
+    while let Some(wanted) = wait_for_work(shared) {
         let done = write_pending(&mut snapshots, &wanted, shared);
         shared.fails.store(done.is_err(), Ordering::Relaxed);
         match done {
@@ -259,7 +261,7 @@ fn run_writer(mut snapshots: Snapshots, (path, remedy): (&Path, &str), shared: &
 }
 
 /// Waits for something to do; `None` if the store is to be closed.
-fn wait_for_work(snapshots: &mut Snapshots, shared: &Shared) -> Option<PendingWork> {
+fn wait_for_work(shared: &Shared) -> Option<PendingWork> {
     let mut wanted = shared.wanted();
     loop {
         if shared.stopped() {
@@ -268,17 +270,7 @@ fn wait_for_work(snapshots: &mut Snapshots, shared: &Shared) -> Option<PendingWo
         if wanted.has_work() {
             return Some(std::mem::take(&mut *wanted));
         }
-        let pause = Duration::from_millis(STORE_QUIET_MS);
-        let waited = shared.news.wait_timeout(wanted, pause);
-        let (woken, late) = waited.unwrap_or_else(PoisonError::into_inner);
-        wanted = woken;
-        if late.timed_out() {
-            // Unlock, so that the event loop does not wait for the disk. The file may survive even
-            // if the sync fails.
-            drop(wanted);
-            let _ = snapshots.sync_owner();
-            wanted = shared.wanted();
-        }
+        wanted = shared.news.wait(wanted).unwrap_or_else(PoisonError::into_inner);
     }
 }
 
@@ -325,14 +317,14 @@ mod tests {
     fn what_is_old_goes_although_nothing_can_be_written() {
         let temp = tempfile::tempdir().unwrap();
         let (old, new) = (Snapshot::of_chunks(3, 1, []), Snapshot::of_chunks(3, 2, []));
-        let files = Arc::new(Folder::new(temp.path(), false));
+        let files = Arc::new(Folder::new(temp.path()));
         let mut snapshots = Snapshots::open(files.clone(), None, 3).unwrap();
         for snapshot in [&old, &new] {
             snapshots.put(snapshot, &VerifiedParts::default(), || false).unwrap().unwrap();
         }
         // Nothing can take the place of a folder that is not empty.
         std::fs::create_dir_all(temp.path().join(owner::OWNER).join("in the way")).unwrap();
-        let store = Store::open(temp.path().to_owned(), 3, false).unwrap();
+        let store = Store::open(temp.path().to_owned(), 3).unwrap();
         store.set_owner("counter", true);
         store.settle((Term(0), Batch(2)));
         let until = std::time::Instant::now() + Duration::from_secs(10);
@@ -349,7 +341,7 @@ mod tests {
     #[test]
     fn it_is_told_when_the_thread_is_gone() {
         let folder = tempfile::tempdir().unwrap();
-        let store = Store::open(folder.path().to_owned(), 3, false).unwrap();
+        let store = Store::open(folder.path().to_owned(), 3).unwrap();
         store.check().unwrap();
         // As if it had panicked.
         store.shared.stop.store(true, Ordering::Relaxed);

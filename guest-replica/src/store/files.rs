@@ -31,7 +31,7 @@ pub(super) trait Files: Send + Sync {
     /// Deletes a file, unless it is gone already.
     fn delete(&self, name: Name) -> io::Result<()>;
 
-    /// Makes all files survive a crash of the machine, if syncing is enabled.
+    /// Makes all files survive a crash of the machine.
     fn sync(&self) -> io::Result<()>;
 
     /// Advice for the operator when writes fail.

@@ -56,32 +56,15 @@ fn delete(path: &Path) -> io::Result<()> {
 #[derive(Clone, Debug)]
 pub(super) struct Folder {
     path: PathBuf,
-    /// Whether what is written must outlive a crash of the machine.
-    sync: bool,
 }
 
 impl Folder {
-    pub(super) fn new(path: &Path, sync: bool) -> Folder {
-        Folder { path: path.to_owned(), sync }
+    pub(super) fn new(path: &Path) -> Folder {
+        Folder { path: path.to_owned() }
     }
 
     pub(super) fn path(&self) -> &Path {
         &self.path
-    }
-
-    pub(super) fn syncs(&self) -> bool {
-        self.sync
-    }
-
-    /// Syncs a file and its directory entry, even if syncing is disabled.
-    pub(super) fn sync_file(&self, file_name: &str) -> io::Result<()> {
-        File::open(self.path.join(file_name))?.sync_all()?;
-        self.sync_folders()
-    }
-
-    /// Syncs the ancestors too, because both this folder and its parent may be new.
-    fn sync_folders(&self) -> io::Result<()> {
-        self.path.ancestors().take(3).try_for_each(sync_folder)
     }
 
     /// Writes a file of any name.
@@ -105,9 +88,7 @@ impl Folder {
             file.write_all(piece)?;
         }
         let file = file.into_inner().map_err(|error| error.into_error())?;
-        if self.sync {
-            file.sync_data()?;
-        }
+        file.sync_data()?;
         fs::rename(unfinished, self.path.join(file_name))
     }
 }
@@ -144,7 +125,8 @@ impl Files for Folder {
     }
 
     fn sync(&self) -> io::Result<()> {
-        if self.sync { self.sync_folders() } else { Ok(()) }
+        // Sync the ancestors too, because both this folder and its parent may be new.
+        self.path.ancestors().take(3).try_for_each(sync_folder)
     }
 
     fn remedy(&self) -> &'static str {

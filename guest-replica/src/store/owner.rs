@@ -32,13 +32,11 @@ pub(super) struct Owner {
     folder: Folder,
     /// The owner from the next snapshot on.
     name: Option<String>,
-    /// The file has been written but not yet synced.
-    unsynced: bool,
 }
 
 impl Owner {
     pub(super) fn of(folder: Folder) -> Owner {
-        Owner { folder, name: None, unsynced: false }
+        Owner { folder, name: None }
     }
 
     /// Sets the owner. It is written `at_once`, or by the next call of [`Self::write_name`].
@@ -47,20 +45,14 @@ impl Owner {
         if at_once { self.write_name() } else { Ok(()) }
     }
 
-    /// Writes the owner's name, unless the file already has it.
+    /// Writes and syncs the owner's name, unless the file already has it.
     pub(super) fn write_name(&mut self) -> io::Result<()> {
         let Some(name) = &self.name else { return Ok(()) };
         if read(self.folder.path()).is_ok_and(|found| found.as_ref() == Some(name)) {
             return Ok(());
         }
         self.folder.write_file(OWNER, &[name.as_bytes(), b"\n"])?;
-        self.unsynced = true;
-        if self.folder.syncs() { self.sync() } else { Ok(()) }
-    }
-
-    /// Syncs the file even if snapshots are not synced, because it is written only once.
-    pub(super) fn sync(&mut self) -> io::Result<()> {
-        if std::mem::take(&mut self.unsynced) { self.folder.sync_file(OWNER) } else { Ok(()) }
+        self.folder.sync()
     }
 }
 
@@ -87,7 +79,7 @@ pub(crate) fn check(setup: &Setup, make: &mut Factory) -> Result<String, GuestEr
         _ => {}
     }
     let (n, cluster) = (setup.cluster.n(), setup.cluster.id());
-    match is_restorable(&Folder::new(&path, true), n, &cluster, make).map_err(failed)? {
+    match is_restorable(&Folder::new(&path), n, &cluster, make).map_err(failed)? {
         true => Ok(started),
         false => Err(not_restored(setup, &started)),
     }

@@ -107,11 +107,6 @@ impl Snapshots {
         self.owner.as_mut().map_or(Ok(()), |owner| owner.set(name, at_once))
     }
 
-    /// See [`Owner::sync`].
-    pub(super) fn sync_owner(&mut self) -> io::Result<()> {
-        self.owner.as_mut().map_or(Ok(()), Owner::sync)
-    }
-
     /// Registers a stored manifest. If there are too many, deletes the oldest, whose claim no host
     /// counts any more. The new snapshot and the first one, which is stable, are exempt.
     fn keep(&mut self, new: StoredSnapshot) -> io::Result<()> {

@@ -25,7 +25,7 @@ fn counts(path: &Path) -> (usize, usize) {
 }
 
 fn folder(path: &Path) -> Folder {
-    Folder::new(path, false)
+    Folder::new(path)
 }
 
 fn open(path: &Path) -> Snapshots {
@@ -213,7 +213,6 @@ fn whose_state_it_is_stands_there_as_long_as_there_are_snapshots() {
     let mut snapshots = open(&path);
     snapshots.set_owner("renamed", true).unwrap();
     assert_eq!(owner().as_deref(), Some("renamed"));
-    snapshots.sync_owner().unwrap();
     assert_eq!((counts(&path), names(&path, UNFINISHED).len()), ((1, 1), 0));
     fs::write(path.join(OWNER), "\n").unwrap();
     assert_eq!(owner(), None, "a file that says nothing");
