@@ -334,6 +334,9 @@ impl World {
             time = delivery.time;
             log.push((id, digest, delivery.time));
         }
+        // A scenario sends fewer requests than a guest retains. If that changes, fail here instead
+        // of comparing empty logs.
+        assert_eq!(log.len() as u64, replica.last_delivered().0, "deliveries have expired");
         log
     }
 }
