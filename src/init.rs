@@ -76,11 +76,12 @@ const EXPLANATION: &str = "\
 #                     4 only helps a sequencer that delays requests.
 # retain_messages     How many delivered messages a guest keeps for listeners.
 # retain_bytes        How many bytes of payload a guest keeps for listeners.
-# durability          Which failures a record must be able to survive before other servers see it.
-#                     `process`: a crash of the host agent (kill -9). After a machine goes down,
-#                     its host recovers from all other hosts.
-#                     `disk`: a power failure too. Each record is synced first, which adds the
-#                     latency of the disk.
+# durability          Which failures an answered request survives.
+#                     `process`: process crashes (kill -9), and a power failure of up to f servers.
+#                     If more lose power at once, about the last second can be lost.
+#                     `disk`: also a power failure of all servers. Records are synced before the
+#                     client gets a reply, which adds the latency of the disk.
+#                     In both modes, a host that lost power recovers from all other hosts.
 # client_rate         Requests per second that a guest reads from one client. Further requests
 #                     wait in the connection. 0 means no limit.
 #
@@ -102,7 +103,7 @@ pub(crate) struct ClusterSettings {
     pub(crate) trusted: Option<Vec<SocketAddr>>,
     /// Where the guests listen; likewise.
     pub(crate) payload: Option<Vec<SocketAddr>>,
-    /// Which failures a record must be able to survive before other servers see it.
+    /// Which failures an answered request survives.
     pub(crate) durability: Durability,
     /// How clients authenticate their requests.
     pub(crate) client_auth: ClientAuth,

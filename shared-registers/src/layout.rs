@@ -50,7 +50,8 @@ pub mod read {
     pub const RECOVERING: usize = 11;
     /// One bit per host that the recovery waits for.
     pub const WAITS: usize = 12;
-    /// [`super::SET`] if records count only once they are synced (R6, durability `disk`).
+    /// [`super::SET`] while records count only once they are synced (R6). With durability `disk`,
+    /// it is set until the guest opts in to holding its replies instead (R9).
     pub const DURABLE: usize = 13;
     /// Nonzero if the host publishes [synced counts](super::Geometry::synced_word) (R9). The value
     /// changes with each guest connection, and is odd with durability `disk`. A guest that

@@ -40,7 +40,7 @@ pub(crate) struct InitArgs {
     /// on 127.0.2.1, 127.0.2.2, ...].
     #[arg(long, value_name = "A:P,...", value_delimiter = ',', value_parser = names::from_text)]
     pub(crate) payload: Option<Vec<SocketAddr>>,
-    /// Which failures a record must be able to survive before other servers see it.
+    /// Which failures an answered request survives.
     #[arg(long, value_enum, ignore_case = true, default_value_t = DurabilityName::Process)]
     pub(crate) durability: DurabilityName,
     /// How clients authenticate their requests.
@@ -56,9 +56,11 @@ pub(crate) struct InitArgs {
 /// `--durability`.
 #[derive(Clone, Copy, ValueEnum)]
 pub(crate) enum DurabilityName {
-    /// A crash of the host agent. After a power failure, the host recovers from all other hosts.
+    /// Process crashes, and a power failure of up to f servers. If more lose power at once, about
+    /// the last second can be lost.
     Process,
-    /// A power failure too. Each record is synced to disk first.
+    /// Also a power failure of all servers. Records are synced to disk before the client gets a
+    /// reply.
     Disk,
 }
 
