@@ -42,7 +42,7 @@
 //! | P6 | restart | `guest/reading`, `guest/catch_up` |
 //! | P7 | detect a slow sequencer | `replica/pace` |
 //! | P8 | count the own vote early | `guest/acting`, `replica/frames` |
-//! | section 6 | checkpoints | `replica/checkpoints`, `reader/start`, `snapshot` |
+//! | section 6 | checkpoints | `replica/checkpoints`, `guest/claims`, `reader/start`, `snapshot` |
 //! | section 6 | state transfer | `guest/catch_up`, `guest/wanted`, `transfer` |
 //! | section 7 | probation, signatures | `replica/probation`, `signing` |
 //!
@@ -52,6 +52,7 @@
 mod acting;
 mod answers;
 mod catch_up;
+mod claims;
 mod frames;
 mod held;
 mod pulse;
@@ -77,6 +78,7 @@ use crate::signing::Verifier;
 use crate::snapshot::Snapshot;
 use crate::transfer::Progress;
 use catch_up::CatchUp;
+use claims::PendingClaims;
 use frames::Frames;
 use held::Held;
 use pulse::Pulse;
@@ -259,6 +261,7 @@ pub struct Guest<'a> {
     unread: bool,
     frames: Frames,
     held: Held,
+    claims: PendingClaims,
     subscriptions: Subscriptions<Connection>,
     pulse: Pulse,
     counters: Counters,
@@ -288,6 +291,7 @@ impl<'a> Guest<'a> {
             unread: true,
             frames: Frames::default(),
             held: Held::default(),
+            claims: PendingClaims::default(),
             subscriptions: Subscriptions::default(),
             pulse: Pulse::default(),
             counters: Counters::default(),
@@ -314,11 +318,7 @@ impl<'a> Guest<'a> {
                     way.on_lost(now, source);
                 }
             }
-            Event::Stored(checkpoint) => {
-                if let Core::Replica { replica, .. } = &mut self.core {
-                    replica.on_stored(&checkpoint);
-                }
-            }
+            Event::Stored(checkpoint) => self.claims.on_stored(checkpoint),
             Event::Loaded(digest, bytes) => {
                 if let Core::CatchingUp(way) = &mut self.core {
                     way.on_loaded(digest, bytes, out);

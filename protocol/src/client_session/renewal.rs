@@ -116,7 +116,7 @@ impl ClientSession {
     pub(super) fn renew_after_refusal(&mut self, now: Micros, out: &mut Vec<Output>) {
         let oldest = self.entries.values().find(|e| e.agreed.is_none());
         if self.resumed.is_some() {
-            return; // AnsweredBy requests may be delivered under their ids if this one is resent.
+            return; // Later requests may be delivered under their ids if this one is resent.
         }
         if oldest.is_some_and(|e| e.failed) {
             self.new_session(now, self.session.saturating_add(1), out);

@@ -7,7 +7,7 @@ use shared_registers::ids::{Micros, Seq, ServerId};
 use shared_registers::words::{Words, WordsMut};
 
 use super::registers::{DropNotice, GuestRegisters};
-use super::{Action, Core, Guest, Note, Watch};
+use super::{Action, Core, Event, Guest, Note, Watch};
 use crate::replica::Input;
 
 impl Guest<'_> {
@@ -30,17 +30,24 @@ impl Guest<'_> {
                 notice = self.frames.take_lost().map(|seq| registers.given_up(seq));
             }
             if let Some(notice) = notice {
-                self.on_dropped(now, notice, out);
+                self.step(now, Event::Dropped(notice), out);
             }
             if look && let Some(replica) = self.core.active_replica() {
                 replica.step(now, Input::Hints(self.pulse.hints()), out);
             }
-            self.on_room(registers.room(self.config.replica.me));
+            self.step(now, Event::Room(registers.room(self.config.replica.me)), out);
         }
-        self.on_idle(now, out);
+        if let Core::Replica { replica, .. } = &mut self.core {
+            self.claims.release(replica, registers);
+        }
+        self.step(now, Event::Idle, out);
         self.release_old_snapshots(registers, out);
         if let Some(replica) = self.core.active_replica() {
             self.held.request_sync(now, replica, registers);
+        }
+        // A new request would replace one that still waits for this guest's vote.
+        if !self.held.awaits_sync() {
+            self.claims.request_sync(registers);
         }
     }
 
@@ -69,9 +76,7 @@ impl Guest<'_> {
         if !*at_work && self.unread {
             return;
         }
-        if let Some(snapshot) = replica.to_store() {
-            out.push(Action::Store(snapshot));
-        }
+        self.claims.store_next(replica, out);
     }
 
     /// Section 6: lets the store delete older snapshots once the claims of the stable checkpoint
@@ -140,7 +145,7 @@ impl Guest<'_> {
         let from = out.len();
         if registers.votes_count_at_once() && replica.count_written(now, written, out) {
             watch.after(now, replica, &out[from..]);
-            out.extend(replica.to_store().map(Action::Store));
+            self.claims.store_next(replica, out);
         }
     }
 

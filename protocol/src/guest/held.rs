@@ -144,6 +144,11 @@ impl Held {
         self.waits
     }
 
+    /// Whether a sync was requested for answers and has not finished.
+    pub(super) fn awaits_sync(&self) -> bool {
+        self.wanted > self.synced
+    }
+
     /// Requests a sync with the frame for `seq` if it holds the vote that completes `f + 1`. An
     /// earlier sync would need a second one.
     pub(super) fn before_write<R: Words, W: WordsMut>(

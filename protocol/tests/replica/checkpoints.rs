@@ -14,6 +14,7 @@ use shared_registers::record::{Accept, Body, Checkpoint, Record, Vote};
 use testing::guests::{CHANGE_MS, Guests, config, roomy};
 use testing::hosts::Shape;
 use testing::keys::{CLUSTER, order};
+use testing::memory::FaultyWords;
 
 /// `K`: about eight requests.
 const WEIGHT: u64 = 8 * 512;
@@ -265,6 +266,28 @@ fn s6_a_guest_with_a_store_claims_what_is_stored() {
     cluster.pass(1);
     assert_eq!(stable(&cluster, 0), Some(first));
     assert!((0..3).all(|i| cluster.counter(i, "checkpoints_claimed") == 1));
+}
+
+#[test]
+fn s6_a_checkpoint_is_claimed_only_after_its_cut_is_synced() {
+    for durable in [false, true] {
+        let shape = Shape { durable, words: FaultyWords::on_disk, ..roomy(1) };
+        let mut config = config(&shape);
+        (config.replica.checkpoint_weight, config.stores) = (WEIGHT, true);
+        let mut cluster = Guests::with(shape, config);
+        cluster.pass(20);
+        // The syncs of host 2 never finish.
+        let disk = cluster.hosts.files(2).0;
+        disk.break_disk(true);
+        send_each(&mut cluster, b"", 1..=10);
+        cluster.store(2);
+        cluster.pass(1);
+        assert_eq!(cluster.counter(2, "checkpoints_claimed"), 0);
+        disk.break_disk(false);
+        cluster.hosts.sync_now(2);
+        cluster.pass(1);
+        assert_eq!(cluster.counter(2, "checkpoints_claimed"), 1);
+    }
 }
 
 /// Simulator, seed 5001254: what compromised guests' claims made stable here may not be so

@@ -1,0 +1,63 @@
+//! Delays the claim of a checkpoint until its snapshot and its records are on this server's disk.
+//!
+//! Stored snapshots and the host's synced counts come in. Sync requests go to the host, and the
+//! replica learns which checkpoints it may claim (section 6).
+//!
+//! A host that jumps to a checkpoint counts the records before the cut without having them. After a
+//! power failure the other hosts wait for those records, so a claimant's disk must have them.
+
+use shared_registers::ids::Seq;
+use shared_registers::limits::CLAIMS_HELD;
+use shared_registers::record::Checkpoint;
+use shared_registers::words::{Words, WordsMut};
+
+use super::Action;
+use super::registers::GuestRegisters;
+use crate::replica::Replica;
+
+/// The checkpoints that wait for a sync.
+#[derive(Default)]
+pub(super) struct PendingClaims {
+    /// Checkpoints whose snapshots are stored, oldest first. At most [`CLAIMS_HELD`].
+    stored: Vec<Checkpoint>,
+    /// The cut of the last snapshot that went to the store, until a sync is requested for it.
+    to_sync: Option<Vec<u64>>,
+}
+
+impl PendingClaims {
+    /// Hands the replica's next snapshot to the store, if there is one.
+    pub(super) fn store_next(&mut self, replica: &mut Replica, out: &mut Vec<Action>) {
+        if let Some(snapshot) = replica.to_store() {
+            self.to_sync = Some(snapshot.checkpoint().cut.clone());
+            out.push(Action::Store(snapshot));
+        }
+    }
+
+    /// Asks the host to sync the records while the store writes the snapshot.
+    pub(super) fn request_sync<R: Words, W: WordsMut>(
+        &mut self,
+        registers: &mut GuestRegisters<R, W>,
+    ) {
+        if self.to_sync.take().is_some_and(|cut| !registers.has_synced(&cut)) {
+            registers.want_sync(Seq(0));
+        }
+    }
+
+    /// The snapshot of this checkpoint is in the store.
+    pub(super) fn on_stored(&mut self, checkpoint: Checkpoint) {
+        if self.stored.len() == CLAIMS_HELD {
+            self.stored.remove(0);
+        }
+        self.stored.push(checkpoint);
+    }
+
+    /// Lets the replica claim the stored checkpoints whose cuts are synced.
+    pub(super) fn release<R: Words, W: WordsMut>(
+        &mut self,
+        replica: &mut Replica,
+        registers: &GuestRegisters<R, W>,
+    ) {
+        let synced = self.stored.extract_if(.., |claim| registers.has_synced(&claim.cut));
+        synced.for_each(|claim| replica.on_stored(&claim));
+    }
+}
