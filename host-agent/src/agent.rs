@@ -225,8 +225,8 @@ pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), Ag
             ),
         );
     }
-    let kept = (&opened.read, cluster.geometry(me).kept_bytes());
-    let syncs = Syncs::start(kept, &net.epoll, SYNCED).map_err(system("sync"))?;
+    let (path, kept) = (paths.read_file(me), cluster.geometry(me).kept_bytes());
+    let syncs = Syncs::start(&path, kept, &net.epoll, SYNCED).map_err(system("sync"))?;
     let mut agent = Agent {
         me,
         paths,
@@ -497,11 +497,12 @@ impl Agent {
 
     /// Waits for events, unless there is work; returns how many there are.
     fn sleep(&mut self, events: &mut [EpollEvent], more: bool) -> Result<usize, AgentError> {
+        let has_work = |this: &Self| this.host.has_frames() || this.syncs.is_wanted(&this.host);
         let next = self.tick_at.min(self.net.next_deadline());
         let spin_until = self.mono().plus(self.spin).min(next);
         while !more && self.spin > Micros(0) && self.mono() < spin_until {
             let count = self.wait(events, EpollTimeout::ZERO)?;
-            if count > 0 || self.host.has_frames() {
+            if count > 0 || has_work(self) {
                 return Ok(count);
             }
         }
@@ -511,7 +512,7 @@ impl Agent {
         }
         let wait = next.since(self.mono()).0.div_ceil(1000);
         let wait = i32::try_from(wait).unwrap_or(i32::MAX);
-        let wait = if more || self.host.has_frames() { 0 } else { wait };
+        let wait = if more || has_work(self) { 0 } else { wait };
         let timeout = EpollTimeout::try_from(wait).unwrap_or(EpollTimeout::ZERO);
         let count = self.wait(events, timeout)?;
         self.host.registers_mut().wake();

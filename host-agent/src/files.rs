@@ -65,7 +65,7 @@ pub(crate) fn lock(paths: &Paths, server: ServerId, log: &mut Log<'_>) -> Result
 
 /// Syncs the read file and marks it clean. After this, the file survives a power failure.
 pub(crate) fn close(registers: &MappedRegisters, read: &File) -> io::Result<()> {
-    read.sync_all()?;
+    read.sync_all().inspect_err(|error| registers.fail(error))?;
     registers.set_header(read::CLEAN, SET);
     read.sync_all()
 }
@@ -105,6 +105,13 @@ pub(crate) fn open(
         Ok(opened) => opened,
         Err(wrong) => recover(&read, geometry, write()?, boot, wrong)?,
     };
+    // What was found counts as synced from here on, and discarded records must not reappear. Linux
+    // reports a write error only once, so the next start must learn of it from the file.
+    let synced = opened.read.sync_all();
+    if durable && synced.is_err() {
+        opened.registers.set_header(read::RECOVERING, SYNC_FAILED);
+    }
+    synced.map_err(AgentError::file(&read))?;
     // Set the mark after the file's contents and before anything new is exposed. The next start
     // after a reboot relies on this mark and on the file's directory entry.
     opened.registers = opened.registers.durable(durable);
@@ -127,7 +134,8 @@ pub(crate) fn make_folder(path: &Path) -> Result<(), AgentError> {
     DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(AgentError::file(path))
 }
 
-fn open_file(path: &Path) -> io::Result<File> {
+/// Opens a register file for reading and writing, and creates it if necessary.
+pub(crate) fn open_file(path: &Path) -> io::Result<File> {
     let mut how = OpenOptions::new();
     how.read(true).write(true).create(true).truncate(false).mode(0o600).open(path)
 }
@@ -215,7 +223,6 @@ fn reopen(
     }
     registers.set_header(read::CLEAN, 0);
     registers.set_header(read::BOOT, boot);
-    read.sync_all().map_err(AgentError::file(path))?;
     Ok(Ok(Opened { registers, read, wrong: None }))
 }
 
@@ -228,7 +235,10 @@ fn recover(
 ) -> Result<Opened, AgentError> {
     let open = || {
         let file = open_file(path)?;
-        if file.metadata()?.len() != geometry.read_file_bytes() {
+        let bytes = file.metadata()?.len();
+        if bytes != geometry.read_file_bytes() {
+            // The rest of a header that was cut short cannot be trusted.
+            file.set_len(if bytes < HEADER_BYTES { 0 } else { bytes })?;
             file.set_len(geometry.read_file_bytes())?;
         }
         reserve(&file, geometry.read_bytes())?;
@@ -244,8 +254,6 @@ fn recover(
     let registers = HostRegisters::recover(geometry, words, write)
         .map_err(|why| AgentError::registers(path, why.into()))?;
     registers.set_header(read::BOOT, boot);
-    // Discarded records must not reappear after the next power failure.
-    read.sync_all().map_err(AgentError::file(path))?;
     Ok(Opened { registers, read, wrong: Some(wrong) })
 }
 

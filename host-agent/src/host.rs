@@ -473,11 +473,12 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         }
         // What was appended and not synced yet counts first.
         self.commit();
-        self.registers.set_floor(server, floor);
         // R6: an answer counts exposed records only. No other lost record may be accepted later.
         for writer in self.registers.forget_unexposed() {
             self.peers.refuse(writer);
         }
+        // This syncs, so that a power failure cannot bring the forgotten records back.
+        self.registers.set_floor(server, floor);
         self.peers.announce();
         Ok(())
     }

@@ -2,8 +2,8 @@
 //! failure of all machines then loses only the last seconds, not a whole stream (R6). With
 //! durability `disk`, the guest asks for syncs and holds back its replies until they finish (R9).
 
-use std::fs::File;
 use std::io;
+use std::path::Path;
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::thread;
 
@@ -13,13 +13,14 @@ use shared_registers::host_side::Sync;
 use shared_registers::ids::Micros;
 use shared_registers::words::MappedReadWrite;
 
+use crate::files::open_file;
 use crate::host::{Input, Now};
 use crate::limits::{SYNC_FAILURE_LOG_MS, SYNC_MS};
 use crate::net::{Level, Log, MappedHost};
 
 /// The sync thread and its channels.
 pub(crate) struct Syncs {
-    ask: SyncSender<()>,
+    ask: SyncSender<u64>,
     done: Receiver<io::Result<()>>,
     /// The host's state at the start of the running sync.
     under_way: Option<Sync>,
@@ -30,18 +31,16 @@ pub(crate) struct Syncs {
 impl Syncs {
     /// Starts a thread that syncs the first `bytes` of the read file, until this value is dropped.
     /// Each completed sync raises the epoll event `token`.
-    pub(crate) fn start(
-        (read, bytes): (&File, u64),
-        epoll: &Epoll,
-        token: u64,
-    ) -> io::Result<Syncs> {
+    pub(crate) fn start(read: &Path, bytes: u64, epoll: &Epoll, token: u64) -> io::Result<Syncs> {
+        // Linux reports a write error once to each open file. The thread opens its own, so that it
+        // cannot hide an error from a sync of the main thread.
         let (read, (ask, asked), (tell, done)) =
-            (MappedReadWrite::map(read)?, sync_channel(1), sync_channel(1));
+            (MappedReadWrite::map(&open_file(read)?)?, sync_channel(1), sync_channel(1));
         let wake = EventFd::from_flags(EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC)?;
         // Each write is an event, read or not.
         epoll.add(&wake, EpollEvent::new(EpollFlags::EPOLLIN | EpollFlags::EPOLLET, token))?;
         let work = move || {
-            while asked.recv().is_ok() && tell.send(read.sync_first(bytes as usize)).is_ok() {
+            while asked.recv().is_ok_and(|from| tell.send(read.sync_range(from, bytes)).is_ok()) {
                 let _ = wake.write(1);
             }
         };
@@ -70,10 +69,15 @@ impl Syncs {
         }
         if now.mono >= self.next_at || host.registers().wants_sync() {
             self.next_at = now.mono.plus(Micros::from_ms(SYNC_MS));
-            self.under_way = Some(host.begin_sync());
+            let sync = self.under_way.insert(host.begin_sync());
             // There is room for one, and none is under way.
-            let _ = self.ask.try_send(());
+            let _ = self.ask.try_send(sync.from);
         }
+    }
+
+    /// Whether [`Self::poll`] would begin a sync that the guest or a full ring waits for.
+    pub(crate) fn is_wanted(&self, host: &MappedHost) -> bool {
+        self.under_way.is_none() && host.registers().wants_sync()
     }
 
     fn log_failure(&mut self, now: Micros, error: &io::Error, log: &mut Log<'_>) {

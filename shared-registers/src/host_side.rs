@@ -158,6 +158,8 @@ pub struct HostRegisters<R: WordsMut, W: Words> {
     starved: bool,
     /// The guest's latest sync request for which a sync has begun (R9).
     begun: u64,
+    /// R6: the start of a stream may have moved since the last background sync began.
+    header_changed: bool,
 }
 
 impl<R: WordsMut, W: Words> HostRegisters<R, W> {
@@ -206,6 +208,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             // Set the recovery flag first, so that the header is never valid without it.
             read.clear(0, (HEADER_BYTES / 8) as usize);
             read.store(read::RECOVERING, SET, Ordering::Relaxed);
+            // The rings may still hold records, which `salvage` must not find.
+            ServerId::all(geometry.n).for_each(|k| geometry.stream_ring(k).put(&read, 0, &[0; 8]));
             geometry.format_read(&read);
         }
         geometry.check_read(&read)?;
@@ -310,6 +314,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             lasts: false,
             starved: false,
             begun: 0,
+            header_changed: false,
         }
     }
 
@@ -417,7 +422,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// Stores the header word `BOOT`, `CLEAN` or `DURABLE`.
     pub fn set_header(&self, which: usize, value: u64) {
         assert!(
-            [read::BOOT, read::CLEAN, read::DURABLE].contains(&which),
+            [read::BOOT, read::CLEAN, read::DURABLE, read::RECOVERING].contains(&which),
             "callers may not set this header word"
         );
         self.read.store(which, value, Ordering::Relaxed);

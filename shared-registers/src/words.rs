@@ -233,9 +233,9 @@ impl MappedReadWrite {
         Ok(MappedReadWrite(mapping, file.try_clone()?))
     }
 
-    /// Syncs the first `bytes` of the file to disk.
-    pub fn sync_first(&self, bytes: usize) -> io::Result<()> {
-        self.0.map.flush_range(0, bytes)
+    /// Syncs the bytes `from..to` of the file to disk.
+    pub fn sync_range(&self, from: u64, to: u64) -> io::Result<()> {
+        self.0.map.flush_range(from as usize, (to - from) as usize)
     }
 }
 

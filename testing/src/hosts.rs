@@ -300,17 +300,17 @@ impl Hosts {
 
     /// Runs one background sync, as the host agent does every second.
     pub fn sync_now(&mut self, i: usize) {
-        let first = self.host(i).begin_sync();
+        let sync = self.host(i).begin_sync();
         self.synced[i] = self.exposed(i);
-        if self.servers[i].read.sync().is_ok() {
-            self.step(i, Input::Synced(first));
+        if self.servers[i].read.sync_from(sync.from).is_ok() {
+            self.step(i, Input::Synced(sync));
         }
     }
 
     /// A host takes all that its guest has written. Returns whether there was anything.
     pub fn admit(&mut self, i: usize) -> bool {
         let up = |this: &Hosts| this.servers[i].host.as_ref().is_some_and(Host::has_frames);
-        let any = up(self);
+        let any = up(self) || self.servers[i].host.is_some() && self.sync(i);
         while up(self) {
             self.poll_write_file(i);
         }
@@ -452,6 +452,7 @@ impl Hosts {
     fn start(&mut self, i: usize, registers: HostRegisters<Memory, Memory>) {
         self.servers[i].read.sync().expect("its disk works");
         self.servers[i].host = Some(self.shape.process(i, registers, self.now));
+        self.servers[i].read.sync().expect("its disk works");
     }
 
     /// Creates a second process of host `i` on old files, after the host has recovered elsewhere or

@@ -83,10 +83,19 @@ impl FaultyWords {
 
     /// Simulates a power failure. `written` decides for each unsynced page whether it survives.
     pub fn power_failure(&self, mut written: impl FnMut() -> bool) {
-        self.resolve_dirty_pages(|| match written() {
+        self.resolve_dirty_pages(0, || match written() {
             true => Kept::Memory,
             false => Kept::Disk,
         });
+    }
+
+    /// Syncs the file from byte `from` to its end.
+    pub fn sync_from(&self, from: u64) -> io::Result<()> {
+        if self.disk.as_ref().is_some_and(|disk| disk.broken.load(Ordering::Relaxed)) {
+            return Err(io::Error::other("no such sector"));
+        }
+        self.resolve_dirty_pages(from as usize / 8 / PAGE, || Kept::Memory);
+        Ok(())
     }
 
     /// Whether these words are on the disk as they are in memory.
@@ -96,10 +105,10 @@ impl FaultyWords {
         words.into_iter().all(|i| load(&disk.words, i) == load(&self.words, i))
     }
 
-    /// Makes memory and disk alike, page by page.
-    fn resolve_dirty_pages(&self, mut keep: impl FnMut() -> Kept) {
+    /// Makes memory and disk alike, page by page from page `first` on.
+    fn resolve_dirty_pages(&self, first: usize, mut keep: impl FnMut() -> Kept) {
         let Some(disk) = &self.disk else { return };
-        for (page, dirty) in disk.dirty.iter().enumerate() {
+        for (page, dirty) in disk.dirty.iter().enumerate().skip(first) {
             if !dirty.swap(false, Ordering::Relaxed) {
                 continue;
             }
@@ -187,11 +196,7 @@ impl WordsMut for FaultyWords {
     }
 
     fn sync(&self) -> io::Result<()> {
-        if self.disk.as_ref().is_some_and(|disk| disk.broken.load(Ordering::Relaxed)) {
-            return Err(io::Error::other("no such sector"));
-        }
-        self.resolve_dirty_pages(|| Kept::Memory);
-        Ok(())
+        self.sync_from(0)
     }
 }
 

@@ -509,21 +509,25 @@ fn what_others_have_reclaimed_of_the_own_stream_is_jumped_over() {
 #[test]
 fn a_damaged_stream_that_others_have_reclaimed_is_cut_and_jumped_over() {
     // Its own stream, and a third host's.
-    for host in [0, 2] {
+    for (host, header_too) in [(0, false), (0, true), (2, false), (2, true)] {
         let mut world = Hosts::new(5);
         laps(&mut world, 4);
+        let reclaimed = world.first(host)[0];
         world.crash(host);
         let ring = world.shape.geometry(host).stream_ring(ServerId(0));
         // All over the ring: nothing of the stream is left.
         for word in 0..(ring.bytes / 8 / 16) as usize {
             world.poke(host, ring.base + 16 * word + 5, |word| word ^ 1);
         }
+        if header_too {
+            world.poke(host, read::STREAMS + read::FIRST_AT, |word| word ^ 1);
+        }
         world.recover(host);
-        assert_eq!(world.copied(host, 0), 0);
+        assert_eq!(world.copied(host, 0), if header_too { 0 } else { reclaimed });
         world.join(host);
         world.exchanges(8);
         assert_eq!((world.waits(host), world.copied_all(host)), (None, world.copied_all(1)));
-        assert!(world.counter(host, Counter::Jumps) > 0);
+        assert!(!header_too || world.counter(host, Counter::Jumps) > 0);
         assert_one_history(&world);
     }
 }

@@ -22,6 +22,9 @@
 //! a sync ([`HostRegisters::commit`]). Until then it is neither exposed nor sent. The counts are
 //! stored after that sync. On disk they never include a missing record, but may lag by one sync.
 //! Intact records beyond the count were admitted too, so a restart keeps them.
+//!
+//! **Most other syncs with durability `disk` skip the header**, which saves a write. Recovery
+//! therefore also keeps the intact records beyond the count.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -159,9 +162,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             (stream, None) if (stream.first..=stream.copied).contains(&exposed) => {
                 let copied = stream.copied;
                 self.install(writer, Stream { exposed, ..stream });
-                match self.durable {
-                    true => self.trim_ring(writer, copied),
-                    false => self.forget_uncounted(writer),
+                if self.durable {
+                    self.trim_ring(writer, copied);
                 }
                 Ok(())
             }
@@ -182,11 +184,11 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.trim_ring(writer, copied);
     }
 
-    /// Invalidates an uncounted record that a kill may have left at the end. Another record will
-    /// replace it, and after a power failure the disk could otherwise hold either one.
-    fn forget_uncounted(&self, writer: ServerId) {
+    /// Zeroes the word after the last record, so that recovery stops there. The bytes there may
+    /// look like a record: one that a kill left uncounted, or a payload of the previous lap.
+    pub(super) fn mark_end(&self, writer: ServerId) {
         let (stream, ring) = (&self.streams[writer.index()], self.geometry.stream_ring(writer));
-        if stream.end() - stream.places[0] < ring.bytes {
+        if self.lasts && stream.end() - stream.safe < ring.bytes {
             ring.put(&self.read, stream.end(), &[0; 8]);
         }
     }
@@ -209,29 +211,33 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         let ring = self.geometry.stream_ring(writer);
         let nothing = || (Stream::empty(0, 0, None), Some(copied));
         let fits = end.checked_sub(first_at).is_some_and(|bytes| bytes <= ring.bytes);
-        if !fits || first_at % 8 != 0 || end > MAX_PLACE || copied > MAX_RECORDS {
+        let counts = reclaimed <= copied && copied <= MAX_RECORDS;
+        if !fits || !counts || first_at % 8 != 0 || end > MAX_PLACE {
             return nothing();
         }
         let Some(changed) = from_word(word(read::CHANGED)) else { return nothing() };
         let changed = changed.filter(|_| !broken(Canary::S6Changed));
+        // The first record may have missed the disk. Reclaimed records still count then: otherwise
+        // recovery would drop every synced record of other streams that has seen one of them.
+        let torn = || (Stream::empty(reclaimed, first_at, changed), Some(copied));
         let mut stream = Stream::empty(copied, first_at, changed);
         let mut bytes = Vec::new();
         if end > first_at {
             // An uncounted first record was never admitted, so the stream is then empty.
             let first = self.intact_record(writer, first_at, end, &mut bytes);
-            let Some((record, _)) = first else { return nothing() };
+            let Some((record, _)) = first else { return torn() };
             let seq = record.stamp.seq.0;
             if seq != copied + 1 {
                 stream = Stream::empty(seq.saturating_sub(1), first_at, changed);
             }
         }
-        if stream.first > reclaimed || reclaimed > copied {
-            return nothing();
+        if stream.first > reclaimed {
+            return torn();
         }
-        // In sync-first mode, keep uncounted records too: they were only waiting for a sync.
-        let end = if self.durable { first_at + ring.bytes } else { end };
+        let count_lags = self.durable || self.recovering();
+        let end = if count_lags { first_at + ring.bytes } else { end };
         let mut damaged = None;
-        while stream.copied < copied || self.durable {
+        while stream.copied < copied || count_lags {
             let (seq, at) = (stream.copied + 1, stream.end());
             let (record, behind) = match self.intact_record(writer, at, end, &mut bytes) {
                 Some(whole) if whole.0.stamp.seq.0 == seq => whole,
@@ -246,7 +252,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             }
         }
         if stream.copied < reclaimed {
-            return nothing();
+            return torn();
         }
         while stream.first < reclaimed {
             stream.pop();
@@ -372,6 +378,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         let stream = &mut self.streams[writer.index()];
         stream.push(record, at + len);
         stream.waiting.push_back(record.stamp.seen.clone());
+        self.mark_end(writer);
         match self.durable {
             true => self.unsynced.set(true),
             false => self.count_appended(writer),
@@ -413,6 +420,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             stream.pop();
         }
         self.publish_first(writer);
+        self.header_changed = true;
         self.read.fence();
     }
 
@@ -491,7 +499,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             let safe = self.streams[writer.index()].safe;
             self.streams[writer.index()] = Stream { safe, ..Stream::empty(*cut, end, changed) };
             self.publish_stable(writer);
-            any = true;
+            (any, self.header_changed) = (true, true);
         }
         if any && self.durable {
             self.must_sync(); // As in `make_room`.

@@ -1,8 +1,8 @@
 //! Decides when the read file is synced to disk. The guest's sync requests and completed syncs come
 //! in. The number of synced records per stream goes out to the guest (R6, R9).
 //!
-//! With durability `process` the file is synced periodically in the background. With `disk` a reply
-//! must never depend on unsynced records. There are two modes that ensure this:
+//! With durability `process` the file is synced periodically, and for each checkpoint. With `disk`
+//! a reply must never depend on unsynced records. There are two modes that ensure this:
 //!
 //! * The guest [opts in](HostRegisters::poll_opt_in) to tracking what is synced. Records then count
 //!   at once. The guest requests a sync and holds its replies until the sync completes.
@@ -17,13 +17,15 @@ use std::sync::atomic::Ordering;
 use super::HostRegisters;
 use crate::canary::{Canary, broken};
 use crate::ids::ServerId;
-use crate::layout::{SET, SYNC_FAILED, read, write};
+use crate::layout::{HEADER_BYTES, SET, SYNC_FAILED, read, write};
 use crate::limits::SYNC_AHEAD;
 use crate::words::{Words, WordsMut};
 
 /// What a sync in progress covers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sync {
+    /// The byte of the read file at which the sync must begin: 0, or the first after the header.
+    pub from: u64,
     /// Per stream, the offset of the first record.
     first: Box<[u64]>,
     /// Per stream, how many records are exposed.
@@ -31,11 +33,12 @@ pub struct Sync {
 }
 
 impl<R: WordsMut, W: Words> HostRegisters<R, W> {
-    /// Selects durability `disk` (`true`) or `process` (R6). The file must already be synced.
-    /// Before this call, the file need not survive a power failure.
+    /// Selects durability `disk` (`true`) or `process` (R6). The file must already be synced, and
+    /// must be synced again afterwards. Before this call, it need not survive a power failure.
     pub fn durable(self, durable: bool) -> Self {
         let mut this = HostRegisters { durable, disk: durable, lasts: true, ..self };
         this.set_header(read::DURABLE, if durable { SET } else { 0 });
+        ServerId::all(this.geometry.n).for_each(|writer| this.mark_end(writer));
         this.mark_exposed_synced();
         this.reset_sync_mode();
         this
@@ -126,7 +129,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     pub fn fail(&self, error: &io::Error) {
         if self.disk {
             // Memory and disk now differ, and a later sync would not report that.
-            self.read.store(read::RECOVERING, SYNC_FAILED, Ordering::Release);
+            self.set_header(read::RECOVERING, SYNC_FAILED);
             panic!(
                 "the read file cannot be synced to its disk ({error}), so this host agent stops. \
                  Repair the disk, remove the folder that the file is in and start the host agent; \
@@ -139,43 +142,42 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// Whether to start a background sync now, because the guest waits for one or a stream will
     /// soon need one to free space.
     pub fn wants_sync(&self) -> bool {
+        !self.durable && (self.requested_sync().is_some() || self.needs_room())
+    }
+
+    fn needs_room(&self) -> bool {
         let soon = |writer: ServerId| {
-            let (stream, bytes) = (&self.streams[writer.index()], self.ring_bytes());
+            let (stream, bytes) = (&self.streams[writer.index()], self.geometry.limits.ring_bytes);
             let used = stream.end() - stream.safe;
             used + bytes / SYNC_AHEAD > bytes && stream.safe < stream.place(stream.stable + 1)
         };
-        let any = || ServerId::all(self.geometry.n).any(soon);
-        !self.durable && (self.starved || self.requested_sync().is_some() || any())
+        self.starved || ServerId::all(self.geometry.n).any(soon)
     }
 
     /// The guest's pending sync request, once all records that it must cover are here (R9).
     fn requested_sync(&self) -> Option<u64> {
         let wants = self.write.load(write::WANTS_SYNC, Ordering::Acquire);
         let own = self.streams[self.geometry.server.index()].exposed;
-        (self.disk && wants != self.begun && own >= wants >> 16).then_some(wants)
-    }
-
-    fn ring_bytes(&self) -> u64 {
-        self.geometry.limits.ring_bytes
+        (wants != self.begun && own >= wants >> 16).then_some(wants)
     }
 
     /// Prepares a background sync. The caller syncs the file and passes the returned value to
     /// [`Self::end_sync`]. Reclaims space in advance, so that appends need not wait for the next
     /// sync.
     pub fn begin_sync(&mut self) -> Sync {
-        self.starved = false;
         self.begun = self.requested_sync().unwrap_or(self.begun);
-        let ahead = 2 * self.ring_bytes() / SYNC_AHEAD;
-        ServerId::all(self.geometry.n).for_each(|writer| self.reclaim(writer, ahead));
+        if !self.disk || self.needs_room() {
+            let ahead = 2 * self.geometry.limits.ring_bytes / SYNC_AHEAD;
+            ServerId::all(self.geometry.n).for_each(|writer| self.reclaim(writer, ahead));
+        }
+        let from = if self.header_changed { 0 } else { HEADER_BYTES };
+        (self.starved, self.header_changed) = (false, false);
         let first = self.streams.iter().map(|stream| stream.places[0]).collect();
         let exposed = match broken(Canary::R9Unexposed) {
             false => self.exposed_all(),
-            true => {
-                let all = ServerId::all(self.geometry.n);
-                all.map(|writer| self.copied(writer).0).collect()
-            }
+            true => ServerId::all(self.geometry.n).map(|writer| self.copied(writer).0).collect(),
         };
-        Sync { first, exposed }
+        Sync { from, first, exposed }
     }
 
     /// Records that the sync prepared by [`Self::begin_sync`] has completed.
