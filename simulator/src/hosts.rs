@@ -104,6 +104,7 @@ impl Sim {
         }
         let found = if again { self.reopen_files(host) } else { self.make_files(host) };
         let registers = found.registers.durable(self.plan.hosts.durable);
+        self.servers[host.index()].read.sync().expect("memory");
         // Capture the state of the file before the host's first step changes it.
         let copied = ServerId::all(n).map(|writer| registers.copied(writer).0).collect();
         let mut exposed = registers.exposed_all().into_vec();
@@ -332,6 +333,8 @@ impl Sim {
             let back = self.draw_duration((Micros(100), time));
             self.after(back, Event::HostStart(host));
             self.crash_host(host);
+            // The step may have discarded unexposed records before it was cut off.
+            self.note_forgotten(host);
             return self.restart_guest_after_loss(host, back);
         }
         match turn {
@@ -412,7 +415,7 @@ impl Sim {
     pub(crate) fn host_synced(&mut self, host: ServerId, epoch: u64, sync: Sync) {
         let server = &mut self.servers[host.index()];
         if server.host_epoch == epoch && server.host.is_some() {
-            server.read.sync().expect("memory");
+            server.read.sync_from(sync.from).expect("memory");
             server.sync_at = Some(self.now.plus(SYNC_EVERY));
             self.step_host(host, Input::Synced(sync));
             self.note_synced(host);
@@ -504,8 +507,10 @@ impl Sim {
     /// R6: a host may forget what it has not exposed.
     fn note_forgotten(&mut self, host: ServerId) {
         let server = &mut self.servers[host.index()];
-        let Some(process) = &server.host else { return };
-        let left = |writer| process.registers().copied(writer).0;
+        let left = |writer| match &server.host {
+            Some(process) => process.registers().copied(writer).0,
+            None => server.read.load(stream_word(writer, read::COPIED_SEQ), Ordering::Relaxed),
+        };
         let left: Vec<_> = ServerId::all(self.plan.n).map(left).collect();
         if server.copied.iter().zip(&left).any(|(known, left)| left < known) {
             server

@@ -13,7 +13,7 @@ use host_agent::Input;
 use rand::{Rng, RngExt};
 use shared_registers::host_side::HostRegisters;
 use shared_registers::ids::{Micros, ServerId};
-use shared_registers::layout::{floor_from_word, floor_word, read, stream_word};
+use shared_registers::layout::{HEADER_BYTES, floor_from_word, floor_word, read, stream_word};
 use shared_registers::record::Checkpoint;
 use shared_registers::words::{Words, WordsMut};
 
@@ -165,6 +165,8 @@ impl Sim {
             Loss::CutShort => {
                 let len = server.read.len();
                 let kept = self.rng.random_range(0..len);
+                // As the host agent does, discard a header that was cut short.
+                let kept = if 8 * (kept as u64) < HEADER_BYTES { 0 } else { kept };
                 server.read.clear(kept, len - kept);
             }
             Loss::Damaged => {
@@ -286,6 +288,20 @@ impl Sim {
         self.after(back, Event::GuestStart(server));
     }
 
+    /// Destroys the register files and snapshots of some servers in a power failure. Together with
+    /// all other faulty servers they are at most `f`.
+    fn destroy_disks(&mut self, back: Micros) {
+        for server in ServerId::all(self.plan.n) {
+            let entry = &self.servers[server.index()];
+            let runs = entry.host.is_some() && entry.guest.is_some();
+            if runs && self.may_fail(server) && self.draw_chance(300) {
+                self.count("disk destroyed in a power failure");
+                self.wipe_guest(server, back);
+                self.servers[server.index()].loss = Some(Loss::Gone);
+            }
+        }
+    }
+
     /// Crashes all guests, or all guests and hosts, or cuts the power of all machines. Only a power
     /// failure with durability `process` can lose answered requests.
     pub(crate) fn kill_all(&mut self, most: Micros) {
@@ -303,6 +319,9 @@ impl Sim {
             .hosts
             .blackouts
             .then(|| ServerId(self.rng.random_range(0..self.plan.n as u16)));
+        if self.plan.hosts.blackouts {
+            self.destroy_disks(most);
+        }
         for server in ServerId::all(self.plan.n) {
             let back = self.draw_duration((Micros(100), most));
             if what > 0 && self.servers[server.index()].host.is_some() {

@@ -191,17 +191,29 @@ pub fn of(events: &Events) -> Cow<'_, Events> {
         !seen.vanished.contains(&at) && !concluding_server(event).is_some_and(void)
     };
     let mut places = Deliveries::of(events, stays);
+    // By listener, its last message if that was lost. The next one is then lost too, even if the
+    // same request later gets the same order number and time by chance.
+    let mut lost_upto = BTreeMap::<_, OrderNumber>::new();
     let left = |(at, (now, event)): (usize, &(Micros, Event))| {
         if let Event::Delivered { order, id, time, .. } = event {
             places.now.insert(*order, (*id, *time));
         }
         match event {
+            Event::Blackout => lost_upto.clear(),
+            Event::ListenerDelivered { client, order, .. } => {
+                let follows = lost_upto.remove(client).is_some_and(|lost| lost.next() == *order);
+                if places.is_lost(at, event) || follows && Some(at) < places.blackout {
+                    lost_upto.insert(*client, *order);
+                    return None;
+                }
+            }
+            _ => {}
+        }
+        match event {
             Event::Answered { client, ticket, .. } if places.is_lost(at, event) => {
                 Some((*now, Event::Lost { client: *client, ticket: *ticket }))
             }
-            // The claims that allowed it may be lost, and come again.
-            Event::Reclaimed { .. } if places.blackout.is_some() => None,
-            _ if places.is_lost(at, event) || !stays(at, event) => None,
+            _ if !stays(at, event) => None,
             _ => Some((*now, event.clone())),
         }
     };
