@@ -263,7 +263,7 @@ fn addresses(
             format!("cannot find a free port on {ip}; give addresses with --{flag}")
         })
     };
-    // All stay open until all are found, so that none is found twice.
+    // Keep all sockets open until the end, so that no port is chosen twice.
     let listeners = (0..n).map(listen).collect::<Result<Vec<_>>>()?;
     listeners.iter().map(|l| l.local_addr().context("cannot get a socket's address")).collect()
 }

@@ -135,7 +135,7 @@ pub enum ServerAccount {
     SilentInHandshake,
     /// It sent an invalid handshake.
     BadHandshake(ChannelError),
-    /// It does not hold the reply key that the client has for it.
+    /// The server's reply key does not match the client's.
     WrongKey,
     /// It authenticated, but a later frame had a bad MAC.
     BadMac,

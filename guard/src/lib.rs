@@ -94,11 +94,23 @@ pub fn run(options: &Options, stderr: OwnedFd, log: &mut Log<'_>) -> Result<(), 
     };
     let signals = Signals::new([SIGTERM, SIGINT]).map_err(GuardError::system("catch signals"))?;
     let watch = Watch::new(cluster.geometry(me), cluster.f, paths.read_file(me));
-    let (begins, pause, command) = (Instant::now(), PAUSE, &options.command[..]);
-    let (f, lasted, back) = (cluster.f, false, None);
-    let life = None;
-    let guard =
-        Guard { me, f, turns, watch, life, begins, pause, lasted, command, stderr, back, log };
+    let (start_at, pause, command) = (Instant::now(), PAUSE, &options.command[..]);
+    let (f, has_run, back) = (cluster.f, false, None);
+    let process = None;
+    let guard = Guard {
+        me,
+        f,
+        turns,
+        watch,
+        process,
+        start_at,
+        pause,
+        has_run,
+        command,
+        stderr,
+        back,
+        log,
+    };
     guard.serve(signals)
 }
 
@@ -108,13 +120,13 @@ struct Guard<'a> {
     turns: Option<Turns>,
     watch: Watch,
     /// The guest's process. `None` while the guard waits to restart it.
-    life: Option<Process>,
+    process: Option<Process>,
     /// When the next guest starts.
-    begins: Instant,
+    start_at: Instant,
     /// The next restart delay.
     pause: Duration,
     /// Whether a guest has run before.
-    lasted: bool,
+    has_run: bool,
     command: &'a [OsString],
     /// The guest's standard error. The guest may rely on blocking writes.
     stderr: OwnedFd,
@@ -128,20 +140,20 @@ impl Guard<'_> {
         while signals.pending().next().is_none() {
             self.watch.refresh(Instant::now());
             self.log_if_active();
-            let ended = self.life.as_mut().and_then(Process::ended);
+            let ended = self.process.as_mut().and_then(Process::ended);
             if let Some(term) = self.watch.convicted() {
                 self.replace(&format!("f + 1 servers report its invalid proposal in term {term}"))?;
             } else if let Some(ended) = ended {
                 self.schedule_restart(&ended)?;
-            } else if self.life.is_none() && Instant::now() >= self.begins {
+            } else if self.process.is_none() && Instant::now() >= self.start_at {
                 self.start_guest()?;
             } else {
                 self.take_turn()?;
             }
             thread::sleep(POLL_INTERVAL);
         }
-        if let Some(life) = self.life {
-            life.stop();
+        if let Some(process) = self.process {
+            process.stop();
         }
         (self.log)(Level::Info, &format!("guest {} stopped", self.me));
         Ok(())
@@ -170,27 +182,27 @@ impl Guard<'_> {
     fn replace(&mut self, why: &str) -> Result<(), GuardError> {
         let line = format!("guest {} is replaced by a clean one: {why}", self.me);
         (self.log)(Level::Info, &line);
-        (self.pause, self.lasted) = (PAUSE, true);
-        self.life = None;
+        (self.pause, self.has_run) = (PAUSE, true);
+        self.process = None;
         self.start_guest()
     }
 
     fn schedule_restart(&mut self, ended: &Ended) -> Result<(), GuardError> {
-        if !self.lasted && ended.was_never_run() {
+        if !self.has_run && ended.was_never_run() {
             let program = self.command[0].display().to_string();
             return Err(GuardError::NeverRan { program });
         }
-        self.lasted = true;
+        self.has_run = true;
         let pause = if ended.lived > SETTLED { PAUSE } else { self.pause };
         let (me, ms) = (self.me, pause.as_millis());
         (self.log)(Level::Warn, &format!("guest {me} {ended}; restarting it in {ms} ms"));
-        (self.life, self.begins) = (None, Instant::now() + pause);
+        (self.process, self.start_at) = (None, Instant::now() + pause);
         self.pause = (pause * 2).min(LONGEST_PAUSE);
         Ok(())
     }
 
     fn start_guest(&mut self) -> Result<(), GuardError> {
-        self.life = Some(Process::start(self.command, &self.stderr)?);
+        self.process = Some(Process::start(self.command, &self.stderr)?);
         self.back = Some(Instant::now());
         Ok(())
     }

@@ -74,7 +74,7 @@ pub(crate) struct Watch {
     f: usize,
     path: PathBuf,
     open: Option<Open>,
-    looked: Option<Instant>,
+    checked_at: Option<Instant>,
     /// When each guest was last seen to write.
     wrote: Vec<Option<Instant>>,
     convictions: Convictions,
@@ -100,7 +100,7 @@ impl Watch {
             f,
             path,
             open: None,
-            looked: None,
+            checked_at: None,
             convictions: Convictions::default(),
             convicted: None,
         };
@@ -111,8 +111,8 @@ impl Watch {
 
     /// Reads new records.
     pub(crate) fn refresh(&mut self, now: Instant) {
-        if self.looked.is_none_or(|at| now.duration_since(at) >= SAME_FILE) {
-            self.looked = Some(now);
+        if self.checked_at.is_none_or(|at| now.duration_since(at) >= SAME_FILE) {
+            self.checked_at = Some(now);
             // The file was truncated. The host agent repairs it when it starts.
             if self.open.as_ref().is_some_and(|open| open.sigbus.faulted()) {
                 self.open = None;

@@ -94,7 +94,7 @@ impl Doorbell {
         match heard {
             Some(Ok(true)) => !std::mem::replace(&mut self.answered, true),
             Some(Err(_)) => {
-                self.lose(now, counters);
+                self.disconnect(now, counters);
                 false
             }
             None | Some(Ok(false)) => false,
@@ -106,7 +106,7 @@ impl Doorbell {
         self.bell.as_ref().is_some_and(|bell| !bell.port)
     }
 
-    fn lose(&mut self, now: Micros, counters: &mut Counters) {
+    fn disconnect(&mut self, now: Micros, counters: &mut Counters) {
         if std::mem::take(&mut self.answered) {
             tracing::warn!("lost the connection to the host agent; waiting for it to come back");
             counters.bells_lost += 1;
@@ -124,7 +124,7 @@ impl Doorbell {
             // If the buffer is full, the pending rings will wake the host agent.
             Err(error)
                 if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
-            Err(_) => self.lose(now, counters),
+            Err(_) => self.disconnect(now, counters),
         }
     }
 }

@@ -133,7 +133,7 @@ struct Connection {
     /// In the list of those to flush.
     unflushed: bool,
     /// The connection is paused because its client exceeded a rate limit.
-    rests: bool,
+    is_throttled: bool,
     /// No more I/O happens, but the messages in the inbox are still handled.
     over: bool,
 }
@@ -160,7 +160,7 @@ pub(crate) struct Connections {
     /// Connections that were skipped in the last turn. They come before `ready`, in this order.
     passed_over: Vec<Token>,
     /// Throttled connections, with the time when each resumes.
-    resting: BTreeSet<(Micros, Token)>,
+    throttled: BTreeSet<(Micros, Token)>,
     /// Connections that may have output to flush.
     unflushed: Vec<Token>,
     /// By client, where its answers go.
@@ -181,7 +181,7 @@ impl Connections {
             unproven: VecDeque::new(),
             ready: VecDeque::new(),
             passed_over: Vec::new(),
-            resting: BTreeSet::new(),
+            throttled: BTreeSet::new(),
             unflushed: Vec::new(),
             scratch: vec![0; limits::READ_BYTES_PER_TURN],
             // The fault's name was validated at startup.
@@ -215,7 +215,7 @@ impl Connections {
             inbox: VecDeque::new(),
             watched: EpollFlags::EPOLLIN,
             unflushed: false,
-            rests: false,
+            is_throttled: false,
             over: false,
         };
         self.table.insert(token, connection);
@@ -226,7 +226,7 @@ impl Connections {
     /// When the next handshake times out or the next throttled connection resumes.
     pub(crate) fn next_deadline(&self) -> Option<Micros> {
         let handshake = self.unproven.front().map(|(_, until)| *until);
-        let rested = self.resting.first().map(|(until, _)| *until);
+        let rested = self.throttled.first().map(|(until, _)| *until);
         [handshake, rested].into_iter().flatten().min()
     }
 
@@ -242,8 +242,8 @@ impl Connections {
     pub(crate) fn throttle(&mut self, token: Token, until: Micros) {
         match self.table.get_mut(&token) {
             Some(connection) if !connection.over => {
-                connection.rests = true;
-                self.resting.insert((until, token));
+                connection.is_throttled = true;
+                self.throttled.insert((until, token));
                 self.mark_unflushed(token);
             }
             _ => self.close(token),
@@ -252,10 +252,10 @@ impl Connections {
 
     /// Resumes the throttled connections whose pause is over.
     pub(crate) fn resume_throttled(&mut self, now: Micros) {
-        while self.resting.first().is_some_and(|(until, _)| *until <= now) {
-            let Some((_, token)) = self.resting.pop_first() else { return };
+        while self.throttled.first().is_some_and(|(until, _)| *until <= now) {
+            let Some((_, token)) = self.throttled.pop_first() else { return };
             if let Some(connection) = self.table.get_mut(&token) {
-                connection.rests = false;
+                connection.is_throttled = false;
                 self.ready.push_back(token);
                 self.mark_unflushed(token);
             }
@@ -279,7 +279,7 @@ impl Connections {
             self.mark_unflushed(token);
         }
         let gone = flags.intersects(EpollFlags::EPOLLHUP | EpollFlags::EPOLLERR);
-        if gone && self.table.get(&token).is_some_and(|connection| connection.rests) {
+        if gone && self.table.get(&token).is_some_and(|connection| connection.is_throttled) {
             // Otherwise epoll would keep reporting the event.
             return self.close(token);
         }
@@ -517,7 +517,7 @@ impl Connections {
             }
             let mut failed = connection.link.flush().is_err();
             let mut wanted = EpollFlags::empty();
-            wanted.set(EpollFlags::EPOLLIN, !connection.rests);
+            wanted.set(EpollFlags::EPOLLIN, !connection.is_throttled);
             wanted.set(EpollFlags::EPOLLOUT, connection.link.wants_write());
             if wanted != connection.watched {
                 failed |= poll.change(connection.link.socket(), token, wanted).is_err();

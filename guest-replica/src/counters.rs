@@ -45,7 +45,7 @@ counters! {
     pieces_sent,
     /// Their bytes.
     piece_bytes_sent,
-    /// Pieces that were asked for on a connection without room.
+    /// Queries for snapshot pieces on a connection whose send buffer was full.
     pieces_dropped,
     /// Requests handed to a link to another guest.
     forwards_sent,
@@ -55,7 +55,7 @@ counters! {
     replies_sent,
     /// Their bytes.
     reply_bytes_sent,
-    /// Answers whose client has no connection, or one without room.
+    /// Answers for a client that has no connection, or whose send buffer is full.
     dropped_replies,
     /// Deliveries sent to subscribers.
     deliveries_sent,

@@ -99,7 +99,7 @@ pub(crate) const BELL_RETRY: Micros = Micros::from_ms(100);
 pub(crate) const ACCEPT_PAUSE: Micros = Micros::from_ms(100);
 /// How long a new guest waits for its port: a killed one keeps it until its memory is freed.
 /// Shorter than `difato cluster up` waits before it accepts that a server is missing.
-pub(crate) const PORT_PATIENCE: Micros = Micros::from_ms(3_000);
+pub(crate) const PORT_TIMEOUT: Micros = Micros::from_ms(3_000);
 /// The interval between retries after a register file was truncated or its disk failed.
 pub(crate) const FILE_RETRY: Micros = Micros::from_ms(1_000);
 /// The polling interval while the guest waits for its host agent or its address.
@@ -114,4 +114,4 @@ pub(crate) const RINGS_READ: usize = 256;
 /// Consecutive reads of rings. This empties the socket, unless more rings arrive meanwhile.
 pub(crate) const RING_READS: usize = 4;
 /// How often a guest checks whether its own host name has been resolved.
-pub(crate) const NAMES_LOOK_MS: u8 = 100;
+pub(crate) const NAMES_POLL_MS: u8 = 100;

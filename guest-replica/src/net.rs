@@ -66,8 +66,8 @@ impl Poll {
         Ok(self.epoll.modify(fd, &mut EpollEvent::new(flags, token))?)
     }
 
-    /// Sleeps until something is ready or `at_most` has passed; a part of a millisecond counts as a
-    /// whole one. Appends what is ready to `ready`.
+    /// Sleeps until a descriptor is ready or `at_most` has passed, rounded up to milliseconds.
+    /// Appends the events to `ready`.
     pub(crate) fn wait(
         &mut self,
         at_most: Micros,

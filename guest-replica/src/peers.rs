@@ -54,12 +54,12 @@ pub(crate) struct Peers {
     /// By server; none for this one.
     peers: Vec<Option<Peer>>,
     /// Pending events for the core. A turn adds at most [`READ_BYTES_PER_TURN`] per peer.
-    news: Vec<Event<'static>>,
+    events: Vec<Event<'static>>,
     scratch: Vec<u8>,
 }
 
 impl Peers {
-    /// `peers`: by server, where it is and the key shared with it.
+    /// `peers` holds each server's address and the key shared with it.
     pub(crate) fn new(
         (me, cluster, max_frame): (ServerId, ClusterId, usize),
         peers: Vec<Option<(Place, MacKey)>>,
@@ -86,7 +86,7 @@ impl Peers {
             n: peers.len(),
             max_frame,
             peers: ServerId::all(peers.len()).zip(peers).map(peer).collect(),
-            news: Vec::new(),
+            events: Vec::new(),
             scratch: vec![0; READ_BYTES_PER_TURN],
         }
     }
@@ -121,12 +121,12 @@ impl Peers {
 
     /// Takes the answers and link failures since the last call.
     pub(crate) fn take_events(&mut self) -> Vec<Event<'static>> {
-        take(&mut self.news)
+        take(&mut self.events)
     }
 
     /// Handles an epoll event for the link to `peer`.
     pub(crate) fn on_event(&mut self, peer: ServerId, now: Micros) {
-        let Peers { peers, news, scratch, n, .. } = self;
+        let Peers { peers, events, scratch, n, .. } = self;
         let Some(peer) = peers.get_mut(peer.index()).and_then(Option::as_mut) else { return };
         let Some(link) = &mut peer.link else { return };
         link.socket().reset_budget();
@@ -136,7 +136,7 @@ impl Peers {
             channel::Event::Frame(bytes) => match messages::decode_to_guest(bytes, *n) {
                 Ok(answer @ (ToGuest::Piece { .. } | ToGuest::Gone { .. })) if left > 0 => {
                     left -= 1;
-                    news.push(Event::Answer(peer.id, answer));
+                    events.push(Event::Answer(peer.id, answer));
                 }
                 // Only a faulty peer sends unsolicited messages.
                 _ => bad = true,
@@ -147,7 +147,7 @@ impl Peers {
             peer.backoff = REDIAL_MIN;
         }
         if bad || result.is_err() {
-            peer.fail(now, news);
+            peer.fail(now, events);
         }
     }
 
@@ -161,13 +161,13 @@ impl Peers {
                         peer.link = Some(link);
                         peer.due = now.plus(HANDSHAKE);
                     }
-                    Err(_) => peer.fail(now, &mut self.news),
+                    Err(_) => peer.fail(now, &mut self.events),
                 }
             }
             let Some(link) = &peer.link else { continue };
             let late = link.peer().is_none() && now >= peer.due;
             if late || peer.send(poll, counters).is_err() {
-                peer.fail(now, &mut self.news);
+                peer.fail(now, &mut self.events);
             }
         }
     }
@@ -201,13 +201,13 @@ impl Peer {
         Ok(Link::new(socket, channel, hello))
     }
 
-    fn fail(&mut self, now: Micros, news: &mut Vec<Event<'static>>) {
+    fn fail(&mut self, now: Micros, events: &mut Vec<Event<'static>>) {
         self.link = None;
         self.due = now.plus(self.backoff);
         self.backoff = self.backoff.plus(self.backoff).min(REDIAL_MAX);
         // The core repeats its queries, to this peer or another.
         if self.due_answers > 0 || !self.questions.is_empty() {
-            news.push(Event::SourceLost(self.id));
+            events.push(Event::SourceLost(self.id));
         }
         self.due_answers = 0;
         self.questions.clear();

@@ -13,7 +13,7 @@ use shared_registers::cluster::names;
 use shared_registers::ids::ServerId;
 
 use crate::error::GuestError;
-use crate::limits::NAMES_LOOK_MS;
+use crate::limits::NAMES_POLL_MS;
 
 /// The currently known addresses of all guests.
 pub(crate) struct Places(Arc<Mutex<Vec<SocketAddr>>>);
@@ -64,7 +64,7 @@ impl Places {
 pub(crate) fn find(place: &Place, stop: impl AsFd) -> Result<bool, GuestError> {
     while names::name_of(&place.address()).is_some() {
         let mut stop = [PollFd::new(stop.as_fd(), PollFlags::POLLIN)];
-        match poll(&mut stop, PollTimeout::from(NAMES_LOOK_MS)) {
+        match poll(&mut stop, PollTimeout::from(NAMES_POLL_MS)) {
             Ok(0) | Err(Errno::EINTR) => {}
             Ok(_) => return Ok(false),
             Err(error) => return Err(GuestError::system("wait for name resolution")(error.into())),

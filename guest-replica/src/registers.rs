@@ -131,19 +131,19 @@ pub(crate) struct Registers {
     inodes: [Inode; 2],
     /// The host's state when this guest began to read (R6).
     host_state: HostState,
-    door: Doorbell,
+    doorbell: Doorbell,
     /// The host no longer uses these files.
     over: bool,
-    said_stuck: bool,
-    said_full: bool,
+    stuck_logged: bool,
+    full_logged: bool,
 }
 
 impl Registers {
-    /// Maps the files of a host agent that has answered at `door`.
+    /// Maps the files of a host agent that has answered at `doorbell`.
     pub(crate) fn map(
         geometry: Geometry,
         places: &RegisterPaths,
-        door: &mut Doorbell,
+        doorbell: &mut Doorbell,
     ) -> Result<Result<Registers, Unready>, GuestError> {
         let Mapped { read, write, sigbus, inodes } = match Mapped::open(&geometry, places)? {
             Ok(mapped) => mapped,
@@ -163,16 +163,16 @@ impl Registers {
             sigbus,
             places: places.clone(),
             inodes,
-            door: std::mem::replace(door, Doorbell::new(&places.bell)),
+            doorbell: std::mem::replace(doorbell, Doorbell::new(&places.bell)),
             over: false,
-            said_stuck: false,
-            said_full: false,
+            stuck_logged: false,
+            full_logged: false,
         }))
     }
 
     /// Whether the host agent is connected and ready.
     pub(crate) fn has_bell(&self) -> bool {
-        self.door.is_answered()
+        self.doorbell.is_answered()
     }
 
     /// Reconnects to the doorbell if the connection is lost and a retry is due.
@@ -182,7 +182,7 @@ impl Registers {
         poll: &Poll,
         counters: &mut Counters,
     ) -> Result<(), GuestError> {
-        if self.door.reconnect(now, poll)? {
+        if self.doorbell.reconnect(now, poll)? {
             self.on_answer(now, counters);
         }
         Ok(())
@@ -191,7 +191,7 @@ impl Registers {
     /// Makes the host agent check the write file. It may have slept through writes that had no
     /// ring.
     pub(crate) fn ring(&mut self, now: Micros, counters: &mut Counters) {
-        self.door.ring(now, counters);
+        self.doorbell.ring(now, counters);
     }
 
     /// The host agent is back.
@@ -200,7 +200,7 @@ impl Registers {
             // It has begun to recover once more.
             self.over = true;
         }
-        self.said_stuck = false;
+        self.stuck_logged = false;
         self.check_files();
         tracing::info!("the host agent is back");
         self.ring(now, counters);
@@ -223,7 +223,7 @@ impl Registers {
     /// about to restart. Otherwise the file was damaged after the host agent checked it. The guest
     /// then reads no further until the agent has checked it again.
     pub(crate) fn on_damage(&mut self, writer: ServerId) {
-        if !self.is_stale() && !std::mem::replace(&mut self.said_stuck, true) {
+        if !self.is_stale() && !std::mem::replace(&mut self.stuck_logged, true) {
             let path = self.places.read.clone();
             tracing::error!("{}", GuestError::Damaged { path, writer });
         }
@@ -236,7 +236,7 @@ impl Registers {
 
     /// When [`Self::reconnect_bell`] has something to do next.
     pub(crate) fn next_deadline(&self) -> Option<Micros> {
-        self.door.next_deadline()
+        self.doorbell.next_deadline()
     }
 
     /// Marks the mappings as stale if the paths name other files or the header is invalid.
@@ -250,14 +250,14 @@ impl Registers {
 
     /// Handles an epoll event for the doorbell.
     pub(crate) fn on_bell(&mut self, now: Micros, flags: EpollFlags, counters: &mut Counters) {
-        if self.door.on_event(now, flags, counters) {
+        if self.doorbell.on_event(now, flags, counters) {
             self.on_answer(now, counters);
         }
     }
 
     /// Drains the doorbell, because a full one loses rings.
     pub(crate) fn drain_bell(&mut self, now: Micros, counters: &mut Counters) {
-        if self.door.drain(now, counters) {
+        if self.doorbell.drain(now, counters) {
             self.on_answer(now, counters);
         }
     }
@@ -265,20 +265,20 @@ impl Registers {
     /// Rings if the host must be rung to see what was written.
     pub(crate) fn ring_if_needed(&mut self, now: Micros, counters: &mut Counters) {
         if self.has_bell() && self.files.must_ring() {
-            self.door.ring(now, counters);
+            self.doorbell.ring(now, counters);
         }
     }
 
     /// Logs a warning when the ring of this server's stream becomes full (R7).
     pub(crate) fn check_full(&mut self) {
         let full = self.files.stream_full();
-        if full && !self.said_full {
+        if full && !self.full_logged {
             tracing::warn!(
                 "the ring of this server's stream is full: the host accepts no more records until \
                  a checkpoint is stable, which needs f + 1 active guests; check `difato status`"
             );
         }
-        self.said_full = full;
+        self.full_logged = full;
     }
 }
 

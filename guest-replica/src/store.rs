@@ -72,7 +72,7 @@ fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
 
 struct Shared {
     wanted: Mutex<PendingWork>,
-    news: Condvar,
+    work_ready: Condvar,
     /// The checkpoints stored since the event loop last checked, one per submitted snapshot.
     stored: Mutex<Vec<Checkpoint>>,
     /// The loop sleeps on this.
@@ -82,7 +82,7 @@ struct Shared {
     failures: AtomicU64,
     /// The last try failed.
     fails: AtomicBool,
-    sure: VerifiedParts,
+    verified_parts: VerifiedParts,
 }
 
 impl Shared {
@@ -123,14 +123,14 @@ impl Store {
             .map_err(|error| GuestError::system("create an eventfd")(error.into()))?;
         let shared = Arc::new(Shared {
             wanted: Mutex::default(),
-            news: Condvar::new(),
+            work_ready: Condvar::new(),
             stored: Mutex::default(),
             wake,
             stop: AtomicBool::new(false),
             bytes: AtomicU64::new(0),
             failures: AtomicU64::new(0),
             fails: AtomicBool::new(false),
-            sure: Mutex::new(BTreeSet::new()),
+            verified_parts: Mutex::new(BTreeSet::new()),
         });
         let thread = thread::Builder::new().name("store".to_owned()).spawn({
             let (shared, path, files) = (shared.clone(), path.clone(), files.clone());
@@ -153,7 +153,7 @@ impl Store {
     /// Queues a snapshot for writing, in place of any snapshot that is still queued.
     pub(crate) fn put(&self, snapshot: Arc<Snapshot>) {
         self.shared.wanted().snapshot = Some(snapshot);
-        self.shared.news.notify_one();
+        self.shared.work_ready.notify_one();
     }
 
     /// Records that the application `name` owns the state. If requests were delivered before an
@@ -162,13 +162,13 @@ impl Store {
     pub(crate) fn set_owner(&self, name: &str, fresh: bool) {
         let at_once = fresh || !owner::is_built_in(name);
         self.shared.wanted().owner = Some((name.to_owned(), at_once));
-        self.shared.news.notify_one();
+        self.shared.work_ready.notify_one();
     }
 
     /// Allows the snapshots before this checkpoint to be deleted.
     pub(crate) fn settle(&self, at: (Term, Batch)) {
         self.shared.wanted().settled = Some(at);
-        self.shared.news.notify_one();
+        self.shared.work_ready.notify_one();
     }
 
     /// Takes the checkpoints stored since the last call.
@@ -213,11 +213,11 @@ impl Store {
     /// Records whether a loaded file was intact. A damaged file is rewritten with the next snapshot
     /// that contains it.
     pub(crate) fn on_checked(&self, digest: Digest, whole: bool) {
-        let mut sure = lock(&self.shared.sure);
+        let mut verified_parts = lock(&self.shared.verified_parts);
         if whole {
-            sure.insert(digest);
+            verified_parts.insert(digest);
         } else {
-            sure.remove(&digest);
+            verified_parts.remove(&digest);
         }
     }
 }
@@ -228,7 +228,7 @@ impl Drop for Store {
         let wanted = self.shared.wanted();
         self.shared.stop.store(true, Ordering::Relaxed);
         drop(wanted);
-        self.shared.news.notify_one();
+        self.shared.work_ready.notify_one();
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }
@@ -270,7 +270,7 @@ fn wait_for_work(shared: &Shared) -> Option<PendingWork> {
         if wanted.has_work() {
             return Some(std::mem::take(&mut *wanted));
         }
-        wanted = shared.news.wait(wanted).unwrap_or_else(PoisonError::into_inner);
+        wanted = shared.work_ready.wait(wanted).unwrap_or_else(PoisonError::into_inner);
     }
 }
 
@@ -282,7 +282,7 @@ fn write_pending(
     let own = |(name, at_once): &(String, bool)| snapshots.set_owner(name, *at_once);
     let owned = wanted.owner.as_ref().map_or(Ok(()), own);
     let put = |snapshot: &Arc<Snapshot>| {
-        let bytes = snapshots.put(snapshot, &shared.sure, || shared.stopped())?;
+        let bytes = snapshots.put(snapshot, &shared.verified_parts, || shared.stopped())?;
         if let Some(bytes) = bytes {
             shared.bytes.fetch_add(bytes, Ordering::Relaxed);
             let checkpoint = snapshot.checkpoint().clone();
@@ -293,7 +293,7 @@ fn write_pending(
     };
     let put = wanted.snapshot.as_ref().map_or(Ok(()), put);
     // Delete old snapshots after writing the new one, even if there was no space for it.
-    let settled = wanted.settled.map_or(Ok(()), |at| snapshots.settle(at, &shared.sure));
+    let settled = wanted.settled.map_or(Ok(()), |at| snapshots.settle(at, &shared.verified_parts));
     owned.and(put).and(settled)
 }
 
@@ -301,7 +301,8 @@ fn write_pending(
 /// shorten the wait, because each attempt may fill the disk.
 fn retry(failed: PendingWork, shared: &Shared) {
     let pause = Duration::from_millis(STORE_RETRY_MS);
-    let waiting = shared.news.wait_timeout_while(shared.wanted(), pause, |_| !shared.stopped());
+    let waiting =
+        shared.work_ready.wait_timeout_while(shared.wanted(), pause, |_| !shared.stopped());
     let (mut wanted, _) = waiting.unwrap_or_else(PoisonError::into_inner);
     let PendingWork { snapshot, settled, owner } = failed;
     wanted.snapshot = wanted.snapshot.take().or(snapshot);
@@ -348,7 +349,7 @@ mod tests {
         let until = std::time::Instant::now() + Duration::from_secs(10);
         while store.check().is_ok() {
             assert!(std::time::Instant::now() < until, "the thread goes on");
-            store.shared.news.notify_one();
+            store.shared.work_ready.notify_one();
             thread::yield_now();
         }
         let said = store.check().unwrap_err().to_string();

@@ -107,7 +107,7 @@ impl Trace {
         }
     }
 
-    /// The turn ends: what is sealed is given to the sockets now.
+    /// Ends the turn, at the time when the sealed replies are written to the sockets.
     pub(crate) fn end_turn(&mut self) {
         if self.sealed.is_empty() {
             return;

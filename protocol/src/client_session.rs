@@ -130,7 +130,7 @@ pub enum Output {
         id: OrderId,
         /// The order number.
         order: OrderNumber,
-        /// The reply, or `None` if `f + 1` servers keep it no longer.
+        /// The reply, or `None` if it has expired at `f + 1` servers.
         reply: Option<Vec<u8>>,
     },
     /// A request failed. The [`Failure`] says whether it may still have been delivered.
@@ -257,7 +257,7 @@ pub struct ClientSession {
     under_way: usize,
     /// No entry is due before this.
     quiet_until: Micros,
-    /// Whether a server has asked for signatures: what is sent again is signed.
+    /// Whether a server has asked for signatures. If so, resent requests are signed.
     asked: bool,
     own_end: LocalDelay,
     sampling: Sampling,
@@ -272,9 +272,9 @@ pub struct ClientSession {
     /// When the first input came: by then the client's clock showed `config.session`.
     began: Option<Micros>,
     /// A request of the present session was delivered.
-    heard_of: bool,
+    session_delivered: bool,
     lost: Lost,
-    /// Set if it goes on with the session of a process that ended.
+    /// Set if this session resumes that of an earlier process.
     resumed: Option<Resumed>,
     no_bytes: Digest,
 }
@@ -311,7 +311,7 @@ impl ClientSession {
             replied: vec![(0, 0); n],
             answered: Recent::new(DECISIONS_KEPT),
             began: None,
-            heard_of: false,
+            session_delivered: false,
             lost: Lost::new(n),
             resumed: None,
             no_bytes: Digest::of(&[]),
@@ -319,7 +319,7 @@ impl ClientSession {
         }
     }
 
-    /// Takes one input, at the time `now`, and appends what is to be done to `out`.
+    /// Handles one input at the time `now`, and appends the outputs to `out`.
     pub fn step(&mut self, now: Micros, input: Input, out: &mut Vec<Output>) {
         let before = out.len();
         self.began.get_or_insert(now);
@@ -386,15 +386,15 @@ impl ClientSession {
     }
 
     fn summary(&self, entry: &Entry) -> Unanswered {
-        let said = entry.accounts.iter().zip(&self.stale).map(|(account, stale)| {
-            match (account.vote, account.refused, stale) {
+        let said = entry.responses.iter().zip(&self.stale).map(|(response, stale)| {
+            match (response.vote, response.refused, stale) {
                 (Some((order, _)), _, _) => ServerResponse::Replied(order),
                 (None, Some(reason), _) => ServerResponse::Refused(reason),
                 (None, None, Some((session, _))) => ServerResponse::Stale(*session),
                 (None, None, None) => ServerResponse::Nothing,
             }
         });
-        let votes = entry.accounts.iter().filter_map(|a| a.vote);
+        let votes = entry.responses.iter().filter_map(|a| a.vote);
         let alike = votes.map(|v| entry.votes_for(v)).max().unwrap_or(0);
         Unanswered {
             ticket: entry.ticket,
@@ -452,7 +452,7 @@ impl ClientSession {
         let mut entry = Entry {
             ticket,
             message,
-            accounts: vec![ResponseState::default(); *n],
+            responses: vec![ResponseState::default(); *n],
             agreed: None,
             resend_at: now.plus(*resend),
             resends: 0,
@@ -493,24 +493,24 @@ impl ClientSession {
             ignored.wrong += 1;
             return;
         }
-        let account = &mut entry.accounts[server.index()];
+        let response = &mut entry.responses[server.index()];
         let value = (reply.order, reply.digest);
-        let said_before = account.vote.is_some();
-        if *account.vote.get_or_insert(value) != value {
+        let said_before = response.vote.is_some();
+        if *response.vote.get_or_insert(value) != value {
             ignored.wrong += 1;
             return;
         }
         let news = match reply.body {
-            Body::Here(bytes) if account.bytes.is_none() => {
+            Body::Here(bytes) if response.bytes.is_none() => {
                 let held = &mut self.held[server.index()];
                 let agreed = entry.agreed.as_ref().is_some_and(|a| a.value == value);
                 if agreed || *held + bytes.len() <= HELD_BYTES_PER_SERVER {
                     *held += bytes.len();
-                    account.bytes = Some(bytes.into());
+                    response.bytes = Some(bytes.into());
                 }
                 true
             }
-            Body::Gone => !std::mem::replace(&mut account.gone, true),
+            Body::Gone => !std::mem::replace(&mut response.gone, true),
             Body::Here(_) | Body::Elsewhere => false,
         };
         if said_before && !news {
@@ -521,7 +521,7 @@ impl ClientSession {
         self.complete_if_agreed(now, key, value, out);
     }
 
-    /// P5: sees whether a vote for `value` made `f + 1`, and whether the bytes are there.
+    /// P5: checks whether `value` now has `f + 1` votes, and whether the reply body has arrived.
     fn complete_if_agreed(
         &mut self,
         now: Micros,
@@ -538,12 +538,12 @@ impl ClientSession {
             }
             let fetch_at = now.plus(fetch);
             entry.agreed = Some(Agreed { value, fetch_at, fetches: 0 });
-            self.heard_of |= key.0 == self.session;
+            self.session_delivered |= key.0 == self.session;
             self.quiet_until = self.quiet_until.min(fetch_at);
         }
         let Some(Agreed { value, .. }) = entry.agreed else { return };
         let of_value = |a: &&ResponseState| a.vote.is_some_and(|vote| vote.1 == value.1);
-        let here = entry.accounts.iter().filter(of_value).any(|a| a.bytes.is_some());
+        let here = entry.responses.iter().filter(of_value).any(|a| a.bytes.is_some());
         let empty = value.1 == self.no_bytes;
         // `f + 1` times `Gone` includes a correct server, and all correct servers retain the same
         // replies.
@@ -558,7 +558,7 @@ impl ClientSession {
             bytes: entry.message.payload.len(),
         };
         self.own_end.on_answer(now, (key, (self.session, self.last_count)), of_entry);
-        let mut bytes = entry.accounts.iter_mut().filter(|a| of_value(&&**a));
+        let mut bytes = entry.responses.iter_mut().filter(|a| of_value(&&**a));
         let reply = bytes.find_map(|a| a.bytes.take()).or(empty.then(Vec::new));
         let len = reply.as_ref().map_or(0, Vec::len);
         self.note_reply(key, len);
@@ -571,8 +571,8 @@ impl ClientSession {
     fn remove(&mut self, key: (u64, u64)) -> Option<Entry> {
         let entry = self.entries.remove(&key)?;
         self.under_way -= entry.message.payload.len();
-        for (held, account) in self.held.iter_mut().zip(&entry.accounts) {
-            *held -= account.bytes.as_ref().map_or(0, Vec::len);
+        for (held, response) in self.held.iter_mut().zip(&entry.responses) {
+            *held -= response.bytes.as_ref().map_or(0, Vec::len);
         }
         Some(entry)
     }

@@ -127,7 +127,7 @@ fn parse(head: &[u8]) -> Result<(OrderNumber, Vec<Message>), Malformed> {
     Ok((first, entries))
 }
 
-/// The payloads behind a head, which must be what the head says.
+/// The payloads that follow a head. They must match the head.
 pub(crate) fn bodies(
     head: &[u8],
     rest: &Bytes,

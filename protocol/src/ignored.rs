@@ -28,7 +28,7 @@ pub struct Ignored {
     pub bad_macs: u64,
     /// How often the client paused reading because the server sent too many ignored messages.
     pub floods: u64,
-    /// The term that it names, if that is far beyond what `f + 1` servers name.
+    /// The term that the server reports, if it is far beyond the term that `f + 1` servers report.
     pub term: Option<Term>,
 }
 
@@ -38,7 +38,7 @@ impl Ignored {
         self.stray + self.wrong + self.unknown + self.unconfirmed
     }
 
-    /// Whether there is anything that a correct server does not do.
+    /// Whether the server did something that a correct server never does.
     pub fn is_suspicious(&self) -> bool {
         let Ignored { wrong, unknown, unconfirmed, garbage, bad_macs, floods, .. } = self;
         wrong + unknown + unconfirmed + garbage + bad_macs + floods > 0 || self.term.is_some()

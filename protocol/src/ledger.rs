@@ -30,7 +30,8 @@ use crate::snapshot::{Kind, Part};
 pub enum Verdict {
     /// Deliver it: it is its client's next.
     Next,
-    /// Skip it: something of its client must be delivered before. It may be proposed again.
+    /// Skip the request, because an earlier one of its client must be delivered first. It may be
+    /// proposed again.
     Early,
     /// Skip it: it was delivered.
     Delivered,
@@ -157,7 +158,7 @@ fn parse(
     Ok((first, group))
 }
 
-/// The replies behind a head, which must be what the head says.
+/// The replies that follow a head. They must match the head.
 pub(crate) fn bodies(head: &[u8], rest: &Bytes) -> Result<Vec<Bytes>, Malformed> {
     let mut from = Reader::new(head);
     let (_, group) = parse(&mut from)?;
@@ -236,7 +237,7 @@ impl Ledger {
         }
         entry.last = (id.session, id.count);
         self.delivered = self.delivered.next();
-        // One trusted clock for leases: it never goes back, whoever the sequencer is.
+        // One trusted clock for leases: it never goes back, even if the sequencer changes.
         self.time = self.time.max(proposed);
         Some((self.delivered, self.time))
     }

@@ -143,9 +143,9 @@ pub const MAX_PARTS: usize = 1 << 17;
 pub const MAX_PART_BYTES: u64 = 512 << 20;
 /// Bytes of a snapshot.
 pub const MAX_SNAPSHOT_BYTES: u64 = 1 << 36;
-/// Bytes of a manifest: every part's entry, and what a reader starts from.
+/// Bytes of a manifest, which holds each part's entry and the reader's starting state.
 pub const MAX_MANIFEST_BYTES: u64 = (64 * MAX_PARTS) as u64;
-/// Bytes of a piece of a snapshot on the payload network: what fits any cluster's frames.
+/// Bytes of a snapshot piece on the payload network. A piece fits any cluster's frames.
 pub const PIECE_BYTES: usize = 8 << 10;
 /// Pieces that one source was asked for and has not sent yet.
 pub const PIECES_IN_FLIGHT: usize = 16;
@@ -193,16 +193,16 @@ pub const WINDOW_MESSAGES: u64 = 1024;
 pub const WINDOW_BYTES: u64 = 8 << 20;
 /// A listener fetches payloads only within this distance of the next wanted order number.
 pub const FETCH_AHEAD: u64 = 64;
-/// Most messages of credit that a server honours; what is granted on top is lost.
+/// The maximum credit in messages. A server ignores credit beyond this.
 pub const MAX_CREDIT_MESSAGES: u64 = 1 << 16;
-/// Most bytes of credit that a server honours; what is granted on top is lost.
+/// The maximum credit in bytes. A server ignores credit beyond this.
 pub const MAX_CREDIT_BYTES: u64 = 1 << 28;
 const _: () = assert!(WINDOW_MESSAGES <= MAX_CREDIT_MESSAGES && WINDOW_BYTES <= MAX_CREDIT_BYTES);
 const _: () = assert!(
     WINDOW_BYTES as usize + shared_registers::limits::MAX_PAYLOAD_BYTES <= HELD_BYTES_PER_SERVER
 );
 
-/// Frames of a guest's that wait because its write file is full.
+/// Frames that a guest queues while its write file is full.
 pub const FRAMES_QUEUED: usize = 1024;
 /// Bytes of such frames, give or take one frame.
 pub const FRAME_BYTES_QUEUED: usize = 64 << 20;
@@ -210,8 +210,7 @@ pub const FRAME_BYTES_QUEUED: usize = 64 << 20;
 pub const RECORDS_PER_PASS: usize = 64;
 /// Actions that accumulate during reading before the driver carries them out.
 pub const ACTIONS_HELD: usize = 256;
-/// Bytes of its own store that a guest asks for at a time when it starts from it, give or take a
-/// part.
+/// Bytes that a guest loads from its own store at a time, give or take a part.
 pub const LOADED_AT_ONCE: u64 = 8 << 20;
 /// The interval at which a guest reads R8's hints. This is also its longest sleep.
 pub const HINTS_EVERY: Micros = Micros::from_ms(10);

@@ -54,7 +54,7 @@ pub struct ListenerConfig {
     pub f: usize,
     /// The cluster.
     pub cluster: ClusterId,
-    /// The first delivery that is wanted; the first of all is 1.
+    /// The order number of the first message to deliver. Order numbers start at 1.
     pub from: OrderNumber,
     /// `T_fetch`: the delay between agreement on a delivery and fetching its missing payload.
     pub fetch: Micros,
@@ -126,7 +126,7 @@ pub struct Counters {
     pub resubscribed: u64,
     /// Ignored: already delivered. This is normal for the slowest servers.
     pub late: u64,
-    /// Ignored: said before by the same server, or out of date.
+    /// Ignored: repeated by the same server, or out of date.
     pub duplicate: u64,
     /// Ignored: sent without credit for it, or for an earlier subscription.
     pub beyond_credit: u64,
@@ -154,7 +154,7 @@ struct ResponseState {
 
 /// What the servers said of one order number.
 struct Slot {
-    accounts: Vec<ResponseState>,
+    responses: Vec<ResponseState>,
     agreed: Option<Vote>,
     fetches: u32,
     /// When its payload is asked for, once it is agreed on.
@@ -171,7 +171,7 @@ struct Source {
     limit: OrderNumber,
     /// Bytes that it may be given credit for.
     returned: u64,
-    /// It left something out, and will be asked again at this time.
+    /// The server skipped a delivery, and will be asked again at this time.
     ask_again_at: Option<Micros>,
     /// The server's oldest delivery, if `expected` has expired there. Its subscription has ended.
     too_old: Option<OrderNumber>,
@@ -230,7 +230,7 @@ impl Listener {
         }
     }
 
-    /// Takes one input, at the time `now`, and appends what is to be done to `out`.
+    /// Handles one input at the time `now`, and appends the outputs to `out`.
     pub fn step(&mut self, now: Micros, input: Input, out: &mut Vec<Output>) {
         if self.ended {
             return;
@@ -353,7 +353,7 @@ impl Listener {
         self.counters
     }
 
-    /// Has a server start at the delivery `from`, with a full window of credit.
+    /// Subscribes at a server from the delivery `from`, with a full window of credit.
     fn subscribe(&mut self, server: ServerId, from: OrderNumber, out: &mut Vec<Output>) {
         let limit = from.0.saturating_add(WINDOW_MESSAGES);
         let source = &mut self.sources[server.index()];
@@ -366,7 +366,7 @@ impl Listener {
             ..Source::default()
         };
         // The new credit does not depend on what the old was spent for.
-        self.slots.values_mut().for_each(|slot| slot.accounts[server.index()].cost = 0);
+        self.slots.values_mut().for_each(|slot| slot.responses[server.index()].cost = 0);
         let messages = limit - from.0;
         out.push(Output::Send(server, ToServer::Subscribe { from, messages, bytes: WINDOW_BYTES }));
     }
@@ -378,7 +378,7 @@ impl Listener {
 
     fn on_delivery(&mut self, now: Micros, server: ServerId, delivery: Delivery) {
         let order = delivery.order;
-        let named = |slot: &Slot| slot.accounts[server.index()].vote.is_some();
+        let named = |slot: &Slot| slot.responses[server.index()].vote.is_some();
         let named = self.slots.get(&order).is_some_and(named);
         let source = &mut self.sources[server.index()];
         if order >= source.limit {
@@ -428,13 +428,13 @@ impl Listener {
         let slot = self.slots.entry(order).or_insert_with(|| Slot::new(self.config.n));
         let vote = (id, digest, time);
         let known_payload = slot.has_payload(digest);
-        let account = &mut slot.accounts[server.index()];
-        account.cost += cost;
+        let response = &mut slot.responses[server.index()];
+        response.cost += cost;
         if slot.agreed.is_some_and(|agreed| agreed != vote) {
             source.denies.get_or_insert(order);
         }
-        let said_before = account.vote.is_some();
-        if *account.vote.get_or_insert(vote) != vote {
+        let said_before = response.vote.is_some();
+        if *response.vote.get_or_insert(vote) != vote {
             self.counters.wrong += 1;
             return;
         }
@@ -445,11 +445,11 @@ impl Listener {
                     self.counters.beyond_hold += 1;
                 } else {
                     source.held += bytes.len();
-                    account.payload = Some(bytes.into());
+                    response.payload = Some(bytes.into());
                 }
                 true
             }
-            Body::Gone => !std::mem::replace(&mut account.gone, true),
+            Body::Gone => !std::mem::replace(&mut response.gone, true),
             Body::Here(_) | Body::Elsewhere => false,
         };
         if said_before && !news {
@@ -470,10 +470,10 @@ impl Listener {
         let source = &mut self.sources[server.index()];
         source.denies = None;
         for slot in self.slots.values_mut() {
-            let account = &mut slot.accounts[server.index()];
-            account.cost = 0;
+            let response = &mut slot.responses[server.index()];
+            response.cost = 0;
             if slot.agreed.is_none() {
-                let said = std::mem::take(account);
+                let said = std::mem::take(response);
                 source.held -= said.payload.map_or(0, |bytes| bytes.len());
             }
         }
@@ -482,21 +482,21 @@ impl Listener {
     fn on_too_old(&mut self, server: ServerId, from: OrderNumber, first: OrderNumber) {
         let source = &mut self.sources[server.index()];
         let slot = self.slots.get_mut(&from);
-        let account = slot.map(|slot| &mut slot.accounts[server.index()]);
+        let response = slot.map(|slot| &mut slot.responses[server.index()]);
         if first <= from {
             self.counters.wrong += 1;
         } else if from == source.expected {
             source.too_old = Some(first);
             source.ask_again_at = None;
-        } else if let Some(account) = account.filter(|account| account.vote.is_some()) {
+        } else if let Some(response) = response.filter(|response| response.vote.is_some()) {
             // It was asked for the payload.
-            account.gone = true;
+            response.gone = true;
         } else {
             self.counters.duplicate += 1;
         }
     }
 
-    /// Hands out what is complete, in order, while the caller has room.
+    /// Outputs the complete deliveries in order, while the caller has room.
     fn deliver(&mut self, out: &mut Vec<Output>) {
         while self.room_messages > 0 && self.room_bytes > 0 && self.next_is_complete() {
             let order = self.next;
@@ -507,15 +507,15 @@ impl Listener {
             let mut payload = None;
             self.decided.note((0, order.0), (id, digest, time));
             self.lost.note(order, (id, digest, time));
-            for (ignored, account) in self.ignored.iter_mut().zip(&slot.accounts) {
-                let said = account.vote.is_some_and(|vote| vote != (id, digest, time));
+            for (ignored, response) in self.ignored.iter_mut().zip(&slot.responses) {
+                let said = response.vote.is_some_and(|vote| vote != (id, digest, time));
                 ignored.wrong += u64::from(said);
             }
-            for (source, account) in self.sources.iter_mut().zip(slot.accounts) {
-                source.held -= account.payload.as_ref().map_or(0, Vec::len);
-                source.returned += account.cost;
-                let right = account.vote.is_some_and(|vote| vote.1 == digest);
-                payload = payload.or(account.payload.filter(|_| right));
+            for (source, response) in self.sources.iter_mut().zip(slot.responses) {
+                source.held -= response.payload.as_ref().map_or(0, Vec::len);
+                source.returned += response.cost;
+                let right = response.vote.is_some_and(|vote| vote.1 == digest);
+                payload = payload.or(response.payload.filter(|_| right));
             }
             let Some(payload) = payload else { return };
             self.room_messages -= 1;
@@ -558,8 +558,8 @@ impl Listener {
         }
     }
 
-    /// Passes on that the next wanted delivery is no longer kept, when `f + 1` servers say so: one
-    /// of them is correct. The rest get `T_fetch` to say their `first`, for a better answer.
+    /// Reports that the next delivery has expired, once `f + 1` servers say so: one of them is
+    /// correct. The others get `T_fetch` to report their `first`, which improves the answer.
     fn report_if_expired(&mut self, now: Micros, out: &mut Vec<Output>) {
         // Ignore servers whose `TOO_OLD` concerns a later delivery.
         let there = self.sources.iter().filter(|source| source.expected <= self.next);
@@ -574,8 +574,8 @@ impl Listener {
         if now < due && claims.len() < connected {
             return;
         }
-        // `f + 1` servers say that nothing before this is kept. A larger claim may be a liar's, and
-        // would make the caller skip what is there; with all `n` here it is the median.
+        // `f + 1` servers say that everything before this has expired. A larger value may be a lie
+        // that makes the caller skip available messages. With all `n` answers, this is the median.
         claims.sort_unstable_by(|a, b| b.cmp(a));
         let first = claims[self.config.f];
         if self.start_later(now, first, out) {
@@ -616,9 +616,9 @@ impl Listener {
         self.fetches.insert((slot.fetch_at, order));
         let first = slot.fetches as usize;
         let able = |i: &usize| {
-            let (source, account) = (&self.sources[*i], &slot.accounts[*i]);
+            let (source, response) = (&self.sources[*i], &slot.responses[*i]);
             let room = order == self.next || source.held <= HELD_BYTES_PER_SERVER / 2;
-            source.connected && account.vote == Some(agreed) && !account.gone && room
+            source.connected && response.vote == Some(agreed) && !response.gone && room
         };
         if order.0 - self.next.0 < FETCH_AHEAD
             && let Some(server) = (first..first + n).map(|i| i % n).find(able)
@@ -629,11 +629,11 @@ impl Listener {
             out.push(Output::Send(ServerId(server as u16), ToServer::FetchDelivery { order }));
         }
         slot.fetches = slot.fetches.saturating_add(1);
-        let gone = slot.accounts.iter().filter(|a| a.gone && a.vote == Some(agreed)).count();
+        let gone = slot.responses.iter().filter(|a| a.gone && a.vote == Some(agreed)).count();
         if order == self.next && gone > self.config.f {
             // The delivery has expired. Resubscribe to learn each server's oldest delivery.
             let gone = |a: &mut ResponseState| std::mem::take(&mut a.gone);
-            let gone: Vec<_> = slot.accounts.iter_mut().map(gone).collect();
+            let gone: Vec<_> = slot.responses.iter_mut().map(gone).collect();
             for (server, gone) in ServerId::all(n).zip(gone) {
                 if gone && self.sources[server.index()].connected {
                     self.subscribe_again(server, self.next, out);
@@ -646,7 +646,7 @@ impl Listener {
 impl Slot {
     fn new(n: usize) -> Slot {
         Slot {
-            accounts: vec![ResponseState::default(); n],
+            responses: vec![ResponseState::default(); n],
             agreed: None,
             fetches: 0,
             fetch_at: Micros(0),
@@ -654,14 +654,14 @@ impl Slot {
     }
 
     fn votes_for(&self, vote: Vote) -> usize {
-        self.accounts.iter().filter(|a| a.vote == Some(vote)).count()
+        self.responses.iter().filter(|a| a.vote == Some(vote)).count()
     }
 
     /// Whether the payload of `digest` is here.
     fn has_payload(&self, digest: Digest) -> bool {
         let is_it =
             |a: &ResponseState| a.payload.is_some() && a.vote.is_some_and(|v| v.1 == digest);
-        self.accounts.iter().any(is_it)
+        self.responses.iter().any(is_it)
     }
 
     fn is_complete(&self) -> bool {

@@ -23,8 +23,8 @@ use crate::trace::Points;
 const MAX_MESSAGE_BYTES: usize = MAX_PAYLOAD_BYTES + OVERHEAD_BYTES;
 const OVERHEAD_BYTES: usize = 16 << 10;
 
-/// What a delivery costs on top of its payload's bytes: about what its other fields and its frame
-/// take on the wire, so that one without a payload is not free.
+/// The cost of a delivery in addition to its payload bytes. It approximates the size of the other
+/// fields and the frame, so that a delivery without a payload also costs credit.
 pub const DELIVERY_COST_BYTES: u64 = 128;
 
 /// The frame limit of a cluster whose payloads are at most `max_payload_bytes`.
@@ -69,7 +69,7 @@ impl OrderMessage {
         self.signature.is_some()
     }
 
-    /// The request as it stands in a PROPOSE of the guest of `server`.
+    /// The request as it appears in a PROPOSE by the guest of `server`.
     pub fn view(&self, server: ServerId) -> OrderView<'_> {
         let OrderMessage { id, digest, payload, macs, signature } = self;
         let proof = match signature {
@@ -183,7 +183,7 @@ impl Credit {
         self.spend_bytes(cost);
     }
 
-    /// A delivery of this cost was sent because it was asked for.
+    /// Charges the cost of a delivery that the client fetched.
     pub fn spend_bytes(&mut self, cost: u64) {
         self.bytes = self.bytes.saturating_sub_unsigned(cost);
     }
@@ -229,8 +229,8 @@ pub enum ToClient {
     Reply(Reply),
     /// A delivery, for a subscriber.
     Delivery(Delivery),
-    /// A delivery that this client asked for, or is the next of its subscription, is no longer
-    /// kept. In the second case the subscription has ended.
+    /// A delivery has expired. The client fetched it, or it is the next of the client's
+    /// subscription. In the second case the subscription has ended.
     TooOld {
         /// That delivery.
         from: OrderNumber,
@@ -273,7 +273,7 @@ pub enum Refusal {
     BadSignature,
 }
 
-/// `REPLY`: believed when `f + 1` servers sent the same `order` and `digest` (P5).
+/// `REPLY`: accepted when `f + 1` servers sent the same `order` and `digest` (P5).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reply {
     /// The client's session.
@@ -302,7 +302,7 @@ pub enum Body {
     Gone,
 }
 
-/// `DELIVERY`: believed when `f + 1` servers sent the same.
+/// `DELIVERY`: accepted when `f + 1` servers sent the same one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delivery {
     /// The order number.
@@ -391,7 +391,7 @@ pub struct CatchingUp {
     pub parts: (u64, u64),
     /// Snapshot bytes: available and total.
     pub bytes: (u64, u64),
-    /// Who sent a piece of it last.
+    /// The server that last sent a piece of the snapshot.
     pub from: Option<ServerId>,
 }
 
@@ -401,7 +401,7 @@ pub enum Stage {
     /// It reads the records that its host has, before it acts.
     #[default]
     Reading,
-    /// Records are missing: it looks for the checkpoint that is stable.
+    /// Records are missing. The guest is searching for the stable checkpoint.
     Looking,
     /// It fetches that checkpoint's snapshot.
     Fetching,
@@ -431,7 +431,7 @@ pub fn encode<M: Serialize>(message: &M) -> Vec<u8> {
 /// Appends an encoded message to `out`.
 pub fn encode_into<M: Serialize>(message: &M, out: &mut Vec<u8>) {
     let config = config::standard().with_fixed_int_encoding();
-    // The types above hold nothing that serialising could refuse, and a vector takes all.
+    // The types above always serialise, and writing to a vector cannot fail.
     bincode::serde::encode_into_std_write(message, out, config).expect("messages can be encoded");
 }
 

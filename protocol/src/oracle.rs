@@ -106,8 +106,8 @@ fn without_claim(body: &[u8], n: usize) -> Vec<u8> {
     out
 }
 
-/// Whether a reader that starts at `start` may judge a record otherwise: what it says was settled
-/// by the checkpoint.
+/// Whether the checkpoint has settled a record's effect. A reader that starts at `start` may then
+/// judge the record differently.
 fn settled(start: &Start, record: &Record<'_>) -> bool {
     match Body::decode(record.body, start.writers.len()) {
         Ok(Body::Propose(propose)) => propose.term < start.term,
@@ -227,7 +227,7 @@ impl<'a> FullReading<'a> {
         if so_far(mine) != so_far(theirs) {
             return Err(format!("{:?}, not {:?}", so_far(mine), so_far(theirs)));
         }
-        // P3, P4: the term that it is in, and those that may come of it.
+        // P3, P4: the current term, and the terms that may follow it.
         for term in (mine.oldest().0..=mine.entered().0 + 1).map(Term) {
             let (mine, theirs) = (term_summary(mine, term), term_summary(theirs, term));
             if mine != theirs {
@@ -249,7 +249,7 @@ impl<'a> FullReading<'a> {
     }
 }
 
-/// All that a reader says of a term, and of how the next may begin.
+/// A reader's conclusions about a term, and about how the next term may open.
 fn term_summary(reader: &Reader, term: Term) -> impl PartialEq + std::fmt::Debug {
     let state = reader.term(term).map(|state| {
         let committed = state.committed();

@@ -20,7 +20,7 @@ use crate::limits::{
 };
 use crate::messages::OrderMessage;
 
-/// Who sent a copy.
+/// The sender of a copy of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Source {
     /// Its client itself, with MACs.
@@ -47,7 +47,7 @@ pub struct Held {
 pub enum Offered {
     /// It is held now.
     Taken,
-    /// This source's copy of it is held already; it came last at this time.
+    /// The pool already holds this source's copy, which last arrived at this time.
     Known(Micros),
     /// This source's limit is reached.
     Full,

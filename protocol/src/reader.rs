@@ -102,7 +102,7 @@ pub struct Reader {
     entered: Term,
     /// The first term that counts: that of the checkpoint that it started from, or was pruned to.
     oldest: Term,
-    /// Where open terms begin: with a base, a checkpoint of the term is due.
+    /// The bases of open terms. A checkpoint of a term is due at its base.
     bases: BTreeSet<(Batch, Term)>,
     /// Terms that still hold the requests of undelivered batches.
     holding: BTreeSet<Term>,
@@ -111,7 +111,7 @@ pub struct Reader {
     foreseen: Option<(ServerId, Term, Batch)>,
     taken: (Batch, Digest),
     claims: Claims,
-    /// The claim of the record that was read last, and what else it said.
+    /// The claim of the last record read, and that record's other effect.
     claim: Option<Checkpoint>,
     said: RecordEffect,
     /// Weight of the history at the stable checkpoint.
@@ -206,7 +206,7 @@ impl Reader {
         RecordEffect::Changed(term)
     }
 
-    // V2: proposals of term t stand in segment t of its sequencer's stream.
+    // V2: proposals of term t are in segment t of its sequencer's stream.
     fn read_propose(&mut self, stamp: &Stamp, propose: &Propose<'_>) -> RecordEffect {
         let term = propose.term;
         let in_segment =
@@ -488,7 +488,7 @@ impl Reader {
         self.entered
     }
 
-    /// The first term that counts: what earlier ones can still say was settled by a checkpoint.
+    /// The first term that counts. A checkpoint has settled all earlier terms.
     pub fn oldest(&self) -> Term {
         self.oldest
     }

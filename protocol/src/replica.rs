@@ -197,7 +197,7 @@ impl Replica {
         }
     }
 
-    /// Takes an input and appends what is to be done to `out`, in the order in which to do it.
+    /// Handles an input and appends the actions to `out`, in execution order.
     pub fn step(&mut self, now: Micros, input: Input<'_>, out: &mut Vec<Action>) {
         match input {
             Input::Order(order) => self.on_order(now, order.into_inner(), out),
@@ -211,8 +211,7 @@ impl Replica {
         }
     }
 
-    /// Whether a record may be given now (V0). One that may not will be later, when other streams
-    /// have been read further.
+    /// Whether a record may be passed in now (V0). If not, other streams must be read first.
     pub fn can_read(&self, stamp: &Stamp) -> bool {
         self.reader.can_read(stamp)
     }
@@ -232,7 +231,7 @@ impl Replica {
 
     fn act_in_term(&mut self, now: Micros, out: &mut Vec<Action>) {
         if !self.is_active() {
-            // P4: nothing is written and timers rest until f + 1 are done with the term.
+            // P4: nothing is written and timers are paused until f + 1 servers have left the term.
             if broken(Canary::P4VoteAfterChange) && !self.is_sequencer() {
                 self.vote(out);
             }
@@ -254,7 +253,8 @@ impl Replica {
         self.reader.segment(self.config.me).max(self.frames.segment())
     }
 
-    /// Whether this replica takes part in its term: it has closed all before, and not this one.
+    /// Whether this replica takes part in its term: it has closed all earlier terms, but not this
+    /// one.
     fn is_active(&self) -> bool {
         self.segment() == self.term
     }
@@ -263,8 +263,8 @@ impl Replica {
         self.term.sequencer(self.config.n) == self.config.me
     }
 
-    // P4: f + 1 are done with the term before, so this replica is too; one that was away appends
-    // the newest such CHANGE alone.
+    // P4: f + 1 servers have left the previous term, so this replica leaves it too. A replica that
+    // missed several terms appends only the newest such CHANGE.
     fn follow(&mut self, now: Micros, out: &mut Vec<Action>) {
         if self.segment() < self.term {
             let left = Term(self.term.0 - 1);
@@ -332,7 +332,8 @@ impl Replica {
         let untouched = term == Term(0) && state.last() == state.base().batch;
         let committed = untouched || state.committed() == Some(state.last());
         let (idle, sequencer) = (committed && self.frames.settled(), self.is_sequencer());
-        // C1: whether the own vote makes f + 1 of one batch, or others' would have to come first.
+        // C1: whether this replica's vote completes a batch's f + 1, or other votes must come
+        // first.
         let others = ServerId::all(n).filter(|writer| *writer != me);
         let mut votes: Vec<_> = others.map(|writer| self.reader.vote(writer, term)).collect();
         votes.sort_unstable();
@@ -360,8 +361,8 @@ impl Replica {
         [hold, suspicion, self.forward_again_deadline()].into_iter().flatten().min()
     }
 
-    /// Whether it is this server's job to send subscribers the payloads (section 3): that of the
-    /// sequencer, unless answers wait `for_disks` (R9), where the others have them earlier.
+    /// Whether this server sends the payloads to subscribers (section 3). The sequencer does,
+    /// unless answers wait `for_disks` (R9). In that case the other servers have them earlier.
     pub fn sends_payloads(&self, for_disks: bool) -> bool {
         if for_disks { self.sends_bytes() } else { self.is_sequencer() }
     }

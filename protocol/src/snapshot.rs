@@ -29,7 +29,7 @@ use crate::limits::{MAX_PART_BYTES, MAX_PARTS, MAX_SNAPSHOT_BYTES};
 use crate::reader::{Base, Mark, Start, WriterStart};
 use crate::{history, ledger};
 
-/// How a manifest begins. Another layout gets another number.
+/// The tag at the start of a manifest. A new layout gets a new number.
 const TAG: &[u8; 16] = b"difato snapshot1";
 const ENTRY_BYTES: usize = 9 + DIGEST_BYTES;
 
@@ -87,7 +87,7 @@ fn head_digest(kind: Kind, head: &[u8]) -> Digest {
 }
 
 impl Part {
-    /// The part of this head, which names these bodies by their digests.
+    /// Builds a part from a head and the bodies whose digests the head lists.
     pub fn new(kind: Kind, head: Bytes, bodies: Vec<Bytes>) -> Part {
         let size = head.len() + bodies.iter().map(Bytes::len).sum::<usize>();
         let entry = Entry { kind, size: size as u64, digest: head_digest(kind, &head) };
@@ -99,7 +99,7 @@ impl Part {
         if bytes.len() as u64 != entry.size {
             return Err(Malformed);
         }
-        // The head first: its digest vouches for what its lengths say.
+        // Verify the head first, because its digest authenticates the lengths in it.
         let head = match entry.kind {
             Kind::History => history::head_bytes(&bytes)?,
             Kind::Clients => ledger::head_bytes(&bytes)?,
@@ -152,8 +152,8 @@ impl Part {
     }
 }
 
-/// What a snapshot holds besides the reader's start: the same at every replica that has delivered
-/// the same.
+/// A snapshot's content, without the reader's starting state. It is equal at all replicas that have
+/// delivered the same requests.
 #[derive(Clone, Debug)]
 pub struct Content {
     /// The last order number.
@@ -266,7 +266,7 @@ pub struct Snapshot {
     delivered: OrderNumber,
     manifest: Bytes,
     parts: Vec<Arc<Part>>,
-    /// Places of `parts` by digest, made when the first is asked for.
+    /// An index of `parts` by digest, built at the first lookup.
     by_digest: OnceLock<Vec<(Digest, usize)>>,
 }
 
@@ -282,8 +282,8 @@ impl Snapshot {
         Snapshot { checkpoint, delivered, manifest: manifest.into(), parts, by_digest }
     }
 
-    /// A snapshot of an application with these chunks, and of nothing else, at a batch that is not
-    /// 0: for tests and fuzzers of those who store, send and fetch snapshots.
+    /// A snapshot that holds only these application chunks, at a batch other than 0. Tests and
+    /// fuzzers use it for code that stores, sends and fetches snapshots.
     pub fn of_chunks(n: usize, batch: u64, chunks: impl IntoIterator<Item = Vec<u8>>) -> Snapshot {
         let (seq, chain) = (Seq(batch), Digest([1; 32]));
         let mark = Mark { seq, chain, history: batch };

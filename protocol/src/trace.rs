@@ -10,11 +10,11 @@
 use serde::{Deserialize, Serialize};
 use shared_registers::ids::{Micros, OrderId, Seq, ServerId};
 
-/// A part of what a guest has noted: see [`ToServer::Trace`](crate::messages::ToServer::Trace).
+/// One page of a guest's trace: see [`ToServer::Trace`](crate::messages::ToServer::Trace).
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Points {
-    /// The number of the first of these points. Points are numbered from 0 on; what is older than
-    /// the oldest that is kept is lost.
+    /// The number of the first point in this page. Points are numbered from 0. Points older than
+    /// the oldest retained one are lost.
     pub first: u64,
     /// The number of the next point to be recorded. If this page ends before it, more pages follow.
     pub end: u64,

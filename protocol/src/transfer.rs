@@ -94,9 +94,9 @@ pub struct Fetch {
     /// Parts of the manifest that are not held.
     missing: BTreeMap<Digest, Entry>,
     downloads: BTreeMap<ServerId, Download>,
-    /// Sources that lied. `resting` holds those that are paused, and until when.
+    /// Sources that lied. `paused` holds those that are paused, and until when.
     liars: BTreeSet<ServerId>,
-    resting: BTreeMap<ServerId, Micros>,
+    paused: BTreeMap<ServerId, Micros>,
     /// All other servers, least recently asked first, so that each gets a turn.
     turns: VecDeque<ServerId>,
     lies: u64,
@@ -118,7 +118,7 @@ impl Fetch {
             missing: BTreeMap::new(),
             downloads: BTreeMap::new(),
             liars: BTreeSet::new(),
-            resting: BTreeMap::new(),
+            paused: BTreeMap::new(),
             turns,
             lies: 0,
             gone: false,
@@ -145,7 +145,7 @@ impl Fetch {
         self.manifest = None;
         self.missing.clear();
         self.downloads.clear();
-        self.resting.clear();
+        self.paused.clear();
         self.gone = false;
     }
 
@@ -158,7 +158,7 @@ impl Fetch {
             // since.
             let until = now.plus(self.config.silence);
             self.liars.clear();
-            self.resting = self.turns.iter().map(|server| (*server, until)).collect();
+            self.paused = self.turns.iter().map(|server| (*server, until)).collect();
         }
         for source in self.turns.clone() {
             if !self.liars.contains(&source) && self.assign_download(now, source) {
@@ -175,19 +175,19 @@ impl Fetch {
     }
 
     fn pause_silent_sources(&mut self, now: Micros) {
-        let (silence, resting) = (self.config.silence, &mut self.resting);
-        resting.retain(|_, until| now < *until);
+        let (silence, paused) = (self.config.silence, &mut self.paused);
+        paused.retain(|_, until| now < *until);
         self.downloads.retain(|source, download| {
             if now >= download.deadline {
-                resting.insert(*source, now.plus(silence));
+                paused.insert(*source, now.plus(silence));
             }
             now < download.deadline
         });
     }
 
-    /// Gives an idle source something to send, if there is anything. Returns whether it did.
+    /// Assigns a download to an idle source. Returns whether there was one.
     fn assign_download(&mut self, now: Micros, source: ServerId) -> bool {
-        if self.downloads.contains_key(&source) || self.resting.contains_key(&source) {
+        if self.downloads.contains_key(&source) || self.paused.contains_key(&source) {
             return false;
         }
         let sent = |digest: &Digest| {
@@ -199,7 +199,7 @@ impl Fetch {
                 .collect::<Vec<_>>()
         };
         let (digest, entry) = if self.manifest.is_none() {
-            // All race: it is small, and nobody knows yet how long it may last.
+            // All sources race for the manifest. It is small, and there is no time estimate yet.
             (self.wanted.digest, None)
         } else {
             let free = self.missing.values().find(|entry| sent(&entry.digest).is_empty());
@@ -228,17 +228,17 @@ impl Fetch {
             return None;
         }
         let downloads = self.downloads.values().map(|download| download.deadline);
-        downloads.chain(self.resting.values().copied()).min()
+        downloads.chain(self.paused.values().copied()).min()
     }
 
     /// The connection to a snapshot source was lost. Its outstanding answers will not arrive.
     pub fn on_lost(&mut self, now: Micros, source: ServerId) {
         if self.downloads.remove(&source).is_some() {
-            self.resting.insert(source, now.plus(self.config.silence));
+            self.paused.insert(source, now.plus(self.config.silence));
         }
     }
 
-    /// Another guest's answer. What was not asked for is ignored.
+    /// Handles another guest's answer. Unsolicited answers are ignored.
     pub fn on_message(&mut self, now: Micros, source: ServerId, message: ToGuest) {
         match message {
             ToGuest::Piece { digest, from, total, bytes } => {
@@ -294,8 +294,8 @@ impl Fetch {
         }
     }
 
-    /// Takes the manifest from somewhere else, an own store for example. Returns whether it is the
-    /// one that is wanted.
+    /// Offers a manifest from elsewhere, such as the local store. Returns whether it is the wanted
+    /// one.
     pub fn offer_manifest(&mut self, bytes: Bytes) -> bool {
         let Ok(manifest) = Manifest::decode(&bytes, &self.wanted) else { return false };
         let named: BTreeMap<_, _> =
@@ -304,7 +304,7 @@ impl Fetch {
         let missing = named.into_iter().filter(|(digest, _)| !self.held.contains_key(digest));
         self.missing = missing.collect();
         self.manifest = Some((bytes, manifest));
-        self.downloads.clear(); // Whoever raced for it may turn to parts.
+        self.downloads.clear(); // Sources that raced for the manifest are free for parts.
         true
     }
 
@@ -335,7 +335,7 @@ impl Fetch {
         if self.missing.remove(&entry.digest).is_some() {
             self.held.insert(entry.digest, Arc::new(part));
         }
-        // Whoever raced for it may turn to another.
+        // Sources that raced for this part are free for another.
         self.downloads.retain(|_, download| download.digest != entry.digest);
         true
     }

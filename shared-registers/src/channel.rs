@@ -205,7 +205,7 @@ impl Channel {
         };
         match step {
             Ok(Some(peer)) => Ok(Some(Event::Established(peer))),
-            // The hello was taken: what follows it may be here already.
+            // The hello is consumed. The bytes after it may have arrived already.
             Ok(None) if self.waiting() >= MAC_BYTES && self.awaits_confirm() => {
                 self.next(keys, out)
             }

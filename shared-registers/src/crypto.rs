@@ -162,12 +162,12 @@ impl FrameKey {
 pub struct PublicKey(#[serde(serialize_with = "hex::serde::serialize")] [u8; 32]);
 
 impl PublicKey {
-    /// The key of this encoding. `None` for one of a point of small order, under which anybody
-    /// could sign anything, and for one whose coordinate `y` is not below the field's prime.
+    /// Decodes a public key. Returns `None` for a point of small order, under which anybody could
+    /// sign anything, or if the coordinate `y` is not below the field's prime.
     pub fn new(encoded: [u8; 32]) -> Option<PublicKey> {
         let y = u128::from_le_bytes;
         let (halves, _) = encoded.as_chunks();
-        // Whether `x` is negative stands in the highest bit. The prime is 2^255 - 19.
+        // The highest bit is the sign of `x`. The prime is 2^255 - 19.
         let small = match (y(halves[1]) & TOP, y(halves[0])) {
             (0, 0..=1) | (TOP, 0xffff_ffff_ffff_ffff_ffff_ffff_ffff_ffec..) => true,
             point => ORDER_8.contains(&point),

@@ -39,7 +39,7 @@ number!(
     Batch(u64)
 );
 number!(
-    /// The place of a delivered message in the one order: 1, 2, 3, ... without gaps.
+    /// The position of a delivered message in the total order: 1, 2, 3, ... without gaps.
     OrderNumber(u64)
 );
 number!(
@@ -135,7 +135,7 @@ pub struct Position {
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Default,
 )]
 pub struct OrderId {
-    /// Who sent it.
+    /// The client that sent the request.
     pub client: ClientId,
     /// The client's session; a later session has a larger number.
     pub session: u64,

@@ -63,8 +63,8 @@ impl RegisterLimits {
         4096 + self.soft_batch_bytes() + self.max_payload_bytes + headers
     }
 
-    /// `K` of section 6: the weight of requests from one checkpoint to the next, see
-    /// [`weight`](crate::order::weight). Four of them fill a ring.
+    /// `K` of section 6: the [`weight`](crate::order::weight) of the requests between two
+    /// checkpoints. Four times `K` fills a ring.
     pub fn checkpoint_weight(&self) -> u64 {
         self.ring_bytes / 4
     }

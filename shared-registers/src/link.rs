@@ -89,14 +89,14 @@ impl<S: Read + Write> Link<S> {
         self.sent < self.out.len()
     }
 
-    /// Queues a frame, whose bytes `write` appends to what it is given. Returns false, and queues
+    /// Queues a frame. `write` appends the frame's bytes to a buffer. Returns false, and queues
     /// nothing, if the channel is not open or the frame is over the limit.
     #[must_use]
     pub fn send(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> bool {
         self.channel.seal(&mut self.out, write)
     }
 
-    /// Writes what is queued, as far as the socket takes it. Returns how many bytes went.
+    /// Writes as many queued bytes as the socket accepts, and returns their number.
     pub fn flush(&mut self) -> Result<usize, LinkError> {
         let before = self.sent;
         while self.sent < self.out.len() {

@@ -81,7 +81,7 @@ pub enum Reason {
     Order(Digest),
     /// A live batch stayed uncommitted.
     Batch,
-    /// The term is dead: its sequencer proposed what it must not.
+    /// The term is dead, because its sequencer made an invalid proposal.
     Dead,
     /// The sequencer's host is down (R8).
     HostDown,

@@ -146,8 +146,8 @@ unsafe impl Sync for Mapping {}
 
 impl Mapping {
     fn new(map: MmapRaw) -> io::Result<Mapping> {
-        // Rings are used in small steps: reading megabytes of a file around each first touch only
-        // stalls the one who touches. Advice may be ignored.
+        // Rings are used in small steps. Reading megabytes ahead at each page fault would only
+        // stall the faulting thread. The kernel may ignore this advice.
         let _ = map.advise(Advice::Random);
         let words = NonNull::new(map.as_mut_ptr().cast::<AtomicU64>())
             .filter(|p| p.is_aligned())
@@ -416,8 +416,8 @@ impl Doorbell {
         words.store(word, self.naps, Ordering::Relaxed);
     }
 
-    /// Whether the other side, whose word is `word`, sleeps, waits for any of this `news`, and was
-    /// not rung in this nap. Call it after publishing; then ring.
+    /// Whether the other side is asleep, waits for any of this `news`, and has not been rung since
+    /// it fell asleep. `word` is its doorbell word. Call this after publishing, then ring.
     pub fn must_ring<W: Words>(&mut self, words: &W, word: usize, news: News) -> bool {
         words.fence();
         let nap = words.load(word, Ordering::Relaxed);

@@ -38,13 +38,13 @@ struct ClientSlot {
 
 /// All clients.
 pub(crate) struct Clients {
-    people: Vec<ClientSlot>,
+    slots: Vec<ClientSlot>,
 }
 
 impl Clients {
     pub(crate) fn new(plan: &Plan, rng: &mut ChaCha8Rng) -> Clients {
         let drift = plan.processes.drift_ppm;
-        let mut person = |id: ClientId, lying: bool| ClientSlot {
+        let mut slot = |id: ClientId, lying: bool| ClientSlot {
             mind: if lying {
                 ClientKind::Lying(Box::new(Liar::new(id, plan)))
             } else {
@@ -62,27 +62,27 @@ impl Clients {
             lies: 0,
             rng: Sim::derive(rng),
         };
-        let people = plan.clients.iter().zip(0..);
-        Clients { people: people.map(|(plan, id)| person(ClientId(id), plan.lying)).collect() }
+        let slots = plan.clients.iter().zip(0..);
+        Clients { slots: slots.map(|(plan, id)| slot(ClientId(id), plan.lying)).collect() }
     }
 
     pub(crate) fn ids(&self) -> impl Iterator<Item = ClientId> + use<> {
-        (0..self.people.len() as u32).map(ClientId)
+        (0..self.slots.len() as u32).map(ClientId)
     }
 
     /// Whether a client's process runs.
     pub(crate) fn runs(&self, client: ClientId) -> bool {
-        !matches!(self.people[client.index()].mind, ClientKind::Correct(None))
+        !matches!(self.slots[client.index()].mind, ClientKind::Correct(None))
     }
 
     /// The client's epoch, which increases with each start and crash.
     pub(crate) fn epoch(&self, client: ClientId) -> u64 {
-        self.people[client.index()].epoch
+        self.slots[client.index()].epoch
     }
 
     /// The first client with pending work, and a description of that work.
     pub(crate) fn pending_work(&self, last: OrderNumber) -> Option<(ClientId, String)> {
-        self.people.iter().zip(0..).find_map(|(person, id)| match &person.mind {
+        self.slots.iter().zip(0..).find_map(|(slot, id)| match &slot.mind {
             ClientKind::Correct(Some(client)) if !client.is_done(last) => {
                 Some((ClientId(id), client.pending_work(last)))
             }
@@ -95,7 +95,7 @@ impl Sim {
     pub(crate) fn start_clients(&mut self) {
         for client in self.crowd.ids() {
             self.start_client(client);
-            if let ClientKind::Lying(_) = self.crowd.people[client.index()].mind {
+            if let ClientKind::Lying(_) = self.crowd.slots[client.index()].mind {
                 self.after(Micros(50_000), Event::Lie(client));
             }
         }
@@ -104,20 +104,20 @@ impl Sim {
     /// Starts a client, for the first time or after a crash.
     pub(crate) fn start_client(&mut self, client: ClientId) {
         let plan = self.plan.clients[client.index()];
-        let person = &mut self.crowd.people[client.index()];
-        if let ClientKind::Correct(Some(_)) = &person.mind {
+        let slot = &mut self.crowd.slots[client.index()];
+        if let ClientKind::Correct(Some(_)) = &slot.mind {
             return;
         }
-        person.epoch += 1;
-        let epoch = person.epoch;
-        if let ClientKind::Correct(mind) = &mut person.mind {
-            let session = person.clock.show(self.now).plus(person.wall).0;
+        slot.epoch += 1;
+        let epoch = slot.epoch;
+        if let ClientKind::Correct(mind) = &mut slot.mind {
+            let session = slot.clock.show(self.now).plus(slot.wall).0;
             // 24 bits, as real clients draw them.
-            let life = (session, person.rng.random::<u32>() >> 8);
+            let life = (session, slot.rng.random::<u32>() >> 8);
             let settings = (&self.plan.timing, &self.plan.rings);
             let new = Client::start(client, self.plan.f, &plan, settings, life);
             *mind = Some(Box::new(new));
-            person.timer = None;
+            slot.timer = None;
             self.history.push(self.now, Happened::ClientStarted { client, session });
             if plan.listens {
                 self.history
@@ -138,7 +138,7 @@ impl Sim {
         if !self.stop_client(client) || plan.stays_down {
             return;
         }
-        self.crowd.people[client.index()].relapses = plan.relapses;
+        self.crowd.slots[client.index()].relapses = plan.relapses;
         if plan.clock_back && self.rng.random_bool(0.5) {
             self.set_clock_back(client);
         }
@@ -158,10 +158,10 @@ impl Sim {
 
     /// Stops a client's process. Returns false if it was not running.
     fn stop_client(&mut self, client: ClientId) -> bool {
-        let person = &mut self.crowd.people[client.index()];
-        let ClientKind::Correct(mind @ Some(_)) = &mut person.mind else { return false };
+        let slot = &mut self.crowd.slots[client.index()];
+        let ClientKind::Correct(mind @ Some(_)) = &mut slot.mind else { return false };
         *mind = None;
-        person.epoch += 1;
+        slot.epoch += 1;
         self.count("client crash");
         self.history.push(self.now, Happened::ClientCrashed { client });
         for server in ServerId::all(self.plan.n) {
@@ -172,8 +172,8 @@ impl Sim {
 
     fn set_clock_back(&mut self, client: ClientId) {
         self.count("client clock went back");
-        let person = &mut self.crowd.people[client.index()];
-        person.wall = Micros(person.wall.0 - self.rng.random_range(1..20_000_000));
+        let slot = &mut self.crowd.slots[client.index()];
+        slot.wall = Micros(slot.wall.0 - self.rng.random_range(1..20_000_000));
         self.history.push(self.now, Happened::ClockWentBack { client });
     }
 
@@ -184,8 +184,8 @@ impl Sim {
     }
 
     pub(crate) fn submit_message(&mut self, client: ClientId, epoch: u64) {
-        let person = &self.crowd.people[client.index()];
-        if person.epoch != epoch || self.healed || person.tickets >= self.plan.rings.orders {
+        let slot = &self.crowd.slots[client.index()];
+        if slot.epoch != epoch || self.healed || slot.tickets >= self.plan.rings.orders {
             return;
         }
         self.step_client(client, Input::Broadcast);
@@ -220,9 +220,9 @@ impl Sim {
     }
 
     pub(crate) fn client_timer(&mut self, client: ClientId, epoch: u64) {
-        let person = &mut self.crowd.people[client.index()];
-        if person.epoch == epoch
-            && let Some(timer) = person.timer.take_if(|timer| timer.at <= self.now)
+        let slot = &mut self.crowd.slots[client.index()];
+        if slot.epoch == epoch
+            && let Some(timer) = slot.timer.take_if(|timer| timer.at <= self.now)
         {
             self.count_timer_fault(timer);
             self.step_client(client, Input::Timer);
@@ -231,14 +231,14 @@ impl Sim {
 
     fn step_client(&mut self, client: ClientId, input: Input) {
         let mut out = Vec::new();
-        let person = &mut self.crowd.people[client.index()];
-        let ClientKind::Correct(Some(process)) = &mut person.mind else { return };
-        let now = person.clock.show(self.now);
-        if process.step(now, input, person.tickets + 1, &mut person.rng, &mut out) {
-            person.tickets += 1;
+        let slot = &mut self.crowd.slots[client.index()];
+        let ClientKind::Correct(Some(process)) = &mut slot.mind else { return };
+        let now = slot.clock.show(self.now);
+        if process.step(now, input, slot.tickets + 1, &mut slot.rng, &mut out) {
+            slot.tickets += 1;
         }
-        let relapses = process.has_renewed_session() && std::mem::take(&mut person.relapses);
-        let epoch = person.epoch;
+        let relapses = process.has_renewed_session() && std::mem::take(&mut slot.relapses);
+        let epoch = slot.epoch;
         self.apply_client_outputs(client, out);
         if relapses {
             let soon = self.draw_duration((Micros(0), Micros(20_000)));
@@ -266,31 +266,31 @@ impl Sim {
     }
 
     fn arm_client(&mut self, client: ClientId) {
-        let person = &self.crowd.people[client.index()];
-        let ClientKind::Correct(Some(process)) = &person.mind else { return };
+        let slot = &self.crowd.slots[client.index()];
+        let ClientKind::Correct(Some(process)) = &slot.mind else { return };
         let Some(deadline) = process.next_deadline() else { return };
-        let (at, epoch) = (person.clock.when(deadline), person.epoch);
-        if person.timer.is_some_and(|set| set.at <= at) {
+        let (at, epoch) = (slot.clock.when(deadline), slot.epoch);
+        if slot.timer.is_some_and(|set| set.at <= at) {
             return;
         }
         let timer = self.skewed(at);
-        let person = &mut self.crowd.people[client.index()];
-        if person.timer.is_none_or(|set| set.at > timer.at) {
-            person.timer = Some(timer);
+        let slot = &mut self.crowd.slots[client.index()];
+        if slot.timer.is_none_or(|set| set.at > timer.at) {
+            slot.timer = Some(timer);
             self.at(timer.at, Event::ClientTimer(client, epoch));
         }
     }
 
     pub(crate) fn lie(&mut self, client: ClientId) {
         let every = self.plan.clients[client.index()].every;
-        let person = &mut self.crowd.people[client.index()];
-        let ClientKind::Lying(liar) = &mut person.mind else { return };
-        if self.healed || person.lies >= MAX_LIES {
+        let slot = &mut self.crowd.slots[client.index()];
+        let ClientKind::Lying(liar) = &mut slot.mind else { return };
+        if self.healed || slot.lies >= MAX_LIES {
             return;
         }
-        person.lies += 1;
+        slot.lies += 1;
         let mut out = Vec::new();
-        let kind = liar.lie(&mut person.rng, &mut out);
+        let kind = liar.lie(&mut slot.rng, &mut out);
         self.count(kind);
         self.apply_client_outputs(client, out);
         let delay = self.draw_duration((Micros(1_000), every));
@@ -321,7 +321,7 @@ mod tests {
         }
         let term = |server: &crate::servers::Server| server.guest.as_ref()?.term();
         let newest = sim.servers.iter().filter_map(term).max().unwrap_or_default();
-        (newest, sim.crowd.people[0].tickets)
+        (newest, sim.crowd.slots[0].tickets)
     }
 
     #[test]

@@ -17,7 +17,7 @@ pub const LIVENESS_BOUND: Micros = Micros::from_ms(120_000);
 /// This long after the faults, every running client submits one more message.
 const PROBE_AFTER: Micros = Micros::from_ms(300);
 /// The interval between checks for completion.
-const LOOK_EVERY: Micros = Micros::from_ms(10);
+const POLL_EVERY: Micros = Micros::from_ms(10);
 
 /// The result of a run.
 pub(crate) struct RunOutcome {
@@ -45,7 +45,7 @@ impl Sim {
                 recovered = Some(self.now().since(healed));
                 break;
             }
-            self.run_until(self.now().plus(LOOK_EVERY));
+            self.run_until(self.now().plus(POLL_EVERY));
         }
         let complaint = self.pending_work(&correct);
         self.drain_hosts();

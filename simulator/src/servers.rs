@@ -57,7 +57,8 @@ pub(crate) struct Server {
     pub(crate) recovering: bool,
     /// The server is retired and has not returned.
     pub(crate) retired: bool,
-    /// What its guest was shown before its host lost records, until a checkpoint covers that.
+    /// The records exposed to the guest before its host lost records, until a checkpoint covers
+    /// them.
     pub(crate) shown_before: Option<Vec<u64>>,
     /// The stream's length when the guest's store was deleted. Cleared when a stable checkpoint
     /// that covers these records is stored.

@@ -115,7 +115,7 @@ impl Plan {
     }
 }
 
-/// Measures everything, of clusters that tolerate `f` faulty servers. `requests` scales it.
+/// Runs all measurements on clusters that tolerate `f` faulty servers. `requests` scales them.
 pub(crate) async fn measure(f: usize, requests: u64) -> Result<Measured> {
     let plan = Plan { f, requests, rounds: (requests / 10).clamp(PAIRS, ROUNDS) };
     let mut all = latency(&plan).await?;

@@ -159,7 +159,7 @@ struct Kill {
 /// The events that end each phase of a failover.
 const PHASES: [&str; 4] = ["first CHANGE", "f+1 CHANGEs", "opening", "first answer"];
 
-/// What the records of one change say, in microseconds since 1970.
+/// The timestamps in the records of one sequencer change, in microseconds since 1970.
 struct Change {
     /// When each server left the term, the earliest first.
     left: Vec<u64>,

@@ -189,7 +189,7 @@ async fn measure_with_flood(
     Ok(measured)
 }
 
-/// Clients that behave well, on a thread of their own as a flooder is.
+/// Well-behaved clients. Like a flooding client, they run on their own thread.
 struct Others {
     /// How many requests a second they send, all together.
     rate: watch::Sender<u64>,

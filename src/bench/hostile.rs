@@ -24,7 +24,7 @@ use shared_registers::link::Link;
 /// What such a client does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Misbehavior {
-    /// Sends all servers good requests, thousands ahead of the last that was answered, and again.
+    /// Repeatedly sends all servers valid requests, thousands ahead of the last answered one.
     Flood,
     /// Sends each valid request once to the sequencer, keeping as many outstanding as the sequencer
     /// holds.
@@ -248,7 +248,7 @@ impl Liar {
         (first..=self.sent).map(|count| self.order(count)).collect()
     }
 
-    /// Its next request, once the last one was answered, and again if that takes long.
+    /// Sends the next request once the last one is answered, and resends it after a time-out.
     fn next(&mut self) -> Vec<OrderMessage> {
         let now = Instant::now();
         let answered = self.sent <= self.answered;

@@ -54,7 +54,7 @@ impl Spec {
 
 /// A running temporary cluster. Dropping it kills its processes and removes its folder.
 pub(crate) struct TempCluster {
-    /// Its processes. The first field: they must be dead before their folder goes.
+    /// The processes. This field is first, so that they are killed before the folder is removed.
     pub(crate) supervisor: Supervisor,
     /// Queries the servers' status, and holds the cluster's configuration.
     pub(crate) operator: Operator,
@@ -118,8 +118,7 @@ impl TempCluster {
         self.query_status().await.newest_term()
     }
 
-    /// Ends it. It is an error if a process has died that was not killed on purpose, or if the
-    /// folder cannot be removed.
+    /// Stops the cluster. Fails if a process died unexpectedly, or if the folder cannot be removed.
     pub(crate) fn close(mut self) -> Result<()> {
         let deaths: Vec<String> = self.supervisor.deaths().iter().map(|d| d.to_string()).collect();
         ensure!(deaths.is_empty(), "{}", deaths.join("; "));

@@ -44,7 +44,7 @@ const POINTS: usize = HOPS.len() + 1;
 /// A reply as the client received it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReceivedReply {
-    /// Who sent it.
+    /// The server that sent the reply.
     pub(crate) server: ServerId,
     /// When the client had opened it, in nanoseconds since 1970.
     pub(crate) at_ns: u64,

@@ -11,8 +11,7 @@ use plotters::prelude::*;
 const COLUMNS: usize = 2;
 /// Width and height of a panel, in points.
 const PANEL: (u32, u32) = (560, 420);
-/// Sizes of the titles, of the axes' labels and the legend, and of what stands at points, in
-/// points.
+/// Font sizes in points: titles, axis labels and legend, and labels of data points.
 const TITLE: u32 = 17;
 const TEXT: u32 = 13;
 const NOTE: u32 = 11;

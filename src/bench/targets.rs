@@ -75,7 +75,7 @@ pub(crate) fn report(Measured { rows, beside, changes }: &Measured) -> Result<St
         std::iter::once(head).chain(targets.iter().map(Target::line)).collect();
     let changes: Vec<String> =
         changes.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
-    // One among thousands of requests does not show in a median, but in the slowest.
+    // One change among thousands of requests affects the maximum, but not the median.
     let changes = changes.join("; ");
     Ok(columns(&lines) + "\nSequencer changes while it was measured: " + &changes)
 }

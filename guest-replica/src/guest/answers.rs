@@ -145,7 +145,7 @@ impl Guest<'_> {
         }
     }
 
-    /// Sends subscribers what they wait for. Returns whether there is more to do at once.
+    /// Sends pending deliveries to subscribers. Returns whether more can be sent at once.
     pub(super) fn deliver(&mut self) -> bool {
         self.core.deliver(&mut Counted(&mut self.connections, &mut self.counters))
     }

@@ -18,7 +18,7 @@ use super::Clock;
 use crate::bell::Doorbell;
 use crate::counters::Counters;
 use crate::error::GuestError;
-use crate::limits::{FILE_RETRY, PORT_PATIENCE, WAIT_LOG_EVERY, WAIT_STEP};
+use crate::limits::{FILE_RETRY, PORT_TIMEOUT, WAIT_LOG_EVERY, WAIT_STEP};
 use crate::net::{BELL, Poll, STOP};
 use crate::registers::{RegisterPaths, Registers, Unready, check_ready};
 use crate::setup::Setup;
@@ -99,7 +99,7 @@ fn wait_message(
     taken: Micros,
 ) -> Option<String> {
     match why {
-        ErrorKind::AddrInUse if taken < PORT_PATIENCE => {
+        ErrorKind::AddrInUse if taken < PORT_TIMEOUT => {
             Some(format!("{address} is in use; waiting for the previous guest to exit"))
         }
         ErrorKind::AddrNotAvailable => Some(format!(
@@ -121,13 +121,13 @@ pub(super) fn for_host(
 ) -> Result<Option<Registers>, GuestError> {
     let geometry = setup.cluster.geometry(setup.me);
     let places = RegisterPaths::new(&setup.paths, setup.me);
-    let (mut door, mut logged, mut ready) =
+    let (mut doorbell, mut logged, mut ready) =
         (Doorbell::new(&places.bell), LastLogged::default(), Vec::new());
     loop {
         let now = clock.now();
-        door.reconnect(now, poll)?;
-        let unready = if door.is_answered() {
-            match Registers::map(geometry, &places, &mut door)? {
+        doorbell.reconnect(now, poll)?;
+        let unready = if doorbell.is_answered() {
+            match Registers::map(geometry, &places, &mut doorbell)? {
                 Ok(mut registers) => {
                     registers.check_full();
                     registers.ring(now, counters);
@@ -142,18 +142,18 @@ pub(super) fn for_host(
         match unready {
             // The host agent has accepted this file, so waiting will not help.
             Some(Unready::Mismatch { path, source })
-                if door.confirms_readiness() && door.is_answered() =>
+                if doorbell.confirms_readiness() && doorbell.is_answered() =>
             {
                 return Err(GuestError::Layout { path, source });
             }
-            unready => log_wait(setup, unready, &door, now, &mut logged),
+            unready => log_wait(setup, unready, &doorbell, now, &mut logged),
         }
         poll.wait(WAIT_STEP, &mut ready).map_err(GuestError::system("wait for events"))?;
         for (token, flags) in ready.drain(..) {
             match token {
                 STOP => return Ok(None),
                 BELL => {
-                    door.on_event(clock.now(), flags, counters);
+                    doorbell.on_event(clock.now(), flags, counters);
                 }
                 _ => {}
             }
@@ -164,7 +164,7 @@ pub(super) fn for_host(
 fn log_wait(
     setup: &Setup,
     unready: Option<Unready>,
-    door: &Doorbell,
+    doorbell: &Doorbell,
     now: Micros,
     logged: &mut LastLogged,
 ) {
@@ -178,7 +178,7 @@ fn log_wait(
                 format!("{misfit}. Waiting until host agent {me} refuses or replaces the file");
             (text, true)
         }
-        _ if door.is_connected() && !door.is_answered() => {
+        _ if doorbell.is_connected() && !doorbell.is_answered() => {
             (format!("waiting for host agent {me} to check its register files in {folder}"), false)
         }
         Some(Unready::Incomplete(path)) => {
@@ -186,7 +186,7 @@ fn log_wait(
             let text =
                 format!("waiting for host agent {me} to create or repair the register file {path}");
             // The host agent checks its files only at startup.
-            let is_past_that = door.confirms_readiness() && door.is_answered();
+            let is_past_that = doorbell.confirms_readiness() && doorbell.is_answered();
             (text + if is_past_that { "; restart the host agent" } else { "" }, is_past_that)
         }
         None => (format!("waiting for host agent {me}, which is not running; start it"), false),

@@ -27,7 +27,7 @@ struct StoredSnapshot {
     at: (Term, Batch),
     digest: Digest,
     parts: Vec<Digest>,
-    /// An earlier process left it, and this one has not stored it too.
+    /// An earlier process stored this snapshot, and this process has not stored it again.
     found: bool,
 }
 
@@ -43,7 +43,7 @@ pub(super) struct Snapshots {
     /// There may be parts of a snapshot that could not be stored whole.
     leftovers: bool,
     /// Damaged manifests found at startup. `None` after the first cleanup.
-    untidy: Option<Vec<Name>>,
+    to_clean_up: Option<Vec<Name>>,
 }
 
 /// A manifest and its checkpoint.
@@ -79,13 +79,13 @@ impl Snapshots {
         });
         let mut kept: Vec<_> = kept.collect();
         kept.sort_by_key(|kept| kept.at);
-        let untidy = Some(damaged);
-        Ok(Snapshots { files, owner, kept, newest: None, leftovers: false, untidy })
+        let to_clean_up = Some(damaged);
+        Ok(Snapshots { files, owner, kept, newest: None, leftovers: false, to_clean_up })
     }
 
     /// Deletes useless files of an earlier process. Runs once, before the first write.
     fn clean_up(&mut self) -> io::Result<()> {
-        let Some(damaged) = &self.untidy else { return Ok(()) };
+        let Some(damaged) = &self.to_clean_up else { return Ok(()) };
         for name in damaged {
             self.files.delete(*name)?;
         }
@@ -98,7 +98,7 @@ impl Snapshots {
         if damaged.is_empty() {
             self.delete_unnamed(&[], &VerifiedParts::default())?;
         }
-        self.untidy = None;
+        self.to_clean_up = None;
         Ok(())
     }
 
@@ -145,13 +145,13 @@ impl Snapshots {
     pub(super) fn put(
         &mut self,
         snapshot: &Snapshot,
-        sure: &VerifiedParts,
+        verified_parts: &VerifiedParts,
         stopped: impl Fn() -> bool,
     ) -> io::Result<Option<u64>> {
         let checkpoint = snapshot.checkpoint();
         self.newest = self.newest.max(Some((checkpoint.term, checkpoint.batch)));
         loop {
-            match self.try_put(snapshot, sure, &stopped) {
+            match self.try_put(snapshot, verified_parts, &stopped) {
                 Err(error) if error.kind() == ErrorKind::StorageFull && self.drop_future()? => {}
                 done => return done,
             }
@@ -161,7 +161,7 @@ impl Snapshots {
     fn try_put(
         &mut self,
         snapshot: &Snapshot,
-        sure: &VerifiedParts,
+        verified_parts: &VerifiedParts,
         stopped: &impl Fn() -> bool,
     ) -> io::Result<Option<u64>> {
         let parts: Vec<_> = snapshot.parts().iter().map(|part| part.entry().digest).collect();
@@ -169,12 +169,12 @@ impl Snapshots {
         self.owner.as_mut().map_or(Ok(()), Owner::write_name)?;
         // On a full disk, leftover parts could block this snapshot forever.
         if std::mem::replace(&mut self.leftovers, true) {
-            self.delete_unnamed(&parts, sure)?;
+            self.delete_unnamed(&parts, verified_parts)?;
         }
         let mut bytes = 0;
         for part in snapshot.parts() {
             let digest = part.entry().digest;
-            let known = lock(sure).contains(&digest);
+            let known = lock(verified_parts).contains(&digest);
             if known && self.has(&part.entry()) {
                 continue;
             }
@@ -184,7 +184,7 @@ impl Snapshots {
             let pieces = std::iter::once(part.head()).chain(part.bodies());
             let pieces: Vec<_> = pieces.map(|piece| &piece[..]).collect();
             self.files.write(Name::Part(digest), &pieces)?;
-            lock(sure).insert(digest);
+            lock(verified_parts).insert(digest);
             bytes += part.entry().size;
         }
         let checkpoint = snapshot.checkpoint();
@@ -196,26 +196,30 @@ impl Snapshots {
         self.keep(StoredSnapshot { at, digest: checkpoint.digest, parts, found: false })?;
         self.leftovers = false;
         if full {
-            self.delete_unnamed(&[], sure)?;
+            self.delete_unnamed(&[], verified_parts)?;
         }
         Ok(Some(bytes))
     }
 
     /// Deletes the snapshots before this checkpoint, and the parts that no other snapshot uses.
-    pub(super) fn settle(&mut self, at: (Term, Batch), sure: &VerifiedParts) -> io::Result<()> {
+    pub(super) fn settle(
+        &mut self,
+        at: (Term, Batch),
+        verified_parts: &VerifiedParts,
+    ) -> io::Result<()> {
         self.clean_up()?;
         let old = self.kept.partition_point(|kept| kept.at < at);
         for gone in self.kept.drain(..old) {
             self.files.delete(Name::Manifest(gone.digest))?;
         }
-        self.delete_unnamed(&[], sure)
+        self.delete_unnamed(&[], verified_parts)
     }
 
     /// Deletes the parts that are neither in a manifest nor in `coming`.
-    fn delete_unnamed(&self, coming: &[Digest], sure: &VerifiedParts) -> io::Result<()> {
+    fn delete_unnamed(&self, coming: &[Digest], verified_parts: &VerifiedParts) -> io::Result<()> {
         let named = self.kept.iter().flat_map(|kept| &kept.parts);
         let named: BTreeSet<_> = named.chain(coming).copied().collect();
-        lock(sure).retain(|digest| named.contains(digest));
+        lock(verified_parts).retain(|digest| named.contains(digest));
         for name in self.files.names()? {
             if let Name::Part(digest) = name
                 && !named.contains(&digest)

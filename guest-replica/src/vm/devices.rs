@@ -27,7 +27,7 @@ const DISKS: &str = "/sys/block";
 const DISK_NAME: &str = "difato.snapshots";
 /// How long to wait for a device to appear.
 const PATIENCE: Duration = Duration::from_secs(10);
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const POLL_EVERY: Duration = Duration::from_millis(5);
 
 /// The two register files' memory.
 pub(super) struct Registers {
@@ -103,7 +103,7 @@ pub(super) fn wait_for<T>(look: impl Fn() -> Option<T>) -> Option<T> {
     let end = Instant::now() + PATIENCE;
     loop {
         match look() {
-            None if Instant::now() < end => thread::sleep(LOOK_EVERY),
+            None if Instant::now() < end => thread::sleep(POLL_EVERY),
             seen => return seen,
         }
     }

@@ -204,7 +204,7 @@ fn when_all_guests_stopped_they_start_from_what_they_stored() {
 
 /// Measures catching up with a state of `DIFATO_STATE_MIB` MiB (default 200).
 #[test]
-#[ignore = "measures, and takes a minute: docs/testing.md says how it is run"]
+#[ignore = "measures, and takes a minute: docs/performance.md says how it is run"]
 fn a_large_state_is_transferred() {
     let mib = std::env::var("DIFATO_STATE_MIB").map_or(200, |text| text.parse().unwrap());
     let shape = Shape { ring_bytes: 16 << 20, ..Shape::TIGHT };

@@ -31,7 +31,7 @@ pub(super) struct Agreed {
 pub(super) struct Entry {
     pub(super) ticket: Ticket,
     pub(super) message: OrderMessage,
-    pub(super) accounts: Vec<ResponseState>,
+    pub(super) responses: Vec<ResponseState>,
     pub(super) agreed: Option<Agreed>,
     pub(super) resend_at: Micros,
     pub(super) resends: u32,
@@ -44,22 +44,22 @@ pub(super) struct Entry {
     pub(super) spread: bool,
     /// A server was sent a copy: it may be delivered under this id from then on.
     pub(super) left: bool,
-    /// The caller was told that it failed; it stays until those before it are answered.
+    /// The failure was reported to the caller. The entry stays until earlier requests are answered.
     pub(super) failed: bool,
 }
 
 impl Entry {
     pub(super) fn votes_for(&self, value: (OrderNumber, Digest)) -> usize {
-        self.accounts.iter().filter(|a| a.vote == Some(value)).count()
+        self.responses.iter().filter(|a| a.vote == Some(value)).count()
     }
 
     pub(super) fn gone(&self, value: (OrderNumber, Digest)) -> usize {
-        self.accounts.iter().filter(|a| a.gone && a.vote.is_none_or(|vote| vote == value)).count()
+        self.responses.iter().filter(|a| a.gone && a.vote.is_none_or(|vote| vote == value)).count()
     }
 
     /// Whether it makes sense to send the request to a server: one that replied has delivered it.
     pub(super) fn open_to(&self, server: ServerId) -> bool {
-        !self.failed && self.accounts[server.index()].vote.is_none()
+        !self.failed && self.responses[server.index()].vote.is_none()
     }
 
     /// Replaces the MACs with a signature. Returns the number of signatures made (0 or 1).
@@ -69,7 +69,7 @@ impl Entry {
         }
         self.message = self.message.clone().signed(key);
         // A host that refused the MAC may accept the signature.
-        self.accounts.iter_mut().for_each(|account| account.refused = None);
+        self.responses.iter_mut().for_each(|response| response.refused = None);
         1
     }
 
@@ -100,8 +100,10 @@ impl Entry {
         let n = connections.len();
         let first = first.index() + agreed.fetches as usize;
         let able = |i: &usize| {
-            let account = &self.accounts[*i];
-            connections[*i] == Connection::Up && account.vote == Some(agreed.value) && !account.gone
+            let response = &self.responses[*i];
+            connections[*i] == Connection::Up
+                && response.vote == Some(agreed.value)
+                && !response.gone
         };
         let next = (first..first + n).map(|i| i % n).find(able);
         // The first round goes at full speed; it passes at least one correct server.

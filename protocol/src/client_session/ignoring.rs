@@ -50,8 +50,8 @@ impl ClientSession {
         entry: &Entry,
     ) {
         self.answered.note(key, (value, bytes));
-        for (ignored, account) in self.ignored.iter_mut().zip(&entry.accounts) {
-            ignored.wrong += u64::from(account.vote.is_some_and(|vote| vote != value));
+        for (ignored, response) in self.ignored.iter_mut().zip(&entry.responses) {
+            ignored.wrong += u64::from(response.vote.is_some_and(|vote| vote != value));
         }
     }
 }

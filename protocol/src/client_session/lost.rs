@@ -31,7 +31,7 @@ pub(super) struct Lost {
     answered: Key,
     /// By server.
     said: Vec<LastReport>,
-    /// How often the oldest request had been sent again when all were asked.
+    /// The resend count of the oldest request when all servers were queried.
     asked: u32,
 }
 
@@ -103,7 +103,7 @@ impl ClientSession {
     pub(super) fn detect_loss(&mut self, now: Micros, out: &mut Vec<Output>) {
         let oldest = self.entries.values().find(|entry| !entry.failed);
         let resends = oldest.map_or(0, |entry| entry.resends);
-        if resends < RESENDS_BEFORE_DOUBT || !self.heard_of || self.resumed.is_some() {
+        if resends < RESENDS_BEFORE_DOUBT || !self.session_delivered || self.resumed.is_some() {
             return self.lost.forget();
         }
         if resends == self.lost.asked {
@@ -121,7 +121,7 @@ impl ClientSession {
     }
 
     fn give_up_session(&mut self, now: Micros, out: &mut Vec<Output>) {
-        // Also those of which only the reply's bytes were missing.
+        // This includes requests that lacked only the reply body.
         self.fail_sent(|_| true, |id| Failure::Lost { id }, out);
         // Use the current clock value, as a new process would.
         let clock = self.config.session.saturating_add(now.since(self.began.unwrap_or(now)).0);

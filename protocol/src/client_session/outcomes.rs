@@ -94,7 +94,7 @@ impl ClientSession {
     pub(super) fn is_of_another_process(&self, now: Micros, newest: u64) -> bool {
         let began = self.began.unwrap_or(now);
         let clock = self.config.session.saturating_add(now.since(began).0);
-        self.heard_of || newest <= clock
+        self.session_delivered || newest <= clock
     }
 
     /// Fails the requests that were sent and are not agreed on, for a later session.
@@ -136,7 +136,7 @@ impl ClientSession {
         }
     }
 
-    /// Asks all again in time: they may have delivered a later session meanwhile.
+    /// Queries all servers again when due, because they may have delivered a later session.
     pub(super) fn ask_for_last(&mut self, now: Micros, out: &mut Vec<Output>) {
         let Some(resumed) = self.resumed.as_mut().filter(|resumed| resumed.ask_at <= now) else {
             return;
@@ -180,8 +180,8 @@ impl ClientSession {
         }
     }
 
-    /// Ends the wait for requests that were delivered so long ago that their replies are gone. Only
-    /// a caller who began too early in the session has any.
+    /// Stops waiting for delivered requests whose replies have expired. They exist only if the
+    /// caller resumed too early in the session.
     fn forget_long_delivered(&mut self, last: u64, out: &mut Vec<Output>) {
         let Some(gone) = last.checked_sub(KEPT_REPLIES as u64) else { return };
         let gone = self.entries.range((self.session, 0)..=(self.session, gone));

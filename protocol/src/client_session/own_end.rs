@@ -56,7 +56,7 @@ impl LocalDelay {
         ahead: Load,
     ) -> Option<Micros> {
         let speed = (self.best[0].max(self.best[1]) / 2).max(1);
-        // What is answered has left, however long it was thought to take.
+        // An answered request has been sent, whatever its estimated departure time was.
         let latest = now.plus(Micros(ahead.send_time_us() / speed));
         let free = self.busy_until.min(latest).max(now);
         self.busy_until = free.plus(Micros(order.send_time_us() / speed));

@@ -61,7 +61,7 @@ impl ClientSession {
         let mut gone = Vec::new();
         for (key, entry) in self.entries.iter_mut().filter(|(key, _)| key.0 < newest) {
             let Some(agreed) = &entry.agreed else { continue };
-            if !std::mem::replace(&mut entry.accounts[server.index()].gone, true) {
+            if !std::mem::replace(&mut entry.responses[server.index()].gone, true) {
                 gone.push((*key, agreed.value));
             }
         }
@@ -88,14 +88,14 @@ impl ClientSession {
             ignored.stray += 1; // That was said of an earlier copy.
             return;
         }
-        let account = &mut entry.accounts[server.index()];
-        if account.refused.is_some() || entry.agreed.is_some() {
+        let response = &mut entry.responses[server.index()];
+        if response.refused.is_some() || entry.agreed.is_some() {
             ignored.stray += 1;
             return;
         }
         ignored.unconfirmed += 1;
-        account.refused = Some(reason);
-        let refusals = || entry.accounts.iter().filter_map(|a| a.refused);
+        response.refused = Some(reason);
+        let refusals = || entry.responses.iter().filter_map(|a| a.refused);
         let servers = refusals().count();
         if servers <= self.config.f {
             return;
@@ -104,8 +104,8 @@ impl ClientSession {
         let said = |reason: &Refusal| refusals().filter(|r| r == reason).count();
         let reason = reasons.into_iter().max_by_key(said).unwrap_or(reason);
         entry.failed = true;
-        let confirmed = |account: &ResponseState| account.refused.is_some();
-        ignoring::confirm(&mut self.ignored, entry.accounts.iter().map(confirmed));
+        let confirmed = |response: &ResponseState| response.refused.is_some();
+        ignoring::confirm(&mut self.ignored, entry.responses.iter().map(confirmed));
         let (ticket, why) = (entry.ticket, Failure::Refused { servers, reason });
         out.push(Output::Failed { ticket, why });
         self.renew_after_refusal(now, out);
@@ -133,7 +133,7 @@ impl ClientSession {
         let open: Vec<_> = open.map(|(key, _)| *key).collect();
         self.session = session;
         self.last_count = 0;
-        self.heard_of = false;
+        self.session_delivered = false;
         self.lost = Lost::new(self.config.n);
         self.stale.fill(None);
         self.counters.sessions += 1;

@@ -41,7 +41,7 @@ impl ClientSession {
     fn discard_responses_of(&mut self, server: ServerId) {
         let i = server.index();
         for entry in self.entries.values_mut() {
-            let said = std::mem::take(&mut entry.accounts[i]);
+            let said = std::mem::take(&mut entry.responses[i]);
             self.held[i] -= said.bytes.map_or(0, |bytes| bytes.len());
         }
         self.stale[i] = None;
@@ -49,7 +49,7 @@ impl ClientSession {
         self.terms[i] = Term(0);
     }
 
-    /// Sends a server all that it should have and has not answered, if it is connected.
+    /// If the server is connected, resends the requests that it should have and has not answered.
     pub(super) fn resend_due_to(&mut self, server: ServerId, out: &mut Vec<Output>) {
         let sequencer = server == self.sequencer;
         if self.connections[server.index()] == Connection::Up {

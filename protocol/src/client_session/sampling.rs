@@ -20,7 +20,7 @@ const DRAWS: u64 = 16;
 pub(super) struct Sampling {
     every: u64,
     session: u64,
-    /// How many requests there were, when the last one was, and about how long one is waited for.
+    /// The number of requests, the time of the last one, and the approximate wait per request.
     count: u64,
     last: Micros,
     mean: u64,

@@ -13,7 +13,7 @@ use crate::signing::Forged;
 use crate::transfer;
 
 impl Guest<'_> {
-    /// Whether it has not got this signed request yet, and can still use it.
+    /// Whether this guest lacks the signed request and can still use it.
     pub fn lacks(&self, order: &OrderMessage) -> bool {
         self.replica().is_some_and(|replica| replica.lacks(order))
     }
@@ -35,7 +35,7 @@ impl Guest<'_> {
     ) {
         let id = |session, count| OrderId { client, session, count };
         match message {
-            // R6: what cannot be proposed is not taken; its client sends it again.
+            // R6: a request that cannot be proposed is dropped. Its client resends it.
             ToServer::Order(_) if self.reads_only => {}
             ToServer::Order(order) => self.on_order(now, on, order, out),
             // The client asks for its last request, but the streams may still be incomplete.

@@ -30,7 +30,7 @@ pub(super) struct CatchUp {
     looked: bool,
     /// None if there is no store.
     loading: Option<Loading>,
-    /// Who sent something last.
+    /// The server that last sent data.
     source: Option<ServerId>,
     lies: u64,
 }
@@ -40,7 +40,7 @@ pub(super) struct CatchUp {
 struct Loading {
     /// Not answered yet: the manifest, or parts.
     awaited: BTreeMap<Digest, Option<Entry>>,
-    /// Parts that it is still to be asked for; `None` as long as the manifest is not there.
+    /// The parts that remain to be requested. `None` until the manifest is loaded.
     left: Option<Vec<Entry>>,
 }
 

@@ -17,7 +17,7 @@ use crate::limits::{FRAME_BYTES_QUEUED, FRAMES_QUEUED};
 pub(super) struct Frames {
     queue: VecDeque<(Seq, Vec<u8>)>,
     bytes: usize,
-    /// The first frame that was given up. All after it are, too.
+    /// The first discarded frame. All later frames are discarded too.
     lost: Option<Seq>,
     /// The last frame written, until `take_written` returns it.
     written: Option<Seq>,
@@ -67,7 +67,7 @@ impl Frames {
         }
     }
 
-    /// Once all that waited is written: the first frame that was given up meanwhile, if any.
+    /// Returns the first discarded frame, if any, once all queued frames are written.
     pub(super) fn take_lost(&mut self) -> Option<Seq> {
         if self.queue.is_empty() { self.lost.take() } else { None }
     }

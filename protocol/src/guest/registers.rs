@@ -86,7 +86,7 @@ pub struct GuestRegisters<R: Words, W: WordsMut> {
     drops: u64,
     /// R9: how many records of each stream were synced when this guest last looked.
     synced: Vec<u64>,
-    /// Something was written that the host was not rung for and may not have seen.
+    /// The guest has written a frame without ringing, so the host may not have seen it.
     unrung: bool,
     bell: Doorbell,
     copy: Vec<u8>,
@@ -278,7 +278,7 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
         self.word(writer, read::FIRST_AT, Ordering::Relaxed) <= at
     }
 
-    /// Whether the next record to be read is reclaimed: also where nothing comes after it.
+    /// Whether the next record to read is reclaimed, even if no record follows it.
     fn overtaken(&self, writer: ServerId) -> bool {
         let wanted = self.cursors[writer.index()].wanted;
         wanted != 0 && self.word(writer, read::FIRST_SEQ, Ordering::Acquire) >= wanted

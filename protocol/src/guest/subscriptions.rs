@@ -115,7 +115,7 @@ impl<C: Copy + Ord> Subscriptions<C> {
 }
 
 impl Subscriber {
-    /// Whether it may be sent something, when `last` is the last delivery.
+    /// Whether a delivery can be sent to this subscriber. `last` is the last order number.
     fn wants(&self, last: OrderNumber) -> bool {
         self.next <= last && self.credit.allows()
     }

@@ -27,7 +27,7 @@ pub(super) struct Wanted {
     found: Vec<Option<(Stamp, Checkpoint)>>,
     fetch: Option<Fetch>,
     /// When to rescan, if there is neither a running transfer nor a usable snapshot.
-    look_at: Option<Micros>,
+    rescan_at: Option<Micros>,
     /// Parts of a snapshot that are known already.
     known: Vec<Arc<Part>>,
 }
@@ -41,7 +41,7 @@ impl Wanted {
         stable: Option<Checkpoint>,
     ) -> Wanted {
         let (claims, found) = (Claims::new(config.n, stable), vec![None; config.n]);
-        Wanted { config, claims, found, fetch: None, look_at: None, known }
+        Wanted { config, claims, found, fetch: None, rescan_at: None, known }
     }
 
     /// Scans up to `most` records, and returns whether there may be more. `next` must pass a
@@ -107,11 +107,11 @@ impl Wanted {
     pub(super) fn needs_rescan(&mut self, now: Micros, first: impl Fn(ServerId) -> Seq) -> bool {
         let fetched = self.fetch.as_ref().map(Fetch::is_complete);
         let idle = fetched != Some(false) && !self.has_usable_snapshot(first);
-        let due = idle && self.look_at.map_or(fetched.is_some(), |at| now >= at);
+        let due = idle && self.rescan_at.map_or(fetched.is_some(), |at| now >= at);
         if !idle {
-            self.look_at = None;
-        } else if due || self.look_at.is_none() {
-            self.look_at = Some(now.plus(self.config.silence));
+            self.rescan_at = None;
+        } else if due || self.rescan_at.is_none() {
+            self.rescan_at = Some(now.plus(self.config.silence));
         }
         let again = self.fetch.as_mut().is_some_and(Fetch::take_gone) || due;
         if again {
@@ -124,7 +124,7 @@ impl Wanted {
     /// When the next timer expires.
     pub(super) fn next_deadline(&self) -> Option<Micros> {
         let fetch = self.fetch.as_ref().and_then(Fetch::next_deadline);
-        fetch.into_iter().chain(self.look_at).min()
+        fetch.into_iter().chain(self.rescan_at).min()
     }
 
     /// Whether the snapshot is complete and the records after its cut are available.
@@ -144,7 +144,7 @@ impl Wanted {
     }
 }
 
-/// Whether records that come right behind the cut of a checkpoint are reclaimed.
+/// Whether the first records after a checkpoint's cut are reclaimed.
 fn is_reclaimed(checkpoint: &Checkpoint, first: impl Fn(ServerId) -> Seq) -> bool {
     let mut cuts = ServerId::all(checkpoint.cut.len()).zip(&checkpoint.cut);
     cuts.any(|(writer, cut)| first(writer).0 > *cut)

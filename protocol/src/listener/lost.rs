@@ -23,7 +23,7 @@ pub(super) struct Lost {
     /// For each power of two, the last delivery whose order number has it as its lowest set bit.
     /// Older samples are thus sparser.
     heard: [Option<(OrderNumber, Vote)>; 64],
-    looks: Option<Probe>,
+    probe: Option<Probe>,
 }
 
 /// All servers are asked for a message that was heard.
@@ -31,7 +31,7 @@ struct Probe {
     order: OrderNumber,
     vote: Vote,
     /// By server.
-    said: Vec<Option<ProbeAnswer>>,
+    answers: Vec<Option<ProbeAnswer>>,
 }
 
 /// What a server says of a message that was heard.
@@ -44,7 +44,7 @@ enum ProbeAnswer {
 
 impl Default for Lost {
     fn default() -> Lost {
-        Lost { began: None, heard: [None; 64], looks: None }
+        Lost { began: None, heard: [None; 64], probe: None }
     }
 }
 
@@ -71,10 +71,10 @@ impl Listener {
 
     /// Whether the listener has paused to find the start of a loss.
     pub(super) fn is_probing(&self) -> bool {
-        self.lost.looks.is_some()
+        self.lost.probe.is_some()
     }
 
-    /// Begins to look back if `f + 1` servers contradict what was agreed on.
+    /// Starts probing earlier messages if `f + 1` servers contradict an agreed delivery.
     pub(super) fn detect_loss(&mut self, out: &mut Vec<Output>) {
         if self.is_probing() {
             return self.evaluate_probe(out);
@@ -91,7 +91,7 @@ impl Listener {
         let Some((order, vote)) = self.lost.before(order) else {
             return self.finish_probing(self.lost.began.unwrap_or(self.next), out);
         };
-        self.lost.looks = Some(Probe { order, vote, said: vec![None; self.config.n] });
+        self.lost.probe = Some(Probe { order, vote, answers: vec![None; self.config.n] });
         for server in ServerId::all(self.config.n) {
             if self.sources[server.index()].connected {
                 self.send_probe(server, out);
@@ -101,35 +101,36 @@ impl Listener {
 
     /// Asks a server for the message that is looked at.
     pub(super) fn send_probe(&self, server: ServerId, out: &mut Vec<Output>) {
-        if let Some(looks) = &self.lost.looks {
-            let only = ToServer::Subscribe { from: looks.order, messages: 1, bytes: 1 };
+        if let Some(probe) = &self.lost.probe {
+            let only = ToServer::Subscribe { from: probe.order, messages: 1, bytes: 1 };
             out.push(Output::Send(server, only));
         }
     }
 
     /// Records the answer to a probe. Other messages are dropped; servers send them again later.
     pub(super) fn on_probe_answer(&mut self, server: ServerId, message: &ToClient) {
-        let Some(looks) = &mut self.lost.looks else { return };
-        let word = match message {
-            ToClient::Delivery(delivery) if delivery.order == looks.order => {
-                let same = (delivery.id, delivery.digest, delivery.time) == looks.vote;
+        let Some(probe) = &mut self.lost.probe else { return };
+        let answer = match message {
+            ToClient::Delivery(delivery) if delivery.order == probe.order => {
+                let same = (delivery.id, delivery.digest, delivery.time) == probe.vote;
                 if same { ProbeAnswer::Same } else { ProbeAnswer::Another }
             }
-            ToClient::TooOld { from, .. } if *from == looks.order => ProbeAnswer::Expired,
+            ToClient::TooOld { from, .. } if *from == probe.order => ProbeAnswer::Expired,
             _ => return,
         };
-        looks.said[server.index()].get_or_insert(word);
+        probe.answers[server.index()].get_or_insert(answer);
     }
 
     fn evaluate_probe(&mut self, out: &mut Vec<Output>) {
-        let Some(looks) = &self.lost.looks else { return };
-        let order = looks.order;
-        let say = |word| looks.said.iter().filter(|said| **said == Some(word)).count();
-        if say(ProbeAnswer::Same) > self.config.f {
+        let Some(probe) = &self.lost.probe else { return };
+        let order = probe.order;
+        let count_of =
+            |answer| probe.answers.iter().filter(|given| **given == Some(answer)).count();
+        if count_of(ProbeAnswer::Same) > self.config.f {
             self.finish_probing(order.next(), out);
-        } else if say(ProbeAnswer::Another) > self.config.f {
+        } else if count_of(ProbeAnswer::Another) > self.config.f {
             self.probe_before(order, out);
-        } else if say(ProbeAnswer::Expired) > self.config.f {
+        } else if count_of(ProbeAnswer::Expired) > self.config.f {
             // Nobody can tell any more.
             self.finish_probing(self.lost.began.unwrap_or(order), out);
         }
@@ -137,7 +138,7 @@ impl Listener {
 
     /// Ends the search. Deliveries before `first` are unchanged.
     fn finish_probing(&mut self, first: OrderNumber, out: &mut Vec<Output>) {
-        self.lost.looks = None;
+        self.lost.probe = None;
         self.slots.clear();
         self.fetches.clear();
         if first < self.next {

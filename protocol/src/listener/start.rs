@@ -38,13 +38,13 @@ pub(super) struct StartSearch {
     start: Start,
     /// By server: the last delivery that it told.
     delivered: Vec<Option<OrderNumber>>,
-    /// When those who have not answered are not waited for any more.
+    /// When the listener stops waiting for servers that have not answered.
     settle_at: Option<Micros>,
     /// When the servers are asked again.
     ask_at: Option<Micros>,
     /// The oldest message at the last look.
     oldest: Option<OrderNumber>,
-    /// Starts that were too old already when they were asked for.
+    /// Starting points that had already expired when the listener asked for them.
     tries: u32,
 }
 
@@ -69,7 +69,7 @@ impl Listener {
         self.seeking.is_none()
     }
 
-    /// Whether nothing is subscribed to yet, since the servers were asked where they are.
+    /// Whether the listener is waiting for the servers' status and has not subscribed yet.
     pub(super) fn waits_for_status(&self) -> bool {
         self.seeking.as_ref().is_some_and(|seeking| seeking.start == Start::Now)
     }
@@ -122,8 +122,8 @@ impl Listener {
         self.begin_with(OrderNumber(last.0.saturating_add(1)), out);
     }
 
-    /// The next wanted message has expired, and `oldest` is the oldest that is kept. Returns
-    /// whether the listener goes on, from another start.
+    /// Handles the expiry of the next message. `oldest` is the oldest available one. Returns
+    /// whether the listener continues from another start.
     pub(super) fn start_later(
         &mut self,
         now: Micros,
@@ -158,8 +158,8 @@ impl Listener {
         // What came of earlier ones is not wanted.
         let wanted = self.slots.split_off(&next);
         for slot in std::mem::replace(&mut self.slots, wanted).into_values() {
-            for (source, account) in self.sources.iter_mut().zip(slot.accounts) {
-                source.held -= account.payload.map_or(0, |bytes| bytes.len());
+            for (source, response) in self.sources.iter_mut().zip(slot.responses) {
+                source.held -= response.payload.map_or(0, |bytes| bytes.len());
             }
         }
         self.fetches.retain(|(_, order)| *order >= next);
@@ -183,7 +183,7 @@ impl Listener {
         }
     }
 
-    /// Has every connected server send from the next wanted message on, and say where it is.
+    /// Subscribes at every connected server from the next message, and queries its status.
     fn subscribe_all(&mut self, out: &mut Vec<Output>) {
         self.too_old_at = None;
         for server in ServerId::all(self.config.n) {

@@ -224,9 +224,9 @@ impl Reader {
         reader
     }
 
-    /// What a reader starts from at the checkpoint `(term, batch)`; `None` unless a checkpoint is
-    /// due there, the term's own votes commit it, and it lies after the one that this reader was
-    /// pruned to.
+    /// A reader's starting state at the checkpoint `(term, batch)`. Returns `None` unless a
+    /// checkpoint is due there, the term's own votes commit it, and it is later than the one that
+    /// this reader was pruned to.
     pub fn start_at(&self, term: Term, batch: Batch) -> Option<Start> {
         let state = self.terms.get(&term)?;
         if state.committed()? < batch {
@@ -316,7 +316,7 @@ impl Reader {
         })
     }
 
-    /// What the requests since the stable checkpoint weigh, up to the last live batch of `term`.
+    /// The weight of the requests from the stable checkpoint to the last live batch of `term`.
     pub fn weight_since_stable(&self, term: Term) -> u64 {
         let last = self.terms.get(&term).map_or(0, |state| state.last_mark().history);
         last.saturating_sub(self.stable_history)
@@ -329,8 +329,8 @@ impl Reader {
         history.saturating_sub(self.stable_history)
     }
 
-    /// Forgets what a reader that starts from the stable checkpoint does not know, once everything
-    /// up to it was taken for delivery.
+    /// Discards the state that a reader starting from the stable checkpoint would not have, once
+    /// all batches up to the checkpoint were taken for delivery.
     pub fn prune(&mut self) {
         let Some(stable) = self.claims.stable() else { return };
         let (term, batch) = (stable.term, stable.batch);
@@ -358,8 +358,8 @@ impl Reader {
         self.claims.stable().map(|stable| &stable.cut)
     }
 
-    /// The most votes and CHANGEs that are kept of one writer; and terms, and live batches, that
-    /// are kept. All are bounded by the records since the stable cut (R7).
+    /// The largest number of votes and CHANGEs held for one writer, and the numbers of terms and
+    /// live batches held. The records since the stable cut bound all of them (R7).
     pub fn held(&self) -> [usize; 4] {
         let votes = self.writers.iter().map(|writer| writer.votes.len()).max();
         let changes = self.writers.iter().map(|writer| writer.changes.len()).max();

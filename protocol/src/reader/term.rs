@@ -12,7 +12,7 @@ use super::{Base, ReadOrder};
 /// A live batch of a term (V2).
 #[derive(Clone)]
 pub(super) struct LiveBatch {
-    /// The record that proposed it, and what the chain is after it.
+    /// The record that proposed a batch, and the chain value after the batch.
     pub(super) mark: Mark,
     pub(super) time: Micros,
     /// If a checkpoint is due after it (section 6): its cut.
@@ -28,14 +28,14 @@ pub struct Mark {
     pub seq: Seq,
     /// The chain value after it.
     pub chain: Digest,
-    /// What all requests up to it weigh, of the whole history (section 6).
+    /// The total weight of all requests in the history up to this batch (section 6).
     pub history: u64,
 }
 
 /// Which record opened a term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Opening {
-    /// None did, and none will: the first proposal was no valid opening.
+    /// The term will never open, because its first proposal was not a valid opening.
     None,
     /// This one; 0 for term 0, which is open from the start.
     At(Seq),
@@ -81,7 +81,7 @@ impl TermState {
         state
     }
 
-    /// From here on nothing of the term counts; what was live stays so.
+    /// Marks the term as dead. Nothing further of it counts, but its live batches stay live.
     pub(super) fn kill(&mut self) {
         self.dead = true;
     }

@@ -14,7 +14,7 @@ pub(super) struct VoteAt {
     pub(super) upto: Batch,
 }
 
-/// A CHANGE, where it stands, and its writer's highest vote before it (B1).
+/// A CHANGE, its position, and its writer's highest vote before it (B1).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ChangeAt {
     pub(super) seq: Seq,

@@ -72,7 +72,7 @@ pub(super) struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// Snapshots that wait, those that were made of them, and own claims that are known.
+    /// The numbers of pending snapshots, finished snapshots and known own claims.
     pub(super) fn held(&self) -> [usize; 3] {
         [self.pending.len(), self.made.len(), self.written.len()]
     }
@@ -136,13 +136,13 @@ impl Checkpoints {
 }
 
 impl Replica {
-    /// Whether the content of a snapshot at the batch that was taken last is of use.
+    /// Whether a snapshot at the last batch taken would be useful.
     fn is_wanted(&self, batch: Batch, chain: Digest, crossed: Option<Term>) -> bool {
         let Checkpoints { pending, stable, .. } = &self.checkpoints;
         if pending.iter().any(|held| held.batch == batch) {
             return false;
         }
-        // One that is stable already is still good for others to start from.
+        // Other guests can still start from a checkpoint that is already stable.
         if stable.is_none() && self.reader.stable().is_some_and(|known| known.batch == batch) {
             return true;
         }
@@ -295,7 +295,7 @@ impl Replica {
         self.checkpoints.differing +=
             u64::from(own.as_ref().is_some_and(|own| own.checkpoint() != stable));
         let own = own.filter(|own| own.checkpoint() == stable);
-        // An older one is of no use to anyone: the records behind it may be reclaimed.
+        // An older snapshot is useless, because the records after it may be reclaimed.
         self.checkpoints.stable = own;
         self.reader.prune();
         let Checkpoints { pending, made, .. } = &mut self.checkpoints;
@@ -346,7 +346,7 @@ impl Replica {
         (used.saturating_add(self.frames.weight(self.term)), room)
     }
 
-    /// R7: whether more may be proposed only once a further checkpoint is stable.
+    /// R7: whether further proposals must wait for another stable checkpoint.
     pub(super) fn window_full(&self) -> bool {
         let (used, room) = self.window();
         used >= room

@@ -61,7 +61,7 @@ impl Frames {
         })
     }
 
-    /// What the requests of the proposals of a term in flight weigh.
+    /// The weight of the requests in a term's in-flight proposals.
     pub(super) fn weight(&self, in_term: Term) -> u64 {
         let weights = self.in_flight.iter().map(|(_, what, _)| match what {
             FrameSummary::Propose { term, weight, .. } if *term == in_term => *weight,
@@ -165,8 +165,8 @@ impl Replica {
         true
     }
 
-    // P1: when its host names a request whose MAC fails it drops that copy, not the identity, and
-    // proposes the rest. All frames behind the dropped one are lost with it (R1).
+    // P1: if the host reports a request with a bad MAC, the replica drops that copy, not the
+    // request id, and proposes the rest. All frames after the dropped one are lost too (R1).
     pub(super) fn on_drop(&mut self, now: Micros, notice: &DropNotice, out: &mut Vec<Action>) {
         self.counters.drops_noticed += 1;
         let dropped = self.frames.discard_from(notice.seq);

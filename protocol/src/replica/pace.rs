@@ -83,7 +83,7 @@ pub(super) struct Pace {
     proposals: VecDeque<Proposal>,
     /// Proposals since this replica acted last.
     unacted: u64,
-    /// Whether a round is to be timed, and the proposal that is.
+    /// Whether a round should be timed, and the proposal that is being timed.
     wants_round: bool,
     timed: Option<(Batch, Micros)>,
     /// A typical round of this term: a moving average, in microseconds.
@@ -173,12 +173,12 @@ impl Pace {
         Micros(PACE_SPAN.0 * ((1 << doublings) - 1))
     }
 
-    /// Whether votes are timed: then this replica is to be rung for all of them.
+    /// Whether votes are being timed. If so, the host must ring this replica for every vote.
     pub(super) fn is_timing_round(&self) -> bool {
         self.timed.is_some()
     }
 
-    /// Waits that are kept, and proposals, and how many may be.
+    /// The numbers of stored waits and proposals, with their bounds.
     pub(super) fn held(&self) -> [(usize, usize); 2] {
         [(self.waits.len(), self.most), (self.proposals.len(), PROPOSALS_TIMED)]
     }
@@ -318,7 +318,7 @@ impl Pace {
         self.waits.push_back(Wait { client, at, time, fair });
     }
 
-    /// Whether the sequencer has been too slow for long enough. Looks now and then.
+    /// Whether the sequencer has been too slow for long enough. This is evaluated periodically.
     fn is_slow(&mut self, now: Micros) -> bool {
         if now.since(self.judged) < self.judged_every || self.waits.is_empty() {
             return false;

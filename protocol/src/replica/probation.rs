@@ -20,7 +20,7 @@ use crate::pool::{Held, Source};
 
 /// The term changes caused by unsigned requests.
 pub(super) struct Probation {
-    /// By client: how many terms this replica has left on its account.
+    /// Per client, how many terms this replica has left because of that client.
     changes: Vec<usize>,
     most: usize,
     /// A client that just went on probation and still needs a `SIGN`.

@@ -32,7 +32,7 @@ impl Config {
         (HEADER_BYTES + 8 * self.n + 8) as u64
     }
 
-    /// What the largest batch that this replica may propose takes of a ring.
+    /// The ring space needed by the largest batch that this replica may propose.
     pub fn largest_batch(&self, limits: &RegisterLimits) -> u64 {
         let fewer = MAX_ORDERS_PER_BATCH - self.orders_per_batch.min(MAX_ORDERS_PER_BATCH);
         (limits.max_body_bytes() - fewer * ORDER_HEADER_BYTES) as u64 + self.stamp_bytes()
@@ -59,7 +59,7 @@ impl Replica {
         broken(Canary::R7Room) || self.room.is_none_or(|room| room.free >= needed(room))
     }
 
-    /// Whether another vote may be written in a term: in the last part, one.
+    /// Whether another vote may be written in a term. The last part of the ring allows only one.
     pub(super) fn has_room_for_a_vote(&self, term: Term) -> bool {
         let needed = |room: Room| self.room_in_flight() + room.last_part;
         let me = self.config.me;

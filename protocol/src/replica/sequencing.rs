@@ -34,12 +34,12 @@ pub(super) struct Sequencing {
 }
 
 impl Sequencing {
-    /// Something that was proposed is void, or a term began: forget what was derived.
+    /// Discards the derived state after a proposal became void or a term began.
     pub(super) fn reset(&mut self) {
         self.stale = true;
     }
 
-    /// A forwarded copy came, or something was delivered that one may have waited for.
+    /// Called when a forwarded copy arrives, or after a delivery that may have unblocked one.
     pub(super) fn recheck_forwarded(&mut self) {
         self.forwarded = true;
     }
@@ -128,7 +128,7 @@ impl Replica {
             && let Some(base) = reader.base_of(self.term, &evidence)
             && let Some(parent) = base.parent
         {
-            // The term is not open yet: what it will take over is its base's history (B1).
+            // The term is not open yet. It will inherit the history of its base (B1).
             let (taken, _) = reader.taken();
             let over = base.batch.0.saturating_sub(taken.0) as usize;
             for order in reader.untaken(parent).take(over).flat_map(|orders| orders.iter()) {
@@ -164,8 +164,8 @@ impl Replica {
         self.write_proposal(batch, evidence, orders, out);
     }
 
-    /// The number of the next batch, if another may be in flight. `None` while the opening itself
-    /// is: its base is known for certain only when it is read back.
+    /// The number of the next batch, if another may be in flight. `None` while the opening is in
+    /// flight, because its base is certain only after it is read back.
     fn next_batch_number(&self) -> Option<Batch> {
         let state = self.reader.term(self.term).filter(|state| state.is_open())?;
         let in_flight = self.frames.proposals(self.term).count() as u64;
@@ -230,7 +230,7 @@ impl Replica {
                 break;
             }
             let Some(client) = self.sequencing.queue.pop_front() else { break };
-            // Section 7: a signed copy is right, whatever its client sent besides.
+            // Section 7: a signed copy is valid, whatever else its client sent.
             let last = self.sequencing.last(&self.ledger, client);
             let next = self.pool.own_next_of(client, last);
             let source = next.map_or(Source::Client(client), |(source, _)| source);

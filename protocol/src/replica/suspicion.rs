@@ -32,7 +32,7 @@ pub(super) struct Suspicion {
     change_cap: Micros,
     host_down: Micros,
     /// `T_change` now.
-    patience: Micros,
+    term_timeout: Micros,
     term_began: Micros,
     new_term: bool,
     deliveries_in_term: u64,
@@ -58,7 +58,7 @@ impl Suspicion {
             change: config.change,
             change_cap: config.change_cap,
             host_down: config.host_down,
-            patience: config.change,
+            term_timeout: config.change,
             term_began: Micros(0),
             new_term: false,
             deliveries_in_term: 0,
@@ -79,7 +79,7 @@ impl Suspicion {
 
     // P4: T_change doubles per term up to a cap.
     pub(super) fn on_term(&mut self, now: Micros) {
-        self.patience = Micros(self.patience.0.saturating_mul(2)).min(self.change_cap);
+        self.term_timeout = Micros(self.term_timeout.0.saturating_mul(2)).min(self.change_cap);
         self.term_began = now;
         self.new_term = true;
         self.deliveries_in_term = 0;
@@ -101,8 +101,8 @@ impl Suspicion {
         }
     }
 
-    /// R7: whether the window is full. It is no sequencer's fault that checkpoints lag, and no
-    /// other would be allowed more.
+    /// R7: notes whether the window is full. Lagging checkpoints are not the sequencer's fault, and
+    /// another sequencer could not propose more.
     pub(super) fn on_window(&mut self, now: Micros, full: bool) {
         if self.window_full && !full {
             self.window_opened = now;
@@ -114,7 +114,7 @@ impl Suspicion {
     pub(super) fn on_delivery(&mut self, now: Micros, client: ClientId) {
         self.deliveries_in_term += 1;
         if self.deliveries_in_term.is_multiple_of(HALVE_AFTER_DELIVERIES) {
-            self.patience = Micros(self.patience.0 / 2).max(self.change);
+            self.term_timeout = Micros(self.term_timeout.0 / 2).max(self.change);
             self.check_orders_at = now; // The shorter time-out may have expired.
         }
         if let Some(at) = self.delivered_at.get_mut(client.index()) {
@@ -132,7 +132,7 @@ impl Suspicion {
         }
     }
 
-    // R8. A host that was never heard gets the time of a change to appear.
+    // R8. A host that was never heard from gets one change time-out to appear.
     pub(super) fn on_hints(&mut self, now: Micros, hints: &[HostHint]) {
         for (view, hint) in self.hosts.iter_mut().zip(hints) {
             let lost = |at: Micros| match *view {
@@ -152,22 +152,22 @@ impl Suspicion {
         server != self.me && matches!(self.hosts[server.index()], HostView::Lost(_))
     }
 
-    /// When the host of a sequencer counts as down: its link broken for `host_down`, or up and
-    /// silent for as long as this replica's patience with the term.
+    /// When a sequencer's host counts as down. Either its link has been broken for `host_down`, or
+    /// the link is up but has been silent for this term's change time-out.
     fn host_deadline(&self, server: ServerId) -> Option<Micros> {
         if server == self.me {
             return None; // A host says nothing of itself.
         }
         match self.hosts[server.index()] {
             HostView::Unknown => None,
-            HostView::Heard(at) => Some(at.max(self.term_began).plus(self.patience)),
+            HostView::Heard(at) => Some(at.max(self.term_began).plus(self.term_timeout)),
             HostView::Lost(since) => Some(since.plus(self.host_down)),
         }
     }
 
     fn batch_deadline(&self) -> Option<Micros> {
         let (_, read) = self.uncommitted.front()?;
-        Some((*read).max(self.term_began).plus(self.patience))
+        Some((*read).max(self.term_began).plus(self.term_timeout))
     }
 
     pub(super) fn next_deadline(&self, sequencer: ServerId, holding: bool) -> Option<Micros> {
@@ -196,7 +196,7 @@ impl Replica {
         self.overdue_order(now).or_else(|| self.sequencer_is_slow(now).then_some(Reason::Slow))
     }
 
-    /// For how long nothing was delivered while there was a request that could have been.
+    /// How long nothing has been delivered although a request was deliverable.
     pub fn stalled_for(&self, now: Micros) -> Micros {
         let waits = |client| {
             let (_, held) = self.watched_request(client)?;
@@ -213,14 +213,14 @@ impl Replica {
         if now < self.suspicion.check_orders_at {
             return None;
         }
-        let patience = self.suspicion.patience;
+        let term_timeout = self.suspicion.term_timeout;
         if self.suspicion.window_full {
-            self.suspicion.check_orders_at = now.plus(patience);
+            self.suspicion.check_orders_at = now.plus(term_timeout);
             return None;
         }
         let (mut abandoned, mut overdue) = (Vec::new(), None);
         // A timer that starts after this check cannot expire within `T_change`.
-        let mut earliest = now.plus(patience);
+        let mut earliest = now.plus(term_timeout);
         for client in self.pool.holding() {
             let Some((source, held)) = self.watched_request(client) else { continue };
             if now.since(held.refreshed) > Micros(ABANDONED_US) {
@@ -230,7 +230,7 @@ impl Replica {
             let next_since = self.suspicion.delivered_at[client.index()];
             let began = self.suspicion.term_began.max(self.suspicion.window_opened);
             let since = held.arrived.max(next_since).max(began);
-            let deadline = since.plus(patience);
+            let deadline = since.plus(term_timeout);
             if now >= deadline {
                 overdue = Some((source, held.message.digest));
                 break;

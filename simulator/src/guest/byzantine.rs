@@ -28,7 +28,7 @@ use super::{GuestConfig, GuestInput, GuestOutput};
 use testing::memory::Memory;
 
 /// The polling interval of a Byzantine guest when no doorbell rings.
-const LOOK_EVERY: Micros = Micros::from_ms(5);
+const POLL_EVERY: Micros = Micros::from_ms(5);
 /// Maximum number of delayed frames or requests. Further ones are dropped.
 const WAITING: usize = 256;
 /// Maximum number of turns per step.
@@ -64,7 +64,7 @@ pub struct Byzantine {
     pub(super) lying: Vec<(ClientId, Vec<MacKey>)>,
     started: Micros,
     pub(super) now: Micros,
-    pub(super) patience: Micros,
+    pub(super) change_timeout: Micros,
     pub(super) window: u64,
     ready: bool,
     /// The position of the next frame.
@@ -86,7 +86,7 @@ pub struct Byzantine {
     /// A puppet's frame was suppressed, or another frame was inserted.
     pub(super) tampered: bool,
     resync: bool,
-    look_at: Micros,
+    poll_at: Micros,
 }
 
 impl Byzantine {
@@ -112,7 +112,7 @@ impl Byzantine {
             lying: config.lying.clone(),
             started: now,
             now,
-            patience: config.core.replica.change,
+            change_timeout: config.core.replica.change,
             window: config.core.replica.window,
             ready: false,
             next: Seq(1),
@@ -125,7 +125,7 @@ impl Byzantine {
             neglected: VecDeque::new(),
             tampered: false,
             resync: false,
-            look_at: now,
+            poll_at: now,
         }
     }
 
@@ -136,7 +136,7 @@ impl Byzantine {
         let core = self.puppets.iter().filter_map(|puppet| puppet.core.next_deadline()).min();
         // A stalled puppet keeps an expired deadline. The minimum delay prevents a busy loop.
         let core = core.map(|at| at.max(self.now.plus(Micros(1_000))));
-        [later, neglected, core, Some(self.look_at)].into_iter().flatten().min()
+        [later, neglected, core, Some(self.poll_at)].into_iter().flatten().min()
     }
 
     /// Whether it takes connections yet.
@@ -260,7 +260,7 @@ impl Byzantine {
 
     fn turn(&mut self, silent: bool, wanted: &mut Vec<Action>, out: &mut Vec<GuestOutput>) {
         if !self.ready {
-            self.look_at = self.now.plus(LOOK_EVERY);
+            self.poll_at = self.now.plus(POLL_EVERY);
             if !self.registers.drained() {
                 return;
             }
@@ -323,7 +323,7 @@ impl Byzantine {
         let now = self.now;
         self.puppets.iter_mut().for_each(|puppet| puppet.read(now, drained, wanted));
         if self.lost && !self.resume_from_snapshot() {
-            self.look_at = self.now.plus(LOOK_EVERY);
+            self.poll_at = self.now.plus(POLL_EVERY);
             return;
         }
         loop {
@@ -386,8 +386,8 @@ impl Byzantine {
     }
 
     fn act(&mut self, wanted: &mut Vec<Action>) {
-        if self.now >= self.look_at {
-            self.look_at = self.now.plus(LOOK_EVERY);
+        if self.now >= self.poll_at {
+            self.poll_at = self.now.plus(POLL_EVERY);
             let hints: Vec<_> = self.registers.hints().collect();
             self.step_puppets(|| Event::Hints(&hints), wanted);
         }
@@ -470,7 +470,7 @@ impl Byzantine {
         for body in std::mem::take(&mut self.outbox) {
             // Frames keep their order, so a delayed frame delays all later ones.
             if slow || !self.later.is_empty() {
-                let delay = if slow { Micros(self.patience.0 * 9 / 10) } else { Micros(0) };
+                let delay = if slow { Micros(self.change_timeout.0 * 9 / 10) } else { Micros(0) };
                 self.postpone(delay, body);
             } else {
                 self.write(&body);

@@ -69,7 +69,7 @@ impl Byzantine {
         }
     }
 
-    /// What an opening of the term after `before` cites; none if there is nothing to cite yet.
+    /// The evidence for opening the term after `before`, if there is any yet.
     pub(super) fn evidence(&mut self, citing: Citing, before: Term) -> Option<Vec<Position>> {
         let needed = self.view.f() + 1;
         match citing {

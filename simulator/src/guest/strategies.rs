@@ -54,7 +54,7 @@ pub enum Citing {
     Unseen,
     /// Those of an earlier term.
     OtherTerm,
-    /// Those of a later term: it opens its term only when others have left it already.
+    /// CHANGEs of a later term. The guest opens its term only after others have left it.
     Jumped,
     /// Random positions.
     Random,
@@ -465,7 +465,7 @@ pub fn draw(rng: &mut ChaCha8Rng) -> Vec<Strategy> {
 /// Draws what `count` guests do together. They share a [`Script`](super::script::Script).
 fn collusion(rng: &mut ChaCha8Rng, count: usize) -> Vec<Vec<Strategy>> {
     match rng.random_range(0..4) {
-        // Votes for what only the collusion knows will be proposed.
+        // Votes for future proposals that only the colluding guests know.
         0 => {
             let first = always([Attack::Announce, Attack::Turncoat]);
             let other = always([Attack::VoteUnseen, Attack::Turncoat]);

@@ -159,8 +159,8 @@ fn is_whole(files: &dyn Files, snapshot: &Snapshot) -> bool {
     true
 }
 
-fn put(store: &mut Snapshots, sure: &VerifiedParts, batch: u64) -> io::Result<()> {
-    store.put(&snapshot(batch), sure, || false).map(drop)
+fn put(store: &mut Snapshots, verified_parts: &VerifiedParts, batch: u64) -> io::Result<()> {
+    store.put(&snapshot(batch), verified_parts, || false).map(drop)
 }
 
 #[test]
@@ -225,15 +225,16 @@ fn a_power_failure_costs_at_most_the_snapshot_that_was_being_written() {
         let platter = Platter::default();
         let (mut last, mut batch) = (None, 0);
         for _ in 0..4 {
-            let (mut store, sure) = (platter.store(), VerifiedParts::default());
+            let (mut store, verified_parts) = (platter.store(), VerifiedParts::default());
             platter.contents().left = Some(draw.random_range(0..40));
             loop {
                 batch += 1;
-                if put(&mut store, &sure, batch).is_err() {
+                if put(&mut store, &verified_parts, batch).is_err() {
                     break;
                 }
                 last = Some(batch);
-                if draw.random() && store.settle((Term(0), Batch(batch)), &sure).is_err() {
+                if draw.random() && store.settle((Term(0), Batch(batch)), &verified_parts).is_err()
+                {
                     break;
                 }
             }
@@ -254,18 +255,18 @@ fn damage_is_never_taken_for_a_snapshot_and_never_stops_the_store() {
     for seed in 0..400 {
         let draw = &mut draws(seed);
         let platter = Platter::default();
-        let (mut store, sure) = (platter.store(), VerifiedParts::default());
-        (1..6).for_each(|batch| put(&mut store, &sure, batch).unwrap());
+        let (mut store, verified_parts) = (platter.store(), VerifiedParts::default());
+        (1..6).for_each(|batch| put(&mut store, &verified_parts, batch).unwrap());
         platter.damage(draw);
         let disk = platter.disk();
         for batch in 1..6 {
             let is_whole = is_whole(&disk, &snapshot(batch));
             *if is_whole { &mut whole } else { &mut damaged } += 1;
         }
-        let (mut store, sure) = (platter.store(), VerifiedParts::default());
-        (6..9).for_each(|batch| put(&mut store, &sure, batch).unwrap());
-        store.settle((Term(0), Batch(8)), &sure).unwrap();
-        put(&mut store, &sure, 9).unwrap();
+        let (mut store, verified_parts) = (platter.store(), VerifiedParts::default());
+        (6..9).for_each(|batch| put(&mut store, &verified_parts, batch).unwrap());
+        store.settle((Term(0), Batch(8)), &verified_parts).unwrap();
+        put(&mut store, &verified_parts, 9).unwrap();
         assert!([8, 9].iter().all(|batch| is_whole(&platter.disk(), &snapshot(*batch))), "{seed}");
     }
     assert!(whole > 0 && damaged > 0, "{whole} and {damaged}");
@@ -339,11 +340,11 @@ fn a_full_disk_gives_room_to_who_comes_next() {
     let left = big(1_000_000, 1);
     platter.store().put(&left, &VerifiedParts::default(), || false).unwrap();
     let new = big(5, 2);
-    let (mut store, sure) = (platter.store(), VerifiedParts::default());
-    store.put(&new, &sure, || false).unwrap();
+    let (mut store, verified_parts) = (platter.store(), VerifiedParts::default());
+    store.put(&new, &verified_parts, || false).unwrap();
     assert!(is_whole(&platter.disk(), &new) && !is_whole(&platter.disk(), &left));
     // This one is its own: it stays, and the next has to wait.
-    let full = store.put(&big(6, 3), &sure, || false).unwrap_err();
+    let full = store.put(&big(6, 3), &verified_parts, || false).unwrap_err();
     assert_eq!(full.kind(), ErrorKind::StorageFull);
     assert!(is_whole(&platter.disk(), &new));
 }

@@ -41,23 +41,23 @@ fn manifest_name(digest: &Digest) -> String {
     file_name(Name::Manifest(*digest))
 }
 
-fn put(snapshots: &mut Snapshots, sure: &VerifiedParts, snapshot: &Snapshot) -> u64 {
-    snapshots.put(snapshot, sure, || false).unwrap().unwrap()
+fn put(snapshots: &mut Snapshots, verified_parts: &VerifiedParts, snapshot: &Snapshot) -> u64 {
+    snapshots.put(snapshot, verified_parts, || false).unwrap().unwrap()
 }
 
 #[test]
 fn what_two_snapshots_share_is_written_once_and_goes_with_the_last_that_names_it() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("a").join("b");
-    let (mut snapshots, sure) = (open(&path), VerifiedParts::default());
+    let (mut snapshots, verified_parts) = (open(&path), VerifiedParts::default());
     let (one, two) = (snapshot(1, &[1, 2, 3]), snapshot(2, &[2, 3, 4]));
     let manifest = one.manifest().len() as u64;
-    assert_eq!(put(&mut snapshots, &sure, &one), 3000 + manifest);
-    assert_eq!(put(&mut snapshots, &sure, &two), 1000 + manifest);
+    assert_eq!(put(&mut snapshots, &verified_parts, &one), 3000 + manifest);
+    assert_eq!(put(&mut snapshots, &verified_parts, &two), 1000 + manifest);
     assert_eq!(counts(&path), (2, 4));
-    snapshots.settle((Term(0), Batch(1)), &sure).unwrap();
+    snapshots.settle((Term(0), Batch(1)), &verified_parts).unwrap();
     assert_eq!(counts(&path), (2, 4));
-    snapshots.settle((Term(0), Batch(2)), &sure).unwrap();
+    snapshots.settle((Term(0), Batch(2)), &verified_parts).unwrap();
     assert_eq!(counts(&path), (1, 3));
     for part in two.parts() {
         let entry = part.entry();
@@ -71,16 +71,16 @@ fn what_two_snapshots_share_is_written_once_and_goes_with_the_last_that_names_it
     assert!(read_part(&folder(&path), &gone.digest, gone.size).is_none());
     // It comes back: what was deleted is written again.
     let three = snapshot(3, &[1, 2]);
-    assert_eq!(put(&mut snapshots, &sure, &three), 1000 + three.manifest().len() as u64);
+    assert_eq!(put(&mut snapshots, &verified_parts, &three), 1000 + three.manifest().len() as u64);
 }
 
 #[test]
 fn others_are_given_whatever_is_there_piece_by_piece() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut snapshots, sure) = (open(dir.path()), VerifiedParts::default());
+    let (mut snapshots, verified_parts) = (open(dir.path()), VerifiedParts::default());
     let kept = snapshot(1, &[1, 2]);
-    put(&mut snapshots, &sure, &kept);
-    put(&mut snapshots, &sure, &snapshot(2, &[3]));
+    put(&mut snapshots, &verified_parts, &kept);
+    put(&mut snapshots, &verified_parts, &snapshot(2, &[3]));
     let whole = |digest: &Digest| {
         let mut bytes = Vec::new();
         while let (total, piece) =
@@ -104,13 +104,14 @@ fn others_are_given_whatever_is_there_piece_by_piece() {
 #[test]
 fn the_first_work_deletes_leftovers_but_for_the_parts_of_a_damaged_manifest() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut snapshots, sure) = (open(dir.path()), VerifiedParts::default());
+    let (mut snapshots, verified_parts) = (open(dir.path()), VerifiedParts::default());
     let (one, two) = (snapshot(1, &[1, 2]), snapshot(2, &[3]));
-    put(&mut snapshots, &sure, &one);
-    put(&mut snapshots, &sure, &two);
+    put(&mut snapshots, &verified_parts, &one);
+    put(&mut snapshots, &verified_parts, &two);
     let leftover = snapshot(3, &[4]).parts()[0].entry();
     fs::write(dir.path().join(part_name(&leftover.digest)), [4; 1000]).unwrap();
-    let settle = |snapshots: &mut Snapshots| snapshots.settle((Term(0), Batch(1)), &sure).unwrap();
+    let settle =
+        |snapshots: &mut Snapshots| snapshots.settle((Term(0), Batch(1)), &verified_parts).unwrap();
     let mut snapshots = open(dir.path());
     assert_eq!(counts(dir.path()), (2, 4), "it only looked");
     settle(&mut snapshots);
@@ -134,22 +135,22 @@ fn the_first_work_deletes_leftovers_but_for_the_parts_of_a_damaged_manifest() {
 #[test]
 fn what_could_not_be_stored_leaves_no_more_than_the_next_try_needs() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut snapshots, sure) = (open(dir.path()), VerifiedParts::default());
-    put(&mut snapshots, &sure, &snapshot(1, &[1]));
+    let (mut snapshots, verified_parts) = (open(dir.path()), VerifiedParts::default());
+    put(&mut snapshots, &verified_parts, &snapshot(1, &[1]));
     // Its manifest cannot be written.
     let (two, three) = (snapshot(2, &[2, 3, 4]), snapshot(3, &[4, 5]));
     let manifest = dir.path().join(manifest_name(&two.checkpoint().digest));
     fs::create_dir(&manifest).unwrap();
     for _ in 0..2 {
-        snapshots.put(&two, &sure, || false).unwrap_err();
+        snapshots.put(&two, &verified_parts, || false).unwrap_err();
         assert_eq!(counts(dir.path()).1, 4, "what it has come to is not written again");
         assert_eq!(names(dir.path(), UNFINISHED), [""; 0]);
     }
     fs::remove_dir(&manifest).unwrap();
-    put(&mut snapshots, &sure, &three);
+    put(&mut snapshots, &verified_parts, &three);
     assert_eq!(counts(dir.path()), (2, 3));
     // The parts that the store lists really exist.
-    put(&mut snapshots, &sure, &two);
+    put(&mut snapshots, &verified_parts, &two);
     for part in two.parts().iter().chain(three.parts()) {
         let entry = part.entry();
         assert!(read_part(&folder(dir.path()), &entry.digest, entry.size).is_some());
@@ -159,9 +160,9 @@ fn what_could_not_be_stored_leaves_no_more_than_the_next_try_needs() {
 #[test]
 fn as_many_snapshots_are_kept_as_may_be_claimed_and_the_first_of_them() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut snapshots, sure) = (open(dir.path()), VerifiedParts::default());
+    let (mut snapshots, verified_parts) = (open(dir.path()), VerifiedParts::default());
     for batch in 1..=SNAPSHOTS_STORED as u64 + 3 {
-        put(&mut snapshots, &sure, &snapshot(batch, &[0, batch as u8]));
+        put(&mut snapshots, &verified_parts, &snapshot(batch, &[0, batch as u8]));
     }
     assert_eq!(counts(dir.path()), (SNAPSHOTS_STORED, SNAPSHOTS_STORED + 1));
     let kept: Vec<_> = snapshots.kept.iter().map(|kept| kept.at.1.0).collect();
@@ -169,7 +170,7 @@ fn as_many_snapshots_are_kept_as_may_be_claimed_and_the_first_of_them() {
     let again = open(dir.path());
     assert!(again.kept.iter().map(|kept| kept.at.1.0).eq(kept));
     // One that comes late stays: it is about to be claimed.
-    put(&mut snapshots, &sure, &snapshot(2, &[0]));
+    put(&mut snapshots, &verified_parts, &snapshot(2, &[0]));
     assert_eq!(snapshots.kept[1].at.1, Batch(2));
 }
 
@@ -185,14 +186,14 @@ fn files_that_are_longer_than_they_can_be_are_not_read() {
 fn what_somebody_deletes_meanwhile_is_stored_again() {
     let temp = tempfile::tempdir().unwrap();
     let path = temp.path().join("1");
-    let (mut snapshots, sure) = (open(&path), VerifiedParts::default());
-    put(&mut snapshots, &sure, &snapshot(1, &[1, 2, 3]));
+    let (mut snapshots, verified_parts) = (open(&path), VerifiedParts::default());
+    put(&mut snapshots, &verified_parts, &snapshot(1, &[1, 2, 3]));
     let before = names(&path, PART);
     fs::remove_file(path.join(&before[0])).unwrap();
-    put(&mut snapshots, &sure, &snapshot(2, &[1, 2, 3]));
+    put(&mut snapshots, &verified_parts, &snapshot(2, &[1, 2, 3]));
     assert_eq!(names(&path, PART), before);
     fs::remove_dir_all(&path).unwrap();
-    put(&mut snapshots, &sure, &snapshot(3, &[1, 2, 3]));
+    put(&mut snapshots, &verified_parts, &snapshot(3, &[1, 2, 3]));
     assert_eq!(names(&path, PART), before);
 }
 
@@ -201,14 +202,14 @@ fn whose_state_it_is_stands_there_as_long_as_there_are_snapshots() {
     let temp = tempfile::tempdir().unwrap();
     let path = temp.path().join("snapshots").join("1");
     let owner = || owner::read(&path).unwrap();
-    let (mut snapshots, sure) = (open(&path), VerifiedParts::default());
+    let (mut snapshots, verified_parts) = (open(&path), VerifiedParts::default());
     assert!(!path.exists(), "it only looked");
     snapshots.set_owner("counter", false).unwrap();
     assert_eq!(owner(), None);
-    put(&mut snapshots, &sure, &snapshot(1, &[1]));
+    put(&mut snapshots, &verified_parts, &snapshot(1, &[1]));
     assert_eq!(owner().as_deref(), Some("counter"));
     fs::remove_dir_all(&path).unwrap();
-    put(&mut snapshots, &sure, &snapshot(2, &[1]));
+    put(&mut snapshots, &verified_parts, &snapshot(2, &[1]));
     assert_eq!(owner().as_deref(), Some("counter"), "somebody deleted the folder");
     let mut snapshots = open(&path);
     snapshots.set_owner("renamed", true).unwrap();
@@ -222,14 +223,14 @@ fn whose_state_it_is_stands_there_as_long_as_there_are_snapshots() {
 #[test]
 fn what_an_earlier_guest_left_beyond_everything_makes_room_for_what_is_new() {
     let dir = tempfile::tempdir().unwrap();
-    let sure = VerifiedParts::default();
+    let verified_parts = VerifiedParts::default();
     let mut earlier = open(dir.path());
     for batch in 0..SNAPSHOTS_STORED as u64 {
-        put(&mut earlier, &sure, &snapshot(1_000_000 + batch, &[batch as u8]));
+        put(&mut earlier, &verified_parts, &snapshot(1_000_000 + batch, &[batch as u8]));
     }
     let mut snapshots = open(dir.path());
     for batch in 1..=SNAPSHOTS_STORED as u64 {
-        put(&mut snapshots, &sure, &snapshot(batch, &[batch as u8]));
+        put(&mut snapshots, &verified_parts, &snapshot(batch, &[batch as u8]));
         assert_eq!(snapshots.kept.len(), SNAPSHOTS_STORED);
     }
     let kept = snapshots.kept.iter().map(|kept| kept.at.1.0);
