@@ -477,7 +477,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         for writer in self.registers.forget_unexposed() {
             self.peers.refuse(writer);
         }
-        // This syncs, so that a power failure cannot bring the forgotten records back.
+        // The floor is synced before it is announced. That sync also covers the forgotten records.
         self.registers.set_floor(server, floor);
         self.peers.announce();
         Ok(())

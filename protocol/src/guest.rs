@@ -80,7 +80,7 @@ use crate::transfer::Progress;
 use catch_up::CatchUp;
 use claims::PendingClaims;
 use frames::Frames;
-use held::Held;
+use held::HeldAnswers;
 use pulse::Pulse;
 pub use reading::{NotRestored, Read, Watch};
 use registers::{DropNotice, GuestRegisters, HostHint};
@@ -242,9 +242,9 @@ pub struct Counters {
 
 /// The guest's phase (P6).
 enum Core {
-    /// The guest has a replica. It acts (`at_work`) once the host has consumed all frames of an
+    /// The guest has a replica. It acts (`active`) once the host has consumed all frames of an
     /// earlier guest and all exposed records are read. Its own stream shows what it did before.
-    Replica { replica: Box<Replica>, at_work: bool },
+    Replica { replica: Box<Replica>, active: bool },
     /// Records that it needs are reclaimed, and it has no replica until it has a snapshot.
     CatchingUp(Box<CatchUp>),
 }
@@ -260,7 +260,7 @@ pub struct Guest<'a> {
     /// There may be more to read.
     unread: bool,
     frames: Frames,
-    held: Held,
+    held: HeldAnswers,
     claims: PendingClaims,
     subscriptions: Subscriptions<Connection>,
     pulse: Pulse,
@@ -290,7 +290,7 @@ impl<'a> Guest<'a> {
             reads_only: registers.recovering().is_some(),
             unread: true,
             frames: Frames::default(),
-            held: Held::default(),
+            held: HeldAnswers::default(),
             claims: PendingClaims::default(),
             subscriptions: Subscriptions::default(),
             pulse: Pulse::default(),
@@ -354,7 +354,7 @@ impl<'a> Guest<'a> {
 
     /// Whether it has read all that it must before it acts (P6).
     pub fn is_active(&self) -> bool {
-        matches!(self.core, Core::Replica { at_work: true, .. })
+        matches!(self.core, Core::Replica { active: true, .. })
     }
 
     /// R6: whether the host is recovering, so that the guest may read but not write.
@@ -384,7 +384,7 @@ impl<'a> Guest<'a> {
     /// all.
     pub fn wanted(&self) -> News {
         match &self.core {
-            Core::Replica { replica, at_work: true } if self.frames.is_empty() => replica.wanted(),
+            Core::Replica { replica, active: true } if self.frames.is_empty() => replica.wanted(),
             Core::Replica { .. } | Core::CatchingUp(_) => News::ALL,
         }
     }
@@ -392,7 +392,7 @@ impl<'a> Guest<'a> {
     /// When the next [`Event::Idle`] is due. A replica that may not act yet has no deadline.
     pub fn next_deadline(&self) -> Option<Micros> {
         match &self.core {
-            Core::Replica { replica, at_work: true } => {
+            Core::Replica { replica, active: true } => {
                 replica.next_deadline().into_iter().chain(self.held.next_deadline()).min()
             }
             Core::Replica { .. } => None,
@@ -407,7 +407,7 @@ impl Core {
         if stores {
             replica.claim_after_store();
         }
-        Core::Replica { replica: Box::new(replica), at_work: false }
+        Core::Replica { replica: Box::new(replica), active: false }
     }
 
     fn replica(&self) -> Option<&Replica> {
@@ -419,7 +419,7 @@ impl Core {
 
     fn active_replica(&mut self) -> Option<&mut Replica> {
         match self {
-            Core::Replica { replica, at_work: true } => Some(replica),
+            Core::Replica { replica, active: true } => Some(replica),
             Core::Replica { .. } | Core::CatchingUp(_) => None,
         }
     }

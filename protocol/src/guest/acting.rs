@@ -68,12 +68,12 @@ impl Guest<'_> {
         if !self.reads_only {
             self.pass_host_input(now, Input::Idle, out);
         }
-        let Core::Replica { replica, at_work } = &mut self.core else { return };
+        let Core::Replica { replica, active } = &mut self.core else { return };
         if let Some((term, reason)) = replica.take_left() {
             out.push(Action::Note(Note::Left(term, reason)));
         }
         // Do not store every checkpoint that is passed while replaying old records.
-        if !*at_work && self.unread {
+        if !*active && self.unread {
             return;
         }
         self.claims.store_next(replica, out);
@@ -87,8 +87,8 @@ impl Guest<'_> {
         registers: &GuestRegisters<R, W>,
         out: &mut Vec<Action>,
     ) {
-        let Core::Replica { replica, at_work } = &self.core else { return };
-        if !*at_work && self.unread {
+        let Core::Replica { replica, active } = &self.core else { return };
+        if !*active && self.unread {
             return;
         }
         if let Some(at) = replica.settled().filter(|at| Some(*at) > self.settled)

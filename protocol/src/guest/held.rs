@@ -24,7 +24,7 @@ use crate::replica::Replica;
 
 /// The held answers and the sync state.
 #[derive(Default)]
-pub(super) struct Held {
+pub(super) struct HeldAnswers {
     /// Whether the host says what is synced.
     waits: bool,
     /// The last batch that the disk has.
@@ -43,7 +43,7 @@ pub(super) struct Held {
     given_up: u64,
 }
 
-impl Held {
+impl HeldAnswers {
     /// Reads the sync state and releases the answers that it covers.
     pub(super) fn release_synced<R: Words, W: WordsMut>(
         &mut self,

@@ -95,7 +95,7 @@ impl Guest<'_> {
             let before = count;
             for writer in ServerId::all(self.config.replica.n) {
                 for _ in 0..RECORDS_PER_PASS.min(self.config.records_at_once) {
-                    let Core::Replica { replica, at_work } = &mut self.core else { break };
+                    let Core::Replica { replica, active } = &mut self.core else { break };
                     match registers.next(writer) {
                         Next::Nothing => break,
                         Next::Reclaimed => {
@@ -112,7 +112,7 @@ impl Guest<'_> {
                             watch.before(&record);
                             let len = out.len();
                             replica.step(now, Input::Record(record), out);
-                            if !*at_work {
+                            if !*active {
                                 // Other servers have answered these old deliveries. Repeating the
                                 // replies would look like a flood. A client that missed one asks
                                 // for it.
@@ -190,8 +190,8 @@ impl Guest<'_> {
     /// pending. [`Self::read`] calls this itself, unless something else writes to the guest's
     /// stream.
     pub fn begin_work(&mut self, out: &mut Vec<Action>) {
-        if let Core::Replica { replica, at_work: at_work @ false } = &mut self.core {
-            *at_work = true;
+        if let Core::Replica { replica, active: active @ false } = &mut self.core {
+            *active = true;
             let delivered = replica.last_delivered();
             let fresh = delivered == OrderNumber(0) && replica.stable().is_none();
             out.push(Action::Note(Note::Active { delivered, fresh }));

@@ -35,8 +35,8 @@ impl Guest<'_> {
     ) -> Status {
         let me = self.config.replica.me;
         let mut status = match &self.core {
-            Core::Replica { replica, at_work } => {
-                let catching_up = (!at_work).then(CatchingUp::default);
+            Core::Replica { replica, active } => {
+                let catching_up = (!active).then(CatchingUp::default);
                 // R9: listeners begin behind what servers say here.
                 let delivered = self.held.last(replica.last_delivered());
                 let mut status = Status { catching_up, delivered, ..replica.status() };
