@@ -94,23 +94,11 @@ pub fn run(options: &Options, stderr: OwnedFd, log: &mut Log<'_>) -> Result<(), 
     };
     let signals = Signals::new([SIGTERM, SIGINT]).map_err(GuardError::system("catch signals"))?;
     let watch = Watch::new(cluster.geometry(me), cluster.f, paths.read_file(me));
-    let (start_at, pause, command) = (Instant::now(), PAUSE, &options.command[..]);
+    let (due, pause, command) = (Instant::now(), PAUSE, &options.command[..]);
     let (f, has_run, back) = (cluster.f, false, None);
     let process = None;
-    let guard = Guard {
-        me,
-        f,
-        turns,
-        watch,
-        process,
-        start_at,
-        pause,
-        has_run,
-        command,
-        stderr,
-        back,
-        log,
-    };
+    let guard =
+        Guard { me, f, turns, watch, process, due, pause, has_run, command, stderr, back, log };
     guard.serve(signals)
 }
 
@@ -122,7 +110,7 @@ struct Guard<'a> {
     /// The guest's process. `None` while the guard waits to restart it.
     process: Option<Process>,
     /// When the next guest starts.
-    start_at: Instant,
+    due: Instant,
     /// The next restart delay.
     pause: Duration,
     /// Whether a guest has run before.
@@ -145,7 +133,7 @@ impl Guard<'_> {
                 self.replace(&format!("f + 1 servers report its invalid proposal in term {term}"))?;
             } else if let Some(ended) = ended {
                 self.schedule_restart(&ended)?;
-            } else if self.process.is_none() && Instant::now() >= self.start_at {
+            } else if self.process.is_none() && Instant::now() >= self.due {
                 self.start_guest()?;
             } else {
                 self.take_turn()?;
@@ -196,7 +184,7 @@ impl Guard<'_> {
         let pause = if ended.lived > SETTLED { PAUSE } else { self.pause };
         let (me, ms) = (self.me, pause.as_millis());
         (self.log)(Level::Warn, &format!("guest {me} {ended}; restarting it in {ms} ms"));
-        (self.process, self.start_at) = (None, Instant::now() + pause);
+        (self.process, self.due) = (None, Instant::now() + pause);
         self.pause = (pause * 2).min(LONGEST_PAUSE);
         Ok(())
     }
