@@ -5,6 +5,7 @@
 //! flight are lost, and each end notices at a different time. A link holds a limited number of
 //! frames, so a crashing host may have sent its newest records to only some peers.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -324,10 +325,11 @@ impl Sim {
         };
         if let Some(stores) = dies {
             server.read.kill_after(stores);
-        }
-        let turn = process.step(now, input);
-        if dies.is_some() {
+            // The step runs on after the kill, and may trip over its own lost stores. A real
+            // process does not get that far.
+            let step = catch_unwind(AssertUnwindSafe(|| drop(process.step(now, input))));
             let torn = server.read.has_lost();
+            assert!(torn || step.is_ok(), "host {host} panicked before it was killed");
             self.count(if torn { "host crash in mid-step" } else { "host crash" });
             let time = self.plan.processes.host_crash_every.map_or(Micros(0), |(_, most)| most);
             let back = self.draw_duration((Micros(100), time));
@@ -337,7 +339,7 @@ impl Sim {
             self.note_forgotten(host);
             return self.restart_guest_after_loss(host, back);
         }
-        match turn {
+        match process.step(now, input) {
             Ok(turn) if turn.more => self.after(Micros(20), Event::HostPoll(host)),
             Ok(_) => {}
             Err(PeerFault::Over { .. }) if self.servers[host.index()].retired => {
@@ -505,7 +507,7 @@ impl Sim {
     }
 
     /// R6: a host may forget what it has not exposed.
-    fn note_forgotten(&mut self, host: ServerId) {
+    pub(crate) fn note_forgotten(&mut self, host: ServerId) {
         let server = &mut self.servers[host.index()];
         let left = |writer| match &server.host {
             Some(process) => process.registers().copied(writer).0,

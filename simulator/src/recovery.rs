@@ -149,6 +149,9 @@ impl Sim {
             server.recovering = true;
             server.forget();
             self.count("host recovers");
+        } else if loss == Some(Loss::Damaged) {
+            // A flipped bit that lowers a count by unexposed records alone goes unnoticed.
+            self.note_forgotten(host);
         }
         let lags = loss.is_some_and(Loss::is_power);
         OpenedFiles { registers, recovers, lags }

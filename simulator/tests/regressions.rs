@@ -4,7 +4,7 @@
 //! also has a minimal test for it. To find new seeds, reintroduce the defect in a copy and run
 //! `--f 1 --seeds 20000`.
 
-use simulator::plan::Overrides;
+use simulator::plan::{Durability, Overrides};
 use simulator::{Options, run};
 
 fn passes(seed: u64, options: &Options) {
@@ -46,4 +46,22 @@ fn guests_that_all_come_back_find_what_is_stable() {
     passes(583, &Options::default());
     // Claims of two Byzantine guests that fall and rise, between those that are right.
     passes(2_111_330_402, &Options::default());
+}
+
+/// R6: the only disk with the records before a checkpoint was destroyed in a power failure, after
+/// another host had jumped to that checkpoint. The direct test is
+/// `s6_a_checkpoint_is_claimed_only_after_its_cut_is_synced`.
+#[test]
+fn hosts_recover_after_a_power_failure_that_destroys_a_disk() {
+    let overrides = Overrides { blackouts: Some(Durability::Process), ..Overrides::default() };
+    passes(70_923, &Options { overrides, ..Options::default() });
+}
+
+/// These runs are correct, although a host is killed while it writes a claim, is killed in the last
+/// step of its recovery, or loses an unexposed record to a flipped bit.
+#[test]
+fn rare_crashes_raise_no_false_alarm() {
+    [1_007_677, 1_040_671, 1_060_234]
+        .into_iter()
+        .for_each(|seed| passes(seed, &Options::default()));
 }

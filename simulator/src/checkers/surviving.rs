@@ -32,6 +32,8 @@ struct State {
     /// By stream, when its host recovered last.
     recovered: BTreeMap<ServerId, usize>,
     died: BTreeMap<ServerId, usize>,
+    /// The hosts whose last start needed no recovery.
+    intact: BTreeSet<ServerId>,
     /// The power has failed everywhere.
     blackout: bool,
     /// Spans of events of which a server's conclusions do not count.
@@ -60,11 +62,14 @@ impl State {
         let records = self.admitted.entry(host).or_default();
         let gone = records.split_off(records.len().min(end as usize));
         self.vanished.extend(gone.into_iter().flatten());
+        // If a host crashed in the step that ended its recovery, its next start reports that end.
+        let at = *self.died.get(&host).filter(|_| self.intact.contains(&host)).unwrap_or(&at);
         let since = self.recovered.insert(host, at).unwrap_or(0);
         for (server, lives) in &self.lives {
             for life in lives {
                 let beyond = |(when, upto): &&(usize, Vec<u64>)| {
-                    *when > since && upto.get(host.index()).is_some_and(|upto| *upto > end)
+                    (since + 1..at).contains(when)
+                        && upto.get(host.index()).is_some_and(|upto| *upto > end)
                 };
                 if let Some((from, _)) = life.shown.iter().find(beyond) {
                     self.void.push((*server, *from, life.end.unwrap_or(at)));
@@ -93,6 +98,10 @@ impl State {
             }
             Event::HostCrashed { host } => {
                 self.died.insert(*host, at);
+                self.intact.remove(host);
+            }
+            Event::HostStarted { host, recovers: false, .. } => {
+                self.intact.insert(*host);
             }
             Event::HostStarted { host, recovers: true, exposed, .. } => {
                 self.begin_to_recover(*host, at);
