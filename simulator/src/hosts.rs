@@ -449,6 +449,10 @@ impl Sim {
             if !host.next_frame(to, &mut bytes) {
                 return;
             }
+            if counts_more(&bytes, |writer| host.registers().exposed(writer)) {
+                let what = "counts unexposed records in its LENGTHS (R6)".to_owned();
+                self.history.push(self.now, Happened::HostFault { host: to, peer: from, what });
+            }
             if broken(Canary::R3Twin) && to.0 % 2 == 1 {
                 bytes = forked_frame(bytes, self.plan.n);
             }
@@ -611,6 +615,14 @@ fn forked_frame(frame: Vec<u8>, n: usize) -> Vec<u8> {
     let mut other = vec![frame[0]];
     Record::encode(&record.stamp, record.body, &mut other);
     other
+}
+
+/// Whether `frame` is a LENGTHS frame that counts more records of a stream than `exposed` says.
+fn counts_more(frame: &[u8], exposed: impl Fn(ServerId) -> Seq) -> bool {
+    // The kind (1) and nine bytes of flags come first. Each stream then has a count and a floor.
+    let Some(([1, ..], streams)) = frame.split_first_chunk::<10>() else { return false };
+    let counts = streams.chunks(12).filter_map(|stream| stream.first_chunk());
+    (0..).zip(counts).any(|(k, count)| u64::from_le_bytes(*count) > exposed(ServerId(k)).0)
 }
 
 #[cfg(test)]
