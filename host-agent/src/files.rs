@@ -97,7 +97,7 @@ pub(crate) fn open(
     let (read, fresh) = (paths.read_file(geometry.server), paths.fresh(geometry.server));
     let exists = |path: &Path| path.try_exists().map_err(AgentError::file(path));
     let opened = match (exists(&read)?, exists(&fresh)?) {
-        (true, _) => reopen(&read, geometry, write, boot)?,
+        (true, _) => reopen(&read, geometry, write, (boot, durable))?,
         (false, true) => Ok(create(&read, geometry, write()?, boot)?),
         (false, false) => Err("is missing".to_owned()),
     };
@@ -194,7 +194,7 @@ fn reopen(
     path: &Path,
     geometry: Geometry,
     write: impl FnOnce() -> Result<MappedReadOnly, AgentError>,
-    boot: u64,
+    (boot, durable): (u64, bool),
 ) -> Result<Result<Opened, String>, AgentError> {
     let read = open_file(path).map_err(AgentError::file(path))?;
     let actual = read.metadata().map_err(AgentError::file(path))?.len();
@@ -217,7 +217,8 @@ fn reopen(
         Err(why) => return Ok(Err(why.to_string())),
     };
     // R6: the unsynced pages may have held records that other hosts have seen.
-    if registers.may_lack_records(boot) {
+    let stale = durable && ServerId::all(geometry.n).any(|writer| registers.has_uncounted(writer));
+    if stale || registers.may_lack_records(boot) {
         let why = "was in use when the machine went down, so its last records may be lost";
         return Ok(Err(why.to_owned()));
     }

@@ -68,6 +68,18 @@ fn synced_records_are_found_although_the_header_does_not_count_them() {
 }
 
 #[test]
+fn an_old_header_is_noticed_without_a_reboot() {
+    let mut machine = Machine::new();
+    machine.append(&record(1, [0, 0, 0], b"synced"));
+    machine.sync();
+    let (geometry, (read, write)) = (*machine.host.geometry(), machine.files);
+    let reopen = || HostRegisters::reopen(geometry, read.clone(), write.clone()).unwrap();
+    assert!(!reopen().has_uncounted(id(1)), "a killed host finds the header in memory");
+    read.power_failure(|| false);
+    assert!(reopen().has_uncounted(id(1)));
+}
+
+#[test]
 fn a_torn_first_record_does_not_cost_the_synced_records_of_other_streams() {
     for header_written in [false, true] {
         let mut machine = Machine::new();

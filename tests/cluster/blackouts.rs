@@ -147,7 +147,7 @@ impl Follower {
 }
 
 /// Starts all processes as after a reboot.
-fn up(dir: &Path, boot: &Path, number: u32) -> Running {
+pub(crate) fn up(dir: &Path, boot: &Path, number: u32) -> Running {
     fs::write(boot, format!("{number:032x}\n")).unwrap();
     let script = "mount --bind \"$0\" /proc/sys/kernel/random/boot_id && exec \"$@\"";
     let mut command = Command::new("unshare");

@@ -13,6 +13,7 @@ use testing::processes::command::{Running, children_of, runs};
 use testing::processes::permit::Permit;
 use testing::processes::{path, until};
 
+use crate::blackouts::up;
 use crate::difato;
 use crate::disk::{Disk, done};
 
@@ -87,12 +88,7 @@ fn a_retired_server_is_still_retired_after_a_power_failure() {
     assert_eq!(list.retired.iter().map(|entry| entry.id).collect::<Vec<_>>(), [2]);
 }
 
-/// Runs all processes of a cluster.
-fn up(dir: &Path) -> Running {
-    difato(["cluster", "up", path(dir)]).spawn()
-}
-
-/// Ends them all at once, without a chance to write anything.
+/// Ends all processes of a cluster at once, without a chance to write anything.
 pub(crate) fn end(mut up: Running) {
     let children = children_of(up.pid());
     for (pid, _) in &children {
@@ -114,7 +110,8 @@ fn an_answered_message_of_a_new_cluster_is_there_after_a_power_failure() {
     init(&dir, "disk", 9006);
     small_rings(&dir);
 
-    let running = up(&dir);
+    let boot = tempfile::NamedTempFile::new().unwrap();
+    let running = up(&dir, boot.path(), 0);
     assert_eq!(send(&dir, "before"), "1\n");
     end(running);
     let left = disk.after_power_failure();
@@ -123,7 +120,7 @@ fn an_answered_message_of_a_new_cluster_is_there_after_a_power_failure() {
     for id in ServerId::all(cluster.n()) {
         assert!(Paths::new(&dir).read_file(id).exists());
     }
-    let running = up(&dir);
+    let running = up(&dir, boot.path(), 1);
     assert_eq!(send(&dir, "after"), "2\n");
     let heard = ["listen", "--dir", path(&dir), "--client", "1", "--from", "1", "--count", "2"];
     assert_eq!(difato(heard).run().done(), "1 0 before\n2 0 after\n");

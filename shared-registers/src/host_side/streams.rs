@@ -193,6 +193,13 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         }
     }
 
+    /// Whether a reopened stream continues beyond its count. The header may then be the disk's old
+    /// copy, as after a disk was detached and mounted again without a reboot.
+    pub fn has_uncounted(&self, writer: ServerId) -> bool {
+        let (at, next) = (self.streams[writer.index()].end(), self.appended(writer).next());
+        self.intact_record(writer, at, u64::MAX, &mut vec![]).is_some_and(|r| r.0.stamp.seq == next)
+    }
+
     /// Sets the record count to `copied` and zeroes the rest of the ring.
     fn trim_ring(&self, writer: ServerId, copied: u64) {
         self.store(writer, read::COPIED_SEQ, copied);
