@@ -131,8 +131,9 @@ pub(crate) fn report_usage(error: &clap::Error) -> ExitCode {
     let text = error.to_string();
     // Later paragraphs only repeat the usage, which `--help` explains better.
     let what = text.split("\n\n").next().unwrap_or_default();
-    let what = one_line(what.trim_start_matches("error: ")).replace("::", ":");
-    output::eprint(&format!("{what}; see `difato --help`"));
+    let what =
+        one_line(what.trim_start_matches("error: ")).replace("::", ":").replace(">: --", ">, --");
+    output::eprint(&format!("{what}; add --help to see the usage"));
     ExitCode::from(2)
 }
 

@@ -211,7 +211,7 @@ fn refuse_to_overwrite(dir: &Path) -> Result<()> {
 
 fn exists(dir: &Path) -> anyhow::Error {
     bad_input(format!(
-        "{} exists already and was not changed; choose a folder that does not exist",
+        "{} exists already and was not changed; choose a new or empty folder",
         dir.display()
     ))
 }

@@ -71,7 +71,7 @@ pub(crate) fn run(args: &RetireArgs) -> Result<()> {
         ))
     } else if is_running(&paths, &cluster, id) {
         Some(format!(
-            "server {id} is still running. Retiring it stops it permanently, and the cluster then \
+            "server {id} is still running. Retiring it stops it, and the cluster then \
              tolerates {} more failed server(s)",
             cluster.f - others - 1
         ))
