@@ -13,7 +13,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use protocol::ignored::Ignored;
-use protocol::messages::{self, ToClient, ToServer};
+use protocol::messages::{self, ServerFrame, ToClient, ToServer};
+use protocol::news::News;
 use shared_registers::channel::{Channel, ChannelError, Event, NONCE_BYTES, Party};
 use shared_registers::crypto::{ClusterId, MacKey};
 use shared_registers::limits::LINK_SEND_BYTES;
@@ -53,6 +54,10 @@ pub(crate) enum Incoming {
     Open,
     /// A message, and the size of its frame in bytes.
     Message(ToClient, usize),
+    /// News, and the size of its frame in bytes.
+    News(News, usize),
+    /// The server refuses a subscription. Holds the size of the frame in bytes.
+    Private(usize),
     /// A frame that cannot be decoded, with its size in bytes.
     Garbage(usize),
     /// The connection was lost or could not be made; [`Connection::problem`] says why.
@@ -381,10 +386,12 @@ impl Wire {
                 Some(Event::Established(_)) => return Poll::Ready(Ok(Incoming::Open)),
                 Some(Event::Frame(bytes)) => {
                     let count = bytes.len();
-                    let message = messages::decode(bytes);
-                    let garbage = |_| Incoming::Garbage(count);
-                    let incoming = message.map(|message| Incoming::Message(message, count));
-                    return Poll::Ready(Ok(incoming.unwrap_or_else(garbage)));
+                    return Poll::Ready(Ok(match ServerFrame::decode(bytes) {
+                        Ok(ServerFrame::Message(message)) => Incoming::Message(message, count),
+                        Ok(ServerFrame::News(news)) => Incoming::News(news, count),
+                        Ok(ServerFrame::Private) => Incoming::Private(count),
+                        Err(_) => Incoming::Garbage(count),
+                    }));
                 }
                 None => {
                     let mut buffer = ReadBuf::new(scratch);

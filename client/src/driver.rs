@@ -7,9 +7,10 @@
 //! the timers, steps the state machines, and writes their output together. A request costs one
 //! wake-up to send, and about one per server to receive the answers.
 
+mod news;
 mod outcomes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::pin::Pin;
@@ -36,6 +37,7 @@ use crate::limits::{
 };
 use crate::subscription::Message;
 use crate::{Delivered, Reply};
+use news::NewsFeed;
 
 /// Bytes that one read takes from a socket.
 const READ_BYTES: usize = 64 << 10;
@@ -69,6 +71,8 @@ pub(crate) struct Request {
 
 struct Listening {
     listener: Listener,
+    /// The servers that have refused the subscription (N3).
+    refused: BTreeSet<ServerId>,
     /// Receives the first order number of the subscription.
     begun: Option<oneshot::Sender<OrderNumber>>,
     sink: mpsc::UnboundedSender<Result<Message, ClientError>>,
@@ -87,6 +91,7 @@ pub(crate) struct Driver {
     first: usize,
     session: ClientSession,
     listening: Option<Listening>,
+    pub(crate) news: NewsFeed,
     /// The queue: all unanswered requests, in call order. At most the first `max_in_flight` have a
     /// *slot*. Their callers continue, and the session gets these requests when it has room. The
     /// rest wait for a slot: one per waiting call, plus those of [`DROPPED_CALLS`].
@@ -146,6 +151,7 @@ impl Driver {
             first: 0,
             session,
             listening: None,
+            news: NewsFeed::new(config.servers.len()),
             requests: BTreeMap::new(),
             last: Ticket(0),
             last_slotted: Ticket(0),
@@ -211,7 +217,7 @@ impl Driver {
         let config = ListenerConfig { n, f, cluster, from, fetch };
         let listener = Listener::starting(config, start);
         self.end_listening(Some(ClientError::Replaced));
-        self.listening = Some(Listening { listener, begun, sink });
+        self.listening = Some(Listening { listener, refused: BTreeSet::new(), begun, sink });
         let room = listener::Input::Room { messages: WAITING_MESSAGES, bytes: WAITING_BYTES };
         self.step_listener(room, now);
         for server in ServerId::all(n) {
@@ -302,8 +308,21 @@ impl Driver {
                     tracing::warn!(%server, %address, ?problem, "not connected; retrying");
                 }
                 self.remove_dropped(now);
+                self.news.forget(server);
                 self.step_session(session::Input::Disconnected(server), now);
                 self.step_listener(listener::Input::Disconnected(server), now);
+            }
+            Incoming::News(news, bytes) => {
+                count = bytes;
+                if !self.news.justify(server, self.given) {
+                    connection.count_useless(now, bytes);
+                }
+                self.news.hear(server, news);
+            }
+            Incoming::Private(bytes) => {
+                count = bytes;
+                connection.count_useless(now, bytes);
+                self.on_subscription_refused(server);
             }
             Incoming::Garbage(bytes) => {
                 count = bytes;
@@ -318,6 +337,15 @@ impl Driver {
         // Apply outputs at once, so that their queues stay short.
         self.apply_outputs();
         Some(count)
+    }
+
+    /// N3: ends the subscription once `f + 1` servers have refused it.
+    fn on_subscription_refused(&mut self, server: ServerId) {
+        let Some(listening) = &mut self.listening else { return };
+        listening.refused.insert(server);
+        if listening.refused.len() > self.config.f {
+            self.end_listening(Some(self.private_order()));
+        }
     }
 
     fn on_message(&mut self, server: ServerId, message: ToClient, bytes: usize, now: Instant) {

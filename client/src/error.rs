@@ -19,7 +19,7 @@ use crate::outcome::Outcome;
 pub enum ClientError {
     /// The request was not answered in time, or never will be. It may still have been ordered, or
     /// be ordered later: see [`ClientError::outcome`]. For a subscription, see
-    /// [`NoAnswer::lost_messages`].
+    /// [`NoAnswer::lost_messages`] and [`NoAnswer::private_order`].
     #[error("{0}")]
     Deadline(Box<NoAnswer>),
     /// `f + 1` servers do not hold the client's reply keys.
@@ -117,6 +117,8 @@ pub struct NoAnswer {
     /// before this order number are unchanged. Discard the rest, because other messages may get
     /// their order numbers.
     pub lost_messages: Option<OrderNumber>,
+    /// Set if a subscription ended because the application lets no client read the requests.
+    pub private_order: bool,
     /// The order number and id, if they are known and only the reply is missing.
     pub(crate) delivered: Option<Delivered>,
     pub(crate) key_file: String,
@@ -196,6 +198,13 @@ impl ServerAccount {
 
 impl fmt::Display for NoAnswer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.private_order {
+            return f.write_str(
+                "the servers refuse listeners, because this cluster's application keeps requests \
+                 private; read its data with its own requests, such as `difato watch` for the \
+                 coordination service",
+            );
+        }
         if let Some(later) = self.later_session {
             return write!(
                 f,
@@ -321,6 +330,7 @@ mod tests {
             later_session: None,
             lost: false,
             lost_messages: None,
+            private_order: false,
             delivered: None,
             key_file,
         };

@@ -60,7 +60,7 @@ use std::time::Duration;
 use protocol::client_session::MAX_IN_FLIGHT;
 use protocol::listener::Start;
 use shared_registers::ids::{OrderId, OrderNumber};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -70,6 +70,7 @@ pub use config::{ClientConfig, Witness};
 pub use error::{ClientError, NoAnswer, Reach, ServerAccount, name_liars};
 pub use outcome::Outcome;
 pub use protocol::ignored::Ignored;
+pub use protocol::news::News;
 pub use status::{StatusError, query_server, query_status, query_trace};
 pub use subscription::{Message, Subscription};
 
@@ -103,6 +104,8 @@ pub struct Client {
     /// The payload bytes of all requests without an answer. Each of them holds a reference.
     load: Arc<AtomicUsize>,
     config: Arc<ClientConfig>,
+    /// Never marked as seen, so that each clone reports earlier news as a change.
+    news: watch::Receiver<News>,
 }
 
 impl Client {
@@ -116,8 +119,10 @@ impl Client {
         config.max_in_flight = config.max_in_flight.clamp(1, MAX_IN_FLIGHT);
         let config = Arc::new(config);
         let (commands, queue) = mpsc::unbounded_channel();
-        let task = tokio::spawn(Driver::new(config.clone(), queue));
-        Client { commands, task, load: Arc::default(), config }
+        let driver = Driver::new(config.clone(), queue);
+        let news = driver.news.subscribe();
+        let task = tokio::spawn(driver);
+        Client { commands, task, load: Arc::default(), config, news }
     }
 
     /// Queues a request after all earlier ones. Returns a future of the reply, which you can await
@@ -222,6 +227,17 @@ impl Client {
             // The subscription failed before it started. `next` returns the reason.
             Err(_) => Err(subscription.next().await.err().unwrap_or(ClientError::Closed)),
         }
+    }
+
+    /// The last order number that concerned this client, if the application
+    /// [has news](protocol::application::Application::news). Up to `f` servers can neither invent
+    /// news nor hide it.
+    ///
+    /// The value is a level, so numbers may be skipped. A preview may arrive later than its number,
+    /// or never. The number can fall when connections are lost. It rises again when they are back,
+    /// unless the servers have lost requests. The channel closes when the client stops.
+    pub fn news(&self) -> watch::Receiver<News> {
+        self.news.clone()
     }
 
     /// The requests that were sent and have no answer, in sending order. This includes requests

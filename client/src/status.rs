@@ -147,7 +147,7 @@ async fn run_query<T>(
                         return Poll::Ready(Ok(answer));
                     }
                 }
-                Poll::Ready(Incoming::Garbage(_)) => {}
+                Poll::Ready(Incoming::Garbage(_) | Incoming::News(..) | Incoming::Private(_)) => {}
                 Poll::Ready(Incoming::Lost) => {
                     return Poll::Ready(Err(status_error(connection.problem())));
                 }

@@ -80,7 +80,8 @@ impl Subscription {
     ///
     /// [`ClientError::TooOld`], [`ClientError::WrongKey`], [`ClientError::Replaced`],
     /// [`ClientError::Closed`], or [`ClientError::Deadline`] with
-    /// [`lost_messages`](crate::NoAnswer::lost_messages). An error ends the subscription, and every
+    /// [`lost_messages`](crate::NoAnswer::lost_messages) or
+    /// [`private_order`](crate::NoAnswer::private_order). An error ends the subscription, and every
     /// later call returns it again. While servers are unreachable, the call waits without a time
     /// limit.
     pub async fn next(&mut self) -> Result<Message, ClientError> {

@@ -270,7 +270,7 @@ mod tests {
         let (mut body, mut bytes) = (Vec::new(), Vec::new());
         Body::Change(Change { term: Term(1), reason: Reason::Dead }).encode(&mut body);
         let (time, seen) = (Micros(0), Box::from([0; 3]));
-        let stamp = Stamp { writer, seq: Seq(1), time, incarnation: 0, seen };
+        let stamp = Stamp { writer, seq: Seq(1), time, elapsed: 0, incarnation: 0, seen };
         Record::encode(&stamp, &body, &mut bytes);
         host.append(&Record { stamp, body: &body }, &bytes).unwrap();
         host.expose();

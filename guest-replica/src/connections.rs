@@ -6,13 +6,15 @@
 //! turn of the event loop. Messages wait in their connection's inbox. A connection is read only
 //! when its inbox is empty.
 
+mod news;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::mem::take;
 use std::net::TcpStream;
 
 use nix::sys::epoll::EpollFlags;
-use protocol::messages::{self, OrderMessage, ToClient, ToGuest, ToServer};
+use protocol::messages::{self, OrderMessage, ServerFrame, ToClient, ToGuest, ToServer};
 use shared_registers::channel::{Channel, Event};
 use shared_registers::crypto::{ClusterId, MacKey};
 use shared_registers::ids::{ClientId, Micros, ServerId};
@@ -165,6 +167,10 @@ pub(crate) struct Connections {
     unflushed: Vec<Token>,
     /// By client, where its answers go.
     routes: Vec<Route>,
+    /// Clients that have gained a connection or lost their last one, until the core is told.
+    came_or_left: BTreeSet<ClientId>,
+    /// Clients with a connection that had no room for their news, until the core is told.
+    missed_news: BTreeSet<ClientId>,
     scratch: Vec<u8>,
     #[cfg(feature = "faulty-guest")]
     pub(crate) faulty: crate::faulty::Faulty,
@@ -183,6 +189,8 @@ impl Connections {
             passed_over: Vec::new(),
             throttled: BTreeSet::new(),
             unflushed: Vec::new(),
+            came_or_left: BTreeSet::new(),
+            missed_news: BTreeSet::new(),
             scratch: vec![0; limits::READ_BYTES_PER_TURN],
             // The fault's name was validated at startup.
             #[cfg(feature = "faulty-guest")]
@@ -329,6 +337,7 @@ impl Connections {
     fn admit(&mut self, token: Token, party: Party, counters: &mut Counters) {
         if let Party::Client(client) = party {
             self.routes[client.index()].all.push(token);
+            self.came_or_left.insert(client);
         }
         let client = matches!(party, Party::Client(_));
         let bound = if client { self.bounds.per_client } else { self.bounds.per_peer };
@@ -370,6 +379,9 @@ impl Connections {
             let route = &mut self.routes[client.index()];
             route.last = route.last.filter(|t| *t != token);
             route.all.retain(|t| *t != token);
+            if route.all.is_empty() {
+                self.came_or_left.insert(client);
+            }
         }
     }
 
@@ -447,6 +459,11 @@ impl Connections {
         }
     }
 
+    /// Whether the operator is at the other end.
+    pub(crate) fn is_operator(&self, token: Token) -> bool {
+        self.table.get(&token).is_some_and(|c| c.party == Some(Party::Operator))
+    }
+
     /// Whether the connection is still there.
     pub(crate) fn is_open(&self, token: Token) -> bool {
         self.table.get(&token).is_some_and(|c| !c.over)
@@ -464,6 +481,11 @@ impl Connections {
         return self.send_with_fault(token, message);
         #[cfg(not(feature = "faulty-guest"))]
         self.send_with(token, |out| messages::encode_into(message, out))
+    }
+
+    /// As [`Self::send`], for any frame.
+    pub(crate) fn send_frame(&mut self, token: Token, frame: &ServerFrame) -> Option<u64> {
+        self.send_with(token, |out| frame.encode_into(out))
     }
 
     /// As [`Self::send`], on a connection of another guest.

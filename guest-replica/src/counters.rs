@@ -61,6 +61,10 @@ counters! {
     deliveries_sent,
     /// Their bytes.
     delivery_bytes_sent,
+    /// NEWS frames sent.
+    news_sent,
+    /// NEWS frames for a connection whose send buffer was full. They are repeated.
+    news_dropped,
     /// Status queries answered.
     status_sent,
     /// Trace queries answered.

@@ -14,8 +14,9 @@ use std::time::Duration;
 use protocol::messages::{
     self, Body as Bytes, Delivery, Refusal, Reply, ToClient, ToGuest, ToServer,
 };
+use protocol::news::News;
 use shared_registers::crypto::Digest;
-use shared_registers::ids::{Batch, ClientId, Term};
+use shared_registers::ids::{Batch, ClientId, OrderNumber, Term};
 use shared_registers::record::Body;
 
 use crate::connections::{Connections, Message};
@@ -38,7 +39,7 @@ pub(crate) enum Fault {
     Starve(ClientId),
     /// `silent`: it reads, and neither writes a record nor answers a client.
     Silent,
-    /// `liar`: it answers clients with one lie after another.
+    /// `liar`: it answers clients with one lie after another, and falsifies or hides their news.
     Liar,
     /// `flood`: it repeats each answer until the client's connection takes no more.
     Flood,
@@ -70,6 +71,7 @@ pub(crate) struct Faulty {
     fault: Fault,
     batches: u64,
     lies: u64,
+    news_lies: u64,
 }
 
 impl Faulty {
@@ -128,6 +130,26 @@ impl Faulty {
             Message::Client(client, ToServer::Order(_)) => *client == starved,
             Message::Guest(_, ToGuest::Forward(order)) => order.id.client == starved,
             _ => false,
+        }
+    }
+
+    /// Returns the news to send instead of `truth`, if any.
+    pub(crate) fn news(&mut self, truth: News) -> Option<News> {
+        if self.fault != Fault::Liar {
+            return (self.fault != Fault::Silent).then_some(truth);
+        }
+        self.news_lies += 1;
+        let mut altered = truth.preview.to_vec();
+        match altered.last_mut() {
+            Some(last) => *last ^= 1,
+            None => altered.extend_from_slice(b"a lie"),
+        }
+        // Clients ignore what follows a higher number, so invented news is only a little ahead.
+        match self.news_lies % 5 {
+            1 | 2 => Some(News { preview: altered.into(), ..truth }),
+            3 => Some(News { upto: OrderNumber(truth.upto.0 + 3), ..truth }),
+            4 => Some(News { upto: OrderNumber(1), ..truth }),
+            _ => None,
         }
     }
 
@@ -229,6 +251,16 @@ mod tests {
             assert_eq!(faulty.write(3, right), Some(wanted));
         }
         assert_eq!(faulty.wrong(), 3);
+    }
+
+    #[test]
+    fn a_liar_invents_hides_and_falsifies_news() {
+        let truth = News { upto: OrderNumber(7), preview: b"true".as_slice().into() };
+        assert_eq!(Faulty::default().news(truth.clone()), Some(truth.clone()));
+        let mut liar = Faulty { fault: Fault::Liar, ..Faulty::default() };
+        let lies: Vec<_> = (0..5).filter_map(|_| liar.news(truth.clone())).collect();
+        assert!(!lies.contains(&truth));
+        assert_eq!(Vec::from_iter(lies.iter().map(|lie| lie.upto.0)), [7, 7, 10, 1]);
     }
 
     #[test]

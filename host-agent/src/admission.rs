@@ -21,6 +21,8 @@ pub(crate) struct Moment {
     pub(crate) seen: Box<[u64]>,
     /// The host's clock.
     pub(crate) time: Micros,
+    /// What the record adds to the lease clock (L1).
+    pub(crate) elapsed: u32,
     /// The host's incarnation (R6).
     pub(crate) incarnation: u32,
 }
@@ -119,8 +121,8 @@ impl Admission {
                 Counter::Changes
             }
         };
-        let Moment { seen, time, incarnation, .. } = moment;
-        let stamp = Stamp { writer: self.me, seq, time, incarnation, seen };
+        let Moment { seen, time, elapsed, incarnation, .. } = moment;
+        let stamp = Stamp { writer: self.me, seq, time, elapsed, incarnation, seen };
         Ok((Record { stamp, body: frame.body }, counter))
     }
 

@@ -24,6 +24,7 @@ use nix::errno::Errno;
 use nix::sys::epoll::{Epoll, EpollEvent, EpollFlags, EpollTimeout};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
+use nix::time::ClockId;
 use shared_registers::bell;
 use shared_registers::cluster::{
     Cluster, ConfigError, HostKeys, Paths, Retired, RetiredServer, load_keys, names,
@@ -210,7 +211,8 @@ pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), Ag
     net.epoll.add(&signals, event).map_err(system("epoll"))?;
     let opened = files::open(&paths, cluster.geometry(me), cluster.limits.durability)?;
     let (start, exchange) = (Instant::now(), Micros::from_ms(cluster.timing.exchange_ms));
-    let host = Host::new(HostConfig { order_keys, exchange }, opened.registers, now(start));
+    let config = HostConfig { order_keys, exchange, lease_clock: cluster.lease_clock };
+    let host = Host::new(config, opened.registers, now(start));
     let (held, lost_at) = (host.registers().copied(me), host.registers().header(read::LOST_AT));
     let started = format!("host agent {me} started: listens on {address}, holds {held} records");
     log(Level::Info, &format!("{started} of its own stream"));
@@ -345,7 +347,8 @@ fn block_signals() -> Result<SignalFd, AgentError> {
 fn now(start: Instant) -> Now {
     let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let micros = |time: Duration| Micros(time.as_micros() as u64);
-    Now { wall: micros(wall), mono: micros(start.elapsed()) }
+    let raw = ClockId::CLOCK_MONOTONIC_RAW.now().expect("Linux has this clock");
+    Now { wall: micros(wall), mono: micros(start.elapsed()), raw: micros(raw.into()) }
 }
 
 const LISTENER: u64 = 0;
@@ -446,8 +449,10 @@ impl Agent {
         let mut more = true;
         loop {
             let count = self.sleep(&mut events, more)?;
+            self.admit_frames(log);
+            // L1: a PROPOSE is copied in one step and admitted in the next.
+            self.admit_frames(log);
             let now = now(self.start);
-            self.admit_frames(now, log);
             self.syncs.poll(now, &mut self.host, log);
             // A guest waits for its own records only if one of them completes a quorum.
             self.ring();
@@ -527,10 +532,11 @@ impl Agent {
         }
     }
 
-    fn admit_frames(&mut self, now: Now, log: &mut Log<'_>) {
+    fn admit_frames(&mut self, log: &mut Log<'_>) {
         if !self.host.has_frames() {
             return;
         }
+        let now = now(self.start);
         let turn = self.host.step(now, Input::Guest).expect("only a frame can be at fault");
         if let Some(full) = turn.full {
             self.log_full(full, log);

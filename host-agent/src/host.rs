@@ -9,11 +9,11 @@
 use shared_registers::canary::{Canary, broken};
 use shared_registers::codec::Malformed;
 use shared_registers::host_side::{Counter, Frame, HostRegisters, StreamFull, Sync, Taken};
-use shared_registers::ids::{Micros, Seq, ServerId};
+use shared_registers::ids::{Micros, Seq, ServerId, Term};
 use shared_registers::layout::{DropReason, is_retired, read};
 use shared_registers::limits::MAX_FRAMES_PER_TURN;
 use shared_registers::order::OrderKey;
-use shared_registers::record::{Checkpoint, Record};
+use shared_registers::record::{Checkpoint, Record, proposes};
 use shared_registers::words::{News, Words, WordsMut};
 
 use crate::admission::{Admission, Moment, Refusal};
@@ -22,13 +22,16 @@ use crate::limits::MAX_BYTES_PER_TURN;
 use crate::peers::{Jump, Lengths, Owed, OwnLengths, PeerFrame, Peers, RECORD};
 use crate::recovery::{Recovery, Step};
 
-/// The current time on both clocks.
+/// The current time on each clock.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Now {
     /// Microseconds since 1970, to stamp records. It may jump.
     pub wall: Micros,
     /// Monotonic microseconds since any fixed start, for silence detection and exchanges.
     pub mono: Micros,
+    /// `CLOCK_MONOTONIC_RAW`, which no time service slews, for the lease clock (L1). Each
+    /// [`Input::Guest`] needs a value that was read after the previous step.
+    pub raw: Micros,
 }
 
 /// The configuration of a [`Host`].
@@ -37,6 +40,8 @@ pub struct HostConfig {
     pub order_keys: Vec<OrderKey>,
     /// How often [`Input::Tick`] comes: the period of the exchange of lengths.
     pub exchange: Micros,
+    /// Whether to stamp each PROPOSE with the time since the previous one (L1).
+    pub lease_clock: bool,
 }
 
 /// An event for [`Host::step`].
@@ -104,6 +109,11 @@ pub struct Host<R: WordsMut, W: Words> {
     recovery: Option<Recovery>,
     /// The guest's frame, copied out.
     body: Vec<u8>,
+    lease_clock: bool,
+    /// L1: the number and drop count of the PROPOSE in `body`, while it waits for the next step.
+    deferred: Option<(Seq, u64)>,
+    /// L1: when this process last admitted a PROPOSE of the guest's current term.
+    proposed_at: Option<Micros>,
     /// A record, encoded.
     bytes: Vec<u8>,
     /// Per stream: its ring is full, and this was reported to the caller (R7).
@@ -133,6 +143,9 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             recovery: registers.recovering().then(|| Recovery::new(me, n, keeps)),
             registers,
             body: Vec::new(),
+            lease_clock: config.lease_clock,
+            deferred: None,
+            proposed_at: broken(Canary::ClockAcrossRestart).then_some(Micros(0)),
             bytes: Vec::new(),
             full: vec![false; n],
             synced: None,
@@ -258,7 +271,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
 
     /// Whether the guest has written frames that this host could take.
     pub fn has_frames(&self) -> bool {
-        !self.guest_must_wait() && self.registers.has_frames()
+        !self.guest_must_wait() && (self.deferred.is_some() || self.registers.has_frames())
     }
 
     /// R9: exposes the records that waited for a sync, once the guest has agreed to hold back its
@@ -331,19 +344,28 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             if bytes > MAX_BYTES_PER_TURN {
                 break;
             }
-            let (seq, drops) = match self.registers.take() {
-                Taken::Nothing => return Turn::default(),
-                Taken::Garbage => {
-                    let next = self.registers.appended(self.me).next();
-                    self.registers.notify_drop(next, DropReason::Framing, &[]);
-                    self.news |= News::ELSE;
-                    continue;
-                }
-                Taken::Frame(frame) => {
-                    self.body.clear();
-                    self.body.extend_from_slice(frame.body);
-                    (frame.seq, frame.drops)
-                }
+            let (seq, drops) = match self.deferred.take() {
+                Some(frame) => frame,
+                None => match self.registers.take() {
+                    Taken::Nothing => return Turn::default(),
+                    Taken::Garbage => {
+                        let next = self.registers.appended(self.me).next();
+                        self.registers.notify_drop(next, DropReason::Framing, &[]);
+                        self.news |= News::ELSE;
+                        continue;
+                    }
+                    Taken::Frame(frame) => {
+                        self.body.clear();
+                        self.body.extend_from_slice(frame.body);
+                        let frame = (frame.seq, frame.drops);
+                        // L1: `now` may be older than the requests in this frame.
+                        if self.is_timed() && !broken(Canary::ClockBeforeFrame) {
+                            self.deferred = Some(frame);
+                            break;
+                        }
+                        frame
+                    }
+                },
             };
             bytes += self.body.len();
             if let Err(full) = self.admit_frame(now, seq, drops) {
@@ -354,7 +376,13 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             self.registers.consume();
             self.news |= News::of(self.me);
         }
-        Turn { more: self.registers.has_frames(), full: None }
+        Turn { more: self.has_frames(), full: None }
+    }
+
+    /// L1: whether the copied frame is a PROPOSE that moves the lease clock.
+    fn is_timed(&self) -> bool {
+        let left = || self.registers.last_change(self.me, self.registers.appended(self.me));
+        self.lease_clock && proposes(&self.body, left().map_or(Term(0), Term::next))
     }
 
     /// R1: admits the frame whose body was copied out, or drops it.
@@ -365,10 +393,13 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         };
         let own = self.registers.appended(self.me);
         seen[self.me.index()] = own.0;
+        let timed = self.is_timed();
+        let elapsed = self.proposed_at.filter(|_| timed).map_or(0, |at| now.raw.since(at).0);
         let moment = Moment {
             drops: self.registers.drops(),
             seen,
             time: now.wall,
+            elapsed: u32::try_from(elapsed).unwrap_or(u32::MAX),
             incarnation: self.registers.floor(self.me),
         };
         let frame = Frame { seq, drops, body: &self.body };
@@ -384,6 +415,9 @@ impl<R: WordsMut, W: Words> Host<R, W> {
                 self.bytes.clear();
                 Record::encode(&record.stamp, record.body, &mut self.bytes);
                 self.registers.append(&record, &self.bytes)?;
+                if timed || record.change().is_some() {
+                    self.proposed_at = timed.then_some(now.raw);
+                }
                 self.registers.count(counter, 1);
                 self.registers.count(Counter::AdmittedBytes, self.bytes.len() as u64);
                 self.expose();

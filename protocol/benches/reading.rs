@@ -67,7 +67,7 @@ fn encode(writer: u16, seq: u64, seen: [u64; SERVERS], body: &Body<'_>) -> Encod
     let (writer, seq, seen) = (ServerId(writer), Seq(seq), Box::from(seen));
     let mut bytes = Vec::new();
     body.encode(&mut bytes);
-    Encoded(Stamp { writer, seq, time: Micros(0), incarnation: 0, seen }, bytes)
+    Encoded(Stamp { writer, seq, time: Micros(0), elapsed: 0, incarnation: 0, seen }, bytes)
 }
 
 fn reader() -> Reader {

@@ -61,7 +61,7 @@ impl World {
         Body::Propose(Propose { term, batch, evidence: vec![], orders }).encode(&mut body);
         let (writer, seq) = (ServerId(0), Seq(self.seq + 1));
         let seen = [self.seq].into();
-        let stamp = Stamp { writer, seq, time: Micros(0), incarnation: 0, seen };
+        let stamp = Stamp { writer, seq, time: Micros(0), elapsed: 0, incarnation: 0, seen };
         self.seq += 1;
         let start = Instant::now();
         let record = Record { stamp, body: &body };

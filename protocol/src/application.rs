@@ -6,8 +6,8 @@
 mod kv;
 
 pub use bytes::Bytes;
-use shared_registers::codec::Malformed;
-use shared_registers::ids::{Micros, OrderId, OrderNumber};
+pub use shared_registers::codec::Malformed;
+pub use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber};
 
 pub use kv::KeyValue;
 
@@ -26,6 +26,9 @@ pub struct Delivered<'a> {
 
 /// The default [application name](Application::application_name).
 pub const UNNAMED: &str = "an application of your own";
+
+/// The largest [preview](Application::news_preview).
+pub const MAX_PREVIEW_BYTES: usize = 8 << 10;
 
 /// A deterministic state machine. Replicas that execute the same messages must give the same
 /// replies, so an implementation must not read a clock or use randomness.
@@ -54,6 +57,43 @@ pub trait Application: Send {
     /// Restores the state from the chunks that [`Self::snapshot`] returned. If the application
     /// cannot decode them, it must leave its state unchanged.
     fn restore(&mut self, chunks: &[Bytes]) -> Result<(), Malformed>;
+
+    /// Advances the lease clock (L2). Called for each committed batch before its requests, even if
+    /// all of them are skipped.
+    ///
+    /// Every replica gets the same values, and their sum never runs ahead of real time by more than
+    /// the hosts' clocks do. Keep the sum in the snapshot. The value is 0 unless `cluster.toml` has
+    /// `lease_clock = true`.
+    fn advance(&mut self, micros: u64) {
+        let _ = micros;
+    }
+
+    /// Returns the clients whose [number](Self::news) has changed since the last call. Called after
+    /// each committed batch. The list is not part of the state.
+    fn take_clients_with_news(&mut self) -> Vec<ClientId> {
+        Vec::new()
+    }
+
+    /// The last order number that concerned this client, or 0 if there is none. It is part of the
+    /// state. Servers send it to the client unasked (N1), who learns only of numbers that grow.
+    fn news(&self, client: ClientId) -> OrderNumber {
+        let _ = client;
+        OrderNumber(0)
+    }
+
+    /// Bytes to send along with the client's [number](Self::news), or nothing. They must depend on
+    /// the state alone. A preview longer than [`MAX_PREVIEW_BYTES`] is left out. A client may miss
+    /// any preview, so it must be able to get the same information with a request.
+    fn news_preview(&self, client: ClientId) -> Vec<u8> {
+        let _ = client;
+        Vec::new()
+    }
+
+    /// Whether every client may read all requests. If not, servers refuse subscriptions (N3). A
+    /// guest asks once, before it executes anything.
+    fn order_is_public(&self) -> bool {
+        true
+    }
 }
 
 /// [`Application::restore`] for a stateless application.

@@ -42,6 +42,9 @@
 //! | P6 | restart | `guest/reading`, `guest/catch_up` |
 //! | P7 | detect a slow sequencer | `replica/pace` |
 //! | P8 | count the own vote early | `guest/acting`, `replica/frames` |
+//! | L2 | advance the lease clock | `replica/reading` |
+//! | N1 | send news | `replica/news`, `guest/answers` |
+//! | N3 | keep the order private | `guest/answers` |
 //! | section 6 | checkpoints | `replica/checkpoints`, `guest/claims`, `reader/start`, `snapshot` |
 //! | section 6 | state transfer | `guest/catch_up`, `guest/wanted`, `transfer` |
 //! | section 7 | probation, signatures | `replica/probation`, `signing` |
@@ -62,6 +65,7 @@ mod status;
 pub mod subscriptions;
 mod wanted;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -119,6 +123,12 @@ pub enum Event<'a> {
     Guest(Connection, ServerId, ToGuest),
     /// This connection is gone.
     Closed(Connection),
+    /// A client has authenticated a new connection. Only connected clients get news (N1).
+    Connected(ClientId),
+    /// A client's last connection is gone.
+    Disconnected(ClientId),
+    /// A connection had no room for an [`Action::News`]. The guest tries again later.
+    NewsDropped(ClientId),
     /// Another guest's answer to [`Action::Ask`].
     Answer(ServerId, ToGuest),
     /// The connection to a snapshot source was lost. Its outstanding answers will not arrive.
@@ -151,6 +161,10 @@ pub enum Action {
     ToClient(ClientId, ToClient),
     /// Answer on the connection of the question.
     Reply(Connection, ToClient),
+    /// Send this on every connection of the client (N1).
+    News(ClientId, crate::news::News),
+    /// Answer with [`ServerFrame::Private`](crate::messages::ServerFrame::Private) (N3).
+    Private(Connection),
     /// Forward this request to another guest.
     Forward(ServerId, OrderMessage),
     /// Answer another guest on the connection of its question.
@@ -226,6 +240,8 @@ pub struct Counters {
     pub forwards_known: u64,
     /// Requests and reply fetches that arrived while this guest was catching up.
     pub not_at_work: u64,
+    /// Subscriptions and delivery fetches that were refused because the order is private.
+    pub subscriptions_refused: u64,
     /// Times that records to be read were reclaimed.
     pub times_behind: u64,
     /// Snapshots that this guest restored.
@@ -263,6 +279,9 @@ pub struct Guest<'a> {
     held: HeldAnswers,
     claims: PendingClaims,
     subscriptions: Subscriptions<Connection>,
+    order_is_public: bool,
+    /// The clients that have a connection. A replica learns of them when it may act.
+    connected: BTreeSet<ClientId>,
     pulse: Pulse,
     counters: Counters,
     /// The checkpoint of the last [`Action::Settle`].
@@ -281,7 +300,9 @@ impl<'a> Guest<'a> {
         mut application: Applications<'a>,
         registers: &GuestRegisters<R, W>,
     ) -> Guest<'a> {
-        let replica = Replica::new(config.replica.clone(), application());
+        let first = application();
+        let order_is_public = first.order_is_public();
+        let replica = Replica::new(config.replica.clone(), first);
         Guest {
             core: Core::reading(replica, config.stores),
             limits: registers.geometry().limits,
@@ -293,6 +314,8 @@ impl<'a> Guest<'a> {
             held: HeldAnswers::default(),
             claims: PendingClaims::default(),
             subscriptions: Subscriptions::default(),
+            order_is_public,
+            connected: BTreeSet::new(),
             pulse: Pulse::default(),
             counters: Counters::default(),
             settled: None,
@@ -308,6 +331,13 @@ impl<'a> Guest<'a> {
             Event::Client(on, client, message) => self.on_client(now, (on, client), message, out),
             Event::Guest(on, server, message) => self.on_guest(now, (on, server), message, out),
             Event::Closed(on) => self.subscriptions.remove(on),
+            Event::Connected(client) => self.on_connected(client),
+            Event::Disconnected(client) => self.on_disconnected(client),
+            Event::NewsDropped(client) => {
+                if let Some(replica) = self.core.active_replica() {
+                    replica.repeat_news(client);
+                }
+            }
             Event::Answer(source, answer) => {
                 if let Core::CatchingUp(way) = &mut self.core {
                     way.on_answer(now, source, answer, &mut self.counters);
@@ -370,6 +400,11 @@ impl<'a> Guest<'a> {
         }
     }
 
+    /// See [`Application::order_is_public`].
+    pub fn order_is_public(&self) -> bool {
+        self.order_is_public
+    }
+
     /// The guest's counters.
     pub fn counters(&self) -> &Counters {
         &self.counters
@@ -393,7 +428,8 @@ impl<'a> Guest<'a> {
     pub fn next_deadline(&self) -> Option<Micros> {
         match &self.core {
             Core::Replica { replica, active: true } => {
-                replica.next_deadline().into_iter().chain(self.held.next_deadline()).min()
+                let (news, sync) = (replica.news_deadline(), self.held.next_deadline());
+                [replica.next_deadline(), news, sync].into_iter().flatten().min()
             }
             Core::Replica { .. } => None,
             Core::CatchingUp(way) => way.next_deadline(),

@@ -24,6 +24,7 @@
 //! | [`oracle`] | compares a restored replica with a full replay | section 6 |
 //! | [`client_session`] | sends requests and collects replies | section 3, P1, P5 |
 //! | [`listener`] | subscribes to deliveries | section 3, P5 |
+//! | [`news`] | compares the servers' news | N2 |
 //! | [`ignored`] | counts messages that a client ignored | P5 |
 //! | [`messages`] | encodes the payload network's messages | section 3 |
 //! | [`signing`] | signs and verifies requests | section 7 |
@@ -41,6 +42,7 @@ pub mod ledger;
 pub mod limits;
 pub mod listener;
 pub mod messages;
+pub mod news;
 pub mod oracle;
 pub mod pool;
 pub mod reader;

@@ -229,3 +229,8 @@ pub const TRACE_PAGE_POINTS: usize = 192;
 pub const KV_BYTES: usize = 1 << 30;
 /// The largest reply that the application `echo-sized` gives.
 pub const ECHO_REPLY_BYTES: usize = 16 << 20;
+
+/// N1: the pause between two NEWS frames for a client that sends no request.
+pub const NEWS_PAUSE: Micros = Micros::from_ms(50);
+/// N2: the NEWS frames that a client keeps of each server, to compare servers that are out of step.
+pub const NEWS_KEPT: usize = 4;

@@ -14,7 +14,9 @@ use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber, ServerId, Te
 use shared_registers::limits::{MAX_PAYLOAD_BYTES, MAX_SERVERS};
 use shared_registers::order::{self, OrderView, Proof};
 
+use crate::application::MAX_PREVIEW_BYTES;
 use crate::limits::{MAX_CREDIT_BYTES, MAX_CREDIT_MESSAGES, PIECE_BYTES};
+use crate::news::News;
 use crate::signing::SigningKey;
 use crate::trace::Points;
 
@@ -260,6 +262,62 @@ pub enum ToClient {
     /// Asks the client to sign. Its requests with MACs no longer make this server suspect the
     /// sequencer (section 7).
     Sign,
+}
+
+/// Any frame from a guest to a client.
+///
+/// A guest sends only [`Self::Message`] unless its application has news or a private order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ServerFrame {
+    /// An answer or a delivery.
+    Message(ToClient),
+    /// Something concerns the client (N1).
+    News(News),
+    /// The server refuses [`ToServer::Subscribe`] or [`ToServer::FetchDelivery`] (N3).
+    Private,
+}
+
+// A `ToClient` begins with the index of its variant, in four bytes. These tags are no such index.
+const NEWS: [u8; 4] = *b"NEWS";
+const PRIVATE: [u8; 4] = *b"PRIV";
+const _: () = assert!(NEWS.len() + 8 + MAX_PREVIEW_BYTES <= OVERHEAD_BYTES);
+
+impl ServerFrame {
+    /// Appends the encoded frame to `out`.
+    pub fn encode_into(&self, out: &mut Vec<u8>) {
+        match self {
+            ServerFrame::Message(message) => encode_into(message, out),
+            ServerFrame::News(news) => {
+                out.extend_from_slice(&NEWS);
+                out.extend_from_slice(&news.upto.0.to_le_bytes());
+                out.extend_from_slice(&news.preview);
+            }
+            ServerFrame::Private => out.extend_from_slice(&PRIVATE),
+        }
+    }
+
+    /// Encodes the frame.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        self.encode_into(&mut out);
+        out
+    }
+
+    /// Decodes a frame that fills `bytes`.
+    pub fn decode(bytes: &[u8]) -> Result<ServerFrame, Malformed> {
+        match bytes.split_first_chunk() {
+            Some((&NEWS, rest)) => {
+                let (upto, preview) = rest.split_first_chunk().ok_or(Malformed)?;
+                if preview.len() > MAX_PREVIEW_BYTES {
+                    return Err(Malformed);
+                }
+                let upto = OrderNumber(u64::from_le_bytes(*upto));
+                Ok(ServerFrame::News(News { upto, preview: Bytes::copy_from_slice(preview) }))
+            }
+            Some((&PRIVATE, [])) => Ok(ServerFrame::Private),
+            _ => decode(bytes).map(ServerFrame::Message),
+        }
+    }
 }
 
 /// Why a request was refused.

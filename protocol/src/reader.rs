@@ -54,6 +54,8 @@ pub struct CommittedBatch {
     pub term: Term,
     /// When the host of its proposer admitted it.
     pub time: Micros,
+    /// How far it advances the lease clock, in microseconds (L1).
+    pub elapsed: u32,
     /// Whether this batch takes the history's weight past a multiple of `K`. If so, a checkpoint is
     /// due here in its term (section 6).
     pub due: bool,
@@ -252,7 +254,7 @@ impl Reader {
     // V2: the first proposal of a later term must cite f + 1 CHANGEs of the term before.
     fn opening(&self, stamp: &Stamp, propose: &Propose<'_>) -> TermState {
         let count = propose.evidence.len() + usize::from(broken(Canary::V2EvidenceCount));
-        let saw = |cited: &Position| stamp.saw(*cited) || broken(Canary::V2EvidenceSeen);
+        let saw = |cited: &Position| is_in_past(*cited, stamp) || broken(Canary::V2EvidenceSeen);
         let valid = count == self.f + 1 && propose.evidence.iter().all(saw);
         let base = valid.then(|| self.base_of(propose.term, &propose.evidence)).flatten();
         match base {
@@ -328,6 +330,7 @@ impl Reader {
         let live = LiveBatch {
             mark: Mark { seq: stamp.seq, chain, history },
             time: stamp.time,
+            elapsed: stamp.elapsed,
             cut: due.then(|| stamp.seen.clone()),
             orders: Some(orders),
         };
@@ -439,7 +442,7 @@ impl Reader {
         let live = self.terms[&term].get(batch).expect("a committed batch was read");
         let orders = live.orders.clone().expect("orders stay until their batch is taken");
         let (chain, time, due) = (live.mark.chain, live.time, live.cut.is_some());
-        let taken = CommittedBatch { batch, term, chain, time, due, orders };
+        let taken = CommittedBatch { batch, term, chain, time, elapsed: live.elapsed, due, orders };
         self.taken = (batch, taken.chain);
         let terms = &mut self.terms;
         self.holding.retain(|term| {
@@ -507,6 +510,12 @@ impl Reader {
     pub fn taken(&self) -> (Batch, Digest) {
         self.taken
     }
+}
+
+/// Whether `position` lies within the causal past of the record with this stamp.
+fn is_in_past(position: Position, stamp: &Stamp) -> bool {
+    let seen = stamp.seen.get(position.writer.index());
+    seen.is_some_and(|seen| (1..=*seen).contains(&position.seq.0))
 }
 
 /// The highest of the cited writers' votes, by term, then by batch (B1); `None` is no vote.

@@ -10,8 +10,9 @@
 //! |---|---|---|
 //! | `intake` | holds and forwards incoming requests | P1, P3, P5 |
 //! | `answers` | sends replies and `STALE` | P1, P5 |
+//! | `news` | decides when a client gets `NEWS` | N1 |
 //! | `probation` | decides which clients must sign | section 7 |
-//! | `reading` | reads records and executes deliveries | V0, C2, P5 |
+//! | `reading` | reads records and executes deliveries | V0, C2, P5, L2 |
 //! | `checkpoints` | takes snapshots, claims and prunes | section 6 |
 //! | `frames` | tracks frames in flight and handles drops | R1, P8 |
 //! | `sequencing` | builds batches and openings | P1, P4 |
@@ -24,6 +25,7 @@ mod answers;
 mod checkpoints;
 mod frames;
 mod intake;
+mod news;
 mod pace;
 mod probation;
 mod queues;
@@ -147,6 +149,7 @@ struct Counters {
     records_read: u64,
     checkpoints_claimed: u64,
     replies_too_large: u64,
+    previews_too_large: u64,
 }
 
 /// A replica.
@@ -162,6 +165,7 @@ pub struct Replica {
     suspicion: Suspicion,
     probation: Probation,
     pace: Pace,
+    news: news::NewsSchedule,
     unasked: answers::UnaskedBudget,
     checkpoints: Checkpoints,
     /// The free space in the own ring; `None` until it is reported.
@@ -187,6 +191,7 @@ impl Replica {
             suspicion: Suspicion::new(&config),
             probation: Probation::new(&config),
             pace: Pace::new(&config),
+            news: news::NewsSchedule::default(),
             unasked: answers::UnaskedBudget::new(config.clients),
             checkpoints: Checkpoints::default(),
             room: None,
@@ -412,6 +417,7 @@ impl Replica {
             ("orders_refused", c.orders_refused),
             ("replies_repeated", c.replies_repeated),
             ("replies_too_large", c.replies_too_large),
+            ("previews_too_large", c.previews_too_large),
             ("clients_on_probation", self.probation.len() as u64),
             ("batches_proposed", c.batches_proposed),
             ("votes_written", c.votes_written),

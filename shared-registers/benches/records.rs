@@ -14,7 +14,7 @@ const KIB: usize = 1 << 10;
 
 fn stamp() -> Stamp {
     let seen = Box::from([8; SERVERS]);
-    Stamp { writer: ServerId(0), seq: Seq(9), time: Micros(1), incarnation: 0, seen }
+    Stamp { writer: ServerId(0), seq: Seq(9), time: Micros(1), elapsed: 0, incarnation: 0, seen }
 }
 
 /// A PROPOSE of this many requests with payloads of this many bytes.

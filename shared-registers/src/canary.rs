@@ -10,7 +10,7 @@ pub const BUILT_IN: bool = cfg!(feature = "canaries");
 
 macro_rules! canaries {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// A way to break a rule. The first two characters of each name are the rule's number.
+        /// A way to break a rule.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Canary { $($(#[$doc])* $name,)* }
 
@@ -166,6 +166,18 @@ canaries! {
     S6JumpChanges,
     /// Section 7: no client is put on probation, whatever its requests cost.
     S7Probation,
+    /// L1: a host agent that has just started takes its clock's zero for the previous PROPOSE.
+    ClockAcrossRestart,
+    /// L1: a PROPOSE is stamped with a time that was read before its frame was copied.
+    ClockBeforeFrame,
+    /// N2: a client believes the news of a single server.
+    NewsFromOne,
+    /// Coordination: a waiting request outlives its lease.
+    WaitWithoutLease,
+    /// Coordination: a client believes a late reply about an earlier lease.
+    OldLeaseReply,
+    /// Coordination: a client collects once, whichever number the reply covers.
+    CollectWithoutCover,
 }
 
 #[cfg(not(feature = "canaries"))]

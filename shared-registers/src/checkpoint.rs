@@ -118,7 +118,7 @@ mod tests {
         let mut seen = vec![50; 5];
         seen[usize::from(writer)] = seq - 1;
         let (writer, seq) = (ServerId(writer), Seq(seq));
-        Stamp { writer, seq, time: Micros(0), incarnation: 0, seen: seen.into() }
+        Stamp { writer, seq, time: Micros(0), elapsed: 0, incarnation: 0, seen: seen.into() }
     }
 
     fn claim(batch: u64, digest: u8, cut: [u64; 5]) -> Checkpoint {

@@ -58,11 +58,17 @@ pub struct Cluster {
     pub f: usize,
     /// How many clients hold keys.
     pub clients: u32,
-    /// Which application the guests run: `log` or `echo-sized`.
+    /// Which application the guests run: `log`, `echo-sized`, `kv` or `coordination`.
     pub application: String,
     /// How clients authenticate their requests.
     #[serde(default, deserialize_with = "any_case")]
     pub client_auth: ClientAuth,
+    /// Whether hosts stamp each PROPOSE with the time since the previous one (L1).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lease_clock: bool,
+    /// The X25519 keys for which clients seal secrets, by client. Servers do not use them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sealing_keys: Vec<PublicKey>,
     /// Time-outs.
     #[serde(default)]
     pub timing: Timing,
@@ -259,6 +265,8 @@ impl Cluster {
             clients,
             application: application.to_owned(),
             client_auth: ClientAuth::default(),
+            lease_clock: false,
+            sealing_keys: Vec::new(),
             timing: Timing::default(),
             limits: Limits::default(),
             servers,

@@ -157,7 +157,7 @@ impl FrameKey {
     }
 }
 
-/// An Ed25519 public key, not of small order.
+/// An Ed25519 public key, not of small order. Also holds the bytes of an X25519 sealing key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct PublicKey(#[serde(serialize_with = "hex::serde::serialize")] [u8; 32]);
 
@@ -173,6 +173,11 @@ impl PublicKey {
             point => ORDER_8.contains(&point),
         };
         (!small).then_some(PublicKey(encoded))
+    }
+
+    /// The encoded key.
+    pub fn bytes(&self) -> &[u8; 32] {
+        &self.0
     }
 
     /// Whether this key signed the message. Verification is strict: signatures are not malleable,

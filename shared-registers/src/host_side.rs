@@ -506,7 +506,14 @@ mod tests {
             // This server's record depends on one of server 1.
             for (writer, seen) in [(1, [0, 0, 0]), (0, [0, 1, 0])] {
                 let (writer, seen) = (ServerId(writer), Box::from(seen));
-                let stamp = Stamp { writer, seq: Seq(1), time: Micros(0), incarnation: 0, seen };
+                let stamp = Stamp {
+                    writer,
+                    seq: Seq(1),
+                    time: Micros(0),
+                    elapsed: 0,
+                    incarnation: 0,
+                    seen,
+                };
                 let mut bytes = Vec::new();
                 Record::encode(&stamp, &[], &mut bytes);
                 host.append(&Record { stamp, body: &[] }, &bytes).unwrap();

@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! len u32 | crc u32 | seq u64 | time u64 | incarnation u32 | writer u16 | n u16 | body_len u32 |
-//! reserved u32 | seen n x u64 | body
+//! elapsed u32 | seen n x u64 | body
 //! ```
 //!
 //! `len` counts the whole record, `crc` (CRC-32) covers all that follows it.
@@ -122,6 +122,11 @@ const CHANGE_BYTES: usize = 42;
 /// Whether a well-formed body with these first two bytes is an ACCEPT with a checkpoint.
 pub(crate) fn claims(first: [u8; 2]) -> bool {
     first[0] == ACCEPT && first[1] & HAS_CHECKPOINT != 0
+}
+
+/// Whether a body, if it is well-formed, is a PROPOSE of `term`.
+pub fn proposes(body: &[u8], term: Term) -> bool {
+    body.first() == Some(&PROPOSE) && body.get(8..16) == Some(&term.0.to_le_bytes())
 }
 
 impl Accept {
@@ -273,18 +278,12 @@ pub struct Stamp {
     pub seq: Seq,
     /// The host's clock when it was admitted, microseconds since 1970.
     pub time: Micros,
+    /// L1: microseconds since the host admitted the previous PROPOSE of the same term, or 0.
+    pub elapsed: u32,
     /// Which incarnation of the host admitted it (R6).
     pub incarnation: u32,
     /// Per stream, how many records the host had exposed to its guest by then.
     pub seen: Box<[u64]>,
-}
-
-impl Stamp {
-    /// Whether `position` lies within this record's causal past.
-    pub fn saw(&self, position: Position) -> bool {
-        position.seq.0 >= 1
-            && self.seen.get(position.writer.index()).is_some_and(|seen| position.seq.0 <= *seen)
-    }
 }
 
 /// A record: a stamp and a body's bytes.
@@ -321,7 +320,7 @@ impl<'a> Record<'a> {
         out.put_u16(stamp.writer.0);
         out.put_u16(stamp.seen.len() as u16);
         out.put_u32(body.len() as u32);
-        out.put_u32(0);
+        out.put_u32(stamp.elapsed);
         for count in &stamp.seen {
             out.put_u64(*count);
         }
@@ -341,8 +340,8 @@ impl<'a> Record<'a> {
         let (seq, time) = (Seq(from.u64()?), Micros(from.u64()?));
         let incarnation = from.u32()?;
         let (writer, servers) = (ServerId(from.u16()?), usize::from(from.u16()?));
-        let body_len = from.u32()? as usize;
-        if servers != n || n > MAX_SERVERS || from.u32()? != 0 || writer.index() >= n {
+        let (body_len, elapsed) = (from.u32()? as usize, from.u32()?);
+        if servers != n || n > MAX_SERVERS || writer.index() >= n {
             return Err(Malformed);
         }
         let seen = (0..n).map(|_| from.u64()).collect::<Result<Box<[u64]>, _>>()?;
@@ -351,7 +350,7 @@ impl<'a> Record<'a> {
         if seq.0 == 0 || seen[writer.index()] != seq.0 - 1 {
             return Err(Malformed);
         }
-        Ok(Record { stamp: Stamp { writer, seq, time, incarnation, seen }, body })
+        Ok(Record { stamp: Stamp { writer, seq, time, elapsed, incarnation, seen }, body })
     }
 }
 
@@ -412,9 +411,12 @@ mod tests {
             // And what is known of them without decoding them is right.
             let claim = matches!(&body, Body::Accept(accept) if accept.checkpoint.is_some());
             assert_eq!(claims([bytes[0], bytes[1]]), claim);
+            assert_eq!(proposes(&bytes, Term(2)), matches!(body, Body::Propose(_)));
+            assert!(!proposes(&bytes, Term(6)));
             let term = if let Body::Change(change) = body { Some(change.term) } else { None };
             let (writer, seen) = (ServerId(0), Box::from([0; 3]));
-            let stamp = Stamp { writer, seq: Seq(1), time: Micros(0), incarnation: 0, seen };
+            let stamp =
+                Stamp { writer, seq: Seq(1), time: Micros(0), elapsed: 0, incarnation: 0, seen };
             assert_eq!(Record { stamp, body: &bytes }.change(), term);
         }
     }
@@ -443,6 +445,7 @@ mod tests {
             writer: ServerId(1),
             seq: Seq(4),
             time: Micros(77),
+            elapsed: 5,
             incarnation: 0,
             seen: vec![9, 3, 2].into(),
         };

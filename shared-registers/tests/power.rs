@@ -18,7 +18,8 @@ struct Machine {
 
 fn record(writer: usize, seen: [u64; 3], body: &[u8]) -> Vec<u8> {
     let (seq, seen) = (Seq(seen[writer] + 1), Box::from(seen));
-    let stamp = Stamp { writer: id(writer), seq, time: Micros(0), incarnation: 0, seen };
+    let stamp =
+        Stamp { writer: id(writer), seq, time: Micros(0), elapsed: 0, incarnation: 0, seen };
     let mut bytes = Vec::new();
     Record::encode(&stamp, body, &mut bytes);
     bytes

@@ -111,7 +111,7 @@ fn append(host: &mut Host, writer: ServerId) -> Result<(), StreamFull> {
     let seq = host.copied(writer).0 + 1;
     let mut seen: Box<[u64]> = Box::from([0; N]);
     seen[writer.index()] = seq - 1;
-    let stamp = Stamp { writer, seq: Seq(seq), time: Micros(0), incarnation: 0, seen };
+    let stamp = Stamp { writer, seq: Seq(seq), time: Micros(0), elapsed: 0, incarnation: 0, seen };
     let (body, mut bytes) = (body(seq), Vec::new());
     Record::encode(&stamp, &body, &mut bytes);
     host.append(&Record { stamp, body: &body }, &bytes)
@@ -365,7 +365,14 @@ fn records_that_are_reclaimed_stay_until_the_disk_says_that_others_are_the_first
     let mut host = host.durable(false);
     let append = |host: &mut HostRegisters<_, _>, seq: u64| {
         let seen = Box::from([0, seq - 1, 0]);
-        let stamp = Stamp { writer: OTHER, seq: Seq(seq), time: Micros(0), incarnation: 0, seen };
+        let stamp = Stamp {
+            writer: OTHER,
+            seq: Seq(seq),
+            time: Micros(0),
+            elapsed: 0,
+            incarnation: 0,
+            seen,
+        };
         let mut bytes = Vec::new();
         Record::encode(&stamp, b"a record", &mut bytes);
         host.append(&Record { stamp, body: b"a record" }, &bytes).unwrap();

@@ -89,14 +89,15 @@ impl Sim {
     fn host_now(&self, host: ServerId) -> Now {
         let server = &self.servers[host.index()];
         let mono = server.host_clock.show(self.now);
-        Now { wall: mono.plus(server.wall), mono }
+        Now { wall: mono.plus(server.wall), mono, raw: mono }
     }
 
     /// A host agent starts, on an empty file or on the one that it left.
     pub(crate) fn start_host(&mut self, host: ServerId, again: bool) {
         let (n, now) = (self.plan.n, self.host_now(host));
         let order_keys = cluster::host_keys(host, self.plan.clients.len() as u32);
-        let config = HostConfig { order_keys, exchange: self.plan.timing.exchange };
+        let config =
+            HostConfig { order_keys, exchange: self.plan.timing.exchange, lease_clock: false };
         if self.servers[host.index()].host.is_some() {
             return;
         }

@@ -87,7 +87,14 @@ fn body(body: &Body<'_>) -> Vec<u8> {
 /// The bytes of a record with this body.
 fn record(body: &[u8], servers: usize) -> usize {
     let seen = vec![0; servers].into();
-    let stamp = Stamp { writer: ServerId(0), seq: Seq(1), time: Micros(0), incarnation: 0, seen };
+    let stamp = Stamp {
+        writer: ServerId(0),
+        seq: Seq(1),
+        time: Micros(0),
+        elapsed: 0,
+        incarnation: 0,
+        seen,
+    };
     let mut bytes = Vec::new();
     Record::encode(&stamp, body, &mut bytes);
     bytes.len()

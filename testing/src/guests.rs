@@ -7,10 +7,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use protocol::application::Log;
+use protocol::application::{Application, Log};
 use protocol::guest::{Action, Config, Connection, Event, Guest, Watch};
 use protocol::limits::PIECE_BYTES;
 use protocol::messages::{self, OrderMessage, Status, ToClient, ToGuest, ToServer};
+use protocol::news::News;
 use protocol::replica::{self, Lookup, Replica};
 use protocol::snapshot::Snapshot;
 use protocol::transfer;
@@ -35,7 +36,15 @@ pub fn roomy(f: usize) -> Shape {
     let (ring_bytes, write_ring_bytes) = (1 << 23, 1 << 22);
     let limits = RegisterLimits { max_payload_bytes: 4096, ring_bytes, write_ring_bytes };
     let (n, exchange) = (2 * f + 1, Micros::from_ms(10));
-    Shape { n, clients: 4, limits, exchange, durable: false, words: FaultyWords::new }
+    Shape {
+        n,
+        clients: 4,
+        limits,
+        exchange,
+        durable: false,
+        lease_clock: false,
+        words: FaultyWords::new,
+    }
 }
 
 /// The guest configuration for hosts of this shape. Set `me` for each guest.
@@ -84,6 +93,11 @@ pub struct Guests {
     pub hosts: Hosts,
     /// What each client got from each server, in the order in which it came.
     pub received: BTreeMap<(ClientId, ServerId), Vec<ToClient>>,
+    /// The news that each client got from each server, likewise.
+    pub news: BTreeMap<(ClientId, ServerId), Vec<News>>,
+    /// The subscriptions and fetches that were refused because the order is private (N3).
+    pub refused: Vec<(ClientId, ServerId)>,
+    application: fn() -> Box<dyn Application>,
     config: Config,
     seats: Vec<GuestSlot>,
 }
@@ -106,9 +120,19 @@ impl Guests {
 
     /// Like [`Self::new`], with the given shape and configuration.
     pub fn with(shape: Shape, config: Config) -> Guests {
+        Guests::running(shape, config, || Box::new(Log))
+    }
+
+    /// Like [`Self::with`], with the given application.
+    pub fn running(
+        shape: Shape,
+        config: Config,
+        application: fn() -> Box<dyn Application>,
+    ) -> Guests {
         let hosts = Hosts::connected(shape);
         let seats = (0..shape.n).map(|_| GuestSlot::default()).collect();
-        let mut this = Guests { hosts, received: BTreeMap::new(), config, seats };
+        let (received, news, refused) = Default::default();
+        let mut this = Guests { hosts, received, news, refused, application, config, seats };
         (0..shape.n).for_each(|i| this.restart_guest(i));
         this.settle();
         this
@@ -160,7 +184,7 @@ impl Guests {
         self.hosts.restart_guest(i);
         let mut config = self.config.clone();
         config.replica.me = id(i);
-        let guest = Guest::start(config, Box::new(|| Box::new(Log)), self.hosts.guest(i));
+        let guest = Guest::start(config, Box::new(self.application), self.hosts.guest(i));
         (self.seats[i].guest, self.seats[i].storing) = (Some(guest), VecDeque::new());
         while self.read(i) {}
     }
@@ -350,6 +374,10 @@ impl Guests {
                 }
                 Action::ToClient(client, answer) => self.answer(i, client, answer),
                 Action::Reply(on, answer) => self.answer(i, ClientId(on as u32), answer),
+                Action::News(client, news) => {
+                    self.news.entry((client, id(i))).or_default().push(news)
+                }
+                Action::Private(on) => self.refused.push((ClientId(on as u32), id(i))),
                 Action::Forward(to, order) => {
                     assert_ne!(to, id(i), "forwarded to itself");
                     self.send_from_guest(i, to.index(), ToGuest::Forward(order));

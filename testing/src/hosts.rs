@@ -35,6 +35,8 @@ pub struct Shape {
     pub exchange: Micros,
     /// Durability `disk` (R6).
     pub durable: bool,
+    /// Whether the hosts run the lease clock (L1).
+    pub lease_clock: bool,
     /// The constructor of the register files.
     pub words: MakeWords,
 }
@@ -45,7 +47,7 @@ impl Shape {
         let (ring_bytes, write_ring_bytes) = (1 << 16, 1 << 16);
         let limits = RegisterLimits { max_payload_bytes: 1000, ring_bytes, write_ring_bytes };
         let (exchange, words) = (Micros::from_ms(25), FaultyWords::on_disk as MakeWords);
-        Shape { n, clients: 3, limits, exchange, durable: false, words }
+        Shape { n, clients: 3, limits, exchange, durable: false, lease_clock: false, words }
     }
 
     /// The file geometry of server `i`.
@@ -67,7 +69,8 @@ impl Shape {
         now: Now,
     ) -> TestHost {
         let order_keys = host_keys(id(i), self.clients);
-        let config = HostConfig { order_keys, exchange: self.exchange };
+        let config =
+            HostConfig { order_keys, exchange: self.exchange, lease_clock: self.lease_clock };
         Host::new(config, registers.durable(self.durable), now)
     }
 }
@@ -125,7 +128,11 @@ pub struct Hosts {
 impl Hosts {
     /// Hosts with empty files, not connected.
     pub fn apart(shape: Shape) -> Hosts {
-        let now = Now { wall: Micros(1_700_000_000_000_000), mono: Micros(1_000_000) };
+        let now = Now {
+            wall: Micros(1_700_000_000_000_000),
+            mono: Micros(1_000_000),
+            raw: Micros(7_000_000),
+        };
         let (servers, links, synced) =
             (Vec::new(), BTreeSet::new(), vec![vec![0; shape.n]; shape.n]);
         let mut this = Hosts { shape, now, servers, links, synced };
@@ -406,7 +413,8 @@ impl Hosts {
     pub fn pass(&mut self, time: Micros) {
         let periods = |now: Now, period: Micros| now.mono.0 / period.0;
         let before = periods(self.now, self.shape.exchange);
-        self.now = Now { wall: self.now.wall.plus(time), mono: self.now.mono.plus(time) };
+        let Now { wall, mono, raw } = self.now;
+        self.now = Now { wall: wall.plus(time), mono: mono.plus(time), raw: raw.plus(time) };
         if periods(self.now, self.shape.exchange) > before {
             (0..self.shape.n).for_each(|i| self.step(i, Input::Tick));
         }

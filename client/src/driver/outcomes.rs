@@ -41,6 +41,11 @@ impl Driver {
         ClientError::Deadline(Box::new(NoAnswer { lost_messages, ..self.no_answer(&[]) }))
     }
 
+    /// The error for a subscription that the servers refuse.
+    pub(super) fn private_order(&self) -> ClientError {
+        ClientError::Deadline(Box::new(NoAnswer { private_order: true, ..self.no_answer(&[]) }))
+    }
+
     /// Fails a request with a deadline error that includes its outcome.
     pub(super) fn expire(&mut self, ticket: Ticket, now: Instant) {
         let order = self.session.unanswered().find(|order| order.ticket == ticket);
@@ -108,6 +113,7 @@ impl Driver {
             later_session: None,
             lost: false,
             lost_messages: None,
+            private_order: false,
             delivered: None,
             key_file: self.config.key_file.clone(),
         }

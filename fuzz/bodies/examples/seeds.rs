@@ -224,7 +224,8 @@ fn records() -> (Vec<Vec<u8>>, Vec<Vec<u8>>) {
         .collect();
     let record = |body: &Vec<u8>| {
         let (writer, seen) = (ServerId(1), Box::from([0; N]));
-        let stamp = Stamp { writer, seq: Seq(1), time: Micros(7), incarnation: 0, seen };
+        let stamp =
+            Stamp { writer, seq: Seq(1), time: Micros(7), elapsed: 0, incarnation: 0, seen };
         let mut bytes = Vec::new();
         Record::encode(&stamp, body, &mut bytes);
         bytes

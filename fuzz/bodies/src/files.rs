@@ -29,7 +29,7 @@ pub(crate) fn shape(ring_bytes: u64) -> Shape {
     let limits =
         RegisterLimits { max_payload_bytes: MAX_PAYLOAD, ring_bytes, write_ring_bytes: ring_bytes };
     let (exchange, words) = (Micros::from_ms(10), FaultyWords::new as _);
-    Shape { n: N, clients: CLIENTS, limits, exchange, durable: false, words }
+    Shape { n: N, clients: CLIENTS, limits, exchange, durable: false, lease_clock: false, words }
 }
 
 /// A new value for a word.
@@ -107,7 +107,8 @@ fn fill_streams(geometry: Geometry, files: &(Memory, Memory)) {
             let (mut body, mut bytes) = (Vec::new(), Vec::new());
             let term = Term(seq - 1);
             Body::Change(Change { term, reason: Reason::Batch }).encode(&mut body);
-            let stamp = Stamp { writer, seq: Seq(seq), time: Micros(7), incarnation: 0, seen };
+            let stamp =
+                Stamp { writer, seq: Seq(seq), time: Micros(7), elapsed: 0, incarnation: 0, seen };
             Record::encode(&stamp, &body, &mut bytes);
             let record = Record { stamp, body: &body };
             host.append(&record, &bytes).expect("room for a few records");

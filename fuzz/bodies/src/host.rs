@@ -112,7 +112,7 @@ pub(crate) fn peer_frame(bytes: &[u8]) {
 
 impl World {
     fn new() -> World {
-        let now = Now { wall: Micros(1_700_000_000_000_000), mono: Micros(0) };
+        let now = Now { wall: Micros(1_700_000_000_000_000), ..Now::default() };
         let shape = shape(1 << 12);
         let server = Server::new(&shape, ME.index(), now);
         World { shape, server, now, judge: StreamChecker::default() }
@@ -233,7 +233,8 @@ impl World {
         let seq = copied.wrapping_add(1).wrapping_add_signed(i64::from(off));
         let mut seen: Box<[u64]> = seen.map(|seen| u64::from(seen % 8)).into();
         seen[writer.index()] = seq.wrapping_sub(1);
-        let stamp = Stamp { writer, seq: Seq(seq), time: Micros(1), incarnation: 0, seen };
+        let stamp =
+            Stamp { writer, seq: Seq(seq), time: Micros(1), elapsed: 0, incarnation: 0, seen };
         let mut frame = vec![RECORD];
         Record::encode(&stamp, &body, &mut frame);
         frame
@@ -358,7 +359,7 @@ impl StreamChecker {
 
     // R1: the rule on CHANGE.
     fn check_change(&self, stamp: &Stamp, term: Term) {
-        let seen = self.changes.iter().filter(|(_, at)| stamp.saw(*at));
+        let seen = self.changes.iter().filter(|(_, at)| at.seq.0 <= stamp.seen[at.writer.index()]);
         let before = |of: Term| term == Term(0) || of.next() >= term;
         let mut writers = [false; N];
         for (of, at) in seen {

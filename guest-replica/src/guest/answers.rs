@@ -2,9 +2,10 @@
 //! per-turn budgets. Also answers status and trace queries, and sends deliveries to subscribers.
 
 use protocol::guest::Event;
-use protocol::messages::{OrderMessage, ToClient, ToGuest, ToServer};
+use protocol::messages::{OrderMessage, Status, ToClient, ToGuest, ToServer};
 use protocol::replica::Replica;
 use protocol::trace::Moment;
+use shared_registers::crypto::Digest;
 use shared_registers::ids::{ClientId, Micros, ServerId};
 
 use super::Guest;
@@ -16,6 +17,9 @@ use crate::subscriptions::Counted;
 impl Guest<'_> {
     /// Handles a fair share of each connection's messages.
     pub(super) fn serve(&mut self) {
+        while let Some(event) = self.connections.next_client_event() {
+            self.step(event);
+        }
         // These budgets keep snapshot transfers and signature checks from delaying other requests.
         let mut left = [PIECES_PER_TURN, SIGNATURES_PER_TURN];
         for token in self.connections.take_ready() {
@@ -166,7 +170,16 @@ impl Guest<'_> {
     fn answer_status(&mut self, token: Token) {
         let made = self.status.take();
         let answer = made.unwrap_or_else(|| ToClient::Status(Box::new(self.make_status())));
-        match self.connections.send(token, &answer) {
+        let private = !self.core.order_is_public() && !self.connections.is_operator(token);
+        let sent = match &answer {
+            // N3: with the chain value, a client could test guesses of other clients' requests.
+            ToClient::Status(status) if private => {
+                let status = Status { chain: Digest::default(), ..Status::clone(status) };
+                self.connections.send(token, &ToClient::Status(Box::new(status)))
+            }
+            answer => self.connections.send(token, answer),
+        };
+        match sent {
             Some(_) => self.counters.status_sent += 1,
             None => self.counters.dropped_replies += 1,
         }

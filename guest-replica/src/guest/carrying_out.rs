@@ -1,7 +1,7 @@
 //! Executes the core's actions as register writes, messages, store operations and log lines.
 
 use protocol::guest::{Action, Event, Note};
-use protocol::messages::{ToClient, ToGuest};
+use protocol::messages::{ServerFrame, ToClient, ToGuest};
 use protocol::trace::Moment;
 use protocol::transfer;
 use shared_registers::ids::{ClientId, Micros};
@@ -106,6 +106,11 @@ impl Guest<'_> {
             }
             Action::Reply(token, message) => {
                 send(connections, counters, token, &message);
+            }
+            Action::News(client, news) => connections.send_news(client, news, counters),
+            Action::Private(token) => {
+                let sent = connections.send_frame(token, &ServerFrame::Private);
+                counters.dropped_replies += u64::from(sent.is_none());
             }
             Action::Forward(to, order) => self.peers.forward(to, order, counters),
             Action::Ask(source, question) => self.peers.ask(source, &question),

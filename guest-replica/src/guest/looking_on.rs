@@ -44,6 +44,10 @@ impl Watch for RecordHooks<'_> {
                     answer(connections, counters, trace, *client, message);
                     false
                 }
+                Action::News(client, news) => {
+                    connections.send_news(*client, news.clone(), counters);
+                    false
+                }
                 _ => true,
             });
         }

@@ -69,6 +69,10 @@ impl Guest<'_> {
             self.pass_host_input(now, Input::Idle, out);
         }
         let Core::Replica { replica, active } = &mut self.core else { return };
+        for client in self.held.take_lost_news() {
+            replica.repeat_news(client);
+        }
+        replica.send_news(now, out);
         if let Some((term, reason)) = replica.take_left() {
             out.push(Action::Note(Note::Left(term, reason)));
         }

@@ -1,5 +1,5 @@
 //! Dispatches messages from clients and other guests to the replica and the subscriptions. The
-//! output is replies, forwarded requests and snapshot pieces (P1, P5).
+//! output is replies, forwarded requests and snapshot pieces (P1, P5, N1, N3).
 //!
 //! A guest that is catching up drops requests, because it cannot tell whether they were delivered.
 //! Clients resend them.
@@ -26,6 +26,20 @@ impl Guest<'_> {
         }
     }
 
+    pub(super) fn on_connected(&mut self, client: ClientId) {
+        self.connected.insert(client);
+        if let Some(replica) = self.core.active_replica() {
+            replica.on_connected(client);
+        }
+    }
+
+    pub(super) fn on_disconnected(&mut self, client: ClientId) {
+        self.connected.remove(&client);
+        if let Some(replica) = self.core.active_replica() {
+            replica.on_disconnected(client);
+        }
+    }
+
     pub(super) fn on_client(
         &mut self,
         now: Micros,
@@ -45,6 +59,13 @@ impl Guest<'_> {
             }
             ToServer::Sent { session, count, ago } => {
                 self.pass_message(now, Input::Sent(id(session, count), Micros(ago)), out);
+            }
+            // N3. Without message credit, SUBSCRIBE only ends a subscription.
+            ToServer::Subscribe { messages: 1.., .. } | ToServer::FetchDelivery { .. }
+                if !self.order_is_public =>
+            {
+                self.counters.subscriptions_refused += 1;
+                out.push(Action::Private(on));
             }
             ToServer::Subscribe { from, messages, bytes } => {
                 self.subscriptions.subscribe(on, from, messages, bytes);

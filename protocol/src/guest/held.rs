@@ -8,10 +8,10 @@
 //! `f + 1` committing votes and their causal past. Each answer thus vouches for its server's disk,
 //! and a client needs only `f + 1` equal answers.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use shared_registers::canary::{Canary, broken};
-use shared_registers::ids::{Batch, Micros, OrderNumber, Seq};
+use shared_registers::ids::{Batch, ClientId, Micros, OrderNumber, Seq};
 use shared_registers::layout::SET;
 use shared_registers::record::{Accept, Body};
 use shared_registers::words::{Words, WordsMut};
@@ -41,6 +41,8 @@ pub(super) struct HeldAnswers {
     bytes: usize,
     /// Answers discarded because the queue overflowed.
     given_up: u64,
+    /// The clients whose news was among them. Nobody asks for news, so it must be repeated.
+    lost_news: BTreeSet<ClientId>,
 }
 
 impl HeldAnswers {
@@ -105,6 +107,9 @@ impl HeldAnswers {
             let Some((_, answer)) = self.answers.pop_front() else { return };
             self.bytes -= size(&answer);
             self.given_up += 1;
+            if let Action::News(client, _) = answer {
+                self.lost_news.insert(client);
+            }
         }
     }
 
@@ -171,6 +176,11 @@ impl HeldAnswers {
         }
     }
 
+    /// The clients whose news was given up since the last call.
+    pub(super) fn take_lost_news(&mut self) -> BTreeSet<ClientId> {
+        std::mem::take(&mut self.lost_news)
+    }
+
     /// Answers that were given up.
     pub(super) fn given_up(&self) -> u64 {
         self.given_up
@@ -178,7 +188,9 @@ impl HeldAnswers {
 }
 
 fn follows_from_a_delivery(action: &Action) -> bool {
-    let (Action::ToClient(_, message) | Action::Reply(_, message)) = action else { return false };
+    let (Action::ToClient(_, message) | Action::Reply(_, message)) = action else {
+        return matches!(action, Action::News(..));
+    };
     match message {
         ToClient::Reply(_)
         | ToClient::Delivery(_)
@@ -191,6 +203,9 @@ fn follows_from_a_delivery(action: &Action) -> bool {
 }
 
 fn size(answer: &Action) -> usize {
+    if let Action::News(_, news) = answer {
+        return news.preview.len();
+    }
     let (Action::ToClient(_, message) | Action::Reply(_, message)) = answer else { return 0 };
     let body = match message {
         ToClient::Reply(reply) => &reply.body,

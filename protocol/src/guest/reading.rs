@@ -192,6 +192,7 @@ impl Guest<'_> {
     pub fn begin_work(&mut self, out: &mut Vec<Action>) {
         if let Core::Replica { replica, active: active @ false } = &mut self.core {
             *active = true;
+            self.connected.iter().for_each(|client| replica.on_connected(*client));
             let delivered = replica.last_delivered();
             let fresh = delivered == OrderNumber(0) && replica.stable().is_none();
             out.push(Action::Note(Note::Active { delivered, fresh }));

@@ -15,6 +15,7 @@ impl Counters {
             ("orders_forged", self.orders_forged),
             ("forwards_known", self.forwards_known),
             ("not_at_work", self.not_at_work),
+            ("subscriptions_refused", self.subscriptions_refused),
             ("times_behind", self.times_behind),
             ("snapshots_restored", self.snapshots_restored),
             ("snapshot_bytes_fetched", self.snapshot_bytes_fetched),

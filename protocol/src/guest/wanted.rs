@@ -171,7 +171,7 @@ mod tests {
         let checkpoint = claim.cloned();
         Body::Accept(Accept { term: Term(0), vote: None, checkpoint }).encode(&mut body);
         let (seq, seen) = (Seq(100), Box::from([99; 3]));
-        let stamp = Stamp { writer, seq, time: Micros(0), incarnation: 0, seen };
+        let stamp = Stamp { writer, seq, time: Micros(0), elapsed: 0, incarnation: 0, seen };
         wanted.on_record(&Record { stamp, body: &body });
     }
 

@@ -168,7 +168,7 @@ impl Start {
         state.prune(self.floor.0, self.floor.1);
         for mark in &self.kept {
             let (time, cut, orders) = (Micros(0), None, None);
-            state.push(LiveBatch { mark: *mark, time, cut, orders });
+            state.push(LiveBatch { mark: *mark, time, elapsed: 0, cut, orders });
         }
         state
     }

@@ -15,6 +15,7 @@ pub(super) struct LiveBatch {
     /// The record that proposed a batch, and the chain value after the batch.
     pub(super) mark: Mark,
     pub(super) time: Micros,
+    pub(super) elapsed: u32,
     /// If a checkpoint is due after it (section 6): its cut.
     pub(super) cut: Option<Box<[u64]>>,
     /// Until the batch of this number is taken for delivery.

@@ -29,7 +29,7 @@ impl World {
         let before = self.lengths[usize::from(writer)];
         seen[usize::from(writer)] = before;
         let (writer, seq) = (ServerId(writer), Seq(before + 1));
-        Stamp { writer, seq, time: Micros(0), incarnation: 0, seen }
+        Stamp { writer, seq, time: Micros(0), elapsed: 0, incarnation: 0, seen }
     }
 
     /// Appends a record whose writer had seen `seen`, and reads it.

@@ -1,5 +1,5 @@
 //! Passes records to the reader and executes the batches that they commit. The output is replies,
-//! and deliveries in the history (C1, C2, P5).
+//! news, and deliveries in the history (C1, C2, P5, L2).
 
 use shared_registers::crypto::Digest;
 use shared_registers::ids::Micros;
@@ -59,9 +59,11 @@ impl Replica {
     }
 
     fn deliver(&mut self, now: Micros, batch: &CommittedBatch, out: &mut Vec<Action>) {
+        self.application.advance(batch.elapsed.into()); // L2
         for order in batch.orders.iter() {
             self.deliver_order(now, order, batch, out);
         }
+        self.announce_batch(now, out);
     }
 
     // C2, P5
@@ -88,6 +90,7 @@ impl Replica {
         self.sequencing.recheck_forwarded();
         self.suspicion.on_delivery(now, id.client);
         self.pace.on_delivery(id.client, number, (order.payload.len(), order.signed));
+        self.news.end_pause(id.client);
         self.answer(id, false, out);
     }
 }

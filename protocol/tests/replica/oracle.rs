@@ -82,7 +82,7 @@ impl World {
         let seen = ServerId::all(self.n).map(|writer| reader.read_count(writer).0).collect();
         let (writer, seq) = (ServerId(i as u16), Seq(self.streams[i].len() as u64 + 1));
         let time = Micros(self.random.below(1000) as u64);
-        let stamp = Stamp { writer, seq, time, incarnation: 0, seen };
+        let stamp = Stamp { writer, seq, time, elapsed: 0, incarnation: 0, seen };
         let mut record = Vec::new();
         Record::encode(&stamp, &bytes, &mut record);
         self.streams[i].push(record);

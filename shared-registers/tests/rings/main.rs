@@ -35,7 +35,8 @@ fn body(seq: u64, words: usize) -> Vec<u8> {
 /// The record `seq` of the one stream.
 fn record(seq: u64, body: &[u8]) -> (Record<'_>, Vec<u8>) {
     let (writer, seen) = (ServerId(0), Box::from([seq - 1]));
-    let stamp = Stamp { writer, seq: Seq(seq), time: Micros(seq), incarnation: 0, seen };
+    let stamp =
+        Stamp { writer, seq: Seq(seq), time: Micros(seq), elapsed: 0, incarnation: 0, seen };
     let mut bytes = Vec::new();
     Record::encode(&stamp, body, &mut bytes);
     (Record { stamp, body }, bytes)

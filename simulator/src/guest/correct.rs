@@ -245,6 +245,7 @@ impl Correct {
                 Action::Reply(on, answer) => {
                     out.push(GuestOutput::ToClient(client_of(on), answer));
                 }
+                Action::News(..) | Action::Private(_) => {}
                 Action::Forward(to, order) => out.push(GuestOutput::ToGuest(to, order)),
                 Action::Ask(to, question) => out.push(GuestOutput::Transfer(to, question)),
                 Action::Piece(on, piece) => out.push(GuestOutput::Transfer(server_of(on), piece)),

@@ -199,7 +199,7 @@ mod tests {
         };
         let stamp = |writer| {
             let (writer, seq, seen) = (ServerId(writer), Seq(31), read.clone().into());
-            Stamp { writer, seq, time: Micros(0), incarnation: 0, seen }
+            Stamp { writer, seq, time: Micros(0), elapsed: 0, incarnation: 0, seen }
         };
         let (mut claims, good) = (Claims::new(3, None), claim(&cut));
         claims.count(&stamp(0), &good);

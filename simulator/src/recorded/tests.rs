@@ -38,7 +38,7 @@ fn proposed(client: u32) -> Micros {
 
 fn record(writer: u16, seq: u64, time: Micros, seen: [u64; 3], body: &Body<'_>) -> Bytes {
     let (writer, seq, seen) = (ServerId(writer), Seq(seq), Box::from(seen));
-    let stamp = Stamp { writer, seq, time, incarnation: 1, seen };
+    let stamp = Stamp { writer, seq, time, elapsed: 0, incarnation: 1, seen };
     let (mut written, mut bytes) = (Vec::new(), Vec::new());
     body.encode(&mut written);
     Record::encode(&stamp, &written, &mut bytes);
