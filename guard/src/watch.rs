@@ -224,6 +224,7 @@ mod tests {
     use std::path::Path;
 
     use nix::sys::stat::Mode;
+    use protocol::bodies::EncodeBody;
     use shared_registers::crypto::ClusterId;
     use shared_registers::host_side::HostRegisters;
     use shared_registers::ids::{Micros, Seq};

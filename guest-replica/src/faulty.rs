@@ -11,6 +11,7 @@
 use std::str::FromStr;
 use std::time::Duration;
 
+use protocol::bodies::EncodeBody;
 use protocol::messages::{
     self, Body as Bytes, Delivery, Refusal, Reply, ToClient, ToGuest, ToServer,
 };

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use criterion::{BenchmarkId, Criterion, Throughput};
 use protocol::application::Log;
+use protocol::bodies::EncodeBody;
 use protocol::guest::Action;
 use protocol::reader::Reader;
 use protocol::replica::{Config, Input, Replica};

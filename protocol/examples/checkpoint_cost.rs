@@ -6,6 +6,7 @@
 use std::time::Instant;
 
 use protocol::application::KeyValue;
+use protocol::bodies::EncodeBody;
 use protocol::replica::{Config, Input, Replica};
 use protocol::snapshot::Snapshot;
 use shared_registers::crypto::ClusterId;

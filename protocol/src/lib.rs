@@ -27,6 +27,7 @@
 //! | [`news`] | compares the servers' news | N2 |
 //! | [`ignored`] | counts messages that a client ignored | P5 |
 //! | [`messages`] | encodes the payload network's messages | section 3 |
+//! | [`bodies`] | encodes the bodies of records | section 3 |
 //! | [`signing`] | signs and verifies requests | section 7 |
 //! | [`trace`] | defines timestamps for latency measurements | |
 //! | [`limits`] | names every fixed bound | |
@@ -34,6 +35,7 @@
 #![forbid(unsafe_code)]
 
 pub mod application;
+pub mod bodies;
 pub mod client_session;
 pub mod guest;
 pub mod history;

@@ -14,6 +14,7 @@ use shared_registers::ids::{Batch, Micros, ServerId, Term};
 use shared_registers::record::{Accept, Body, Record};
 
 use crate::application::Application;
+use crate::bodies::EncodeBody;
 use crate::reader::{Reader, RecordEffect, Start};
 use crate::replica::{Config, Input, Replica};
 use crate::snapshot::{Content, Manifest, Snapshot};

@@ -3,6 +3,7 @@
 use std::hint::black_box;
 
 use criterion::{BenchmarkId, Criterion, Throughput};
+use protocol::bodies::EncodeBody;
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{Batch, ClientId, Micros, OrderId, Seq, ServerId, Term};
 use shared_registers::order::{OrderView, Proof};

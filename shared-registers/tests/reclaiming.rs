@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use protocol::bodies::EncodeBody;
 use protocol::guest::registers::{GuestRegisters, Next};
 use shared_registers::crypto::ClusterId;
 use shared_registers::host_side::{HostRegisters, StreamFull};

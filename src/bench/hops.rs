@@ -15,6 +15,7 @@
 //! The byte counts come from the product's encoders. The other servers' records and replies are not
 //! on the critical path.
 
+use protocol::bodies::EncodeBody;
 use protocol::messages::{self, OrderMessage, Reply, ToClient, ToServer};
 use shared_registers::crypto::{ClusterId, Digest, Secret, TAG_BYTES};
 use shared_registers::ids::{Batch, ClientId, Micros, OrderId, OrderNumber, Seq, ServerId, Term};

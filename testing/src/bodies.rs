@@ -1,5 +1,6 @@
 //! Builds encoded record bodies (PROPOSE, ACCEPT, CHANGE) for tests to write in place of a guest.
 
+use protocol::bodies::EncodeBody;
 use protocol::messages::OrderMessage;
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{Batch, ServerId, Term};

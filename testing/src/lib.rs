@@ -8,6 +8,7 @@
 //! | [`memory`] | register files with simulated crashes and power failures |
 //! | [`hosts`] | hosts and their links; the test plays the guests |
 //! | [`guests`] | hosts with real guests |
+//! | [`mailboxes`] | an application with a lease clock and news |
 //! | `processes` | clusters of real processes (optional feature) |
 
 #![forbid(unsafe_code)]
@@ -16,6 +17,7 @@ pub mod bodies;
 pub mod guests;
 pub mod hosts;
 pub mod keys;
+pub mod mailboxes;
 pub mod memory;
 #[cfg(feature = "processes")]
 pub mod processes;

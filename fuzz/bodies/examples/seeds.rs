@@ -8,10 +8,12 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
+use protocol::bodies::EncodeBody;
 use protocol::messages::{
-    Body as Bytes, Delivery, OrderMessage, Refusal, Reply, Status, ToClient, ToGuest, ToServer,
-    encode,
+    Body as Bytes, Delivery, OrderMessage, Refusal, Reply, ServerFrame, Status, ToClient, ToGuest,
+    ToServer, encode,
 };
+use protocol::news::News;
 use protocol::reader::{Base, Mark, Start, WriterStart};
 use protocol::signing::SigningKey;
 use protocol::trace::{Moment, Point, Points};
@@ -177,7 +179,8 @@ fn to_client() -> Vec<Vec<u8>> {
         ToClient::Sign,
         ToClient::Refused { session: 2, count: 3, reason: Refusal::BadSignature },
     ];
-    messages.iter().map(encode).collect()
+    let news = ServerFrame::News(News { upto: OrderNumber(5), preview: b"new"[..].into() });
+    messages.iter().map(encode).chain([news.encode(), ServerFrame::Private.encode()]).collect()
 }
 
 /// A point of each kind.

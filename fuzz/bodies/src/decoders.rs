@@ -3,9 +3,11 @@
 //! A decoder must never panic, and must accept only what its encoder writes. Every value has one
 //! encoding. A second encoding would make a MAC or a digest ambiguous.
 
+use protocol::application::MAX_PREVIEW_BYTES;
+use protocol::bodies::EncodeBody;
 use protocol::limits::{MAX_CREDIT_BYTES, PIECE_BYTES};
 use protocol::messages::{
-    ToClient, ToGuest, ToServer, decode, decode_to_guest, decode_to_server, encode,
+    ServerFrame, ToClient, ToGuest, ToServer, decode_to_guest, decode_to_server, encode,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -48,13 +50,14 @@ pub(crate) fn to_server(bytes: &[u8]) {
     }
 }
 
-/// Decodes the messages that a client receives from guests, including status reports.
+/// Decodes the messages that a client receives from guests, including status reports and news.
 pub(crate) fn to_client(bytes: &[u8]) {
-    if let Ok(message) = decode::<ToClient>(bytes) {
-        if let ToClient::Delivery(delivery) = &message {
-            assert!(delivery.cost() > 0);
-        }
-        assert_eq!(encode(&message), bytes, "a second encoding");
+    let Ok(frame) = ServerFrame::decode(bytes) else { return };
+    assert_eq!(frame.encode(), bytes, "a second encoding");
+    match frame {
+        ServerFrame::Message(ToClient::Delivery(delivery)) => assert!(delivery.cost() > 0),
+        ServerFrame::News(news) => assert!(news.preview.len() <= MAX_PREVIEW_BYTES),
+        ServerFrame::Message(_) | ServerFrame::Private => {}
     }
 }
 

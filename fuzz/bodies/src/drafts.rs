@@ -2,6 +2,7 @@
 //! code behind the first check.
 
 use arbitrary::Arbitrary;
+use protocol::bodies::EncodeBody;
 use protocol::messages::OrderMessage;
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{Batch, ClientId, OrderId, Position, Seq, ServerId, Term};

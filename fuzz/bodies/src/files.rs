@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use arbitrary::{Arbitrary, Unstructured};
 use host_agent::{Input, Now};
+use protocol::bodies::EncodeBody;
 use protocol::guest::registers::{GuestRegisters, Next};
 use shared_registers::host_side::{HostRegisters, Taken};
 use shared_registers::ids::{Micros, Seq, ServerId, Term};

@@ -13,7 +13,7 @@ use std::collections::{BTreeSet, VecDeque};
 use shared_registers::canary::{Canary, broken};
 use shared_registers::ids::{Batch, ClientId, Micros, OrderNumber, Seq};
 use shared_registers::layout::SET;
-use shared_registers::record::{Accept, Body};
+use shared_registers::record::{ACCEPT, Accept, Body};
 use shared_registers::words::{Words, WordsMut};
 
 use super::Action;
@@ -163,7 +163,7 @@ impl HeldAnswers {
         registers: &mut GuestRegisters<R, W>,
     ) {
         let (me, n) = (registers.geometry().server, registers.geometry().n);
-        if !self.waits || !Accept::is_one(body) {
+        if !self.waits || body.first() != Some(&ACCEPT) {
             return;
         }
         let Ok(Body::Accept(Accept { term, vote: Some(vote), .. })) = Body::decode(body, n) else {

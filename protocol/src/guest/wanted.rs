@@ -153,6 +153,7 @@ fn is_reclaimed(checkpoint: &Checkpoint, first: impl Fn(ServerId) -> Seq) -> boo
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::bodies::EncodeBody;
     use shared_registers::crypto::{ClusterId, Digest};
     use shared_registers::ids::{Batch, Term};
     use shared_registers::limits::CLAIMS_HELD;

@@ -1,6 +1,7 @@
 //! One test per clause of section 4: leave the clause out, and the test fails.
 
 use super::*;
+use crate::bodies::EncodeBody;
 use shared_registers::ids::ClientId;
 use shared_registers::order::{OrderView, Proof};
 use shared_registers::record::{Change, Reason, Vote};

@@ -13,6 +13,7 @@ use shared_registers::layout::DropReason;
 use shared_registers::record::Body;
 
 use super::{Action, Replica};
+use crate::bodies::EncodeBody;
 use crate::limits::{DROP_BACKOFF_US, OWN_FRAMES_IN_FLIGHT};
 use crate::messages::{Refusal, ToClient};
 use crate::pool::Source;

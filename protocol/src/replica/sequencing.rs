@@ -9,6 +9,7 @@ use shared_registers::record::{Body, Propose};
 
 use super::frames::FrameSummary;
 use super::{Action, Replica};
+use crate::bodies::EncodeBody;
 use crate::ledger::{Last, Ledger, Verdict, judge};
 use crate::limits::{
     BYTES_PER_CLIENT_TURN, DISTRUSTED_TURN, ORDERS_PER_CLIENT_TURN, PIPELINE, SIGNATURES_PER_BATCH,

@@ -8,6 +8,7 @@
 
 use std::collections::VecDeque;
 
+use protocol::bodies::EncodeBody;
 use protocol::guest::registers::{DropNotice, GuestRegisters, Next};
 use protocol::guest::{Action, Event};
 use protocol::messages::{ToClient, ToGuest, ToServer};

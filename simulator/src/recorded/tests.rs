@@ -1,6 +1,7 @@
 //! Tests that the checkers accept a synthetic recording and reject each tampered version of it.
 
 use protocol::application::{Application, Delivered};
+use protocol::bodies::EncodeBody;
 use shared_registers::crypto::MAC_BYTES;
 use shared_registers::ids::{Position, Term};
 use shared_registers::order::{self, OrderView, Proof};

@@ -7,7 +7,9 @@ use std::os::fd::AsFd;
 use std::time::Instant;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use protocol::messages::{self, OrderMessage, ToClient, ToGuest, ToServer, max_frame_bytes};
+use protocol::messages::{
+    self, OrderMessage, ServerFrame, ToClient, ToGuest, ToServer, max_frame_bytes,
+};
 use shared_registers::channel::{Channel, Event};
 use shared_registers::cluster::Cluster as Description;
 use shared_registers::crypto::Secret;
@@ -20,6 +22,8 @@ use super::{PATIENCE, until};
 pub struct Peer {
     link: Link<TcpStream>,
     inbox: Vec<ToClient>,
+    /// The frames that are no [`ToClient`].
+    notices: Vec<ServerFrame>,
     closed: bool,
 }
 
@@ -31,8 +35,12 @@ impl Peer {
         let max = max_frame_bytes(cluster.limits.max_payload_bytes);
         let (key, id) = (key.mac_key(), cluster.id());
         let channel = Channel::dial(ends, &key, id, [7; 16], max, &mut hello);
-        let mut peer =
-            Peer { link: Link::new(socket, channel, hello), inbox: Vec::new(), closed: false };
+        let mut peer = Peer {
+            link: Link::new(socket, channel, hello),
+            inbox: Vec::new(),
+            notices: Vec::new(),
+            closed: false,
+        };
         peer.turn_until(|peer| peer.link.peer().is_some());
         peer
     }
@@ -66,6 +74,12 @@ impl Peer {
     pub fn receive(&mut self) -> Option<ToClient> {
         self.turn_until(|peer| !peer.inbox.is_empty());
         if self.inbox.is_empty() { None } else { Some(self.inbox.remove(0)) }
+    }
+
+    /// The next frame that is no [`ToClient`], or `None` if the guest has closed.
+    pub fn receive_notice(&mut self) -> Option<ServerFrame> {
+        self.turn_until(|peer| !peer.notices.is_empty());
+        if self.notices.is_empty() { None } else { Some(self.notices.remove(0)) }
     }
 
     /// Waits until `wanted` selects one of the messages that [`Self::receive`] has not returned.
@@ -104,10 +118,13 @@ impl Peer {
         flags.set(PollFlags::POLLOUT, self.link.wants_write());
         let mut fds = [PollFd::new(self.link.socket().as_fd(), flags)];
         poll(&mut fds, PollTimeout::from(ms)).expect("it can wait");
-        let inbox = &mut self.inbox;
+        let (inbox, notices) = (&mut self.inbox, &mut self.notices);
         let read = self.link.read(&mut [0; 65536], &|_| None, |event| {
             if let Event::Frame(bytes) = event {
-                inbox.push(messages::decode(bytes).expect("a guest's message"));
+                match ServerFrame::decode(bytes).expect("a guest's frame") {
+                    ServerFrame::Message(message) => inbox.push(message),
+                    notice => notices.push(notice),
+                }
             }
         });
         let flushed = self.link.flush();

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use guest_replica::Options;
 use nix::libc::O_NONBLOCK;
+use protocol::bodies::EncodeBody;
 use protocol::guest::registers::{GuestRegisters, Next};
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::{Seq, Term};

@@ -6,6 +6,7 @@ use std::thread;
 
 use anyhow::{Context, Result};
 use guest_replica::Options;
+use protocol::bodies::EncodeBody;
 use protocol::guest::registers::{GuestRegisters, Next};
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::{Batch, Seq, Term};
