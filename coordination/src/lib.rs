@@ -1,0 +1,46 @@
+//! The coordination service: spaces of entries, leases, waiting batches and watches.
+//!
+//! A [`Request`] goes in, and a [`Reply`] comes out. Nothing here does I/O or reads a clock.
+//! Programs use the crate `coordination-client`; `docs/coordination.md` is the manual.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `key`, `range` | keys, and the ways to name several of them |
+//! | `batch`, `request`, `options` | what a client asks |
+//! | `reply`, `error` | what the service answers |
+//! | `codec`, `validation` | their bytes, and the checks that need no state |
+//! | `service` | the state machine that servers run |
+//! | [`session`] | the state machine that clients run: renewals, news, ticks |
+
+#![forbid(unsafe_code)]
+
+mod batch;
+mod codec;
+mod error;
+mod key;
+pub mod limits;
+mod options;
+mod range;
+mod reply;
+mod request;
+pub mod session;
+mod validation;
+
+pub use batch::{Batch, Compare, Content, Delete, Get, LeaseChange, Operation, Put, Subject, Test};
+pub use bytes::Bytes;
+pub use error::{Action, Capacity, Error, Measure, Mistake, Taken};
+pub use key::{Field, Key};
+pub use options::{SpaceOptions, Who};
+pub use range::{FieldPattern, Range};
+pub use reply::{
+    Answer, BatchOutcome, Changes, Collected, Entry, Event, Found, Grant, LeaseInfo, Outcome,
+    Preview, Reply, SpaceInfo, Update,
+};
+pub use request::{LeaseId, Position, Request, Revision, Settings, SpaceRequest, Ticket};
+
+/// The value of `application` in `cluster.toml` that selects this service.
+pub const NAME: &str = "coordination";
+/// The space that a new cluster has for all clients.
+pub const DEFAULT_SPACE: &str = "default";
+/// The space that a new cluster has for the etcd API. One client may fill all of it.
+pub const ETCD_SPACE: &str = "etcd";

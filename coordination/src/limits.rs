@@ -1,0 +1,65 @@
+//! The bounds of the service. Results depend on them, so a change here is a new data format.
+
+/// Bytes of a request or a reply. The cluster's `max_payload_bytes` must be at least this.
+pub const MAX_MESSAGE_BYTES: usize = 2 << 20;
+/// Bytes of the entries in one reply. The old and the new version of the largest entry fit.
+pub const MAX_REPLY_BYTES: usize = 3 << 19;
+
+/// Fields of a key.
+pub const MAX_FIELDS: usize = 16;
+/// Bytes of a key's fields.
+pub const MAX_KEY_BYTES: usize = 16 << 10;
+/// Bytes of a value with its key, unless client 0 has set another limit.
+pub const DEFAULT_ENTRY_BYTES: u64 = 64 << 10;
+/// The lowest limit that client 0 can set for an entry.
+pub const MIN_ENTRY_BYTES: u64 = 1 << 10;
+/// The highest limit that client 0 can set for an entry.
+pub const MAX_ENTRY_BYTES: u64 = 512 << 10;
+/// What an entry costs in its space, besides key, value and readers.
+pub const ENTRY_COST_BYTES: u64 = 64;
+/// Clients in a list of readers or rights.
+pub const MAX_LISTED_CLIENTS: usize = 4096;
+
+/// Tests of a batch.
+pub const MAX_TESTS: usize = 128;
+/// Operations in each branch of a batch.
+pub const MAX_OPERATIONS: usize = 128;
+/// Tests and operations of a batch, with those of the batches inside it.
+pub const MAX_STEPS: usize = 4096;
+/// How deep batches may be nested.
+pub const MAX_DEPTH: usize = 16;
+
+/// Entries that one read or one test examines. All tests of a waiting batch share this bound.
+pub const EXAMINED_PER_READ: usize = 10_000;
+/// Entries and old versions that one request examines. Deletes may add one pass over the space.
+pub const EXAMINED_PER_REQUEST: usize = 500_000;
+/// Bytes that one read returns, unless its first entry is larger.
+pub const READ_BYTES: usize = 256 << 10;
+
+/// Changes in the history of a space.
+pub const HISTORY_CHANGES: usize = 10_000;
+/// Bytes of keys and old versions in the history of a space.
+pub const HISTORY_BYTES: u64 = 8 << 20;
+
+/// Spaces of a cluster.
+pub const MAX_SPACES: usize = 1024;
+/// Bytes of a space's name.
+pub const MAX_NAME_BYTES: usize = 128;
+/// What a space holds by default.
+pub const DEFAULT_SPACE_BYTES: u64 = 64 << 20;
+/// Bytes of everything that the service stores: entries, history, leases, waits and watches.
+pub const TOTAL_BYTES: u64 = 4 << 30;
+
+/// Leases that one client has created.
+pub const LEASES_PER_CLIENT: usize = 20_000;
+/// The longest lease, in milliseconds. It is the same as etcd's.
+pub const MAX_TTL_MS: u64 = 9_000_000_000_000;
+/// Leases in one page of a list.
+pub const LEASES_PER_PAGE: usize = 10_000;
+
+/// Waiting batches of one client, with the grants that it has not collected.
+pub const WAITS_PER_CLIENT: usize = 64;
+/// Watches of one client.
+pub const WATCHES_PER_CLIENT: usize = 256;
+/// Bytes of one client's waiting batches, grants and watches.
+pub const WAITING_BYTES_PER_CLIENT: usize = 8 << 20;
