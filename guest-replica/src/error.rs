@@ -28,7 +28,10 @@ pub enum GuestError {
         why: String,
     },
     /// The application's name is unknown.
-    #[error("unknown application = {name:?} in {path}; use \"log\", \"echo-sized\" or \"kv\"")]
+    #[error(
+        "unknown application = {name:?} in {path}; use \"log\", \"echo-sized\", \"kv\" or \
+         \"coordination\""
+    )]
     Application {
         /// The name.
         name: String,

@@ -24,6 +24,7 @@
 //! |---|---|
 //! | `guest` | waiting at startup, the event loop and its log |
 //! | `setup` | cluster, keys, address |
+//! | `built_in` | the applications that `cluster.toml` can name |
 //! | `store` | local snapshots, and which application owns them |
 //! | `registers` | the mapped files and the doorbell, across restarts of the host agent |
 //! | `bell` | the connection to the host agent's doorbell |
@@ -48,10 +49,11 @@ use std::path::PathBuf;
 
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
-use protocol::application::{self, Application};
+use protocol::application::Application;
 use shared_registers::words::explain_bus_errors;
 
 mod bell;
+mod built_in;
 mod connections;
 mod counters;
 mod error;
@@ -120,10 +122,7 @@ type Factory = Box<dyn FnMut() -> Box<dyn Application>>;
 /// both signals in the calling thread; other threads must not take them.
 pub fn run(options: Options) -> Result<(), GuestError> {
     let setup = Setup::load(&options.dir, options.id)?;
-    let Some(make) = application::by_name(&setup.cluster.application) else {
-        let (name, path) = (setup.cluster.application, setup.paths.cluster_toml());
-        return Err(GuestError::Application { name, path });
-    };
+    let make = built_in::select(&setup.cluster, &setup.paths.cluster_toml())?;
     guest::run(setup, Box::new(make), signals()?)
 }
 

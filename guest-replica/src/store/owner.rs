@@ -11,7 +11,7 @@ use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
 use bytes::Bytes;
-use protocol::application::{UNNAMED, by_name};
+use protocol::application::UNNAMED;
 use protocol::snapshot::{Kind, Manifest, Part};
 use shared_registers::cluster::ConfigError;
 use shared_registers::crypto::ClusterId;
@@ -20,6 +20,7 @@ use super::files::Files;
 use super::folder::Folder;
 use super::{disk, snapshots};
 use crate::Factory;
+use crate::built_in::by_name;
 use crate::error::GuestError;
 use crate::limits::OWNER_BYTES;
 use crate::setup::Setup;
@@ -225,6 +226,7 @@ mod tests {
             ("counter", "counter", true),
             (UNNAMED, "counter", true),
             (UNNAMED, "echo-sized", false),
+            (UNNAMED, "coordination", false),
             ("counter", UNNAMED, false),
             ("counter", "other", false),
             ("log", "echo-sized", false),
