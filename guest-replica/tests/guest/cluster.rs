@@ -15,6 +15,7 @@ use shared_registers::crypto::Secret;
 use shared_registers::ids::{ClientId, ServerId};
 use shared_registers::link::Party;
 use testing::keys::{self, operator_key, reply_key};
+use testing::mailboxes::Mailboxes;
 use testing::processes::command::{CommandLine, CommandOutput, Running};
 use testing::processes::own::TestProcess;
 use testing::processes::peer::Peer;
@@ -75,6 +76,7 @@ impl Cluster {
     pub(crate) fn idle(shape: Shape) -> Cluster {
         let folder = Folder::made(1, CLIENTS, |cluster| {
             cluster.application = shape.application.to_owned();
+            cluster.lease_clock = shape.application == "mailboxes";
             let (timing, limits) = (&mut cluster.timing, &mut cluster.limits);
             (timing.change_ms, timing.change_cap_ms) = (CHANGE_MS, CHANGE_MS);
             timing.host_down_ms = CHANGE_MS;
@@ -135,6 +137,7 @@ impl Cluster {
         let name = self.shape.application;
         let thread = thread::spawn(move || match name {
             "kv" => guest_replica::run_until(options, KeyValue::default, stopped),
+            "mailboxes" => guest_replica::run_until(options, Mailboxes::default, stopped),
             _ => guest_replica::run_until(options, || Log, stopped),
         });
         self.guests[id] = Some((stop, thread));

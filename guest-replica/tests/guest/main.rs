@@ -5,6 +5,7 @@ mod cluster;
 #[cfg(feature = "faulty-guest")]
 mod faulty;
 mod liar;
+mod news;
 mod trace;
 
 use std::collections::BTreeSet;

@@ -5,6 +5,7 @@ mod admission;
 mod disks;
 mod hostile;
 mod laps;
+mod lease_clock;
 mod power;
 mod processes;
 mod reclaiming;

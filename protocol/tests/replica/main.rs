@@ -3,6 +3,9 @@
 mod byzantine;
 mod checkpoints;
 mod fairness;
+mod lease_clock;
+mod news;
 mod oracle;
 mod probation;
 mod stories;
+mod tally;
