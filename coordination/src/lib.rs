@@ -23,6 +23,7 @@ mod options;
 mod range;
 mod reply;
 mod request;
+mod service;
 pub mod session;
 mod validation;
 
@@ -37,6 +38,7 @@ pub use reply::{
     Preview, Reply, SpaceInfo, Update,
 };
 pub use request::{LeaseId, Position, Request, Revision, Settings, SpaceRequest, Ticket};
+pub use service::{Service, Sizes};
 
 /// The value of `application` in `cluster.toml` that selects this service.
 pub const NAME: &str = "coordination";

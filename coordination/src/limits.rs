@@ -33,6 +33,10 @@ pub const MAX_DEPTH: usize = 16;
 pub const EXAMINED_PER_READ: usize = 10_000;
 /// Entries and old versions that one request examines. Deletes may add one pass over the space.
 pub const EXAMINED_PER_REQUEST: usize = 500_000;
+/// Changes that a preview examines. If there are more, the client has to collect.
+pub const EXAMINED_PER_PREVIEW: usize = 2048;
+/// Going through this many bytes of a key, a value or a list of readers counts as one more entry.
+pub const BYTES_PER_EXAMINED: usize = 512;
 /// Bytes that one read returns, unless its first entry is larger.
 pub const READ_BYTES: usize = 256 << 10;
 
@@ -40,6 +44,9 @@ pub const READ_BYTES: usize = 256 << 10;
 pub const HISTORY_CHANGES: usize = 10_000;
 /// Bytes of keys and old versions in the history of a space.
 pub const HISTORY_BYTES: u64 = 8 << 20;
+
+/// A segment of the state is closed at this size. Each is one chunk of a snapshot.
+pub const SEGMENT_BYTES: usize = 256 << 10;
 
 /// Spaces of a cluster.
 pub const MAX_SPACES: usize = 1024;
@@ -63,3 +70,7 @@ pub const WAITS_PER_CLIENT: usize = 64;
 pub const WATCHES_PER_CLIENT: usize = 256;
 /// Bytes of one client's waiting batches, grants and watches.
 pub const WAITING_BYTES_PER_CLIENT: usize = 8 << 20;
+/// The index of waits and watches tells their ranges apart by this many leading bytes.
+pub const INDEXED_PREFIX_BYTES: usize = 256;
+/// Keys of one revision that are matched against one pattern. With more, it counts as concerned.
+pub const FILTERED_PER_CHANGE: usize = 128;

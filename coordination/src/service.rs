@@ -1,0 +1,315 @@
+//! The state machine that servers run. Ordered requests and the lease clock go in. Replies, news
+//! and snapshots come out.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `store`, `items`, `snapshot` | the state as bytes |
+//! | `spaces`, `space`, `entries` | spaces, their history and their indexes |
+//! | `rights`, `budget` | what a client may do, and how much of it |
+//! | `conditions`, `reading`, `execution` | the tests, reads and changes of a batch |
+//! | `leases` | leases and their end |
+//! | `tickets`, `waits`, `watches`, `interest` | clients that wait for something |
+//! | `collecting` | how they get it |
+
+mod budget;
+mod collecting;
+mod conditions;
+mod entries;
+mod execution;
+mod interest;
+mod items;
+mod leases;
+mod reading;
+mod rights;
+mod snapshot;
+mod space;
+mod spaces;
+mod store;
+mod tickets;
+mod waits;
+mod watches;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use protocol::application::{Application, ClientId, Delivered, Malformed, OrderNumber};
+use serde::{Deserialize, Serialize};
+
+use self::budget::Budget;
+use self::leases::Leases;
+use self::reading::View;
+use self::rights::{Rights, require};
+use self::space::SpaceId;
+use self::spaces::Spaces;
+use self::store::Store;
+use self::tickets::{Handle, Tickets};
+use self::waits::{Queues, Wait};
+use self::watches::Watch;
+use crate::limits::{
+    DEFAULT_ENTRY_BYTES, HISTORY_CHANGES, MAX_REPLY_BYTES, READ_BYTES, SEGMENT_BYTES, TOTAL_BYTES,
+};
+use crate::{
+    Action, Answer, DEFAULT_SPACE, ETCD_SPACE, Error, LeaseId, NAME, Position, Preview, Reply,
+    Request, Revision, Settings, SpaceOptions, SpaceRequest, Who,
+};
+
+/// The limits that tests and simulations shrink, to reach them with little data. They must be the
+/// same on all servers, and must never change.
+#[derive(Clone, Copy, Debug)]
+pub struct Sizes {
+    /// See [`SEGMENT_BYTES`].
+    pub segment_bytes: usize,
+    /// See [`HISTORY_CHANGES`].
+    pub history_changes: usize,
+    /// See [`READ_BYTES`].
+    pub page_bytes: usize,
+    /// See [`MAX_REPLY_BYTES`].
+    pub reply_bytes: usize,
+}
+
+impl Default for Sizes {
+    fn default() -> Sizes {
+        Sizes {
+            segment_bytes: SEGMENT_BYTES,
+            history_changes: HISTORY_CHANGES,
+            page_bytes: READ_BYTES,
+            reply_bytes: MAX_REPLY_BYTES,
+        }
+    }
+}
+
+/// The small, often changing part of the state. Every snapshot holds it anew.
+#[derive(Clone, Serialize, Deserialize)]
+struct Head {
+    /// The lease clock.
+    clock_us: u64,
+    settings: Settings,
+    last_space: SpaceId,
+    last_lease: LeaseId,
+    /// For each client, the last order number that concerned its waits and watches.
+    news: BTreeMap<u32, u64>,
+}
+
+/// The coordination service. The default is the state of a new cluster.
+pub struct Service {
+    sizes: Sizes,
+    head: Head,
+    store: Store,
+    spaces: Spaces,
+    leases: Leases,
+    tickets: Tickets,
+    queues: Queues,
+    /// The order number of the request that is being executed. Not part of the state.
+    order: u64,
+    /// The clients whose news the server has not fetched. Not part of the state.
+    announced: BTreeSet<u32>,
+}
+
+impl Default for Service {
+    fn default() -> Service {
+        Service::with_sizes(Sizes::default())
+    }
+}
+
+impl Service {
+    /// A new service with other limits than the real ones.
+    pub fn with_sizes(sizes: Sizes) -> Service {
+        let settings = Settings { creators: Who::NOBODY, max_entry_bytes: DEFAULT_ENTRY_BYTES };
+        let news = BTreeMap::new();
+        let head = Head { clock_us: 0, settings, last_space: 0, last_lease: 0, news };
+        let mut service = Service::without_spaces(sizes, head);
+        let open = SpaceOptions::open_to(Who::All);
+        let undivided = SpaceOptions { per_client: Some(TOTAL_BYTES), ..open.clone() };
+        for (name, options) in [(DEFAULT_SPACE, open), (ETCD_SPACE, undivided)] {
+            service.create_space(0, name, options).expect("client 0 can create the first spaces");
+        }
+        service
+    }
+
+    fn without_spaces(sizes: Sizes, head: Head) -> Service {
+        Service {
+            sizes,
+            head,
+            store: Store::new(sizes.segment_bytes),
+            spaces: Spaces::default(),
+            leases: Leases::default(),
+            tickets: Tickets::default(),
+            queues: Queues::default(),
+            order: 0,
+            announced: BTreeSet::new(),
+        }
+    }
+
+    /// The lease clock, in microseconds.
+    pub fn clock_us(&self) -> u64 {
+        self.head.clock_us
+    }
+
+    /// Whether the lease exists. One that has run out ends with the next request.
+    pub fn has_lease(&self, space: &str, lease: LeaseId) -> bool {
+        self.spaces.find(space).is_some_and(|id| self.leases.get(id, lease).is_ok())
+    }
+
+    /// Returns the answer, and the revision of the space that the request names.
+    fn answer(&mut self, client: u32, request: Request) -> (Result<Answer, Error>, Revision) {
+        let answer = match request {
+            Request::Space(name, request) => {
+                let answer = self.answer_in_space(client, &name, request);
+                let id = self.spaces.find(&name);
+                let id = id.filter(|&id| self.rights(id, client).to_use().is_ok());
+                return (answer, id.map_or(0, |id| self.spaces.get(id).head.revision));
+            }
+            Request::Tick => Answer::Done,
+            Request::Collect { run, after } => Answer::Collected(self.collect(client, run, after)),
+            Request::Cancel { ticket, give_back } => {
+                self.cancel(Handle { client, ticket }, give_back)
+            }
+            Request::Spaces { after } => self.list_spaces(client, after.as_deref()),
+            Request::Settings(new) => return (self.configure(client, new), 0),
+        };
+        (Ok(answer), 0)
+    }
+
+    fn answer_in_space(
+        &mut self,
+        client: u32,
+        name: &str,
+        request: SpaceRequest,
+    ) -> Result<Answer, Error> {
+        if let SpaceRequest::Create(options) = request {
+            return self.create_space(client, name, options);
+        }
+        let id = self.spaces.find(name).ok_or_else(|| Error::NoSpace(name.to_owned()))?;
+        let (rights, mut run) = (self.rights(id, client), self.new_run(id, client));
+        rights.to_use()?;
+        match request {
+            SpaceRequest::Batch(batch) => self.run_batch(run, &batch).map(Answer::Batch),
+            SpaceRequest::Wait { ticket, lease, tests, then } => {
+                self.wait(Handle { client, ticket }, id, lease, Wait { tests, then })
+            }
+            SpaceRequest::Watch { ticket, lease, range, after, old } => {
+                self.watch(Handle { client, ticket }, (id, lease), Watch::new(range, old), after)
+            }
+            SpaceRequest::Changes { range, from, old } => {
+                let mut view = self.view(id, client, &mut run.work);
+                view.changes(&range, from, old, self.sizes.page_bytes).map(Answer::Changes)
+            }
+            SpaceRequest::Forget(before) => {
+                rights.to_forget().and_then(|()| self.forget(id, before))
+            }
+            SpaceRequest::Lease { number, ttl_ms } => self.create_lease(id, client, number, ttl_ms),
+            SpaceRequest::Keep(lease) => self.keep_lease(id, rights, lease),
+            SpaceRequest::End(lease) => self.revoke_lease(id, rights, lease),
+            SpaceRequest::ShowLease { number, keys } => self.show_lease(id, client, number, keys),
+            SpaceRequest::Leases { after } => Ok(self.list_leases(id, after)),
+            SpaceRequest::Change(options) => self.change_space(client, (id, name), options),
+            SpaceRequest::Show => Ok(Answer::Space(self.spaces.get(id).info(name))),
+            SpaceRequest::Delete => rights.to_administer().map(|()| self.delete_space(id, name)),
+            SpaceRequest::Create(_) => unreachable!("handled above"),
+        }
+    }
+
+    fn configure(&mut self, client: u32, new: Option<Settings>) -> Result<Answer, Error> {
+        if let Some(settings) = new {
+            require(client, client == 0, Action::Configure)?;
+            self.head.settings = settings;
+        }
+        Ok(Answer::Settings(self.head.settings.clone()))
+    }
+
+    fn rights(&self, space: SpaceId, client: u32) -> Rights {
+        Rights::of(client, &self.spaces.get(space).options)
+    }
+
+    fn view<'a>(&'a self, space: SpaceId, client: u32, work: &'a mut Budget) -> View<'a> {
+        let rights = self.rights(space, client);
+        View { store: &self.store, space: self.spaces.get(space), rights, work }
+    }
+
+    fn commit_if_changed(&mut self, id: SpaceId) {
+        if self.spaces.get(id).uncommitted().len() > 0 {
+            self.commit(id);
+        }
+    }
+
+    /// Completes the next revision of a space, and tells the waits and watches that it concerns.
+    fn commit(&mut self, id: SpaceId) {
+        let space = self.spaces.get_mut(id);
+        if space.entries.holds_any() {
+            // A key that was written again has no room for its held entry to return to.
+            let written = space.uncommitted().filter(|change| change.new_version().is_some());
+            for key in Vec::from_iter(written.map(|change| change.key.clone())) {
+                space.entries.release(&mut self.store, &key);
+            }
+        }
+        let mut keys = Vec::new();
+        if !(space.queues.is_empty() && space.watches.is_empty()) {
+            keys.extend(space.uncommitted().map(|change| change.key.clone()));
+            keys.sort_unstable();
+        }
+        let at = Position::after(space.head.revision);
+        space.head.revision += 1;
+        space.trim(&mut self.store, self.sizes.history_changes);
+        self.queues.wake(space.queues.concerned(&keys));
+        for watch in space.watches.concerned(&keys) {
+            self.alert(watch, at);
+        }
+    }
+
+    /// Notes that the current request is news for a client.
+    fn announce(&mut self, client: u32) {
+        self.head.news.insert(client, self.order);
+        self.announced.insert(client);
+    }
+}
+
+impl Application for Service {
+    fn application_name(&self) -> &str {
+        NAME
+    }
+
+    fn advance(&mut self, micros: u64) {
+        self.head.clock_us = self.head.clock_us.saturating_add(micros);
+    }
+
+    fn execute(&mut self, message: &Delivered<'_>) -> Vec<u8> {
+        self.order = message.order.0;
+        self.expire_leases();
+        self.serve_waits();
+        let client = message.id.client;
+        let request = Request::decode(message.payload);
+        let (answer, revision) = match request.and_then(|r| r.validate().map(|()| r)) {
+            Ok(request) => self.answer(client.0, request),
+            Err(error) => (Err(error), 0),
+        };
+        self.serve_waits();
+        let next_expiry_us = self.leases.next_end_us().map(|end| end - self.head.clock_us);
+        Reply { revision, news: self.news(client).0, next_expiry_us, answer }.encode()
+    }
+
+    fn take_clients_with_news(&mut self) -> Vec<ClientId> {
+        std::mem::take(&mut self.announced).into_iter().map(ClientId).collect()
+    }
+
+    fn news(&self, client: ClientId) -> OrderNumber {
+        OrderNumber(self.head.news.get(&client.0).copied().unwrap_or(0))
+    }
+
+    fn news_preview(&self, client: ClientId) -> Vec<u8> {
+        let preview = self.preview(client.0);
+        if preview == Preview::default() { Vec::new() } else { preview.encode() }
+    }
+
+    fn order_is_public(&self) -> bool {
+        false
+    }
+
+    fn snapshot(&mut self) -> Vec<Bytes> {
+        self.to_chunks()
+    }
+
+    fn restore(&mut self, chunks: &[Bytes]) -> Result<(), Malformed> {
+        *self = Service::from_chunks(self.sizes, chunks).ok_or(Malformed)?;
+        Ok(())
+    }
+}

@@ -1,0 +1,275 @@
+//! Runs the operations of a batch. Either all their changes become one revision, or none does.
+
+use std::collections::BTreeSet;
+
+use super::Service;
+use super::budget::Budget;
+use super::items::{Item, Version};
+use super::leases::Leases;
+use super::reading::View;
+use super::rights::Rights;
+use super::space::{Space, SpaceId};
+use super::store::{ItemId, Store};
+use super::tickets::Handle;
+use crate::limits::{BYTES_PER_EXAMINED, EXAMINED_PER_REQUEST, TOTAL_BYTES};
+use crate::validation::at_most;
+use crate::{
+    Batch, BatchOutcome, Capacity, Content, Delete, Entry, Error, Key, LeaseChange, Measure,
+    Mistake, Operation, Outcome, Put, Range, codec,
+};
+
+/// Who runs a batch, and within which bounds.
+pub(super) struct Run {
+    pub(super) space: SpaceId,
+    pub(super) client: u32,
+    /// The waiting batch that is being served. What it deletes is held for it.
+    pub(super) grant: Option<Handle>,
+    pub(super) work: Budget,
+    pub(super) reply: Budget,
+}
+
+impl Service {
+    pub(super) fn new_run(&self, space: SpaceId, client: u32) -> Run {
+        let work = Budget::of(Measure::Examined, EXAMINED_PER_REQUEST);
+        let reply = Budget::of(Measure::Reply, self.sizes.reply_bytes);
+        Run { space, client, grant: None, work, reply }
+    }
+
+    pub(super) fn run_batch(&mut self, mut run: Run, batch: &Batch) -> Result<BatchOutcome, Error> {
+        let passed = self.view(run.space, run.client, &mut run.work).passes(&batch.tests)?;
+        let outcomes = self.run_branch(run, if passed { &batch.then } else { &batch.otherwise })?;
+        Ok(BatchOutcome { passed, outcomes })
+    }
+
+    pub(super) fn run_branch(
+        &mut self,
+        mut run: Run,
+        branch: &[Operation],
+    ) -> Result<Vec<Outcome>, Error> {
+        let (id, grant, mut verdicts) = (run.space, run.grant, Vec::new());
+        self.view(id, run.client, &mut run.work).decide(branch, &mut verdicts)?;
+        let space = self.spaces.get_mut(id);
+        let head = space.head;
+        let one_pass = space.entries.len() + space.entries.used(None) as usize / BYTES_PER_EXAMINED;
+        let execution = Execution {
+            rights: Rights::of(run.client, &space.options),
+            deleting: Budget::of(Measure::Examined, EXAMINED_PER_REQUEST + one_pass),
+            max_entry_bytes: self.head.settings.max_entry_bytes,
+            page_bytes: self.sizes.page_bytes,
+            first_item: self.store.next_id(),
+            verdicts: verdicts.into_iter(),
+            deleted: BTreeSet::new(),
+            to_hold: Vec::new(),
+            store: &mut self.store,
+            leases: &self.leases,
+            space,
+            run,
+        };
+        let outcomes = execution.run(branch);
+        if outcomes.is_err() {
+            space.undo(&mut self.store);
+            space.head = head;
+        } else if grant.is_some() {
+            self.commit(id);
+        } else {
+            self.commit_if_changed(id);
+        }
+        outcomes
+    }
+}
+
+pub(super) fn check_entry_size(put: &Put, most: u64) -> Result<(), Error> {
+    let value = put.content.as_ref().map_or(0, |content| content.value.len());
+    let number = if put.numbered { size_of::<i64>() } else { 0 };
+    at_most((put.key.size() + number + value) as u64, most, Measure::Entry)
+}
+
+pub(super) fn check_total(store: &Store) -> Result<(), Error> {
+    let full = Error::Full(Capacity::Service, TOTAL_BYTES);
+    if store.bytes() < TOTAL_BYTES { Ok(()) } else { Err(full) }
+}
+
+struct Execution<'a> {
+    store: &'a mut Store,
+    space: &'a mut Space,
+    leases: &'a Leases,
+    run: Run,
+    rights: Rights,
+    /// The work of deletes. It allows one pass over the space, however large that is.
+    deleting: Budget,
+    max_entry_bytes: u64,
+    page_bytes: usize,
+    /// The results of the nested batches' tests.
+    verdicts: std::vec::IntoIter<bool>,
+    /// This batch has written the items from here on.
+    first_item: ItemId,
+    deleted: BTreeSet<Key>,
+    to_hold: Vec<(Key, ItemId)>,
+}
+
+impl Execution<'_> {
+    fn run(mut self, branch: &[Operation]) -> Result<Vec<Outcome>, Error> {
+        let (options, entries) = (&self.space.options, &self.space.entries);
+        let quotas = [
+            (Some(self.run.client), options.share(), Capacity::Share),
+            (None, options.bytes, Capacity::Space),
+        ]
+        .map(|quota| (quota, entries.used(quota.0)));
+        let outcomes = self.branch(branch)?;
+        for ((owner, most, what), before) in quotas {
+            self.make_room(owner, most, before).ok_or(Error::Full(what, most))?;
+        }
+        if let Some(grant) = self.run.grant {
+            for (key, id) in self.to_hold {
+                let entry = Version::load(self.store, id).into_entry(&key);
+                let id = self.store.insert(&Item::Held(self.run.space, grant, Version::of(&entry)));
+                self.space.entries.hold(self.store, key, grant, id);
+            }
+        }
+        Ok(outcomes)
+    }
+
+    /// Brings the entries of one owner, or of all, down to `most` bytes. A batch that adds nothing
+    /// always passes, so that a space stays usable after its limits were lowered.
+    fn make_room(&mut self, owner: Option<u32>, most: u64, before: u64) -> Option<()> {
+        let held = self.to_hold.iter().map(|(_, id)| Version::load(self.store, *id));
+        let held = held.filter(|entry| owner.is_none_or(|owner| owner == entry.owner));
+        let held: u64 = held.map(|entry| entry.cost()).sum();
+        if self.space.entries.used(owner) + held <= before {
+            return Some(());
+        }
+        while self.space.entries.used(owner) + held > most {
+            let oldest = self.space.entries.oldest(owner, self.first_item)?;
+            self.space.delete(self.store, oldest);
+        }
+        Some(())
+    }
+
+    fn branch(&mut self, branch: &[Operation]) -> Result<Vec<Outcome>, Error> {
+        branch.iter().map(|operation| self.operation(operation)).collect()
+    }
+
+    fn operation(&mut self, operation: &Operation) -> Result<Outcome, Error> {
+        let outcome = match operation {
+            Operation::Get(get) => {
+                let (store, space, rights) = (&*self.store, &*self.space, self.rights);
+                let mut view = View { store, space, rights, work: &mut self.run.work };
+                Outcome::Get(view.get(get, self.page_bytes)?)
+            }
+            Operation::Put(put) => self.put(put)?,
+            // These two pay for their parts of the reply as they go.
+            Operation::Delete(delete) => return self.delete(delete),
+            Operation::Batch(batch) => {
+                let passed = self.verdicts.next().expect("each batch that runs was decided");
+                let outcomes = self.branch(if passed { &batch.then } else { &batch.otherwise })?;
+                return Ok(Outcome::Batch(BatchOutcome { passed, outcomes }));
+            }
+        };
+        self.run.reply.spend(codec::size(&outcome))?;
+        Ok(outcome)
+    }
+
+    /// Passes over numbers that a client has written by hand.
+    fn next_number(&mut self, prefix: &Key) -> Result<i64, Error> {
+        loop {
+            self.space.head.last_number += 1;
+            let (key, entries) = (prefix.with(self.space.head.last_number), &self.space.entries);
+            if entries.get(&key).or(entries.held(&key)).is_none() && !self.deleted.contains(&key) {
+                return Ok(self.space.head.last_number);
+            }
+            self.deleting.spend(1)?;
+        }
+    }
+
+    fn put(&mut self, put: &Put) -> Result<Outcome, Error> {
+        check_entry_size(put, self.max_entry_bytes)?;
+        check_total(self.store)?;
+        let number = put.numbered.then(|| self.next_number(&put.key)).transpose()?;
+        let key = number.map_or_else(|| put.key.clone(), |number| put.key.with(number));
+        let current = self.space.entries.get(&key);
+        if current.is_some_and(|id| id >= self.first_item) || self.deleted.contains(&key) {
+            return Err(Mistake::ChangedTwice(key).into());
+        }
+        let old = current.map(|id| Version::load(self.store, id));
+        self.check_put_rights(put, &key, old.as_ref())?;
+        let existing = || old.as_ref().ok_or_else(|| Error::NotFound(key.clone()));
+        let lease = match put.lease {
+            LeaseChange::Clear => None,
+            LeaseChange::Keep => existing()?.lease,
+            LeaseChange::Set(lease) => {
+                self.leases.get(self.run.space, lease).map(|_| Some(lease))?
+            }
+        };
+        let (Content { value, readers, secret }, owner) = match &put.content {
+            Some(content) => (content.clone(), self.run.client),
+            None => {
+                let &Version { value, ref readers, secret, owner, .. } = existing()?;
+                self.run.work.scan(value.len())?;
+                (Content { value: value.to_vec().into(), readers: readers.clone(), secret }, owner)
+            }
+        };
+        let changed = self.space.next_revision();
+        let (created, version) = old.as_ref().map_or((changed, 1), |o| (o.created, o.version + 1));
+        let old = old.filter(|_| put.old).map(|old| old.into_entry(&key));
+        let entry = Entry { key, value, created, changed, version, owner, readers, lease, secret };
+        self.space.write(self.store, &entry);
+        Ok(Outcome::Put { number, old })
+    }
+
+    fn check_put_rights(
+        &self,
+        put: &Put,
+        key: &Key,
+        old: Option<&Version<'_>>,
+    ) -> Result<(), Error> {
+        let Some(old) = old else {
+            // The new entry would keep a held one from returning, which is to take it.
+            if let Some(held) = self.space.entries.held(key) {
+                self.rights.to_take_from(Version::load(self.store, held).owner)?;
+            }
+            return self.rights.to_add();
+        };
+        self.rights.to_take_from(old.owner)?;
+        if put.old { self.rights.to_read_entry(key, old) } else { Ok(()) }
+    }
+
+    fn delete(&mut self, delete: &Delete) -> Result<Outcome, Error> {
+        let (store, space, rights) = (&*self.store, &*self.space, self.rights);
+        rights.to_take()?;
+        if delete.old {
+            rights.to_read()?;
+        }
+        let mut view = View { store, space, rights, work: &mut self.deleting };
+        let (selection, mut doomed, mut old) = (delete.range.selection(), Vec::new(), Vec::new());
+        for (key, id) in space.entries.within(&selection.span) {
+            if delete.limit == Some(doomed.len() as u64) {
+                break;
+            }
+            view.examine(key)?;
+            if !selection.admits(key) {
+                continue;
+            }
+            let entry = view.load(id)?;
+            let readable = if delete.old { rights.to_read_entry(key, &entry) } else { Ok(()) };
+            match rights.to_take_from(entry.owner).and(readable) {
+                Err(denied) if matches!(delete.range, Range::Key(_)) => return Err(denied),
+                Err(_) => continue,
+                Ok(()) if id >= self.first_item => Err(Mistake::ChangedTwice(key.clone()))?,
+                Ok(()) => doomed.push((key.clone(), id)),
+            }
+            if delete.old {
+                self.run.reply.spend(codec::size(&entry))?;
+                old.push(entry.into_entry(key));
+            }
+        }
+        let deleted = doomed.len() as u64;
+        for (key, _) in &doomed {
+            self.deleted.insert(key.clone());
+            self.space.delete(self.store, key.clone());
+        }
+        if self.run.grant.is_some() {
+            self.to_hold.append(&mut doomed);
+        }
+        Ok(Outcome::Delete { deleted, old })
+    }
+}

@@ -1,0 +1,72 @@
+//! The items of the store. They are the snapshot's format: variants and fields keep their order.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::leases::Lease;
+use super::space::SpaceId;
+use super::store::{ItemId, Store};
+use super::tickets::{Handle, Pending};
+use crate::limits::ENTRY_COST_BYTES;
+use crate::{Entry, Key, LeaseId, Revision, SpaceOptions, codec};
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Item<'a> {
+    /// A current entry, or an old version that the history needs.
+    Written(SpaceId, Revision, #[serde(borrow)] Version<'a>),
+    /// A deletion in the history.
+    Deleted(SpaceId, Revision, Key),
+    /// An entry that a grant has deleted, and that returns unless the client collects it.
+    Held(SpaceId, Handle, #[serde(borrow)] Version<'a>),
+    Space(&'a str, Cow<'a, SpaceOptions>),
+    Lease(SpaceId, LeaseId, Lease),
+    Ticket(Handle, Cow<'a, Pending>),
+}
+
+/// An [`Entry`] whose key and value are borrowed.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Version<'a> {
+    #[serde(with = "serde_bytes")]
+    pub(super) key: &'a [u8],
+    #[serde(with = "serde_bytes")]
+    pub(super) value: &'a [u8],
+    pub(super) created: Revision,
+    pub(super) changed: Revision,
+    pub(super) version: u64,
+    pub(super) owner: u32,
+    pub(super) readers: Option<Vec<u32>>,
+    pub(super) lease: Option<LeaseId>,
+    pub(super) secret: bool,
+}
+
+impl<'a> Version<'a> {
+    pub(super) fn load(store: &'a Store, id: ItemId) -> Version<'a> {
+        match codec::parse(store.get(id)) {
+            Some(Item::Written(_, _, version) | Item::Held(_, _, version)) => version,
+            _ => unreachable!("item {id} is an entry"),
+        }
+    }
+
+    pub(super) fn of(entry: &'a Entry) -> Version<'a> {
+        let &Entry { created, changed, version, owner, lease, secret, .. } = entry;
+        let (key, value, readers) = (entry.key.as_bytes(), &entry.value, entry.readers.clone());
+        Version { key, value, created, changed, version, owner, readers, lease, secret }
+    }
+
+    pub(super) fn into_entry(self, key: &Key) -> Entry {
+        let Version { created, changed, version, owner, readers, lease, secret, .. } = self;
+        let (key, value) = (key.clone(), Bytes::copy_from_slice(self.value));
+        Entry { key, value, created, changed, version, owner, readers, lease, secret }
+    }
+
+    pub(super) fn readers_bytes(&self) -> usize {
+        self.readers.as_ref().map_or(0, |readers| size_of_val(&readers[..]))
+    }
+
+    /// What it takes of its space.
+    pub(super) fn cost(&self) -> u64 {
+        ENTRY_COST_BYTES + (self.key.len() + self.value.len() + self.readers_bytes()) as u64
+    }
+}

@@ -1,0 +1,74 @@
+//! What one client may do in one space. The space's options go in, and `Denied` errors come out.
+
+use super::items::Version;
+use crate::{Action, Error, Key, SpaceOptions};
+
+#[derive(Clone, Copy)]
+pub(super) struct Rights {
+    pub(super) client: u32,
+    pub(super) read: bool,
+    pub(super) add: bool,
+    pub(super) take: bool,
+    pub(super) administer: bool,
+    /// Whether `take` reaches only the client's own entries and leases.
+    own_only: bool,
+}
+
+/// Refuses `action` unless it is `allowed`.
+pub(super) fn require(client: u32, allowed: bool, action: Action) -> Result<(), Error> {
+    if allowed { Ok(()) } else { Err(Error::Denied { client, action }) }
+}
+
+impl Rights {
+    pub(super) fn of(client: u32, options: &SpaceOptions) -> Rights {
+        let administer = client == 0 || options.administer.includes(client);
+        Rights {
+            client,
+            read: options.read.includes(client),
+            add: options.add.includes(client),
+            take: options.take.includes(client),
+            administer,
+            own_only: options.owner_only && !administer,
+        }
+    }
+
+    pub(super) fn to_use(self) -> Result<(), Error> {
+        require(self.client, self.read || self.add || self.take || self.administer, Action::Use)
+    }
+
+    pub(super) fn to_read(self) -> Result<(), Error> {
+        require(self.client, self.read, Action::Read)
+    }
+
+    pub(super) fn to_add(self) -> Result<(), Error> {
+        require(self.client, self.add, Action::Add)
+    }
+
+    pub(super) fn to_take(self) -> Result<(), Error> {
+        require(self.client, self.take, Action::Take)
+    }
+
+    pub(super) fn to_administer(self) -> Result<(), Error> {
+        require(self.client, self.administer, Action::Administer)
+    }
+
+    /// The history belongs to everybody, so `take` is enough only if it reaches all entries.
+    pub(super) fn to_forget(self) -> Result<(), Error> {
+        if self.take && !self.own_only { Ok(()) } else { self.to_administer() }
+    }
+
+    pub(super) fn to_take_from(self, owner: u32) -> Result<(), Error> {
+        self.to_take()?;
+        require(self.client, !self.own_only || owner == self.client, Action::TakeFrom(owner))
+    }
+
+    pub(super) fn reads(self, entry: &Version<'_>) -> bool {
+        let listed = entry.readers.as_ref().is_none_or(|readers| readers.contains(&self.client));
+        self.read && (listed || entry.owner == self.client)
+    }
+
+    pub(super) fn to_read_entry(self, key: &Key, entry: &Version<'_>) -> Result<(), Error> {
+        self.to_read()?;
+        require(self.client, self.reads(entry), Action::ReadEntry(key.clone()))
+    }
+}

@@ -1,0 +1,79 @@
+//! Turns the service into the chunks of a snapshot, and rebuilds its indexes from them.
+//!
+//! The first chunk is a tag and [`FirstChunk`]. The others are the store's sealed segments.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::items::Item;
+use super::space::{Space, SpaceHead};
+use super::store::{ItemId, Layout, Store};
+use super::{Head, Service, Sizes};
+use crate::{Key, codec};
+
+/// A new layout gets a new number.
+const TAG: &[u8] = b"difato coordination 1\n";
+
+#[derive(Serialize, Deserialize)]
+struct FirstChunk<'a> {
+    head: Head,
+    spaces: Vec<SpaceHead>,
+    layout: Layout,
+    #[serde(with = "serde_bytes")]
+    open_segment: &'a [u8],
+}
+
+impl Service {
+    pub(super) fn to_chunks(&self) -> Vec<Bytes> {
+        let (layout, open_segment, sealed) = self.store.snapshot();
+        let (head, spaces) = (self.head.clone(), self.spaces.heads());
+        let mut first = TAG.to_vec();
+        codec::append(&FirstChunk { head, spaces, layout, open_segment }, &mut first);
+        std::iter::once(first.into()).chain(sealed).collect()
+    }
+
+    pub(super) fn from_chunks(sizes: Sizes, chunks: &[Bytes]) -> Option<Service> {
+        let (first, sealed) = chunks.split_first()?;
+        let first: FirstChunk<'_> = codec::parse(first.strip_prefix(TAG)?)?;
+        let store = Store::restore(sizes.segment_bytes, &first.layout, first.open_segment, sealed)?;
+        let mut service = Service::without_spaces(sizes, first.head);
+        // A space's options may be newer than its entries, so the spaces come first.
+        let mut heads = BTreeMap::from_iter(first.spaces.into_iter().map(|head| (head.item, head)));
+        for (id, item) in store.items() {
+            if let Some(head) = heads.remove(&id) {
+                let Item::Space(name, options) = codec::parse(item)? else { return None };
+                service.spaces.insert(name, Space::new(&store, head, options.into_owned()));
+            }
+        }
+        store.items().try_for_each(|(id, item)| service.index(&store, id, codec::parse(item)?))?;
+        heads.is_empty().then_some(Service { store, ..service })
+    }
+
+    fn index(&mut self, store: &Store, id: ItemId, item: Item<'_>) -> Option<()> {
+        match item {
+            Item::Space(..) => {}
+            Item::Written(space, revision, version) => {
+                let key = Key::from_bytes(version.key)?;
+                self.spaces.try_get_mut(space)?.apply(store, revision, key, id, false);
+            }
+            Item::Deleted(space, revision, key) => {
+                self.spaces.try_get_mut(space)?.apply(store, revision, key, id, true);
+            }
+            Item::Held(space, grant, version) => {
+                let key = Key::from_bytes(version.key)?;
+                self.spaces.try_get_mut(space)?.entries.hold(store, key, grant, id);
+            }
+            Item::Lease(space, number, lease) => {
+                self.spaces.try_get_mut(space)?;
+                self.leases.index(space, number, id, lease);
+            }
+            Item::Ticket(handle, pending) => {
+                self.spaces.try_get_mut(pending.space)?;
+                self.index_ticket(handle, id, pending.into_owned());
+            }
+        }
+        Some(())
+    }
+}

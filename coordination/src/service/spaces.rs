@@ -1,0 +1,141 @@
+//! The table of spaces, and the requests that create, change, list and delete them.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
+
+use super::Service;
+use super::items::Item;
+use super::rights::require;
+use super::space::{Space, SpaceHead, SpaceId};
+use crate::limits::MAX_SPACES;
+use crate::{
+    Action, Answer, Capacity, Error, LeaseId, Position, Revision, SpaceOptions, Taken, Who, codec,
+};
+
+#[derive(Default)]
+pub(super) struct Spaces {
+    by_id: BTreeMap<SpaceId, Space>,
+    ids: BTreeMap<String, SpaceId>,
+}
+
+impl Spaces {
+    pub(super) fn find(&self, name: &str) -> Option<SpaceId> {
+        self.ids.get(name).copied()
+    }
+
+    pub(super) fn get(&self, id: SpaceId) -> &Space {
+        &self.by_id[&id]
+    }
+
+    pub(super) fn try_get_mut(&mut self, id: SpaceId) -> Option<&mut Space> {
+        self.by_id.get_mut(&id)
+    }
+
+    pub(super) fn get_mut(&mut self, id: SpaceId) -> &mut Space {
+        self.try_get_mut(id).expect("the space exists")
+    }
+
+    pub(super) fn insert(&mut self, name: &str, space: Space) {
+        self.ids.insert(name.to_owned(), space.head.id);
+        self.by_id.insert(space.head.id, space);
+    }
+
+    pub(super) fn heads(&self) -> Vec<SpaceHead> {
+        self.by_id.values().map(|space| space.head).collect()
+    }
+}
+
+impl Service {
+    fn check_creator(&self, client: u32) -> Result<(), Error> {
+        require(client, client == 0 || self.head.settings.creators.includes(client), Action::Create)
+    }
+
+    pub(super) fn create_space(
+        &mut self,
+        client: u32,
+        name: &str,
+        mut options: SpaceOptions,
+    ) -> Result<Answer, Error> {
+        self.check_creator(client)?;
+        if self.spaces.find(name).is_some() {
+            return Err(Error::Exists(Taken::Space(name.to_owned())));
+        }
+        if self.spaces.ids.len() >= MAX_SPACES {
+            return Err(Error::Full(Capacity::Spaces, MAX_SPACES as u64));
+        }
+        if let Who::Only(administrators) = &mut options.administer {
+            administrators.insert(client);
+        }
+        self.head.last_space += 1;
+        let id = self.head.last_space;
+        let item = self.store.insert(&Item::Space(name, Cow::Borrowed(&options)));
+        let head = SpaceHead { id, item, revision: 1, oldest: 0, last_number: 0 };
+        self.spaces.insert(name, Space::new(&self.store, head, options));
+        Ok(Answer::Space(self.spaces.get(id).info(name)))
+    }
+
+    pub(super) fn change_space(
+        &mut self,
+        client: u32,
+        (id, name): (SpaceId, &str),
+        options: SpaceOptions,
+    ) -> Result<Answer, Error> {
+        self.rights(id, client).to_administer()?;
+        if options.bytes > self.spaces.get(id).options.bytes {
+            self.check_creator(client)?;
+        }
+        let space = self.spaces.get_mut(id);
+        self.store.remove(space.head.item);
+        space.head.item = self.store.insert(&Item::Space(name, Cow::Borrowed(&options)));
+        space.entries.track_age(&self.store, options.drop_oldest);
+        space.options = options;
+        // Clients that have lost a right learn it now, not with the next change.
+        self.queues.wake(space.queues.all());
+        let (info, now) = (space.info(name), Position::after(space.head.revision));
+        for watch in space.watches.all() {
+            if !info.options.read.includes(watch.client) {
+                self.alert(watch, now);
+            }
+        }
+        Ok(Answer::Space(info))
+    }
+
+    pub(super) fn delete_space(&mut self, id: SpaceId, name: &str) -> Answer {
+        for handle in self.tickets.of_leases(id, LeaseId::MIN..=LeaseId::MAX) {
+            self.close(handle);
+            self.announce(handle.client);
+        }
+        for (number, _) in Vec::from_iter(self.leases.of_space(id, None)) {
+            self.leases.remove(&mut self.store, id, number);
+        }
+        self.spaces.ids.remove(name);
+        let mut space = self.spaces.by_id.remove(&id).expect("the space exists");
+        space.forget(&mut self.store, Revision::MAX);
+        space.entries.discard(&mut self.store);
+        self.store.remove(space.head.item);
+        Answer::Done
+    }
+
+    pub(super) fn forget(&mut self, id: SpaceId, revision: Revision) -> Result<Answer, Error> {
+        let space = self.spaces.get_mut(id);
+        space.check_exists(revision)?;
+        space.check_kept(revision.saturating_sub(1))?;
+        space.forget(&mut self.store, revision);
+        Ok(Answer::Done)
+    }
+
+    pub(super) fn list_spaces(&self, client: u32, after: Option<&str>) -> Answer {
+        let (mut spaces, mut bytes) = (Vec::new(), 0);
+        let all = self.spaces.ids.range::<str, _>((after.map_or(Unbounded, Excluded), Unbounded));
+        for (name, &id) in all.filter(|(_, id)| self.rights(**id, client).to_use().is_ok()) {
+            if bytes >= self.sizes.page_bytes {
+                return Answer::Spaces { spaces, more: true };
+            }
+            let info = self.spaces.get(id).info(name);
+            bytes += codec::size(&info);
+            spaces.push(info);
+        }
+        Answer::Spaces { spaces, more: false }
+    }
+}

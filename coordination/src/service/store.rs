@@ -1,0 +1,250 @@
+//! Holds the state as items in segments, which are also the chunks of a snapshot.
+//!
+//! Encoded items go in and get growing ids. A full segment never changes: removing an item only
+//! sets a bit. A segment is rewritten once half of it is removed. So a snapshot shares all but the
+//! new segments with the previous one, wherever the changed keys are, and values are stored once.
+//!
+//! The layout depends on the calls of `insert` and `remove` alone, and a restore reproduces it.
+//!
+//! ```text
+//! segment: per item: id u64 | length u32 | bytes      (little-endian)
+//! ```
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::codec;
+
+/// Later items have higher ids. An id is never used again.
+pub(super) type ItemId = u64;
+
+const HEADER_BYTES: usize = 12;
+
+/// What a snapshot needs besides the segments.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Layout {
+    next: ItemId,
+    /// One bitmap per segment.
+    removed: Vec<Bytes>,
+}
+
+#[derive(Default)]
+struct Segment<Data> {
+    data: Data,
+    /// Where each item begins.
+    offsets: Vec<u32>,
+    /// One bit per item.
+    removed: Vec<u8>,
+    /// Bytes of the items that are not removed, with their headers.
+    live: usize,
+}
+
+/// The item at the start of `data`.
+fn parse(data: &[u8]) -> Option<(ItemId, &[u8])> {
+    let (id, rest) = data.split_first_chunk()?;
+    let (len, rest) = rest.split_first_chunk()?;
+    Some((u64::from_le_bytes(*id), rest.get(..u32::from_le_bytes(*len) as usize)?))
+}
+
+impl<Data: AsRef<[u8]>> Segment<Data> {
+    fn restore(data: Data, removed: &[u8]) -> Option<Self> {
+        let (mut offsets, mut at) = (Vec::new(), 0);
+        while at < data.as_ref().len() {
+            offsets.push(u32::try_from(at).ok()?);
+            at += HEADER_BYTES + parse(&data.as_ref()[at..])?.1.len();
+        }
+        if removed.len() != offsets.len().div_ceil(8) {
+            return None;
+        }
+        let segment = Segment { data, offsets, removed: removed.to_vec(), live: 0 };
+        let live = segment.items().map(|(_, item)| HEADER_BYTES + item.len()).sum();
+        Some(Segment { live, ..segment })
+    }
+
+    fn at(&self, offset: u32) -> (ItemId, &[u8]) {
+        parse(&self.data.as_ref()[offset as usize..]).expect("offsets point at items")
+    }
+
+    /// The ids of all items, also of removed ones.
+    fn ids(&self) -> impl Iterator<Item = ItemId> {
+        self.offsets.iter().map(|&offset| self.at(offset).0)
+    }
+
+    fn is_removed(&self, index: usize) -> bool {
+        self.removed[index / 8] & (1 << (index % 8)) != 0
+    }
+
+    fn items(&self) -> impl Iterator<Item = (ItemId, &[u8])> {
+        let live = (0..self.offsets.len()).filter(|&index| !self.is_removed(index));
+        live.map(|index| self.at(self.offsets[index]))
+    }
+
+    fn index_of(&self, id: ItemId) -> usize {
+        // Ids have no gaps until the segment is rewritten.
+        let guess = (id - self.at(0).0) as usize;
+        let index = match self.offsets.get(guess) {
+            Some(&offset) if self.at(offset).0 == id => Some(guess),
+            _ => self.offsets.binary_search_by_key(&id, |&offset| self.at(offset).0).ok(),
+        };
+        index.filter(|&index| !self.is_removed(index)).expect("the item exists")
+    }
+
+    fn get(&self, id: ItemId) -> &[u8] {
+        self.at(self.offsets[self.index_of(id)]).1
+    }
+
+    /// Returns the bytes that this frees.
+    fn remove(&mut self, id: ItemId) -> usize {
+        let index = self.index_of(id);
+        let freed = HEADER_BYTES + self.at(self.offsets[index]).1.len();
+        self.removed[index / 8] |= 1 << (index % 8);
+        self.live -= freed;
+        freed
+    }
+}
+
+impl Segment<Vec<u8>> {
+    /// Returns the bytes that the item takes.
+    fn push(&mut self, id: ItemId, write: impl FnOnce(&mut Vec<u8>)) -> usize {
+        let start = self.data.len();
+        self.data.extend(id.to_le_bytes());
+        self.data.extend([0; 4]);
+        write(&mut self.data);
+        let taken = self.data.len() - start;
+        let len = (taken - HEADER_BYTES) as u32;
+        self.data[start + 8..][..4].copy_from_slice(&len.to_le_bytes());
+        self.offsets.push(start as u32);
+        self.removed.resize(self.offsets.len().div_ceil(8), 0);
+        self.live += taken;
+        taken
+    }
+
+    fn sealed(self) -> Segment<Bytes> {
+        let Segment { data, mut offsets, removed, live } = self;
+        offsets.shrink_to_fit();
+        Segment { data: data.into_boxed_slice().into(), offsets, removed, live }
+    }
+}
+
+pub(super) struct Store {
+    /// By the id of their first item. At least half of each is live.
+    sealed: BTreeMap<ItemId, Segment<Bytes>>,
+    /// The segment that takes new items.
+    open: Segment<Vec<u8>>,
+    next: ItemId,
+    live: u64,
+    segment_bytes: usize,
+}
+
+impl Store {
+    pub(super) fn new(segment_bytes: usize) -> Store {
+        Store { sealed: BTreeMap::new(), open: Segment::default(), next: 1, live: 0, segment_bytes }
+    }
+
+    /// The id that the next item gets.
+    pub(super) fn next_id(&self) -> ItemId {
+        self.next
+    }
+
+    /// Bytes of all items.
+    pub(super) fn bytes(&self) -> u64 {
+        self.live
+    }
+
+    pub(super) fn insert(&mut self, item: &impl Serialize) -> ItemId {
+        let id = self.next;
+        self.next += 1;
+        self.live += self.open.push(id, |out| codec::append(item, out)) as u64;
+        if self.open.data.len() >= self.segment_bytes {
+            let full = std::mem::take(&mut self.open).sealed();
+            let first = full.at(0).0;
+            self.sealed.insert(first, full);
+            self.rewrite_if_sparse(first);
+        }
+        id
+    }
+
+    fn is_open(&self, id: ItemId) -> bool {
+        self.open.ids().next().is_some_and(|first| first <= id)
+    }
+
+    pub(super) fn get(&self, id: ItemId) -> &[u8] {
+        if self.is_open(id) {
+            return self.open.get(id);
+        }
+        self.sealed.range(..=id).next_back().expect("the item exists").1.get(id)
+    }
+
+    pub(super) fn remove(&mut self, id: ItemId) {
+        if self.is_open(id) {
+            self.live -= self.open.remove(id) as u64;
+            return;
+        }
+        let (&first, segment) = self.sealed.range_mut(..=id).next_back().expect("the item exists");
+        self.live -= segment.remove(id) as u64;
+        self.rewrite_if_sparse(first);
+    }
+
+    /// Neighbours that fit are merged in, which bounds the number of segments.
+    fn rewrite_if_sparse(&mut self, first: ItemId) {
+        let Segment { live, data, .. } = &self.sealed[&first];
+        if 2 * live >= data.len() {
+            return;
+        }
+        let (mut sources, mut bytes) = (vec![first], *live);
+        let before = self.sealed.range(..first).next_back();
+        for (&id, neighbour) in before.into_iter().chain(self.sealed.range(first + 1..).next()) {
+            if bytes + neighbour.live <= self.segment_bytes {
+                bytes += neighbour.live;
+                sources.push(id);
+            }
+        }
+        sources.sort_unstable();
+        let mut merged = Segment { data: Vec::with_capacity(bytes), ..Segment::default() };
+        for source in sources.iter().filter_map(|id| self.sealed.remove(id)) {
+            for (id, item) in source.items() {
+                merged.push(id, |out| out.extend_from_slice(item));
+            }
+        }
+        if bytes > 0 {
+            self.sealed.insert(merged.at(0).0, merged.sealed());
+        }
+    }
+
+    /// All items, oldest first.
+    pub(super) fn items(&self) -> impl Iterator<Item = (ItemId, &[u8])> {
+        self.sealed.values().flat_map(Segment::items).chain(self.open.items())
+    }
+
+    /// The layout, the open segment and the sealed ones.
+    pub(super) fn snapshot(&self) -> (Layout, &[u8], impl Iterator<Item = Bytes>) {
+        let removed = self.sealed.values().map(|segment| &segment.removed);
+        let removed = removed.chain([&self.open.removed]).map(|bits| bits.clone().into()).collect();
+        let sealed = self.sealed.values().map(|segment| segment.data.clone());
+        (Layout { next: self.next, removed }, &self.open.data, sealed)
+    }
+
+    pub(super) fn restore(
+        segment_bytes: usize,
+        layout: &Layout,
+        open: &[u8],
+        sealed: &[Bytes],
+    ) -> Option<Store> {
+        let (last, bitmaps) = layout.removed.split_last()?;
+        let open = Segment::restore(open.to_vec(), last)?;
+        let live = open.live as u64;
+        let mut store = Store { open, next: layout.next, live, ..Store::new(segment_bytes) };
+        for (data, removed) in sealed.iter().zip(bitmaps) {
+            let segment = Segment::restore(data.clone(), removed)?;
+            let first = segment.ids().next()?;
+            store.live += segment.live as u64;
+            store.sealed.insert(first, segment);
+        }
+        let ids = store.sealed.values().flat_map(Segment::ids).chain(store.open.ids());
+        let ascending = ids.chain([store.next]).is_sorted_by(|a, b| a < b);
+        let complete = [sealed.len(), bitmaps.len()] == [store.sealed.len(); 2];
+        (ascending && complete).then_some(store)
+    }
+}
