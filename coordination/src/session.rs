@@ -92,6 +92,9 @@ impl Session {
         match input {
             Input::Lease { lease, space, ttl } => self.create_lease(lease, space, ttl),
             Input::End(lease) => self.end_lease(lease),
+            Input::GiveUp(lease) if self.is_valid(lease) => {
+                self.lose_lease(lease, Loss::NotRenewed)
+            }
             Input::Wait { id, lease, tests, then } => {
                 let wait = |ticket, lease| SpaceRequest::Wait { ticket, lease, tests, then };
                 self.start((id, lease), None, wait);
@@ -105,7 +108,7 @@ impl Session {
             Input::Replied { call, order, reply } => self.on_reply(call, order, reply),
             Input::Failed { call, maybe_ordered } => self.on_failure(call, maybe_ordered),
             Input::News(news) => self.on_news(&news),
-            Input::Timer => {}
+            Input::GiveUp(_) | Input::Timer => {}
         }
         self.send_cancels();
         self.run_lease_timers();

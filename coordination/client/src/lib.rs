@@ -1,1 +1,106 @@
-//! The client library of the coordination service.
+//! The client library of the DifATo coordination service: entries, locks, watches and secrets.
+//!
+//! ```no_run
+//! use coordination_client::{Coordination, key, pattern, secret};
+//!
+//! # async fn example(password: String) -> coordination_client::Result<()> {
+//! let coordination = Coordination::connect("cluster", None)?;
+//! let space = coordination.space("billing").await?;
+//! space.put(key!["db-password"], secret(password)).readers(&[4, 5]).await?;
+//! let mut members = space.watch(pattern!["member", any]).await?;
+//! println!("{}", members.next().await?.key);
+//! coordination.close().await;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! `docs/coordination-library.md` has an example of each use. Every call can fail with an
+//! [`Error`], which says whether the request may have been executed.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `config`, `identity` | the cluster's files, and one process for each client id |
+//! | `connection`, `space` | the two main handles |
+//! | `reading`, `writing`, `tuples`, `secrets` | entries |
+//! | `lease`, `wait`, `watch`, `lock` | what lasts longer than one request |
+//! | `transport` | sending one request |
+//! | `driver`, `inbox`, `clock` | I/O around `coordination::session` |
+
+#![forbid(unsafe_code)]
+
+/// Takes apart an answer whose form follows from the request.
+macro_rules! expect {
+    ($answer:expr, $form:pat => $result:expr) => {
+        match $answer {
+            $form => Ok($result),
+            _ => Err($crate::Error::WrongApplication),
+        }
+    };
+}
+
+/// Lets `.await` call a builder's `run`.
+macro_rules! awaitable {
+    ($builder:ty => $output:ty) => {
+        impl IntoFuture for $builder {
+            type Output = $crate::Result<$output>;
+            type IntoFuture = $crate::BoxFuture<Self::Output>;
+
+            fn into_future(self) -> Self::IntoFuture {
+                Box::pin(self.run())
+            }
+        }
+    };
+}
+
+mod clock;
+mod config;
+mod connection;
+mod driver;
+mod error;
+mod identity;
+mod inbox;
+mod lease;
+pub mod limits;
+mod lock;
+mod reading;
+mod secrets;
+mod space;
+mod transport;
+mod tuples;
+mod wait;
+mod watch;
+mod writing;
+
+use std::pin::Pin;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+pub use client::{ClientConfig, ClientError, Reach};
+pub use coordination::session::{Executed, Loss};
+pub use coordination::{
+    Action, Answer, Batch, BatchOutcome, Bytes, Capacity, Changes, Compare, Content, DEFAULT_SPACE,
+    Delete, ETCD_SPACE, Entry, Error as Refusal, Event, Field, FieldPattern, Found, Get, Key,
+    LeaseChange, LeaseId, LeaseInfo, Measure, Mistake, Operation, Outcome, Position, Put, Range,
+    Reply, Request, Revision, Settings, SpaceInfo, SpaceOptions, SpaceRequest, Subject, Taken,
+    Test, Who, key, pattern,
+};
+
+pub use clock::boot_time;
+pub use config::Config;
+pub use connection::Coordination;
+pub use error::{Error, Result};
+pub use lease::Lease;
+pub use lock::{Lock, LockBuilder, lock_key};
+pub use reading::{ListBuilder, Listing};
+pub use secrets::{SecretValue, sealing_key, secret};
+pub use space::Space;
+pub use tuples::Tuples;
+pub use wait::WaitBuilder;
+pub use watch::{Revisions, Watch, WatchBuilder};
+pub use writing::{DeleteBuilder, Deleted, PutBuilder, Value, Written};
+
+type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+
+/// Ignores poisoning, because `Drop` locks too and must not panic a second time.
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

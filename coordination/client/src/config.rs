@@ -1,0 +1,66 @@
+//! A cluster's folder goes in, and everything that a connection needs comes out.
+
+use std::path::Path;
+use std::time::Duration;
+
+use client::ClientConfig;
+use coordination::session::shortest_lease;
+use shared_registers::cluster::{ClientKeys, Cluster, ConfigError, Paths, load_keys};
+
+use crate::Result;
+use crate::identity::{self, KeyLock};
+use crate::secrets::Keyring;
+
+/// The settings of a connection. It holds the lock on the client's key file.
+pub struct Config {
+    /// The settings of the underlying client. A request fails after its `deadline`, 15 s by
+    /// default. With `max_in_flight` requests ahead, it may first wait as long for its turn.
+    pub transport: ClientConfig,
+    pub(crate) client: u32,
+    pub(crate) shortest_lease: Duration,
+    /// Requests per second that servers read from a client. 0 means no limit.
+    pub(crate) rate: u64,
+    pub(crate) keyring: Keyring,
+    pub(crate) key_lock: KeyLock,
+}
+
+impl Config {
+    /// Reads `DIR/cluster.toml`, and locks and reads the client's key file. Without an id, it takes
+    /// the smallest one above 0 whose key file is there and not locked.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Config`](crate::Error::Config) and [`Error::InUse`](crate::Error::InUse).
+    pub fn load(dir: impl AsRef<Path>, client: Option<u32>) -> Result<Config> {
+        let paths = Paths::new(dir.as_ref());
+        let cluster = Cluster::load(&paths)?;
+        if !cluster.application.eq_ignore_ascii_case(coordination::NAME) {
+            let (dir, application) = (dir.as_ref().display(), &cluster.application);
+            Err(ConfigError(format!(
+                "the cluster in {dir} runs {application:?}, not the coordination service; create \
+                 one with `difato cluster init DIR --application coordination`"
+            )))?;
+        }
+        let (client, key_lock) = match client.map(|id| cluster.client(id)).transpose()? {
+            Some(client) => (client, identity::claim(&paths, client)?),
+            None => identity::claim_any(&paths, &cluster)?,
+        };
+        let keys: ClientKeys = load_keys(&paths.client_keys(client))?;
+        let shortest = shortest_lease(cluster.f, cluster.timing.change_cap_ms);
+        Ok(Config {
+            transport: ClientConfig::new(&cluster, client, &keys)?,
+            client: client.0,
+            shortest_lease: Duration::from_micros(shortest.0),
+            rate: cluster.limits.client_rate,
+            keyring: Keyring::new(cluster.id(), cluster.sealing_keys, client.0, &keys.signing),
+            key_lock,
+        })
+    }
+
+    /// Sets how long a request waits for its answer.
+    #[must_use]
+    pub fn deadline(mut self, deadline: Duration) -> Config {
+        self.transport.deadline = deadline;
+        self
+    }
+}

@@ -1,0 +1,157 @@
+//! The connection to a cluster, and the requests that concern the whole service.
+
+use std::collections::HashMap;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use crate::driver::Driver;
+use crate::limits::DEFAULT_LEASE;
+use crate::secrets::Keyring;
+use crate::transport::Transport;
+use crate::{
+    Answer, Config, Error, Lease, Reach, Reply, Request, Result, Settings, Space, SpaceInfo,
+    SpaceOptions, SpaceRequest, locked,
+};
+
+/// A connection to the coordination service. Its clones share it.
+#[derive(Clone)]
+pub struct Coordination(pub(crate) Arc<Connection>);
+
+pub(crate) struct Connection {
+    pub(crate) driver: Arc<Driver>,
+    pub(crate) keyring: Keyring,
+    client: u32,
+    shortest_lease: Duration,
+    /// By space: the lease of the waits and watches that name none. Lost ones are removed when one
+    /// is added.
+    shared_leases: Mutex<HashMap<Arc<str>, Lease>>,
+}
+
+impl Coordination {
+    /// Connects to the cluster in this folder. See [`Config::load`] and [`Self::with_config`].
+    pub fn connect(dir: impl AsRef<Path>, client: Option<u32>) -> Result<Coordination> {
+        Coordination::with_config(Config::load(dir, client)?)
+    }
+
+    /// Starts connecting to every server. Requests wait for connections until their deadline.
+    ///
+    /// # Panics
+    ///
+    /// Outside of a tokio runtime with I/O and time enabled.
+    pub fn with_config(config: Config) -> Result<Coordination> {
+        let Config { transport, client, shortest_lease, rate, keyring, key_lock } = config;
+        let (transport, news) = Transport::connect(transport, rate, key_lock);
+        let driver = Driver::start(transport, news, shortest_lease)?;
+        let shared_leases = Mutex::default();
+        let connection = Connection { driver, keyring, client, shortest_lease, shared_leases };
+        Ok(Coordination(Arc::new(connection)))
+    }
+
+    /// This client's id.
+    pub fn client_id(&self) -> u32 {
+        self.0.client
+    }
+
+    /// The time to which shorter leases are raised.
+    pub fn shortest_lease(&self) -> Duration {
+        self.0.shortest_lease
+    }
+
+    /// The time of a lease if the program names none.
+    pub fn default_lease(&self) -> Duration {
+        DEFAULT_LEASE.max(self.shortest_lease())
+    }
+
+    /// Opens a space. It must exist, and this client must have a right in it.
+    pub async fn space(&self, name: &str) -> Result<Space> {
+        let space = self.space_unchecked(name);
+        space.info().await.map(|_| space)
+    }
+
+    /// Like [`Self::space`], without a request. The first use reports a missing space.
+    pub fn space_unchecked(&self, name: &str) -> Space {
+        Space { coordination: self.clone(), name: name.into() }
+    }
+
+    /// Creates a space, with this client among its administrators.
+    pub async fn create_space(&self, name: &str, options: SpaceOptions) -> Result<Space> {
+        let space = self.space_unchecked(name);
+        space.ask(SpaceRequest::Create(options)).await.map(|_| space)
+    }
+
+    /// Deletes a space with its entries and leases.
+    pub async fn delete_space(&self, name: &str) -> Result<()> {
+        self.space_unchecked(name).ask(SpaceRequest::Delete).await.map(drop)
+    }
+
+    /// The spaces in which this client has a right, by name.
+    pub async fn spaces(&self) -> Result<Vec<SpaceInfo>> {
+        let mut all: Vec<SpaceInfo> = Vec::new();
+        loop {
+            let after = all.last().map(|space| space.name.clone());
+            let answer = self.request(Request::Spaces { after }).await?.answer?;
+            let (spaces, more) =
+                expect!(answer, Answer::Spaces { spaces, more } => (spaces, more))?;
+            all.extend(spaces);
+            if !more {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// The settings of the service.
+    pub async fn settings(&self) -> Result<Settings> {
+        expect!(self.request(Request::Settings(None)).await?.answer?, Answer::Settings(all) => all)
+    }
+
+    /// Replaces the settings of the service. Only client 0 may.
+    pub async fn set_settings(&self, settings: Settings) -> Result<()> {
+        self.request(Request::Settings(Some(settings))).await?.answer?;
+        Ok(())
+    }
+
+    /// Sends any request. The time of a new lease is raised to the shortest one.
+    ///
+    /// The service's refusal is in [`Reply::answer`]. A request that fails [`Request::validate`] is
+    /// not sent, and gives [`Error::Refused`].
+    pub async fn request(&self, mut request: Request) -> Result<Reply> {
+        if let Request::Space(_, SpaceRequest::Lease { ttl_ms, .. }) = &mut request {
+            *ttl_ms = (*ttl_ms).max(self.shortest_lease().as_millis() as u64);
+        }
+        self.0.driver.transport.request(request).await
+    }
+
+    /// Like [`Self::request`], but gives [`Error::Unknown`] after `deadline`. The connection's
+    /// [deadline](Config::deadline) still applies.
+    pub async fn request_within(&self, request: Request, deadline: Duration) -> Result<Reply> {
+        tokio::time::timeout(deadline, self.request(request)).await.unwrap_or(Err(Error::Unknown))
+    }
+
+    /// Which servers are connected, and why the others are not.
+    pub async fn reach(&self) -> Result<Reach> {
+        Ok(self.0.driver.transport.client()?.reach().await?)
+    }
+
+    /// Ends the leases that this connection renews, with their locks, waits and watches. Then it
+    /// disconnects all clones and frees the client id.
+    ///
+    /// If the cluster does not answer, it gives up after the shortest lease or the deadline. The
+    /// leases then run out by themselves, as they do if the program exits without this call.
+    pub async fn close(&self) {
+        let driver = &self.0.driver;
+        driver.close(self.shortest_lease().min(driver.transport.deadline)).await;
+    }
+
+    /// The lease for the waits and watches of a space. It may not be created yet.
+    pub(crate) fn shared_lease(&self, space: &Arc<str>) -> Result<Lease> {
+        let mut leases = locked(&self.0.shared_leases);
+        if let Some(lease) = leases.get(space).filter(|lease| lease.loss().is_none()) {
+            return Ok(lease.clone());
+        }
+        leases.retain(|_, lease| lease.loss().is_none());
+        let lease = Lease::begin(&self.0.driver, space, self.default_lease())?;
+        leases.insert(space.clone(), lease.clone());
+        Ok(lease)
+    }
+}

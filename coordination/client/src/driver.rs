@@ -1,0 +1,278 @@
+//! Runs the [`Session`]: replies, news and the time go in, and its outputs reach the handles.
+//!
+//! Whoever has an input steps the session under one mutex, and submits the resulting requests
+//! before it lets go. So requests keep their order, and `Drop` can cancel without waiting.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::{Arc, Mutex, Weak};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use client::News;
+use coordination::session::{Call, Executed, Handle, Input, Output, Session, Stop};
+use shared_registers::ids::{Micros, OrderNumber};
+use tokio::runtime;
+use tokio::sync::{oneshot, watch};
+
+use crate::clock::{Alarm, boot_time, micros};
+use crate::inbox::Inbox;
+use crate::transport::Transport;
+use crate::{Error, LeaseId, Loss, Reply, Result, locked};
+
+/// What the handles of a lease know.
+#[derive(Default)]
+pub(crate) struct LeaseStatus {
+    /// 0 until it is created.
+    pub(crate) number: LeaseId,
+    pub(crate) until: Duration,
+    pub(crate) lost: Option<Error>,
+    /// The service has confirmed its end.
+    pub(crate) ended: bool,
+}
+
+/// How a wait has ended.
+pub(crate) enum WaitEnd {
+    Ran(Executed),
+    GivenBack,
+    Cancelled,
+    Failed(Error),
+}
+
+/// Where the outputs about a handle go. Waits and watches name their lease.
+pub(crate) enum Receiver {
+    Lease(watch::Sender<LeaseStatus>),
+    Wait(Handle, oneshot::Sender<WaitEnd>),
+    Watch(Handle, Arc<Inbox>),
+}
+
+/// An input, and the error behind it if it reports a failed request.
+type Step = (Input, Option<Error>);
+
+struct State {
+    session: Session,
+    /// One for each lease, wait and watch that the session has not reported as over.
+    receivers: HashMap<Handle, Receiver>,
+    last_handle: u64,
+    /// When the alarm rings. It may ring early, which is cheaper than setting it in each step.
+    alarm_at: Option<Micros>,
+    closing: bool,
+}
+
+pub(crate) struct Driver {
+    pub(crate) transport: Transport,
+    pub(crate) runtime: runtime::Handle,
+    state: Mutex<State>,
+    alarm: Arc<Alarm>,
+    /// Each unfinished clean-up holds a receiver.
+    clean_ups: watch::Sender<()>,
+}
+
+impl Driver {
+    pub(crate) fn start(
+        transport: Transport,
+        news: watch::Receiver<News>,
+        shortest_lease: Duration,
+    ) -> Result<Arc<Driver>> {
+        let run = getrandom::u64().map_err(|error| Error::system("random numbers", error))?;
+        let alarm = Arc::new(Alarm::new().map_err(|error| Error::system("a timer", error))?);
+        let state = Mutex::new(State {
+            session: Session::new(run, micros(shortest_lease)),
+            receivers: HashMap::new(),
+            last_handle: 0,
+            alarm_at: None,
+            closing: false,
+        });
+        let (runtime, clean_ups) = (runtime::Handle::current(), watch::Sender::new(()));
+        let driver = Arc::new(Driver { transport, runtime, state, alarm, clean_ups });
+        tokio::spawn(listen(Arc::downgrade(&driver), driver.alarm.clone(), news));
+        Ok(driver)
+    }
+
+    /// Starts a lease, a wait or a watch under a new handle.
+    pub(crate) fn begin(
+        self: &Arc<Self>,
+        receiver: Receiver,
+        input: impl FnOnce(Handle) -> Input,
+    ) -> Result<Handle> {
+        let mut state = locked(&self.state);
+        if state.closing {
+            return Err(Error::Closed);
+        }
+        state.last_handle += 1;
+        let handle = Handle(state.last_handle);
+        state.receivers.insert(handle, receiver);
+        self.run(&mut state, (input(handle), None));
+        Ok(handle)
+    }
+
+    pub(crate) fn step(self: &Arc<Self>, input: Input) {
+        self.run(&mut locked(&self.state), (input, None));
+    }
+
+    fn run(self: &Arc<Self>, state: &mut State, first: Step) {
+        let (mut steps, mut outputs) = (VecDeque::from([first]), Vec::new());
+        let now = micros(boot_time());
+        while let Some((input, cause)) = steps.pop_front() {
+            state.session.step(now, input, &mut outputs);
+            steps.extend(outputs.drain(..).filter_map(|output| match output {
+                Output::Send { call, request } => self.submit(call, request),
+                other => state.deliver(other, cause.as_ref()).map(|input| (input, None)),
+            }));
+        }
+        if let Some(next) = state.session.next_deadline()
+            && state.alarm_at.is_none_or(|at| next < at || at <= now)
+        {
+            state.alarm_at = Some(next);
+            self.alarm.set(next);
+        }
+    }
+
+    /// Submits a request now. Returns its result if that is known at once.
+    fn submit(self: &Arc<Self>, call: Call, request: crate::Request) -> Option<Step> {
+        let driver = self.clone();
+        let mut reply = Box::pin(async move { driver.transport.urgent(request).await });
+        if let Poll::Ready(result) = reply.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            return Some(step_for(call, result));
+        }
+        let driver = self.clone();
+        self.runtime.spawn(async move {
+            let step = step_for(call, reply.await);
+            driver.run(&mut locked(&driver.state), step);
+        });
+        None
+    }
+
+    /// Starts the work of a `Drop` now, so that its first request precedes the program's next.
+    pub(crate) fn clean_up(&self, work: impl Future<Output = ()> + Send + 'static) {
+        let unfinished = self.clean_ups.subscribe();
+        let mut work = Box::pin(async move {
+            work.await;
+            drop(unfinished);
+        });
+        let _runtime = self.runtime.enter();
+        if work.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
+            self.runtime.spawn(work);
+        }
+    }
+
+    /// Ends all leases, and waits at most `patience` for that and for clean-ups.
+    pub(crate) async fn close(self: &Arc<Self>, patience: Duration) {
+        let mut leases = Vec::new();
+        {
+            let mut state = locked(&self.state);
+            state.closing = true;
+            for (handle, receiver) in &state.receivers {
+                if let Receiver::Lease(status) = receiver {
+                    leases.push((*handle, status.subscribe()));
+                }
+            }
+        }
+        leases.iter().for_each(|(lease, _)| self.step(Input::End(*lease)));
+        let finished = async {
+            for (_, mut status) in leases {
+                while status.changed().await.is_ok() {}
+            }
+            self.clean_ups.closed().await;
+        };
+        // What is not confirmed by then runs out by itself.
+        let _ = tokio::time::timeout(patience, finished).await;
+        self.transport.close().await;
+        locked(&self.state).receivers.clear();
+    }
+}
+
+fn step_for(call: Call, result: Result<(OrderNumber, Reply)>) -> Step {
+    match result {
+        Ok((order, reply)) => (Input::Replied { call, order, reply }, None),
+        Err(why) => (Input::Failed { call, maybe_ordered: why.may_have_happened() }, Some(why)),
+    }
+}
+
+/// Feeds news and the time to the session until the client stops.
+async fn listen(driver: Weak<Driver>, alarm: Arc<Alarm>, mut news: watch::Receiver<News>) {
+    loop {
+        let input = tokio::select! {
+            new = news.changed() => new.ok().map(|()| Input::News(news.borrow_and_update().clone())),
+            rung = alarm.rung() => rung.ok().map(|()| Input::Timer),
+        };
+        let Some((driver, input)) = driver.upgrade().zip(input) else { return };
+        driver.step(input);
+    }
+}
+
+impl State {
+    /// Passes an output on. Returns the input that pauses a watch whose inbox is full.
+    fn deliver(&mut self, output: Output, cause: Option<&Error>) -> Option<Input> {
+        match output {
+            Output::Send { .. } => unreachable!("the caller submits requests"),
+            Output::Valid { lease, number, until } => self.lease(lease)?.send_modify(|status| {
+                (status.number, status.until) = (number, Duration::from_micros(until.0));
+            }),
+            Output::Lost { lease, why } => {
+                let error = match (why, cause) {
+                    (Loss::Unanswered, Some(cause)) => cause.clone(),
+                    (Loss::Refused(refusal), _) => Error::Refused(refusal),
+                    (why, _) => Error::LeaseLost(why),
+                };
+                self.lease(lease)?.send_modify(|status| status.lost = Some(error));
+            }
+            Output::Ended { lease, confirmed } => {
+                self.lease(lease)?.send_modify(|status| status.ended = confirmed);
+                self.receivers.remove(&lease);
+            }
+            Output::Started { id, .. } => self.inbox(id)?.start(),
+            Output::Changes { id, events, next } => {
+                let full = self.inbox(id)?.push(events, next);
+                return full.then_some(Input::Cancel { id, give_back: false });
+            }
+            Output::Granted { id, done } => self.end(id, Ok(done), cause),
+            Output::Stopped { id, why } => self.end(id, Err(why), cause),
+        }
+        None
+    }
+
+    fn end(&mut self, id: Handle, result: Result<Executed, Stop>, cause: Option<&Error>) {
+        let Some(receiver @ (Receiver::Wait(lease, _) | Receiver::Watch(lease, _))) =
+            self.receivers.remove(&id)
+        else {
+            return;
+        };
+        let end = match result {
+            // A lock checks its lease itself. Other batches do not depend on it once they have run.
+            Ok(done) | Err(Stop::Late(done)) => WaitEnd::Ran(done),
+            Err(Stop::GivenBack(_)) => WaitEnd::GivenBack,
+            Err(Stop::Cancelled) => WaitEnd::Cancelled,
+            Err(Stop::Refused(refusal)) => WaitEnd::Failed(refusal.into()),
+            Err(Stop::NotOrdered) => WaitEnd::Failed(cause.cloned().unwrap_or(Error::Closed)),
+            Err(Stop::Unknown) => {
+                let cause = cause.filter(|cause| cause.may_have_happened());
+                WaitEnd::Failed(cause.cloned().unwrap_or(Error::Unknown))
+            }
+            Err(Stop::LeaseLost) => {
+                let why = self.lease(lease).and_then(|status| status.borrow().lost.clone());
+                WaitEnd::Failed(Error::LeaseLost(match why {
+                    Some(Error::LeaseLost(loss)) => loss,
+                    Some(Error::Refused(refusal)) => Loss::Refused(refusal),
+                    _ if self.lease(lease).is_some() => Loss::Gone,
+                    _ => Loss::Ended,
+                }))
+            }
+        };
+        match (receiver, end) {
+            // Nobody listens only while the runtime shuts down.
+            (Receiver::Wait(_, waiter), end) => drop(waiter.send(end)),
+            (Receiver::Watch(_, inbox), _) if self.closing => inbox.stop(Err(Error::Closed)),
+            (Receiver::Watch(_, inbox), WaitEnd::Failed(error)) => inbox.stop(Err(error)),
+            (Receiver::Watch(_, inbox), _) => inbox.stop(Ok(())),
+            (Receiver::Lease(_), _) => {}
+        }
+    }
+
+    fn lease(&self, lease: Handle) -> Option<&watch::Sender<LeaseStatus>> {
+        if let Receiver::Lease(status) = self.receivers.get(&lease)? { Some(status) } else { None }
+    }
+
+    fn inbox(&self, id: Handle) -> Option<&Inbox> {
+        if let Receiver::Watch(_, inbox) = self.receivers.get(&id)? { Some(inbox) } else { None }
+    }
+}

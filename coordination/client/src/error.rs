@@ -1,0 +1,103 @@
+//! The errors of the library. Each is one sentence, and knows whether the request may have run.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use client::{ClientError, Outcome};
+use shared_registers::cluster::ConfigError;
+
+use crate::{Key, Loss, Refusal};
+
+/// The result of a call of this library.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Why a call failed. See [`Error::may_have_happened`] before you repeat it.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The service refused the request. Nothing has changed.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    /// The cluster did not answer the request.
+    #[error(transparent)]
+    Unanswered(#[from] ClientError),
+    /// Earlier requests filled the connection until the deadline.
+    #[error("the request was not sent, because earlier ones filled the connection for {0:?}")]
+    Busy(Duration),
+    /// A wait has reached its time limit.
+    #[error("the wait was not served within {0:?}")]
+    TimedOut(Duration),
+    /// A lease is lost. A batch that waited under it may have run, but what it deleted returns.
+    #[error("the lease is lost: {0}")]
+    LeaseLost(Loss),
+    /// The entry of a lock was deleted.
+    #[error("the lock {0} is lost: a client deleted its entry or ended its lease")]
+    LockLost(Key),
+    /// The cluster stopped answering while a wait or a lease was ending.
+    #[error("the cluster did not answer in time; the request may have been executed")]
+    Unknown,
+    /// An entry does not open as a secret.
+    #[error("the secret {key} from client {writer} does not open: {why}; ask its writer")]
+    BadSecret {
+        /// The entry's key.
+        key: Key,
+        /// The client that wrote it.
+        writer: u32,
+        /// The cause.
+        why: &'static str,
+    },
+    /// Another connection has this client id.
+    #[error("client {client} is in use: {holder} has locked {key_file}; use another client id")]
+    InUse {
+        /// The client id.
+        client: u32,
+        /// The process that has it.
+        holder: String,
+        /// The client's key file.
+        key_file: PathBuf,
+    },
+    /// The cluster's files are missing or wrong.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// The arguments of a call do not fit together.
+    #[error("{0}")]
+    Usage(&'static str),
+    /// The operating system has refused a timer or random numbers.
+    #[error("{0}")]
+    System(String),
+    /// The servers agree on a reply that the coordination service does not give.
+    #[error(
+        "the servers do not answer as the coordination service; check that they run \
+         `application = \"coordination\"` of this release"
+    )]
+    WrongApplication,
+    /// The program has closed the connection.
+    #[error("the connection to the coordination service was closed")]
+    Closed,
+}
+
+impl Error {
+    /// Whether the request may have been executed, or be executed later.
+    pub fn may_have_happened(&self) -> bool {
+        match self {
+            Error::Unanswered(error) => error.outcome() != Outcome::NotOrdered,
+            Error::LeaseLost(_) | Error::Unknown | Error::WrongApplication => true,
+            _ => false,
+        }
+    }
+
+    /// Whether the same call can succeed once the cluster answers again.
+    pub fn is_transient(&self) -> bool {
+        matches!(
+            self,
+            Error::Unanswered(ClientError::Deadline(_) | ClientError::Gone(_))
+                | Error::Busy(_)
+                | Error::Unknown
+                | Error::LeaseLost(Loss::NotRenewed | Loss::Gone | Loss::Unanswered)
+        )
+    }
+
+    pub(crate) fn system(what: &str, error: impl std::fmt::Display) -> Error {
+        Error::System(format!("cannot get {what} from the operating system: {error}"))
+    }
+}

@@ -1,0 +1,22 @@
+//! The bounds of the library, and those of the service.
+
+use std::time::Duration;
+
+pub use coordination::limits::*;
+
+/// The time of a lease if the program names none, unless the shortest lease is longer.
+pub const DEFAULT_LEASE: Duration = Duration::from_secs(10);
+/// Bytes of changes that wait for a slow reader of a watch. The last page may exceed this. The
+/// watch then pauses, and later continues from the history of its space.
+pub const WATCH_BUFFER_BYTES: usize = 4 << 20;
+
+/// A request takes one place in flight, and one more for each this many bytes.
+pub(crate) const BYTES_PER_PLACE: usize = 16 << 10;
+/// The pause before the library tries again what is safe to repeat.
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// How often a lease is created if each has run out before its reply arrives.
+pub(crate) const LEASE_ATTEMPTS: usize = 3;
+/// A lock's key is watched after this time, so that a briefly held lock costs no watch.
+pub(crate) const LOCK_WATCH_DELAY: Duration = Duration::from_millis(100);
+/// How often a lock's key is tested if the service refuses to watch it.
+pub(crate) const LOCK_TEST_INTERVAL: Duration = Duration::from_secs(1);

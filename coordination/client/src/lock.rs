@@ -1,0 +1,307 @@
+//! Locks and semaphores.
+//!
+//! The holder of the lock `NAME` has the leased entry `["lock", NAME]`. Each holder of the
+//! semaphore has `["lock", NAME, number]`. Each kind tests for the other.
+
+use std::time::Duration;
+
+use tokio::sync::{oneshot, watch};
+use tokio::task::AbortHandle;
+use tokio::time::{sleep, timeout};
+
+use crate::driver::WaitEnd;
+use crate::limits::{LOCK_TEST_INTERVAL, LOCK_WATCH_DELAY, RETRY_PAUSE};
+use crate::wait::{Waiting, persist};
+use crate::{
+    Batch, BoxFuture, Bytes, Compare, Delete, Error, Executed, Key, Lease, Put, Range, Result,
+    Revision, Space, Subject, Test, Written, key,
+};
+
+/// The key of the lock with this name. Read or watch it to learn who holds the lock. The holders
+/// of a semaphore are [under](Range::Under) it.
+pub fn lock_key(name: &str) -> Key {
+    key!["lock", name]
+}
+
+impl Space {
+    /// Waits for the lock with this name, in order of arrival.
+    pub fn lock(&self, name: &str) -> LockBuilder {
+        let (space, key, value) = (self.clone(), lock_key(name), Bytes::new());
+        LockBuilder { space, key, value, holders: None, ttl: None, lease: None, timeout: None }
+    }
+}
+
+/// A request for a lock. Dropping its future leaves the queue, and releases a lock that was granted
+/// meanwhile. If the lock's own lease is lost during the wait, it queues again with a new one.
+#[derive(Clone)]
+#[must_use = "nothing is locked unless you await it"]
+pub struct LockBuilder {
+    space: Space,
+    key: Key,
+    value: Bytes,
+    holders: Option<u64>,
+    ttl: Option<Duration>,
+    lease: Option<Lease>,
+    timeout: Option<Duration>,
+}
+
+impl LockBuilder {
+    /// Stores a value in the lock's entry, such as the address of a leader.
+    pub fn value(mut self, value: impl AsRef<[u8]>) -> Self {
+        self.value = Bytes::copy_from_slice(value.as_ref());
+        self
+    }
+
+    /// Makes it a semaphore: it is granted while fewer than this many hold it, and nobody holds the
+    /// exclusive lock of the same name. That lock waits until the semaphore has no holder.
+    pub fn shared(mut self, holders: u64) -> Self {
+        self.holders = Some(holders);
+        self
+    }
+
+    /// Sets the time of the lock's own lease.
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.ttl = Some(ttl);
+        self
+    }
+
+    /// Uses this lease instead of creating one, which saves a request. Releasing then needs the
+    /// right `take`. If it stays unknown whether the lock was granted, the lease is lost.
+    pub fn lease(mut self, lease: &Lease) -> Self {
+        self.lease = Some(lease.clone());
+        self
+    }
+
+    /// Gives up with [`Error::TimedOut`] after this time. A free lock is taken even if the cluster
+    /// needs longer to answer.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = Some(timeout);
+        self
+    }
+
+    /// Takes the lock if it is free now.
+    pub async fn try_now(self) -> Result<Option<Lock>> {
+        let lease = self.first_lease().await?;
+        self.try_with(lease).await
+    }
+
+    async fn try_with(&self, lease: Lease) -> Result<Option<Lock>> {
+        let (this, (sender, result)) = (self.clone(), oneshot::channel());
+        // If the caller goes away, the lock is dropped with the channel, and so released.
+        self.space.driver().clean_up(async move {
+            let _ = sender.send(match this.space.batch(this.batch(&lease)).await {
+                Ok(done) if !done.outcome.passed => Ok(None),
+                result => this.settle(lease, result).map(Some),
+            });
+        });
+        result.await.unwrap_or(Err(Error::Unknown))
+    }
+
+    async fn first_lease(&self) -> Result<Lease> {
+        if self.holders == Some(0) {
+            return Err(Error::Usage("a semaphore for 0 holders is never free; allow at least 1"));
+        }
+        match &self.lease {
+            Some(lease) => {
+                lease.handle_in(&self.space)?;
+                lease.loss().map_or_else(|| Ok(lease.clone()), Err)
+            }
+            None => self.space.lease(self.ttl).await,
+        }
+    }
+
+    fn batch(&self, lease: &Lease) -> Batch {
+        let all = Range::Under(self.key.clone());
+        let tests = match self.holders {
+            None => vec![Test::absent(all)],
+            Some(most) => {
+                vec![Test::absent(&self.key), Test::new(all, Compare::Less, Subject::Count(most))]
+            }
+        };
+        let put = Put::new(self.key.clone(), self.value.clone()).leased(lease.id());
+        Batch { tests, ..Batch::default() }.then(Put { numbered: self.holders.is_some(), ..put })
+    }
+
+    async fn run(self) -> Result<Lock> {
+        let began = tokio::time::Instant::now();
+        let lease = self.first_lease().await?;
+        let Some(limit) = self.timeout else { return self.queue(lease).await };
+        if let Some(lock) = self.try_with(lease.clone()).await? {
+            return Ok(lock);
+        }
+        let left = limit.checked_sub(began.elapsed()).ok_or(Error::TimedOut(limit))?;
+        timeout(left, self.queue(lease)).await.unwrap_or(Err(Error::TimedOut(limit)))
+    }
+
+    async fn queue(&self, mut lease: Lease) -> Result<Lock> {
+        loop {
+            // A lease of the lock's own is dropped with this future, which releases the lock.
+            let this = self.clone();
+            let undo = move |_, end| -> BoxFuture<()> {
+                drop(this.lease.clone().map(|lease| this.settle(lease, granted(end))));
+                Box::pin(async {})
+            };
+            let waiting = Waiting::begin(&self.space, &lease, self.batch(&lease), Box::new(undo))?;
+            let end = waiting.end(Duration::MAX).await;
+            match self.settle(lease, granted(end)) {
+                Err(error) if error.is_transient() && self.lease.is_none() => {}
+                result => return result,
+            }
+            sleep(RETRY_PAUSE).await;
+            lease = persist(|| self.space.lease(self.ttl)).await?;
+        }
+    }
+
+    /// Turns the result of the batch into a lock, or makes sure that no entry stays behind.
+    fn settle(&self, lease: Lease, result: Result<Executed>) -> Result<Lock> {
+        let mut done = result.inspect_err(|error| {
+            if error.may_have_happened() {
+                lease.give_up();
+            }
+        })?;
+        let Written { revision: token, key, .. } =
+            Written::new(self.key.clone(), done.revision, done.outcome.outcomes.pop())?;
+        let (space, owns_lease) = (self.space.clone(), self.lease.is_none());
+        let holding = Holding { space, key, token, lease, owns_lease };
+        let (notice, deleted) = watch::channel(false);
+        let monitor = self.space.driver().runtime.spawn(holding.clone().monitor(notice));
+        let lock = Lock { holding, deleted, monitor: monitor.abort_handle(), released: false };
+        lock.lease().loss().map_or(Ok(lock), Err)
+    }
+}
+
+awaitable!(LockBuilder => Lock);
+
+fn granted(end: WaitEnd) -> Result<Executed> {
+    match end {
+        WaitEnd::Ran(done) => Ok(done),
+        WaitEnd::Failed(error) => Err(error),
+        WaitEnd::Cancelled | WaitEnd::GivenBack => Err(Error::Closed),
+    }
+}
+
+/// A held lock. Dropping it releases the lock in the background.
+#[must_use = "the lock is released when it is dropped"]
+pub struct Lock {
+    holding: Holding,
+    deleted: watch::Receiver<bool>,
+    monitor: AbortHandle,
+    released: bool,
+}
+
+impl Lock {
+    /// The fencing token. It is larger than that of every earlier holder.
+    pub fn token(&self) -> Revision {
+        self.holding.token
+    }
+
+    /// The key of this holder's entry.
+    pub fn key(&self) -> &Key {
+        &self.holding.key
+    }
+
+    /// The lease on which the lock depends.
+    pub fn lease(&self) -> &Lease {
+        &self.holding.lease
+    }
+
+    /// A test that passes only while this holder has the lock.
+    pub fn test(&self) -> Test {
+        self.holding.test()
+    }
+
+    /// Whether the lease is valid, and no deletion of the entry is known.
+    pub fn is_held(&self) -> bool {
+        !*self.deleted.borrow() && self.lease().is_valid()
+    }
+
+    /// Waits until the lock is lost, and returns why. Dropping the future loses nothing.
+    ///
+    /// A lease that runs out is reported before anybody else gets the lock. If a client deletes the
+    /// entry or ends the lease, the notice comes afterwards.
+    pub async fn lost(&self) -> Error {
+        let mut deleted = self.deleted.clone();
+        tokio::select! {
+            biased;
+            why = self.lease().lost() => why,
+            Ok(_) = deleted.wait_for(|deleted| *deleted) => Error::LockLost(self.key().clone()),
+        }
+    }
+
+    /// Releases the lock, and waits until the service has confirmed that. A lock that is lost
+    /// already is no error. After a failure, the library keeps trying in the background.
+    pub async fn release(mut self) -> Result<()> {
+        self.holding.release().await?;
+        self.released = true;
+        Ok(())
+    }
+}
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        self.monitor.abort();
+        if !self.released {
+            self.holding.space.driver().clean_up(self.holding.clone().insist_on_release());
+        }
+    }
+}
+
+/// One holder's entry.
+#[derive(Clone)]
+struct Holding {
+    space: Space,
+    key: Key,
+    token: Revision,
+    lease: Lease,
+    owns_lease: bool,
+}
+
+impl Holding {
+    fn test(&self) -> Test {
+        Test::new(&self.key, Compare::Equal, Subject::Created(self.token))
+    }
+
+    async fn release(&self) -> Result<()> {
+        if self.owns_lease {
+            return self.lease.end().await;
+        }
+        let delete = Batch::default().when(self.test()).then(Delete::new(&self.key));
+        self.space.urgent(delete).await.map(drop)
+    }
+
+    async fn insist_on_release(self) {
+        if self.owns_lease {
+            return self.lease.begin_end();
+        }
+        while let Err(error) = self.release().await
+            && self.lease.is_valid()
+        {
+            if !error.is_transient() {
+                return tracing::warn!(key = %self.key, %error, "cannot release a lock");
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Gives notice when the entry is gone.
+    async fn monitor(self, notice: watch::Sender<bool>) {
+        sleep(LOCK_WATCH_DELAY).await;
+        while self.lease.is_valid() {
+            // Without the right to read, or with too many watches, only the test is left.
+            let watch = self.space.watch(&self.key).changes_only().lease(&self.lease);
+            let mut watch = watch.await.ok();
+            loop {
+                match self.space.urgent(Batch::default().when(self.test())).await {
+                    Ok(true) => {}
+                    Ok(false) => return notice.send_modify(|deleted| *deleted = true),
+                    Err(_) => break,
+                }
+                let Some(watch) = &mut watch else { break };
+                if watch.next().await.is_err() {
+                    break;
+                }
+            }
+            sleep(LOCK_TEST_INTERVAL).await;
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Reading entries: one key, or a range in pages of one revision.
+
+use crate::{Entry, Found, Get, Key, Outcome, Range, Result, Revision, SecretValue, Space};
+
+impl Space {
+    /// Reads one entry.
+    pub async fn get(&self, key: Key) -> Result<Option<Entry>> {
+        Ok(self.read(Get::new(key)).await?.1.entries.pop())
+    }
+
+    /// Reads and [opens](Self::open) a secret.
+    pub async fn get_secret(&self, key: Key) -> Result<Option<SecretValue>> {
+        self.get(key).await?.map(|entry| self.open(&entry)).transpose()
+    }
+
+    /// Decrypts an entry of this space, or gives [`Error::BadSecret`](crate::Error::BadSecret).
+    pub fn open(&self, entry: &Entry) -> Result<SecretValue> {
+        self.coordination.0.keyring.open(self.name(), entry)
+    }
+
+    /// Reads a range as it was at one revision. Await it for all entries, or take it page by page.
+    pub fn list(&self, range: impl Into<Range>) -> ListBuilder {
+        ListBuilder { space: self.clone(), get: Get::new(range), finished: false }
+    }
+
+    /// Counts the entries of a range, also those that this client may not read.
+    pub async fn count(&self, range: impl Into<Range>) -> Result<u64> {
+        self.list(range).count().await
+    }
+
+    /// Also returns the revision that was read.
+    async fn read(&self, get: Get) -> Result<(Revision, Found)> {
+        let at = get.revision;
+        expect!(self.run(get.into()).await?, (now, Outcome::Get(page)) => (at.unwrap_or(now), page))
+    }
+}
+
+/// Entries, and the revision at which they were read.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Listing {
+    /// The revision.
+    pub revision: Revision,
+    /// The entries.
+    pub entries: Vec<Entry>,
+}
+
+/// A read of a range. It fails with `TooOld` if the history drops its revision between two pages.
+#[must_use = "nothing is read unless you await it"]
+pub struct ListBuilder {
+    space: Space,
+    /// The read of the next page.
+    get: Get,
+    finished: bool,
+}
+
+impl ListBuilder {
+    /// Reads at most this many entries in all.
+    pub fn limit(mut self, limit: u64) -> Self {
+        self.get.limit = Some(limit);
+        self
+    }
+
+    /// Reads the space as it was at this revision.
+    pub fn at(mut self, revision: Revision) -> Self {
+        self.get.revision = Some(revision);
+        self
+    }
+
+    /// Starts at the last key.
+    pub fn backwards(mut self) -> Self {
+        self.get.backwards = true;
+        self
+    }
+
+    /// Leaves the values empty.
+    pub fn keys_only(mut self) -> Self {
+        self.get.keys_only = true;
+        self
+    }
+
+    /// Reads the next page, which may be empty. Returns `None` after the last one.
+    pub async fn next_page(&mut self) -> Result<Option<Listing>> {
+        if self.finished {
+            return Ok(None);
+        }
+        let (revision, Found { entries, next, .. }) = self.space.read(self.get.clone()).await?;
+        self.get.limit = self.get.limit.map(|left| left.saturating_sub(entries.len() as u64));
+        self.finished = next.is_none() || self.get.limit == Some(0);
+        (self.get.revision, self.get.resume) = (Some(revision), next);
+        Ok(Some(Listing { revision, entries }))
+    }
+
+    /// Counts the entries instead, whatever the limit.
+    pub async fn count(self) -> Result<u64> {
+        let (mut get, mut count) = (Get { limit: Some(0), ..self.get }, 0);
+        loop {
+            let (revision, found) = self.space.read(get.clone()).await?;
+            count += found.count;
+            if found.uncounted.is_none() {
+                return Ok(count);
+            }
+            (get.revision, get.resume) = (Some(revision), found.uncounted);
+        }
+    }
+
+    async fn run(mut self) -> Result<Listing> {
+        let mut all = Listing::default();
+        while let Some(page) = self.next_page().await? {
+            all.revision = page.revision;
+            all.entries.extend(page.entries);
+        }
+        Ok(all)
+    }
+}
+
+awaitable!(ListBuilder => Listing);

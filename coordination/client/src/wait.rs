@@ -1,0 +1,197 @@
+//! Batches that wait until their tests pass, and what happens when their future is dropped.
+
+use std::time::Duration;
+
+use coordination::session::{Handle, Input};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::driver::{Receiver, WaitEnd};
+use crate::limits::RETRY_PAUSE;
+use crate::{
+    Batch, BatchOutcome, BoxFuture, Content, Entry, Error, Executed, Lease, LeaseChange, Operation,
+    Outcome, Put, Result, Space, Test,
+};
+
+impl Space {
+    /// Runs a batch as soon as its tests pass. It must have no `otherwise`.
+    pub fn wait(&self, batch: Batch) -> WaitBuilder<Executed> {
+        WaitBuilder::new(self, batch, Ok)
+    }
+}
+
+/// A waiting batch.
+///
+/// Dropping its future cancels it. If it has run, what it deleted is given back, and what it put
+/// stays. If the deletion was final already, this client writes the entries that the batch
+/// returned again, as their new owner. That needs the right `add`, and leaves out other clients'
+/// secrets. [`Self::timeout`] has none of these limits.
+///
+/// If the shared lease is lost, a batch without a put waits on under a new one.
+#[must_use = "nothing waits unless you await it"]
+pub struct WaitBuilder<T> {
+    space: Space,
+    batch: Batch,
+    lease: Option<Lease>,
+    timeout: Duration,
+    convert: Box<dyn FnOnce(Executed) -> Result<T> + Send + Sync>,
+}
+
+impl<T> WaitBuilder<T> {
+    pub(crate) fn new(
+        space: &Space,
+        batch: Batch,
+        convert: impl FnOnce(Executed) -> Result<T> + Send + Sync + 'static,
+    ) -> Self {
+        let (space, convert) = (space.clone(), Box::new(convert));
+        WaitBuilder { space, batch, lease: None, timeout: Duration::MAX, convert }
+    }
+
+    /// Waits under this lease instead of the one that the space's waits and watches share.
+    pub fn lease(mut self, lease: &Lease) -> Self {
+        self.lease = Some(lease.clone());
+        self
+    }
+
+    /// Cancels the wait after this time. When the service has confirmed that, the result is
+    /// [`Error::TimedOut`], or that of the batch if it has run meanwhile.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
+        self
+    }
+
+    async fn run(self) -> Result<T> {
+        if !self.batch.otherwise.is_empty() {
+            return Err(Error::Usage("a batch that waits has no `otherwise`; leave it out"));
+        }
+        let began = Instant::now();
+        let left = || self.timeout.saturating_sub(began.elapsed());
+        let repeatable = self.lease.is_none() && !puts(&self.batch);
+        let mut lease = match &self.lease {
+            Some(lease) => lease.clone(),
+            None => self.space.shared_lease().await?,
+        };
+        loop {
+            let undo = |space, end| -> BoxFuture<()> { Box::pin(restore(space, end)) };
+            let waiting = Waiting::begin(&self.space, &lease, self.batch.clone(), Box::new(undo))?;
+            match waiting.end(left()).await {
+                WaitEnd::Ran(done) => return (self.convert)(done),
+                WaitEnd::Cancelled | WaitEnd::GivenBack => break,
+                WaitEnd::Failed(lost @ Error::LeaseLost(_))
+                    if repeatable && lost.is_transient() => {}
+                WaitEnd::Failed(error) => return Err(error),
+            }
+            let Ok(next) = timeout(left(), persist(|| self.space.shared_lease())).await else {
+                break;
+            };
+            lease = next?;
+        }
+        Err(Error::TimedOut(self.timeout))
+    }
+}
+
+impl<T: 'static> IntoFuture for WaitBuilder<T> {
+    type Output = Result<T>;
+    type IntoFuture = BoxFuture<Result<T>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.run())
+    }
+}
+
+/// Repeats a call for as long as the cluster does not answer.
+pub(crate) async fn persist<T, F: Future<Output = Result<T>>>(call: impl Fn() -> F) -> Result<T> {
+    loop {
+        match call().await {
+            Err(error) if error.is_transient() => {}
+            result => return result,
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+fn puts(batch: &Batch) -> bool {
+    batch.then.iter().chain(&batch.otherwise).any(|operation| match operation {
+        Operation::Put(_) => true,
+        Operation::Batch(inner) => puts(inner),
+        Operation::Get(_) | Operation::Delete(_) => false,
+    })
+}
+
+/// Deals with the end of a wait that nobody awaits any more.
+pub(crate) type Undo = Box<dyn FnOnce(Space, WaitEnd) -> BoxFuture<()> + Send>;
+
+/// A wait that the session has.
+pub(crate) struct Waiting {
+    space: Space,
+    id: Handle,
+    /// `None` once the caller has the result.
+    open: Option<(oneshot::Receiver<WaitEnd>, Undo)>,
+}
+
+impl Waiting {
+    pub(crate) fn begin(space: &Space, lease: &Lease, batch: Batch, undo: Undo) -> Result<Waiting> {
+        let (lease, (sender, receiver)) = (lease.handle_in(space)?, oneshot::channel());
+        let wait = |id| Input::Wait { id, lease, tests: batch.tests, then: batch.then };
+        let id = space.driver().begin(Receiver::Wait(lease, sender), wait)?;
+        Ok(Waiting { space: space.clone(), id, open: Some((receiver, undo)) })
+    }
+
+    /// Waits for its end, and cancels it after `limit`.
+    pub(crate) async fn end(mut self, limit: Duration) -> WaitEnd {
+        let (receiver, _) = self.open.as_mut().expect("only this function takes the result");
+        let end = match timeout(limit, &mut *receiver).await {
+            Ok(end) => end,
+            Err(_) => {
+                self.space.driver().step(Input::Cancel { id: self.id, give_back: false });
+                receiver.await
+            }
+        };
+        self.open = None;
+        end.unwrap_or(WaitEnd::Failed(Error::Unknown))
+    }
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        let Some((receiver, undo)) = self.open.take() else { return };
+        let (driver, space) = (self.space.driver(), self.space.clone());
+        driver.step(Input::Cancel { id: self.id, give_back: true });
+        driver.clean_up(async move {
+            if let Ok(end) = receiver.await {
+                undo(space, end).await;
+            }
+        });
+    }
+}
+
+/// Writes the entries again that a batch has taken for good, unless their keys are in use.
+async fn restore(space: Space, end: WaitEnd) {
+    let WaitEnd::Ran(done) = end else { return };
+    for Entry { key, value, mut readers, secret, lease, owner, .. } in taken(done.outcome) {
+        if owner != space.coordination.client_id() {
+            if secret {
+                tracing::warn!(%key, "a dropped wait took a secret that it cannot put back");
+                continue;
+            }
+            readers.iter_mut().filter(|all| !all.contains(&owner)).for_each(|all| all.push(owner));
+        }
+        let content = Some(Content { value, readers, secret });
+        let lease = lease.map_or(LeaseChange::Clear, LeaseChange::Set);
+        let put = Put { key: key.clone(), numbered: false, content, lease, old: false };
+        if let Err(error) = space.urgent(Batch::default().when(Test::absent(&key)).then(put)).await
+        {
+            tracing::warn!(%key, %error, "a dropped wait took an entry that it cannot put back");
+        }
+    }
+}
+
+/// The deleted entries that a batch returned.
+pub(crate) fn taken(batch: BatchOutcome) -> Vec<Entry> {
+    let entries = |outcome| match outcome {
+        Outcome::Delete { old, .. } => old,
+        Outcome::Batch(inner) => taken(inner),
+        Outcome::Get(_) | Outcome::Put { .. } => Vec::new(),
+    };
+    batch.outcomes.into_iter().flat_map(entries).collect()
+}

@@ -1,0 +1,231 @@
+//! Watches: the current entries of a range, then every change.
+//!
+//! A [`Watch`] knows how far it has come. When its lease is lost or its inbox is full, it registers
+//! again from there.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use coordination::session::{Handle, Input};
+use tokio::time::{Instant, sleep_until};
+
+use crate::driver::Receiver;
+use crate::inbox::Inbox;
+use crate::limits::RETRY_PAUSE;
+use crate::{Entry, Error, Event, Lease, Position, Range, Result, Revision, Space};
+
+impl Space {
+    /// Watches a range: first its current entries, then every change.
+    pub fn watch(&self, range: impl Into<Range>) -> WatchBuilder {
+        let (space, range) = (self.clone(), range.into());
+        WatchBuilder { space, range, start: Start::Entries, old: false, lease: None }
+    }
+}
+
+enum Start {
+    Entries,
+    Now,
+    After(Revision),
+}
+
+/// The options of a watch.
+#[must_use = "nothing is watched unless you await it"]
+pub struct WatchBuilder {
+    space: Space,
+    range: Range,
+    start: Start,
+    old: bool,
+    lease: Option<Lease>,
+}
+
+impl WatchBuilder {
+    /// Reports the changes after this revision, without the current entries.
+    pub fn after(mut self, revision: Revision) -> Self {
+        self.start = Start::After(revision);
+        self
+    }
+
+    /// Reports the changes from now on, without the current entries.
+    pub fn changes_only(mut self) -> Self {
+        self.start = Start::Now;
+        self
+    }
+
+    /// Includes the previous entry in each change.
+    pub fn old(mut self) -> Self {
+        self.old = true;
+        self
+    }
+
+    /// Ends the watch with this lease. By default, it goes on under a new shared lease.
+    pub fn lease(mut self, lease: &Lease) -> Self {
+        self.lease = Some(lease.clone());
+        self
+    }
+
+    async fn run(self) -> Result<Watch> {
+        let lease = match &self.lease {
+            Some(lease) => lease.clone(),
+            None => self.space.shared_lease().await?,
+        };
+        let (after, current) = match self.start {
+            Start::After(revision) => (revision, None),
+            Start::Now => (self.space.info().await?.revision, None),
+            Start::Entries => {
+                let listing = self.space.list(self.range.clone()).await?;
+                (listing.revision, Some(listing.entries.into_iter().map(as_event).collect()))
+            }
+        };
+        let mut watch = Watch {
+            options: self,
+            current,
+            events: VecDeque::new(),
+            next: Position::after(after),
+            complete: after,
+            link: Link::Leasing(lease),
+        };
+        loop {
+            match watch.receive().await {
+                Ok(false) => {}
+                Err(error) if watch.events.is_empty() => return Err(error),
+                _ => return Ok(watch),
+            }
+        }
+    }
+}
+
+awaitable!(WatchBuilder => Watch);
+
+fn as_event(entry: Entry) -> Event {
+    let at = Position { revision: entry.changed, index: 0 };
+    Event { at, key: entry.key.clone(), new: Some(entry), old: None }
+}
+
+/// The changes of some whole revisions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Revisions {
+    /// The changes, oldest first. Empty if only `complete` has moved.
+    pub events: Vec<Event>,
+    /// The watch has now reported everything up to this revision.
+    pub complete: Revision,
+    /// Set if these are the entries with which the watch began, by key.
+    pub initial: bool,
+}
+
+/// How a watch is connected to the service.
+enum Link {
+    Paused(Instant),
+    Leasing(Lease),
+    Registered(Handle, Arc<Inbox>),
+    Failed(Error),
+}
+
+/// The changes of a range, without gap or repetition. Dropping it ends the watch.
+///
+/// It waits through an outage of any length. It fails with `TooOld` if the history has dropped
+/// changes that it still needs; start a new watch then. An error is final.
+pub struct Watch {
+    options: WatchBuilder,
+    /// The initial entries that the program has not taken.
+    current: Option<VecDeque<Event>>,
+    /// At most one inbox, and the beginning of one revision before it.
+    events: VecDeque<Event>,
+    /// All changes before this place were received.
+    next: Position,
+    /// The last [`Revisions::complete`], or the revision at the start.
+    complete: Revision,
+    link: Link,
+}
+
+impl Watch {
+    /// The next entry or change. Dropping the future loses nothing.
+    pub async fn next(&mut self) -> Result<Event> {
+        if let Some(entry) = self.current.as_mut().and_then(VecDeque::pop_front) {
+            return Ok(entry);
+        }
+        self.current = None;
+        loop {
+            if let Some(event) = self.events.pop_front() {
+                return Ok(event);
+            }
+            self.fill().await?;
+        }
+    }
+
+    /// All initial entries, even if there are none, and then whole revisions. So the program never
+    /// sees half of a batch. Dropping the future loses nothing.
+    pub async fn next_revisions(&mut self) -> Result<Revisions> {
+        if let Some(all) = self.current.take() {
+            return Ok(Revisions { events: all.into(), complete: self.complete, initial: true });
+        }
+        while self.next.revision - 1 <= self.complete {
+            self.fill().await?;
+        }
+        let complete = self.next.revision - 1;
+        self.complete = complete;
+        let whole = self.events.partition_point(|event| event.at.revision <= complete);
+        Ok(Revisions { events: self.events.drain(..whole).collect(), complete, initial: false })
+    }
+
+    /// Reports an error only on the next call, after the changes that came before it.
+    async fn fill(&mut self) -> Result<()> {
+        if let Link::Failed(error) = &self.link {
+            return Err(error.clone());
+        }
+        let _ = self.receive().await;
+        Ok(())
+    }
+
+    /// Takes one step, and notes how to go on after an error. Returns whether the service has
+    /// accepted the watch in this step.
+    async fn receive(&mut self) -> Result<bool> {
+        self.step().await.inspect_err(|error| {
+            let resumes = self.options.lease.as_ref().is_none_or(Lease::is_valid);
+            self.link = if resumes && error.is_transient() {
+                Link::Paused(Instant::now() + RETRY_PAUSE)
+            } else if let Error::LeaseLost(crate::Loss::Refused(refusal)) = error {
+                Link::Failed(refusal.clone().into())
+            } else {
+                Link::Failed(error.clone())
+            };
+        })
+    }
+
+    async fn step(&mut self) -> Result<bool> {
+        let WatchBuilder { space, range, old, lease: own, .. } = &self.options;
+        match &self.link {
+            Link::Failed(error) => return Err(error.clone()),
+            Link::Paused(until) => {
+                sleep_until(*until).await;
+                let shared = || space.coordination.shared_lease(&space.name);
+                self.link = Link::Leasing(own.clone().map_or_else(shared, Ok)?);
+            }
+            Link::Leasing(lease) => {
+                lease.created().await?;
+                let (lease, inbox) = (lease.handle_in(space)?, Arc::<Inbox>::default());
+                let (range, from, old) = (range.clone(), Some(self.next), *old);
+                let watch = |id| Input::Watch { id, lease, range, from, old };
+                let id = space.driver().begin(Receiver::Watch(lease, inbox.clone()), watch)?;
+                self.link = Link::Registered(id, inbox);
+            }
+            Link::Registered(_, inbox) => {
+                let arrived = inbox.take().await;
+                self.events.extend(arrived.events);
+                self.next = arrived.next.unwrap_or(self.next);
+                if arrived.stopped.transpose()?.is_some() {
+                    self.link = Link::Paused(Instant::now());
+                }
+                return Ok(arrived.started || arrived.next.is_some());
+            }
+        }
+        Ok(false)
+    }
+}
+
+impl Drop for Watch {
+    fn drop(&mut self) {
+        if let Link::Registered(id, _) = self.link {
+            self.options.space.driver().step(Input::Cancel { id, give_back: false });
+        }
+    }
+}
