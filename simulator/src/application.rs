@@ -1,4 +1,5 @@
-//! The application that simulated clusters replicate: a running digest of all deliveries.
+//! The application that simulated clusters replicate unless they run the coordination service: a
+//! running digest of all deliveries.
 //!
 //! Each reply is the digest of the whole history up to its message. Two servers therefore give
 //! equal replies only if they delivered the same messages in the same order with the same times. A
@@ -7,6 +8,14 @@
 use protocol::application::{Application, Bytes, Delivered};
 use shared_registers::codec::Malformed;
 use shared_registers::crypto::Digest;
+
+/// A new coordination service, or else a new [`Tally`].
+pub(crate) fn new(coordination: bool) -> Box<dyn Application> {
+    match coordination {
+        true => Box::new(coordination::Service::with_sizes(crate::service::SIZES)),
+        false => Box::new(Tally::default()),
+    }
+}
 
 /// The digest of all that was delivered.
 #[derive(Debug, Default)]

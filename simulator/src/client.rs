@@ -2,6 +2,7 @@
 //!
 //! A correct client drives the production session and listener. It broadcasts unique messages and
 //! records its requests and replies. After a crash, it starts a new session numbered by its clock.
+//! With the coordination service, a [`Program`] supplies the messages instead.
 //! A lying client has valid keys and sends arbitrary requests with them.
 
 use std::collections::BTreeSet;
@@ -9,6 +10,7 @@ use std::collections::BTreeSet;
 use protocol::client_session::{self as session, ClientSession, Failure, SessionConfig, Ticket};
 use protocol::listener::{self, Listener, ListenerConfig};
 use protocol::messages::{Delivery, OrderMessage, Reply, ToClient, ToServer};
+use protocol::news::News;
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use shared_registers::crypto::{MacKey, Secret};
@@ -18,6 +20,7 @@ use shared_registers::order;
 use crate::cluster::{self, CLUSTER};
 use crate::history::{Event, HighWaterMarks};
 use crate::plan::{ClientPlan, Plan, RingPlan, Timing, Trick};
+use crate::service::program::Program;
 
 /// Deliveries and bytes that a listener's caller can take at once.
 const ROOM: (u64, u64) = (64, 1 << 16);
@@ -32,6 +35,10 @@ pub(crate) enum Input {
     Disconnected(ServerId),
     /// The caller submits a message, if the client has room for it.
     Broadcast,
+    /// The same for the last time, after the faults.
+    Probe,
+    /// News came from a server.
+    News(ServerId, News),
     /// A deadline has come, or is near.
     Timer,
 }
@@ -59,6 +66,7 @@ pub(crate) struct Client {
     /// Exclusive upper bound on the padding of a payload, in bytes.
     filling: usize,
     longest: HighWaterMarks,
+    program: Option<Program>,
 }
 
 impl Client {
@@ -69,6 +77,7 @@ impl Client {
         plan: &ClientPlan,
         (timing, rings): (&Timing, &RingPlan),
         (now, leap): (u64, u32),
+        program: Option<Program>,
     ) -> Client {
         let n = 2 * f + 1;
         let (resend, fetch) = (timing.resend, Micros(timing.resend.0 / 2));
@@ -101,6 +110,7 @@ impl Client {
             in_flight: plan.in_flight,
             filling: rings.filling,
             longest: HighWaterMarks::default(),
+            program,
         };
         if plan.listens {
             client.listen(Micros(0), OrderNumber(1), &mut Vec::new());
@@ -119,17 +129,17 @@ impl Client {
         self.listener = Some(listener);
     }
 
-    /// Handles an input at the client's local time `now`. `ticket` identifies the next broadcast.
-    /// Returns whether the ticket was used.
+    /// Handles an input at the client's local time `now`. `tickets` counts its broadcasts.
     pub(crate) fn step(
         &mut self,
         now: Micros,
         input: Input,
-        ticket: u64,
+        tickets: &mut u64,
         rng: &mut ChaCha8Rng,
         out: &mut Vec<Output>,
-    ) -> bool {
-        let (mut to_do, mut heard, mut used) = (Vec::new(), Vec::new(), false);
+    ) {
+        let (mut to_do, mut heard) = (Vec::new(), Vec::new());
+        self.step_program(now, &input);
         match input {
             Input::FromServer(server, message) => {
                 out.extend(server_report_event(self.id, server, &message).map(Output::Note));
@@ -151,21 +161,51 @@ impl Client {
                 self.session.step(now, session::Input::Disconnected(server), &mut to_do);
                 self.step_listener(now, listener::Input::Disconnected(server), &mut heard);
             }
-            Input::Broadcast => {
-                if self.session.has_room() {
-                    used = true;
-                    self.broadcast(now, ticket, rng, &mut to_do, out);
+            Input::Broadcast | Input::Probe => {
+                if self.program.is_none() && self.session.has_room() {
+                    *tickets += 1;
+                    let mut payload = format!("{} {tickets} ", self.id).into_bytes();
+                    payload.resize(payload.len() + rng.random_range(0..self.filling), b'.');
+                    self.broadcast(now, *tickets, payload, out);
                 }
             }
+            Input::News(..) => {}
             Input::Timer => {
                 self.session.step(now, session::Input::Tick, &mut to_do);
                 self.step_listener(now, listener::Input::Tick, &mut heard);
             }
         }
-        self.apply_actions(to_do, out);
+        self.apply_actions(now, to_do, out);
+        self.drain_program(now, tickets, out);
         self.handle_listener_outputs(now, heard, out);
         self.measure(out);
-        used
+    }
+
+    fn step_program(&mut self, now: Micros, input: &Input) {
+        let Some(program) = &mut self.program else { return };
+        match input {
+            Input::News(server, news) => program.on_news(now, *server, Some(news.clone())),
+            Input::Disconnected(server) => program.on_news(now, *server, None),
+            Input::Broadcast => program.act(now),
+            Input::Probe => program.workload.finish(),
+            Input::Timer => program.on_timer(now),
+            Input::FromServer(..) | Input::Connected(_) => {}
+        }
+    }
+
+    /// Reports the program's observations, and broadcasts its requests while there is room.
+    fn drain_program(&mut self, now: Micros, tickets: &mut u64, out: &mut Vec<Output>) {
+        while let Some(program) = &mut self.program {
+            for what in program.observations.drain(..).map(Box::new) {
+                out.push(Output::Note(Event::Observed { client: self.id, what }));
+            }
+            if !self.session.has_room() {
+                return;
+            }
+            let Some(payload) = program.next_payload(*tickets + 1) else { return };
+            *tickets += 1;
+            self.broadcast(now, *tickets, payload, out);
+        }
     }
 
     /// Reports every queue that has reached a new maximum length.
@@ -189,26 +229,22 @@ impl Client {
         listener.step(now, input, heard);
     }
 
-    fn broadcast(
-        &mut self,
-        now: Micros,
-        ticket: u64,
-        rng: &mut ChaCha8Rng,
-        to_do: &mut Vec<session::Output>,
-        out: &mut Vec<Output>,
-    ) {
-        let mut payload = format!("{} {ticket} ", self.id).into_bytes();
-        payload.resize(payload.len() + rng.random_range(0..self.filling), b'.');
+    fn broadcast(&mut self, now: Micros, ticket: u64, payload: Vec<u8>, out: &mut Vec<Output>) {
         let client = self.id;
         out.push(Output::Note(Event::Broadcast { client, ticket, payload: payload.clone() }));
         self.unanswered.insert(ticket);
         let input = session::Input::Broadcast { ticket: Ticket(ticket), payload };
-        self.session.step(now, input, to_do);
+        let mut to_do = Vec::new();
+        self.session.step(now, input, &mut to_do);
+        self.apply_actions(now, to_do, out);
     }
 
-    fn apply_actions(&mut self, to_do: Vec<session::Output>, out: &mut Vec<Output>) {
+    fn apply_actions(&mut self, now: Micros, to_do: Vec<session::Output>, out: &mut Vec<Output>) {
         let client = self.id;
         for output in to_do {
+            if let Some(program) = &mut self.program {
+                program.on_result(now, &output);
+            }
             match output {
                 session::Output::Send(server, message) => {
                     if let ToServer::Order(OrderMessage { id, payload, .. }) = &message
@@ -278,7 +314,8 @@ impl Client {
     /// When [`Input::Timer`] must come.
     pub(crate) fn next_deadline(&self) -> Option<Micros> {
         let listener = self.listener.as_ref().and_then(Listener::next_deadline);
-        [self.session.next_deadline(), listener].into_iter().flatten().min()
+        let program = self.program.as_ref().and_then(Program::next_deadline);
+        [self.session.next_deadline(), listener, program].into_iter().flatten().min()
     }
 
     /// Whether the client has replaced a stale session with a new one.
@@ -288,12 +325,17 @@ impl Client {
 
     /// Whether all submitted messages are complete and the listener has reached `last`.
     pub(crate) fn is_done(&self, last: OrderNumber) -> bool {
-        self.unanswered.is_empty() && self.listener.as_ref().is_none_or(|l| l.next() > last)
+        self.unanswered.is_empty()
+            && self.listener.as_ref().is_none_or(|l| l.next() > last)
+            && self.program.as_ref().and_then(Program::pending_work).is_none()
     }
 
     /// Describes what the client is waiting for.
     pub(crate) fn pending_work(&self, last: OrderNumber) -> String {
         let orders: Vec<_> = self.session.unanswered().collect();
+        if let Some(work) = self.program.as_ref().and_then(Program::pending_work) {
+            return format!("{work}, and waits for requests {orders:?}");
+        }
         let heard = self.listener.as_ref().map(|l| l.next());
         format!(
             "waits for requests {orders:?}; its listener expects {heard:?}; the last order number \

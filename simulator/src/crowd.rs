@@ -2,6 +2,7 @@
 //! messages, and passes their output to the network and the history.
 
 use protocol::messages::{self, ToClient};
+use protocol::news::News;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use shared_registers::ids::{ClientId, Micros, OrderNumber, ServerId};
@@ -13,6 +14,8 @@ use crate::faults::{Fault, Timer};
 use crate::history::Event as Happened;
 use crate::plan::Plan;
 use crate::servers::EPOCH;
+use crate::service::Observation;
+use crate::service::program::Program;
 
 /// Maximum number of lies per client.
 const MAX_LIES: u64 = 60;
@@ -52,7 +55,7 @@ impl Clients {
             },
             epoch: 0,
             clock: Clock {
-                offset: Micros(rng.random_range(0..10_000_000)),
+                offset: Micros(rng.random_range(0..10_000_000)).plus(plan.least_offset()),
                 drift_ppm: rng.random_range(-drift..=drift),
             },
             wall: EPOCH,
@@ -115,7 +118,13 @@ impl Sim {
             // 24 bits, as real clients draw them.
             let life = (session, slot.rng.random::<u32>() >> 8);
             let settings = (&self.plan.timing, &self.plan.rings);
-            let new = Client::start(client, self.plan.f, &plan, settings, life);
+            let run = u64::from(client.0) * 1_000_000 + epoch;
+            let program = self.plan.service.map(|service| {
+                let what = Box::new(Observation::Started(run, slot.clock));
+                self.history.push(self.now, Happened::Observed { client, what });
+                Program::new(run, &self.plan, service, Sim::derive(&mut slot.rng))
+            });
+            let new = Client::start(client, self.plan.f, &plan, settings, life, program);
             *mind = Some(Box::new(new));
             slot.timer = None;
             self.history.push(self.now, Happened::ClientStarted { client, session });
@@ -177,6 +186,15 @@ impl Sim {
         self.history.push(self.now, Happened::ClockWentBack { client });
     }
 
+    /// Changes the rate of a client's clock.
+    pub(crate) fn slew_client(&mut self, client: ClientId, drift_ppm: i32) {
+        let clock = &mut self.crowd.slots[client.index()].clock;
+        clock.slew(self.now, drift_ppm);
+        let what = Box::new(Observation::Slewed(*clock));
+        self.history.push(self.now, Happened::Observed { client, what });
+        self.arm_client(client);
+    }
+
     fn schedule_submit(&mut self, client: ClientId, epoch: u64) {
         let every = self.plan.clients[client.index()].every;
         let delay = self.draw_duration((Micros(0), Micros(2 * every.0)));
@@ -185,7 +203,9 @@ impl Sim {
 
     pub(crate) fn submit_message(&mut self, client: ClientId, epoch: u64) {
         let slot = &self.crowd.slots[client.index()];
-        if slot.epoch != epoch || self.healed || slot.tickets >= self.plan.rings.orders {
+        let enough = self.healed || slot.tickets >= self.plan.rings.orders;
+        // A program of the coordination service stops by itself.
+        if slot.epoch != epoch || enough && self.plan.service.is_none() {
             return;
         }
         self.step_client(client, Input::Broadcast);
@@ -195,7 +215,7 @@ impl Sim {
     /// Makes every running client submit one more message.
     pub(crate) fn probe(&mut self) {
         for client in self.crowd.ids() {
-            self.step_client(client, Input::Broadcast);
+            self.step_client(client, Input::Probe);
         }
     }
 
@@ -209,6 +229,19 @@ impl Sim {
         if self.is_open(client, server, generation) {
             self.history.trace((server, client, messages::encode(&message)));
             self.step_client(client, Input::FromServer(server, message));
+        }
+    }
+
+    pub(crate) fn news_arrives(
+        &mut self,
+        server: ServerId,
+        client: ClientId,
+        generation: u64,
+        news: News,
+    ) {
+        if self.is_open(client, server, generation) {
+            self.history.trace((server, client, news.upto, &news.preview));
+            self.step_client(client, Input::News(server, news));
         }
     }
 
@@ -234,9 +267,7 @@ impl Sim {
         let slot = &mut self.crowd.slots[client.index()];
         let ClientKind::Correct(Some(process)) = &mut slot.mind else { return };
         let now = slot.clock.show(self.now);
-        if process.step(now, input, slot.tickets + 1, &mut slot.rng, &mut out) {
-            slot.tickets += 1;
-        }
+        process.step(now, input, &mut slot.tickets, &mut slot.rng, &mut out);
         let relapses = process.has_renewed_session() && std::mem::take(&mut slot.relapses);
         let epoch = slot.epoch;
         self.apply_client_outputs(client, out);
@@ -248,15 +279,23 @@ impl Sim {
     }
 
     fn apply_client_outputs(&mut self, client: ClientId, out: Vec<Output>) {
-        let mut answered = false;
+        let (mut answered, mut dies) = (false, false);
         for output in out {
             match output {
                 Output::Send(server, message) => self.send_to_server(client, server, message),
                 Output::Note(event) => {
                     answered |= matches!(event, Happened::Answered { .. });
+                    if let Happened::Observed { what, .. } = &event {
+                        // News must survive a power failure as a reply does.
+                        answered |= matches!(**what, Observation::Believed(_));
+                        dies |= self.is_fatal(client, what);
+                    }
                     self.history.push(self.now, event);
                 }
             }
+        }
+        if dies {
+            self.crash_client(client);
         }
         if answered && self.strikes && !self.healed {
             self.strikes = false;

@@ -11,6 +11,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 
 use protocol::messages::{OrderMessage, ToClient, ToGuest, ToServer};
+use protocol::news::News;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use shared_registers::host_side::Sync;
@@ -87,6 +88,10 @@ pub(crate) enum Event {
     PartitionEnd(u64),
     /// A fault is injected.
     Fault(Fault),
+    /// A guest learns of a client's new connection.
+    GuestAccepts { server: ServerId, client: ClientId, epoch: u64 },
+    /// A guest's news comes to a client.
+    News { server: ServerId, client: ClientId, generation: u64, news: News },
 }
 
 /// A process that can be paused.
@@ -105,6 +110,7 @@ impl Event {
             Event::HostFrame { to, .. } => Some(Process::Host(*to)),
             Event::GuestBell(s) | Event::GuestTimer(s, _) => Some(Process::Guest(*s)),
             Event::GuestLost { server, .. }
+            | Event::GuestAccepts { server, .. }
             | Event::SourceLost { server, .. }
             | Event::ToServer { server, .. } => Some(Process::Guest(*server)),
             Event::Forward { to, .. } | Event::Transfer { to, .. } => Some(Process::Guest(*to)),
@@ -235,8 +241,12 @@ impl Sim {
     /// A fault-free cluster of `2f + 1` servers.
     #[cfg(test)]
     pub(crate) fn calm_of(f: usize, seed: u64, change: impl Fn(&mut Plan)) -> Sim {
-        let overrides =
-            crate::plan::Overrides { calm: true, f: Some(f), large_rings: true, blackouts: None };
+        let overrides = crate::plan::Overrides {
+            calm: true,
+            f: Some(f),
+            large_rings: true,
+            ..Default::default()
+        };
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let mut plan = Plan::draw(&mut rng, &overrides);
         change(&mut plan);
@@ -376,6 +386,12 @@ impl Sim {
             Event::Resume(process) => self.resume(process),
             Event::PartitionEnd(partition) => self.end_partition(partition),
             Event::Fault(fault) => self.inject(fault),
+            Event::GuestAccepts { server, client, epoch } => {
+                self.guest_accepts(server, client, epoch);
+            }
+            Event::News { server, client, generation, news } => {
+                self.news_arrives(server, client, generation, news);
+            }
         }
     }
 

@@ -35,6 +35,12 @@ pub(crate) enum Fault {
     ClockJump,
     /// A client dies.
     ClientCrash(ClientId),
+    /// Clocks that leases depend on change their rates.
+    Slew,
+    /// A host stops for a while after reading its clock.
+    Stall,
+    /// A host agent restarts at once.
+    Restart,
 }
 
 /// A pending timer, and whether it is early or late.
@@ -67,6 +73,9 @@ impl Sim {
             Fault::Lag => processes.lag_every,
             Fault::ClockJump => no_time(processes.clock_jump_every),
             Fault::ClientCrash(client) => no_time(self.plan.clients[client.index()].crash_every),
+            Fault::Slew => no_time(self.plan.service?.slew_every),
+            Fault::Stall => self.plan.service?.stall_every,
+            Fault::Restart => no_time(self.plan.service?.restart_every),
         }
     }
 
@@ -83,6 +92,9 @@ impl Sim {
             Fault::HostLoss,
             Fault::Wipe,
             Fault::All,
+            Fault::Slew,
+            Fault::Stall,
+            Fault::Restart,
         ];
         faults.extend(self.crowd.ids().map(Fault::ClientCrash));
         for fault in faults {
@@ -155,6 +167,9 @@ impl Sim {
                 wall.0 = if back { wall.0 - jump } else { wall.0 + jump };
             }
             Fault::ClientCrash(client) => self.crash_client(client),
+            Fault::Slew => self.slew_clocks(server),
+            Fault::Stall => self.stall_host(server, time),
+            Fault::Restart => self.restart_host(server),
         }
         self.plan_fault(fault);
     }

@@ -9,6 +9,8 @@ use shared_registers::crypto::Digest;
 use shared_registers::ids::{Batch, ClientId, Micros, OrderId, OrderNumber, Seq, ServerId, Term};
 use shared_registers::record::Checkpoint;
 
+use crate::service::Observation;
+
 /// An entry of the history.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Event {
@@ -36,7 +38,7 @@ pub enum Event {
         client: ClientId,
         /// The caller's id for the message. A client's tickets increase, also across restarts.
         ticket: u64,
-        /// The message: no two broadcasts of a run are alike.
+        /// The message. Only clients of the coordination service repeat one.
         payload: Vec<u8>,
     },
     /// A correct client put its MACs on this request. One broadcast may lead to several, each in a
@@ -338,6 +340,13 @@ pub enum Event {
     Over {
         /// Per server: the records of each stream that its host has, if it is up.
         copied: Vec<Option<Vec<u64>>>,
+    },
+    /// A correct client of the coordination service did or learned something.
+    Observed {
+        /// The client.
+        client: ClientId,
+        /// What it was.
+        what: Box<Observation>,
     },
 }
 

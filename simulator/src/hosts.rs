@@ -86,18 +86,18 @@ impl Trusted {
 }
 
 impl Sim {
-    fn host_now(&self, host: ServerId) -> Now {
-        let server = &self.servers[host.index()];
+    fn host_now(&mut self, host: ServerId) -> Now {
+        let server = &mut self.servers[host.index()];
         let mono = server.host_clock.show(self.now);
-        Now { wall: mono.plus(server.wall), mono, raw: mono }
+        Now { wall: mono.plus(server.wall), mono, raw: server.raw_clock.read(self.now) }
     }
 
     /// A host agent starts, on an empty file or on the one that it left.
     pub(crate) fn start_host(&mut self, host: ServerId, again: bool) {
         let (n, now) = (self.plan.n, self.host_now(host));
         let order_keys = cluster::host_keys(host, self.plan.clients.len() as u32);
-        let config =
-            HostConfig { order_keys, exchange: self.plan.timing.exchange, lease_clock: false };
+        let lease_clock = self.plan.service.is_some();
+        let config = HostConfig { order_keys, exchange: self.plan.timing.exchange, lease_clock };
         if self.servers[host.index()].host.is_some() {
             return;
         }

@@ -15,6 +15,7 @@
 //! | `hosts`, `servers`, `network`, `crowd` | hosts and links, guests, payload network, clients |
 //! | `faults`, `recovery`, [`phases`] | fault injection and the phases of a run |
 //! | [`guest`] | correct and Byzantine guests |
+//! | [`service`] | clients and faults for the coordination service |
 //! | [`history`], [`checkers`] | the events of a run and their verification |
 //! | [`recorded`] | histories of real processes, for the same checkers |
 //! | [`pace`] | throughput and the reasons for sequencer changes |
@@ -41,6 +42,7 @@ pub mod recorded;
 mod records;
 mod recovery;
 mod servers;
+pub mod service;
 
 pub use shared_registers::canary;
 
@@ -52,6 +54,7 @@ use rand_chacha::ChaCha8Rng;
 use shared_registers::ids::Micros;
 
 use checkers::Facts;
+use checkers::service::ServiceCounts;
 use engine::{FaultCounts, Sim};
 use history::{BodySummary, Event, History};
 use plan::{Durability, Overrides, Plan};
@@ -82,6 +85,9 @@ impl Options {
         }
         if self.overrides.large_rings {
             command.push_str(" --large-rings");
+        }
+        if self.overrides.coordination {
+            command.push_str(" --coordination");
         }
         match self.overrides.blackouts {
             Some(Durability::Disk) => command.push_str(" --blackouts disk"),
@@ -126,6 +132,8 @@ pub struct Report {
     pub sequencer_changes: u64,
     /// Statistics on checkpoints, reclaiming and snapshots (section 6).
     pub section6: Section6,
+    /// What happened in the coordination service, if it ran.
+    pub service: ServiceCounts,
 }
 
 /// Statistics on checkpoints, reclaiming and snapshots (section 6).
@@ -201,7 +209,11 @@ fn run_unguarded(seed: u64, options: &Options) -> Report {
     let mut sim = Sim::new(plan.clone(), rng, History::new(options.verbose));
     let course = sim.run(options.steps);
     let facts = Facts::new(&plan, course.complaint);
-    let failures = checkers::check(sim.history().events(), &facts);
+    let (mut failures, service) = match facts.coordination {
+        true => checkers::service::check(sim.history().events(), &facts),
+        false => Default::default(),
+    };
+    failures.extend(checkers::check(sim.history().events(), &facts));
     Report {
         seed,
         hash: sim.history().hash(),
@@ -213,6 +225,7 @@ fn run_unguarded(seed: u64, options: &Options) -> Report {
         recovered: course.recovered,
         sequencer_changes: sequencer_changes(sim.history()),
         section6: Section6::of(sim.history()),
+        service,
         delivered: sim.servers.iter().map(|server| server.delivered.0).max().unwrap_or(0),
     }
 }

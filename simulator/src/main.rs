@@ -14,6 +14,7 @@ use std::thread;
 use std::time::Instant;
 
 use clap::{Parser, ValueEnum};
+use simulator::checkers::service::ServiceCounts;
 use simulator::engine::FaultCounts;
 use simulator::plan::{self, Overrides};
 use simulator::{DEFAULT_STEPS, Options, Report, Section6, run};
@@ -52,6 +53,9 @@ struct Args {
     /// Cut the power of all machines repeatedly, with this durability setting
     #[arg(long, value_name = "DURABILITY")]
     blackouts: Option<Durability>,
+    /// Run the coordination service: locks, a queue, watches, and faults that aim at leases
+    #[arg(long, conflicts_with = "large_rings")]
+    coordination: bool,
     /// Print the plan and every event of the seed
     #[arg(long, requires = "seed")]
     verbose: bool,
@@ -65,12 +69,13 @@ enum Durability {
 
 impl Args {
     fn options(&self) -> Options {
-        let Args { calm, large_rings, .. } = *self;
+        let Args { calm, large_rings, coordination, .. } = *self;
         let blackouts = self.blackouts.map(|durability| match durability {
             Durability::Process => plan::Durability::Process,
             Durability::Disk => plan::Durability::Disk,
         });
-        let overrides = Overrides { f: self.f.map(usize::from), calm, large_rings, blackouts };
+        let overrides =
+            Overrides { f: self.f.map(usize::from), calm, large_rings, blackouts, coordination };
         Options { overrides, steps: self.steps, verbose: self.verbose }
     }
 }
@@ -88,6 +93,7 @@ struct Summary {
     sequencer_changes: u64,
     section6: Section6,
     faults: FaultCounts,
+    service: ServiceCounts,
 }
 
 impl Summary {
@@ -104,6 +110,9 @@ impl Summary {
         }
         for (kind, count) in report.faults {
             *self.faults.entry(kind).or_default() += count;
+        }
+        for (kind, count) in report.service {
+            *self.service.entry(kind).or_default() += count;
         }
         if report.failures.is_empty() {
             return;
@@ -128,6 +137,12 @@ impl Summary {
             "{stable} stable checkpoints, {reclaimed} records reclaimed, {jumps} stream jumps; \
              {behind} guests lost their replica, {restored} started from a snapshot"
         );
+        if !self.service.is_empty() {
+            println!("in the coordination service:");
+        }
+        for (kind, count) in &self.service {
+            println!("  {count:>10}  {kind}");
+        }
         println!("faults injected:");
         for (kind, count) in &self.faults {
             println!("  {count:>10}  {kind}");

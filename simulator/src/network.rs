@@ -9,7 +9,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::messages::{self, OrderMessage, ToClient, ToGuest, ToServer};
+use protocol::messages::{self, OrderMessage, ServerFrame, ToClient, ToGuest, ToServer};
+use protocol::news::News;
 use rand::RngExt;
 use shared_registers::ids::{ClientId, Micros, ServerId};
 
@@ -170,6 +171,15 @@ impl Sim {
         self.send(client, server, way, stream, event);
     }
 
+    /// Sends news. A server repeats it only on a new connection, so it travels as a byte stream.
+    pub(crate) fn send_news(&mut self, server: ServerId, client: ClientId, news: News) {
+        if let Some(bytes) = self.alter(ServerFrame::News(news.clone()).encode()) {
+            let _ = ServerFrame::decode(&bytes);
+        }
+        let event = |generation| Event::News { server, client, generation, news };
+        self.send(client, server, Way::Down, true, event);
+    }
+
     /// Sends something on a connection, if it is up: `event` is its arrival, on the connection of
     /// this generation.
     fn send(
@@ -319,6 +329,7 @@ impl Sim {
     ) {
         if self.payload.connection(client, server).generation == generation {
             self.history.trace((client, server, messages::encode(&message)));
+            self.invent_grant(server, client, &message);
             self.step_guest(server, GuestInput::FromClient(client, message));
         }
     }
@@ -366,6 +377,10 @@ impl Sim {
         connection.up = true;
         connection.generation += 1;
         connection.floors = [self.now; 2];
+        if self.plan.service.is_some() {
+            let epoch = self.servers[server.index()].guest_epoch;
+            self.after(Micros(1), Event::GuestAccepts { server, client, epoch });
+        }
         let epoch = self.crowd.epoch(client);
         self.client_link(client, server, epoch, true);
     }

@@ -42,7 +42,8 @@ impl Load {
         change: impl FnOnce(&mut Plan),
     ) -> Load {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        let overrides = Overrides { f: Some(f), calm: true, large_rings: true, blackouts: None };
+        let overrides =
+            Overrides { f: Some(f), calm: true, large_rings: true, ..Overrides::default() };
         let mut plan = Plan::draw(&mut rng, &overrides);
         plan.rings = RINGS;
         plan.duration = Micros(u64::MAX);

@@ -8,6 +8,7 @@ use shared_registers::limits::MAX_ORDERS_PER_BATCH;
 
 use crate::guest::script::Script;
 use crate::guest::strategies::{self, Strategy};
+use crate::service::{self, ServicePlan};
 
 /// The maximum virtual duration of the fault phase.
 pub const MAX_FAULTS: Micros = Micros::from_ms(12_000);
@@ -26,6 +27,8 @@ pub struct Overrides {
     pub large_rings: bool,
     /// All machines lose their power again and again, with this durability.
     pub blackouts: Option<Durability>,
+    /// The cluster runs the coordination service.
+    pub coordination: bool,
 }
 
 /// The guarantee that hosts give for exposed records.
@@ -64,6 +67,8 @@ pub struct Plan {
     pub hosts: HostPlan,
     /// How long the faults last.
     pub duration: Micros,
+    /// Set if the cluster runs the coordination service.
+    pub service: Option<ServicePlan>,
 }
 
 /// Faults of the hosts' files (R6) and the guests' snapshots (section 6).
@@ -217,22 +222,22 @@ pub struct ProcessPlan {
     pub drift_ppm: i32,
 }
 
-fn ms(rng: &mut ChaCha8Rng, from: u64, to: u64) -> Micros {
+pub(crate) fn ms(rng: &mut ChaCha8Rng, from: u64, to: u64) -> Micros {
     Micros(rng.random_range(from * 1000..=to * 1000))
 }
 
 /// A probability in thousandths, up to `most`; half of the time there is none.
-fn rate(rng: &mut ChaCha8Rng, most: u32) -> u32 {
+pub(crate) fn rate(rng: &mut ChaCha8Rng, most: u32) -> u32 {
     if rng.random_bool(0.5) { rng.random_range(1..=most) } else { 0 }
 }
 
 /// A mean interval; half of the time there is none.
-fn every(rng: &mut ChaCha8Rng, from: u64, to: u64) -> Option<Micros> {
+pub(crate) fn every(rng: &mut ChaCha8Rng, from: u64, to: u64) -> Option<Micros> {
     rng.random_bool(0.5).then(|| ms(rng, from, to))
 }
 
 /// A mean interval and a maximum duration. Half of the time there is none.
-fn interval_and_duration(
+pub(crate) fn interval_and_duration(
     rng: &mut ChaCha8Rng,
     every_ms: (u64, u64),
     most: u64,
@@ -243,6 +248,19 @@ fn interval_and_duration(
 impl Plan {
     /// Draws everything.
     pub fn draw(rng: &mut ChaCha8Rng, overrides: &Overrides) -> Plan {
+        let mut plan = Plan::draw_cluster(rng, overrides);
+        if overrides.coordination {
+            service::plan::add_service(&mut plan, rng, overrides);
+        }
+        plan
+    }
+
+    /// The least offset of a clock. Clocks that are slewed need one.
+    pub(crate) fn least_offset(&self) -> Micros {
+        self.service.map_or(Micros(0), |_| MAX_FAULTS)
+    }
+
+    fn draw_cluster(rng: &mut ChaCha8Rng, overrides: &Overrides) -> Plan {
         // Newer parameters use separate random streams, so that regression seeds keep their runs.
         let mut later = rng.clone();
         later.set_stream(1);
@@ -266,6 +284,7 @@ impl Plan {
             processes: ProcessPlan::default(),
             hosts: HostPlan::default(),
             duration: ms(rng, 1_000, MAX_FAULTS.0 / 1000),
+            service: None,
         };
         if plan.rings != RingPlan::LARGE {
             plan.timing.note_every = Micros::from_ms(100);
@@ -362,7 +381,7 @@ impl Timing {
 }
 
 impl ClientPlan {
-    fn draw(rng: &mut ChaCha8Rng, index: usize, calm: bool) -> ClientPlan {
+    pub(crate) fn draw(rng: &mut ChaCha8Rng, index: usize, calm: bool) -> ClientPlan {
         // The first client is always correct and never crashes, so that liveness is always tested.
         let may = !calm && index > 0;
         ClientPlan {

@@ -56,7 +56,15 @@ impl Recorded {
         let (cluster, n) = (self.cluster, self.n);
         let lying = vec![false; self.clients as usize];
         let liveness_bound = self.liveness_bound;
-        let facts = Facts { cluster, n, f: n / 2, lying, liveness_bound, complaint: None };
+        let facts = Facts {
+            cluster,
+            n,
+            f: n / 2,
+            lying,
+            liveness_bound,
+            complaint: None,
+            coordination: false,
+        };
         match self.into_events() {
             Ok(events) => checkers::check(&events, &facts),
             Err(why) => vec![why],

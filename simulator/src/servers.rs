@@ -20,6 +20,7 @@ use crate::guest::{Guest, GuestConfig, GuestInput, GuestOutput};
 use crate::history::{Event as Happened, HighWaterMarks};
 use crate::plan::Plan;
 use crate::recovery::Loss;
+use crate::service::faults::RawClock;
 use testing::memory::{FaultyWords, Memory};
 
 /// Where virtual time begins for wall clocks: some day of 2023.
@@ -38,6 +39,7 @@ pub(crate) struct Server {
     /// The host agent's epoch, which increases with each start and crash.
     pub(crate) host_epoch: u64,
     pub(crate) host_clock: Clock,
+    pub(crate) raw_clock: RawClock,
     /// The maximum lengths of the host's queues, across restarts.
     pub(crate) longest: HighWaterMarks,
     /// Offset of the host's wall clock from its monotonic clock.
@@ -94,7 +96,7 @@ impl Server {
     pub(crate) fn new(me: ServerId, plan: &Plan, rng: &mut ChaCha8Rng) -> Server {
         let geometry = cluster::geometry(me, plan.n, &plan.rings);
         let mut clock = |offset: u64| Clock {
-            offset: Micros(rng.random_range(0..offset)),
+            offset: Micros(rng.random_range(0..offset)).plus(plan.least_offset()),
             drift_ppm: rng.random_range(-plan.processes.drift_ppm..=plan.processes.drift_ppm),
         };
         let (host_clock, guest_clock) = (clock(10_000_000), clock(10_000_000));
@@ -106,6 +108,7 @@ impl Server {
             cluster: CLUSTER,
             geometry,
             core: core_config(me, plan),
+            coordination: plan.service.is_some(),
             strategies: plan.guests[me.index()].clone().unwrap_or_default(),
             seed: rng.next_u64(),
             lying: lying.collect(),
@@ -118,6 +121,7 @@ impl Server {
             host: None,
             host_epoch: 0,
             host_clock,
+            raw_clock: RawClock::new(host_clock),
             longest: HighWaterMarks::default(),
             wall: EPOCH.plus(Micros(rng.random_range(0..5_000_000))),
             dies_after: None,
@@ -270,6 +274,12 @@ impl Sim {
         }
     }
 
+    pub(crate) fn guest_accepts(&mut self, server: ServerId, client: ClientId, epoch: u64) {
+        if self.servers[server.index()].guest_epoch == epoch {
+            self.step_guest(server, GuestInput::ClientConnected(client));
+        }
+    }
+
     pub(crate) fn guest_lost(&mut self, server: ServerId, client: ClientId, epoch: u64) {
         if self.servers[server.index()].guest_epoch == epoch {
             self.step_guest(server, GuestInput::ClientLost(client));
@@ -299,6 +309,7 @@ impl Sim {
                 }
                 GuestOutput::ToGuest(to, order) => self.send_forward(server, to, order),
                 GuestOutput::Transfer(to, message) => self.send_transfer(server, to, &message),
+                GuestOutput::News(client, news) => self.announce(server, client, news),
                 GuestOutput::RingHost => rings = true,
                 GuestOutput::Note(event) => {
                     // Ignore the reports of Byzantine guests.

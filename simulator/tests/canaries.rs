@@ -46,7 +46,8 @@ impl Outcome {
             Some(seed) => (seed.to_string(), seen),
             None => ("none".to_owned(), format!("SURVIVED {SEEDS} seeds")),
         };
-        format!("{name:<20} {:<5} {seed:>5}  {seen}", &name[..2])
+        let rule = Some(&name[..2]).filter(|rule| rule.ends_with(char::is_numeric)).unwrap_or("-");
+        format!("{name:<20} {rule:<5} {seed:>5}  {seen}")
     }
 }
 
@@ -59,14 +60,24 @@ fn recorded_seed(canary: Canary) -> Option<u64> {
     seed.parse().ok()
 }
 
-/// Canaries about durability need power failures.
+/// Canaries about durability need power failures. Those about leases and news need the service.
 fn options(canary: Canary) -> Options {
     let blackouts = match canary {
         Canary::P5Lost | Canary::R6Unexposed => Some(Durability::Process),
         Canary::R6Unsynced => Some(Durability::Disk),
         _ => format!("{canary:?}").starts_with("R9").then_some(Durability::Disk),
     };
-    Options { overrides: Overrides { blackouts, ..Overrides::default() }, ..Options::default() }
+    let coordination = matches!(
+        canary,
+        Canary::ClockAcrossRestart
+            | Canary::ClockBeforeFrame
+            | Canary::NewsFromOne
+            | Canary::WaitWithoutLease
+            | Canary::OldLeaseReply
+            | Canary::CollectWithoutCover
+    );
+    let overrides = Overrides { blackouts, coordination, ..Overrides::default() };
+    Options { overrides, ..Options::default() }
 }
 
 fn find_failing_seed(canary: Canary, first: Option<u64>) -> Outcome {

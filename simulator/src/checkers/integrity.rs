@@ -17,6 +17,8 @@ struct State {
     sent: BTreeSet<(OrderId, Digest)>,
     /// By client and payload: the client's start count at submission, and the ticket.
     broadcast: BTreeMap<(ClientId, Vec<u8>), (u64, u64)>,
+    /// Every payload that a client has submitted.
+    payloads: BTreeSet<(ClientId, Vec<u8>)>,
     incarnations: BTreeMap<ClientId, u64>,
     /// Clients whose clock went back. Their earlier messages must still be delivered at most once.
     unsteady: BTreeSet<ClientId>,
@@ -88,6 +90,12 @@ pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
             }
             Event::ClockWentBack { client } => {
                 seen.unsteady.insert(*client);
+            }
+            // A payload that repeats, such as a renewal, no longer identifies its message.
+            Event::Broadcast { client, payload, .. }
+                if facts.coordination && !seen.payloads.insert((*client, payload.clone())) =>
+            {
+                seen.broadcast.remove(&(*client, payload.clone()));
             }
             Event::Broadcast { client, ticket, payload } if !seen.unsteady.contains(client) => {
                 let incarnation = seen.incarnations.get(client).copied().unwrap_or(0);

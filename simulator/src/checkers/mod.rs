@@ -18,6 +18,7 @@
 //! | [`replay`] | executing the order again reproduces every reply |
 //! | [`bounds`] | no queue exceeds its bound |
 //! | [`liveness`] | DA1: after the faults, every request is delivered everywhere in time |
+//! | [`service`] | the promises of the coordination service; called apart from [`ALL`] |
 //!
 //! If hosts lost records (R6), all checkers except [`registers`] see only the [`surviving`] events.
 
@@ -33,6 +34,7 @@ pub mod oracle;
 pub mod registers;
 pub mod replay;
 pub mod replies;
+pub mod service;
 pub mod surviving;
 pub mod total_order;
 
@@ -62,6 +64,8 @@ pub struct Facts {
     pub liveness_bound: Micros,
     /// A description of the work still pending at the end of the run.
     pub complaint: Option<String>,
+    /// Whether the application is the coordination service.
+    pub coordination: bool,
 }
 
 impl Facts {
@@ -69,7 +73,8 @@ impl Facts {
     pub fn new(plan: &Plan, complaint: Option<String>) -> Facts {
         let lying = plan.clients.iter().map(|client| client.lying).collect();
         let (cluster, liveness_bound) = (CLUSTER, LIVENESS_BOUND);
-        Facts { cluster, n: plan.n, f: plan.f, lying, liveness_bound, complaint }
+        let coordination = plan.service.is_some();
+        Facts { cluster, n: plan.n, f: plan.f, lying, liveness_bound, complaint, coordination }
     }
 
     /// Whether a client follows the protocol.
@@ -129,7 +134,7 @@ mod made_up {
     pub(super) fn facts() -> Facts {
         let lying = vec![false, true];
         let (cluster, liveness_bound) = (CLUSTER, LIVENESS_BOUND);
-        Facts { cluster, n: 3, f: 1, lying, liveness_bound, complaint: None }
+        Facts { cluster, n: 3, f: 1, lying, liveness_bound, complaint: None, coordination: false }
     }
 
     /// Runs a checker on these events, spaced one millisecond apart.

@@ -3,21 +3,20 @@
 
 use std::collections::BTreeSet;
 
-use protocol::application::Application;
 use protocol::oracle::{ClaimsAre, FullReading};
 use protocol::replica;
 use shared_registers::ids::{Micros, ServerId};
 use shared_registers::record::Checkpoint;
 
 use super::{Events, Facts};
-use crate::application::Tally;
+use crate::application;
 use crate::cluster::{RETAIN_BYTES, RETAIN_MESSAGES};
 use crate::history::{Event, Streams};
 
 /// Maximum number of snapshots tried per run. Each one costs a reading of all later records.
 const STARTS: usize = 6;
 
-fn config(facts: &Facts, all: &Streams) -> replica::Config {
+pub(super) fn config(facts: &Facts, all: &Streams) -> replica::Config {
     replica::Config {
         me: ServerId(0),
         n: facts.n,
@@ -44,7 +43,7 @@ fn compare(stable: &BTreeSet<Checkpoint>, all: &Streams, facts: &Facts) -> Resul
         turn = turn.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (turn >> 33) % among.max(1)
     };
-    let application = || -> Box<dyn Application> { Box::new(Tally::default()) };
+    let application = || application::new(facts.coordination);
     let mut full = FullReading::new(config(facts, all), &application, &all.streams, &mut choose);
     full.compare(None, ClaimsAre::Read, &mut choose).map_err(|differs| differs.to_string())?;
     let of = |c: &Checkpoint| (c.term, c.batch);

@@ -4,14 +4,18 @@
 use std::collections::BTreeMap;
 
 use protocol::application::{Application, Delivered};
-use shared_registers::ids::ClientId;
+use shared_registers::ids::{ClientId, OrderNumber};
 
 use super::{Events, Facts};
 use crate::application::Tally;
 use crate::history::Event;
 
 /// Returns the first violation of the properties in the [module](self) documentation.
-pub fn check(events: &Events, _: &Facts) -> Result<(), String> {
+pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
+    if facts.coordination {
+        // That replay needs the lease clock. The checker `service` does it.
+        return Ok(());
+    }
     let mut order = BTreeMap::new();
     for (_, event) in events {
         if let Event::Delivered { order: place, id, time, payload, .. } = event {
@@ -23,7 +27,14 @@ pub fn check(events: &Events, _: &Facts) -> Result<(), String> {
         let message = Delivered { order: *order, id: *id, time: *time, payload };
         (*order, application.execute(&message))
     };
-    let replies: BTreeMap<_, _> = order.iter().map(execute).collect();
+    compare(events, &order.iter().map(execute).collect())
+}
+
+/// Compares the replies that clients accepted with those of a replay.
+pub(super) fn compare(
+    events: &Events,
+    replies: &BTreeMap<OrderNumber, Vec<u8>>,
+) -> Result<(), String> {
     let mut newest: BTreeMap<ClientId, u64> = BTreeMap::new();
     for (_, event) in events {
         if let Event::Delivered { id, .. } = event {
@@ -46,7 +57,7 @@ pub fn check(events: &Events, _: &Facts) -> Result<(), String> {
 mod tests {
     use super::super::made_up::{answered, delivered, id, judge};
     use super::*;
-    use shared_registers::ids::{Micros, OrderId, OrderNumber};
+    use shared_registers::ids::{Micros, OrderId};
 
     #[test]
     fn a_reply_that_no_execution_gives_is_rejected() {

@@ -209,7 +209,11 @@ impl Byzantine {
             GuestInput::SourceLost(source) => {
                 self.step_puppets(|| Event::SourceLost(source), wanted);
             }
+            GuestInput::ClientConnected(client) => {
+                self.step_puppets(|| Event::Connected(client), wanted);
+            }
             GuestInput::ClientLost(client) => {
+                self.step_puppets(|| Event::Disconnected(client), wanted);
                 self.step_puppets(|| Event::Closed(connection_of(client)), wanted);
             }
             GuestInput::Registers | GuestInput::Timer => {}
@@ -281,6 +285,7 @@ impl Byzantine {
                 Action::Write { body, .. } => self.rewrite(&body),
                 Action::ToClient(client, answer) => self.answer(client, answer, out),
                 Action::Reply(on, answer) => self.answer(client_of(on), answer, out),
+                Action::News(client, news) => out.push(GuestOutput::News(client, news)),
                 Action::Forward(to, mut order) => {
                     if self.active_attack(|attack| *attack == Attack::Garble).is_some() {
                         order.payload.push(b'?');

@@ -17,7 +17,7 @@ use shared_registers::record::Checkpoint;
 use super::network::{Network, client_of, connection_of, server_of, subscribers};
 use super::store::Store;
 use super::{GuestConfig, GuestInput, GuestOutput};
-use crate::application::Tally;
+use crate::application;
 use crate::history::{Event, HighWaterMarks};
 use testing::memory::Memory;
 
@@ -105,6 +105,7 @@ impl Correct {
     pub fn start(now: Micros, config: &GuestConfig, read: Memory, write: Memory) -> Correct {
         let registers = GuestRegisters::attach(config.geometry, read, write);
         let registers = registers.expect("the engine made the files for this geometry");
+        let coordination = config.coordination;
         Correct {
             me: config.me,
             n: config.n,
@@ -112,7 +113,7 @@ impl Correct {
             window: config.core.replica.window,
             core: Guest::start(
                 config.core.clone(),
-                Box::new(|| Box::new(Tally::default())),
+                Box::new(move || application::new(coordination)),
                 &registers,
             ),
             registers,
@@ -158,7 +159,11 @@ impl Correct {
             }
             GuestInput::Transfer(server, answer) => Some(CoreEvent::Answer(server, answer)),
             GuestInput::SourceLost(source) => Some(CoreEvent::SourceLost(source)),
-            GuestInput::ClientLost(client) => Some(CoreEvent::Closed(connection_of(client))),
+            GuestInput::ClientConnected(client) => Some(CoreEvent::Connected(client)),
+            GuestInput::ClientLost(client) => {
+                self.core.step(now, CoreEvent::Disconnected(client), &mut self.out);
+                Some(CoreEvent::Closed(connection_of(client)))
+            }
             GuestInput::Registers => {
                 rung = true;
                 None
@@ -245,7 +250,8 @@ impl Correct {
                 Action::Reply(on, answer) => {
                     out.push(GuestOutput::ToClient(client_of(on), answer));
                 }
-                Action::News(..) | Action::Private(_) => {}
+                Action::News(client, news) => out.push(GuestOutput::News(client, news)),
+                Action::Private(_) => unreachable!("no client listens to a private order"),
                 Action::Forward(to, order) => out.push(GuestOutput::ToGuest(to, order)),
                 Action::Ask(to, question) => out.push(GuestOutput::Transfer(to, question)),
                 Action::Piece(on, piece) => out.push(GuestOutput::Transfer(server_of(on), piece)),

@@ -38,6 +38,7 @@ mod tests;
 mod view;
 
 use protocol::messages::{OrderMessage, ToClient, ToGuest, ToServer};
+use protocol::news::News;
 use shared_registers::crypto::{ClusterId, MacKey};
 use shared_registers::ids::{ClientId, Micros, ServerId};
 use shared_registers::layout::Geometry;
@@ -63,6 +64,8 @@ pub struct GuestConfig {
     pub geometry: Geometry,
     /// The configuration of the production core.
     pub core: protocol::guest::Config,
+    /// Whether the application is the coordination service.
+    pub coordination: bool,
     /// The guest's attacks. Empty for a correct guest.
     pub strategies: Vec<Strategy>,
     /// The seed of its random choices.
@@ -83,6 +86,8 @@ pub enum GuestInput {
     Registers,
     /// A message on a client's authenticated connection.
     FromClient(ClientId, ToServer),
+    /// A client has a new connection, on which it gets news.
+    ClientConnected(ClientId),
     /// The connection of a client is gone; so is its subscription.
     ClientLost(ClientId),
     /// A request that another guest forwards.
@@ -100,6 +105,8 @@ pub enum GuestInput {
 pub enum GuestOutput {
     /// Send this to a client.
     ToClient(ClientId, ToClient),
+    /// Send this news to a client.
+    News(ClientId, News),
     /// Forward this to another guest.
     ToGuest(ServerId, OrderMessage),
     /// Ask another guest for a piece of a snapshot, or answer it (section 6).

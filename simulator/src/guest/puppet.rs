@@ -6,7 +6,7 @@ use protocol::guest::{Action, Event, Guest};
 use shared_registers::ids::Micros;
 
 use super::GuestConfig;
-use crate::application::Tally;
+use crate::application;
 use testing::memory::{FaultyWords, Memory};
 
 /// A correct core and its registers.
@@ -21,7 +21,8 @@ impl Puppet {
         let nowhere = Memory::new(FaultyWords::new(config.geometry.write_file_bytes()));
         let registers = GuestRegisters::attach(config.geometry, read, nowhere);
         let registers = registers.expect("the engine made the files for this geometry");
-        let application = Box::new(|| Box::new(Tally::default()) as _);
+        let coordination = config.coordination;
+        let application = Box::new(move || application::new(coordination));
         let core = protocol::guest::Config { stores: false, ..config.core.clone() };
         Puppet { core: Guest::start(core, application, &registers), registers }
     }

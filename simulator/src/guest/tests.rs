@@ -70,6 +70,7 @@ impl TestCluster {
             (core.replica.change_cap, core.replica.host_down) =
                 (Micros::from_ms(8 * CHANGE_MS), Micros::from_ms(30));
             let config = GuestConfig {
+                coordination: false,
                 me: id(i),
                 n: shape.n,
                 cluster: CLUSTER,
@@ -122,7 +123,7 @@ impl TestCluster {
                 GuestOutput::Transfer(to, message) => {
                     self.guest(to.index(), GuestInput::Transfer(id(i), message));
                 }
-                GuestOutput::RingHost | GuestOutput::Note(_) => {}
+                GuestOutput::RingHost | GuestOutput::News(..) | GuestOutput::Note(_) => {}
             }
         }
     }

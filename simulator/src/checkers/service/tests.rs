@@ -1,0 +1,110 @@
+//! Spoils a real run in one way at a time. The checker in question must reject each.
+
+use coordination::session::Stop;
+use rand::SeedableRng;
+use rand_chacha::ChaCha8Rng;
+use shared_registers::ids::{Micros, OrderNumber};
+
+use super::beliefs::Process;
+use super::*;
+use crate::engine::Sim;
+use crate::history::{Event, History};
+use crate::plan::{Overrides, Plan};
+use crate::service::workload::counter;
+
+fn calm_run() -> (Vec<(Micros, Event)>, Facts) {
+    let overrides = Overrides { f: Some(1), calm: true, coordination: true, ..Default::default() };
+    let mut rng = ChaCha8Rng::seed_from_u64(1);
+    let plan = Plan { duration: Micros::from_ms(6_000), ..Plan::draw(&mut rng, &overrides) };
+    let mut sim = Sim::new(plan.clone(), rng, History::new(false));
+    let outcome = sim.run(crate::DEFAULT_STEPS);
+    (sim.history().events().to_vec(), Facts::new(&plan, outcome.complaint))
+}
+
+/// Applies each spoiler to the truth and to every process, and expects its message.
+fn assert_rejected(spoilers: &[(Comparison, &str, Spoiler)]) {
+    let (events, facts) = calm_run();
+    let truth = Truth::replay(&events, &facts).unwrap();
+    let beliefs = Beliefs::gather(&events, truth.end);
+    for (compare, expected, spoil) in spoilers {
+        assert_eq!(compare(&truth, &beliefs), Ok(()));
+        let (mut truth, mut beliefs) = (truth.clone(), beliefs.clone());
+        beliefs.0.iter_mut().for_each(|process| spoil(&mut truth, process));
+        let why = compare(&truth, &beliefs).expect_err(expected);
+        assert!(why.contains(expected), "{why}");
+    }
+}
+
+type Spoiler = fn(&mut Truth, &mut Process);
+
+fn reuse_tokens(_: &mut Truth, process: &mut Process) {
+    process.results.values_mut().flat_map(|(_, end)| end).for_each(|done| done.revision = 2);
+}
+
+#[test]
+fn a_reply_that_the_service_did_not_give_is_rejected() {
+    let (mut events, facts) = calm_run();
+    let reply = events.iter_mut().rev().find_map(|(_, event)| match event {
+        Event::Answered { reply, .. } => reply.as_mut(),
+        _ => None,
+    });
+    reply.unwrap()[1] ^= 1;
+    assert!(check(&events, &facts).0[0].contains("wrong reply"));
+}
+
+#[test]
+fn broken_leases_locks_and_queues_are_rejected() {
+    assert_rejected(&[
+        (leases::check_trust, "trusts it until", |_, process| process.released.clear()),
+        (leases::check_clock, "too much", |truth, _| {
+            truth.order.values_mut().for_each(|request| request.clock += request.clock / 20);
+        }),
+        (leases::check_grants, "after the end", |truth, _| {
+            truth.ended.values_mut().for_each(|end| end.order = OrderNumber(1));
+        }),
+        (leases::check_grants, "after its lease was lost", |_, process| {
+            process.leases.values_mut().for_each(|trust| trust.until = Micros(0));
+        }),
+        (leases::check_grants, "ended with", reuse_tokens),
+        (entries::check_locks, "follows token", reuse_tokens),
+        (entries::check_locks, "both hold", |_, process| process.released.clear()),
+        (entries::check_locks, "out of turn", |truth, _| {
+            truth.tickets.values_mut().for_each(|wait| wait.order.0 = !wait.revision);
+        }),
+        (entries::check_queue, "lost with the lease", |truth, _| {
+            truth.tickets.values_mut().for_each(|wait| wait.is_final = false);
+        }),
+        (entries::check_queue, "was told Err", |_, process| {
+            process.results.values_mut().for_each(|(_, end)| *end = Err(Stop::LeaseLost));
+        }),
+        (entries::check_queue, "took None", |truth, _| {
+            truth.changes.retain(|(_, change)| change.new.is_some());
+        }),
+        (entries::check_counter, "swap", |truth, _| {
+            let first = truth.changes.iter().find(|(_, change)| change.key == counter()).cloned();
+            truth.changes.extend(first);
+        }),
+    ]);
+}
+
+#[test]
+fn false_missing_and_late_news_is_rejected() {
+    assert_rejected(&[
+        (news::check_watches, "instead of", |_, process| {
+            let pages = process.watches.values_mut().flat_map(|watch| &mut watch.pages);
+            pages.for_each(|(_, changes, _)| drop(changes.pop()));
+        }),
+        (news::check_watches, "instead of []", |_, process| {
+            process.watches.values_mut().for_each(|watch| watch.pages.extend_from_within(..));
+        }),
+        (news::check_believed, "false number", |_, process| process.news[0].0 = Micros(0)),
+        (news::check_believed, "false preview", |_, process| {
+            process.news[0].1.preview = "?".into()
+        }),
+        (news::check_announced, "had not learned", |_, process| process.news.truncate(1)),
+        (news::check_collected, "is no news", |truth, _| truth.news.clear()),
+        (news::check_collected, "rested", |_, process| {
+            process.watches.values_mut().for_each(|watch| watch.pages.clear());
+        }),
+    ]);
+}

@@ -1,0 +1,176 @@
+//! Replays the order through a fresh service. Compares each reply that a client accepted, and
+//! returns what really happened. The checker `replies` verifies the real-time order.
+//!
+//! The ends of leases and the acknowledgements of grants are computed here, not asked of the service.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coordination::{
+    Answer, DEFAULT_SPACE, Event as Change, Key, LeaseId, Position, Range, Reply, Request,
+    Revision, Service, SpaceRequest, Ticket,
+};
+use protocol::application::{Application, Delivered};
+use shared_registers::ids::{ClientId, Micros, OrderNumber};
+
+use super::order::{self, Ordered};
+use crate::checkers::{Events, Facts, replay, surviving};
+use crate::service::SIZES;
+use crate::service::workload::ticket_in;
+
+/// The end of a lease.
+#[derive(Clone, Copy)]
+pub(super) struct LeaseEnd {
+    pub(super) order: OrderNumber,
+    /// It ran out before that request. Otherwise that request ended it.
+    pub(super) expired: bool,
+}
+
+/// A wait or a watch that the service accepted.
+#[derive(Clone)]
+pub(super) struct Accepted {
+    pub(super) order: OrderNumber,
+    pub(super) revision: Revision,
+    pub(super) lease: LeaseId,
+    /// When the wait was served, with which revision, and which entry it wrote.
+    pub(super) served: Option<(OrderNumber, Revision, Key)>,
+    /// The last collect whose reply had the grant.
+    collected: Option<u64>,
+    /// What the wait has deleted must not return.
+    pub(super) is_final: bool,
+}
+
+/// What happened in the service before [`Self::end`].
+#[derive(Clone, Default)]
+pub(super) struct Truth {
+    /// The end of the run, or the execution of the first request that was undone.
+    pub(super) end: Micros,
+    pub(super) undone: bool,
+    pub(super) order: BTreeMap<OrderNumber, Ordered>,
+    /// Every change of the space, oldest first.
+    pub(super) changes: Vec<(OrderNumber, Change)>,
+    /// The leases that exist, with their ends by the lease clock.
+    alive: BTreeMap<LeaseId, u64>,
+    pub(super) ended: BTreeMap<LeaseId, LeaseEnd>,
+    pub(super) tickets: BTreeMap<Ticket, Accepted>,
+    /// Every number that a client's news had, with all previews for it.
+    pub(super) news: BTreeMap<(ClientId, OrderNumber), BTreeSet<Vec<u8>>>,
+}
+
+impl Truth {
+    pub(super) fn replay(events: &Events, facts: &Facts) -> Result<Truth, String> {
+        let survived = surviving::of(events);
+        let (all, undone) = order::of(events, &survived, facts)?;
+        let end = undone.or(events.last().map(|(at, _)| *at)).unwrap_or_default();
+        let mut truth = Truth { end, undone: undone.is_some(), ..Truth::default() };
+        let (mut service, mut replies) = (Service::with_sizes(SIZES), BTreeMap::new());
+        for (order, request) in all {
+            let Ordered { id, time, clock, ref payload, .. } = request;
+            let message = Delivered { order, id, time, payload };
+            service.advance(clock - service.clock_us());
+            let reply = service.execute(&message);
+            if request.executed <= end {
+                truth.note_request(&message, clock, &reply);
+                truth.note_changes(&mut service, message)?;
+                truth.note_news(&service, facts);
+                truth.compare_leases(&service, order)?;
+                truth.order.insert(order, request);
+            }
+            replies.insert(order, reply);
+        }
+        replay::compare(&survived, &replies).map(|()| truth)
+    }
+
+    /// When the first correct server executed this request.
+    pub(super) fn time_of(&self, order: OrderNumber) -> Micros {
+        self.order[&order].executed
+    }
+
+    /// The numbers that a client's news had, from this one on.
+    pub(super) fn news_from(
+        &self,
+        client: ClientId,
+        from: OrderNumber,
+    ) -> impl Iterator<Item = OrderNumber> {
+        self.news.range((client, from)..=(client, OrderNumber(u64::MAX))).map(|(key, _)| key.1)
+    }
+
+    fn note_request(&mut self, message: &Delivered<'_>, clock: u64, reply: &[u8]) {
+        let order = message.order;
+        let over = self.alive.iter().filter(|(_, end)| **end <= clock);
+        self.ended.extend(over.map(|(lease, _)| (*lease, LeaseEnd { order, expired: true })));
+        self.alive.retain(|_, end| *end > clock);
+        let Ok(request) = Request::decode(message.payload) else { return };
+        let Ok(Reply { answer: Ok(answer), revision, .. }) = Reply::decode(reply) else { return };
+        match (request, answer) {
+            (_, Answer::Lease(lease)) => {
+                self.alive.insert(lease.number, clock + lease.ttl_ms * 1000);
+            }
+            (Request::Space(_, SpaceRequest::End(lease)), _) => {
+                self.alive.remove(&lease);
+                self.ended.insert(lease, LeaseEnd { order, expired: false });
+            }
+            (Request::Space(_, SpaceRequest::Wait { ticket, lease, .. }), answer)
+            | (Request::Space(_, SpaceRequest::Watch { ticket, lease, .. }), answer) => {
+                let (served, collected, is_final) = (None, None, answer != Answer::Pending);
+                let accepted = Accepted { order, revision, lease, served, collected, is_final };
+                self.tickets.insert(ticket, accepted);
+            }
+            (Request::Cancel { ticket, give_back }, Answer::Cancelled(Some(_))) => {
+                let cancel =
+                    |wait: &mut Accepted| (wait.is_final, wait.collected) = (!give_back, None);
+                self.tickets.entry(ticket).and_modify(cancel);
+            }
+            (Request::Collect { run, after }, Answer::Collected(collected)) => {
+                for (ticket, wait) in self.tickets.iter_mut().filter(|(own, _)| own.run == run) {
+                    let alive = self.alive.contains_key(&wait.lease);
+                    wait.is_final |= alive && wait.collected == Some(after);
+                    if collected.grants.iter().any(|grant| grant.ticket == *ticket) {
+                        wait.collected = Some(order.0);
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Reads the new part of the space's history. That request changes nothing.
+    fn note_changes(&mut self, service: &mut Service, last: Delivered<'_>) -> Result<(), String> {
+        let mut from = Position::after(self.changes.last().map_or(1, |(_, last)| last.at.revision));
+        loop {
+            let request = SpaceRequest::Changes { range: Range::ALL, from, old: true };
+            let payload = &Request::Space(DEFAULT_SPACE.to_owned(), request).encode();
+            let reply = Reply::decode(&service.execute(&Delivered { payload, ..last }));
+            let Ok(Reply { answer: Ok(Answer::Changes(page)), .. }) = reply else {
+                return Err(format!("the changes from {from:?} on are unreadable: {reply:?}"));
+            };
+            for change in page.events {
+                if let Some(ticket) = change.new.as_ref().and_then(ticket_in) {
+                    let wait = self.tickets.get_mut(&ticket).filter(|wait| wait.served.is_none());
+                    let wait = wait.ok_or(format!("{ticket:?} was served, but did not wait"))?;
+                    wait.served = Some((last.order, change.at.revision, change.key.clone()));
+                }
+                self.changes.push((last.order, change));
+            }
+            if !page.more {
+                return Ok(());
+            }
+            from = page.next;
+        }
+    }
+
+    fn note_news(&mut self, service: &Service, facts: &Facts) {
+        let clients = (0..facts.lying.len() as u32).map(ClientId);
+        for client in clients.filter(|client| service.news(*client).0 > 0) {
+            let previews = self.news.entry((client, service.news(client))).or_default();
+            previews.insert(service.news_preview(client));
+        }
+    }
+
+    fn compare_leases(&self, service: &Service, order: OrderNumber) -> Result<(), String> {
+        let has = |lease: &&LeaseId| service.has_lease(DEFAULT_SPACE, **lease);
+        match self.alive.keys().find(|lease| !has(lease)).or(self.ended.keys().find(has)) {
+            Some(lease) => Err(format!("lease {lease} ends early or late at order number {order}")),
+            None => Ok(()),
+        }
+    }
+}
