@@ -15,6 +15,7 @@
 //! | forwarding key | guest | guest |
 //! | operator's reply key | operator | guest |
 //! | signing key | client | nobody; hosts and guests hold its public key |
+//! | sealing key, derived from it | client | nobody; `cluster.toml` lists its public key |
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, OpenOptions, Permissions};
@@ -34,7 +35,7 @@ use shared_registers::crypto::{ClusterId, Secret};
 use shared_registers::ids::{ClientId, ServerId};
 use zeroize::Zeroizing;
 
-use crate::cli::InitArgs;
+use crate::cli::{ApplicationName, InitArgs};
 use crate::exit::bad_input;
 use crate::output;
 use crate::regular::{sync, sync_all};
@@ -91,6 +92,17 @@ const EXPLANATION: &str = "\
 
 ";
 
+/// What follows [`EXPLANATION`] in a cluster of the coordination service.
+const COORDINATION_EXPLANATION: &str = "\
+# This cluster runs the coordination service. See docs/coordination.md.
+# lease_clock         Hosts measure the time by which leases end. It must stay `true`.
+# sealing_keys        The public keys for which clients encrypt secrets, by client id.
+# change_cap_ms       The shortest lease is 8 x f x this value, rounded up to seconds.
+# max_payload_bytes   It must be at least 2097152.
+# retain_*            Nobody can listen in this cluster, so guests need not keep messages.
+
+";
+
 /// The settings of a new cluster.
 pub(crate) struct ClusterSettings {
     /// How many faulty servers it tolerates.
@@ -113,17 +125,28 @@ pub(crate) struct ClusterSettings {
 
 /// Runs `difato cluster init`.
 pub(crate) fn run(args: InitArgs) -> Result<()> {
+    let (clients, durability) = match args.application {
+        // Each running command needs a client id of its own.
+        ApplicationName::Coordination => (32, Durability::Disk),
+        _ => (4, Durability::Process),
+    };
     let wanted = ClusterSettings {
         f: usize::from(args.f),
-        clients: args.clients,
+        clients: args.clients.unwrap_or(clients),
         application: args.application.name(),
         trusted: args.trusted,
         payload: args.payload,
-        durability: args.durability.into(),
+        durability: args.durability.map_or(durability, Durability::from),
         client_auth: args.client_auth.into(),
         spin_us: args.spin_us,
     };
     let cluster = create(&args.dir, &wanted)?;
+    if cluster.application == coordination::NAME && wanted.durability == Durability::Process {
+        output::eprint(
+            "with --durability process, a power failure of more than f servers can grant a lock \
+             twice and repeat its token",
+        );
+    }
     output::print(&summary(&args.dir, &cluster))
 }
 
@@ -143,15 +166,25 @@ fn summary(dir: &Path, cluster: &Cluster) -> String {
             names::to_text(&server.payload)
         );
     }
-    text += &format!(
-        "Next:\n\
-         \x20 difato cluster up {at}\n\
-         and, in other terminals,\n\
-         \x20 difato listen --dir {at} --client {}\n\
-         \x20 difato send --dir {at} --client 0 hello world",
-        clients - 1
-    );
-    text
+    let commands = first_commands(dir, cluster);
+    format!("{text}Next:\n  difato cluster up {at}\nand, in other terminals,\n{commands}")
+}
+
+/// Commands to try on a running cluster, one on each line.
+pub(crate) fn first_commands(dir: &Path, cluster: &Cluster) -> String {
+    let (at, last) = (dir.display(), cluster.clients - 1);
+    if cluster.application != coordination::NAME {
+        return format!(
+            "  difato listen --dir {at} --client {last}\n\
+             \x20 difato send --dir {at} --client 0 hello world"
+        );
+    }
+    let client = if last == 0 { " --client 0" } else { "" };
+    format!(
+        "  difato put --dir {at}{client} greeting hello\n\
+         \x20 difato get --dir {at}{client} greeting\n\
+         \x20 difato lock --dir {at}{client} nightly -- sleep 10"
+    )
 }
 
 /// Atomically creates the folder `dir` with a new cluster in it.
@@ -168,7 +201,11 @@ pub(crate) fn create(dir: &Path, wanted: &ClusterSettings) -> Result<Cluster> {
         let at = parent.display();
         return Err(bad_input(format!("there is no folder {at}; create it first")));
     }
-    let cluster = build_config(wanted)?;
+    let mut cluster = build_config(wanted)?;
+    let signing = secret_table(1, cluster.clients as usize)?.remove(0);
+    if cluster.application == coordination::NAME {
+        configure_coordination(&mut cluster, &signing);
+    }
     // The temporary folder is removed if a later step fails.
     let half_made = tempfile::Builder::new()
         .prefix(".difato-init-")
@@ -177,7 +214,7 @@ pub(crate) fn create(dir: &Path, wanted: &ClusterSettings) -> Result<Cluster> {
         .map_err(|error| {
             bad_input(format!("cannot create a folder in {}: {error}", parent.display()))
         })?;
-    write_all(&Paths::new(half_made.path()), &cluster)?;
+    write_all(&Paths::new(half_made.path()), &cluster, &signing)?;
     sync_all(half_made.path(), cluster.clients as usize)
         .context("cannot sync the new cluster to its disk")?;
     // A rename can replace only an empty folder.
@@ -240,6 +277,18 @@ fn build_config(wanted: &ClusterSettings) -> Result<Cluster> {
     Ok(cluster)
 }
 
+/// Sets what the coordination service needs. `signing` has the clients' signing keys.
+fn configure_coordination(cluster: &mut Cluster, signing: &[Secret]) {
+    cluster.lease_clock = true;
+    cluster.sealing_keys = signing.iter().map(coordination_client::sealing_key).collect();
+    // The shortest lease is proportional to this.
+    cluster.timing.change_cap_ms = 600;
+    cluster.limits.max_payload_bytes = coordination::limits::MAX_MESSAGE_BYTES;
+    // The order is private, so there are no listeners to keep messages for.
+    cluster.limits.retain_messages = 16;
+    cluster.limits.retain_bytes = 64 << 10;
+}
+
 /// The given addresses, or free ports of 127.0.`network`.1 and on.
 fn addresses(
     flag: &str,
@@ -268,10 +317,12 @@ fn addresses(
     listeners.iter().map(|l| l.local_addr().context("cannot get a socket's address")).collect()
 }
 
-fn write_all(paths: &Paths, cluster: &Cluster) -> Result<()> {
-    let description = toml::to_string(cluster).context("cannot write cluster.toml")?;
+fn write_all(paths: &Paths, cluster: &Cluster, signing: &[Secret]) -> Result<()> {
+    let description = toml::to_string_pretty(cluster).context("cannot write cluster.toml")?;
     let path = paths.cluster_toml();
-    fs::write(&path, format!("{EXPLANATION}{description}"))
+    let more =
+        if cluster.application == coordination::NAME { COORDINATION_EXPLANATION } else { "" };
+    fs::write(&path, format!("{EXPLANATION}{more}{description}"))
         .with_context(|| format!("cannot write {}", path.display()))?;
     DirBuilder::new().mode(0o700).create(paths.keys()).context("cannot create the keys folder")?;
     let (n, clients) = (cluster.n(), cluster.clients as usize);
@@ -280,7 +331,6 @@ fn write_all(paths: &Paths, cluster: &Cluster) -> Result<()> {
     let links = pairwise_secrets(n)?;
     let forwards = pairwise_secrets(n)?;
     let operator = secret_table(1, n)?.remove(0);
-    let signing = secret_table(1, clients)?.remove(0);
     let publics: Vec<_> = signing.iter().map(|seed| SigningKey::new(seed).public()).collect();
     for (server, (links, forwards)) in ServerId::all(n).zip(links.into_iter().zip(forwards)) {
         let i = server.index();
@@ -436,6 +486,23 @@ mod tests {
         }
         for (i, a) in all.iter().enumerate() {
             assert!(all[..i].iter().all(|b| !same(a, b)), "a key serves two purposes");
+        }
+    }
+
+    #[test]
+    fn a_coordination_cluster_is_valid_up_to_the_largest_f() {
+        let temp = tempfile::tempdir().unwrap();
+        for f in [1, crate::cli::MAX_F as usize] {
+            let paths = Paths::new(temp.path().join(f.to_string()));
+            let wanted = ClusterSettings { application: coordination::NAME, ..wanted(f) };
+            create(paths.dir(), &wanted).unwrap();
+            let cluster = Cluster::load(&paths).unwrap();
+            assert_eq!((cluster.lease_clock, cluster.timing.change_cap_ms), (true, 600));
+            let last: ClientKeys = load_keys(&paths.client_keys(ClientId(2))).unwrap();
+            assert_eq!(
+                cluster.sealing_keys[2..],
+                [coordination_client::sealing_key(&last.signing)]
+            );
         }
     }
 

@@ -5,6 +5,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use client::{Client, ClientError, Message, Subscription};
 use serde::Serialize;
+use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::OrderNumber;
 
 use crate::cli::{From, ListenArgs};
@@ -27,6 +28,13 @@ struct Line {
 
 /// Runs `difato listen`.
 pub(crate) fn run(args: ListenArgs) -> Result<()> {
+    if Cluster::load(&Paths::new(&args.dir))?.application == coordination::NAME {
+        return Err(bad_input(format!(
+            "the cluster in {} runs the coordination service, whose requests are private; use \
+             `difato watch`",
+            args.dir.display()
+        )));
+    }
     session::runtime()?.block_on(async {
         let mut interrupt = Interrupt::new()?;
         session::force_exit_after_interrupt();

@@ -42,6 +42,13 @@ pub(crate) fn run(args: SendArgs) -> Result<()> {
         return Err(bad_input("nothing to send: give messages, or --lines to send stdin's lines"));
     }
     let cluster = Cluster::load(&Paths::new(&args.dir))?;
+    if cluster.application == coordination::NAME {
+        return Err(bad_input(format!(
+            "the cluster in {} runs the coordination service, which takes no plain messages; use \
+             `difato put`",
+            args.dir.display()
+        )));
+    }
     let config = config(&args)?;
     session::runtime()?.block_on(async {
         let mut interrupt = Interrupt::new()?;

@@ -14,6 +14,7 @@ use shared_registers::cluster::Paths;
 use crate::cli::UpArgs;
 use crate::exit::bad_input;
 use crate::health;
+use crate::init;
 use crate::lost;
 use crate::output;
 use crate::registers;
@@ -100,6 +101,11 @@ async fn watch(
             match reported.observe(Instant::now(), query_state(supervisor, operator).await) {
                 Some(State::Healthy) => {
                     output::print_nonblocking(&serving_message(supervisor, operator));
+                    if !has_served && cluster.application == coordination::NAME {
+                        output::print_nonblocking("Try in another terminal:");
+                        let commands = init::first_commands(paths.dir(), cluster);
+                        commands.lines().for_each(output::print_nonblocking);
+                    }
                     if !has_served
                         && let Some(lost) =
                             lost::warning_since(began, &operator.query_status(STATUS_TIMEOUT).await)

@@ -25,10 +25,10 @@ pub(crate) struct InitArgs {
     #[arg(long, value_name = "F", default_value_t = 1,
           value_parser = clap::value_parser!(u16).range(1..=MAX_F))]
     pub(crate) f: u16,
-    /// How many clients get keys; their ids are 0 to N-1.
-    #[arg(long, value_name = "N", default_value_t = 4,
+    /// How many clients get keys; their ids are 0 to N-1 [default: 4; 32 for `coordination`].
+    #[arg(long, value_name = "N",
           value_parser = clap::value_parser!(u32).range(1..=MAX_CLIENTS as i64))]
-    pub(crate) clients: u32,
+    pub(crate) clients: Option<u32>,
     /// The application that the guests replicate.
     #[arg(long, value_enum, ignore_case = true, default_value_t = ApplicationName::EchoSized)]
     pub(crate) application: ApplicationName,
@@ -40,9 +40,9 @@ pub(crate) struct InitArgs {
     /// on 127.0.2.1, 127.0.2.2, ...].
     #[arg(long, value_name = "A:P,...", value_delimiter = ',', value_parser = names::from_text)]
     pub(crate) payload: Option<Vec<SocketAddr>>,
-    /// Which failures an answered request survives.
-    #[arg(long, value_enum, ignore_case = true, default_value_t = DurabilityName::Process)]
-    pub(crate) durability: DurabilityName,
+    /// Which failures an answered request survives [default: process; disk for `coordination`].
+    #[arg(long, value_enum, ignore_case = true)]
+    pub(crate) durability: Option<DurabilityName>,
     /// How clients authenticate their requests.
     #[arg(long, value_enum, ignore_case = true, default_value_t = ClientAuthName::Mac)]
     pub(crate) client_auth: ClientAuthName,
@@ -103,6 +103,8 @@ pub(crate) enum ApplicationName {
     Kv,
     /// The reply is the message's order number.
     Log,
+    /// Locks, elections, configuration and queues, for `difato lock`, `get`, `put` and `watch`.
+    Coordination,
 }
 
 impl ApplicationName {
@@ -112,6 +114,7 @@ impl ApplicationName {
             ApplicationName::EchoSized => "echo-sized",
             ApplicationName::Kv => "kv",
             ApplicationName::Log => "log",
+            ApplicationName::Coordination => coordination::NAME,
         }
     }
 }

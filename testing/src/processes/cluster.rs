@@ -81,6 +81,10 @@ impl Builder {
     /// Sets the application.
     pub fn application(mut self, name: &'static str) -> Builder {
         self.application = name;
+        if name == "coordination" {
+            // A ring must hold eight of its largest requests.
+            self.settings[0].1 = (2 * RING_BYTES).to_string();
+        }
         self
     }
 
