@@ -21,11 +21,13 @@
 //! | [`hostile`] | clients that lie |
 //! | [`scale`] | how cost grows with servers, clients, payloads and batches |
 //! | [`figures`] | runs and plots the measurements on temporary clusters |
+//! | [`coordination`] | the coordination service: writes, watches, locks, many entries |
 //! | [`plot`] | panels in an SVG file |
 //! | [`table`] | rows as text and as JSON |
 
 mod attacks;
 pub(crate) mod campaign;
+pub(crate) mod coordination;
 pub(crate) mod cpu;
 mod failover;
 mod fairness;
@@ -53,6 +55,7 @@ use serde::Serialize;
 use shared_registers::cluster::{ClientAuth, Cluster, Durability, Paths};
 
 use self::attacks::Attack;
+use self::coordination::workloads::timing::Report;
 use self::cpu::Meter;
 use self::floor::Floor;
 use self::hops::HOPS;
@@ -84,6 +87,7 @@ enum Element {
     Row(Row),
     Trace(Trace),
     Attack(Box<Attack>),
+    Coordination(Report),
 }
 
 async fn against_targets(args: &BenchArgs) -> Result<Vec<Element>> {
@@ -95,6 +99,10 @@ async fn against_targets(args: &BenchArgs) -> Result<Vec<Element>> {
 }
 
 async fn measure(args: &BenchArgs) -> Result<Vec<Element>> {
+    if args.service.coordination {
+        let reports = coordination::measure(args).await?;
+        return Ok(reports.into_iter().map(Element::Coordination).collect());
+    }
     if let (Some(seconds), Some(program)) = (args.figures.attacks, &args.figures.faulty) {
         let attacks = attacks::measure(&faulty::program(program)?, seconds).await?;
         return Ok(attacks.into_iter().map(Box::new).map(Element::Attack).collect());

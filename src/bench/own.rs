@@ -28,8 +28,10 @@ const ALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait before they are asked again.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The settings of a temporary cluster. Its application is `echo-sized`.
+/// The settings of a temporary cluster.
 pub(crate) struct Spec {
+    /// The application's name in `cluster.toml`.
+    pub(crate) application: &'static str,
     /// How many faulty servers it tolerates.
     pub(crate) f: usize,
     /// How many clients get keys.
@@ -45,10 +47,11 @@ pub(crate) struct Spec {
 }
 
 impl Spec {
-    /// A cluster of 2`f`+1 servers with keys for `clients`, durability `process`.
+    /// An `echo-sized` cluster of 2`f`+1 servers with keys for `clients`, durability `process`.
     pub(crate) fn new(f: usize, clients: u32) -> Spec {
         let (durability, client_auth) = (Durability::Process, ClientAuth::Mac);
-        Spec { f, clients, durability, client_auth, spin_us: 0, programs: Programs::new() }
+        let (application, programs) = (ApplicationName::EchoSized.name(), Programs::new());
+        Spec { application, f, clients, durability, client_auth, spin_us: 0, programs }
     }
 }
 
@@ -74,7 +77,7 @@ impl TempCluster {
         let wanted = ClusterSettings {
             f: spec.f,
             clients: spec.clients,
-            application: ApplicationName::EchoSized.name(),
+            application: spec.application,
             trusted: None,
             payload: None,
             durability: spec.durability,

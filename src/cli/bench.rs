@@ -8,6 +8,7 @@ use shared_registers::cluster::MAX_SPIN_US;
 use shared_registers::limits::MAX_CLIENTS;
 
 use super::cluster::{ClientAuthName, DurabilityName, MAX_F};
+use crate::bench::coordination::workloads;
 use crate::bench::payload::Shape;
 
 /// `difato bench`.
@@ -45,7 +46,7 @@ pub(crate) struct BenchArgs {
     /// Number of faulty servers that the temporary cluster tolerates [default: 1].
     #[arg(long, value_name = "F", value_parser = clap::value_parser!(u16).range(1..=MAX_F))]
     pub(crate) f: Option<u16>,
-    /// Durability of the temporary cluster [default: process].
+    /// Durability of the temporary cluster [default: process; with --coordination, disk].
     #[arg(long, value_enum)]
     pub(crate) durability: Option<DurabilityName>,
     /// How clients of the temporary cluster authenticate requests [default: mac]. --targets
@@ -68,6 +69,45 @@ pub(crate) struct BenchArgs {
     /// Further measurements, on temporary clusters.
     #[command(flatten)]
     pub(crate) figures: Figures,
+    /// The measurements of the coordination service.
+    #[command(flatten)]
+    pub(crate) service: ServiceBench,
+}
+
+/// `--coordination` and its options.
+#[derive(Args)]
+pub(crate) struct ServiceBench {
+    /// Measure the coordination service on a temporary cluster, instead of the payloads.
+    #[arg(long, conflicts_with_all = broadcast_only())]
+    pub(crate) coordination: bool,
+    /// What --coordination measures [default: all]. -64 means 64 outstanding requests.
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', value_parser = workloads::NAMES,
+          default_values = workloads::NAMES, hide_default_value = true,
+          requires = "coordination", conflicts_with_all = broadcast_only())]
+    pub(crate) workloads: Vec<String>,
+    /// How long each workload is measured, in milliseconds. It also scales `idle` and --entries.
+    #[arg(long, value_name = "MS", default_value_t = 1000,
+          value_parser = clap::value_parser!(u64).range(1..=60_000),
+          requires = "coordination", conflicts_with_all = broadcast_only())]
+    pub(crate) time_ms: u64,
+    /// Waiters of the workload `idle`. Each client has up to 64.
+    #[arg(long, value_name = "N", default_value_t = 10_000,
+          value_parser = clap::value_parser!(u16).range(1..=16_000),
+          requires = "coordination", conflicts_with_all = broadcast_only())]
+    pub(crate) waiters: u16,
+    /// Instead of the workloads, compare clusters that store these numbers of entries: writes,
+    /// reads by prefix, memory and a restart. For example 10000,1000000.
+    #[arg(long, value_name = "N,...", value_delimiter = ',',
+          value_parser = clap::value_parser!(u32).range(100..=10_000_000),
+          requires = "coordination",
+          conflicts_with_all = broadcast_only().chain(["workloads", "waiters"]))]
+    pub(crate) entries: Vec<u32>,
+}
+
+/// Arguments that mean nothing with `--coordination`.
+fn broadcast_only() -> impl Iterator<Item = &'static str> {
+    let load = ["dir", "client", "clients", "outstanding", "floor", "trace", "targets"];
+    load.into_iter().chain(DRAWN).chain(["failover", "steady", "fairness", "attacks"])
 }
 
 /// The measurements that start their own temporary clusters, and their plots.
@@ -200,4 +240,12 @@ With --attacks, the array holds one object per attack instead:
   terms                 sequencer changes during the attack
   unanswered            requests that missed their deadline
   ignored               messages that honest clients rejected
-  attacked, fault_free  rows as above";
+  attacked, fault_free  rows as above
+
+With --coordination, it holds one object per line of the tables. `workload` is the name:
+  most workloads   operations, p50_us, p99_us, max_us, per_s, client_cpu_us (per operation)
+  idle             clients, waiters, one_each_cpu_ms_per_s, all_cpu_ms_per_s (of all servers)
+With --entries, each object also has `entries`. The workloads are random-write, prefix and:
+  random-write-64  also checkpoints (how many its writes cause at least)
+  memory           guest_mib, host_agent_mib (without mapped files), guest_peak_resident_mib
+  restart          ms";

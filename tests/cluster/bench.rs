@@ -143,6 +143,35 @@ fn the_targets_are_all_measured_and_judged() {
 }
 
 #[test]
+fn the_coordination_service_is_measured() {
+    let _permit = Permit::wait();
+    let temp = tempfile::tempdir().unwrap();
+    let (tmp, file) = (temp.path().join("tmp"), temp.path().join("bench.json"));
+    fs::create_dir(&tmp).unwrap();
+    let measure = |more: [&str; 2], workloads: &str| {
+        let args = ["bench", "--coordination", "--time-ms", "20", "--json", path(&file)];
+        let command = difato(args).args(["--durability", "process"]).args(more);
+        let table = command.env("TMPDIR", &tmp).measure().done();
+        let rows = rows(&file);
+        let names: Vec<&str> = rows.iter().map(|row| row["workload"].as_str().unwrap()).collect();
+        assert_eq!(names.join(" "), workloads);
+        assert!(names.iter().all(|name| table.contains(name)), "{table}");
+        for row in rows.iter().filter(|row| row["operations"].is_number()) {
+            let times = ["p50_us", "p99_us", "max_us"].map(|key| row[key].as_f64().unwrap());
+            assert!(times[0] > 0.0 && times.is_sorted(), "{row}");
+        }
+        assert_eq!(fs::read_dir(&tmp).unwrap().count(), 0, "a cluster is left");
+        rows
+    };
+    let all = "write write-64 get get-64 transaction transaction-64 watch lock idle";
+    let idle = measure(["--waiters", "127"], all).pop().unwrap();
+    assert!(idle["clients"] == 2.0 && idle["all_cpu_ms_per_s"].is_number(), "{idle}");
+    let rows = measure(["--entries", "250"], "random-write prefix random-write-64 memory restart");
+    assert!(rows.iter().all(|row| row["entries"] == 250.0), "{rows:?}");
+    assert!(rows[3]["guest_mib"].as_f64().unwrap() > 0.0, "{}", rows[3]);
+}
+
+#[test]
 fn ctrl_c_stops_and_removes_a_cluster_of_its_own() {
     let load = ["--requests", "100000000", "--payloads", "0/0"];
     interrupted(&load, 6);
@@ -178,7 +207,9 @@ fn what_does_not_fit_together_is_named() {
     let folder = Builder::new(DIFATO).init();
     let dir = path(&folder.dir);
     let nowhere = folder.beside().join("nowhere/bench.json");
-    let cases: [(&[&str], &[&str]); 24] = [
+    let cases: [(&[&str], &[&str]); 26] = [
+        (&["--entries", "100"], &["--coordination"]),
+        (&["--coordination", "--floor"], &["--coordination", "--floor"]),
         (&["--dir", dir], &["--dir", "--client C"]),
         (&["--client", "0"], &["--dir"]),
         (&["--dir", dir, "--client", "0", "--f", "2"], &["--f", "--dir"]),

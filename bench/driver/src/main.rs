@@ -1,0 +1,57 @@
+//! Runs the workloads of `difato bench --coordination` against a running cluster of another system.
+//! `bench/peers` passes a [`Job`] as JSON in the only argument, and reads the rows from stdout.
+//!
+//! Another protocol needs a module that implements `System` and `Client`, and an arm in [`run`].
+
+#![forbid(unsafe_code)]
+
+mod etcd;
+#[path = "../../../src/bench/coordination/workloads/mod.rs"]
+mod workloads;
+mod zookeeper;
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use serde::Deserialize;
+use tokio::task::LocalSet;
+
+use crate::workloads::timing::{Report, settle};
+use crate::workloads::{Plan, measure};
+
+/// What to measure, and where.
+#[derive(Deserialize)]
+struct Job {
+    protocol: String,
+    /// Where all clients connect.
+    address: SocketAddr,
+    /// The server processes.
+    pids: Vec<u32>,
+    workloads: Vec<String>,
+    time_ms: u64,
+    waiters: usize,
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<()> {
+    let job = std::env::args().nth(1).context("the job is missing; run bench/peers instead")?;
+    let job: Job = serde_json::from_str(&job).context("cannot read the job")?;
+    let reports = LocalSet::new().run_until(run(&job)).await?;
+    println!("{}", serde_json::to_string(&reports)?);
+    Ok(())
+}
+
+async fn run(job: &Job) -> Result<Vec<Report>> {
+    let time = Duration::from_millis(job.time_ms);
+    let plan = Plan { workloads: job.workloads.clone(), time, waiters: job.waiters };
+    match job.protocol.as_str() {
+        "etcd" => measure(&etcd::Etcd(job), &plan).await,
+        "zookeeper" => {
+            let reports = measure(&zookeeper::ZooKeeper(job), &plan).await?;
+            // These servers stay up. Their clean-up and compilers must not slow the next system.
+            settle(&job.pids).await.map(|()| reports)
+        }
+        other => bail!("there is no protocol {other}; use etcd or zookeeper"),
+    }
+}

@@ -1,0 +1,111 @@
+"""Turns the results of `bench/peers` into Markdown tables of medians, ratios and goals."""
+
+import operator
+from statistics import median
+from typing import Any
+
+# A row of `difato bench --coordination --json`, with its `system`, `storage` and `round`.
+Result = dict[str, Any]
+Goal = tuple[str, float]
+
+RELATIONS = {"at most": operator.le, "at least": operator.ge, "below": operator.lt}
+# For each timed workload: its title, its figure, and the goal for the ratio to etcd.
+TIMED: dict[str, tuple[str, str, Goal | None]] = {
+    "write": ("write, p50 us", "p50_us", ("at most", 0.5)),
+    "write-64": ("writes/s, 64 outstanding", "per_s", ("at least", 5)),
+    "get": ("get, p50 us", "p50_us", None),
+    "get-64": ("gets/s, 64 outstanding", "per_s", None),
+    "transaction": ("transaction, p50 us", "p50_us", None),
+    "transaction-64": ("transactions/s, 64 outstanding", "per_s", None),
+    "watch": ("change to watcher, p50 us", "p50_us", ("below", 1)),
+    "lock": ("lock hand-over, p50 us", "p50_us", ("below", 0.5)),
+}
+ENTRIES = [
+    ("guest's own memory, MiB", "memory", "guest_mib"),
+    ("guest's peak with mapped files, MiB", "memory", "guest_peak_resident_mib"),
+    ("host agent's own memory, MiB", "memory", "host_agent_mib"),
+    ("write, p50 us", "random-write", "p50_us"),
+    ("write, p99 us", "random-write", "p99_us"),
+    ("64 outstanding: writes/s", "random-write-64", "per_s"),
+    ("64 outstanding: p99 us", "random-write-64", "p99_us"),
+    ("64 outstanding: longest us", "random-write-64", "max_us"),
+    ("64 outstanding: checkpoints, at least", "random-write-64", "checkpoints"),
+    ("read of 100 entries by prefix, p50 us", "prefix", "p50_us"),
+    ("restart of all servers, ms", "restart", "ms"),
+]
+
+
+def values(results: list[Result], figure: str, **where: object) -> list[float]:
+    """The figure of the matching results, by round."""
+    return [result[figure] for result in results if where.items() <= result.items()]
+
+
+def cell(rounds: list[float]) -> str:
+    """The median of a figure."""
+    middle = median(rounds)
+    return f"{middle:,.0f}" if middle >= 100 or middle == int(middle) else f"{middle:.1f}"
+
+
+def ratio(rounds: list[float], base: list[float], goal: Goal | None = None) -> str:
+    """The ratio of the medians, the range of the rounds' ratios, and whether it meets the goal."""
+    if not all(base):
+        return "-"
+    value, each = median(rounds) / median(base), [a / b for a, b in zip(rounds, base)]
+    text = f"{value:.2f}" + (f" ({min(each):.2f} to {max(each):.2f})" if len(each) > 1 else "")
+    return text + (", met" if RELATIONS[goal[0]](value, goal[1]) else ", missed") if goal else text
+
+
+def show(header: list[str], lines: list[list[str]]) -> None:
+    """Prints a table, unless it is empty."""
+    if lines:
+        first, *others = (f"| {' | '.join(line)} |" for line in [header, *lines])
+        print(first, "|---" * len(header) + "|", *others, "", sep="\n", flush=True)
+
+
+def timed(storage: str, results: list[Result], systems: list[str], ours: list[str]) -> None:
+    """Compares our systems with etcd, or without it with the first system."""
+    base = "etcd" if "etcd" in systems else systems[0]
+    compared = [system for system in ours if system != base]
+    judged = base == "etcd" and bool(compared)
+    lines, details = [], []
+    for workload, (title, figure, goal) in TIMED.items():
+        rows = [result for result in results if result["workload"] == workload]
+        if not rows:
+            continue
+        of = {system: values(rows, figure, system=system) for system in systems}
+        lines.append([title, *map(cell, of.values()),
+                      *(ratio(of[each], of[base], goal if judged else None) for each in compared),
+                      *["{} {}".format(*goal) if goal else ""] * judged])
+        details.append([workload, *(cell(values(rows, detail, system=system))
+                                    for detail in ("p99_us", "client_cpu_us")
+                                    for system in systems)])
+    show([storage, *systems, *(f"{each} / {base}" for each in compared), *["goal"] * judged], lines)
+    show([storage, *(f"{detail}, {system}" for detail in ("p99 us", "client CPU us")
+                     for system in systems)], details)
+
+
+def idle(storage: str, results: list[Result], systems: list[str], ours: list[str]) -> None:
+    """Compares each system's CPU time with few and with many waiters."""
+    rows = [result for result in results if result["workload"] == "idle"]
+    if not rows:
+        return
+    lines = []
+    for system in systems:
+        few, many = (values(rows, f"{which}_cpu_ms_per_s", system=system)
+                     for which in ("one_each", "all"))
+        goal = ("at most", 1) if system in ours else None
+        lines.append([system, cell(few), cell(many), ratio(many, few, goal),
+                      "{} {}".format(*goal) if goal else ""])
+    counts = (f"{rows[0][count]:,.0f} waiters" for count in ("clients", "waiters"))
+    show([f"{storage}: servers' CPU ms/s", *counts, "ratio", "goal"], lines)
+
+
+def entries(storage: str, results: list[Result], system: str) -> None:
+    """Compares the largest number of entries with the smallest."""
+    sizes = sorted(set(values(results, "entries")))
+    lines = []
+    for title, workload, figure in ENTRIES:
+        of = [values(results, figure, system=system, workload=workload, entries=size)
+              for size in sizes]
+        lines.append([title, *map(cell, of), ratio(of[-1], of[0])])
+    show([f"{system}, {storage}", *(f"{size:,.0f} entries" for size in sizes), "ratio"], lines)
