@@ -190,3 +190,6 @@ impl Session {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -90,9 +90,8 @@ impl Coordination {
         let mut all: Vec<SpaceInfo> = Vec::new();
         loop {
             let after = all.last().map(|space| space.name.clone());
-            let answer = self.request(Request::Spaces { after }).await?.answer?;
-            let (spaces, more) =
-                expect!(answer, Answer::Spaces { spaces, more } => (spaces, more))?;
+            let page = self.request(Request::Spaces { after }).await?.answer?;
+            let (spaces, more) = expect!(page, Answer::Spaces { spaces, more } => (spaces, more))?;
             all.extend(spaces);
             if !more {
                 return Ok(all);

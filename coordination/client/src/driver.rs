@@ -192,7 +192,9 @@ fn step_for(call: Call, result: Result<(OrderNumber, Reply)>) -> Step {
 async fn listen(driver: Weak<Driver>, alarm: Arc<Alarm>, mut news: watch::Receiver<News>) {
     loop {
         let input = tokio::select! {
-            new = news.changed() => new.ok().map(|()| Input::News(news.borrow_and_update().clone())),
+            new = news.changed() => {
+                new.ok().map(|()| Input::News(news.borrow_and_update().clone()))
+            }
             rung = alarm.rung() => rung.ok().map(|()| Input::Timer),
         };
         let Some((driver, input)) = driver.upgrade().zip(input) else { return };
@@ -238,7 +240,7 @@ impl State {
             return;
         };
         let end = match result {
-            // A lock checks its lease itself. Other batches do not depend on it once they have run.
+            // The waiting task checks its lease, because that may be lost before the task runs.
             Ok(done) | Err(Stop::Late(done)) => WaitEnd::Ran(done),
             Err(Stop::GivenBack(_)) => WaitEnd::GivenBack,
             Err(Stop::Cancelled) => WaitEnd::Cancelled,

@@ -98,6 +98,10 @@ pub use wait::WaitBuilder;
 pub use watch::{Revisions, Watch, WatchBuilder};
 pub use writing::{DeleteBuilder, Deleted, PutBuilder, Value, Written};
 
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/coordination-library.md")]
+struct Manual;
+
 type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// Ignores poisoning, because `Drop` locks too and must not panic a second time.

@@ -188,3 +188,6 @@ fn no_key(client: u32) -> Error {
          id, and use the cluster.toml that was made with the key files"
     )))
 }
+
+#[cfg(test)]
+mod tests;

@@ -9,8 +9,8 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::driver::{Receiver, WaitEnd};
 use crate::limits::RETRY_PAUSE;
 use crate::{
-    Batch, BatchOutcome, BoxFuture, Content, Entry, Error, Executed, Lease, LeaseChange, Operation,
-    Outcome, Put, Result, Space, Test,
+    Batch, BatchOutcome, BoxFuture, Content, Entry, Error, Executed, Lease, LeaseChange, Loss,
+    Operation, Outcome, Put, Result, Space, Test,
 };
 
 impl Space {
@@ -47,7 +47,8 @@ impl<T> WaitBuilder<T> {
         WaitBuilder { space, batch, lease: None, timeout: Duration::MAX, convert }
     }
 
-    /// Waits under this lease instead of the one that the space's waits and watches share.
+    /// Waits under this lease instead of the one that the space's waits and watches share. If it
+    /// is lost, the wait fails, unless the batch has deleted entries for good.
     pub fn lease(mut self, lease: &Lease) -> Self {
         self.lease = Some(lease.clone());
         self
@@ -75,7 +76,14 @@ impl<T> WaitBuilder<T> {
             let undo = |space, end| -> BoxFuture<()> { Box::pin(restore(space, end)) };
             let waiting = Waiting::begin(&self.space, &lease, self.batch.clone(), Box::new(undo))?;
             match waiting.end(left()).await {
-                WaitEnd::Ran(done) => return (self.convert)(done),
+                WaitEnd::Ran(done) => {
+                    let lost = self.lease.as_ref().and_then(Lease::loss);
+                    return match lost.filter(|_| !done.has_deleted()) {
+                        Some(Error::Refused(why)) => Err(Error::LeaseLost(Loss::Refused(why))),
+                        Some(lost) => Err(lost),
+                        None => (self.convert)(done),
+                    };
+                }
                 WaitEnd::Cancelled | WaitEnd::GivenBack => break,
                 WaitEnd::Failed(lost @ Error::LeaseLost(_))
                     if repeatable && lost.is_transient() => {}

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::driver::Receiver;
 use crate::inbox::Inbox;
 use crate::limits::RETRY_PAUSE;
-use crate::{Entry, Error, Event, Lease, Position, Range, Result, Revision, Space};
+use crate::{Entry, Error, Event, Lease, Loss, Position, Range, Refusal, Result, Revision, Space};
 
 impl Space {
     /// Watches a range: first its current entries, then every change.
@@ -116,7 +116,8 @@ pub struct Revisions {
 enum Link {
     Paused(Instant),
     Leasing(Lease),
-    Registered(Handle, Arc<Inbox>),
+    /// Holds the place at which this registration began.
+    Registered(Handle, Arc<Inbox>, Position),
     Failed(Error),
 }
 
@@ -181,9 +182,12 @@ impl Watch {
     async fn receive(&mut self) -> Result<bool> {
         self.step().await.inspect_err(|error| {
             let resumes = self.options.lease.as_ref().is_none_or(Lease::is_valid);
-            self.link = if resumes && error.is_transient() {
+            // The service may lack only changes that were received, but not yet acknowledged.
+            let ahead = matches!(error, Error::Refused(Refusal::TooOld { .. }))
+                && matches!(self.link, Link::Registered(_, _, began) if began < self.next);
+            self.link = if resumes && (ahead || error.is_transient()) {
                 Link::Paused(Instant::now() + RETRY_PAUSE)
-            } else if let Error::LeaseLost(crate::Loss::Refused(refusal)) = error {
+            } else if let Error::LeaseLost(Loss::Refused(refusal)) = error {
                 Link::Failed(refusal.clone().into())
             } else {
                 Link::Failed(error.clone())
@@ -206,9 +210,9 @@ impl Watch {
                 let (range, from, old) = (range.clone(), Some(self.next), *old);
                 let watch = |id| Input::Watch { id, lease, range, from, old };
                 let id = space.driver().begin(Receiver::Watch(lease, inbox.clone()), watch)?;
-                self.link = Link::Registered(id, inbox);
+                self.link = Link::Registered(id, inbox, self.next);
             }
-            Link::Registered(_, inbox) => {
+            Link::Registered(_, inbox, _) => {
                 let arrived = inbox.take().await;
                 self.events.extend(arrived.events);
                 self.next = arrived.next.unwrap_or(self.next);
@@ -224,7 +228,7 @@ impl Watch {
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        if let Link::Registered(id, _) = self.link {
+        if let Link::Registered(id, ..) = self.link {
             self.options.space.driver().step(Input::Cancel { id, give_back: false });
         }
     }

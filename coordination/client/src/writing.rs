@@ -66,7 +66,7 @@ pub struct PutBuilder {
 }
 
 impl PutBuilder {
-    /// Lets only these clients and the writer read it. Without this, a secret is the writer's alone.
+    /// Lets only these clients and the writer read it. By default, a secret is the writer's alone.
     pub fn readers(mut self, readers: &[u32]) -> Self {
         self.readers = Some(readers.to_vec());
         self

@@ -159,6 +159,13 @@ pub struct Executed {
     pub outcome: BatchOutcome,
 }
 
+impl Executed {
+    /// Whether the batch has deleted entries.
+    pub fn has_deleted(&self) -> bool {
+        super::tickets::deletes(&self.outcome)
+    }
+}
+
 /// Why a lease is lost.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Loss {
