@@ -15,10 +15,13 @@ use crate::{Key, LeaseId, Range, Revision};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch {
     /// The conditions.
+    #[serde(deserialize_with = "crate::codec::counted")]
     pub tests: Vec<Test>,
     /// What happens if all tests pass.
+    #[serde(deserialize_with = "crate::codec::counted")]
     pub then: Vec<Operation>,
     /// What happens if a test fails.
+    #[serde(deserialize_with = "crate::codec::counted")]
     pub otherwise: Vec<Operation>,
 }
 

@@ -1,10 +1,12 @@
 //! The bytes of requests, replies and previews: a format byte, then the value in postcard.
 
 use std::cell::Cell;
+use std::fmt;
+use std::marker::PhantomData;
 
 use serde::{Deserialize, Deserializer, Serialize, de};
 
-use crate::limits::{MAX_DEPTH, MAX_MESSAGE_BYTES};
+use crate::limits::{MAX_DECODED_PARTS, MAX_DEPTH, MAX_MESSAGE_BYTES, MAX_OPERATIONS};
 use crate::{Error, Measure, Mistake, Preview, Reply, Request};
 
 /// UTF-8 never contains this byte, so text from `difato send` is never taken for a request.
@@ -43,6 +45,78 @@ where
     value
 }
 
+thread_local! {
+    /// How many more elements [`counted`] accepts. `None` unless a message is being decoded.
+    static PARTS_LEFT: Cell<Option<usize>> = const { Cell::new(None) };
+}
+
+/// Decodes a list whose elements take far more memory than bytes. The lists of a message share one
+/// bound.
+pub(crate) fn counted<'de, D, T>(from: D) -> Result<Vec<T>, D::Error>
+where
+    D: Deserializer<'de>,
+    T: Deserialize<'de>,
+{
+    struct List<T>(PhantomData<T>);
+
+    impl<'de, T: Deserialize<'de>> de::Visitor<'de> for List<T> {
+        type Value = Vec<T>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("a list")
+        }
+
+        fn visit_seq<A: de::SeqAccess<'de>>(self, mut parts: A) -> Result<Vec<T>, A::Error> {
+            let mut list = Vec::with_capacity(parts.size_hint().unwrap_or(0).min(MAX_OPERATIONS));
+            while let Some(part) = parts.next_element()? {
+                match PARTS_LEFT.get() {
+                    Some(0) => return Err(de::Error::custom("too many parts")),
+                    left => PARTS_LEFT.set(left.map(|left| left - 1)),
+                }
+                list.push(part);
+            }
+            Ok(list)
+        }
+    }
+
+    from.deserialize_seq(List(PhantomData))
+}
+
+fn parse_message<T: de::DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    PARTS_LEFT.set(Some(MAX_DECODED_PARTS));
+    let message = bytes.strip_prefix(&[FORMAT]).and_then(parse);
+    PARTS_LEFT.set(None);
+    message
+}
+
+/// A value that is kept as bytes, so that it takes no more memory than the limits count.
+#[derive(Clone, Serialize)]
+pub(crate) struct Encoded<T>(#[serde(with = "serde_bytes")] Box<[u8]>, PhantomData<T>);
+
+impl<T: Serialize + de::DeserializeOwned> Encoded<T> {
+    pub(crate) fn new(value: &T) -> Encoded<T> {
+        let mut bytes = Vec::with_capacity(size(value));
+        append(value, &mut bytes);
+        Encoded(bytes.into(), PhantomData)
+    }
+
+    pub(crate) fn size(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(crate) fn decode(&self) -> T {
+        parse(&self.0).expect("the bytes are those of a value")
+    }
+}
+
+impl<'de, T: de::DeserializeOwned> Deserialize<'de> for Encoded<T> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Encoded<T>, D::Error> {
+        let bytes = <&[u8]>::deserialize(from)?;
+        parse::<T>(bytes).ok_or_else(|| de::Error::custom("not a value"))?;
+        Ok(Encoded(bytes.into(), PhantomData))
+    }
+}
+
 macro_rules! message {
     ($($name:ident),+) => {$(
         impl $name {
@@ -63,7 +137,7 @@ macro_rules! message {
                 if bytes.len() > MAX_MESSAGE_BYTES {
                     return Err(Error::TooLarge(Measure::Request, MAX_MESSAGE_BYTES as u64));
                 }
-                bytes.strip_prefix(&[FORMAT]).and_then(parse).ok_or(Mistake::Encoding.into())
+                parse_message(bytes).ok_or(Mistake::Encoding.into())
             }
         }
     )+};

@@ -26,6 +26,8 @@ pub const MAX_TESTS: usize = 128;
 pub const MAX_OPERATIONS: usize = 128;
 /// Tests and operations of a batch, with those of the batches inside it.
 pub const MAX_STEPS: usize = 4096;
+/// Tests, operations and fields of patterns that are decoded of one request. No valid one has more.
+pub const MAX_DECODED_PARTS: usize = MAX_STEPS * (1 + MAX_FIELDS);
 /// How deep batches may be nested.
 pub const MAX_DEPTH: usize = 16;
 
@@ -33,6 +35,9 @@ pub const MAX_DEPTH: usize = 16;
 pub const EXAMINED_PER_READ: usize = 10_000;
 /// Entries and old versions that one request examines. Deletes may add one pass over the space.
 pub const EXAMINED_PER_REQUEST: usize = 500_000;
+/// Entries that one client's waiting batches examine in vain, each time that waits are served.
+/// Those that exceed it fail, because they delay the requests of other clients.
+pub const EXAMINED_IN_VAIN: usize = 100_000;
 /// Changes that a preview examines. If there are more, the client has to collect.
 pub const EXAMINED_PER_PREVIEW: usize = 2048;
 /// Going through this many bytes of a key, a value or a list of readers counts as one more entry.
@@ -72,5 +77,6 @@ pub const WATCHES_PER_CLIENT: usize = 256;
 pub const WAITING_BYTES_PER_CLIENT: usize = 8 << 20;
 /// The index of waits and watches tells their ranges apart by this many leading bytes.
 pub const INDEXED_PREFIX_BYTES: usize = 256;
-/// Keys of one revision that are matched against one pattern. With more, it counts as concerned.
+/// Keys of one revision that are matched against the patterns of one wait or watch. Long keys count
+/// as several. With more, the wait or watch counts as concerned.
 pub const FILTERED_PER_CHANGE: usize = 128;

@@ -16,7 +16,7 @@ pub enum Range {
     /// Like [`Self::Under`], but a last field of text or bytes need only begin like this key's.
     Prefix(Key),
     /// The keys with exactly this many fields, where each field matches.
-    Pattern(Vec<FieldPattern>),
+    Pattern(#[serde(deserialize_with = "crate::codec::counted")] Vec<FieldPattern>),
 }
 
 /// What a pattern asks of one field.

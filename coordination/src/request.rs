@@ -91,8 +91,10 @@ pub enum SpaceRequest {
         /// The wait ends with this lease.
         lease: LeaseId,
         /// The conditions. They must pass whether or not uncollected entries return.
+        #[serde(deserialize_with = "crate::codec::counted")]
         tests: Vec<Test>,
         /// What happens then.
+        #[serde(deserialize_with = "crate::codec::counted")]
         then: Vec<Operation>,
     },
     /// Starts a watch. Answer: `Pending`, and later [`Update`](crate::Update)s.

@@ -43,7 +43,7 @@ use self::space::SpaceId;
 use self::spaces::Spaces;
 use self::store::Store;
 use self::tickets::{Handle, Tickets};
-use self::waits::{Queues, Wait};
+use self::waits::Queues;
 use self::watches::Watch;
 use crate::limits::{
     DEFAULT_ENTRY_BYTES, HISTORY_CHANGES, MAX_REPLY_BYTES, READ_BYTES, SEGMENT_BYTES, TOTAL_BYTES,
@@ -185,7 +185,7 @@ impl Service {
         match request {
             SpaceRequest::Batch(batch) => self.run_batch(run, &batch).map(Answer::Batch),
             SpaceRequest::Wait { ticket, lease, tests, then } => {
-                self.wait(Handle { client, ticket }, id, lease, Wait { tests, then })
+                self.wait(Handle { client, ticket }, (id, lease), tests, then)
             }
             SpaceRequest::Watch { ticket, lease, range, after, old } => {
                 self.watch(Handle { client, ticket }, (id, lease), Watch::new(range, old), after)
@@ -251,7 +251,10 @@ impl Service {
         space.head.revision += 1;
         space.trim(&mut self.store, self.sizes.history_changes);
         self.queues.wake(space.queues.concerned(&keys));
-        for watch in space.watches.concerned(&keys) {
+        let mut watches = space.watches.concerned(&keys);
+        // News would tell a client that has lost its right when the entries change.
+        watches.retain(|watch| space.options.read.includes(watch.client));
+        for watch in watches {
             self.alert(watch, at);
         }
     }

@@ -17,6 +17,10 @@ impl Budget {
         Budget::new(most, Error::TooLarge(what, most as u64))
     }
 
+    pub(super) fn left(&self) -> usize {
+        self.left
+    }
+
     pub(super) fn spend(&mut self, amount: usize) -> Result<(), Error> {
         self.left = self.left.checked_sub(amount).ok_or_else(|| self.exceeded.clone())?;
         Ok(())

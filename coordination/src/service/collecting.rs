@@ -36,8 +36,8 @@ impl Service {
             let pending = self.tickets.get(handle);
             let update = self.update(handle, pending, &mut work, self.sizes.page_bytes);
             match (&pending.state, update) {
-                (State::Granted(grant), _) if fits(codec::size(grant)) => {
-                    reply.grants.push(grant.clone());
+                (State::Granted(grant), _) if fits(grant.size()) => {
+                    reply.grants.push(grant.decode());
                     self.mark_sent(handle, None);
                 }
                 (_, Some(update)) if fits(codec::size(&update)) => {
@@ -102,12 +102,15 @@ impl Service {
         for (handle, pending) in self.tickets.of_client(client) {
             match &pending.state {
                 State::Granted(grant) if pending.sent_at == 0 => {
-                    if room.spend(codec::size(grant)).is_err() {
+                    if room.spend(grant.size()).is_err() {
                         break;
                     }
-                    preview.grants.push(grant.clone());
+                    preview.grants.push(grant.decode());
                 }
-                State::Watching(Watch { unsent: Some(_), .. }) => {
+                State::Watching(Watch { unsent: Some(_), range, .. }) => {
+                    if work.scan(codec::size(range)).is_err() {
+                        continue;
+                    }
                     let update = self.update(handle, pending, &mut work, MAX_PREVIEW_BYTES);
                     let Some(update) = update.and_then(up_to_last_event) else { continue };
                     if room.spend(codec::size(&update)).is_err() {

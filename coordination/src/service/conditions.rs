@@ -16,6 +16,11 @@ enum HeldEntries {
     Ignore,
 }
 
+/// Whether a test is about entries that the caller can get. Held ones are not among them.
+fn needs_entry(subject: &Subject) -> bool {
+    matches!(subject, Subject::Value(_) | Subject::Readable(_) | Subject::Takeable(_))
+}
+
 impl View<'_> {
     pub(super) fn passes(&mut self, tests: &[Test]) -> Result<bool, Error> {
         self.all(tests, HeldEntries::Count)
@@ -24,8 +29,13 @@ impl View<'_> {
     /// Whether a waiting batch can go on. A held entry keeps a lock closed. But it must not wake
     /// the next client that waits to take an entry, because that client would get nothing.
     pub(super) fn is_ready(&mut self, tests: &[Test]) -> Result<bool, Error> {
-        Ok(self.passes(tests)?
-            && (!self.space.entries.holds_any() || self.all(tests, HeldEntries::Ignore)?))
+        let entries = &self.space.entries;
+        let sees_held = |test: &&Test| {
+            entries.holds_any()
+                && !needs_entry(&test.subject)
+                && entries.held_within(&test.range.selection().span).next().is_some()
+        };
+        Ok(self.passes(tests)? && self.all(tests.iter().filter(sees_held), HeldEntries::Ignore)?)
     }
 
     /// Appends the verdicts of the nested batches that will run, in the order in which they run.
@@ -44,7 +54,11 @@ impl View<'_> {
         Ok(())
     }
 
-    fn all(&mut self, tests: &[Test], held: HeldEntries) -> Result<bool, Error> {
+    fn all<'t>(
+        &mut self,
+        tests: impl IntoIterator<Item = &'t Test>,
+        held: HeldEntries,
+    ) -> Result<bool, Error> {
         for test in tests {
             if !self.test(test, held)? {
                 return Ok(false);
@@ -56,7 +70,7 @@ impl View<'_> {
     fn test(&mut self, test: &Test, held: HeldEntries) -> Result<bool, Error> {
         use Subject::{Count, Readable, Takeable, Value};
         let Test { range, compare, subject } = test;
-        let needs_entry = matches!(subject, Value(_) | Readable(_) | Takeable(_));
+        let needs_entry = needs_entry(subject);
         if needs_entry {
             self.rights.to_read()?;
         }

@@ -60,6 +60,7 @@ impl Service {
             verdicts: verdicts.into_iter(),
             deleted: BTreeSet::new(),
             to_hold: Vec::new(),
+            to_release: Vec::new(),
             store: &mut self.store,
             leases: &self.leases,
             space,
@@ -105,6 +106,8 @@ struct Execution<'a> {
     first_item: ItemId,
     deleted: BTreeSet<Key>,
     to_hold: Vec<(Key, ItemId)>,
+    /// The held entries whose keys this batch has written. The commit discards them.
+    to_release: Vec<ItemId>,
 }
 
 impl Execution<'_> {
@@ -132,13 +135,16 @@ impl Execution<'_> {
     /// Brings the entries of one owner, or of all, down to `most` bytes. A batch that adds nothing
     /// always passes, so that a space stays usable after its limits were lowered.
     fn make_room(&mut self, owner: Option<u32>, most: u64, before: u64) -> Option<()> {
-        let held = self.to_hold.iter().map(|(_, id)| Version::load(self.store, *id));
-        let held = held.filter(|entry| owner.is_none_or(|owner| owner == entry.owner));
-        let held: u64 = held.map(|entry| entry.cost()).sum();
-        if self.space.entries.used(owner) + held <= before {
+        let cost = |id: &ItemId| {
+            let entry = Version::load(self.store, *id);
+            if owner.is_none_or(|owner| owner == entry.owner) { entry.cost() } else { 0 }
+        };
+        let held: u64 = self.to_hold.iter().map(|(_, id)| cost(id)).sum();
+        let freed: u64 = self.to_release.iter().map(cost).sum();
+        if self.space.entries.used(owner) + held - freed <= before {
             return Some(());
         }
-        while self.space.entries.used(owner) + held > most {
+        while self.space.entries.used(owner) + held - freed > most {
             let oldest = self.space.entries.oldest(owner, self.first_item)?;
             self.space.delete(self.store, oldest);
         }
@@ -212,6 +218,7 @@ impl Execution<'_> {
         let (created, version) = old.as_ref().map_or((changed, 1), |o| (o.created, o.version + 1));
         let old = old.filter(|_| put.old).map(|old| old.into_entry(&key));
         let entry = Entry { key, value, created, changed, version, owner, readers, lease, secret };
+        self.to_release.extend(self.space.entries.held(&entry.key));
         self.space.write(self.store, &entry);
         Ok(Outcome::Put { number, old })
     }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::limits::{FILTERED_PER_CHANGE, INDEXED_PREFIX_BYTES};
+use crate::limits::{BYTES_PER_EXAMINED, FILTERED_PER_CHANGE, INDEXED_PREFIX_BYTES};
 use crate::range::Selection;
 use crate::{Key, Range};
 
@@ -21,10 +21,15 @@ fn prefix(selection: &Selection) -> Vec<u8> {
 }
 
 /// In a large revision, this may say yes for a pattern that matches no key.
-fn touches(selection: &Selection, sorted: &[Key]) -> bool {
-    let first = sorted.partition_point(|key| key.as_bytes() < &selection.span.start[..]);
-    let inside = sorted[first..].iter().take_while(|key| selection.span.contains(key.as_bytes()));
-    inside.enumerate().any(|(seen, key)| seen == FILTERED_PER_CHANGE || selection.admits(key))
+fn touches(ranges: &[Selection], sorted: &[Key]) -> bool {
+    let mut filtered = 0;
+    ranges.iter().any(|range| {
+        let first = sorted.partition_point(|key| key.as_bytes() < &range.span.start[..]);
+        sorted[first..].iter().take_while(|key| range.span.contains(key.as_bytes())).any(|key| {
+            filtered += 1 + key.as_bytes().len() / BYTES_PER_EXAMINED;
+            filtered > FILTERED_PER_CHANGE || range.admits(key)
+        })
+    })
 }
 
 impl<T: Clone + Ord> Interest<T> {
@@ -67,7 +72,7 @@ impl<T: Clone + Ord> Interest<T> {
             for keys in sorted.chunk_by(|a, b| a.as_bytes().get(..len) == b.as_bytes().get(..len)) {
                 let group = keys[0].as_bytes().get(..len).and_then(|prefix| groups.get(prefix));
                 for (who, ranges) in group.into_iter().flatten() {
-                    if ranges.iter().any(|range| touches(range, keys)) {
+                    if !found.contains(who) && touches(ranges, keys) {
                         found.insert(who.clone());
                     }
                 }

@@ -15,6 +15,7 @@ use super::space::SpaceId;
 use super::store::{ItemId, Store};
 use super::waits::Wait;
 use super::watches::Watch;
+use crate::codec::Encoded;
 use crate::limits::{WAITING_BYTES_PER_CLIENT, WAITS_PER_CLIENT, WATCHES_PER_CLIENT};
 use crate::{Answer, Capacity, Error, Grant, LeaseId, Taken, Ticket, codec};
 
@@ -46,7 +47,7 @@ pub(super) struct Pending {
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum State {
     Waiting(Wait),
-    Granted(Grant),
+    Granted(Encoded<Grant>),
     Watching(Watch),
 }
 
@@ -174,6 +175,9 @@ impl Service {
         }
         let state = self.close(handle).state;
         self.commit_if_changed(space);
-        Answer::Cancelled(if let State::Granted(grant) = state { Some(grant) } else { None })
+        Answer::Cancelled(match state {
+            State::Granted(grant) => Some(grant.decode()),
+            _ => None,
+        })
     }
 }

@@ -3,8 +3,7 @@
 //! Batches with equal tests form one queue. A change wakes the queues whose tests it concerns, and
 //! only their heads are looked at. A batch that is served becomes a grant.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +15,8 @@ use super::rights::Rights;
 use super::space::{Space, SpaceId};
 use super::store::ItemId;
 use super::tickets::{Handle, Pending, State, TOO_MANY_BYTES};
-use crate::limits::EXAMINED_PER_READ;
+use crate::codec::Encoded;
+use crate::limits::{BYTES_PER_EXAMINED, EXAMINED_IN_VAIN, EXAMINED_PER_READ};
 use crate::{
     Answer, BatchOutcome, Error, Grant, Key, LeaseId, Measure, Operation, Subject, Test, codec,
 };
@@ -24,18 +24,21 @@ use crate::{
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Wait {
     pub(super) tests: Vec<Test>,
-    pub(super) then: Vec<Operation>,
+    pub(super) then: Encoded<Vec<Operation>>,
 }
 
-/// The encoded space and tests, and the client if their result depends on it.
-pub(super) type QueueId = Arc<[u8]>;
+/// A digest of the space and the tests, and of the client if their result depends on it.
+pub(super) type QueueId = [u8; 32];
 
 #[derive(Default)]
 pub(super) struct Queues {
     /// Each queue's members by arrival. No queue is empty.
     members: BTreeMap<QueueId, BTreeMap<ItemId, Handle>>,
     /// The heads that may be able to go on, by arrival. It is empty between requests.
-    woken: BTreeMap<ItemId, Handle>,
+    woken: BTreeMap<ItemId, (QueueId, Handle)>,
+    /// The queues whose tests have passed, and that no change has concerned since. So a barrier is
+    /// counted once, not once for each waiter. It is empty between requests.
+    passed: BTreeSet<QueueId>,
 }
 
 fn queue_id(space: &Space, client: u32, wait: &Wait) -> QueueId {
@@ -44,13 +47,13 @@ fn queue_id(space: &Space, client: u32, wait: &Wait) -> QueueId {
     let client = wait.tests.iter().any(personal).then_some(client);
     let mut id = Vec::new();
     codec::append(&(space.head.id, client, &wait.tests), &mut id);
-    id.into()
+    blake3::hash(&id).into()
 }
 
 impl Queues {
     pub(super) fn join(&mut self, space: &mut Space, handle: Handle, arrival: ItemId, wait: &Wait) {
         let id = queue_id(space, handle.client, wait);
-        let members = self.members.entry(id.clone()).or_default();
+        let members = self.members.entry(id).or_default();
         if members.is_empty() {
             wait.tests.iter().for_each(|test| space.queues.add(&id, &test.range));
         }
@@ -72,14 +75,20 @@ impl Queues {
             self.members.remove(&id);
             wait.tests.iter().for_each(|test| space.queues.remove(&id, &test.range));
         } else {
-            self.wake([id]);
+            self.wake_head(id);
         }
     }
 
     pub(super) fn wake(&mut self, queues: impl IntoIterator<Item = QueueId>) {
         for id in queues {
-            self.woken.extend(self.members[&id].first_key_value());
+            self.passed.remove(&id);
+            self.wake_head(id);
         }
+    }
+
+    fn wake_head(&mut self, id: QueueId) {
+        let head = self.members[&id].first_key_value();
+        self.woken.extend(head.map(|(&arrival, &handle)| (arrival, (id, handle))));
     }
 }
 
@@ -87,16 +96,18 @@ impl Service {
     pub(super) fn wait(
         &mut self,
         handle: Handle,
-        space: SpaceId,
-        lease: LeaseId,
-        wait: Wait,
+        (space, lease): (SpaceId, LeaseId),
+        tests: Vec<Test>,
+        then: Vec<Operation>,
     ) -> Result<Answer, Error> {
         self.check_ticket(handle, space, lease)?;
-        self.check_operations(self.rights(space, handle.client), &wait.then)?;
-        if self.is_ready(space, handle.client, &wait)? {
-            let outcomes = self.run_branch(self.new_run(space, handle.client), &wait.then)?;
+        self.check_operations(self.rights(space, handle.client), &then)?;
+        let mut work = Budget::of(Measure::Examined, EXAMINED_PER_READ);
+        if self.view(space, handle.client, &mut work).is_ready(&tests)? {
+            let outcomes = self.run_branch(self.new_run(space, handle.client), &then)?;
             return Ok(Answer::Batch(BatchOutcome { passed: true, outcomes }));
         }
+        let wait = Wait { tests, then: Encoded::new(&then) };
         self.admit(handle, Pending { space, lease, sent_at: 0, state: State::Waiting(wait) })
     }
 
@@ -113,24 +124,45 @@ impl Service {
         })
     }
 
-    fn is_ready(&self, space: SpaceId, client: u32, wait: &Wait) -> Result<bool, Error> {
+    /// Whether the head of a queue can go on. If not, its client pays for the work from `in_vain`.
+    fn can_go_on(
+        &self,
+        (space, queue): (SpaceId, QueueId),
+        client: u32,
+        tests: &[Test],
+        in_vain: &mut Budget,
+    ) -> Result<bool, Error> {
         let mut work = Budget::of(Measure::Examined, EXAMINED_PER_READ);
         let mut view = self.view(space, client, &mut work);
         view.rights.to_use()?;
-        view.is_ready(&wait.tests)
+        // Each client needs its own right to compare a value.
+        let shared = !tests.iter().any(|test| matches!(test.subject, Subject::Value(_)));
+        if (shared && self.queues.passed.contains(&queue)) || view.is_ready(tests)? {
+            return Ok(true);
+        }
+        let look_ups = tests.len() + codec::size(&tests) / BYTES_PER_EXAMINED;
+        in_vain.spend(look_ups + EXAMINED_PER_READ - work.left()).map(|()| false)
     }
 
     pub(super) fn serve_waits(&mut self) {
-        while let Some((_, handle)) = self.queues.woken.pop_first() {
+        let mut budgets = BTreeMap::new();
+        while let Some((_, (queue, handle))) = self.queues.woken.pop_first() {
             let Pending { space, state: State::Waiting(wait), .. } = self.tickets.get(handle)
             else {
                 unreachable!("only waiting batches are in queues")
             };
-            match self.is_ready(*space, handle.client, wait) {
+            let fresh = Budget::of(Measure::Examined, EXAMINED_IN_VAIN);
+            let in_vain = budgets.entry(handle.client).or_insert(fresh);
+            match self.can_go_on((*space, queue), handle.client, &wait.tests, in_vain) {
                 Ok(false) => {}
-                ready => self.grant(handle, ready.map(|_| wait.then.clone())),
+                Ok(true) => {
+                    self.queues.passed.insert(queue);
+                    self.grant(handle, Ok(wait.then.decode()));
+                }
+                Err(error) => self.grant(handle, Err(error)),
             }
         }
+        self.queues.passed.clear();
     }
 
     fn grant(&mut self, handle: Handle, then: Result<Vec<Operation>, Error>) {
@@ -143,7 +175,7 @@ impl Service {
         let outcomes = then.and_then(|then| self.run_branch(run, &then));
         let outcome = outcomes.map(|outcomes| BatchOutcome { passed: true, outcomes });
         let revision = self.spaces.get(space).head.revision;
-        let grant = Grant { ticket: handle.ticket, lease, revision, outcome };
+        let grant = Encoded::new(&Grant { ticket: handle.ticket, lease, revision, outcome });
         self.open(handle, Pending { space, lease, sent_at: 0, state: State::Granted(grant) });
         self.announce(handle.client);
     }
