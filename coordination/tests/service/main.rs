@@ -1,0 +1,24 @@
+//! Tests of the state machine through its public interface: requests and time go in, and replies,
+//! news and snapshots come out.
+
+/// The content of an enum's variant. Any other variant fails the test.
+macro_rules! inner {
+    ($variant:path, $value:expr) => {
+        match $value {
+            $variant(content) => content,
+            other => panic!("expected {}, found {other:?}", stringify!($variant)),
+        }
+    };
+}
+
+mod batches;
+mod bounds;
+mod dice;
+mod model;
+mod random;
+mod ranges;
+mod rights;
+mod snapshots;
+mod stored;
+mod support;
+mod waiting;

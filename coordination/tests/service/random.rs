@@ -1,0 +1,103 @@
+//! Random requests go to the service, to a twin that is often restored, and to the model.
+//!
+//! `COORDINATION_SEEDS=5000` runs more seeds.
+
+use crate::dice::{CLIENTS, Dice};
+use crate::model::Model;
+use crate::support::*;
+
+const STEPS: usize = 500;
+
+fn seeds() -> std::ops::Range<u64> {
+    0..std::env::var("COORDINATION_SEEDS").map_or(60, |count| count.parse().unwrap())
+}
+
+struct Twins {
+    seed: u64,
+    dice: Dice,
+    steady: Server,
+    restored: Server,
+    covered: [u64; CLIENTS as usize],
+}
+
+impl Drop for Twins {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("seed {}, order number {}", self.seed, self.steady.order);
+        }
+    }
+}
+
+impl Twins {
+    fn new(seed: u64, sizes: Sizes) -> Twins {
+        let [steady, restored] = [sizes; 2].map(Server::empty);
+        Twins { seed, dice: Dice::new(seed), steady, restored, covered: Default::default() }
+    }
+
+    fn draw(&mut self) -> (u32, Request) {
+        let client = self.dice.client();
+        (client, self.dice.request(self.covered[client as usize]))
+    }
+
+    fn execute(&mut self, client: u32, payload: &[u8]) -> Reply {
+        let micros = 1000 * self.dice.below(3);
+        self.steady.service.advance(micros);
+        self.restored.service.advance(micros);
+        if self.dice.one_in(10) {
+            self.restored.restart();
+        }
+        let [steady, restored] = [&mut self.steady, &mut self.restored].map(|s| {
+            let reply = s.execute(client, payload);
+            let announced = s.service.take_clients_with_news();
+            let concerned = (0..CLIENTS).filter(|&client| s.news(client) == s.order);
+            assert_eq!(announced, Vec::from_iter(concerned.map(ClientId)));
+            (reply, s.service.news_preview(ClientId(client)), s.service.snapshot())
+        });
+        assert_eq!(steady, restored);
+        if let Ok(Answer::Collected(collected)) = &steady.0.answer {
+            self.covered[client as usize] = collected.covers;
+        }
+        self.dice.revision = self.dice.revision.max(steady.0.revision);
+        steady.0
+    }
+}
+
+#[test]
+fn the_service_and_its_twin_answer_as_the_model_does() {
+    let sizes = Sizes { page_bytes: READ_BYTES, reply_bytes: MAX_REPLY_BYTES, ..SMALL };
+    let mut returned = 0;
+    for seed in seeds() {
+        let (mut twins, mut model) = (Twins::new(seed, sizes), Model::new());
+        for _ in 0..STEPS {
+            let (client, request) = twins.draw();
+            let reply = twins.execute(client, &request.encode());
+            model.clock_ms = twins.steady.service.clock_us() / 1000;
+            model.check(client, request, &reply);
+            assert_eq!(Vec::from_iter((0..CLIENTS).map(|c| twins.steady.news(c))), model.news);
+        }
+        returned += model.returned;
+    }
+    assert!(2 * returned >= seeds().count(), "the runs rarely reach held entries: {returned}");
+}
+
+#[test]
+fn twins_agree_on_small_pages_and_damaged_requests_and_leave_nothing_behind() {
+    for seed in seeds() {
+        let mut twins = Twins::new(seed, SMALL);
+        for _ in 0..STEPS {
+            let (client, request) = twins.draw();
+            let mut bytes = request.encode();
+            if twins.dice.one_in(5) {
+                let at = twins.dice.below(bytes.len() as u64) as usize;
+                bytes[at] = twins.dice.pick(&[0, 1, 2, 3, 4, 127, 255]);
+            }
+            twins.execute(client, &bytes);
+        }
+        for space in [DEFAULT_SPACE, ETCD_SPACE] {
+            twins.execute(0, &to(space, SpaceRequest::Delete).encode());
+        }
+        // A restore refuses an item whose space is gone.
+        twins.steady.restart();
+        assert_eq!(twins.steady.service.snapshot().len(), 1);
+    }
+}

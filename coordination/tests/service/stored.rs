@@ -1,0 +1,127 @@
+//! A stored snapshot, and stored requests with their replies. Every release must open the first and
+//! answer the others the same, or servers would disagree during an upgrade.
+//!
+//! Never rewrite `format-1.txt`. A new format gets a new file: [`record`] prints one.
+
+use coordination::SpaceRequest::{Change, Create, End, Forget, Keep, Leases, Show, ShowLease};
+
+use crate::dice::Dice;
+use crate::support::*;
+
+const STORED: &str = include_str!("format-1.txt");
+const SIZES: Sizes =
+    Sizes { segment_bytes: 256, history_changes: 24, page_bytes: 200, reply_bytes: 2000 };
+/// The requests get the order numbers after this one.
+const ORDER: u64 = 100;
+
+fn lines(kind: &str) -> impl Iterator<Item = &'static str> {
+    STORED.lines().filter_map(move |line| line.strip_prefix(kind))
+}
+
+pub(crate) fn chunks() -> Vec<Bytes> {
+    lines("chunk ").map(|line| hex::decode(line).unwrap().into()).collect()
+}
+
+/// Executes a request a millisecond after the previous one. Returns the reply, and a digest of the
+/// previews and the chunks, which servers compare too.
+fn step(s: &mut Server, client: u32, payload: &[u8]) -> String {
+    s.service.advance(1000);
+    let reply = hex::encode(s.execute(client, payload).encode());
+    let previews = (0..6).map(|client| s.service.news_preview(ClientId(client)).into());
+    let mut digest = blake3::Hasher::new();
+    for part in [previews.collect(), s.service.snapshot()].concat() {
+        digest.update(blake3::hash(&part).as_bytes());
+    }
+    format!("{reply} {}", &digest.finalize().to_hex()[..8])
+}
+
+#[test]
+fn format_1_opens_and_gives_the_stored_replies() {
+    let mut s = Server::empty(SIZES);
+    let new = hex::encode(s.service.snapshot().concat());
+    assert_eq!(Vec::from_iter(lines("new ")), [new], "a server without a snapshot starts here");
+    s.service.restore(&chunks()).unwrap();
+    s.order = ORDER;
+    for (request, reply) in lines("request ").zip(lines("reply ")) {
+        let (client, payload) = request.split_once(' ').unwrap();
+        let payload = hex::decode(payload).unwrap();
+        let request = Request::decode(&payload);
+        assert_eq!(step(&mut s, client.parse().unwrap(), &payload), reply, "{request:?}");
+    }
+    assert!(s.order > ORDER + 100);
+}
+
+/// A state with every kind of item.
+fn state() -> Server {
+    let mut s = Server::sized(SIZES);
+    s.ok(0, to("other", Create(SpaceOptions { drop_oldest: true, bytes: 8, ..open() })));
+    s.ok(1, all([put("old", "1"), put("gone", ""), Put { numbered: true, ..put("n", "") }]));
+    s.ok(1, Put::new(key![true, -1, "é\0", b"\0\xff"], "all types").leased(LONG));
+    s.ok(1, Forget(3));
+    s.ok(2, lease(2, 10));
+    s.ok(2, take("job", 2));
+    s.ok(3, take("job", LONG));
+    s.ok(4, watch(1, pattern!["a".."z"], None));
+    s.ok(5, take("secret", LONG));
+    s.ok(1, all([put("job", "x"), put("old", "2"), put_for("secret", &[2], true)]));
+    s.collect(4, 0);
+    s.ok(1, delete("gone"));
+    s.order = ORDER;
+    s
+}
+
+/// Every kind of request and error that random requests may miss.
+fn requests() -> Vec<(u32, Request)> {
+    let settings = Settings { creators: Who::only([1]), max_entry_bytes: 2000 };
+    let in_default = [
+        SpaceRequest::Batch(then(Get::new(Range::ALL))),
+        SpaceRequest::Batch(then(Put { content: None, ..put("none", "") })),
+        changes(1),
+        changes(2),
+        changes(99),
+        watch(1, Range::ALL, Some(3)),
+        SpaceRequest::Lease { number: None, ttl_ms: 500 },
+        lease(LONG, 1),
+        lease(0, 1),
+        lease(1, u64::MAX),
+        Keep(LONG),
+        Keep(2),
+        ShowLease { number: LONG, keys: true },
+        Leases { after: None },
+        Forget(4),
+        Change(open()),
+    ];
+    let mut all = Vec::from_iter((2..6).map(|c| (c, Request::Collect { run: RUN, after: 0 })));
+    all.extend(in_default.map(|request| (0, request.into_request())));
+    all.extend([
+        (3, cancel(1, true)),
+        (0, End(LONG).into_request()),
+        (0, Request::Tick),
+        (0, Request::Settings(Some(settings))),
+        (1, Request::Spaces { after: Some("default".into()) }),
+        (1, to("other", SpaceRequest::Batch(then(put("a", ""))))),
+        (0, to("other", SpaceRequest::Delete)),
+        (1, to("other", Show)),
+        (1, to("other", Create(open()))),
+    ]);
+    all
+}
+
+#[test]
+#[ignore = "prints the file for a new format"]
+fn record() {
+    println!("\nnew {}", hex::encode(Service::with_sizes(SIZES).snapshot().concat()));
+    let (mut s, mut dice) = (state(), Dice { revision: 25, ..Dice::new(1) });
+    s.service.snapshot().iter().for_each(|chunk| println!("chunk {}", hex::encode(chunk)));
+    let (mut fixed, mut covered) = (requests().into_iter(), [0; 6]);
+    for _ in 0..200 {
+        let client = dice.client();
+        let random = (client, dice.request(covered[client as usize]));
+        let (client, request) = fixed.next().unwrap_or(random);
+        println!("request {client} {}", hex::encode(request.encode()));
+        println!("reply {}", step(&mut s, client, &request.encode()));
+        if matches!(request, Request::Collect { .. }) {
+            covered[client as usize] = s.order;
+        }
+    }
+}
