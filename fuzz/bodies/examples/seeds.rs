@@ -50,6 +50,7 @@ fn main() -> io::Result<()> {
     write("replica", laps())?;
     // Polls, then answers from the old snapshot, from the new one, and with altered bytes.
     write("fetch", vec![vec![0; 64], [[0, 0, 0, 0, 1, 0], [0, 0, 0, 0, 2, 9]].concat().repeat(9)])?;
+    write("coordination", coordination_steps())?;
     write("cluster_toml", vec![print(&cluster())])?;
     write("key_file", key_files())
 }
@@ -181,6 +182,44 @@ fn to_client() -> Vec<Vec<u8>> {
     ];
     let news = ServerFrame::News(News { upto: OrderNumber(5), preview: b"new"[..].into() });
     messages.iter().map(encode).chain([news.encode(), ServerFrame::Private.encode()]).collect()
+}
+
+/// Scenarios for `coordination.rs`: a lock, a queue with a watch, a full space, and a reply.
+fn coordination_steps() -> Vec<Vec<u8>> {
+    use coordination::SpaceRequest::{self, Change, Create, Forget, Keep, Lease, Wait, Watch};
+    use coordination::{
+        Batch, Delete, Error, Get, Operation, Put, Range, Reply, Request, SpaceOptions, Test,
+        Ticket, Who, key, pattern,
+    };
+    let (ticket, jobs, open) =
+        (Ticket { run: 0, number: 1 }, pattern!["j", any], SpaceOptions::open_to(Who::All));
+    // Each step takes a millisecond and restores the twin.
+    let step = |client: u8, bytes: Vec<u8>| [vec![12 | client, bytes.len() as u8], bytes].concat();
+    let ask = |client, request| step(client, Request::Space("s".into(), request).encode());
+    let run = |op: Operation| ask(0, SpaceRequest::Batch(Batch::default().then(op)));
+    let wait = |client: u8, test, op| {
+        ask(client, Wait { ticket, lease: client.into(), tests: vec![test], then: vec![op] })
+    };
+    let lease = |n: u8| ask(n, Lease { number: Some(n.into()), ttl_ms: 8 * u64::from(n) });
+    let lock =
+        |n| wait(n, Test::absent(key!["l"]), Put::new(key!["l"], "").leased(n.into()).into());
+    let take = |n| wait(n, Test::exists(jobs.clone()), Delete::new(jobs.clone()).into());
+    let collect = |client, after| step(client, Request::Collect { run: 0, after }.encode());
+    let cancel = step(2, Request::Cancel { ticket, give_back: true }.encode());
+    let job = || run(Put { numbered: true, ..Put::new(key!["j"], "x") }.into());
+    let watch = ask(3, Watch { ticket, lease: 3, range: Range::ALL, after: Some(1), old: true });
+    let read = run(Get { revision: Some(3), ..Get::new(Range::Prefix(key!["j"])) }.into());
+    let small = ask(0, Change(SpaceOptions { bytes: 2000, drop_oldest: true, ..open.clone() }));
+    let answer = Err(Error::NotFound(key!["a", b"b", true]));
+    let reply = step(0, Reply { revision: 1, news: 2, next_expiry_us: None, answer }.encode());
+    let start = [ask(0, Create(open)), lease(1), lease(2), lease(3)].concat();
+    let scenarios = [
+        vec![lock(1), lock(2), lock(3), ask(2, Keep(2)).repeat(3), collect(2, 0), collect(2, 11)],
+        vec![watch, take(1), take(2), job(), collect(3, 0), collect(3, 9), cancel],
+        vec![small, job().repeat(5), read, ask(0, Forget(4)), ask(0, SpaceRequest::Delete)],
+        vec![reply],
+    ];
+    scenarios.map(|steps| [start.clone(), steps.concat()].concat()).into()
 }
 
 /// A point of each kind.

@@ -17,6 +17,7 @@
 //! | `guests` | two correct guests on real hosts, against a third, clients and the network |
 //! | `session`, `listener` | the two sides of a client, against server messages |
 //! | `snapshots` | snapshots and their transfer |
+//! | `coordination` | the coordination service, beside a twin that is restored from snapshots |
 //! | `drafts` | helpers for nearly valid bodies and requests |
 //!
 //! The stateful targets parse their input as a sequence of actions, using `arbitrary`. A small
@@ -25,6 +26,7 @@
 #![forbid(unsafe_code)]
 
 mod channel;
+mod coordination;
 mod decoders;
 mod drafts;
 mod files;
@@ -56,6 +58,7 @@ pub const TARGETS: &[Target] = &[
     ("listener", listener::run),
     ("snapshot", snapshots::snapshot),
     ("fetch", snapshots::fetch),
+    ("coordination", coordination::run),
 ];
 
 /// Runs the target with this name.

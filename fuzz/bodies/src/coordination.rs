@@ -1,0 +1,66 @@
+//! The coordination service and its decoders, against any requests and any lease clock.
+//!
+//! A twin that is restored from its snapshots must give the same replies, news and chunks.
+//!
+//! The input is a sequence of steps: a control byte, a length byte, and a message of that length.
+//! Bits 0 and 1 of the control byte name the client. Bit 2 restores the twin first. The other bits
+//! advance the clock by that many milliseconds; their highest value advances it to its end.
+
+use coordination::{Preview, Reply, Request, Service, Sizes};
+use protocol::application::{
+    Application, ClientId, Delivered, MAX_PREVIEW_BYTES, Micros, OrderId, OrderNumber,
+};
+
+const SIZES: Sizes =
+    Sizes { segment_bytes: 200, history_changes: 8, page_bytes: 60, reply_bytes: 200 };
+
+pub(crate) fn run(mut bytes: &[u8]) {
+    let [mut steady, mut twin] = [SIZES; 2].map(Service::with_sizes);
+    for order in (1..=crate::MAX_ACTS as u64).map(OrderNumber) {
+        let [control, len, rest @ ..] = bytes else { return };
+        let payload;
+        (payload, bytes) = rest.split_at(rest.len().min(usize::from(*len)));
+        decode(payload);
+        if control & 4 != 0 {
+            let chunks = twin.snapshot();
+            twin = Service::with_sizes(SIZES);
+            twin.restore(&chunks).expect("a service opens its own snapshot");
+        }
+        let micros = if control >> 3 == 31 { u64::MAX } else { 1000 * u64::from(control >> 3) };
+        let id = OrderId { client: ClientId(u32::from(control & 3)), ..OrderId::default() };
+        let [first, second] = [&mut steady, &mut twin].map(|service| {
+            service.advance(micros);
+            let reply = service.execute(&Delivered { order, id, time: Micros(0), payload });
+            let reply = Reply::decode(&reply).expect("clients can decode every reply");
+            (reply, previews(service, order), service.snapshot())
+        });
+        assert_eq!(first, second);
+    }
+}
+
+/// What a decoder accepts survives another round trip.
+fn decode(bytes: &[u8]) {
+    if let Ok(request) = Request::decode(bytes) {
+        assert_eq!(Request::decode(&request.encode()), Ok(request));
+    }
+    if let Ok(preview) = Preview::decode(bytes) {
+        assert_eq!(Preview::decode(&preview.encode()), Ok(preview));
+    }
+    if let Ok(reply) = Reply::decode(bytes) {
+        if let Err(error) = &reply.answer {
+            assert!(!error.to_string().contains(char::is_control), "{error:?}");
+        }
+        assert_eq!(Reply::decode(&reply.encode()), Ok(reply));
+    }
+}
+
+/// The previews of the clients that this request has concerned. The server must learn of each.
+fn previews(service: &mut Service, order: OrderNumber) -> Vec<Vec<u8>> {
+    let concerned = Vec::from_iter((0..4).map(ClientId).filter(|&c| service.news(c) == order));
+    assert_eq!(service.take_clients_with_news(), concerned);
+    let previews = Vec::from_iter(concerned.into_iter().map(|c| service.news_preview(c)));
+    for preview in previews.iter().filter(|preview| !preview.is_empty()) {
+        assert!(preview.len() <= MAX_PREVIEW_BYTES && Preview::decode(preview).is_ok());
+    }
+    previews
+}
