@@ -506,6 +506,11 @@ impl Reader {
         self.committed.1
     }
 
+    /// The first term whose votes commit the last committed batch and are not pruned.
+    pub(crate) fn committing_term(&self) -> Term {
+        self.committed.0.max(self.oldest)
+    }
+
     /// The last batch that was taken for delivery, and the chain value after it.
     pub fn taken(&self) -> (Batch, Digest) {
         self.taken

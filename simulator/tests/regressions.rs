@@ -57,6 +57,14 @@ fn hosts_recover_after_a_power_failure_that_destroys_a_disk() {
     passes(70_923, &Options { overrides, ..Options::default() });
 }
 
+/// R9: a checkpoint of the next term became stable during a sync, and the guests pruned the votes
+/// that this sync covered. Replies and news then waited for the periodic sync, a second later.
+#[test]
+fn answers_leave_promptly_after_their_votes_are_pruned() {
+    let overrides = Overrides { f: Some(1), coordination: true, ..Overrides::default() };
+    passes(3042, &Options { overrides, ..Options::default() });
+}
+
 /// These runs are correct, although a host is killed while it writes a claim, is killed in the last
 /// step of its recovery, or loses an unexposed record to a flipped bit.
 #[test]

@@ -11,7 +11,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use shared_registers::canary::{Canary, broken};
-use shared_registers::ids::{Batch, ClientId, Micros, OrderNumber, Seq};
+use shared_registers::ids::{Batch, ClientId, Micros, OrderNumber, Seq, Term};
 use shared_registers::layout::SET;
 use shared_registers::record::{ACCEPT, Accept, Body};
 use shared_registers::words::{Words, WordsMut};
@@ -31,6 +31,8 @@ pub(super) struct HeldAnswers {
     synced: Batch,
     /// The last batch for which a sync was wanted.
     wanted: Batch,
+    /// The term whose votes for that batch the sync covers.
+    wanted_in: Term,
     /// When to request a sync for later batches.
     want_at: Option<Micros>,
     /// Batches that the disk may not have yet, each with the last delivery up to there.
@@ -127,6 +129,10 @@ impl HeldAnswers {
         registers: &mut GuestRegisters<R, W>,
     ) {
         let taken = replica.reader().taken().0;
+        if self.wanted_in < replica.reader().oldest() {
+            // Those votes are pruned. Only a later term's votes can now release the answers.
+            self.wanted = self.wanted.min(self.synced);
+        }
         if !self.waits || taken <= self.synced.max(self.wanted) {
             self.want_at = None;
             return;
@@ -135,6 +141,7 @@ impl HeldAnswers {
         let at = *self.want_at.get_or_insert(now.plus(patience));
         if now >= at {
             (self.wanted, self.want_at) = (taken, None);
+            self.wanted_in = replica.reader().committing_term();
             registers.want_sync(Seq(0));
         }
     }
@@ -171,7 +178,7 @@ impl HeldAnswers {
         };
         let commits = replica.reader().committed_with((me, term, vote.upto));
         if commits > Some(self.wanted.max(self.synced)) {
-            self.wanted = commits.unwrap_or_default();
+            (self.wanted, self.wanted_in) = (commits.unwrap_or_default(), term);
             registers.want_sync(seq);
         }
     }
