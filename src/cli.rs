@@ -4,6 +4,9 @@
 mod bench;
 mod client;
 mod cluster;
+pub(crate) mod coordinate;
+pub(crate) mod lock;
+pub(crate) mod spaces;
 mod status;
 
 use std::ffi::OsString;
@@ -34,6 +37,14 @@ pub(crate) enum Command {
     /// Create a cluster, or run one on this machine.
     #[command(subcommand)]
     Cluster(ClusterCommand),
+    #[command(flatten)]
+    Coordinate(coordinate::CoordinateCommand),
+    /// The process that stops the command of `difato lock` in time.
+    #[command(hide = true)]
+    Watchdog(WatchdogArgs),
+    /// The command, as the watchdog runs it.
+    #[command(hide = true)]
+    Watched(GuardedArgs),
     /// Run the trusted process of one server.
     HostAgent(RoleArgs),
     /// Run the guest process of one server.
@@ -113,7 +124,19 @@ the guard notices only at the next request. See docs/virtual-machines.md.
 A guest is replaced at once if f+1 servers report that it made an invalid proposal as sequencer.
 A guest that exits is restarted.";
 
-/// `difato guarded`.
+/// `difato watchdog`.
+#[derive(Args)]
+pub(crate) struct WatchdogArgs {
+    /// The descriptor of the pipe with the instructions.
+    pub(crate) input: i32,
+    /// The descriptor of the pipe for the result.
+    pub(crate) output: i32,
+    /// The command.
+    #[arg(last = true, required = true)]
+    pub(crate) command: Vec<OsString>,
+}
+
+/// `difato guarded` and `difato watched`.
 #[derive(Args)]
 pub(crate) struct GuardedArgs {
     /// Exit when this guard process exits.

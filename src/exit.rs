@@ -1,7 +1,7 @@
 //! Turns an error into one line on stderr and an exit code.
 //!
 //! The code is 0 for success, 1 for a failure at run time, and 2 for bad input (a flag, a file, a
-//! key, a port).
+//! key, a port). The commands of the [coordination service](crate::coordinate) have further codes.
 //!
 //! Libraries describe their errors, and this module picks the exit code. The command marks the
 //! input errors that it finds itself as [`BadInput`].
@@ -15,7 +15,7 @@ use guest_replica::program::ProgramError;
 use host_agent::AgentError;
 use shared_registers::cluster::ConfigError;
 
-use crate::output;
+use crate::{coordinate, output};
 
 /// Invalid input. The text says what is wrong, where, and what to do. Exit code 2.
 #[derive(Debug)]
@@ -53,6 +53,33 @@ impl fmt::Display for CheckFailed {
 
 impl std::error::Error for CheckFailed {}
 
+/// An end with a chosen exit code. An empty text is not printed.
+#[derive(Debug)]
+pub(crate) struct Exit {
+    code: u8,
+    text: String,
+}
+
+impl Exit {
+    /// Prints the text and exits with the code.
+    pub(crate) fn with(code: u8, text: String) -> anyhow::Error {
+        anyhow::Error::new(Exit { code, text })
+    }
+
+    /// Exits with the code.
+    pub(crate) fn silently(code: u8) -> anyhow::Result<()> {
+        if code == 0 { Ok(()) } else { Err(Exit::with(code, String::new())) }
+    }
+}
+
+impl fmt::Display for Exit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl std::error::Error for Exit {}
+
 /// [`BadInput`] as the error that the command's functions return.
 pub(crate) fn bad_input(why: impl Into<String>) -> anyhow::Error {
     anyhow::Error::new(BadInput(why.into()))
@@ -63,8 +90,9 @@ pub(crate) fn report(error: &anyhow::Error, print: fn(&str)) -> ExitCode {
     if error.is::<OutputClosed>() {
         return ExitCode::SUCCESS;
     }
-    if !error.is::<CheckFailed>() {
-        print(&error_line(error));
+    let line = error_line(error);
+    if !error.is::<CheckFailed>() && !line.is_empty() {
+        print(&line);
     }
     ExitCode::from(code(error))
 }
@@ -72,7 +100,10 @@ pub(crate) fn report(error: &anyhow::Error, print: fn(&str)) -> ExitCode {
 fn code(error: &anyhow::Error) -> u8 {
     let known = error.chain().find_map(|cause| {
         let guest = cause.downcast_ref().map(ProgramError::exit_code);
-        guest.or_else(|| cause.downcast_ref().map(GuardError::exit_code))
+        guest
+            .or_else(|| cause.downcast_ref().map(GuardError::exit_code))
+            .or_else(|| cause.downcast_ref().map(coordinate::exit_code))
+            .or_else(|| cause.downcast_ref().map(|exit: &Exit| exit.code))
     });
     let bad_input = error.chain().any(|cause| {
         cause.is::<BadInput>()
@@ -83,7 +114,8 @@ fn code(error: &anyhow::Error) -> u8 {
     known.unwrap_or(if bad_input { 2 } else { 1 })
 }
 
-fn is_bad_client_input(error: &ClientError) -> bool {
+/// Whether the user has to correct a key file or an argument.
+pub(crate) fn is_bad_client_input(error: &ClientError) -> bool {
     use ClientError::{Refused, TooLarge, TooOld, WrongKey};
     matches!(error, WrongKey { .. } | Refused { .. } | TooLarge { .. } | TooOld { .. })
 }

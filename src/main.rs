@@ -8,6 +8,8 @@
 //! | [`init`], [`up`] | `cluster init`, `cluster up` |
 //! | [`role`] | `host-agent`, `guest-replica`, `guard`, and the hidden `guarded` |
 //! | [`send`], [`listen`], [`status`], [`retire`] | the subcommands of the same names |
+//! | [`coordinate`] | `lock`, `get`, `put` and the other commands of the coordination service |
+//! | [`watchdog`] | the hidden `watchdog` and `watched` |
 //! | [`mod@bench`] | `bench`, and the hidden `floor-node` |
 //! | [`demo`] | `demo` |
 //!
@@ -20,6 +22,7 @@
 
 mod bench;
 mod cli;
+mod coordinate;
 mod demo;
 mod escape;
 mod exit;
@@ -38,6 +41,7 @@ mod session;
 mod status;
 mod supervisor;
 mod up;
+mod watchdog;
 
 use std::process::ExitCode;
 
@@ -75,6 +79,9 @@ fn run(command: Command) -> Result<()> {
     match command {
         Command::Cluster(ClusterCommand::Init(args)) => init::run(args),
         Command::Cluster(ClusterCommand::Up(args)) => up::run(args),
+        Command::Coordinate(command) => coordinate::run(command),
+        Command::Watchdog(args) => watchdog::process::run(&args),
+        Command::Watched(args) => watchdog::process::become_command(&args),
         Command::HostAgent(args) => role::run_host_agent(args),
         Command::GuestReplica(args) => role::run_guest_replica(args),
         Command::Guard(args) => role::run_guard(args),

@@ -1,4 +1,4 @@
-//! Reports outages while `difato listen` or `difato send` waits.
+//! Reports outages while a client command waits.
 //!
 //! The client's connection state and the servers' status go in. A line on stderr comes out when too
 //! few servers are reachable, or when they answer but cannot order requests.
@@ -7,7 +7,7 @@ use std::future::pending;
 use std::path::Path;
 use std::time::Duration;
 
-use client::Client;
+use client::{Client, Reach};
 use tokio::time::{Instant, sleep};
 
 use crate::health;
@@ -26,10 +26,14 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Reports when too few servers are connected for a while, and when enough are back. If `dir` has
 /// the operator's keys, also reports when the cluster cannot order. Never returns.
 pub(crate) async fn report(client: &Client, dir: &Path) {
+    report_with(async || client.reach().await.ok(), dir).await
+}
+
+/// Like [`report`], for any client. `reach` returns `None` once the client is closed.
+pub(crate) async fn report_with<T>(reach: impl AsyncFn() -> Option<Reach>, dir: &Path) -> T {
     let mut orders = Operator::load(dir).ok().map(HealthMonitor::new);
     let (mut enough, mut reported) = (Instant::now(), false);
-    // The loop ends when the client is closed.
-    while let Ok(reach) = client.reach().await {
+    while let Some(reach) = reach().await {
         if reach.is_enough() {
             if std::mem::take(&mut reported) {
                 output::eprint(&format!("{reach}; that is enough again"));

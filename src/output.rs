@@ -30,6 +30,11 @@ impl Output {
         closed(self.0.write_all(text.as_bytes()).and_then(|()| self.0.write_all(b"\n")))
     }
 
+    /// Writes bytes as they are.
+    pub(crate) fn bytes(&mut self, bytes: &[u8]) -> Result<()> {
+        closed(self.0.write_all(bytes))
+    }
+
     /// Writes out the buffered lines.
     pub(crate) fn flush(&mut self) -> Result<()> {
         closed(self.0.flush())

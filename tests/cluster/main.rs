@@ -12,6 +12,8 @@ mod bench;
 mod blackouts;
 mod commands;
 mod config_files;
+mod coordinate;
+mod coordination_library;
 mod counters;
 mod damaged_macs;
 mod demo;

@@ -1,0 +1,116 @@
+//! The commands of the coordination service. Arguments go in, and text or JSON lines come out.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | [`lock`] | `lock` |
+//! | [`entries`] | `get`, `put`, `delete`, `take`, `forget` |
+//! | [`watch`], [`leases`] | `watch`, `lease` |
+//! | [`spaces`] | `space`, `settings` |
+//! | [`keys`], [`units`] | keys, ranges, times, sizes and lists of clients as text |
+//! | [`mod@print`] | entries as text and JSON |
+
+mod entries;
+pub(crate) mod keys;
+mod leases;
+mod lock;
+mod print;
+mod spaces;
+pub(crate) mod units;
+mod watch;
+
+use std::env;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Result;
+use coordination_client::{Coordination, DEFAULT_SPACE, Error, Space};
+use tokio::time::{sleep, timeout};
+
+use crate::cli::coordinate::{CoordinateCommand, InSpace, Target};
+use crate::exit::{bad_input, is_bad_client_input};
+use crate::{outages, session};
+
+/// The exit code if the answer is no: an entry is missing, or a condition does not hold.
+const NO: u8 = 1;
+/// The exit code if the cluster does not answer. It is `EX_UNAVAILABLE` of `sysexits.h`.
+const UNAVAILABLE: u8 = 69;
+/// The pause before an unanswered request is tried again.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// How long a command tries to end its leases while too few servers are connected.
+const UNREACHED_CLOSE: Duration = Duration::from_millis(300);
+
+/// Runs one of the commands.
+pub(crate) fn run(command: CoordinateCommand) -> Result<()> {
+    session::runtime()?.block_on(async {
+        match &command {
+            CoordinateCommand::Lock(args) => lock::run(args).await,
+            CoordinateCommand::Get(args) => entries::get(args).await,
+            CoordinateCommand::Put(args) => entries::put(args).await,
+            CoordinateCommand::Delete(args) => entries::delete(args).await,
+            CoordinateCommand::Take(args) => entries::take(args).await,
+            CoordinateCommand::Forget(args) => entries::forget(args).await,
+            CoordinateCommand::Watch(args) => watch::run(args).await,
+            CoordinateCommand::Lease(args) => leases::run(args).await,
+            CoordinateCommand::Space(args) => spaces::run(args).await,
+            CoordinateCommand::Settings(args) => spaces::settings(args).await,
+        }
+    })
+}
+
+/// The exit code for an error of the library.
+pub(crate) fn exit_code(error: &Error) -> u8 {
+    match error {
+        Error::Unanswered(error) if is_bad_client_input(error) => 2,
+        Error::Unanswered(_) | Error::System(_) | Error::Closed => UNAVAILABLE,
+        error if error.is_transient() => UNAVAILABLE,
+        _ => 2,
+    }
+}
+
+impl Target {
+    fn dir(&self) -> Result<PathBuf> {
+        let set = env::var_os("DIFATO_DIR").filter(|dir| !dir.is_empty()).map(PathBuf::from);
+        let missing = "the cluster's folder is not named; give --dir DIR, or set DIFATO_DIR";
+        self.dir.clone().or(set).ok_or_else(|| bad_input(missing))
+    }
+
+    /// Connects, does the work, and ends the leases that the connection renews.
+    async fn connected<T>(&self, work: impl AsyncFnOnce(&Coordination) -> Result<T>) -> Result<T> {
+        let service = Coordination::connect(self.dir()?, self.client)?;
+        let done = work(&service).await;
+        let reached = service.reach().await.is_ok_and(|reach| reach.is_enough());
+        let limit = if reached { Duration::MAX } else { UNREACHED_CLOSE };
+        // A lease that is not ended runs out by itself.
+        let _ = timeout(limit, service.close()).await;
+        done
+    }
+}
+
+impl InSpace {
+    /// Like [`Target::connected`], for work in one space.
+    async fn connected<T>(&self, work: impl AsyncFnOnce(&Space) -> Result<T>) -> Result<T> {
+        let set = env::var_os("DIFATO_SPACE").filter(|name| !name.is_empty());
+        let set = set.as_ref().map(|name| name.to_string_lossy());
+        let name = self.space.as_deref().or(set.as_deref()).unwrap_or(DEFAULT_SPACE);
+        self.target.connected(async |service| work(&service.space_unchecked(name)).await).await
+    }
+
+    /// Reports outages on stderr. Never returns.
+    async fn report_outages<T>(&self, space: &Space) -> T {
+        let dir = self.target.dir().unwrap_or_default();
+        outages::report_with(async || space.coordination().reach().await.ok(), &dir).await
+    }
+}
+
+/// Repeats a call for as long as the cluster does not answer. It must be safe to repeat.
+async fn persist<T, F>(call: impl Fn() -> F) -> Result<T, Error>
+where
+    F: IntoFuture<Output = Result<T, Error>>,
+{
+    loop {
+        match call().await {
+            Err(error) if error.is_transient() => sleep(RETRY_PAUSE).await,
+            result => return result,
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Entries, watches, leases, queues and secrets.
+
+use std::path::Path;
+use std::process::Command;
+
+use nix::sys::signal::Signal;
+use serde_json::json;
+use testing::processes::path;
+
+use super::{Shell, assert_ended, builder, first_line, side_by_side};
+
+#[test]
+fn entries_are_written_read_and_watched() {
+    let scenarios = [values, ranges, conditions, watches, leases, queue, secrets];
+    side_by_side(&builder().start(), &scenarios);
+}
+
+fn values(shell: &Shell) {
+    assert_eq!([shell.ok("put k one"), shell.ok("put k -2 --client 50")], ["2", "3"]);
+    assert_eq!([shell.ok("get k"), shell.ok("get k --revision 2")], ["-2", "one"]);
+    let entry = json!({
+        "key": "k", "value": "-2", "created": 2, "changed": 3, "version": 2, "revision": 3,
+        "owner": 50, "readers": null, "lease": null, "secret": false,
+    });
+    assert_eq!(shell.json("get k"), entry);
+    shell.command("put k").stdin(b"a\\\r\n\x1b").run().done();
+    assert_eq!(shell.command("get k --raw").run().done(), "a\\\r\n\x1b");
+    assert_eq!(shell.ok("get --all"), r"k a\\\x0d\x0a\x1b");
+    shell.command("put k").stdin(b"\xff\0").run().done();
+    assert_eq!(shell.json("get k")["value_base64"], "/wA=");
+    assert_eq!([shell.ok("delete k"), shell.ok("delete k")], ["1", "0"]);
+    shell.fails("get k", 1, "there is no entry k");
+}
+
+fn ranges(shell: &Shell) {
+    let keys = ["a", "a/bool:true", "a/int:9", "a/int:10", "a/x/y", "a/bytes:/p/q", "ab", "b"];
+    for key in keys {
+        // Together they need two pages.
+        shell.command(&format!("put {key}")).stdin(&[b'v'; 40_000]).run().done();
+    }
+    assert_eq!(shell.ok("get --all").lines().count(), keys.len());
+    for (range, expected) in [
+        ("--all", &keys[..]),
+        ("--prefix a", &keys[..7]),
+        ("--prefix a/", &keys[1..6]),
+        ("--from a/int:10 --to ab", &keys[3..6]),
+        ("--pattern a/int:0..", &keys[2..4]),
+        ("--pattern */*/y", &keys[4..5]),
+        ("--all --reverse --limit 2", &["b", "ab"]),
+        ("--prefix z", &[]),
+    ] {
+        assert_eq!(shell.ok(&format!("get --keys-only {range}")), expected.join("\n"), "{range}");
+    }
+    assert_eq!(shell.json("delete --prefix a/"), json!({ "deleted": 5, "revision": 10 }));
+    assert_eq!(shell.ok("get --all --count"), "3");
+    assert_eq!(shell.ok("get --all --count --revision 9"), "8");
+}
+
+fn conditions(shell: &Shell) {
+    shell.ok("put k first --if-absent");
+    shell.fails("put k second --if-absent --ttl 1h", 1, "k exists already");
+    assert_eq!(shell.ok("lease list --json"), "", "the failed put has left its lease");
+    shell.ok("put k second --if-revision 2");
+    shell.fails("delete k --if-revision 2", 1, "not last changed at revision 2");
+    assert_eq!(shell.ok("delete k --if-revision 3"), "1");
+}
+
+fn watches(shell: &Shell) {
+    shell.ok("put c/a 1");
+    let (counted, endless) = (shell.watcher("--prefix c/ --count 2"), shell.watcher("other"));
+    for change in ["put c/b 2", "put other 3", "delete c/a"] {
+        shell.ok(change);
+    }
+    assert_eq!(counted.wait().done(), "3 put c/b 2\n5 delete c/a\n");
+    assert_eq!(first_line(&endless), "4 put other 3");
+    endless.stop(Signal::SIGINT).done();
+    assert_eq!(shell.ok("watch --prefix c/ --initial --count 1"), "3 put c/b 2");
+    let change = shell.json("watch c/a --after 2 --old --count 1");
+    assert_eq!([&change["type"], &change["old"]["value"]], ["delete", "1"]);
+}
+
+fn leases(shell: &Shell) {
+    let lease = shell.ok("lease grant 6");
+    let keeper = shell.command(&format!("lease keep {lease}")).spawn();
+    shell.ok(&format!("put member up --lease {lease}"));
+    shell.ok("put member busy --keep-lease");
+    let written = shell.ok("put timed x --ttl 6s");
+    // The older lease would end first, if nobody renewed it.
+    assert_eq!(shell.ok(&format!("watch --all --after {written} --count 1")), "5 delete timed");
+    assert_eq!(shell.json(&format!("lease show {lease}"))["keys"], json!(["member"]));
+    assert!(shell.ok("lease list").lines().any(|row| row.starts_with(&format!("{lease} "))));
+    shell.ok(&format!("lease end {lease}"));
+    assert_eq!(shell.ok("get --all"), "");
+    assert_ended(&keeper.wait(), 2, "has ended");
+    assert_ended(&shell.command("lease grant 1").run(), 0, "shortest lease; using 5s");
+}
+
+fn queue(shell: &Shell) {
+    shell.fails("take --prefix job/ --no-wait", 1, "no such entry");
+    shell.fails("take --prefix job/ --timeout 0.1", 1, "no such entry");
+    let workers = [(); 2].map(|()| shell.command("take --prefix job/").spawn());
+    let keys = ["a", "b", "c"].map(|job| shell.ok(&format!("put job {job} --numbered")));
+    assert_eq!(keys, ["job/int:1", "job/int:2", "job/int:3"]);
+    let mut taken = workers.map(|worker| worker.wait().done());
+    taken.sort();
+    assert_eq!(taken, ["a\n", "b\n"]);
+    assert_eq!(shell.ok("get --all"), "job/int:3 c");
+}
+
+pub(super) fn secrets(shell: &Shell) {
+    let put = shell.command("put password --secret --readers 52 --client 51");
+    put.stdin(b"correct-horse").run().done();
+    assert_eq!(shell.ok("get password --client 51"), "correct-horse");
+    assert_eq!(shell.ok("get --all --client 52"), "password (secret)");
+    assert_eq!(shell.ok("get --all --client 52 --reveal"), "password correct-horse");
+    shell.fails("get password --client 53", 2, "has named other readers");
+    shell.ok("put plain battery-staple");
+    assert!(any_file_has(&shell.dir, "battery-staple"), "the search finds plain values");
+    assert!(!any_file_has(&shell.dir, "correct-horse"));
+}
+
+/// Searches the registers, snapshots and logs of all servers.
+fn any_file_has(dir: &Path, text: &str) -> bool {
+    Command::new("grep").args(["-rqsF", text, path(dir)]).status().unwrap().success()
+}

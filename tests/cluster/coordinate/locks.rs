@@ -1,0 +1,150 @@
+//! `difato lock` on a healthy cluster: its flags, and what happens when its own processes die.
+
+use std::io::Write;
+
+use nix::sys::signal::Signal;
+use testing::processes::command::{CommandLine, Running, children_of, runs};
+use testing::processes::until;
+
+use super::{Shell, assert_ended, builder, first_line, release, side_by_side, signal, token};
+
+/// Notes SIGTERM and goes on. Its child and a daemon ignore it. Prints the three process ids.
+const STUBBORN: &str = "trap '' TERM; sleep 300 & daemon=$(setsid sleep 300 >&2 & echo $!); \
+                        trap 'echo terminated' TERM; echo $$ $! $daemon; wait; wait";
+
+fn processes(holder: &Running) -> Vec<i32> {
+    first_line(holder).split(' ').map(|pid| pid.parse().unwrap()).collect()
+}
+
+#[test]
+fn a_command_runs_under_a_lock_as_it_would_alone() {
+    let scenarios = [exit_codes, turns, semaphore, fencing, leftovers, terminal];
+    side_by_side(&builder().start(), &scenarios);
+}
+
+/// Each run finds the lock free, so the previous one has released it.
+fn exit_codes(shell: &Shell) {
+    assert_eq!(shell.lock("x -n", "cat").stdin(b"input").run().done(), "input");
+    for (script, code) in [("exit 42", 42), ("kill -9 $$", 137), ("kill -40 $$", 168)] {
+        assert_ended(&shell.lock("x -n", script).run(), code, "");
+    }
+    shell.fails("lock x -n -- no-such-program", 127, "cannot run \"no-such-program\"");
+    shell.fails("lock x -n -- /", 126, "cannot run \"/\"");
+    let trapping = shell.lock("x -n", "trap 'exit 7' USR1; sleep 300 & echo; wait").spawn();
+    first_line(&trapping);
+    assert_ended(&trapping.stop(Signal::SIGUSR1), 7, "");
+}
+
+fn turns(shell: &Shell) {
+    let first = shell.holder("x --client 50 --value alpha");
+    shell.fails("lock x --no-wait -- echo ran", 1, "held by client 50 (alpha, token 2)");
+    assert_ended(&shell.lock("x --timeout 0.2 -E 9", "true").run(), 9, "within 0.2s");
+    assert_eq!(shell.ok("get lock/x"), "alpha");
+    let [leaving, second, third] = ["x --ttl 1h", "x", "x --timeout 5m"].map(|x| shell.waiter(x));
+    release(leaving);
+    release(first);
+    until("a waiter runs", || !second.stdout().is_empty() || !third.stdout().is_empty());
+    assert_eq!(third.stdout(), "", "it has jumped the queue");
+    let earlier = token(&second);
+    release(second);
+    assert!(2 < earlier && earlier < token(&third));
+}
+
+fn semaphore(shell: &Shell) {
+    let [first, second] = ["x --shared 2"; 2].map(|arguments| shell.holder(arguments));
+    shell.fails("lock x --no-wait -- true", 1, "held by");
+    let third = shell.waiter("x --shared 2");
+    release(first);
+    assert!(token(&third) > token(&second));
+}
+
+fn fencing(shell: &Shell) {
+    shell.lock("x", "\"$DIFATO\" put k new --fenced").run().done();
+    let stale = shell.lock("x", "DIFATO_TOKEN=2 \"$DIFATO\" put k old --fenced").run();
+    assert_ended(&stale, 1, "lock/x is not held with token 2");
+    assert_eq!(shell.ok("get k"), "new");
+}
+
+fn leftovers(shell: &Shell) {
+    let start = |arguments| shell.lock(arguments, "sleep 300 & echo $!").run().done();
+    let [stopped, kept] = ["x", "x --keep-children"].map(|x| start(x).trim().parse().unwrap());
+    let running = [stopped, kept].map(runs);
+    signal(kept, Signal::SIGKILL);
+    assert_eq!(running, [false, true]);
+}
+
+/// `script` gives the command a terminal.
+fn terminal(shell: &Shell) {
+    let line = "exec \"$DIFATO\" lock x -- sh -c 'read word </dev/tty; echo got $word; exec cat'";
+    let script = ["--default-signal=INT", "SHELL=/bin/sh", "script", "-qec", line, "/dev/null"];
+    let (running, mut keys) = shell.with_variables(CommandLine::new("env", script)).spawn_fed();
+    keys.write_all(b"hello\n").unwrap();
+    until("the command reads the terminal", || running.stdout().contains("got hello"));
+    keys.write_all(b"\x03").unwrap();
+    assert_ended(&running.wait(), 130, "");
+    shell.ok("lock x --no-wait -- true");
+}
+
+#[test]
+fn the_next_in_line_gets_the_lock_of_a_dead_client() {
+    let scenarios = [
+        |shell: &Shell| holder_gets(Signal::SIGKILL, shell),
+        |shell: &Shell| holder_gets(Signal::SIGSTOP, shell),
+        watchdog_dies,
+        entry_is_deleted,
+        waiter_dies,
+        grant_is_not_collected,
+    ];
+    side_by_side(&builder().start(), &scenarios);
+}
+
+fn holder_gets(fate: Signal, shell: &Shell) {
+    let holder = shell.lock("x --ttl 6", STUBBORN).spawn();
+    let (all, next) = (processes(&holder), shell.waiter("x"));
+    signal(holder.pid(), fate);
+    assert!(token(&next) > 2);
+    assert!(!all.into_iter().any(runs), "the commands overlap after {fate}");
+    if fate == Signal::SIGSTOP {
+        assert_ended(&holder.stop(Signal::SIGCONT), 75, "not renewed in time");
+    }
+    release(next);
+}
+
+fn watchdog_dies(shell: &Shell) {
+    let holder = shell.lock("x", STUBBORN).spawn();
+    let all = processes(&holder);
+    signal(children_of(holder.pid())[0].0, Signal::SIGKILL);
+    assert_ended(&holder.wait(), 75, "watchdog process has died");
+    assert!(!all.into_iter().any(runs));
+}
+
+fn entry_is_deleted(shell: &Shell) {
+    let holder = shell.lock("x --ttl 1h --grace 4 --lost-exit-code 9", STUBBORN).spawn();
+    let all = processes(&holder);
+    shell.ok("delete lock/x");
+    let said = holder.wait();
+    assert_ended(&said, 9, "a client deleted its entry");
+    assert!(said.stdout.ends_with("terminated\n") && !all.into_iter().any(runs), "{said}");
+}
+
+fn waiter_dies(shell: &Shell) {
+    let holder = shell.holder("x");
+    let [mut dead, next] = ["x --ttl 5", "x"].map(|arguments| shell.waiter(arguments));
+    dead.kill();
+    until("its lease ends", || {
+        std::thread::sleep(std::time::Duration::from_millis(300));
+        !shell.ok("lease list --json").contains("\"ttl_ms\":5000")
+    });
+    release(holder);
+    assert_eq!(token(&next), 4, "only the release lies between the two grants");
+}
+
+fn grant_is_not_collected(shell: &Shell) {
+    let holder = shell.holder("x");
+    let [mut dead, next] = ["x --ttl 6 --value dead", "x"].map(|arguments| shell.waiter(arguments));
+    signal(dead.pid(), Signal::SIGSTOP);
+    release(holder);
+    assert_eq!(shell.ok("watch lock/x --after 3 --count 1"), "4 put lock/x dead");
+    dead.kill();
+    assert_eq!((dead.stdout().as_str(), token(&next)), ("", 6));
+}
