@@ -140,7 +140,7 @@ impl<'a> Contender<'a> {
         Exit::with(UNAVAILABLE, format!("did not get the lock {:?}: {why}", self.args.name))
     }
 
-    /// Says who holds the lock. Never returns. Its read is ordered after the wait, so a command that
+    /// Says who holds the lock. Never returns. Its read follows the wait, so a command that
     /// starts after the report is behind this one in the queue.
     async fn report_wait<T>(&self) -> T {
         sleep(REPORT_AFTER).await;
