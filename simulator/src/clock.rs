@@ -22,8 +22,8 @@ impl Clock {
         self.offset.plus(Micros(u64::try_from(shown).unwrap_or(0)))
     }
 
-    /// Changes the drift from simulation time `at` on, without a jump. This can lower the offset, so
-    /// the clock must have started with a large one.
+    /// Changes the drift from simulation time `at` on, without a jump. This can lower the offset,
+    /// so the clock must have started with a large one.
     pub fn slew(&mut self, at: Micros, drift_ppm: i32) {
         let passed = Clock { offset: Micros(0), drift_ppm }.show(at);
         let offset = self.show(at).0.checked_sub(passed.0).expect("the offset is large enough");

@@ -1,6 +1,7 @@
 //! Runs a few dozen seeds, and checks that a seed always gives the same run.
 
-use simulator::plan::Overrides;
+use simulator::checkers::service::ServiceCounts;
+use simulator::plan::{Durability, Overrides};
 use simulator::{Options, Report, Section6, run};
 
 /// Runs a seed. On a violation, panics with the command that reproduces it.
@@ -42,6 +43,49 @@ fn without_faults_nobody_is_suspected() {
         let report = checked(seed, &options);
         assert!(report.faults.is_empty() && report.sequencer_changes == 0, "seed {seed}");
     }
+}
+
+fn coordination(blackouts: Option<Durability>) -> Options {
+    let overrides = Overrides { f: Some(1), coordination: true, blackouts, ..Overrides::default() };
+    Options { overrides, ..Options::default() }
+}
+
+#[test]
+fn the_coordination_service_passes_and_everything_happened_in_it() {
+    let faults = [
+        "slewed clocks",
+        "host stall after reading its clock",
+        "quick restart of a host agent",
+        "news: false number",
+        "news: false preview",
+        "power failure everywhere",
+    ];
+    let mut counts = ServiceCounts::new();
+    // Any change to the service changes the runs, so the number of seeds is not fixed.
+    for seed in 1..=100 {
+        let blackouts = match seed {
+            1 | 2 => Some(Durability::Disk),
+            3 | 4 => Some(Durability::Process),
+            _ => None,
+        };
+        let report = checked(seed, &coordination(blackouts));
+        assert!(report.service.contains_key("previews believed"), "seed {seed} was not counted");
+        let faults = faults.map(|kind| (kind, report.faults.get(kind).copied().unwrap_or(0)));
+        let restores = [("restores", report.section6.restored)];
+        for (kind, count) in report.service.into_iter().chain(faults).chain(restores) {
+            *counts.entry(kind).or_default() += count;
+        }
+        if seed >= 10 && counts.values().all(|count| *count > 0) {
+            return;
+        }
+    }
+    panic!("something never happened: {counts:#?}");
+}
+
+#[test]
+fn a_seed_of_the_coordination_service_is_a_run_bit_for_bit() {
+    let options = Options { steps: 5_000, ..coordination(None) };
+    assert_eq!(checked(1, &options).hash, checked(1, &options).hash);
 }
 
 #[test]

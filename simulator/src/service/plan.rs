@@ -8,13 +8,15 @@ use crate::plan::{ClientPlan, Overrides, Plan, every, interval_and_duration, ms,
 
 /// The largest drift. Two clocks are then 10.5 % apart, and leases tolerate 11.1 %.
 pub(crate) const MAX_DRIFT_PPM: i32 = 50_000;
+/// A lease that outlasts most faults, including a restart of all servers.
+const LASTING_TTL: Micros = Micros::from_ms(5_000);
 /// A run has at least this many correct clients, so that they contend.
 const CONTENDERS: usize = 3;
 
 /// The parameters that only the coordination service has.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ServicePlan {
-    /// The shortest lease during the faults. It is far below the real one, so that leases run out.
+    /// The shortest lease during the faults. It is mostly far below the real one.
     pub ttl: Micros,
     /// Mean time between changes of a clock's rate.
     pub slew_every: Option<Micros>,
@@ -56,6 +58,12 @@ pub(crate) fn add_service(plan: &mut Plan, rng: &mut ChaCha8Rng, overrides: &Ove
     plan.rings.max_payload_bytes = 2048;
     let service =
         plan.service.insert(ServicePlan { ttl: ms(rng, 300, 1_500), ..Default::default() });
+    // A separate stream, so that regression seeds keep their runs.
+    let mut lasting = rng.clone();
+    lasting.set_stream(4);
+    if lasting.random_bool(if overrides.blackouts.is_some() { 0.5 } else { 0.15 }) {
+        service.ttl = LASTING_TTL;
+    }
     if overrides.calm {
         return;
     }

@@ -82,7 +82,12 @@ impl Program {
                 (ticket, reply.as_deref().map(|bytes| (*order, decode(bytes))).ok_or(true))
             }
             client_session::Output::Failed { ticket, why } => {
-                (ticket, Err(matches!(why, Failure::Overtaken { .. } | Failure::Lost { .. })))
+                use Failure::{Forgotten, Lost, Overtaken};
+                if let Lost { .. } = why {
+                    // An answered wait or unlock may be undone.
+                    self.workload.end_lease();
+                }
+                (ticket, Err(matches!(why, Overtaken { .. } | Lost { .. } | Forgotten { .. })))
             }
         };
         match (self.in_flight.remove(&ticket.0).expect("a request has one result"), result) {

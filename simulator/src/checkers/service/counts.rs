@@ -9,7 +9,7 @@ use super::entries::lock_of;
 use super::{Beliefs, Truth};
 use crate::service::workload::{counter, tuples};
 
-/// How often each thing happened in the service. Things that did not happen are listed with 0.
+/// How often each thing happened in the service. A count may be 0.
 pub type ServiceCounts = BTreeMap<&'static str, u64>;
 
 pub(super) fn of(truth: &Truth, beliefs: &Beliefs) -> ServiceCounts {

@@ -1,7 +1,7 @@
 //! Replays the order through a fresh service. Compares each reply that a client accepted, and
 //! returns what really happened. The checker `replies` verifies the real-time order.
 //!
-//! The ends of leases and the acknowledgements of grants are computed here, not asked of the service.
+//! The ends of leases and the acknowledgements of grants are computed independently here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
