@@ -84,8 +84,7 @@ impl Program {
             client_session::Output::Failed { ticket, why } => {
                 use Failure::{Forgotten, Lost, Overtaken};
                 if let Lost { .. } = why {
-                    // An answered wait or unlock may be undone.
-                    self.workload.end_lease();
+                    self.step(now, Input::RequestsLost);
                 }
                 (ticket, Err(matches!(why, Overtaken { .. } | Lost { .. } | Forgotten { .. })))
             }

@@ -190,7 +190,7 @@ impl Workload {
         Some(lease)
     }
 
-    pub(super) fn end_lease(&mut self) {
+    fn end_lease(&mut self) {
         if let Some(lease) = self.drop_lease() {
             self.tell(Input::End(lease));
         }
