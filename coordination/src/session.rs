@@ -107,6 +107,7 @@ impl Session {
             Input::Cancel { id, give_back } => self.cancel(id, give_back),
             Input::Replied { call, order, reply } => self.on_reply(call, order, reply),
             Input::Failed { call, maybe_ordered } => self.on_failure(call, maybe_ordered),
+            Input::RequestsLost => self.on_requests_lost(),
             Input::News(news) => self.on_news(&news),
             Input::GiveUp(_) | Input::Timer => {}
         }
@@ -181,7 +182,7 @@ impl Session {
         }
     }
 
-    /// Order numbers went back: servers without `durability = "disk"` have lost answered requests.
+    /// Without `durability = "disk"`, a power failure can undo renewals, waits and grants.
     fn on_requests_lost(&mut self) {
         self.collector.forget_numbers();
         let valid = self.leases.keys().copied().filter(|lease| self.is_valid(*lease));

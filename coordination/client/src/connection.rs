@@ -118,7 +118,8 @@ impl Coordination {
         if let Request::Space(_, SpaceRequest::Lease { ttl_ms, .. }) = &mut request {
             *ttl_ms = (*ttl_ms).max(self.shortest_lease().as_millis() as u64);
         }
-        self.0.driver.transport.request(request).await
+        let driver = &self.0.driver;
+        driver.transport.request(request).await.inspect_err(|error| driver.note_failure(error))
     }
 
     /// Like [`Self::request`], but gives [`Error::Unknown`] after `deadline`. The connection's

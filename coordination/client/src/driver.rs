@@ -109,10 +109,20 @@ impl Driver {
         self.run(&mut locked(&self.state), (input, None));
     }
 
+    /// Takes note of a failed request that was not the session's.
+    pub(crate) fn note_failure(self: &Arc<Self>, error: &Error) {
+        if error.reports_lost_requests() {
+            self.step(Input::RequestsLost);
+        }
+    }
+
     fn run(self: &Arc<Self>, state: &mut State, first: Step) {
         let (mut steps, mut outputs) = (VecDeque::from([first]), Vec::new());
         let now = micros(boot_time());
         while let Some((input, cause)) = steps.pop_front() {
+            if cause.as_ref().is_some_and(Error::reports_lost_requests) {
+                state.session.step(now, Input::RequestsLost, &mut outputs);
+            }
             state.session.step(now, input, &mut outputs);
             steps.extend(outputs.drain(..).filter_map(|output| match output {
                 Output::Send { call, request } => self.submit(call, request),

@@ -97,6 +97,11 @@ impl Error {
         )
     }
 
+    /// Whether the servers have lost requests that they had answered.
+    pub(crate) fn reports_lost_requests(&self) -> bool {
+        matches!(self, Error::Unanswered(ClientError::Deadline(why)) if why.lost)
+    }
+
     pub(crate) fn system(what: &str, error: impl std::fmt::Display) -> Error {
         Error::System(format!("cannot get {what} from the operating system: {error}"))
     }

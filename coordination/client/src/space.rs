@@ -67,7 +67,8 @@ impl Space {
     /// Runs a batch ahead of the program's requests. Returns whether its tests passed.
     pub(crate) async fn urgent(&self, batch: Batch) -> Result<bool> {
         let request = Request::Space(self.name().into(), SpaceRequest::Batch(batch));
-        let (_, reply) = self.driver().transport.urgent(request).await?;
+        let result = self.driver().transport.urgent(request).await;
+        let (_, reply) = result.inspect_err(|error| self.driver().note_failure(error))?;
         expect!(reply.answer?, Answer::Batch(outcome) => outcome.passed)
     }
 

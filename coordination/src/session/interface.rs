@@ -79,6 +79,8 @@ pub enum Input {
         /// Whether it may have been ordered, or be ordered later.
         maybe_ordered: bool,
     },
+    /// The servers have lost requests of this client that they had answered. All leases are lost.
+    RequestsLost,
     /// The believed news has changed.
     News(News),
     /// The [deadline](super::Session::next_deadline) has come.

@@ -81,7 +81,11 @@ fn another_lease_with_the_same_number_is_not_ours() {
 }
 
 #[test]
-fn leases_are_lost_when_order_numbers_go_back() {
+fn leases_are_lost_when_the_servers_lose_requests() {
+    let mut world = World::new(9000);
+    world.step(Input::RequestsLost);
+    assert_eq!(world.told, [Output::Lost { lease: LEASE, why: Loss::Gone }]);
+
     let mut world = World::new(9000);
     world.order = 0;
     world.run(3000);
