@@ -22,16 +22,11 @@ async fn main() -> Result<()> {
 
 async fn campaign(space: &Space, name: &str) -> Result<()> {
     loop {
-        match space.lock("leader").value(name).await {
-            Ok(lock) => {
-                println!("I lead with token {}", lock.token());
-                // The leader's work goes here, in a `select!` with `lost`.
-                let why = lock.lost().await;
-                println!("I no longer lead: {why}");
-            }
-            Err(error) if error.is_transient() => eprintln!("trying again: {error}"),
-            Err(error) => return Err(error.into()),
-        }
+        let lock = space.lock("leader").value(name).await?;
+        println!("I lead with token {}", lock.token());
+        // The leader's work goes here, in a `select!` with `lost`.
+        let why = lock.lost().await;
+        println!("I no longer lead: {why}");
     }
 }
 

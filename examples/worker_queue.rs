@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use coordination_client::{Batch, Coordination, Delete, Key, Range, Space, key, pattern};
+use coordination_client::{Batch, Coordination, Delete, Error, Key, Range, Space, key, pattern};
 
 const USAGE: &str = "usage: worker_queue DIR add JOB... | worker_queue DIR work SECONDS_PER_JOB";
 
@@ -25,12 +25,17 @@ async fn main() -> Result<()> {
             }
             Ok(())
         }
-        ("work", [time]) => work(&space, Duration::from_secs(time.parse().context(USAGE)?)).await,
+        ("work", [time]) => loop {
+            match work(&space, Duration::from_secs(time.parse().context(USAGE)?)).await {
+                Err(error) if error.is_transient() => eprintln!("trying again: {error}"),
+                result => return Ok(result?),
+            }
+        },
         _ => bail!(USAGE),
     }
 }
 
-async fn work(space: &Space, effort: Duration) -> Result<()> {
+async fn work(space: &Space, effort: Duration) -> Result<(), Error> {
     loop {
         let jobs = space.list(pattern!["job", any]).keys_only().limit(100).await?;
         let mut worked = false;
@@ -51,7 +56,7 @@ async fn work(space: &Space, effort: Duration) -> Result<()> {
 }
 
 /// Does the job unless another worker has it.
-async fn try_job(space: &Space, key: Key, effort: Duration) -> Result<bool> {
+async fn try_job(space: &Space, key: Key, effort: Duration) -> Result<bool, Error> {
     let lock = space.lock(&format!("job {key}")).ttl(Duration::from_secs(5));
     let Some(lock) = lock.try_now().await? else { return Ok(false) };
     let Some(job) = space.get(key).await? else { return Ok(false) };

@@ -3,8 +3,8 @@
 //! | module | purpose |
 //! |---|---|
 //! | [`lock`] | `lock` |
-//! | [`entries`] | `get`, `put`, `delete`, `take`, `forget` |
-//! | [`watch`], [`leases`] | `watch`, `lease` |
+//! | [`entries`] | `get`, `put`, `delete`, `forget` |
+//! | [`take`], [`watch`], [`leases`] | `take`, `watch`, `lease` |
 //! | [`spaces`] | `space`, `settings` |
 //! | [`keys`], [`units`] | keys, ranges, times, sizes and lists of clients as text |
 //! | [`mod@print`] | entries as text and JSON |
@@ -15,6 +15,7 @@ mod leases;
 mod lock;
 mod print;
 mod spaces;
+mod take;
 pub(crate) mod units;
 mod watch;
 
@@ -23,12 +24,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Result;
+use client::name_liars;
 use coordination_client::{Coordination, DEFAULT_SPACE, Error, Space};
 use tokio::time::{sleep, timeout};
 
 use crate::cli::coordinate::{CoordinateCommand, InSpace, Target};
 use crate::exit::{bad_input, is_bad_client_input};
-use crate::{outages, session};
+use crate::{outages, output, session};
 
 /// The exit code if the answer is no: an entry is missing, or a condition does not hold.
 const NO: u8 = 1;
@@ -36,7 +38,7 @@ const NO: u8 = 1;
 const UNAVAILABLE: u8 = 69;
 /// The pause before an unanswered request is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// How long a command tries to end its leases while too few servers are connected.
+/// How long a command tries to end its leases while the cluster does not answer.
 const UNREACHED_CLOSE: Duration = Duration::from_millis(300);
 
 /// Runs one of the commands.
@@ -47,7 +49,7 @@ pub(crate) fn run(command: CoordinateCommand) -> Result<()> {
             CoordinateCommand::Get(args) => entries::get(args).await,
             CoordinateCommand::Put(args) => entries::put(args).await,
             CoordinateCommand::Delete(args) => entries::delete(args).await,
-            CoordinateCommand::Take(args) => entries::take(args).await,
+            CoordinateCommand::Take(args) => take::run(args).await,
             CoordinateCommand::Forget(args) => entries::forget(args).await,
             CoordinateCommand::Watch(args) => watch::run(args).await,
             CoordinateCommand::Lease(args) => leases::run(args).await,
@@ -74,11 +76,19 @@ impl Target {
         self.dir.clone().or(set).ok_or_else(|| bad_input(missing))
     }
 
-    /// Connects, does the work, and ends the leases that the connection renews.
+    /// Connects, does the work, names lying servers, and ends the leases of the connection.
     async fn connected<T>(&self, work: impl AsyncFnOnce(&Coordination) -> Result<T>) -> Result<T> {
         let service = Coordination::connect(self.dir()?, self.client)?;
         let done = work(&service).await;
-        let reached = service.reach().await.is_ok_and(|reach| reach.is_enough());
+        let failure = done.as_ref().err().and_then(|error| error.downcast_ref::<Error>());
+        // The error of an unanswered request names them itself.
+        if !matches!(failure, Some(Error::Unanswered(_)))
+            && let Some(liars) = name_liars(&service.ignored().await.unwrap_or_default())
+        {
+            output::eprint(&liars);
+        }
+        let reached = !failure.is_some_and(Error::is_transient)
+            && service.reach().await.is_ok_and(|reach| reach.is_enough());
         let limit = if reached { Duration::MAX } else { UNREACHED_CLOSE };
         // A lease that is not ended runs out by itself.
         let _ = timeout(limit, service.close()).await;
@@ -87,11 +97,15 @@ impl Target {
 }
 
 impl InSpace {
+    fn name(&self) -> String {
+        let set = env::var_os("DIFATO_SPACE").filter(|name| !name.is_empty());
+        let set = set.map(|name| name.to_string_lossy().into_owned());
+        self.space.clone().or(set).unwrap_or_else(|| DEFAULT_SPACE.into())
+    }
+
     /// Like [`Target::connected`], for work in one space.
     async fn connected<T>(&self, work: impl AsyncFnOnce(&Space) -> Result<T>) -> Result<T> {
-        let set = env::var_os("DIFATO_SPACE").filter(|name| !name.is_empty());
-        let set = set.as_ref().map(|name| name.to_string_lossy());
-        let name = self.space.as_deref().or(set.as_deref()).unwrap_or(DEFAULT_SPACE);
+        let name = &self.name();
         self.target.connected(async |service| work(&service.space_unchecked(name)).await).await
     }
 

@@ -227,6 +227,8 @@ pub struct LeaseInfo {
 /// A space.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpaceInfo {
+    /// Tells it from every earlier and later space of the same name.
+    pub id: u64,
     /// Its name.
     pub name: String,
     /// Its options.

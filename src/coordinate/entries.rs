@@ -1,9 +1,7 @@
-//! `difato get`, `put`, `delete`, `take` and `forget`.
+//! `difato get`, `put`, `delete` and `forget`.
 
-use std::env;
 use std::io::{self, IsTerminal, Read};
 use std::os::unix::ffi::OsStrExt;
-use std::time::Duration;
 
 use anyhow::Result;
 use coordination_client::limits::MAX_ENTRY_BYTES;
@@ -14,13 +12,12 @@ use coordination_client::{
 use serde_json::json;
 
 use super::print::{self, Shown};
-use super::{NO, keys, leases, lock, persist};
+use super::{NO, keys, leases, lock};
 use crate::cli::coordinate::{
-    Conditions, DeleteArgs, ForgetArgs, GetArgs, PutArgs, Selection, TakeArgs,
+    Conditions, DeleteArgs, ForgetArgs, GetArgs, InSpace, PutArgs, Selection,
 };
 use crate::exit::{Exit, bad_input};
 use crate::output::{self, Output};
-use crate::watchdog::signals::{Signals, exit_code};
 
 impl Selection {
     pub(super) fn range(&self) -> Result<Range> {
@@ -91,7 +88,7 @@ async fn read(space: &Space, range: &Range, args: &GetArgs) -> Result<()> {
     Ok(())
 }
 
-fn entry_json(shown: &Shown<'_>, revision: Revision) -> String {
+pub(super) fn entry_json(shown: &Shown<'_>, revision: Revision) -> String {
     let mut object = shown.json();
     object["revision"] = revision.into();
     print::json_line(&object)
@@ -101,17 +98,15 @@ fn entry_json(shown: &Shown<'_>, revision: Revision) -> String {
 struct Guards(Vec<(Test, String)>);
 
 impl Guards {
-    fn new(conditions: &Conditions, range: &Range, if_absent: bool) -> Result<Guards> {
+    fn new(
+        place: &InSpace,
+        conditions: &Conditions,
+        range: &Range,
+        if_absent: bool,
+    ) -> Result<Guards> {
         let mut guards = Vec::new();
         if conditions.fenced {
-            let key = env::var(lock::KEY_VARIABLE).ok().and_then(|key| keys::parse(&key).ok());
-            let token = env::var(lock::TOKEN_VARIABLE).ok().and_then(|token| token.parse().ok());
-            let Some((key, token @ 1..)) = key.zip(token) else {
-                return Err(bad_input("--fenced works only in a command that `difato lock` runs"));
-            };
-            let name = keys::to_text(&key);
-            let why = format!("{name} is not held with token {token} in this space");
-            guards.push((Test::new(key, Compare::Equal, Subject::Created(token)), why));
+            guards.push(lock::fence(&place.name())?);
         }
         if let Some(revision) = conditions.if_revision.or(if_absent.then_some(0)) {
             let Range::Key(key) = range else {
@@ -158,7 +153,8 @@ pub(super) async fn put(args: &PutArgs) -> Result<()> {
              keep it to the writer",
         ));
     }
-    let guards = Guards::new(&args.conditions, &Range::from(&args.key), args.if_absent)?;
+    let guards =
+        Guards::new(&args.place, &args.conditions, &Range::from(&args.key), args.if_absent)?;
     // Before connecting, so that an earlier command of a pipeline can use the same client id.
     let value = args.value.as_ref().map_or_else(read_stdin, |value| Ok(value.as_bytes().into()))?;
     args.place.connected(async |space| write(space, value, guards, args).await).await
@@ -222,67 +218,12 @@ async fn write(space: &Space, value: Vec<u8>, guards: Guards, args: &PutArgs) ->
 /// Runs `difato delete`.
 pub(super) async fn delete(args: &DeleteArgs) -> Result<()> {
     let range = args.selection.range()?;
-    let guards = Guards::new(&args.conditions, &range, false)?;
+    let guards = Guards::new(&args.place, &args.conditions, &range, false)?;
     let delete = Delete { range, limit: args.limit, old: false };
     let done = args.place.connected(async |space| guards.run(space, delete.into()).await).await?;
     let (revision, Outcome::Delete { deleted, .. }) = done else { Err(Error::WrongApplication)? };
     let object = json!({ "deleted": deleted, "revision": revision });
     print::result(args.place.target.json, &object, &deleted.to_string())
-}
-
-/// Runs `difato take`.
-pub(super) async fn take(args: &TakeArgs) -> Result<()> {
-    let (range, mut signals) = (args.selection.range()?, Signals::catch()?);
-    let work = async |space: &Space| {
-        let done = tokio::select! {
-            biased;
-            done = take_first(space, range, args.patience.limit()) => done?,
-            caught = signals.next() => return Ok(exit_code(caught.signal as i32)),
-            never = args.place.report_outages(space) => never,
-        };
-        let Some(Executed { revision, outcome }) = done else {
-            let name = space.name();
-            return Err(Exit::with(
-                NO,
-                format!("there is no such entry to take in space {name:?}"),
-            ));
-        };
-        let [Outcome::Delete { old, .. }] = &outcome.outcomes[..] else {
-            Err(Error::WrongApplication)?
-        };
-        let shown = Shown::opened(space, old.first().ok_or(Error::WrongApplication)?)?;
-        if args.place.target.json {
-            output::print(&entry_json(&shown, revision))?;
-        } else {
-            shown.print_value(args.raw)?;
-        }
-        Ok(0)
-    };
-    let code = args.place.connected(work).await?;
-    signals.die_if_interrupted(code);
-    Exit::silently(code)
-}
-
-async fn take_first(
-    space: &Space,
-    range: Range,
-    limit: Option<Duration>,
-) -> Result<Option<Executed>, Error> {
-    let test = Test::new(range.clone(), Compare::Greater, Subject::Takeable(0));
-    let batch = Batch::default().when(test).then(Delete { range, limit: Some(1), old: true });
-    let done = match limit {
-        Some(Duration::ZERO) => space.batch(batch).await,
-        Some(limit) => space.wait(batch).timeout(limit).await,
-        None => {
-            // The wait itself is not safe to repeat, but it outlives an outage once it has begun.
-            persist(|| space.info()).await?;
-            space.wait(batch).await
-        }
-    };
-    match done {
-        Err(Error::TimedOut(_)) => Ok(None),
-        done => Ok(Some(done?).filter(|done| done.outcome.passed)),
-    }
 }
 
 /// Runs `difato forget`.

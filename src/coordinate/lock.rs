@@ -3,16 +3,17 @@
 //! A name and a command go in, and an exit code comes out. Each renewal of the lease extends the
 //! deadline of the command's [`Watchdog`].
 
-use std::fs;
 use std::time::Duration;
+use std::{env, fs};
 
 use anyhow::Result;
 use coordination_client::{
-    Entry, Error, Lock, LockBuilder, Loss, Range, Space, boot_time, lock_key,
+    Compare, Entry, Error, Lock, LockBuilder, Loss, Range, Space, Subject, Test, boot_time,
+    lock_key,
 };
 use serde_json::json;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::units::seconds;
 use super::{UNAVAILABLE, keys, leases, persist, print};
@@ -24,9 +25,11 @@ use crate::watchdog::signals::{Signals, exit_code};
 use crate::watchdog::{Ending, Instruction, Rules, Watchdog};
 
 /// The variable with the fencing token.
-pub(super) const TOKEN_VARIABLE: &str = "DIFATO_TOKEN";
+const TOKEN_VARIABLE: &str = "DIFATO_TOKEN";
 /// The variable with the key of the lock's entry.
-pub(super) const KEY_VARIABLE: &str = "DIFATO_LOCK";
+const KEY_VARIABLE: &str = "DIFATO_LOCK";
+/// The variable with the name of the lock's space.
+const SPACE_VARIABLE: &str = "DIFATO_LOCK_SPACE";
 
 /// The longest time from SIGTERM to SIGKILL without `--grace`.
 const MAX_DEFAULT_GRACE: Duration = Duration::from_secs(10);
@@ -34,8 +37,6 @@ const MAX_DEFAULT_GRACE: Duration = Duration::from_secs(10);
 const KILL_MARGIN: Duration = Duration::from_millis(50);
 /// A shorter wait is not reported.
 const REPORT_AFTER: Duration = Duration::from_millis(50);
-/// The cluster gets this long to answer, even if `--timeout` is shorter.
-const ANSWER_TIME: Duration = Duration::from_secs(5);
 /// How many holders of a semaphore are named.
 const NAMED_HOLDERS: usize = 3;
 /// How many bytes of a holder's value are shown.
@@ -57,6 +58,23 @@ pub(super) async fn run(args: &LockArgs) -> Result<()> {
     let code = args.place.connected(work).await?;
     signals.die_if_interrupted(code);
     Exit::silently(code)
+}
+
+/// The test of `--fenced` for a write in this space, and the sentence for its failure.
+pub(super) fn fence(space: &str) -> Result<(Test, String)> {
+    let key = env::var(KEY_VARIABLE).ok().and_then(|key| keys::parse(&key).ok());
+    let token = env::var(TOKEN_VARIABLE).ok().and_then(|token| token.parse().ok());
+    let (Some(key), Some(token @ 1..), Ok(home)) = (key, token, env::var(SPACE_VARIABLE)) else {
+        return Err(bad_input("--fenced works only in a command that `difato lock` runs"));
+    };
+    if home != space {
+        return Err(bad_input(format!(
+            "--fenced cannot guard a write in space {space:?} with a lock in space {home:?}; give \
+             both commands the same --space"
+        )));
+    }
+    let why = format!("{} is not held with token {token} in this space", keys::to_text(&key));
+    Ok((Test::new(key, Compare::Equal, Subject::Created(token)), why))
 }
 
 struct Contender<'a> {
@@ -124,20 +142,20 @@ impl<'a> Contender<'a> {
     }
 
     async fn give_up_after(&self, limit: Duration) -> anyhow::Error {
-        let began = Instant::now();
-        let answered = timeout(limit.max(ANSWER_TIME), self.queued.notified()).await.is_ok();
+        let (began, service) = (Instant::now(), self.space.coordination());
+        let patience = limit.max(service.answer_time());
+        let answered = timeout(patience, self.queued.notified()).await.is_ok();
         sleep_until(began + limit).await;
-        let reach = self.space.coordination().reach().await.ok();
-        let why = match reach.filter(|reach| !reach.is_enough()) {
-            Some(reach) => reach.to_string(),
-            None => {
-                if answered && let Ok(Ok(holders)) = timeout(ANSWER_TIME, self.holders()).await {
-                    return self.conflict(&holders, &format!(" within {}", seconds(limit)));
-                }
-                "the cluster does not answer; see `difato status`".into()
-            }
-        };
-        Exit::with(UNAVAILABLE, format!("did not get the lock {:?}: {why}", self.args.name))
+        let failed = format!("did not get the lock {:?}", self.args.name);
+        if let Some(reach) = service.reach().await.ok().filter(|reach| !reach.is_enough()) {
+            return Exit::with(UNAVAILABLE, format!("{failed}: {reach}"));
+        }
+        let end = began + limit + service.answer_time();
+        if answered && let Ok(Ok(holders)) = timeout_at(end, self.holders()).await {
+            return self.conflict(&holders, &format!(" within {}", seconds(limit)));
+        }
+        let waited = if answered { service.answer_time() } else { patience };
+        anyhow::Error::new(Error::Unavailable(waited)).context(failed)
     }
 
     /// Says who holds the lock. Never returns. Its read follows the wait, so a command that
@@ -186,6 +204,7 @@ impl<'a> Contender<'a> {
         let variables = [
             (TOKEN_VARIABLE, token.to_string()),
             (KEY_VARIABLE, key),
+            (SPACE_VARIABLE, self.space.name().into()),
             ("DIFATO_LEASE", lease.to_string()),
         ];
         let until = lock.lease().valid_until().unwrap_or_default();
@@ -251,7 +270,7 @@ fn cause(lost: &Error) -> String {
             "the lease was not renewed in time; see `difato status`, or raise --ttl".into()
         }
         Error::LockLost(_) | Error::LeaseLost(Loss::Gone) => {
-            "a client deleted its entry or ended its lease".into()
+            "a client deleted its entry or ended its lease, or wrote it without --keep-lease".into()
         }
         other => other.to_string(),
     }

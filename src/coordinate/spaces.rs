@@ -59,7 +59,7 @@ fn apply(flags: &OptionFlags, old: SpaceOptions) -> SpaceOptions {
 }
 
 fn to_json(space: &SpaceInfo) -> Value {
-    let SpaceInfo { name, options, revision, oldest, entries, used_bytes } = space;
+    let SpaceInfo { name, options, revision, oldest, entries, used_bytes, .. } = space;
     json!({
         "name": name, "revision": revision, "oldest": oldest, "entries": entries,
         "used_bytes": used_bytes, "bytes": options.bytes, "per_client": options.share(),

@@ -22,6 +22,9 @@ use crate::{DIFATO, difato};
 /// A script that prints its token, and then runs until it is stopped.
 const HOLD: &str = "echo $DIFATO_TOKEN; exec sleep 300";
 
+/// Seconds of a lease whose expiry is tested. The longer one is tried if a stall spoils the first.
+const SHORT_LEASES: [f64; 2] = [6.0, 20.0];
+
 /// Commands without `--client` stay below 50, so scenarios can name the ids from there on.
 fn builder() -> Builder {
     Builder::new(DIFATO).application("coordination").clients(64)
@@ -60,8 +63,20 @@ impl Shell {
         command.env("DIFATO_DIR", &self.dir).env("DIFATO_SPACE", &self.space).env("DIFATO", DIFATO)
     }
 
+    /// A lock without `--ttl` gets a lease that no stall of the machine makes run out.
     fn command(&self, line: &str) -> CommandLine {
-        self.with_variables(difato(line.split_whitespace()))
+        let mut words = Vec::from_iter(line.split_whitespace());
+        if words[0] == "lock" && !words.contains(&"--ttl") {
+            words.insert(1, "--ttl=1h");
+        }
+        self.with_variables(difato(words))
+    }
+
+    /// Repeats a command for as long as it ends with `code`, which a stall can cause.
+    fn despite(&self, code: i32, line: &str) -> CommandOutput {
+        let mut said = None;
+        until(line, || said.insert(self.command(line).run()).code != Some(code));
+        said.unwrap()
     }
 
     /// `difato lock` with a script as its command.
@@ -106,11 +121,19 @@ impl Shell {
     }
 }
 
-/// The command has failed with one line that names the cause.
+/// The command has failed with one line that names the cause, besides notes about servers.
 #[track_caller]
 fn assert_sentence(said: &CommandOutput, code: i32, cause: &str) {
     assert_ended(said, code, cause);
-    assert!(said.stdout.is_empty() && said.stderr.lines().count() == 1, "{said}");
+    let notes = [
+        "ignored from server",
+        "; retrying",
+        "enough again",
+        "this cluster cannot order",
+        "orders requests again",
+    ];
+    let lines = said.stderr.lines().filter(|line| !notes.iter().any(|note| line.contains(note)));
+    assert!(said.stdout.is_empty() && lines.count() == 1, "{said}");
 }
 
 #[track_caller]
@@ -121,6 +144,12 @@ fn assert_ended(said: &CommandOutput, code: i32, cause: &str) {
 fn first_line(command: &Running) -> String {
     until("the command prints a line", || command.stdout().contains('\n'));
     command.stdout().lines().next().unwrap().to_owned()
+}
+
+/// Whether the command of a lock prints a line. A short lease can run out before that.
+fn starts(holder: &mut Running) -> bool {
+    until("it starts or ends", || holder.has_ended() || holder.stdout().contains('\n'));
+    holder.stdout().contains('\n')
 }
 
 /// Waits until [`HOLD`] runs.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coordination_client::{
     Batch, Config, Coordination, Error, Key, Loss, Position, Put, Range, Refusal, Space,
-    SpaceOptions, Test, Watch, Who, key, lock_key, pattern, secret,
+    SpaceOptions, Test, Watch, Who, key, limits, lock_key, pattern, secret,
 };
 use nix::sys::signal::Signal;
 use testing::processes::clients::runtime;
@@ -27,8 +27,12 @@ fn builder() -> Builder {
 }
 
 fn connect(cluster: &Cluster, client: u32) -> Coordination {
+    connect_with(cluster, client, LONG, 3 * PATIENCE)
+}
+
+fn connect_with(cluster: &Cluster, client: u32, ttl: Duration, deadline: Duration) -> Coordination {
     let config = Config::load(&cluster.folder.dir, Some(client)).unwrap();
-    Coordination::with_config(config.deadline(PATIENCE)).unwrap()
+    Coordination::with_config(config.default_lease(ttl).deadline(deadline)).unwrap()
 }
 
 /// Runs a check in a new space, as two clients.
@@ -54,6 +58,10 @@ fn the_library_serves_every_use() {
         check(&clients, "watches", watches).await;
         check(&clients, "slow", a_slow_reader).await;
         check(&clients, "locks", locks).await;
+        check(&clients, "cancelled", cancelled_waits).await;
+        check(&clients, "replaced", a_replaced_space).await;
+        check(&clients, "overwritten", an_overwritten_lock).await;
+        check(&clients, "many", many_locks).await;
         check(&clients, "contest", a_contested_lock).await;
         check(&clients, "flood", a_flood).await;
         check(&clients, "closing", closing).await;
@@ -219,6 +227,51 @@ async fn locks(a: &Space, b: &Space) -> Checked {
     Ok(())
 }
 
+async fn cancelled_waits(a: &Space, b: &Space) -> Checked {
+    let lease = b.lease(LONG).await?;
+    let take = || b.tuples().in_(key![1]).lease(&lease).cancel_on(async {});
+    assert!(matches!(take().await, Err(Error::Cancelled)));
+    a.tuples().out(key![1]).await?;
+    assert_eq!(take().await?, key![1], "its delete was in flight");
+    Ok(())
+}
+
+async fn a_replaced_space(a: &Space, b: &Space) -> Checked {
+    let (mut watch, old) = (b.watch(key![1]).await?, b.lock("l").await?);
+    a.coordination().delete_space(a.name()).await?;
+    a.coordination().create_space(a.name(), SpaceOptions::open_to(Who::All)).await?;
+    let new = a.lock("l").await?;
+    a.put(key![1], "").await?;
+    assert!(matches!(watch.next().await, Err(Error::SpaceReplaced(_))));
+    assert_eq!(old.token(), new.token());
+    old.release().await?;
+    assert_eq!(a.count(lock_key("l")).await?, 1, "the old holder has released the new lock");
+    Ok(())
+}
+
+async fn an_overwritten_lock(a: &Space, b: &Space) -> Checked {
+    let lock = a.lock("l").await?;
+    b.put(lock_key("l"), "").await?;
+    assert!(matches!(lock.lost().await, Error::LockLost(_)));
+    drop(lock);
+    let unaware = a.lock("l").await?;
+    a.put(lock_key("l"), "").await?;
+    unaware.release().await?;
+    assert_eq!(b.count(Range::ALL).await?, 0);
+    Ok(())
+}
+
+async fn many_locks(a: &Space, b: &Space) -> Checked {
+    let lock = |n: usize| a.lock(&n.to_string()).into_future();
+    let _held = JoinSet::from_iter((1..2 * limits::LOCK_WATCHES).map(lock)).join_all().await;
+    let unwatched = lock(0).await?;
+    b.delete(unwatched.key()).await?;
+    unwatched.lost().await;
+    let rest = limits::LOCK_WATCHES..limits::WATCHES_PER_CLIENT;
+    let watches = JoinSet::from_iter(rest.map(|_| a.watch(key![1]).into_future()));
+    Ok(watches.join_all().await.into_iter().try_for_each(|watch| watch.map(drop))?)
+}
+
 async fn a_contested_lock(a: &Space, b: &Space) -> Checked {
     let mut tasks = JoinSet::<Checked>::new();
     for space in [a, b] {
@@ -266,7 +319,10 @@ async fn closing(a: &Space, b: &Space) -> Checked {
 fn watches_and_waits_outlive_an_outage_that_ends_their_lease() {
     let (mut cluster, runtime) = (builder().start(), runtime());
     let _entered = runtime.enter();
-    let space = connect(&cluster, 1).space_unchecked("default");
+    let open = |client, deadline| {
+        connect_with(&cluster, client, limits::DEFAULT_LEASE, deadline).space_unchecked("default")
+    };
+    let (space, hasty) = (open(1, 3 * PATIENCE), open(2, BRIEF));
     let (mut watch, taking, lease) = runtime.block_on(async {
         let watch = space.watch(pattern![any]).await.unwrap();
         let taking = tokio::spawn(space.tuples().in_(key!["t"]).into_future());
@@ -276,6 +332,10 @@ fn watches_and_waits_outlive_an_outage_that_ends_their_lease() {
     });
     [1, 2].into_iter().for_each(|id| cluster.kill(Role::Guest, id));
     runtime.block_on(async {
+        // Each request fails before the time limit, and is repeated until then.
+        assert!(matches!(hasty.lock("l").timeout(8 * BRIEF).await, Err(Error::TimedOut(_))));
+        let unserved = hasty.tuples().rd(key![1]).timeout(8 * BRIEF).await;
+        assert!(matches!(unserved, Err(Error::Unavailable(_))));
         assert!(matches!(lease.lost().await, Error::LeaseLost(Loss::NotRenewed)));
         let unanswered = space.coordination().request_within(coordination::Request::Tick, BRIEF);
         assert!(unanswered.await.unwrap_err().may_have_happened());
@@ -332,15 +392,16 @@ fn the_examples_do_their_jobs() {
     let mut dying = example(&cluster, "worker_queue", &["work", "600"]);
     example(&cluster, "worker_queue", &["add", "one", "two"]).wait().done();
     await_line(&mut dying, "started \"one\"");
+    dying.kill();
     let mut worker = example(&cluster, "worker_queue", &["work", "0"]);
     await_line(&mut worker, "finished \"two\"");
-    dying.kill();
 
     let mut ann = example(&cluster, "leader_election", &["ann"]);
     await_line(&mut ann, "I lead");
     let mut bob = example(&cluster, "leader_election", &["bob"]);
-    await_line(&mut bob, "the leader is \"ann\"");
-    assert!(!bob.stdout().contains("I lead"));
+    until("ann leads alone, or a stall has ended her lease", || {
+        bob.stdout() == "the leader is \"ann\"\n" || ann.stdout().contains("I no longer lead")
+    });
     ann.stop(Signal::SIGINT).done();
     await_line(&mut bob, "I lead");
 

@@ -9,6 +9,7 @@ use shared_registers::cluster::{ClientKeys, Cluster, ConfigError, Paths, load_ke
 
 use crate::Result;
 use crate::identity::{self, KeyLock};
+use crate::limits::DEFAULT_LEASE;
 use crate::secrets::Keyring;
 
 /// The settings of a connection. It holds the lock on the client's key file.
@@ -18,6 +19,7 @@ pub struct Config {
     pub transport: ClientConfig,
     pub(crate) client: u32,
     pub(crate) shortest_lease: Duration,
+    pub(crate) default_lease: Duration,
     /// Requests per second that servers read from a client. 0 means no limit.
     pub(crate) rate: u64,
     pub(crate) keyring: Keyring,
@@ -51,10 +53,19 @@ impl Config {
             transport: ClientConfig::new(&cluster, client, &keys)?,
             client: client.0,
             shortest_lease: Duration::from_micros(shortest.0),
+            default_lease: DEFAULT_LEASE,
             rate: cluster.limits.client_rate,
             keyring: Keyring::new(cluster.id(), cluster.sealing_keys, client.0, &keys.signing),
             key_lock,
         })
+    }
+
+    /// Sets the time of the leases for which the program names none. That includes the one that
+    /// waits and watches share.
+    #[must_use]
+    pub fn default_lease(mut self, ttl: Duration) -> Config {
+        self.default_lease = ttl;
+        self
     }
 
     /// Sets how long a request waits for its answer.

@@ -5,13 +5,15 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use tokio::sync::Semaphore;
+
 use crate::driver::Driver;
-use crate::limits::DEFAULT_LEASE;
+use crate::limits::LOCK_WATCHES;
 use crate::secrets::Keyring;
 use crate::transport::Transport;
 use crate::{
-    Answer, Config, Error, Lease, Reach, Reply, Request, Result, Settings, Space, SpaceInfo,
-    SpaceOptions, SpaceRequest, locked,
+    Answer, Config, Error, Ignored, Lease, Reach, Reply, Request, Result, Settings, Space,
+    SpaceInfo, SpaceOptions, SpaceRequest, locked,
 };
 
 /// A connection to the coordination service. Its clones share it.
@@ -23,6 +25,9 @@ pub(crate) struct Connection {
     pub(crate) keyring: Keyring,
     client: u32,
     shortest_lease: Duration,
+    default_lease: Duration,
+    /// Each watch of a held lock has a permit.
+    pub(crate) lock_watches: Semaphore,
     /// By space: the lease of the waits and watches that name none. Lost ones are removed when one
     /// is added.
     shared_leases: Mutex<HashMap<Arc<str>, Lease>>,
@@ -40,12 +45,19 @@ impl Coordination {
     ///
     /// Outside of a tokio runtime with I/O and time enabled.
     pub fn with_config(config: Config) -> Result<Coordination> {
-        let Config { transport, client, shortest_lease, rate, keyring, key_lock } = config;
+        let Config { transport, client, shortest_lease, default_lease, rate, keyring, key_lock } =
+            config;
         let (transport, news) = Transport::connect(transport, rate, key_lock);
         let driver = Driver::start(transport, news, shortest_lease)?;
-        let shared_leases = Mutex::default();
-        let connection = Connection { driver, keyring, client, shortest_lease, shared_leases };
-        Ok(Coordination(Arc::new(connection)))
+        Ok(Coordination(Arc::new(Connection {
+            driver,
+            keyring,
+            client,
+            shortest_lease,
+            default_lease,
+            lock_watches: Semaphore::new(LOCK_WATCHES),
+            shared_leases: Mutex::default(),
+        })))
     }
 
     /// This client's id.
@@ -60,7 +72,19 @@ impl Coordination {
 
     /// The time of a lease if the program names none.
     pub fn default_lease(&self) -> Duration {
-        DEFAULT_LEASE.max(self.shortest_lease())
+        self.0.default_lease.max(self.shortest_lease())
+    }
+
+    /// How long the cluster may take to answer beyond the time limit of a wait or a lock: a third
+    /// of the [deadline](Config::deadline), so 5 s by default.
+    pub fn answer_time(&self) -> Duration {
+        self.0.driver.transport.deadline / 3
+    }
+
+    /// Fails if `cluster.toml` has keys for secrets, but not this client's. Call it before you take
+    /// entries that may be secrets.
+    pub fn check_sealing_key(&self) -> Result<()> {
+        self.0.keyring.check_own()
     }
 
     /// Opens a space. It must exist, and this client must have a right in it.
@@ -131,6 +155,11 @@ impl Coordination {
     /// Which servers are connected, and why the others are not.
     pub async fn reach(&self) -> Result<Reach> {
         Ok(self.0.driver.transport.client()?.reach().await?)
+    }
+
+    /// Counts of the ignored messages, by server. [`client::name_liars`] formats them.
+    pub async fn ignored(&self) -> Result<Vec<Ignored>> {
+        Ok(self.0.driver.transport.client()?.ignored().await?)
     }
 
     /// Ends the leases that this connection renews, with their locks, waits and watches. Then it

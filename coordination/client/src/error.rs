@@ -27,11 +27,20 @@ pub enum Error {
     /// A wait has reached its time limit.
     #[error("the wait was not served within {0:?}")]
     TimedOut(Duration),
+    /// A wait has reached its time limit during an outage. It has deleted nothing.
+    #[error("the cluster did not answer within {0:?}; see `difato status`")]
+    Unavailable(Duration),
+    /// The program has cancelled a wait. It has deleted nothing.
+    #[error("the wait was cancelled")]
+    Cancelled,
+    /// The space of a watch was deleted, and another one has its name now.
+    #[error("the space {0:?} was deleted and created again; start a new watch")]
+    SpaceReplaced(String),
     /// A lease is lost. A batch that waited under it may have run, but what it deleted returns.
     #[error("the lease is lost: {0}")]
     LeaseLost(Loss),
-    /// The entry of a lock was deleted.
-    #[error("the lock {0} is lost: a client deleted its entry or ended its lease")]
+    /// The entry of a lock was deleted, or is no longer bound to its lease.
+    #[error("the lock {0} is lost: a client deleted or replaced its entry, or ended its lease")]
     LockLost(Key),
     /// The cluster stopped answering while a wait or a lease was ending.
     #[error("the cluster did not answer in time; the request may have been executed")]
@@ -92,6 +101,7 @@ impl Error {
             self,
             Error::Unanswered(ClientError::Deadline(_) | ClientError::Gone(_))
                 | Error::Busy(_)
+                | Error::Unavailable(_)
                 | Error::Unknown
                 | Error::LeaseLost(Loss::NotRenewed | Loss::Gone | Loss::Unanswered)
         )

@@ -74,7 +74,7 @@ mod writing;
 use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-pub use client::{ClientConfig, ClientError, Reach};
+pub use client::{ClientConfig, ClientError, Ignored, Reach};
 pub use coordination::session::{Executed, Loss};
 pub use coordination::{
     Action, Answer, Batch, BatchOutcome, Bytes, Capacity, Changes, Compare, Content, DEFAULT_SPACE,

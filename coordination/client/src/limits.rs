@@ -9,6 +9,8 @@ pub const DEFAULT_LEASE: Duration = Duration::from_secs(10);
 /// Bytes of changes that wait for a slow reader of a watch. The last page may exceed this. The
 /// watch then pauses, and later continues from the history of its space.
 pub const WATCH_BUFFER_BYTES: usize = 4 << 20;
+/// How many of a client's [`WATCHES_PER_CLIENT`] its held locks use. Further locks are polled.
+pub const LOCK_WATCHES: usize = 32;
 
 /// A request takes one place in flight, and one more for each this many bytes.
 pub(crate) const BYTES_PER_PLACE: usize = 16 << 10;
@@ -18,5 +20,5 @@ pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) const LEASE_ATTEMPTS: usize = 3;
 /// A lock's key is watched after this time, so that a briefly held lock costs no watch.
 pub(crate) const LOCK_WATCH_DELAY: Duration = Duration::from_millis(100);
-/// How often a lock's key is tested if the service refuses to watch it.
+/// How often a lock's key is tested if it is not watched.
 pub(crate) const LOCK_TEST_INTERVAL: Duration = Duration::from_secs(1);

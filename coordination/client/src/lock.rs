@@ -72,8 +72,8 @@ impl LockBuilder {
         self
     }
 
-    /// Gives up with [`Error::TimedOut`] after this time. A free lock is taken even if the cluster
-    /// needs longer to answer.
+    /// Gives up with [`Error::TimedOut`] after this time. With a shorter time, the cluster still
+    /// gets its [answer time](crate::Coordination::answer_time) to grant a free lock.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);
         self
@@ -81,8 +81,17 @@ impl LockBuilder {
 
     /// Takes the lock if it is free now.
     pub async fn try_now(self) -> Result<Option<Lock>> {
+        Ok(self.first_try().await?.0)
+    }
+
+    async fn first_try(&self) -> Result<(Option<Lock>, Lease)> {
         let lease = self.first_lease().await?;
-        self.try_with(lease).await
+        Ok((self.try_with(lease.clone()).await?, lease))
+    }
+
+    /// Repeats a call through an outage, unless the program's lease is lost with the first failure.
+    async fn persist<T, F: Future<Output = Result<T>>>(&self, call: impl Fn() -> F) -> Result<T> {
+        if self.lease.is_some() { call().await } else { persist(call).await }
     }
 
     async fn try_with(&self, lease: Lease) -> Result<Option<Lock>> {
@@ -124,9 +133,13 @@ impl LockBuilder {
 
     async fn run(self) -> Result<Lock> {
         let began = tokio::time::Instant::now();
-        let lease = self.first_lease().await?;
-        let Some(limit) = self.timeout else { return self.queue(lease).await };
-        if let Some(lock) = self.try_with(lease.clone()).await? {
+        let Some(limit) = self.timeout else {
+            return self.queue(self.persist(|| self.first_lease()).await?).await;
+        };
+        let patience = limit.max(self.space.coordination.answer_time());
+        let tried = timeout(patience, self.persist(|| self.first_try())).await;
+        let (lock, lease) = tried.map_err(|_| Error::TimedOut(limit))??;
+        if let Some(lock) = lock {
             return Ok(lock);
         }
         let left = limit.checked_sub(began.elapsed()).ok_or(Error::TimedOut(limit))?;
@@ -141,8 +154,9 @@ impl LockBuilder {
                 drop(this.lease.clone().map(|lease| this.settle(lease, granted(end))));
                 Box::pin(async {})
             };
-            let waiting = Waiting::begin(&self.space, &lease, self.batch(&lease), Box::new(undo))?;
-            let end = waiting.end(Duration::MAX).await;
+            let mut waiting =
+                Waiting::begin(&self.space, &lease, self.batch(&lease), Box::new(undo))?;
+            let end = waiting.end().await;
             match self.settle(lease, granted(end)) {
                 Err(error) if error.is_transient() && self.lease.is_none() => {}
                 result => return result,
@@ -190,12 +204,14 @@ pub struct Lock {
 }
 
 impl Lock {
-    /// The fencing token. It is larger than that of every earlier holder.
+    /// The fencing token. It is larger than that of every earlier holder. Holders of a semaphore
+    /// have different tokens at the same time.
     pub fn token(&self) -> Revision {
         self.holding.token
     }
 
-    /// The key of this holder's entry.
+    /// The key of this holder's entry. A put on it loses the lock, unless it
+    /// [keeps the lease](crate::PutBuilder::keep_lease).
     pub fn key(&self) -> &Key {
         &self.holding.key
     }
@@ -210,15 +226,15 @@ impl Lock {
         self.holding.test()
     }
 
-    /// Whether the lease is valid, and no deletion of the entry is known.
+    /// Whether the lease is valid, and the entry is not known to be deleted or replaced.
     pub fn is_held(&self) -> bool {
         !*self.deleted.borrow() && self.lease().is_valid()
     }
 
     /// Waits until the lock is lost, and returns why. Dropping the future loses nothing.
     ///
-    /// A lease that runs out is reported before anybody else gets the lock. If a client deletes the
-    /// entry or ends the lease, the notice comes afterwards.
+    /// A lease that runs out is reported before anybody else gets the lock. If a client deletes or
+    /// replaces the entry, or ends the lease, the notice comes afterwards.
     pub async fn lost(&self) -> Error {
         let mut deleted = self.deleted.clone();
         tokio::select! {
@@ -261,18 +277,32 @@ impl Holding {
         Test::new(&self.key, Compare::Equal, Subject::Created(self.token))
     }
 
+    fn test_lease(&self, compare: Compare) -> Test {
+        Test::new(&self.key, compare, Subject::Lease(self.lease.id()))
+    }
+
+    /// Deletes the entry, also if a put has taken it off the lease.
+    async fn delete(&self) -> Result<()> {
+        // In a space that was created again, another holder can have the same token.
+        let unless_foreign = Batch::default()
+            .when(self.test_lease(Compare::NotEqual))
+            .when(Test::new(&self.key, Compare::Equal, Subject::Version(1)))
+            .otherwise(Delete::new(&self.key));
+        self.space.urgent(Batch::default().when(self.test()).then(unless_foreign)).await.map(drop)
+    }
+
     async fn release(&self) -> Result<()> {
-        if self.owns_lease {
-            return self.lease.end().await;
+        if !self.owns_lease {
+            return self.delete().await;
         }
-        let delete = Batch::default().when(self.test()).then(Delete::new(&self.key));
-        self.space.urgent(delete).await.map(drop)
+        match tokio::join!(self.lease.end(), self.delete()) {
+            // Ending the lease does not need the right `take`.
+            (ended, Err(Error::Refused(_) | Error::Closed)) => ended,
+            (ended, deleted) => ended.and(deleted),
+        }
     }
 
     async fn insist_on_release(self) {
-        if self.owns_lease {
-            return self.lease.begin_end();
-        }
         while let Err(error) = self.release().await
             && self.lease.is_valid()
         {
@@ -283,24 +313,28 @@ impl Holding {
         }
     }
 
-    /// Gives notice when the entry is gone.
+    /// Gives notice when the entry is gone, or no longer has the lease.
     async fn monitor(self, notice: watch::Sender<bool>) {
         sleep(LOCK_WATCH_DELAY).await;
+        let held = Batch::default().when(self.test()).when(self.test_lease(Compare::Equal));
         while self.lease.is_valid() {
-            // Without the right to read, or with too many watches, only the test is left.
+            // Without a permit or the right to read, only the test is left.
+            let permit = self.space.coordination.0.lock_watches.try_acquire();
             let watch = self.space.watch(&self.key).changes_only().lease(&self.lease);
-            let mut watch = watch.await.ok();
+            let mut watch = if permit.is_ok() { watch.await.ok() } else { None };
             loop {
-                match self.space.urgent(Batch::default().when(self.test())).await {
+                match self.space.urgent(held.clone()).await {
                     Ok(true) => {}
                     Ok(false) => return notice.send_modify(|deleted| *deleted = true),
                     Err(_) => break,
                 }
                 let Some(watch) = &mut watch else { break };
-                if watch.next().await.is_err() {
+                // A watch does not show a put that names other readers.
+                if let Ok(Err(_)) = timeout(self.lease.ttl(), watch.next()).await {
                     break;
                 }
             }
+            drop((watch, permit));
             sleep(LOCK_TEST_INTERVAL).await;
         }
     }

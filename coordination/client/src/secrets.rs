@@ -93,6 +93,10 @@ impl Keyring {
         key.filter(|key| client != self.client || *key == self.own.1).ok_or_else(|| no_key(client))
     }
 
+    pub(crate) fn check_own(&self) -> Result<()> {
+        if self.publics.is_empty() { Ok(()) } else { self.public(self.client).map(drop) }
+    }
+
     /// The digest of where a secret belongs.
     fn place(&self, space: &str, owner: u32, key: &Key) -> [u8; 32] {
         let (owner, length) = (owner.to_le_bytes(), (space.len() as u64).to_le_bytes());

@@ -1,5 +1,7 @@
 //! Batches that wait until their tests pass, and what happens when their future is dropped.
 
+use std::future::pending;
+use std::pin::Pin;
 use std::time::Duration;
 
 use coordination::session::{Handle, Input};
@@ -25,7 +27,7 @@ impl Space {
 /// Dropping its future cancels it. If it has run, what it deleted is given back, and what it put
 /// stays. If the deletion was final already, this client writes the entries that the batch
 /// returned again, as their new owner. That needs the right `add`, and leaves out other clients'
-/// secrets. [`Self::timeout`] has none of these limits.
+/// secrets. [`Self::timeout`] and [`Self::cancel_on`] have none of these limits.
 ///
 /// If the shared lease is lost, a batch without a put waits on under a new one.
 #[must_use = "nothing waits unless you await it"]
@@ -34,6 +36,7 @@ pub struct WaitBuilder<T> {
     batch: Batch,
     lease: Option<Lease>,
     timeout: Duration,
+    cancel: Pin<Box<dyn Future<Output = ()> + Send + Sync>>,
     convert: Box<dyn FnOnce(Executed) -> Result<T> + Send + Sync>,
 }
 
@@ -43,8 +46,8 @@ impl<T> WaitBuilder<T> {
         batch: Batch,
         convert: impl FnOnce(Executed) -> Result<T> + Send + Sync + 'static,
     ) -> Self {
-        let (space, convert) = (space.clone(), Box::new(convert));
-        WaitBuilder { space, batch, lease: None, timeout: Duration::MAX, convert }
+        let (space, cancel, convert) = (space.clone(), Box::pin(pending()), Box::new(convert));
+        WaitBuilder { space, batch, lease: None, timeout: Duration::MAX, cancel, convert }
     }
 
     /// Waits under this lease instead of the one that the space's waits and watches share. If it
@@ -56,26 +59,52 @@ impl<T> WaitBuilder<T> {
 
     /// Cancels the wait after this time. When the service has confirmed that, the result is
     /// [`Error::TimedOut`], or that of the batch if it has run meanwhile.
+    ///
+    /// A cluster that does not answer gets the [answer time](crate::Coordination::answer_time)
+    /// more. The result is then [`Error::Unavailable`] or [`Error::Unknown`].
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    async fn run(self) -> Result<T> {
+    /// Like [`Self::timeout`], but cancels when `event` completes, with [`Error::Cancelled`].
+    pub fn cancel_on(mut self, event: impl Future<Output = ()> + Send + Sync + 'static) -> Self {
+        self.cancel = Box::pin(event);
+        self
+    }
+
+    async fn run(mut self) -> Result<T> {
         if !self.batch.otherwise.is_empty() {
             return Err(Error::Usage("a batch that waits has no `otherwise`; leave it out"));
         }
-        let began = Instant::now();
-        let left = || self.timeout.saturating_sub(began.elapsed());
+        let (began, answer_time) = (Instant::now(), self.space.coordination.answer_time());
+        let left = |limit: Duration| limit.saturating_sub(began.elapsed());
+        let for_lease = self.timeout.max(answer_time);
         let repeatable = self.lease.is_none() && !puts(&self.batch);
-        let mut lease = match &self.lease {
-            Some(lease) => lease.clone(),
-            None => self.space.shared_lease().await?,
-        };
         loop {
+            let lease = match &self.lease {
+                Some(lease) => lease.clone(),
+                None => tokio::select! {
+                    biased;
+                    () = &mut self.cancel => return Err(Error::Cancelled),
+                    lease = persist(|| self.space.shared_lease()) => lease?,
+                    () = sleep(left(for_lease)) => return Err(Error::Unavailable(for_lease)),
+                },
+            };
             let undo = |space, end| -> BoxFuture<()> { Box::pin(restore(space, end)) };
-            let waiting = Waiting::begin(&self.space, &lease, self.batch.clone(), Box::new(undo))?;
-            match waiting.end(left()).await {
+            let mut waiting =
+                Waiting::begin(&self.space, &lease, self.batch.clone(), Box::new(undo))?;
+            let (end, cancelled) = tokio::select! {
+                biased;
+                end = waiting.end() => (end, None),
+                () = &mut self.cancel => {
+                    (waiting.cancel(answer_time).await, Some(Error::Cancelled))
+                }
+                () = sleep(left(self.timeout)) => {
+                    (waiting.cancel(answer_time).await, Some(Error::TimedOut(self.timeout)))
+                }
+            };
+            match end {
                 WaitEnd::Ran(done) => {
                     let lost = self.lease.as_ref().and_then(Lease::loss);
                     return match lost.filter(|_| !done.has_deleted()) {
@@ -84,17 +113,17 @@ impl<T> WaitBuilder<T> {
                         None => (self.convert)(done),
                     };
                 }
-                WaitEnd::Cancelled | WaitEnd::GivenBack => break,
+                WaitEnd::Cancelled | WaitEnd::GivenBack => {
+                    return Err(cancelled.unwrap_or(Error::Closed));
+                }
                 WaitEnd::Failed(lost @ Error::LeaseLost(_))
                     if repeatable && lost.is_transient() => {}
                 WaitEnd::Failed(error) => return Err(error),
             }
-            let Ok(next) = timeout(left(), persist(|| self.space.shared_lease())).await else {
-                break;
-            };
-            lease = next?;
+            if let Some(why) = cancelled {
+                return Err(why);
+            }
         }
-        Err(Error::TimedOut(self.timeout))
     }
 }
 
@@ -145,18 +174,18 @@ impl Waiting {
         Ok(Waiting { space: space.clone(), id, open: Some((receiver, undo)) })
     }
 
-    /// Waits for its end, and cancels it after `limit`.
-    pub(crate) async fn end(mut self, limit: Duration) -> WaitEnd {
-        let (receiver, _) = self.open.as_mut().expect("only this function takes the result");
-        let end = match timeout(limit, &mut *receiver).await {
-            Ok(end) => end,
-            Err(_) => {
-                self.space.driver().step(Input::Cancel { id: self.id, give_back: false });
-                receiver.await
-            }
-        };
+    /// Waits for its end. Dropping the future loses nothing.
+    pub(crate) async fn end(&mut self) -> WaitEnd {
+        let (receiver, _) = self.open.as_mut().expect("a wait ends once");
+        let end = receiver.await;
         self.open = None;
         end.unwrap_or(WaitEnd::Failed(Error::Unknown))
+    }
+
+    /// Cancels it, but keeps what it has deleted. Without an answer in time, it is dropped.
+    async fn cancel(mut self, patience: Duration) -> WaitEnd {
+        self.space.driver().step(Input::Cancel { id: self.id, give_back: false });
+        timeout(patience, self.end()).await.unwrap_or(WaitEnd::Failed(Error::Unknown))
     }
 }
 

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use coordination::session::{Handle, Input};
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
 use crate::driver::Receiver;
@@ -68,9 +69,10 @@ impl WatchBuilder {
             Some(lease) => lease.clone(),
             None => self.space.shared_lease().await?,
         };
+        let info = self.space.info().await?;
         let (after, current) = match self.start {
             Start::After(revision) => (revision, None),
-            Start::Now => (self.space.info().await?.revision, None),
+            Start::Now => (info.revision, None),
             Start::Entries => {
                 let listing = self.space.list(self.range.clone()).await?;
                 (listing.revision, Some(listing.entries.into_iter().map(as_event).collect()))
@@ -78,11 +80,12 @@ impl WatchBuilder {
         };
         let mut watch = Watch {
             options: self,
+            space_id: info.id,
             current,
             events: VecDeque::new(),
             next: Position::after(after),
             complete: after,
-            link: Link::Leasing(lease),
+            link: Link::Leased(lease),
         };
         loop {
             match watch.receive().await {
@@ -115,7 +118,9 @@ pub struct Revisions {
 /// How a watch is connected to the service.
 enum Link {
     Paused(Instant),
-    Leasing(Lease),
+    /// A task, so that it goes on when the program drops a future of the watch.
+    Leasing(JoinHandle<Result<Lease>>),
+    Leased(Lease),
     /// Holds the place at which this registration began.
     Registered(Handle, Arc<Inbox>, Position),
     Failed(Error),
@@ -124,9 +129,11 @@ enum Link {
 /// The changes of a range, without gap or repetition. Dropping it ends the watch.
 ///
 /// It waits through an outage of any length. It fails with `TooOld` if the history has dropped
-/// changes that it still needs; start a new watch then. An error is final.
+/// changes that it still needs, and with [`Error::SpaceReplaced`] if its space was deleted and
+/// created again. Start a new watch then. An error is final.
 pub struct Watch {
     options: WatchBuilder,
+    space_id: u64,
     /// The initial entries that the program has not taken.
     current: Option<VecDeque<Event>>,
     /// At most one inbox, and the beginning of one revision before it.
@@ -197,15 +204,17 @@ impl Watch {
 
     async fn step(&mut self) -> Result<bool> {
         let WatchBuilder { space, range, old, lease: own, .. } = &self.options;
-        match &self.link {
+        match &mut self.link {
             Link::Failed(error) => return Err(error.clone()),
             Link::Paused(until) => {
                 sleep_until(*until).await;
-                let shared = || space.coordination.shared_lease(&space.name);
-                self.link = Link::Leasing(own.clone().map_or_else(shared, Ok)?);
+                let leasing = lease_in_same_space(space.clone(), self.space_id, own.clone());
+                self.link = Link::Leasing(space.driver().runtime.spawn(leasing));
             }
-            Link::Leasing(lease) => {
-                lease.created().await?;
+            Link::Leasing(task) => {
+                self.link = Link::Leased(task.await.map_err(|_| Error::Closed)??)
+            }
+            Link::Leased(lease) => {
                 let (lease, inbox) = (lease.handle_in(space)?, Arc::<Inbox>::default());
                 let (range, from, old) = (range.clone(), Some(self.next), *old);
                 let watch = |id| Input::Watch { id, lease, range, from, old };
@@ -224,6 +233,14 @@ impl Watch {
         }
         Ok(false)
     }
+}
+
+/// The lease comes first: if the space is replaced after the check, the lease ends with it.
+async fn lease_in_same_space(space: Space, id: u64, own: Option<Lease>) -> Result<Lease> {
+    let lease = own.map_or_else(|| space.coordination.shared_lease(&space.name), Ok)?;
+    lease.created().await?;
+    let same = space.info().await?.id == id;
+    same.then_some(lease).ok_or_else(|| Error::SpaceReplaced(space.name().into()))
 }
 
 impl Drop for Watch {

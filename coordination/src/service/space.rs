@@ -77,6 +77,7 @@ impl Space {
 
     pub(super) fn info(&self, name: &str) -> SpaceInfo {
         SpaceInfo {
+            id: self.head.id,
             name: name.to_owned(),
             options: self.options.clone(),
             revision: self.head.revision,

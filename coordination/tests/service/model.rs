@@ -172,7 +172,7 @@ impl Model {
         self.alert(|client, _| !options.read.includes(client));
         let (name, Space { revision, oldest, .. }) = (DEFAULT_SPACE.into(), self.space.clone());
         let (entries, used_bytes) = (self.space.entries.len() as u64, self.space.used(None));
-        Ok(Answer::Space(SpaceInfo { name, options, revision, oldest, entries, used_bytes }))
+        Ok(Answer::Space(SpaceInfo { id: 1, name, options, revision, oldest, entries, used_bytes }))
     }
 
     fn run(&mut self, client: u32, batch: &Batch, grant: Option<Name>) -> Checked<BatchOutcome> {

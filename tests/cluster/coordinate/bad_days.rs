@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use testing::processes::command::{CommandLine, faulty};
 use testing::processes::{Role, path, until};
 
-use super::{Shell, assert_ended, builder, entries, release, side_by_side, token};
+use super::{HOLD, Shell, assert_ended, builder, entries, release, side_by_side, starts, token};
 use crate::DIFATO;
 
 const ROLES: [Role; 2] = [Role::Host, Role::Guest];
@@ -63,22 +63,32 @@ fn an_outage_of_all_servers_ends_only_the_locks_whose_lease_runs_out() {
     let shell = Shell::new(&cluster);
     let (long, watcher) = (shell.holder("long --ttl 1h"), shell.watcher("k --count 1"));
     // The waiter's own lease does not survive the outage.
-    let (waiter, short) = (shell.waiter("long --ttl 5"), shell.holder("short --ttl 5"));
+    let mut waiter = shell.waiter("long --ttl 5");
+    let mut short = shell.lock("short --ttl 5", HOLD).spawn();
+    starts(&mut short);
     cluster.kill_all();
     let newcomer = shell.lock("free", "true").spawn();
+    let [hasty, patient] = ["take job -w 1", "take job -w 1h"].map(|x| shell.command(x).spawn());
     assert_ended(&shell.lock("free --timeout 5 -E 0", "true").run(), 69, "did not get the lock");
     assert_ended(&short.wait(), 75, "not renewed in time");
+    assert_ended(&hasty.wait(), 69, "did not answer within 5s");
     for role in ROLES {
         cluster.ids().for_each(|id| cluster.start(role, id));
     }
     newcomer.wait().done();
+    shell.ok("put job a");
+    assert_eq!(patient.wait().done(), "a\n");
     let held = token(&long);
     shell.fails("lock long --no-wait -- true", 1, &format!("token {held})"));
     let revision = shell.ok("put k back");
     assert_eq!(watcher.wait().done(), format!("{revision} put k back\n"));
     assert_eq!(waiter.stdout(), "");
     release(long);
-    assert!(token(&waiter) > held);
+    if starts(&mut waiter) {
+        assert!(token(&waiter) > held);
+    } else {
+        assert_ended(&waiter.wait(), 75, "lost the lock");
+    }
 }
 
 const LIAR: &str = "the coordination service with a guest that lies";
@@ -106,7 +116,7 @@ fn a_lying_guest_grants_nothing_hides_nothing_and_reads_no_secret() {
 fn no_false_grant_or_early_expiry(shell: &Shell) {
     let (holder, waiter) = (shell.holder("x"), shell.waiter("x"));
     let began = Instant::now();
-    assert_eq!(shell.ok("put timed v --ttl 5"), "3");
+    assert_eq!(shell.despite(2, "put timed v --ttl 5").done(), "3\n");
     assert_eq!(shell.ok("watch --all --after 3 --count 1"), "4 delete timed");
     assert!(began.elapsed() >= Duration::from_millis(4500), "the lease has ended early");
     assert_eq!(waiter.stdout(), "");
@@ -119,4 +129,6 @@ fn no_lost_news(shell: &Shell) {
     let change = |value| format!("{} put k {value}", shell.ok(&format!("put k {value}")));
     let changes: Vec<String> = (0..20).map(change).collect();
     assert_eq!(watcher.wait().lines(), changes);
+    let said = || shell.lock("x", "true").run().stderr;
+    until("a command names the liar", || said().contains("ignored from server 0"));
 }

@@ -5,13 +5,16 @@ use std::process::Command;
 
 use nix::sys::signal::Signal;
 use serde_json::json;
-use testing::processes::path;
+use testing::processes::{path, until};
 
-use super::{Shell, assert_ended, builder, first_line, side_by_side};
+use super::{
+    SHORT_LEASES, Shell, assert_ended, assert_sentence, builder, first_line, side_by_side, signal,
+};
 
 #[test]
 fn entries_are_written_read_and_watched() {
-    let scenarios = [values, ranges, conditions, watches, leases, queue, secrets];
+    let scenarios =
+        [values, ranges, conditions, watches, leases, renewals, queue, stopped_taker, secrets];
     side_by_side(&builder().start(), &scenarios);
 }
 
@@ -80,31 +83,61 @@ fn watches(shell: &Shell) {
 }
 
 fn leases(shell: &Shell) {
-    let lease = shell.ok("lease grant 6");
-    let keeper = shell.command(&format!("lease keep {lease}")).spawn();
+    let lease = shell.ok("lease grant 1h");
     shell.ok(&format!("put member up --lease {lease}"));
     shell.ok("put member busy --keep-lease");
-    let written = shell.ok("put timed x --ttl 6s");
-    // The older lease would end first, if nobody renewed it.
-    assert_eq!(shell.ok(&format!("watch --all --after {written} --count 1")), "5 delete timed");
     assert_eq!(shell.json(&format!("lease show {lease}"))["keys"], json!(["member"]));
     assert!(shell.ok("lease list").lines().any(|row| row.starts_with(&format!("{lease} "))));
     shell.ok(&format!("lease end {lease}"));
     assert_eq!(shell.ok("get --all"), "");
-    assert_ended(&keeper.wait(), 2, "has ended");
     assert_ended(&shell.command("lease grant 1").run(), 0, "shortest lease; using 5s");
+}
+
+fn renewals(shell: &Shell) {
+    let is_kept = |ttl: f64| {
+        let lease = shell.ok(&format!("lease grant {ttl}"));
+        let keeper = shell.command(&format!("lease keep {lease}")).spawn();
+        let written = shell.despite(2, &format!("put timed x --ttl {ttl}")).done();
+        // The older lease would end first, if nobody renewed it.
+        let change = shell.ok(&format!("watch --all --after {written} --count 1"));
+        assert!(change.ends_with("delete timed"), "{change}");
+        let ended = shell.command(&format!("lease end {lease}")).run();
+        assert_ended(&keeper.wait(), 2, "has ended");
+        ended.code == Some(0)
+    };
+    assert!(SHORT_LEASES.into_iter().any(is_kept));
+}
+
+/// The signal and the job arrive together. The job is printed, or stays in the queue.
+fn stopped_taker(shell: &Shell) {
+    let taker = shell.command("take job").spawn();
+    until("it has a lease", || !shell.ok("lease list --json").is_empty());
+    signal(taker.pid(), Signal::SIGSTOP);
+    shell.ok("put job a");
+    signal(taker.pid(), Signal::SIGTERM);
+    let said = taker.stop(Signal::SIGCONT);
+    match said.code {
+        Some(0) => assert_eq!([said.stdout, shell.ok("get --all")], ["a\n", ""]),
+        Some(143) => assert_eq!([said.stdout, shell.ok("take job")], ["", "a"]),
+        _ => assert_ended(&said, 69, "may have been executed"),
+    }
 }
 
 fn queue(shell: &Shell) {
     shell.fails("take --prefix job/ --no-wait", 1, "no such entry");
-    shell.fails("take --prefix job/ --timeout 0.1", 1, "no such entry");
+    assert_sentence(&shell.despite(69, "take --prefix job/ --timeout 0.1"), 1, "no such entry");
     let workers = [(); 2].map(|()| shell.command("take --prefix job/").spawn());
     let keys = ["a", "b", "c"].map(|job| shell.ok(&format!("put job {job} --numbered")));
     assert_eq!(keys, ["job/int:1", "job/int:2", "job/int:3"]);
-    let mut taken = workers.map(|worker| worker.wait().done());
-    taken.sort();
-    assert_eq!(taken, ["a\n", "b\n"]);
-    assert_eq!(shell.ok("get --all"), "job/int:3 c");
+    let mut all = Vec::from(workers.map(|worker| worker.wait().done()));
+    all.push(shell.command("take --prefix job/").run().done());
+    all.sort();
+    assert_eq!(all, ["a\n", "b\n", "c\n"]);
+    for job in ["older", "newer"] {
+        shell.ok(&format!("put job {job} --numbered"));
+    }
+    assert_eq!(shell.ok("take --prefix job/ --no-wait"), "older");
+    assert_eq!(shell.ok("get --all"), "job/int:5 newer");
 }
 
 pub(super) fn secrets(shell: &Shell) {

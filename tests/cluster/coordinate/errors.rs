@@ -115,6 +115,8 @@ fn bad_secret(shell: &Shell) {
     });
     shell.fails("get forged", 2, "from client 51 does not open");
     assert_ended(&shell.command("get --from f --reveal").run(), 0, "from client 51 does not open");
+    let revision = &shell.json("space show default")["revision"];
+    shell.fails("take forged", 2, &format!("deleted forged (`get --revision {revision}`"));
 }
 
 #[test]
@@ -131,7 +133,7 @@ fn bad_arguments_are_refused_without_a_running_cluster() {
         ("lock x sleep 1", "put -- between"),
         ("lock x --timeout soon -- true", "expected a time"),
         ("lock x --shared 0 -- true", "above 0"),
-        ("lock x --grace 5 -- true", "give --ttl 20s"),
+        ("lock x --ttl 10 --grace 5 -- true", "give --ttl 20s"),
         ("space change default", "nothing to change"),
     ] {
         shell.fails(line, 2, cause);
@@ -139,6 +141,11 @@ fn bad_arguments_are_refused_without_a_running_cluster() {
     assert_sentence(&shell.command("delete --prefix").args([""]).run(), 2, "no key is named");
     assert_sentence(&folder.command("send", &["--client", "1", "x"]), 2, "use `difato put`");
     assert_sentence(&folder.command("listen", &["--client", "1"]), 2, "use `difato watch`");
+    let mut description = folder.description();
+    description.sealing_keys.reverse();
+    std::fs::write(folder.dir.join("cluster.toml"), toml::to_string(&description).unwrap())
+        .unwrap();
+    shell.fails("take k", 2, "no valid key for client 1");
     let other = Builder::new(DIFATO).init();
     assert_sentence(&other.command("get", &["k"]), 2, "not the coordination service");
 }

@@ -6,7 +6,10 @@ use nix::sys::signal::Signal;
 use testing::processes::command::{CommandLine, Running, children_of, runs};
 use testing::processes::until;
 
-use super::{Shell, assert_ended, builder, first_line, release, side_by_side, signal, token};
+use super::{
+    SHORT_LEASES, Shell, assert_ended, builder, first_line, release, side_by_side, signal, starts,
+    token,
+};
 
 /// Notes SIGTERM and goes on. Its child and a daemon ignore it. Prints the three process ids.
 const STUBBORN: &str = "trap '' TERM; sleep 300 & daemon=$(setsid sleep 300 >&2 & echo $!); \
@@ -18,7 +21,7 @@ fn processes(holder: &Running) -> Vec<i32> {
 
 #[test]
 fn a_command_runs_under_a_lock_as_it_would_alone() {
-    let scenarios = [exit_codes, turns, semaphore, fencing, leftovers, terminal];
+    let scenarios = [exit_codes, turns, semaphore, fencing, overwritten, leftovers, terminal];
     side_by_side(&builder().start(), &scenarios);
 }
 
@@ -38,9 +41,9 @@ fn exit_codes(shell: &Shell) {
 fn turns(shell: &Shell) {
     let first = shell.holder("x --client 50 --value alpha");
     shell.fails("lock x --no-wait -- echo ran", 1, "held by client 50 (alpha, token 2)");
-    assert_ended(&shell.lock("x --timeout 0.2 -E 9", "true").run(), 9, "within 0.2s");
+    assert_ended(&shell.despite(69, "lock x --timeout 0.2 -E 9 -- true"), 9, "within 0.2s");
     assert_eq!(shell.ok("get lock/x"), "alpha");
-    let [leaving, second, third] = ["x --ttl 1h", "x", "x --timeout 5m"].map(|x| shell.waiter(x));
+    let [leaving, second, third] = ["x", "x", "x --timeout 5m"].map(|x| shell.waiter(x));
     release(leaving);
     release(first);
     until("a waiter runs", || !second.stdout().is_empty() || !third.stdout().is_empty());
@@ -63,6 +66,18 @@ fn fencing(shell: &Shell) {
     let stale = shell.lock("x", "DIFATO_TOKEN=2 \"$DIFATO\" put k old --fenced").run();
     assert_ended(&stale, 1, "lock/x is not held with token 2");
     assert_eq!(shell.ok("get k"), "new");
+    let elsewhere = shell.lock("x --space default", "\"$DIFATO\" delete k --fenced").run();
+    assert_ended(&elsewhere, 2, "with a lock in space \"default\"");
+}
+
+fn overwritten(shell: &Shell) {
+    for (lock, put) in [("x", "put lock/x v"), ("x -n", "put lock/x v --ttl 1h")] {
+        let holder = shell.holder(lock);
+        shell.ok(put);
+        assert_ended(&holder.wait(), 75, "without --keep-lease");
+        until("the lock is free", || shell.ok("get --all").is_empty());
+    }
+    shell.lock("x", "\"$DIFATO\" put $DIFATO_LOCK v --keep-lease").run().done();
 }
 
 fn leftovers(shell: &Shell) {
@@ -75,7 +90,8 @@ fn leftovers(shell: &Shell) {
 
 /// `script` gives the command a terminal.
 fn terminal(shell: &Shell) {
-    let line = "exec \"$DIFATO\" lock x -- sh -c 'read word </dev/tty; echo got $word; exec cat'";
+    let line = "exec \"$DIFATO\" lock x --ttl 1h -- \
+                sh -c 'read word </dev/tty; echo got $word; exec cat'";
     let script = ["--default-signal=INT", "SHELL=/bin/sh", "script", "-qec", line, "/dev/null"];
     let (running, mut keys) = shell.with_variables(CommandLine::new("env", script)).spawn_fed();
     keys.write_all(b"hello\n").unwrap();
@@ -99,15 +115,23 @@ fn the_next_in_line_gets_the_lock_of_a_dead_client() {
 }
 
 fn holder_gets(fate: Signal, shell: &Shell) {
-    let holder = shell.lock("x --ttl 6", STUBBORN).spawn();
-    let (all, next) = (processes(&holder), shell.waiter("x"));
-    signal(holder.pid(), fate);
-    assert!(token(&next) > 2);
-    assert!(!all.into_iter().any(runs), "the commands overlap after {fate}");
-    if fate == Signal::SIGSTOP {
-        assert_ended(&holder.stop(Signal::SIGCONT), 75, "not renewed in time");
-    }
-    release(next);
+    let is_warned = |ttl: f64| {
+        let flags = format!("x --ttl {ttl} --grace {}", ttl / 4.0);
+        let mut holder = shell.lock(&flags, STUBBORN).spawn();
+        if !starts(&mut holder) || holder.has_ended() {
+            return false;
+        }
+        signal(holder.pid(), fate);
+        let next = shell.holder("x");
+        assert!(!processes(&holder).into_iter().any(runs), "the commands overlap after {fate}");
+        release(next);
+        let said = holder.stop(Signal::SIGCONT);
+        if fate == Signal::SIGSTOP {
+            assert_ended(&said, 75, "not renewed in time");
+        }
+        said.stdout.ends_with("terminated\n")
+    };
+    assert!(SHORT_LEASES.into_iter().any(is_warned), "no SIGTERM before SIGKILL after {fate}");
 }
 
 fn watchdog_dies(shell: &Shell) {
@@ -119,7 +143,7 @@ fn watchdog_dies(shell: &Shell) {
 }
 
 fn entry_is_deleted(shell: &Shell) {
-    let holder = shell.lock("x --ttl 1h --grace 4 --lost-exit-code 9", STUBBORN).spawn();
+    let holder = shell.lock("x --grace 8 --lost-exit-code 9", STUBBORN).spawn();
     let all = processes(&holder);
     shell.ok("delete lock/x");
     let said = holder.wait();
@@ -141,10 +165,11 @@ fn waiter_dies(shell: &Shell) {
 
 fn grant_is_not_collected(shell: &Shell) {
     let holder = shell.holder("x");
-    let [mut dead, next] = ["x --ttl 6 --value dead", "x"].map(|arguments| shell.waiter(arguments));
+    let [mut dead, next] = ["x --value dead", "x"].map(|arguments| shell.waiter(arguments));
     signal(dead.pid(), Signal::SIGSTOP);
     release(holder);
     assert_eq!(shell.ok("watch lock/x --after 3 --count 1"), "4 put lock/x dead");
     dead.kill();
+    shell.ok(&format!("lease end {}", shell.json("get lock/x")["lease"]));
     assert_eq!((dead.stdout().as_str(), token(&next)), ("", 6));
 }
