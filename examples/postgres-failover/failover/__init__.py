@@ -1,0 +1,1 @@
+"""PostgreSQL failover through DifATo. Start reading at `scenario.py`."""
