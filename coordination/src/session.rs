@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::application::{Micros, OrderNumber};
 
 use crate::limits::{WAITS_PER_CLIENT, WATCHES_PER_CLIENT};
-use crate::{Answer, Position, Reply, Request, SpaceRequest};
+use crate::{Answer, LeaseId, Position, Reply, Request, SpaceRequest};
 
 pub use interface::{Call, Executed, Handle, Input, Loss, Output, Stop};
 
@@ -54,6 +54,8 @@ enum Purpose {
 pub struct Session {
     run: u64,
     shortest_lease: Micros,
+    /// Without it, the service chooses the numbers of leases.
+    first_lease: Option<LeaseId>,
     now: Micros,
     /// The leases that the program has not ended, and those whose end is under way.
     leases: BTreeMap<Handle, leases::Lease>,
@@ -78,6 +80,12 @@ impl Session {
     /// A session with a random [`run`](crate::Ticket::run) and the cluster's [`shortest_lease`].
     pub fn new(run: u64, shortest_lease: Micros) -> Session {
         Session { run, shortest_lease, tick_allowed: Some(Micros(0)), ..Session::default() }
+    }
+
+    /// Gives each lease the number `first` plus its [`Handle`]. With `None`, the service chooses.
+    #[must_use]
+    pub fn number_leases_from(self, first: Option<LeaseId>) -> Session {
+        Session { first_lease: first, ..self }
     }
 
     /// Handles one input, and appends what follows from it to `outputs`.

@@ -65,7 +65,10 @@ async fn read(space: &Space, range: &Range, args: &GetArgs) -> Result<()> {
         if let (Range::Key(key), []) = (range, &page.entries[..]) {
             let (key, name) = (keys::to_text(key), space.name());
             let when = args.revision.map(|at| format!(" at revision {at}")).unwrap_or_default();
-            return Err(Exit::with(NO, format!("there is no entry {key} in space {name:?}{when}")));
+            let is_range = key.ends_with('/') || key.contains('*');
+            let hint = if is_range { "; for several keys, give --prefix or --pattern" } else { "" };
+            let text = format!("there is no entry {key} in space {name:?}{when}{hint}");
+            return Err(Exit::with(NO, text));
         }
         for entry in &page.entries {
             let shown = match (args.keys_only, single) {

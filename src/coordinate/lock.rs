@@ -199,7 +199,9 @@ impl<'a> Contender<'a> {
         let (key, token, lease) = (keys::to_text(lock.key()), lock.token(), lock.lease().id());
         if self.args.place.target.json {
             let object = json!({ "key": key, "token": token, "lease": lease });
-            output::print(&print::json_line(&object))?;
+            // A closed stdout must not look like the command's success.
+            output::print(&print::json_line(&object))
+                .map_err(|error| Exit::with(126, format!("did not run the command: {error:#}")))?;
         }
         let variables = [
             (TOKEN_VARIABLE, token.to_string()),

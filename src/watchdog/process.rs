@@ -60,7 +60,9 @@ pub(crate) fn become_command(args: &GuardedArgs) -> Result<()> {
     let (program, arguments) = args.command.split_first().expect("clap requires a command");
     let error = Command::new(program).args(arguments).exec();
     let code = if error.kind() == ErrorKind::NotFound { 127 } else { 126 };
-    Err(Exit::with(code, format!("cannot run {program:?}: {error}")))
+    let is_script = code == 127 && program.as_encoded_bytes().contains(&b' ');
+    let hint = if is_script { "; to run a shell command, put `sh -c` before it" } else { "" };
+    Err(Exit::with(code, format!("cannot run {program:?}: {error}{hint}")))
 }
 
 /// Takes over an inherited pipe, so that the command does not inherit it too.

@@ -1,5 +1,6 @@
 //! A cluster's folder goes in, and everything that a connection needs comes out.
 
+use std::io::ErrorKind::{NotADirectory, NotFound};
 use std::path::Path;
 use std::time::Duration;
 
@@ -7,10 +8,10 @@ use client::ClientConfig;
 use coordination::session::shortest_lease;
 use shared_registers::cluster::{ClientKeys, Cluster, ConfigError, Paths, load_keys};
 
-use crate::Result;
 use crate::identity::{self, KeyLock};
 use crate::limits::DEFAULT_LEASE;
 use crate::secrets::Keyring;
+use crate::{LeaseId, Result};
 
 /// The settings of a connection. It holds the lock on the client's key file.
 pub struct Config {
@@ -22,6 +23,7 @@ pub struct Config {
     pub(crate) default_lease: Duration,
     /// Requests per second that servers read from a client. 0 means no limit.
     pub(crate) rate: u64,
+    pub(crate) first_lease: Option<LeaseId>,
     pub(crate) keyring: Keyring,
     pub(crate) key_lock: KeyLock,
 }
@@ -35,6 +37,15 @@ impl Config {
     /// [`Error::Config`](crate::Error::Config) and [`Error::InUse`](crate::Error::InUse).
     pub fn load(dir: impl AsRef<Path>, client: Option<u32>) -> Result<Config> {
         let paths = Paths::new(dir.as_ref());
+        if let Err(error) = paths.cluster_toml().metadata()
+            && matches!(error.kind(), NotFound | NotADirectory)
+        {
+            Err(ConfigError(format!(
+                "there is no cluster.toml in {}; name the folder that `difato cluster init` has \
+                 made, or a copy of it",
+                dir.as_ref().display()
+            )))?;
+        }
         let cluster = Cluster::load(&paths)?;
         if !cluster.application.eq_ignore_ascii_case(coordination::NAME) {
             let (dir, application) = (dir.as_ref().display(), &cluster.application);
@@ -55,6 +66,7 @@ impl Config {
             shortest_lease: Duration::from_micros(shortest.0),
             default_lease: DEFAULT_LEASE,
             rate: cluster.limits.client_rate,
+            first_lease: None,
             keyring: Keyring::new(cluster.id(), cluster.sealing_keys, client.0, &keys.signing),
             key_lock,
         })
@@ -65,6 +77,14 @@ impl Config {
     #[must_use]
     pub fn default_lease(mut self, ttl: Duration) -> Config {
         self.default_lease = ttl;
+        self
+    }
+
+    /// Numbers the leases that this connection renews upwards from `first`, which leaves the small
+    /// numbers to others. Choose it at random, because a lease whose number is taken is refused.
+    #[must_use]
+    pub fn number_leases_from(mut self, first: LeaseId) -> Config {
+        self.first_lease = Some(first);
         self
     }
 

@@ -45,10 +45,18 @@ impl Coordination {
     ///
     /// Outside of a tokio runtime with I/O and time enabled.
     pub fn with_config(config: Config) -> Result<Coordination> {
-        let Config { transport, client, shortest_lease, default_lease, rate, keyring, key_lock } =
-            config;
+        let Config {
+            transport,
+            client,
+            shortest_lease,
+            default_lease,
+            rate,
+            first_lease,
+            keyring,
+            key_lock,
+        } = config;
         let (transport, news) = Transport::connect(transport, rate, key_lock);
-        let driver = Driver::start(transport, news, shortest_lease)?;
+        let driver = Driver::start(transport, news, shortest_lease, first_lease)?;
         Ok(Coordination(Arc::new(Connection {
             driver,
             keyring,

@@ -72,11 +72,12 @@ impl Driver {
         transport: Transport,
         news: watch::Receiver<News>,
         shortest_lease: Duration,
+        first_lease: Option<LeaseId>,
     ) -> Result<Arc<Driver>> {
         let run = getrandom::u64().map_err(|error| Error::system("random numbers", error))?;
         let alarm = Arc::new(Alarm::new().map_err(|error| Error::system("a timer", error))?);
         let state = Mutex::new(State {
-            session: Session::new(run, micros(shortest_lease)),
+            session: Session::new(run, micros(shortest_lease)).number_leases_from(first_lease),
             receivers: HashMap::new(),
             last_handle: 0,
             alarm_at: None,

@@ -34,7 +34,8 @@ impl Lease {
 impl Session {
     pub(super) fn create_lease(&mut self, handle: Handle, space: String, ttl: Micros) {
         let ttl = ttl.max(self.shortest_lease);
-        let create = SpaceRequest::Lease { number: None, ttl_ms: ttl.0.div_ceil(1000) };
+        let number = self.first_lease.map(|first| first.wrapping_add_unsigned(handle.0));
+        let create = SpaceRequest::Lease { number, ttl_ms: ttl.0.div_ceil(1000) };
         self.send(Purpose::Renew(handle, self.now), Request::Space(space.clone(), create));
         let (identity, until, due, timer) = (None, Micros(0), None, None);
         let lease = Lease { space, ttl, identity, until, due, timer, lost: false, ending: false };

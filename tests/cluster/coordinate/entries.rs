@@ -33,6 +33,7 @@ fn values(shell: &Shell) {
     assert_eq!(shell.json("get k")["value_base64"], "/wA=");
     assert_eq!([shell.ok("delete k"), shell.ok("delete k")], ["1", "0"]);
     shell.fails("get k", 1, "there is no entry k");
+    shell.fails("get k/*", 1, "give --prefix or --pattern");
 }
 
 fn ranges(shell: &Shell) {

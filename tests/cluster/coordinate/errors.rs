@@ -126,6 +126,7 @@ fn bad_arguments_are_refused_without_a_running_cluster() {
     for (line, cause) in [
         ("delete --prefix", "no key is named"),
         ("get int:x", "needs an integer"),
+        ("get k --dir /dev/null", "there is no cluster.toml in /dev/null"),
         ("get k --client 9", "unknown client 9"),
         ("put k v --secret", "give --readers"),
         ("put k v --fenced", "only in a command that `difato lock` runs"),

@@ -33,6 +33,9 @@ fn exit_codes(shell: &Shell) {
     }
     shell.fails("lock x -n -- no-such-program", 127, "cannot run \"no-such-program\"");
     shell.fails("lock x -n -- /", 126, "cannot run \"/\"");
+    assert_ended(&shell.command("lock x -n --").args(["echo hi"]).run(), 127, "`sh -c`");
+    let unprinted = shell.lock("x -n", "\"$DIFATO\" lock y --json -- true >/dev/full").run();
+    assert_ended(&unprinted, 126, "did not run the command");
     let trapping = shell.lock("x -n", "trap 'exit 7' USR1; sleep 300 & echo; wait").spawn();
     first_line(&trapping);
     assert_ended(&trapping.stop(Signal::SIGUSR1), 7, "");
