@@ -25,7 +25,7 @@ use protocol::listener::{self, Listener, ListenerConfig, Start};
 use protocol::messages::{ToClient, ToServer, max_frame_bytes};
 use protocol::signing::SigningKey;
 use shared_registers::channel::Party;
-use shared_registers::ids::{Micros, OrderNumber, ServerId};
+use shared_registers::ids::{Micros, OrderId, OrderNumber, ServerId};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, Sleep, sleep_until};
 
@@ -85,7 +85,7 @@ pub(crate) struct Driver {
     /// All senders of commands were dropped.
     commands_closed: bool,
     connections: Vec<Connection>,
-    /// For each server, whether a connection failure was already logged.
+    /// For each server, whether a connection has ever failed. Only the first failure is logged.
     missed: Vec<bool>,
     /// The server that is read first in the next pass.
     first: usize,
@@ -266,6 +266,24 @@ impl Driver {
         ServerId::all(self.config.servers.len()).zip(&self.connections).map(ignored_of).collect()
     }
 
+    /// Asks a server for the replies that it may have made before its first connection. A client
+    /// would otherwise wait for a resend whenever its first request overtakes the other handshakes.
+    fn fetch_replies(&mut self, server: ServerId, requests: Vec<OrderId>) {
+        let resent: BTreeSet<OrderId> = (self.session_outputs.iter())
+            .filter_map(|output| match output {
+                session::Output::Send(to, ToServer::Order(order)) if *to == server => {
+                    Some(order.id)
+                }
+                _ => None,
+            })
+            .collect();
+        for OrderId { session, count, .. } in requests.into_iter().filter(|id| !resent.contains(id))
+        {
+            let fetch = ToServer::FetchReply { session, count };
+            self.session_outputs.push(session::Output::Send(server, fetch));
+        }
+    }
+
     fn step_session(&mut self, input: session::Input, now: Instant) {
         let now = self.micros_at(now);
         self.session.step(now, input, &mut self.session_outputs);
@@ -299,7 +317,12 @@ impl Driver {
         match incoming {
             Incoming::Open => {
                 self.remove_dropped(now);
+                let sent = self.unanswered();
                 self.step_session(session::Input::Connected(server), now);
+                // A resumed session counts requests as sent that this process has not sent yet.
+                if self.config.resume.is_none() && !self.missed[server.index()] {
+                    self.fetch_replies(server, sent);
+                }
                 self.step_listener(listener::Input::Connected(server), now);
             }
             Incoming::Lost => {

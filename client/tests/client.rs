@@ -42,6 +42,16 @@ fn an_invocation_is_answered_by_the_application() {
     });
 }
 
+#[test]
+fn replies_from_before_a_connection_need_no_resend() {
+    run(async {
+        let fake = Fake::start(&[Honest, Late, Late]).await;
+        let mut config = fake.config();
+        config.resend = 10 * BOUND;
+        assert_eq!(Client::connect(config).invoke(vec![1, 2]).await.unwrap().bytes, [2, 1]);
+    });
+}
+
 /// The client reads from that server only in short bursts. The rest queues at the server.
 #[test]
 fn a_server_that_floods_keeps_no_other_unheard_and_is_left_alone() {
@@ -260,7 +270,12 @@ fn the_deadline_names_liars() {
             let fake = Fake::start(&[Honest, Down, Telling(lie)]).await;
             let mut config = fake.config();
             (config.deadline, config.resend) = (Duration::from_millis(250), BOUND);
-            let error = Client::connect(config).invoke(vec![1]).await.unwrap_err().to_string();
+            let client = Client::connect(config);
+            // A server that connects later is asked for its reply, and would lie twice.
+            while client.reach().await.unwrap().connected() < 2 {
+                tokio::task::yield_now().await;
+            }
+            let error = client.invoke(vec![1]).await.unwrap_err().to_string();
             assert!(error.contains("server 1 unreachable (Connection refused)"), "{error}");
             assert!(error.contains(words), "no `{words}`: {error}");
         }

@@ -38,6 +38,8 @@ pub(crate) enum Behaviour {
     Silent,
     /// Nobody listens at its address.
     Down,
+    /// Accepts its first connection only after its first reply, which is lost.
+    Late,
     /// Its host refuses every request.
     Refusing,
     /// Ends every connection after the first few frames of the client.
@@ -172,6 +174,9 @@ struct Server {
 
 impl Server {
     async fn run(self, listener: TcpListener, mut told: mpsc::UnboundedReceiver<ToClient>) {
+        if self.behaviour == Behaviour::Late {
+            told.recv().await;
+        }
         loop {
             let (stream, _) = listener.accept().await.unwrap();
             // One connection at a time is all that these tests need.
