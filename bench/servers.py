@@ -1,7 +1,8 @@
-"""Starts and stops the clusters of other systems for `bench/peers`: three members on loopback."""
+"""Starts and stops the clusters that `bench/driver` measures: three members on loopback."""
 
 import json
 import os
+import select
 import socket
 import subprocess
 import sys
@@ -129,6 +130,33 @@ def zookeeper(folder: Path) -> AbstractContextManager[Cluster]:
                          "-cp", f"{ZOOKEEPER_JAR}:/usr/share/java/slf4j-simple.jar",
                          "org.apache.zookeeper.server.quorum.QuorumPeerMain", f"./m{i}/zoo.cfg"])
     return running("zookeeper", folder, commands, clients, zookeeper_role)
+
+
+@contextmanager
+def front_end(program: str, folder: Path) -> Iterator[Cluster]:
+    """Runs a coordination cluster, and `difato etcd` before it."""
+    cluster = str(folder / "cluster")
+    subprocess.run([program, "cluster", "init", cluster, "--application", "coordination"],
+                   check=True, stdout=subprocess.DEVNULL, timeout=START_TIMEOUT_S)
+    with ExitStack() as stack:
+        log = stack.enter_context((folder / "log").open("w"))
+
+        def start(*words: str) -> tuple[int, str]:
+            """Returns the process id, and the line that the command prints when it is ready."""
+            process = stack.enter_context(subprocess.Popen(
+                [program, *words], stdout=subprocess.PIPE, stderr=log, text=True))
+            stack.callback(process.terminate)
+            assert process.stdout
+            ready = select.select([process.stdout], [], [], START_TIMEOUT_S)[0]
+            if not (line := process.stdout.readline() if ready else ""):
+                sys.exit(f"difato {words[0]} did not start:\n{(folder / 'log').read_text()}")
+            return process.pid, line
+
+        supervisor, _ = start("cluster", "up", cluster)
+        front, line = start("etcd", "--dir", cluster, "--listen", f"{HOST}:0")
+        lists = Path(f"/proc/{supervisor}/task").glob("*/children")
+        servers = [int(pid) for children in lists for pid in children.read_text().split()]
+        yield Cluster("etcd", line.split()[-1].removeprefix("http://"), [front, *servers])
 
 
 PEERS = {

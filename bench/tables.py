@@ -8,7 +8,10 @@ from typing import Any
 Result = dict[str, Any]
 Goal = tuple[str, float]
 
-RELATIONS = {"at most": operator.le, "at least": operator.ge, "below": operator.lt}
+RELATIONS = {"at most": operator.le, "at least": operator.ge, "below": operator.lt,
+             "above": operator.gt}
+# Our etcd API. Its goal is to be ahead of etcd in every row.
+FRONT_END = "difato-etcd"
 # For each timed workload: its title, its figure, and the goal for the ratio to etcd.
 TIMED: dict[str, tuple[str, str, Goal | None]] = {
     "write": ("write, p50 us", "p50_us", ("at most", 0.5)),
@@ -18,7 +21,9 @@ TIMED: dict[str, tuple[str, str, Goal | None]] = {
     "transaction": ("transaction, p50 us", "p50_us", None),
     "transaction-64": ("transactions/s, 64 outstanding", "per_s", None),
     "watch": ("change to watcher, p50 us", "p50_us", ("below", 1)),
+    "watch-64": ("watched changes/s, 64 outstanding", "per_s", None),
     "lock": ("lock hand-over, p50 us", "p50_us", ("below", 0.5)),
+    "lock-64": ("locks/s, 64 outstanding", "per_s", None),
 }
 ENTRIES = [
     ("guest's own memory, MiB", "memory", "guest_mib"),
@@ -72,10 +77,13 @@ def timed(storage: str, results: list[Result], systems: list[str], ours: list[st
         rows = [result for result in results if result["workload"] == workload]
         if not rows:
             continue
+        ahead: Goal = ("above" if figure == "per_s" else "below", 1)
+        goals = {each: ahead if each == FRONT_END else goal for each in compared if judged}
         of = {system: values(rows, figure, system=system) for system in systems}
+        texts = dict.fromkeys("{} {}".format(*one) for one in goals.values() if one)
         lines.append([title, *map(cell, of.values()),
-                      *(ratio(of[each], of[base], goal if judged else None) for each in compared),
-                      *["{} {}".format(*goal) if goal else ""] * judged])
+                      *(ratio(of[each], of[base], goals.get(each)) for each in compared),
+                      *["; ".join(texts)] * judged])
         details.append([workload, *(cell(values(rows, detail, system=system))
                                     for detail in ("p99_us", "client_cpu_us")
                                     for system in systems)])

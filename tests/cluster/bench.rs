@@ -163,7 +163,8 @@ fn the_coordination_service_is_measured() {
         assert_eq!(fs::read_dir(&tmp).unwrap().count(), 0, "a cluster is left");
         rows
     };
-    let all = "write write-64 get get-64 transaction transaction-64 watch lock idle";
+    let all =
+        "write write-64 get get-64 transaction transaction-64 watch watch-64 lock lock-64 idle";
     let idle = measure(["--waiters", "127"], all).pop().unwrap();
     assert!(idle["clients"] == 2.0 && idle["all_cpu_ms_per_s"].is_number(), "{idle}");
     let rows = measure(["--entries", "250"], "random-write prefix random-write-64 memory restart");

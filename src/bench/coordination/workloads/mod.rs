@@ -10,12 +10,13 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
 use self::timing::{Report, Samples, repeat};
 
 /// The workloads. A name that ends in `-64` has [`OUTSTANDING`] requests outstanding.
-pub(crate) const NAMES: [&str; 9] = [
+pub(crate) const NAMES: [&str; 11] = [
     "write",
     "write-64",
     "get",
@@ -23,7 +24,9 @@ pub(crate) const NAMES: [&str; 9] = [
     "transaction",
     "transaction-64",
     "watch",
+    "watch-64",
     "lock",
+    "lock-64",
     "idle",
 ];
 /// Outstanding requests of the workloads that measure a rate.
@@ -137,6 +140,13 @@ async fn timed<C: Client>(name: &str, clients: &[Rc<C>], time: Duration) -> Resu
         "transaction" => {
             repeat(lanes, time, async move |lane| client.transaction(&keys[lane]).await).await
         }
+        "watch" if lanes > 1 => notify_all(client, clients[1].clone(), keys, time).await,
+        "lock" if lanes > 1 => {
+            let names: Vec<String> = (0..lanes).map(|lane| format!("/lock-{lane}")).collect();
+            let cycle =
+                async move |lane: usize| client.release(client.lock(&names[lane]).await?).await;
+            repeat(lanes, time, cycle).await
+        }
         "watch" => notify(&*client, &*clients[1], &keys[0], time).await,
         "lock" => locks::hand_over(clients, time).await,
         _ => bail!("there is no workload {name}"),
@@ -151,6 +161,24 @@ async fn notify<C: Client>(writer: &C, watcher: &C, key: &str, time: Duration) -
         let sent = Instant::now();
         let seen = async { watcher.changed(&mut watch).await.map(|()| sent.elapsed()) };
         Ok(tokio::try_join!(writer.write(key), seen)?.1)
+    })
+    .await
+}
+
+/// Writes each key again as soon as another client knows of its last change.
+async fn notify_all<C: Client>(
+    writer: Rc<C>,
+    watcher: Rc<C>,
+    keys: Vec<String>,
+    time: Duration,
+) -> Result<Samples> {
+    let mut watches = Vec::new();
+    for key in &keys {
+        watches.push(Mutex::new(watcher.watch(key).await?));
+    }
+    repeat(keys.len(), time, async move |lane| {
+        let mut watch = watches[lane].lock().await;
+        tokio::try_join!(writer.write(&keys[lane]), watcher.changed(&mut watch)).map(drop)
     })
     .await
 }
