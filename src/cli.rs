@@ -5,6 +5,7 @@ mod bench;
 mod client;
 mod cluster;
 pub(crate) mod coordinate;
+pub(crate) mod etcd;
 pub(crate) mod lock;
 pub(crate) mod spaces;
 mod status;

@@ -6,10 +6,12 @@
 //! | [`entries`] | `get`, `put`, `delete`, `forget` |
 //! | [`take`], [`watch`], [`leases`] | `take`, `watch`, `lease` |
 //! | [`spaces`] | `space`, `settings` |
+//! | [`etcd`] | `etcd` |
 //! | [`keys`], [`units`] | keys, ranges, times, sizes and lists of clients as text |
 //! | [`mod@print`] | entries as text and JSON |
 
 mod entries;
+mod etcd;
 pub(crate) mod keys;
 mod leases;
 mod lock;
@@ -55,6 +57,7 @@ pub(crate) fn run(command: CoordinateCommand) -> Result<()> {
             CoordinateCommand::Lease(args) => leases::run(args).await,
             CoordinateCommand::Space(args) => spaces::run(args).await,
             CoordinateCommand::Settings(args) => spaces::settings(args).await,
+            CoordinateCommand::Etcd(args) => etcd::run(args).await,
         }
     })
 }

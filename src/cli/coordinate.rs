@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use coordination_client::{Key, LeaseId, Revision, Who};
 
+use super::etcd::EtcdArgs;
 use super::lock::LockArgs;
 use super::spaces::{SettingsArgs, SpaceArgs};
 use crate::coordinate::keys;
@@ -36,6 +37,8 @@ pub(crate) enum CoordinateCommand {
     Space(SpaceArgs),
     /// Show the settings of the coordination service, or change them as client 0.
     Settings(SettingsArgs),
+    /// Serve the etcd v3 API, as gRPC and JSON on one port.
+    Etcd(EtcdArgs),
 }
 
 const KEYS: &str = "\

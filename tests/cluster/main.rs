@@ -20,6 +20,7 @@ mod demo;
 mod disk;
 mod durable;
 mod durable_files;
+mod etcd;
 mod failures;
 mod figures;
 mod flood;

@@ -1,0 +1,227 @@
+//! The services `Lock` and `Election`. A lock is an election without values.
+//!
+//! Each candidate has the key `NAME/LEASE`, and the oldest key leads. Clients build the same from
+//! transactions and watches, so the two ways exclude each other.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use coordination_client::{
+    Batch, Compare, Delete, Key, LeaseChange, Put, Revision, Subject, Test, key,
+};
+use futures_util::{StreamExt, stream};
+use tokio::sync::OwnedSemaphorePermit;
+use tonic::Status;
+
+use crate::errors::{
+    LEASE_NOT_FOUND, Messages, NO_LEADER, NO_LEADER_KEY, NOT_LEADER, Result, SESSION_EXPIRED,
+    STOPPED, UNEXPECTED, require,
+};
+use crate::front::{Front, persist};
+use crate::kv::{self, revision_of};
+use crate::leases;
+use crate::messages::*;
+use crate::watch::Watches;
+
+/// The lease of a candidate that brings none, in seconds.
+const DEFAULT_TTL: i64 = 60;
+
+/// The read of all candidates, oldest first.
+fn candidates(name: &[u8]) -> RangeRequest {
+    let [key, range_end] = [b"/", b"0"].map(|last| [name, last].concat().into());
+    RangeRequest { key, range_end, sort_target: sort_target::CREATE, ..RangeRequest::default() }
+}
+
+/// A key in the queue. Dropping it deletes the key, unless it is to stay.
+struct Candidate {
+    front: Arc<Front>,
+    key: Key,
+    /// When this call wrote the key. A later call with the same lease writes it again, so that a
+    /// delayed deletion cannot take the lock from that call.
+    written: Revision,
+    /// The call's place among all calls, which bounds the deletions too. `None` if the key stays.
+    to_delete: Option<Arc<OwnedSemaphorePermit>>,
+}
+
+impl Drop for Candidate {
+    fn drop(&mut self) {
+        let Some(place) = self.to_delete.take() else { return };
+        let unchanged = Test::new(&self.key, Compare::Equal, Subject::Changed(self.written));
+        let delete = Batch::default().when(unchanged).then(Delete::new(&self.key));
+        let (front, unfinished) = (self.front.clone(), self.front.stopping.subscribe());
+        tokio::spawn(async move {
+            // If this is refused, the key ends with its lease.
+            let _ = persist(|| front.batch(delete.clone())).await;
+            drop((place, unfinished));
+        });
+    }
+}
+
+/// Writes a candidate's key, and reads the queue.
+async fn enter(
+    front: Arc<Front>,
+    place: Arc<OwnedSemaphorePermit>,
+    put: PutRequest,
+    queue: RangeRequest,
+) -> Result<(Candidate, RangeResponse)> {
+    let key = put.key.clone();
+    let success = vec![
+        RequestOp { request_put: Some(put.into()), ..RequestOp::default() },
+        RequestOp { request_range: Some(queue.into()), ..RequestOp::default() },
+    ];
+    let mut done = match kv::txn(&front, TxnRequest { success, ..TxnRequest::default() }).await {
+        Err(error) if LEASE_NOT_FOUND.is(&error) => Err(Status::unknown(error.message()))?,
+        done => done?,
+    };
+    let queue = done.responses.pop().and_then(|op| op.response_range).ok_or(UNEXPECTED)?;
+    let led_before = queue.kvs.first().is_some_and(|kv| kv.key == key && kv.version > 1);
+    let (written, to_delete) = (revision_of(&done.header), (!led_before).then_some(place));
+    Ok((Candidate { front, key: key![&key[..]], written, to_delete }, queue))
+}
+
+pub(crate) async fn campaign(
+    front: &Arc<Front>,
+    place: Arc<OwnedSemaphorePermit>,
+    CampaignRequest { name, mut lease, value }: CampaignRequest,
+) -> Result<CampaignResponse> {
+    if lease == 0 {
+        lease = leases::grant(front, LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id;
+    }
+    let suffix = format!("/{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs());
+    let key = Bytes::from([&name, suffix.as_bytes()].concat());
+    let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
+    let read = RangeRequest { keys_only: true, ..candidates(&name) };
+    // The task finishes even if the caller gives up meanwhile, and then drops the candidate.
+    let entered = tokio::spawn(enter(front.clone(), place, put, read.clone()));
+    let (mut candidate, mut queue) = entered.await.map_err(|_| STOPPED)??;
+    let rev = queue.kvs.iter().find(|kv| kv.key == key).ok_or(UNEXPECTED)?.create_revision;
+    loop {
+        let own = queue.kvs.iter().position(|kv| kv.key == key && kv.create_revision == rev);
+        let revision = revision_of(&queue.header);
+        let Some(ahead) = own.ok_or(SESSION_EXPIRED)?.checked_sub(1) else {
+            candidate.to_delete = None;
+            let leader = Some(LeaderKey { name, key, rev, lease });
+            return Ok(CampaignResponse { header: front.header(revision), leader });
+        };
+        let mut deletions = Watches::new(front.clone());
+        for (watch_id, key) in [(0, queue.kvs[ahead].key.clone()), (1, key.clone())] {
+            let filters = vec![filter::NOPUT];
+            let watch = WatchCreateRequest { key, watch_id, filters, ..Default::default() };
+            deletions.add(watch, revision)?;
+        }
+        drop(queue);
+        deletions.next().await;
+        queue = persist(|| kv::range(front, read.clone())).await?;
+    }
+}
+
+pub(crate) async fn lock(
+    front: &Arc<Front>,
+    place: Arc<OwnedSemaphorePermit>,
+    LockRequest { name, lease }: LockRequest,
+) -> Result<LockResponse> {
+    let won = campaign(front, place, CampaignRequest { name, lease, value: Bytes::new() }).await?;
+    Ok(LockResponse { header: won.header, key: won.leader.unwrap_or_default().key })
+}
+
+pub(crate) async fn unlock(front: &Front, request: UnlockRequest) -> Result<HeaderResponse> {
+    let delete = DeleteRangeRequest { key: request.key, ..DeleteRangeRequest::default() };
+    Ok(HeaderResponse { header: kv::delete(front, delete).await?.header })
+}
+
+/// The leader's key, and a batch that tests whether it is still there.
+fn if_still(leader: Option<LeaderKey>) -> Result<(Key, Batch)> {
+    let leader = leader.ok_or(NO_LEADER_KEY)?;
+    let key = key![&leader.key[..]];
+    let same = Test::new(&key, Compare::Equal, Subject::Created(leader.rev as Revision));
+    Ok((key.clone(), Batch::default().when(same).when(Test::exists(key))))
+}
+
+pub(crate) async fn proclaim(front: &Front, request: ProclaimRequest) -> Result<HeaderResponse> {
+    let (key, batch) = if_still(request.leader)?;
+    let put = Put { lease: LeaseChange::Keep, ..Put::new(key, request.value) };
+    let (revision, outcome) = front.batch(batch.then(put)).await?;
+    require(outcome.passed, NOT_LEADER).map(|()| front.done(revision))
+}
+
+pub(crate) async fn resign(front: &Front, request: ResignRequest) -> Result<HeaderResponse> {
+    let (key, batch) = if_still(request.leader)?;
+    Ok(front.done(front.batch(batch.then(Delete::new(key))).await?.0))
+}
+
+pub(crate) async fn leader(front: &Front, request: LeaderRequest) -> Result<LeaderResponse> {
+    let RangeResponse { header, kvs, .. } = kv::range(front, candidates(&request.name)).await?;
+    Ok(LeaderResponse { header, kv: Some(kvs.into_iter().next().ok_or(NO_LEADER)?) })
+}
+
+pub(crate) async fn observe(
+    front: Arc<Front>,
+    request: LeaderRequest,
+) -> Result<Messages<LeaderResponse>> {
+    let (read, watches) = (candidates(&request.name), Watches::new(front.clone()));
+    let first = kv::range(&front, read.clone()).await?;
+    let (queue, told, answers) = Default::default();
+    let mut observer = Observer { front, read, watches, queue, told, answers };
+    observer.start(first)?;
+    let next = |mut observer: Observer| async move { Some((observer.next().await, observer)) };
+    Ok(stream::unfold(observer, next).boxed())
+}
+
+/// Keeps a copy of an election's keys, so that it misses no leader and no value.
+struct Observer {
+    front: Arc<Front>,
+    read: RangeRequest,
+    watches: Watches,
+    /// By the revision that created the key.
+    queue: BTreeMap<(i64, Bytes), KeyValue>,
+    /// The key and `mod_revision` of the last answer.
+    told: (Bytes, i64),
+    answers: VecDeque<LeaderResponse>,
+}
+
+impl Observer {
+    fn start(&mut self, all: RangeResponse) -> Result<()> {
+        self.queue.clear();
+        self.queue.extend(all.kvs.into_iter().map(|kv| (Observer::rank(&kv), kv)));
+        self.tell(revision_of(&all.header));
+        let RangeRequest { key, range_end, .. } = self.read.clone();
+        let watch = WatchCreateRequest { key, range_end, prev_kv: true, ..Default::default() };
+        self.watches.add(watch, revision_of(&all.header))
+    }
+
+    fn rank(kv: &KeyValue) -> (i64, Bytes) {
+        (kv.create_revision, kv.key.clone())
+    }
+
+    fn tell(&mut self, revision: Revision) {
+        let Some(kv) = self.queue.values().next().cloned() else { return };
+        if std::mem::replace(&mut self.told, (kv.key.clone(), kv.mod_revision)) != self.told {
+            let header = self.front.header(revision);
+            self.answers.push_back(LeaderResponse { header, kv: Some(kv) });
+        }
+    }
+
+    async fn next(&mut self) -> Result<LeaderResponse> {
+        loop {
+            if let Some(answer) = self.answers.pop_front() {
+                return Ok(answer);
+            }
+            let changes = self.watches.next().await;
+            if changes.canceled {
+                let all = persist(|| kv::range(&self.front, self.read.clone())).await?;
+                self.start(all)?;
+            }
+            for revision in changes.events.chunk_by(|a, b| a.revision() == b.revision()) {
+                for event in revision {
+                    if let Some(old) = &event.prev_kv {
+                        self.queue.remove(&Observer::rank(old));
+                    }
+                    let new = event.kv.clone().filter(|_| event.kind == event_type::PUT);
+                    self.queue.extend(new.map(|kv| (Observer::rank(&kv), kv)));
+                }
+                self.tell(revision[0].revision());
+            }
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! etcd's errors, and the service's refusals as these. Clients compare the texts.
+
+use coordination_client::{Capacity, Error, Measure, Mistake, Refusal, Taken};
+use futures_util::stream::BoxStream;
+use tonic::Code;
+use tonic::Status;
+
+pub(crate) type Result<T, E = Status> = std::result::Result<T, E>;
+/// The requests or the answers of a call. The first error ends the call.
+pub(crate) type Messages<T> = BoxStream<'static, Result<T>>;
+
+/// An error with a fixed text.
+#[derive(Clone, Copy)]
+pub(crate) struct Known(Code, &'static str);
+
+macro_rules! known {
+    ($($name:ident: $code:ident, $text:literal;)+) => {
+        $(pub(crate) const $name: Known = Known(Code::$code, $text);)+
+    };
+}
+
+known! {
+    NO_KEY: InvalidArgument, "etcdserver: key is not provided";
+    KEY_NOT_FOUND: InvalidArgument, "etcdserver: key not found";
+    VALUE_PROVIDED: InvalidArgument, "etcdserver: value is provided";
+    LEASE_PROVIDED: InvalidArgument, "etcdserver: lease is provided";
+    DUPLICATE_KEY: InvalidArgument, "etcdserver: duplicate key given in txn request";
+    TOO_MANY_OPERATIONS: InvalidArgument, "etcdserver: too many operations in txn request";
+    TOO_LARGE: InvalidArgument, "etcdserver: request is too large";
+    INVALID_SORT: InvalidArgument, "etcdserver: invalid sort option";
+    INVALID_COMPARISON: InvalidArgument, "a comparison has an unknown target or result";
+    LEASE_NOT_FOUND: NotFound, "etcdserver: requested lease not found";
+    DENIED: PermissionDenied, "etcdserver: permission denied";
+    SPACE_EXCEEDED: ResourceExhausted, "etcdserver: mvcc: database space exceeded";
+    TOO_MANY_REQUESTS: ResourceExhausted, "etcdserver: too many requests";
+    LEASE_EXISTS: FailedPrecondition, "etcdserver: lease already exists";
+    NO_AUTHENTICATION: FailedPrecondition, "etcdserver: authentication is not enabled";
+    COMPACTED: OutOfRange, "etcdserver: mvcc: required revision has been compacted";
+    FUTURE_REVISION: OutOfRange, "etcdserver: mvcc: required revision is a future revision";
+    TTL_TOO_LARGE: OutOfRange, "etcdserver: too large lease TTL";
+    TIMED_OUT: Unavailable, "etcdserver: request timed out";
+    NO_QUORUM: Unavailable, "etcdserver: no leader";
+    STOPPED: Unavailable, "etcdserver: server stopped";
+    OVERTAKEN: Unavailable, "the keys changed faster than they were read; ask for fewer at a time";
+    INVALID_TOKEN: Unauthenticated, "etcdserver: invalid auth token";
+    SESSION_EXPIRED: Unknown, "mutex: session is expired";
+    NOT_LEADER: Unknown, "election: not leader";
+    NO_LEADER: Unknown, "election: no leader";
+    NO_LEADER_KEY: Unknown, "\"leader\" field must be provided";
+    SLOW_BODY: DeadlineExceeded, "the body of the request did not arrive in time";
+    UNEXPECTED: Internal, "the cluster's answer does not fit the request; check its release";
+}
+
+impl Known {
+    pub(crate) fn is(self, status: &Status) -> bool {
+        status.message() == self.1
+    }
+}
+
+impl From<Known> for Status {
+    fn from(Known(code, text): Known) -> Status {
+        Status::new(code, text)
+    }
+}
+
+pub(crate) fn require(holds: bool, error: Known) -> Result<()> {
+    if holds { Ok(()) } else { Err(error.into()) }
+}
+
+pub(crate) fn refused(refusal: Refusal) -> Status {
+    use Measure::{Depth, Entry, Key, Operations, Request, Steps, Ttl};
+    Status::from(match refusal {
+        Refusal::Denied { .. } => DENIED,
+        Refusal::Exists(Taken::Lease(_)) => LEASE_EXISTS,
+        Refusal::NotFound(_) => KEY_NOT_FOUND,
+        Refusal::Expired(_) => LEASE_NOT_FOUND,
+        Refusal::TooLarge(Request | Key | Entry, _) => TOO_LARGE,
+        Refusal::TooLarge(Operations | Steps | Depth, _) => TOO_MANY_OPERATIONS,
+        Refusal::TooLarge(Ttl, _) => TTL_TOO_LARGE,
+        Refusal::Full(Capacity::Space | Capacity::Share | Capacity::Service, _) => SPACE_EXCEEDED,
+        Refusal::TooOld { .. } => COMPACTED,
+        Refusal::FutureRevision { .. } => FUTURE_REVISION,
+        Refusal::Malformed(Mistake::ChangedTwice(_)) => DUPLICATE_KEY,
+        Refusal::NoSpace(_) => return Status::unavailable(refusal.to_string()),
+        Refusal::Full(..) => return Status::resource_exhausted(refusal.to_string()),
+        _ => return Status::invalid_argument(refusal.to_string()),
+    })
+}
+
+pub(crate) fn failed(error: Error) -> Status {
+    match error {
+        Error::Refused(refusal) => refused(refusal),
+        Error::Closed => STOPPED.into(),
+        error if error.is_transient() => TIMED_OUT.into(),
+        error => Status::unavailable(error.to_string()),
+    }
+}

@@ -1,0 +1,167 @@
+//! What all calls share. Requests to the space go in, and replies or etcd's errors come out.
+
+use std::sync::{Arc, Mutex};
+
+use coordination_client::{
+    Answer, Batch, BatchOutcome, Coordination, Operation, Outcome, Reply, Request, Revision, Space,
+    SpaceInfo, SpaceRequest,
+};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tonic::Status;
+
+use crate::errors::{NO_QUORUM, Result, STOPPED, TIMED_OUT, UNEXPECTED, failed, refused};
+use crate::limits::{PROBE_INTERVAL, REQUEST_TIMEOUT, RETRY_PAUSE, UNSEEN_BYTES_PER_WRITE};
+use crate::messages::{Header, HeaderResponse};
+use crate::watch::Hub;
+use crate::{Options, locked};
+
+/// Clients only need a term that never falls, at any front end.
+pub(crate) const RAFT_TERM: u64 = 1;
+
+pub(crate) struct Front {
+    pub(crate) options: Options,
+    pub(crate) space: Space,
+    pub(crate) hub: Arc<Hub>,
+    pub(crate) member_id: u64,
+    /// Set when the front end stops. It then waits for all who hold a receiver.
+    pub(crate) stopping: watch::Sender<bool>,
+    cluster_id: u64,
+    last_reply: Mutex<Instant>,
+    /// False from when a request has timed out without any reply meanwhile, until the next reply.
+    quorum: watch::Sender<bool>,
+}
+
+impl Front {
+    pub(crate) fn new(service: &Coordination, options: Options) -> Front {
+        let id = |of: &[u8]| {
+            let hash = blake3::hash(&[&options.cluster_id, options.space.as_bytes(), of].concat());
+            // Some clients keep ids in signed integers.
+            (u64::from_le_bytes(std::array::from_fn(|i| hash.as_bytes()[i])) >> 1).max(1)
+        };
+        let space = service.space_unchecked(&options.space);
+        Front {
+            cluster_id: id(&[]),
+            member_id: id(&service.client_id().to_be_bytes()),
+            hub: Arc::new(Hub::new(space.clone())),
+            stopping: watch::Sender::new(false),
+            last_reply: Mutex::new(Instant::now()),
+            quorum: watch::Sender::new(true),
+            space,
+            options,
+        }
+    }
+
+    pub(crate) fn header(&self, revision: Revision) -> Option<Header> {
+        let Front { cluster_id, member_id, .. } = *self;
+        Some(Header { cluster_id, member_id, revision: revision as i64, raft_term: RAFT_TERM })
+    }
+
+    pub(crate) fn done(&self, revision: Revision) -> HeaderResponse {
+        HeaderResponse { header: self.header(revision) }
+    }
+
+    /// Orders a request. The service's refusal is in the reply.
+    pub(crate) async fn request(&self, request: SpaceRequest) -> Result<Reply> {
+        let sent = Instant::now();
+        let writes = match &request {
+            SpaceRequest::Batch(batch) if self.hub.follows() => written_bytes(batch),
+            _ => 0,
+        };
+        let credit = if writes > 0 { self.hub.pace(writes).await } else { None };
+        let request = Request::Space(self.space.name().into(), request);
+        let time_left = REQUEST_TIMEOUT.saturating_sub(sent.elapsed());
+        let reply = self.space.coordination().request_within(request, time_left).await;
+        let mut last_reply = locked(&self.last_reply);
+        let quorum = match &reply {
+            Ok(reply) => {
+                self.hub.await_write(reply.revision, credit);
+                *last_reply = Instant::now();
+                true
+            }
+            Err(_) if *last_reply <= sent && sent.elapsed() >= REQUEST_TIMEOUT => false,
+            Err(_) => self.has_quorum(),
+        };
+        self.quorum.send_if_modified(|had| std::mem::replace(had, quorum) != quorum);
+        reply.map_err(failed)
+    }
+
+    pub(crate) async fn ask(&self, request: SpaceRequest) -> Result<(Revision, Answer)> {
+        let reply = self.request(request).await?;
+        Ok((reply.revision, reply.answer.map_err(refused)?))
+    }
+
+    pub(crate) async fn batch(&self, batch: Batch) -> Result<(Revision, BatchOutcome)> {
+        batch_outcome(self.request(SpaceRequest::Batch(batch)).await?)
+    }
+
+    /// Runs a batch of one operation.
+    pub(crate) async fn single(&self, batch: Batch) -> Result<(Revision, Outcome)> {
+        let (revision, mut outcome) = self.batch(batch).await?;
+        Ok((revision, outcome.outcomes.pop().ok_or(UNEXPECTED)?))
+    }
+
+    pub(crate) async fn info(&self) -> Result<SpaceInfo> {
+        let (_, Answer::Space(info)) = self.ask(SpaceRequest::Show).await? else {
+            return Err(UNEXPECTED.into());
+        };
+        Ok(info)
+    }
+
+    pub(crate) fn has_quorum(&self) -> bool {
+        *self.quorum.borrow()
+    }
+
+    /// Waits until a stream or a waiting call has to end, and returns its error.
+    pub(crate) async fn interrupted(self: Arc<Self>, needs_quorum: bool) -> Status {
+        let lost = async { drop(self.quorum.subscribe().wait_for(|has| !has).await) };
+        let mut stopping = self.stopping.subscribe();
+        tokio::select! {
+            () = lost, if needs_quorum => NO_QUORUM.into(),
+            _ = stopping.wait_for(|stops| *stops) => STOPPED.into(),
+        }
+    }
+
+    /// Finds out when the quorum is back, and when it is lost while calls need it. Never returns.
+    pub(crate) async fn probe(self: Arc<Self>) {
+        loop {
+            sleep(if self.has_quorum() { PROBE_INTERVAL } else { RETRY_PAUSE }).await;
+            let silent = locked(&self.last_reply).elapsed() >= PROBE_INTERVAL;
+            if silent && (self.quorum.receiver_count() > 0 || !self.has_quorum()) {
+                // `request` takes note of the result.
+                let _ = self.info().await;
+            }
+        }
+    }
+}
+
+/// Estimates what a batch adds to the history.
+fn written_bytes(batch: &Batch) -> usize {
+    let bytes = |operation: &Operation| match operation {
+        Operation::Get(_) => 0,
+        Operation::Delete(_) => UNSEEN_BYTES_PER_WRITE,
+        Operation::Put(put) => {
+            let value = put.content.as_ref().map_or(0, |content| content.value.len());
+            UNSEEN_BYTES_PER_WRITE + put.key.as_bytes().len() + value
+        }
+        Operation::Batch(inner) => written_bytes(inner),
+    };
+    batch.then.iter().chain(&batch.otherwise).map(bytes).sum()
+}
+
+pub(crate) fn batch_outcome(reply: Reply) -> Result<(Revision, BatchOutcome)> {
+    match reply.answer.map_err(refused)? {
+        Answer::Batch(outcome) => Ok((reply.revision, outcome)),
+        _ => Err(UNEXPECTED.into()),
+    }
+}
+
+/// Repeats a call for as long as it times out. It must be safe to repeat.
+pub(crate) async fn persist<T, F: Future<Output = Result<T>>>(call: impl Fn() -> F) -> Result<T> {
+    loop {
+        match call().await {
+            Err(error) if TIMED_OUT.is(&error) => sleep(RETRY_PAUSE).await,
+            result => return result,
+        }
+    }
+}

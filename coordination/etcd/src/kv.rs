@@ -1,0 +1,103 @@
+//! The service `KV`. Each request becomes one batch. Only long answers need further requests.
+
+mod check;
+mod pages;
+mod txn;
+
+use coordination_client::limits::EXAMINED_PER_READ;
+use coordination_client::{
+    Batch, Compare, Delete, Measure, Outcome, Refusal, Reply, Revision, SpaceRequest, Subject, Test,
+};
+use tokio::time::{sleep, timeout};
+
+use self::pages::Reader;
+pub(crate) use self::txn::txn;
+use crate::errors::{COMPACTED, OVERTAKEN, Result, UNEXPECTED};
+use crate::front::{Front, batch_outcome};
+use crate::keys::{Keys, key_value};
+use crate::limits::{COMPACTION_DELAY, READ_ATTEMPTS, REQUEST_TIMEOUT};
+use crate::messages::{
+    CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, Header, HeaderResponse, PutRequest,
+    PutResponse, RangeRequest, RangeResponse,
+};
+
+pub(crate) async fn range(front: &Front, request: RangeRequest) -> Result<RangeResponse> {
+    for _ in 0..READ_ATTEMPTS {
+        let first = Batch::default().then(check::range(&request)?);
+        let (revision, Outcome::Get(found)) = front.single(first).await? else { Err(UNEXPECTED)? };
+        match Reader::new(front).complete(&request, found, revision, None).await {
+            Err(error) if OVERTAKEN.is(&error) => {}
+            answer => return Ok(RangeResponse { header: front.header(revision), ..answer? }),
+        }
+    }
+    Err(OVERTAKEN.into())
+}
+
+pub(crate) async fn put(front: &Front, request: PutRequest) -> Result<PutResponse> {
+    let put = Batch::default().then(check::put(&request)?);
+    let (revision, Outcome::Put { old, .. }) = front.single(put).await? else { Err(UNEXPECTED)? };
+    Ok(PutResponse { header: front.header(revision), prev_kv: old.and_then(key_value) })
+}
+
+pub(crate) async fn delete(
+    front: &Front,
+    request: DeleteRangeRequest,
+) -> Result<DeleteRangeResponse> {
+    let delete = Batch::default().then(check::delete(&request)?);
+    let reply = front.request(SpaceRequest::Batch(delete)).await?;
+    if is_too_long(&reply) {
+        return Box::pin(read_and_delete(front, request)).await;
+    }
+    let (revision, mut done) = batch_outcome(reply)?;
+    let Some(Outcome::Delete { deleted, old }) = done.outcomes.pop() else { Err(UNEXPECTED)? };
+    let prev_kvs = old.into_iter().filter_map(key_value).collect();
+    Ok(DeleteRangeResponse { header: front.header(revision), deleted: deleted as i64, prev_kvs })
+}
+
+/// For previous entries that fit no reply: reads them, then deletes them if none has changed.
+async fn read_and_delete(
+    front: &Front,
+    DeleteRangeRequest { key, range_end, .. }: DeleteRangeRequest,
+) -> Result<DeleteRangeResponse> {
+    let all = RangeRequest { key, range_end, ..RangeRequest::default() };
+    for _ in 0..READ_ATTEMPTS {
+        let RangeResponse { header, kvs, .. } = range(front, all.clone()).await?;
+        let unchanged = Subject::Changed(revision_of(&header) + 1);
+        let delete = Delete::new(Keys::new(&all.key, &all.range_end).exact());
+        let (mut batch, mut start) = (Batch::default().then(delete), &all.key);
+        let mut parts = kvs.chunks(EXAMINED_PER_READ / 2);
+        let mut part = Some(parts.next().unwrap_or_default());
+        while let Some(count) = part.map(|part| Subject::Count(part.len() as u64)) {
+            part = parts.next();
+            let end = part.map_or(&all.range_end, |next| &next[0].key);
+            let keys = Keys::new(start, end).exact();
+            start = end;
+            batch.tests.push(Test::new(keys.clone(), Compare::Equal, count));
+            batch.tests.push(Test::new(keys, Compare::Less, unchanged.clone()));
+        }
+        let (revision, done) = front.batch(batch).await?;
+        if let [Outcome::Delete { deleted, .. }] = done.outcomes[..] {
+            let (header, deleted) = (front.header(revision), deleted as i64);
+            return Ok(DeleteRangeResponse { header, deleted, prev_kvs: kvs });
+        }
+    }
+    Err(OVERTAKEN.into())
+}
+
+pub(crate) async fn compact(front: &Front, request: CompactionRequest) -> Result<HeaderResponse> {
+    let before = Revision::try_from(request.revision).map_err(|_| COMPACTED)?;
+    // In etcd, a compaction never ends a watch that is up to date.
+    if before <= front.info().await?.revision {
+        sleep(COMPACTION_DELAY).await;
+        let _ = timeout(REQUEST_TIMEOUT / 2, front.hub.reached(before)).await;
+    }
+    Ok(front.done(front.ask(SpaceRequest::Forget(before)).await?.0))
+}
+
+pub(crate) fn revision_of(header: &Option<Header>) -> Revision {
+    header.as_ref().map_or(0, |header| header.revision as Revision)
+}
+
+fn is_too_long(reply: &Reply) -> bool {
+    matches!(reply.answer, Err(Refusal::TooLarge(Measure::Reply, _)))
+}

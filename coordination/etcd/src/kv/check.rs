@@ -1,0 +1,174 @@
+//! etcd's requests go in, are checked as etcd checks them, and come out as parts of a batch.
+
+use std::collections::BTreeSet;
+
+use coordination_client::limits::{MAX_OPERATIONS, MAX_STEPS};
+use coordination_client::{
+    Batch, Compare, Delete, Get, LeaseChange, Operation, Put, Subject, Test, key,
+};
+
+use crate::errors::{
+    DUPLICATE_KEY, INVALID_COMPARISON, INVALID_SORT, KEY_NOT_FOUND, LEASE_PROVIDED, NO_KEY, Result,
+    TOO_MANY_OPERATIONS, VALUE_PROVIDED, require,
+};
+use crate::keys::Keys;
+use crate::messages::sort_order::{ASCEND, DESCEND, NONE};
+use crate::messages::{
+    Comparison, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+    compare_result, compare_target, sort_target,
+};
+
+fn keys<'a>(key: &'a [u8], range_end: &'a [u8]) -> Result<Keys<'a>> {
+    require(!key.is_empty(), NO_KEY).map(|()| Keys::new(key, range_end))
+}
+
+/// The read of a range's first page.
+pub(super) fn range(request: &RangeRequest) -> Result<Get> {
+    let &RangeRequest { sort_order: order, sort_target: target, .. } = request;
+    let range = keys(&request.key, &request.range_end)?.countable();
+    require(matches!(order, NONE | ASCEND | DESCEND), INVALID_SORT)?;
+    require(matches!(target, sort_target::KEY..=sort_target::VALUE), INVALID_SORT)?;
+    let positive = |number: i64| (number > 0).then_some(number as u64);
+    let by_key = target == sort_target::KEY;
+    // One entry beyond the limit shows whether there are more.
+    let limit = positive(request.limit).filter(|_| by_key && !request.filters()).map(|n| n + 1);
+    Ok(Get {
+        limit: if request.count_only { Some(0) } else { limit },
+        revision: positive(request.revision),
+        backwards: by_key && order == DESCEND,
+        keys_only: request.keys_only && target != sort_target::VALUE,
+        ..Get::new(range)
+    })
+}
+
+pub(super) fn put(request: &PutRequest) -> Result<Put> {
+    require(!request.key.is_empty(), NO_KEY)?;
+    require(!request.ignore_value || request.value.is_empty(), VALUE_PROVIDED)?;
+    require(!request.ignore_lease || request.lease == 0, LEASE_PROVIDED)?;
+    let lease = match request.lease {
+        0 if request.ignore_lease => LeaseChange::Keep,
+        0 => LeaseChange::Clear,
+        lease => LeaseChange::Set(lease),
+    };
+    let put = Put::new(key![&request.key[..]], request.value.clone());
+    let content = put.content.filter(|_| !request.ignore_value);
+    Ok(Put { content, lease, old: request.prev_kv, ..put })
+}
+
+pub(super) fn delete(request: &DeleteRangeRequest) -> Result<Delete> {
+    let range = keys(&request.key, &request.range_end)?.exact();
+    Ok(Delete { range, limit: None, old: request.prev_kv })
+}
+
+fn test(comparison: &Comparison) -> Result<Test> {
+    let range = keys(&comparison.key, &comparison.range_end)?.exact();
+    let unsigned = |subject: fn(u64) -> Subject, number: i64| (subject(number as u64), number < 0);
+    let (subject, negative) = match comparison.target {
+        compare_target::VERSION => unsigned(Subject::Version, comparison.version),
+        compare_target::CREATE => unsigned(Subject::Created, comparison.create_revision),
+        compare_target::MOD => unsigned(Subject::Changed, comparison.mod_revision),
+        compare_target::VALUE => (Subject::Value(comparison.value.clone()), false),
+        compare_target::LEASE => (Subject::Lease(comparison.lease), false),
+        _ => Err(INVALID_COMPARISON)?,
+    };
+    // A negative operand has become larger than every revision and version, instead of smaller.
+    let compare = match (comparison.result, negative) {
+        (compare_result::EQUAL, _) => Compare::Equal,
+        (compare_result::NOT_EQUAL, _) => Compare::NotEqual,
+        (compare_result::GREATER, false) | (compare_result::LESS, true) => Compare::Greater,
+        (compare_result::LESS, false) | (compare_result::GREATER, true) => Compare::Less,
+        _ => Err(INVALID_COMPARISON)?,
+    };
+    Ok(Test { range, compare, subject })
+}
+
+/// The content of a [`RequestOp`].
+pub(super) enum Op<'a> {
+    Range(&'a RangeRequest),
+    Put(&'a PutRequest),
+    Delete(&'a DeleteRangeRequest),
+    Txn(&'a TxnRequest),
+}
+
+impl Op<'_> {
+    pub(super) fn of(op: &RequestOp) -> Result<Op<'_>> {
+        match (&op.request_range, &op.request_put, &op.request_delete_range, &op.request_txn) {
+            (Some(range), None, None, None) => Ok(Op::Range(range)),
+            (None, Some(put), None, None) => Ok(Op::Put(put)),
+            (None, None, Some(delete), None) => Ok(Op::Delete(delete)),
+            (None, None, None, Some(txn)) => Ok(Op::Txn(txn)),
+            (None, None, None, None) => Err(KEY_NOT_FOUND.into()),
+            _ => {
+                Err(tonic::Status::invalid_argument("an operation has several requests; split it"))
+            }
+        }
+    }
+}
+
+/// With `only_count`, the ranges return no entries, which leaves all of them to later pages.
+pub(super) fn txn(request: &TxnRequest, only_count: bool) -> Result<Batch> {
+    let batch = batch(request, only_count, &mut 0)?;
+    Writes::of_txn(request).map(|_| batch)
+}
+
+fn batch(request: &TxnRequest, only_count: bool, steps: &mut usize) -> Result<Batch> {
+    for length in [request.compare.len(), request.success.len(), request.failure.len()] {
+        *steps += length;
+        require(length <= MAX_OPERATIONS && *steps <= MAX_STEPS, TOO_MANY_OPERATIONS)?;
+    }
+    let mut operation = |op| -> Result<Operation> {
+        Ok(match Op::of(op)? {
+            Op::Range(request) if only_count => Get { limit: Some(0), ..range(request)? }.into(),
+            Op::Range(request) => range(request)?.into(),
+            Op::Put(request) => put(request)?.into(),
+            Op::Delete(request) => delete(request)?.into(),
+            Op::Txn(request) => batch(request, only_count, steps)?.into(),
+        })
+    };
+    Ok(Batch {
+        tests: request.compare.iter().map(test).collect::<Result<_>>()?,
+        then: request.success.iter().map(&mut operation).collect::<Result<_>>()?,
+        otherwise: request.failure.iter().map(&mut operation).collect::<Result<_>>()?,
+    })
+}
+
+/// The keys that some operations write.
+#[derive(Default)]
+pub(super) struct Writes<'a> {
+    pub(super) puts: BTreeSet<&'a [u8]>,
+    pub(super) deletes: Vec<Keys<'a>>,
+}
+
+impl<'a> Writes<'a> {
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        self.puts.contains(key) || self.deletes.iter().any(|keys| keys.contains(key))
+    }
+
+    /// What either branch writes. Fails if any way through them puts a key and writes it again.
+    fn of_txn(request: &'a TxnRequest) -> Result<Writes<'a>> {
+        Ok(Writes::of_branch(&request.success)?.with(Writes::of_branch(&request.failure)?))
+    }
+
+    fn of_branch(branch: &'a [RequestOp]) -> Result<Writes<'a>> {
+        let mut all = Writes::default();
+        for op in branch {
+            let mut new = Writes::default();
+            match Op::of(op)? {
+                Op::Range(_) => continue,
+                Op::Put(put) => new.puts.extend([&put.key[..]]),
+                Op::Delete(delete) => new.deletes.push(Keys::new(&delete.key, &delete.range_end)),
+                Op::Txn(txn) => new = Writes::of_txn(txn)?,
+            }
+            require(!new.puts.iter().any(|key| all.contains(key)), DUPLICATE_KEY)?;
+            require(!all.puts.iter().any(|key| new.contains(key)), DUPLICATE_KEY)?;
+            all = all.with(new);
+        }
+        Ok(all)
+    }
+
+    fn with(mut self, other: Writes<'a>) -> Writes<'a> {
+        self.puts.extend(other.puts);
+        self.deletes.extend(other.deletes);
+        self
+    }
+}

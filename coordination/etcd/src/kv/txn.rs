@@ -1,0 +1,121 @@
+//! Runs a transaction as one batch, and turns each outcome into an answer with its own revision.
+
+use coordination_client::{BatchOutcome, Outcome, Revision, SpaceRequest};
+use futures_util::future::BoxFuture;
+use tonic::Status;
+
+use super::check::{self, Op, Writes};
+use super::is_too_long;
+use super::pages::Reader;
+use crate::errors::{OVERTAKEN, Result, TIMED_OUT, UNEXPECTED};
+use crate::front::{Front, batch_outcome};
+use crate::keys::{Keys, key_value};
+use crate::limits::READ_ATTEMPTS;
+use crate::messages::{
+    DeleteRangeResponse, Header, PutResponse, RangeResponse, ResponseOp, TxnRequest, TxnResponse,
+};
+
+pub(crate) async fn txn(front: &Front, request: TxnRequest) -> Result<TxnResponse> {
+    for _ in 0..READ_ATTEMPTS {
+        let mut reply = front.request(SpaceRequest::Batch(check::txn(&request, false)?)).await?;
+        if is_too_long(&reply) {
+            reply = front.request(SpaceRequest::Batch(check::txn(&request, true)?)).await?;
+        }
+        let (revision, outcome) = batch_outcome(reply)?;
+        let (reader, changes) = (Reader::new(front), count_changes(&outcome));
+        let mut walk = Walk { reader, revision, changes, written: Writes::default() };
+        match walk.answer(&request, outcome).await {
+            Err(error) if changes > 0 && !TIMED_OUT.is(&error) => {
+                return Err(Status::unknown(format!(
+                    "the transaction took effect at revision {revision}, but its ranges could not \
+                     be read: {}",
+                    error.message()
+                )));
+            }
+            Err(error) if OVERTAKEN.is(&error) => {}
+            answer => return Ok(TxnResponse { header: front.header(revision), ..answer? }),
+        }
+    }
+    Err(OVERTAKEN.into())
+}
+
+fn count_changes(batch: &BatchOutcome) -> usize {
+    let changes = |outcome: &Outcome| match outcome {
+        Outcome::Get(_) | Outcome::Delete { deleted: 0, .. } => 0,
+        Outcome::Put { .. } | Outcome::Delete { .. } => 1,
+        Outcome::Batch(inner) => count_changes(inner),
+    };
+    batch.outcomes.iter().map(changes).sum()
+}
+
+/// Goes through the operations that have run, in their order.
+struct Walk<'a> {
+    reader: Reader<'a>,
+    /// The revision after the transaction.
+    revision: Revision,
+    /// How many operations have changed something.
+    changes: usize,
+    /// One item for each of those that the walk has passed.
+    written: Writes<'a>,
+}
+
+impl<'a> Walk<'a> {
+    fn passed(&self) -> usize {
+        self.written.puts.len() + self.written.deletes.len()
+    }
+
+    fn revision_here(&self) -> Revision {
+        self.revision - Revision::from(self.changes > 0 && self.passed() == 0)
+    }
+
+    fn header(&self) -> Option<Header> {
+        Some(Header { revision: self.revision_here() as i64, ..Header::default() })
+    }
+
+    fn answer(
+        &mut self,
+        request: &'a TxnRequest,
+        BatchOutcome { passed, outcomes }: BatchOutcome,
+    ) -> BoxFuture<'_, Result<TxnResponse>> {
+        Box::pin(async move {
+            let branch = if passed { &request.success } else { &request.failure };
+            let mut responses = Vec::with_capacity(branch.len());
+            for (op, outcome) in branch.iter().zip(outcomes) {
+                responses.push(self.operation(Op::of(op)?, outcome).await?);
+            }
+            Ok(TxnResponse { header: Some(Header::default()), succeeded: passed, responses })
+        })
+    }
+
+    async fn operation(&mut self, op: Op<'a>, outcome: Outcome) -> Result<ResponseOp> {
+        let mut response = ResponseOp::default();
+        match (op, outcome) {
+            (Op::Range(request), Outcome::Get(first)) => {
+                let between = (1..self.changes).contains(&self.passed());
+                let (revision, written) = (self.revision_here(), between.then_some(&self.written));
+                let answer = self.reader.complete(request, first, revision, written).await?;
+                response.response_range = Some(RangeResponse { header: self.header(), ..answer });
+            }
+            (Op::Put(request), Outcome::Put { old, .. }) => {
+                self.written.puts.insert(&request.key);
+                let prev_kv = old.and_then(key_value);
+                response.response_put = Some(PutResponse { header: self.header(), prev_kv });
+            }
+            (Op::Delete(request), Outcome::Delete { deleted, old }) => {
+                if deleted > 0 {
+                    self.written.deletes.push(Keys::new(&request.key, &request.range_end));
+                }
+                response.response_delete_range = Some(DeleteRangeResponse {
+                    header: self.header(),
+                    deleted: deleted as i64,
+                    prev_kvs: old.into_iter().filter_map(key_value).collect(),
+                });
+            }
+            (Op::Txn(request), Outcome::Batch(outcome)) => {
+                response.response_txn = Some(self.answer(request, outcome).await?);
+            }
+            _ => Err(UNEXPECTED)?,
+        }
+        Ok(response)
+    }
+}

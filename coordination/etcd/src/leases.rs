@@ -1,0 +1,105 @@
+//! The service `Lease`. Every renewal is ordered: the front end never answers one by itself.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use coordination_client::{Answer, Error, LeaseId, LeaseInfo, Refusal, SpaceRequest};
+use futures_util::StreamExt;
+
+use crate::errors::{Messages, Result, UNEXPECTED, failed, refused};
+use crate::front::Front;
+use crate::keys::visible;
+use crate::limits::RENEWALS_IN_FLIGHT;
+use crate::messages::{
+    Empty, HeaderResponse, LeaseGrantRequest, LeaseLeasesResponse, LeaseNumber, LeaseResponse,
+    LeaseTimeToLiveRequest,
+};
+
+/// The leases under which front ends follow the space. Lists leave them out.
+const OWN_LEASES: Range<LeaseId> = -(3 << 61)..-(3 << 61) + (1 << 48);
+
+/// Positive, and unlike the small numbers that programs choose themselves.
+fn random_id() -> Result<LeaseId, Error> {
+    let random = getrandom::u64().map(|bits| (bits >> 2 | 1 << 62) as LeaseId);
+    random.map_err(|why| Error::System(format!("cannot get random numbers: {why}")))
+}
+
+/// The number from which this front end counts its own leases.
+pub(crate) fn first_own_id() -> Result<LeaseId, Error> {
+    Ok(OWN_LEASES.start + random_id()? % ((OWN_LEASES.end - OWN_LEASES.start) / 2))
+}
+
+fn seconds(milliseconds: u64) -> i64 {
+    (milliseconds / 1000) as i64
+}
+
+/// Returns the beginning of the answer, and the lease unless it has ended.
+async fn ask(
+    front: &Front,
+    id: LeaseId,
+    request: SpaceRequest,
+) -> Result<(LeaseResponse, Option<LeaseInfo>)> {
+    let reply = front.request(request).await?;
+    let answer = LeaseResponse { header: front.header(reply.revision), id, ..Default::default() };
+    match reply.answer {
+        Ok(Answer::Lease(lease)) => Ok((answer, Some(lease))),
+        Ok(_) => Err(UNEXPECTED.into()),
+        Err(Refusal::Expired(_)) => Ok((answer, None)),
+        Err(refusal) => Err(refused(refusal)),
+    }
+}
+
+async fn renew(front: &Front, id: LeaseId, request: SpaceRequest) -> Result<LeaseResponse> {
+    let (answer, lease) = ask(front, id, request).await?;
+    Ok(LeaseResponse { ttl: lease.map_or(0, |lease| seconds(lease.ttl_ms)), ..answer })
+}
+
+pub(crate) async fn grant(front: &Front, request: LeaseGrantRequest) -> Result<LeaseResponse> {
+    let id = if request.id == 0 { random_id().map_err(failed)? } else { request.id };
+    // The library raises it to the shortest lease.
+    let ttl_ms = (request.ttl.max(1) as u64).saturating_mul(1000);
+    renew(front, id, SpaceRequest::Lease { number: Some(id), ttl_ms }).await
+}
+
+pub(crate) fn keep_alive(
+    front: Arc<Front>,
+    requests: Messages<LeaseNumber>,
+) -> Messages<LeaseResponse> {
+    let keep = move |request: Result<LeaseNumber>| {
+        let front = front.clone();
+        async move {
+            let id = request?.id;
+            renew(&front, id, SpaceRequest::Keep(id)).await
+        }
+    };
+    requests.map(keep).buffered(RENEWALS_IN_FLIGHT).boxed()
+}
+
+pub(crate) async fn revoke(front: &Front, request: LeaseNumber) -> Result<HeaderResponse> {
+    Ok(front.done(front.ask(SpaceRequest::End(request.id)).await?.0))
+}
+
+pub(crate) async fn time_to_live(
+    front: &Front,
+    LeaseTimeToLiveRequest { id, keys }: LeaseTimeToLiveRequest,
+) -> Result<LeaseResponse> {
+    let (answer, lease) = ask(front, id, SpaceRequest::ShowLease { number: id, keys }).await?;
+    let Some(lease) = lease else { return Ok(LeaseResponse { ttl: -1, ..answer }) };
+    let keys = lease.keys.iter().filter_map(visible).collect();
+    let (ttl, granted_ttl) = (seconds(lease.left_ms), seconds(lease.ttl_ms));
+    Ok(LeaseResponse { ttl, granted_ttl, keys, ..answer })
+}
+
+pub(crate) async fn list(front: &Front, _: Empty) -> Result<LeaseLeasesResponse> {
+    let mut all: Vec<LeaseNumber> = Vec::new();
+    loop {
+        let after = all.last().map(|lease| lease.id);
+        let page = front.ask(SpaceRequest::Leases { after }).await?;
+        let (revision, Answer::Leases { leases, more }) = page else { Err(UNEXPECTED)? };
+        all.extend(leases.iter().map(|lease| LeaseNumber { id: lease.number }));
+        if !more {
+            all.retain(|lease| !OWN_LEASES.contains(&lease.id));
+            return Ok(LeaseLeasesResponse { header: front.header(revision), leases: all });
+        }
+    }
+}

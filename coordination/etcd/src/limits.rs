@@ -1,0 +1,66 @@
+//! The bounds of a front end.
+
+use std::time::Duration;
+
+/// Open connections. Further ones wait until one is closed.
+pub(crate) const MAX_CONNECTIONS: usize = 4096;
+/// Unfinished requests and open streams, over all connections.
+pub(crate) const MAX_CALLS: usize = 16_384;
+/// Bytes of a request's HTTP headers.
+pub(crate) const MAX_HEADER_BYTES: usize = 64 << 10;
+/// Bytes of a request as protobuf. It is the same as etcd's.
+pub(crate) const MAX_REQUEST_BYTES: usize = 3 << 19;
+/// Bytes of a request as JSON.
+pub(crate) const MAX_JSON_BYTES: usize = 2 * MAX_REQUEST_BYTES;
+/// Bytes of a file with certificates or a key.
+pub(crate) const MAX_PEM_BYTES: usize = 1 << 20;
+/// Bytes of the entries that one request reads.
+pub(crate) const MAX_READ_BYTES: usize = 256 << 20;
+/// How often a request of several pages starts again because other changes have overtaken it.
+pub(crate) const READ_ATTEMPTS: usize = 3;
+/// Renewals of one stream that are ordered side by side.
+pub(crate) const RENEWALS_IN_FLIGHT: usize = 64;
+
+/// Watches over all streams. A waiting lock has two.
+pub(crate) const MAX_WATCHES: usize = 100_000;
+/// Bytes of the events that wait for one stream. Beyond it, its watches continue from the history.
+pub(crate) const MAILBOX_BYTES: usize = 4 << 20;
+/// Bytes of the latest events, from which a watch catches up without asking the cluster.
+pub(crate) const RECENT_BYTES: usize = 4 << 20;
+/// Bytes by which a front end's writes may be ahead of its watches. It is a quarter of the history.
+pub(crate) const UNSEEN_BYTES: usize = 2 << 20;
+/// What each operation adds to that, because the history also limits the number of changes.
+pub(crate) const UNSEEN_BYTES_PER_WRITE: usize = 1 << 10;
+/// Bytes of events at which an answer is split. Clients refuse messages over 4 MiB.
+pub(crate) const WATCH_ANSWER_BYTES: usize = 1 << 20;
+/// Unanswered progress requests of one stream. Further ones share their answers.
+pub(crate) const MAX_PROGRESS_REQUESTS: usize = 64;
+/// The index of watches tells ranges apart by this many leading bytes.
+pub(crate) const INDEXED_BYTES: usize = 256;
+
+/// How long a program waits for an ordered request. Patroni gives up after 3.3 s.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_millis(2800);
+/// How long an unanswered request is sent again.
+pub(crate) const CLUSTER_DEADLINE: Duration = Duration::from_secs(5);
+/// How long a program may take for the TLS handshake.
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a program may take to send the body of a request that is no stream.
+pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a new or an HTTP/1.1 connection may stay without a request.
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+/// The time before and between the probes that detect a dead peer.
+pub(crate) const TCP_KEEPALIVE: Duration = Duration::from_secs(15);
+/// The pause before something is tried again.
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// How long the cluster may be silent before it is probed for the calls with `hasleader`.
+pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+/// How long the space is followed after the last watch has ended, at least.
+pub(crate) const FOLLOW_LINGER: Duration = Duration::from_millis(500);
+/// How long a write waits for the watches, at most.
+pub(crate) const PACING_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a compaction waits, so that other front ends have received what it drops.
+pub(crate) const COMPACTION_DELAY: Duration = Duration::from_millis(100);
+/// How long a front end that stops tries to end its own lease.
+pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
+/// The shortest time between two warnings.
+pub(crate) const WARNING_INTERVAL: Duration = Duration::from_secs(5);

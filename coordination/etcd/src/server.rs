@@ -1,0 +1,183 @@
+//! Accepts connections, and serves HTTP/1.1 and HTTP/2 on them until the front end stops.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `address`, `ports`, `tls` | where and how the front end listens |
+//! | `routing` | which requests are admitted, and who answers them |
+//! | `grpc`, `gateway` | the framing of gRPC and of JSON |
+
+mod address;
+mod gateway;
+mod grpc;
+mod ports;
+mod routing;
+mod tls;
+
+use std::convert::Infallible;
+use std::io::{self, ErrorKind};
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+
+use coordination_client::{Config, Coordination, Error};
+use futures_util::FutureExt;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_rustls::TlsAcceptor;
+
+pub use self::address::Address;
+use self::ports::Names;
+pub use self::ports::Ports;
+use crate::front::Front;
+use crate::limits::{
+    CLOSE_TIMEOUT, CLUSTER_DEADLINE, HANDSHAKE_TIMEOUT, IDLE_TIMEOUT, MAX_CALLS, MAX_CONNECTIONS,
+    MAX_HEADER_BYTES, REQUEST_TIMEOUT, RETRY_PAUSE, TCP_KEEPALIVE, WARNING_INTERVAL,
+};
+use crate::{Options, leases, locked};
+
+/// A front end that is running.
+pub struct Server {
+    front: Arc<Front>,
+    tasks: JoinSet<()>,
+}
+
+/// What all connections share.
+struct Shared {
+    front: Arc<Front>,
+    names: Names,
+    connections: Arc<Semaphore>,
+    calls: Arc<Semaphore>,
+    next_warning: Mutex<Instant>,
+}
+
+impl Server {
+    /// Connects to the cluster and begins to serve. It also does so if the cluster does not answer.
+    ///
+    /// # Errors
+    ///
+    /// If the cluster refuses the client, or its use of the space.
+    pub async fn start(config: Config, ports: Ports, options: Options) -> Result<Server, Error> {
+        let config = config.deadline(CLUSTER_DEADLINE).number_leases_from(leases::first_own_id()?);
+        let front = Arc::new(Front::new(&Coordination::with_config(config)?, options));
+        let shared = Arc::new(Shared {
+            front: front.clone(),
+            names: ports.names,
+            connections: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
+            calls: Arc::new(Semaphore::new(MAX_CALLS)),
+            next_warning: Mutex::new(Instant::now()),
+        });
+        let mut tasks = JoinSet::new();
+        tasks.spawn(front.clone().probe());
+        for (listener, tls) in ports.listeners {
+            tasks.spawn(shared.clone().accept(listener, tls));
+        }
+        match front.space.info().await {
+            Err(error) if !error.is_transient() => return Err(error),
+            Err(_) => shared.warn("the cluster does not answer; requests time out until it does"),
+            Ok(_) => {}
+        }
+        Ok(Server { front, tasks })
+    }
+
+    /// Its connection to the cluster.
+    pub fn coordination(&self) -> &Coordination {
+        self.front.space.coordination()
+    }
+
+    /// Closes the ports, ends the streams, and answers the requests that have begun. The leases of
+    /// its clients stay.
+    pub async fn stop(mut self) {
+        self.tasks.shutdown().await;
+        self.front.stopping.send_replace(true);
+        // Neither a client nor the cluster may keep it from stopping.
+        let _ = timeout(REQUEST_TIMEOUT, self.front.stopping.closed()).await;
+        let _ = timeout(CLOSE_TIMEOUT, self.coordination().close()).await;
+    }
+}
+
+/// A connection with or without TLS.
+trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
+
+impl Shared {
+    fn warn(&self, text: &str) {
+        let mut next = locked(&self.next_warning);
+        if *next <= Instant::now() {
+            *next = Instant::now() + WARNING_INTERVAL;
+            (self.front.options.warn)(text);
+        }
+    }
+
+    async fn accept(self: Arc<Self>, listener: TcpListener, tls: Option<TlsAcceptor>) {
+        loop {
+            let (stream, peer) = match listener.accept().await {
+                Ok(accepted) => accepted,
+                Err(why) => {
+                    self.warn(&format!("cannot accept a connection: {why}; check `ulimit -n`"));
+                    sleep(RETRY_PAUSE).await;
+                    continue;
+                }
+            };
+            if self.connections.available_permits() == 0 {
+                self.warn(&format!("{MAX_CONNECTIONS} connections are open; further ones wait"));
+            }
+            let place = self.connections.clone().acquire_owned().await;
+            let (shared, tls) = (self.clone(), tls.clone());
+            tokio::spawn(async move {
+                match open(stream, tls.as_ref()).await {
+                    Ok(transport) => shared.serve(transport, tls.is_some()).await,
+                    Err(why) if why.kind() == ErrorKind::InvalidData => shared.warn(&format!(
+                        "TLS with {peer} failed: {why}; check that the program uses https:// and \
+                         the right certificates"
+                    )),
+                    Err(_) => {}
+                }
+                drop(place);
+            });
+        }
+    }
+
+    async fn serve(self: Arc<Self>, transport: Box<dyn Transport>, secure: bool) {
+        let mut stopping = self.front.stopping.subscribe();
+        let mut http = auto::Builder::new(TokioExecutor::new());
+        http.http1()
+            .timer(TokioTimer::new())
+            .header_read_timeout(IDLE_TIMEOUT)
+            .title_case_headers(true)
+            .max_buf_size(MAX_HEADER_BYTES);
+        http.http2()
+            .auto_date_header(false)
+            .max_header_list_size(MAX_HEADER_BYTES as u32)
+            .max_concurrent_streams(MAX_CALLS as u32)
+            // A program may cancel all its calls at once.
+            .max_pending_accept_reset_streams(MAX_CALLS);
+        let service = service_fn(move |request| {
+            self.clone().answer(request, secure).map(Ok::<_, Infallible>).boxed()
+        });
+        let mut connection = pin!(http.serve_connection(TokioIo::new(transport), service));
+        // An error concerns only this client, which sees it too.
+        tokio::select! {
+            _ = &mut connection => return,
+            _ = stopping.wait_for(|stops| *stops) => connection.as_mut().graceful_shutdown(),
+        }
+        let _ = connection.await;
+    }
+}
+
+async fn open(stream: TcpStream, tls: Option<&TlsAcceptor>) -> io::Result<Box<dyn Transport>> {
+    stream.set_nodelay(true)?;
+    let keepalive = TcpKeepalive::new().with_time(TCP_KEEPALIVE).with_interval(TCP_KEEPALIVE);
+    SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
+    if let Some(tls) = tls {
+        return Ok(Box::new(timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await??));
+    }
+    timeout(IDLE_TIMEOUT, stream.readable()).await??;
+    Ok(Box::new(stream))
+}

@@ -1,0 +1,149 @@
+//! Serves a call as JSON over HTTP, as etcd's gateway does. A stream has one object on each line.
+
+use std::convert::Infallible;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::{StreamExt, stream};
+use http_body_util::{BodyExt, Full, StreamBody};
+use hyper::body::{Frame, Incoming};
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::{Response, StatusCode};
+use serde_json::json;
+use tokio::time::timeout;
+use tonic::body::Body;
+use tonic::{Code, Status};
+
+use crate::errors::{Result, TOO_LARGE};
+use crate::limits::{MAX_JSON_BYTES, REQUEST_TIMEOUT};
+use crate::methods::{Answers, Call, Method};
+
+pub(super) async fn answer(call: Call, method: Method, body: Incoming) -> Response<Body> {
+    let next = |mut all: Objects| async move { Ok(all.next().await?.map(|one| (one, all))) };
+    let objects = Objects { body, buffer: BytesMut::new(), scan: Scan::default(), any: false };
+    let mut answers = match call.run(method, stream::try_unfold(objects, next).boxed()).await {
+        Ok(Answers::Stream(answers)) => answers,
+        Ok(Answers::One(answer)) => return whole(StatusCode::OK, answer),
+        Err(error) => return failure(&error),
+    };
+    // With status 200, Patroni would take a renewal that timed out for a lease that has ended.
+    let first = answers.next().await;
+    let status = if let Some(Err(error)) = &first { http_status(error) } else { StatusCode::OK };
+    let frame = |answer| Ok::<_, Infallible>(Frame::data(line(answer)));
+    respond(status, Body::new(StreamBody::new(stream::iter(first).chain(answers).map(frame))))
+}
+
+fn line(answer: Result<Bytes>) -> Bytes {
+    match answer {
+        Ok(result) => [b"{\"result\":", &result[..], b"}\n"].concat().into(),
+        Err(error) => {
+            let error = json!({
+                "grpc_code": error.code() as i32,
+                "http_code": http_status(&error).as_u16(),
+                "http_status": http_status(&error).canonical_reason(),
+                "message": error.message(),
+            });
+            format!("{{\"error\":{error}}}\n").into()
+        }
+    }
+}
+
+pub(super) fn failure(error: &Status) -> Response<Body> {
+    let text = error.message();
+    let body = json!({"error": text, "message": text, "code": error.code() as i32});
+    whole(http_status(error), body.to_string().into())
+}
+
+pub(super) fn whole(status: StatusCode, body: Bytes) -> Response<Body> {
+    respond(status, Body::new(Full::new(body)))
+}
+
+/// Returns the response once the request's body is discarded.
+pub(super) async fn after(mut body: Incoming, response: Response<Body>) -> Response<Body> {
+    discard(&mut body).await;
+    response
+}
+
+/// A client that is still sending would see a broken connection instead of the answer.
+async fn discard(body: &mut Incoming) {
+    let _ = timeout(REQUEST_TIMEOUT, async { while let Some(Ok(_)) = body.frame().await {} }).await;
+}
+
+fn respond(status: StatusCode, body: Body) -> Response<Body> {
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+}
+
+fn http_status(error: &Status) -> StatusCode {
+    match error.code() {
+        Code::InvalidArgument | Code::OutOfRange => StatusCode::BAD_REQUEST,
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::Cancelled | Code::DeadlineExceeded => StatusCode::REQUEST_TIMEOUT,
+        Code::FailedPrecondition => StatusCode::PRECONDITION_FAILED,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
+    }
+}
+
+/// Cuts a body into JSON objects as they arrive. It leaves checking them to the parser.
+struct Objects {
+    body: Incoming,
+    /// At most [`MAX_JSON_BYTES`] and one frame.
+    buffer: BytesMut,
+    scan: Scan,
+    /// Whether it has returned an object. An empty body counts as one.
+    any: bool,
+}
+
+impl Objects {
+    async fn next(&mut self) -> Result<Option<Bytes>> {
+        let first = !std::mem::replace(&mut self.any, true);
+        loop {
+            if self.buffer[self.scan.length..].iter().any(|byte| self.scan.ends_with(*byte)) {
+                let length = std::mem::take(&mut self.scan).length;
+                return Ok(Some(self.buffer.split_to(length).freeze()));
+            }
+            if self.buffer.len() > MAX_JSON_BYTES {
+                discard(&mut self.body).await;
+                return Err(TOO_LARGE.into());
+            }
+            let Some(frame) = self.body.frame().await else {
+                self.scan = Scan::default();
+                let rest = self.buffer.split().freeze();
+                return Ok((first || !rest.trim_ascii().is_empty()).then_some(rest));
+            };
+            let frame = frame.map_err(|why| Status::cancelled(why.to_string()))?;
+            self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default());
+        }
+    }
+}
+
+/// How far the search for the end of an object has come.
+#[derive(Default)]
+struct Scan {
+    length: usize,
+    depth: usize,
+    in_string: bool,
+    escaped: bool,
+}
+
+impl Scan {
+    fn ends_with(&mut self, byte: u8) -> bool {
+        self.length += 1;
+        match byte {
+            _ if self.escaped => self.escaped = false,
+            b'"' => self.in_string = !self.in_string,
+            _ if self.in_string => self.escaped = byte == b'\\',
+            b'{' | b'[' => self.depth += 1,
+            b'}' | b']' if self.depth <= 1 => return true,
+            b'}' | b']' => self.depth -= 1,
+            _ => {}
+        }
+        false
+    }
+}

@@ -1,0 +1,257 @@
+//! The watches of one stream. Events from the hub or the history go in, and answers come out.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use coordination_client::{Answer, Position, Refusal, Revision, SpaceRequest};
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::hub::{Delivery, Interest, Mailbox};
+use crate::errors::{Result, TOO_MANY_REQUESTS, UNEXPECTED, refused};
+use crate::front::{Front, persist};
+use crate::limits::WATCH_ANSWER_BYTES;
+use crate::messages::{Event, WatchCreateRequest, WatchResponse, filter};
+use crate::{keys, locked};
+
+struct Watch {
+    /// Everything before its `from` has become answers.
+    interest: Interest,
+    /// The hub's name for it while it is attached.
+    serial: Option<u64>,
+    prev_kv: bool,
+    fragment: bool,
+    progress_notify: bool,
+    /// It has had no event since the last round of notifications.
+    idle: bool,
+    _place: OwnedSemaphorePermit,
+}
+
+pub(crate) struct Watches {
+    front: Arc<Front>,
+    all: BTreeMap<i64, Watch>,
+    /// Those that are not attached. They take turns.
+    behind: VecDeque<i64>,
+    mailbox: Arc<Mailbox>,
+    /// The highest revision that the stream has seen.
+    pub(super) newest: Revision,
+    /// The owner empties this before it asks for more.
+    pub(super) answers: VecDeque<WatchResponse>,
+}
+
+impl Drop for Watches {
+    fn drop(&mut self) {
+        self.all.values().filter_map(|watch| watch.serial).for_each(|it| self.front.hub.detach(it));
+    }
+}
+
+impl Watches {
+    pub(crate) fn new(front: Arc<Front>) -> Watches {
+        let (all, behind, mailbox, answers) = Default::default();
+        Watches { front, all, behind, mailbox, newest: 0, answers }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    pub(super) fn has(&self, id: i64) -> bool {
+        self.all.contains_key(&id)
+    }
+
+    /// Adds a watch whose id is free. Without a `start_revision`, it begins after `current`.
+    pub(crate) fn add(&mut self, request: WatchCreateRequest, current: Revision) -> Result<()> {
+        let WatchCreateRequest { key, range_end, prev_kv, fragment, progress_notify, .. } = request;
+        let place = self.front.hub.places.clone().try_acquire_owned();
+        let _place = place.map_err(|_| TOO_MANY_REQUESTS)?;
+        let kinds = [filter::NOPUT, filter::NODELETE].map(|it| !request.filters.contains(&it));
+        let start = request.start_revision;
+        let from = if start > 0 { start as Revision } else { current + 1 };
+        let (interest, serial) = (Interest { key, range_end, kinds, from }, None);
+        self.newest = if self.is_empty() { current } else { self.newest.max(current) };
+        self.all.insert(
+            request.watch_id,
+            Watch { interest, serial, prev_kv, fragment, progress_notify, idle: true, _place },
+        );
+        if from <= current || !self.attach(request.watch_id) {
+            self.behind.push_back(request.watch_id);
+        }
+        Ok(())
+    }
+
+    fn attach(&mut self, id: i64) -> bool {
+        self.all.get_mut(&id).is_none_or(|watch| {
+            watch.serial = self.front.hub.attach((id, &watch.interest), &self.mailbox, self.newest);
+            watch.serial.is_some()
+        })
+    }
+
+    /// Appends an answer without events.
+    pub(super) fn answer(&mut self, watch_id: i64, revision: Revision) -> &mut WatchResponse {
+        let header = self.front.header(revision);
+        self.answers.push_back(WatchResponse { header, watch_id, ..WatchResponse::default() });
+        self.answers.back_mut().expect("it was just added")
+    }
+
+    fn remove(&mut self, id: i64) -> bool {
+        let Some(watch) = self.all.get(&id) else { return false };
+        watch.serial.into_iter().for_each(|serial| self.front.hub.detach(serial));
+        // Nothing stays in the mailbox for a later watch with the same id.
+        self.collect();
+        self.behind.retain(|other| *other != id);
+        self.all.remove(&id).is_some()
+    }
+
+    pub(super) fn cancel(&mut self, id: i64, reason: &str) {
+        if self.remove(id) {
+            let answer = self.answer(id, self.newest);
+            (answer.canceled, answer.cancel_reason) = (true, reason.into());
+        }
+    }
+
+    pub(super) fn end_compacted(&mut self, id: i64, oldest: Revision) {
+        // Clients take 0 for "not compacted".
+        let oldest = oldest.max(1) as i64;
+        if self.remove(id) {
+            let answer = self.answer(id, 0);
+            (answer.canceled, answer.compact_revision) = (true, oldest);
+        }
+    }
+
+    /// The next answer with events, or the end of a watch.
+    pub(crate) async fn next(&mut self) -> WatchResponse {
+        loop {
+            if let Some(answer) = self.answers.pop_front() {
+                return answer;
+            }
+            self.ready().await;
+            self.advance().await;
+        }
+    }
+
+    /// Waits until [`Self::advance`] may have work. Dropping the future loses nothing.
+    pub(super) async fn ready(&self) {
+        if self.behind.is_empty() {
+            self.mailbox.filled.notified().await;
+        }
+    }
+
+    /// Lets one watch catch up by a page, and empties the mailbox.
+    pub(super) async fn advance(&mut self) {
+        let failure = locked(&self.mailbox.failure).take();
+        while let Some((why, (&id, _))) = failure.as_ref().zip(self.all.first_key_value()) {
+            self.cancel(id, why);
+        }
+        if let Some(id) = self.behind.pop_front()
+            && !(self.front.hub.follows() && self.attach(id))
+            && let Err(error) = Box::pin(self.catch_up(id)).await
+        {
+            self.cancel(id, error.message());
+        }
+        self.collect();
+    }
+
+    /// Returns the revision up to which the attached watches have everything.
+    fn collect(&mut self) -> Revision {
+        let (deliveries, complete) = self.front.hub.take(&self.mailbox);
+        for Delivery { id, events, complete } in deliveries {
+            if let Some(watch) = self.all.get_mut(&id).filter(|_| events.is_none()) {
+                watch.serial = None;
+                self.behind.push_back(id);
+            }
+            let events = events.into_iter().flatten().map(Arc::unwrap_or_clone);
+            self.send(id, events.collect(), complete);
+        }
+        self.newest = self.newest.max(complete);
+        complete
+    }
+
+    /// Reads the history up to the end of a revision.
+    async fn catch_up(&mut self, id: i64) -> Result<()> {
+        let Watch { interest, prev_kv: old, .. } = &self.all[&id];
+        let (mut from, mut events) = (Position::after(interest.from - 1), Vec::new());
+        while from.revision == interest.from {
+            let read = || SpaceRequest::Changes { range: interest.keys().exact(), from, old: *old };
+            let reply = persist(|| self.front.request(read())).await?;
+            self.newest = self.newest.max(reply.revision);
+            match reply.answer {
+                Ok(Answer::Changes(page)) => {
+                    events.extend(page.events.into_iter().filter_map(keys::event));
+                    from = page.next;
+                    if !page.more {
+                        break;
+                    }
+                }
+                Ok(_) => Err(UNEXPECTED)?,
+                // The watch starts in the future. Otherwise the space has lost revisions.
+                Err(Refusal::FutureRevision { current, .. }) if current == self.newest => break,
+                Err(Refusal::TooOld { oldest }) => {
+                    self.end_compacted(id, oldest);
+                    return Ok(());
+                }
+                Err(refusal) => return Err(refused(refusal)),
+            }
+        }
+        events.retain(|event| event.revision() < from.revision && interest.wants(event));
+        self.send(id, events, self.newest.min(from.revision - 1));
+        if !self.attach(id) {
+            self.behind.push_back(id);
+        }
+        Ok(())
+    }
+
+    /// Turns the events of whole revisions into answers.
+    fn send(&mut self, id: i64, mut events: Vec<Event>, complete: Revision) {
+        let Some(watch) = self.all.get_mut(&id) else { return };
+        watch.interest.from = watch.interest.from.max(complete + 1);
+        watch.idle &= events.is_empty();
+        self.newest = self.newest.max(complete);
+        if !watch.prev_kv {
+            events.iter_mut().for_each(|event| event.prev_kv = None);
+        }
+        let fragment = watch.fragment;
+        while !events.is_empty() {
+            let rest = events.split_off(fitting(&events, fragment));
+            let next = rest.first().map(Event::revision);
+            let last = events[events.len() - 1].revision();
+            let answer = self.answer(id, if next.is_some() { last } else { complete });
+            answer.fragment = next == Some(last);
+            answer.events = std::mem::replace(&mut events, rest);
+        }
+    }
+
+    /// The revision up to which all watches have everything, unless it is before `wanted` or before
+    /// what the stream has already told.
+    pub(super) fn complete(&mut self, wanted: Revision) -> Option<Revision> {
+        let complete = self.collect();
+        let wanted = wanted.max(self.newest);
+        (self.is_empty() || (self.behind.is_empty() && complete >= wanted)).then_some(wanted)
+    }
+
+    /// Tells the idle watches with `progress_notify` how far they have come.
+    pub(super) fn notify_idle(&mut self) {
+        let (complete, mut due) = (self.collect(), Vec::new());
+        for (id, watch) in &mut self.all {
+            let current = watch.serial.is_some() && watch.interest.from <= complete + 1;
+            if std::mem::replace(&mut watch.idle, true) && watch.progress_notify && current {
+                due.push(*id);
+            }
+        }
+        due.into_iter().for_each(|id| _ = self.answer(id, complete));
+    }
+}
+
+/// How many of these events go into one answer. Only `fragment` allows splitting a revision.
+fn fitting(events: &[Event], fragment: bool) -> usize {
+    let mut bytes = 0;
+    let overflows = |event: &Event| {
+        bytes += event.size();
+        bytes > WATCH_ANSWER_BYTES
+    };
+    let Some(fit) = events.iter().position(overflows) else { return events.len() };
+    let revision = events[fit].revision();
+    match events.partition_point(|event| event.revision() < revision) {
+        0 if fragment => fit.max(1),
+        0 => events.partition_point(|event| event.revision() == revision),
+        earlier => earlier,
+    }
+}

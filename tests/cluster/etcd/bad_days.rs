@@ -1,0 +1,93 @@
+//! Servers and front ends die.
+
+use nix::sys::signal::Signal;
+use serde_json::Value;
+use testing::processes::{Cluster, Role, until};
+
+use super::{ALL, Etcd, NO_LEASE, Place, TIMED_OUT, assert_reports, cluster, has, revision};
+
+const ROLES: [Role; 2] = [Role::Host, Role::Guest];
+const HAS_LEADER: &str = "Grpc-Metadata-Hasleader: true\r\n";
+
+/// Writes until it succeeds. A put that timed out may take effect too.
+fn write(etcd: &Etcd) -> u64 {
+    let mut answer = Value::Null;
+    until("a put is answered", || {
+        answer = etcd.begin("kv/put", "'key': <k>").next();
+        answer["error"] != TIMED_OUT
+    });
+    revision(&answer)
+}
+
+#[test]
+fn watches_and_leases_survive_dead_servers_and_front_ends() {
+    let mut cluster = cluster();
+    let place = Place { dir: cluster.folder.dir.clone(), space: "etcd".into() };
+    let (first, second) = (place.serve(""), place.serve(""));
+    write(&first);
+    let mut watch = second.watch(&format!("{ALL}, 'start_revision': 2"));
+    let term = cluster.term();
+    for steps in [1, 0] {
+        let id = cluster.after_sequencer(steps);
+        let under_way = [(); 8].map(|()| first.begin("kv/put", "'key': <k>"));
+        ROLES.into_iter().for_each(|role| cluster.kill(role, id));
+        under_way.into_iter().for_each(|mut put| _ = put.next());
+        write(&first);
+        ROLES.into_iter().for_each(|role| cluster.start(role, id));
+        cluster.await_delivered(id, cluster.status((id + 1) % 3).delivered.0);
+    }
+    assert!(cluster.term() > term);
+    lose_the_quorum(&mut cluster, &second);
+    write(&second);
+    assert_reports(&mut watch, 2..=write(&first));
+    change_front_ends(first, second);
+}
+
+fn lose_the_quorum(cluster: &mut Cluster, etcd: &Etcd) {
+    let mut strict = etcd.begin_with(HAS_LEADER, "watch", "'create_request': {'key': <x>}");
+    has(&strict.next(), "'created': true");
+    etcd.ask("lease/grant", "'ID': 1, 'TTL': 600");
+    for id in [0, 1] {
+        ROLES.into_iter().for_each(|role| cluster.kill(role, id));
+    }
+    let [mut put, mut renewal] =
+        [etcd.begin("kv/put", "'key': <k>"), etcd.begin("lease/keepalive", "'ID': 1")];
+    has(&etcd.get("/health"), "'health': 'false'");
+    has(&put.next(), &format!("'code': 14, 'error': '{TIMED_OUT}'"));
+    has(&renewal.next(), &format!("'error': {{'grpc_code': 14, 'message': '{TIMED_OUT}'}}"));
+    assert_eq!([put.status, renewal.status], [503; 2]);
+    has(&strict.next(), "'error': {'grpc_code': 14, 'message': 'etcdserver: no leader'}");
+    assert!(strict.next().is_null());
+    let read = || etcd.begin_with(HAS_LEADER, "kv/range", ALL).next();
+    has(&read(), "'code': 14, 'error': 'etcdserver: no leader'");
+    for id in [0, 1] {
+        ROLES.into_iter().for_each(|role| cluster.start(role, id));
+    }
+    until("the front end finds the quorum by itself", || read()["count"] == "1");
+}
+
+fn change_front_ends(mut first: Etcd, second: Etcd) {
+    let [one, other] = [&first, &second].map(|etcd| etcd.ask("kv/range", ALL)["header"].take());
+    assert!(one["cluster_id"] == other["cluster_id"] && one["member_id"] != other["member_id"]);
+    let mut watch = second.watch(&format!("{ALL}, 'filters': ['NOPUT']"));
+    for (lease, asked, granted) in [(2, 600, 600), (3, 1, 5)] {
+        let answer = first.ask("lease/grant", &format!("'ID': {lease}, 'TTL': {asked}"));
+        has(&answer, &format!("'TTL': '{granted}'"));
+        first.ask("kv/put", &format!("'key': <{lease}>, 'lease': {lease}"));
+    }
+    first.process.kill();
+    let mut renewal = second.begin("lease/keepalive", "'ID': 2");
+    has(&renewal.next(), "'ID': '2', 'TTL': '600'");
+    assert!(renewal.next().is_null());
+    // Nobody sends a request until the short lease has ended.
+    has(&watch.next(), "'events': [{'type': 'DELETE', 'kv': {'key': <3>}}]");
+    has(&second.ask("lease/keepalive", "'ID': 3"), "'ID': '3', 'TTL': null");
+    has(&second.ask("lease/timetolive", "'ID': 3"), "'TTL': '-1'");
+    second.refuses("lease/revoke", "'ID': 3", 5, NO_LEASE);
+
+    second.process.stop(Signal::SIGTERM).done();
+    has(&watch.next(), "'error': {'grpc_code': 14, 'message': 'etcdserver: server stopped'}");
+    let third = first.place.serve("");
+    has(&third.ask("lease/leases", ""), "'leases': [{'ID': '1'}, {'ID': '2'}]");
+    third.await_keys("2 k");
+}
