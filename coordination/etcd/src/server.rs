@@ -3,10 +3,12 @@
 //! | module | purpose |
 //! |---|---|
 //! | `address`, `ports`, `tls` | where and how the front end listens |
+//! | `authority` | repairs a header that Go clients get wrong |
 //! | `routing` | which requests are admitted, and who answers them |
 //! | `grpc`, `gateway` | the framing of gRPC and of JSON |
 
 mod address;
+mod authority;
 mod gateway;
 mod grpc;
 mod ports;
@@ -161,6 +163,8 @@ impl Shared {
         let service = service_fn(move |request| {
             self.clone().answer(request, secure).map(Ok::<_, Infallible>).boxed()
         });
+        let (read, write) = tokio::io::split(transport);
+        let transport = tokio::io::join(authority::Repaired::new(read), write);
         let mut connection = pin!(http.serve_connection(TokioIo::new(transport), service));
         // An error concerns only this client, which sees it too.
         tokio::select! {
