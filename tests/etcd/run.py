@@ -1,0 +1,95 @@
+"""Starts a cluster, and runs the named suites on it in parallel. `.ci/etcd` calls this.
+
+Each suite is a process group with its own space and front ends. With `--real-etcd`, each starts
+three members of etcd instead.
+"""
+
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from contextlib import ExitStack, suppress
+from pathlib import Path
+
+from harness import run, until
+
+TIMEOUT_S = 300
+
+
+def start(stack, log, command, **environment):
+    """Starts a process, whose whole group is killed when the stack unwinds."""
+    def kill():
+        with suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
+        process.wait()
+
+    with log.open("w") as output:
+        process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output,
+                                   env=os.environ | environment, start_new_session=True)
+    stack.callback(kill)
+    return process
+
+
+def start_cluster(stack, folder, spaces):
+    """Starts three servers and returns their processes. With a faulty build, one guest lies."""
+    difato, faulty = os.environ["DIFATO"], os.environ.get("DIFATO_FAULTY")
+    os.environ["DIFATO_DIR"] = cluster = str(folder / "cluster")
+    run(difato, "cluster", "init", cluster, "--application=coordination", "--durability=process")
+    servers = []
+    for server in "012":
+        for role in "host-agent", "guest-replica":
+            lies = faulty and (role, server) == ("guest-replica", "2")
+            command = [faulty if lies else difato, role, "--dir", cluster, "--id", server]
+            fault = {"DIFATO_FAULT": "liar"} if lies else {}
+            servers.append(start(stack, folder / f"{role}-{server}.log", command, **fault))
+    until(lambda: subprocess.run([difato, "space", "list"], capture_output=True).returncode == 0)
+    for space in spaces:
+        run(difato, "space", "create", space, "--client=0", "--per-client=64MiB")
+    print("three servers,", "one of which lies" if faulty else "all correct", flush=True)
+    return servers
+
+
+def run_suites(stack, folder, suites):
+    """Prints the result of each suite, and returns whether all have passed."""
+    deadline = time.monotonic() + TIMEOUT_S
+    running = {suite: start(stack, folder / f"{suite}.out",
+                            [sys.executable, "-B", "-m", "unittest", "-v", f"test_{suite}"],
+                            SUITE=suite, TMPDIR=str(folder)) for suite in suites}
+    for suite, process in running.items():
+        with suppress(subprocess.TimeoutExpired):
+            process.wait(deadline - time.monotonic())
+        output = (folder / f"{suite}.out").read_text(errors="replace")
+        if process.returncode == 0:
+            print(f"{suite}: ok, {output.rpartition('Ran ')[2].splitlines()[0]}", flush=True)
+        else:
+            print(f"{output}\n{suite}: {'FAILED' if process.returncode else 'TIMED OUT'}")
+    return all(process.returncode == 0 for process in running.values())
+
+
+def main():
+    for number in signal.SIGHUP, signal.SIGINT, signal.SIGTERM:
+        signal.signal(number, lambda number, _: sys.exit(128 + number))
+    for name in list(os.environ):
+        if name.startswith(("ETCD_", "ETCDCTL_", "DIFATO_")) and name != "DIFATO_FAULTY":
+            del os.environ[name]
+    os.environ |= {"no_grpc_proxy": "127.0.0.1,localhost", "GRPC_ENABLE_FORK_SUPPORT": "0",
+                   "PYTHONWARNINGS": "ignore::DeprecationWarning"}
+    os.chdir(Path(__file__).parent)
+    suites = sorted(set(sys.argv[1:]) - {"--real-etcd"})
+    with ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="difato-etcd-")))
+        try:
+            servers = [] if "--real-etcd" in sys.argv else start_cluster(stack, folder, suites)
+            assert run_suites(stack, folder, suites), "a suite has failed; see above"
+            assert all(server.poll() is None for server in servers), "a server has ended"
+        except AssertionError as error:
+            for log in sorted(folder.glob("*.log")):
+                for line in log.read_text(errors="replace").splitlines()[-3:]:
+                    print(f"{log.stem}: {line}", flush=True)
+            sys.exit(str(error))
+
+
+if __name__ == "__main__":
+    main()
