@@ -18,6 +18,7 @@ class Difato:
     def __init__(self, workspace: Workspace) -> None:
         self._workspace = workspace
         self._folder = workspace.folder / "difato"
+        self._front_ends: dict[int, Process] = {}
         init = ["cluster", "init", str(self._folder), "--application", "coordination"]
         workspace.run([workspace.tools.difato, *init])
         for server in SERVERS:
@@ -32,7 +33,7 @@ class Difato:
     def start_front_end(self, name: str, client: int) -> tuple[Process, str]:
         """Starts `difato etcd`, and returns it with its address."""
         command = self._command(f"etcd --client {client} --space {SPACE} --listen 127.0.0.1:0")
-        process = self._workspace.start(name, command)
+        process = self._front_ends[client] = self._workspace.start(name, command)
         found = self._workspace.wait_until(
             f"{name} serves", lambda: re.search(r"http://(\S+)", "\n".join(process.lines()))
         )
@@ -64,6 +65,14 @@ class Difato:
             variables={"DIFATO_FAULT": "liar"},
         )
         return server
+
+    def wait_for_complaints(self, server: int) -> None:
+        """Waits until every front end has logged a false message from `server`."""
+        complaint, front_ends = f"ignored from server {server}", self._front_ends.values()
+        self._workspace.wait_until(
+            f"all front ends report guest {server}",
+            lambda: all(complaint in "\n".join(front_end.lines()) for front_end in front_ends),
+        )
 
     def catch_lie(self, server: int, key: str) -> tuple[str, str]:
         """Reads a key until `server` answers falsely. Returns the value and the complaint."""

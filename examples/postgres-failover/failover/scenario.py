@@ -41,8 +41,9 @@ class Scenario:
 
         liar = self._difato.break_guest()
         self._say(f"BROKE DifATo guest {liar}, the sequencer: it now lies to every client")
+        self._difato.wait_for_complaints(liar)
+        self._say(f"all three front ends report false messages from guest {liar}")
         primary, _ = self._write_for_a_while()
-        self._show_lie(liar, primary)
         self._patroni.set_parameter("work_mem", "8MB")
         self._say("patronictl edit-config: all servers have applied work_mem = 8MB")
         self._fail_over(primary)
