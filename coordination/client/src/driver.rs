@@ -208,7 +208,15 @@ async fn listen(driver: Weak<Driver>, alarm: Arc<Alarm>, mut news: watch::Receiv
             }
             rung = alarm.rung() => rung.ok().map(|()| Input::Timer),
         };
-        let Some((driver, input)) = driver.upgrade().zip(input) else { return };
+        let Some((driver, mut input)) = driver.upgrade().zip(input) else { return };
+        if let Input::News(news) = &mut input
+            && !news.preview.is_empty()
+        {
+            // The number causes a collect. The program gets to handle the preview before that.
+            let preview = std::mem::take(&mut news.preview);
+            driver.step(Input::News(News { upto: OrderNumber(0), preview }));
+            tokio::task::yield_now().await;
+        }
         driver.step(input);
     }
 }

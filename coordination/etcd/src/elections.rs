@@ -26,6 +26,8 @@ use crate::watch::Watches;
 
 /// The lease of a candidate that brings none, in seconds.
 const DEFAULT_TTL: i64 = 60;
+/// A candidate with at most this many ahead of it follows all deletions in its queue.
+const NEAR_THE_FRONT: usize = 8;
 
 /// The read of all candidates, oldest first.
 fn candidates(name: &[u8]) -> RangeRequest {
@@ -96,24 +98,62 @@ pub(crate) async fn campaign(
     let entered = tokio::spawn(enter(front.clone(), place, put, read.clone()));
     let (mut candidate, mut queue) = entered.await.map_err(|_| STOPPED)??;
     let rev = queue.kvs.iter().find(|kv| kv.key == key).ok_or(UNEXPECTED)?.create_revision;
-    loop {
+    let revision = loop {
         let own = queue.kvs.iter().position(|kv| kv.key == key && kv.create_revision == rev);
-        let revision = revision_of(&queue.header);
-        let Some(ahead) = own.ok_or(SESSION_EXPIRED)?.checked_sub(1) else {
-            candidate.to_delete = None;
-            let leader = Some(LeaderKey { name, key, rev, lease });
-            return Ok(CampaignResponse { header: front.header(revision), leader });
-        };
-        let mut deletions = Watches::new(front.clone());
-        for (watch_id, key) in [(0, queue.kvs[ahead].key.clone()), (1, key.clone())] {
-            let filters = vec![filter::NOPUT];
-            let watch = WatchCreateRequest { key, watch_id, filters, ..Default::default() };
-            deletions.add(watch, revision)?;
+        let (own, revision) = (own.ok_or(SESSION_EXPIRED)?, revision_of(&queue.header));
+        let nearest = queue.kvs.into_iter().take(own).rev().map(|kv| kv.key);
+        if own <= NEAR_THE_FRONT {
+            if let Some(revision) = outlast(front, &read, &key, nearest.collect(), revision).await?
+            {
+                break revision;
+            }
+        } else {
+            // Further back, a candidate is woken by one deletion instead of by each.
+            let mut deletions = Watches::new(front.clone());
+            for (watch_id, key) in
+                (0..).zip(nearest.skip(NEAR_THE_FRONT).take(1).chain([key.clone()]))
+            {
+                let filters = vec![filter::NOPUT];
+                let watch = WatchCreateRequest { key, watch_id, filters, ..Default::default() };
+                deletions.add(watch, revision)?;
+            }
+            deletions.next().await;
         }
-        drop(queue);
-        deletions.next().await;
         queue = persist(|| kv::range(front, read.clone())).await?;
+    };
+    candidate.to_delete = None;
+    let leader = Some(LeaderKey { name, key, rev, lease });
+    Ok(CampaignResponse { header: front.header(revision), leader })
+}
+
+/// Waits until the keys `ahead` are deleted, and returns a revision at which `own` leads. That
+/// needs no further request. Returns `None` if the history is gone.
+async fn outlast(
+    front: &Arc<Front>,
+    queue: &RangeRequest,
+    own: &[u8],
+    mut ahead: Vec<Bytes>,
+    mut revision: Revision,
+) -> Result<Option<Revision>> {
+    if ahead.is_empty() {
+        return Ok(Some(revision));
     }
+    let RangeRequest { key, range_end, .. } = queue.clone();
+    let (filters, mut deletions) = (vec![filter::NOPUT], Watches::new(front.clone()));
+    deletions
+        .add(WatchCreateRequest { key, range_end, filters, ..Default::default() }, revision)?;
+    while !ahead.is_empty() {
+        let answer = deletions.next().await;
+        if answer.canceled {
+            return Ok(None);
+        }
+        for event in &answer.events {
+            require(event.key() != own, SESSION_EXPIRED)?;
+            ahead.retain(|key| key != event.key());
+        }
+        revision = revision_of(&answer.header);
+    }
+    Ok(Some(revision))
 }
 
 pub(crate) async fn lock(

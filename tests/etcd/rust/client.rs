@@ -203,6 +203,23 @@ async fn a_lock_skips_waiters_that_gave_up_or_lost_their_lease() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_long_queue_gets_the_lock_one_by_one() -> Result<()> {
+    let (mut client, mut queue) = (connect(0).await, Vec::new());
+    for length in 1..=24 {
+        queue.push(tokio::spawn(lock(client.clone(), "long", lease(&mut client).await)));
+        until_keys(&mut client, "long/", length).await;
+    }
+    queue.remove(12).abort();
+    let mut released = 0;
+    for waiter in queue {
+        let held = waiter.await??;
+        assert!(held.header().unwrap().revision() >= released);
+        released = client.unlock(held.key()).await?.header().unwrap().revision();
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn the_lock_service_and_etcdctl_exclude_each_other() -> Result<()> {
     let mut client = connect(0).await;
     let first = lock(client.clone(), "mixed", lease(&mut client).await).await?;
