@@ -78,7 +78,8 @@ class Etcdctl(Suite):
         script = 'mkdir "$0/held" && echo held && read -r _ </proc/$PPID/fd/0 && rmdir "$0/held"'
         holders = []
         for i in range(3):
-            command = self.command("lock", "lock", "--", "sh", "-c", script, folder, at=[i % 2])
+            command = self.command("lock", "lock", "--ttl=600", "--", "sh", "-c", script, folder,
+                                   at=[i % 2])
             holders.append(self.start(*command))
             self.until_keys("lock/", i + 1)
         for holder in holders:
