@@ -98,11 +98,18 @@ scalar!(Bytes:
     |value, _| Ok(value.as_str().and_then(from_base64).ok_or("expected a string in base64")?),
     |value, out, _| out.extend(["\"", &STANDARD.encode(value), "\""])
 );
-scalar!(i32: read_enum, |value, out, names| out.extend(["\"", names[*value as usize], "\""]));
+scalar!(i32: read_enum, |value, out, names| match names.get(*value as usize) {
+    Some(name) => out.extend(["\"", name, "\""]),
+    None => out.push_str(&value.to_string()),
+});
 
 fn digits(value: &Value) -> String {
     let text = value.as_str().map_or_else(|| value.to_string(), |text| text.trim().to_owned());
-    text.strip_suffix(".0").unwrap_or(&text).to_owned()
+    // The parser may have rounded a longer number with a fraction.
+    text.strip_suffix(".0")
+        .filter(|whole| whole.len() < f64::DIGITS as usize)
+        .unwrap_or(&text)
+        .to_owned()
 }
 
 /// Accepts both alphabets, missing padding, and the line breaks that `base64` prints.
@@ -169,3 +176,6 @@ impl<T: Json + Default> Json for Vec<T> {
         self.is_empty()
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -25,6 +25,8 @@ mod limits;
 mod maintenance;
 mod messages;
 mod methods;
+#[cfg(test)]
+mod samples;
 mod server;
 mod watch;
 

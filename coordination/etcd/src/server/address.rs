@@ -60,3 +60,6 @@ impl fmt::Display for Address {
         write!(f, "{scheme}{open}{host}{close}:{port}")
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -140,3 +140,6 @@ fn integer(block: &[u8], at: &mut usize, bits: u32) -> Option<usize> {
     }
     None
 }
+
+#[cfg(test)]
+mod tests;

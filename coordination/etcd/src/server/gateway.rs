@@ -1,11 +1,12 @@
 //! Serves a call as JSON over HTTP, as etcd's gateway does. A stream has one object on each line.
 
 use std::convert::Infallible;
+use std::fmt::Display;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
 use http_body_util::{BodyExt, Full, StreamBody};
-use hyper::body::{Frame, Incoming};
+use hyper::body::{Body as HttpBody, Frame, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Response, StatusCode};
 use serde_json::json;
@@ -18,8 +19,9 @@ use crate::limits::{MAX_JSON_BYTES, REQUEST_TIMEOUT};
 use crate::methods::{Answers, Call, Method};
 
 pub(super) async fn answer(call: Call, method: Method, body: Incoming) -> Response<Body> {
-    let next = |mut all: Objects| async move { Ok(all.next().await?.map(|one| (one, all))) };
-    let objects = Objects { body, buffer: BytesMut::new(), scan: Scan::default(), any: false };
+    let next =
+        |mut all: Objects<Incoming>| async move { Ok(all.next().await?.map(|one| (one, all))) };
+    let objects = Objects::new(body);
     let mut answers = match call.run(method, stream::try_unfold(objects, next).boxed()).await {
         Ok(Answers::Stream(answers)) => answers,
         Ok(Answers::One(answer)) => return whole(StatusCode::OK, answer),
@@ -64,7 +66,7 @@ pub(super) async fn after(mut body: Incoming, response: Response<Body>) -> Respo
 }
 
 /// A client that is still sending would see a broken connection instead of the answer.
-async fn discard(body: &mut Incoming) {
+async fn discard(body: &mut (impl HttpBody + Unpin)) {
     let _ = timeout(REQUEST_TIMEOUT, async { while let Some(Ok(_)) = body.frame().await {} }).await;
 }
 
@@ -91,8 +93,8 @@ fn http_status(error: &Status) -> StatusCode {
 }
 
 /// Cuts a body into JSON objects as they arrive. It leaves checking them to the parser.
-struct Objects {
-    body: Incoming,
+struct Objects<B> {
+    body: B,
     /// At most [`MAX_JSON_BYTES`] and one frame.
     buffer: BytesMut,
     scan: Scan,
@@ -100,11 +102,16 @@ struct Objects {
     any: bool,
 }
 
-impl Objects {
+impl<B: HttpBody<Data = Bytes, Error: Display> + Unpin> Objects<B> {
+    fn new(body: B) -> Objects<B> {
+        Objects { body, buffer: BytesMut::new(), scan: Scan::default(), any: false }
+    }
+
     async fn next(&mut self) -> Result<Option<Bytes>> {
         let first = !std::mem::replace(&mut self.any, true);
         loop {
-            if self.buffer[self.scan.length..].iter().any(|byte| self.scan.ends_with(*byte)) {
+            let unseen = &self.buffer[self.scan.length..self.buffer.len().min(MAX_JSON_BYTES)];
+            if unseen.iter().any(|byte| self.scan.ends_with(*byte)) {
                 let length = std::mem::take(&mut self.scan).length;
                 return Ok(Some(self.buffer.split_to(length).freeze()));
             }
@@ -147,3 +154,6 @@ impl Scan {
         false
     }
 }
+
+#[cfg(test)]
+mod tests;
