@@ -185,5 +185,7 @@ fn assert_reports(watch: &mut Exchange, revisions: std::ops::RangeInclusive<u64>
         has(&answer, "'canceled': null, 'error': null");
         seen.extend(items(&answer["events"]).iter().map(|it| number(&it["kv"]["mod_revision"])));
     }
+    // A put that timed out may take effect later, and share the last answer.
+    while seen.pop_if(|last| *last > *revisions.end()).is_some() {}
     assert_eq!(seen, Vec::from_iter(revisions));
 }

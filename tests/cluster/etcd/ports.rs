@@ -103,8 +103,12 @@ pub(super) fn tls(etcd: &Etcd) {
     let ([certificate, key], [trusted, _]) = (files(etcd, 1), files(etcd, 2));
     let flags = format!("--cert-file {certificate} --key-file {key}");
     let open = etcd.place.serve(&flags);
-    assert!(is_served_with_tls(&open, None) && !is_served(connect(&open.address)));
-    until("the refusal is reported", || open.process.stderr().contains("uses https://"));
+    assert!(is_served_with_tls(&open, None));
+    // A warning is dropped if it follows another one closely.
+    until("the refusal is reported", || {
+        assert!(!is_served(connect(&open.address)));
+        open.process.stderr().contains("uses https://")
+    });
     let closed = etcd.place.serve(&format!("{flags} --trusted-ca-file {trusted}"));
     let served = [None, Some(3), Some(2)].map(|client| is_served_with_tls(&closed, client));
     assert_eq!(served, [false, false, true]);
