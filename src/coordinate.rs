@@ -27,8 +27,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use client::name_liars;
-use coordination_client::{Coordination, DEFAULT_SPACE, Error, Space};
-use tokio::time::{sleep, timeout};
+use coordination_client::{Coordination, DEFAULT_SPACE, Error, Space, persist};
+use tokio::time::timeout;
 
 use crate::cli::coordinate::{CoordinateCommand, InSpace, Target};
 use crate::exit::{bad_input, is_bad_client_input};
@@ -38,8 +38,6 @@ use crate::{outages, output, session};
 const NO: u8 = 1;
 /// The exit code if the cluster does not answer. It is `EX_UNAVAILABLE` of `sysexits.h`.
 const UNAVAILABLE: u8 = 69;
-/// The pause before an unanswered request is tried again.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How long a command tries to end its leases while the cluster does not answer.
 const UNREACHED_CLOSE: Duration = Duration::from_millis(300);
 
@@ -116,18 +114,5 @@ impl InSpace {
     async fn report_outages<T>(&self, space: &Space) -> T {
         let dir = self.target.dir().unwrap_or_default();
         outages::report_with(async || space.coordination().reach().await.ok(), &dir).await
-    }
-}
-
-/// Repeats a call for as long as the cluster does not answer. It must be safe to repeat.
-async fn persist<T, F>(call: impl Fn() -> F) -> Result<T, Error>
-where
-    F: IntoFuture<Output = Result<T, Error>>,
-{
-    loop {
-        match call().await {
-            Err(error) if error.is_transient() => sleep(RETRY_PAUSE).await,
-            result => return result,
-        }
     }
 }

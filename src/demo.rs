@@ -49,7 +49,7 @@ pub(crate) fn run(args: DemoArgs) -> Result<()> {
     own::run(demo(&args))?;
     print(
         "Done: everything is stopped and removed. To create your own cluster, run `difato cluster \
-         init DIR`.",
+         init DIR`;\nadd `--application coordination` for locks and the etcd API.",
     )
 }
 

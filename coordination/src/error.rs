@@ -60,7 +60,7 @@ pub enum Error {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Action {
     /// It has no right in the space.
-    #[error("use this space; ask an administrator of the space for a right")]
+    #[error("use this space; ask an administrator of the space for access")]
     Use,
     /// It lacks the right `read`.
     #[error("read in this space; ask an administrator of the space for the right `read`")]
@@ -75,7 +75,7 @@ pub enum Action {
     #[error("administer this space; ask client 0 for the right `administer`")]
     Administer,
     /// It is not one of the creators of spaces.
-    #[error("create or enlarge spaces; use client 0, or let client 0 allow it")]
+    #[error("create or enlarge spaces; use client 0, or ask it for permission")]
     Create,
     /// It is not client 0.
     #[error("change the settings of the service; use client 0")]
@@ -173,9 +173,10 @@ pub enum Capacity {
 fn full(what: &Capacity, most: &u64, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     let (before, after) = match what {
         Capacity::Space => ("the space is full at", "bytes; delete entries or enlarge the space"),
-        Capacity::Share => {
-            ("the client's share of the space is full at", "bytes; delete entries or raise it")
-        }
+        Capacity::Share => (
+            "the client's share of the space is full at",
+            "bytes; delete entries or raise the share",
+        ),
         Capacity::Service => ("the service is full at", "bytes; delete entries or spaces"),
         Capacity::Spaces => ("the cluster already has", "spaces; delete one first"),
         Capacity::Leases => ("this client already has", "leases; end some, or share them"),

@@ -164,7 +164,7 @@ impl Application for EchoSized {
     }
 }
 
-/// Returns the constructor of the built-in application with this name in `cluster.toml`.
+/// Returns the constructor of `log`, `echo-sized` or `kv`. The guest adds `coordination`.
 pub fn by_name(name: &str) -> Option<fn() -> Box<dyn Application>> {
     match name {
         "log" => Some(|| Box::new(Log)),

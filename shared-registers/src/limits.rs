@@ -31,7 +31,7 @@ pub const CLAIMS_HELD: usize = 16;
 /// at most this much more than it uses, per ring. A chunk takes a fraction of a millisecond. Fewer
 /// than one record in 100 should wait for that, even with 4 KiB records.
 pub const POPULATED_BYTES: usize = 1 << 20;
-/// Frames that a host takes from its guest before it looks at its peers again.
+/// Frames that a host takes from its guest in one step. It looks at its peers after two steps.
 pub const MAX_FRAMES_PER_TURN: usize = 64;
 /// Bytes that wait in a link's send buffer before its sender holds back.
 pub const LINK_SEND_BYTES: usize = 1 << 20;

@@ -149,7 +149,7 @@ pub(crate) struct GetArgs {
     /// Print only the keys.
     #[arg(long)]
     pub(crate) keys_only: bool,
-    /// Add no line break to the value of one key.
+    /// Do not print a newline after the value of one key.
     #[arg(long, conflicts_with_all =
           ["json", "count", "keys_only", "prefix", "pattern", "from", "to", "all"])]
     pub(crate) raw: bool,
@@ -185,7 +185,7 @@ pub(crate) struct PutArgs {
     /// Encrypt the value for the writer and --readers, so that no server can read it.
     #[arg(long)]
     pub(crate) secret: bool,
-    /// Append a growing number to the key, as for a queue, and print the whole key.
+    /// Append a sequence number to the key, as for a queue, and print the whole key.
     #[arg(long, conflicts_with_all = ["if_absent", "if_revision", "keep_lease"])]
     pub(crate) numbered: bool,
     /// Only if there is no entry with this key.
@@ -220,7 +220,7 @@ pub(crate) struct TakeArgs {
     pub(crate) selection: Selection,
     #[command(flatten)]
     pub(crate) patience: Patience,
-    /// Add no line break to the value.
+    /// Do not print a newline after the value.
     #[arg(long, conflicts_with = "json")]
     pub(crate) raw: bool,
 }

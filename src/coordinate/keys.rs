@@ -2,8 +2,6 @@
 //!
 //! `/` separates fields. A field is text unless it begins with one of [`TYPES`].
 
-use std::fmt::Write;
-
 use coordination_client::{Field, FieldPattern, Key, Range};
 
 use crate::escape::escape;
@@ -87,10 +85,7 @@ fn field(text: &str) -> Parsed<Field> {
     let (field, expected) = match name {
         "int:" => (content.parse().ok().map(Field::Int), "an integer of 64 bits"),
         "bool:" => (content.to_ascii_lowercase().parse().ok().map(Field::Bool), "true or false"),
-        "hex:" => {
-            let bytes: Option<_> = content.as_bytes().chunks(2).map(hex_byte).collect();
-            (bytes.map(Field::Bytes), "pairs of hexadecimal digits")
-        }
+        "hex:" => (hex::decode(content).ok().map(Field::Bytes), "pairs of hexadecimal digits"),
         REST => return unescape(content).map(Field::Bytes),
         _ => {
             let wrong = |_| format!("the field {text:?} is not UTF-8; begin it with `bytes:`");
@@ -130,10 +125,7 @@ pub(super) fn to_text(key: &Key) -> String {
         Field::Bool(value) => format!("bool:{value}"),
         Field::Int(value) => format!("int:{value}"),
         Field::Bytes(bytes) if index + 1 == count => format!("{REST}{}", escape(&bytes)),
-        Field::Bytes(bytes) => bytes.iter().fold("hex:".to_owned(), |mut text, byte| {
-            let _ = write!(text, "{byte:02x}");
-            text
-        }),
+        Field::Bytes(bytes) => format!("hex:{}", hex::encode(bytes)),
         Field::Text(text) => {
             let name = if TYPES.iter().any(|name| text.starts_with(name)) { "text:" } else { "" };
             format!("{name}{}", escape(text.as_bytes()).replace('/', "\\/"))

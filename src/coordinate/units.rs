@@ -12,6 +12,8 @@ pub(crate) fn time(text: &str) -> Result<Duration, &'static str> {
     let text = text.trim().to_ascii_lowercase();
     let time = match text.parse() {
         Ok(seconds) => Duration::try_from_secs_f64(seconds).ok(),
+        // humantime panics on a sum of exactly 2^64 seconds. No valid time needs so many digits.
+        Err(_) if text.bytes().filter(u8::is_ascii_digit).count() > 15 => None,
         Err(_) => humantime::parse_duration(&text).ok(),
     };
     match time.ok_or("expected a time such as 5, 0.5, 500ms, 30s or 2m")? {
@@ -66,6 +68,7 @@ mod tests {
 
     #[test]
     fn usual_spellings_are_read_and_others_are_refused() {
+        assert!(time("18446744073709551615s 1000ms").is_err());
         for text in ["90", "90.0", "90s", "90S\r", "1m 30s", "1.5M", "90000ms"] {
             assert_eq!(time(text), Ok(Duration::from_secs(90)), "{text}");
         }

@@ -94,7 +94,7 @@ pub use reading::{ListBuilder, Listing};
 pub use secrets::{SecretValue, sealing_key, secret};
 pub use space::Space;
 pub use tuples::Tuples;
-pub use wait::WaitBuilder;
+pub use wait::{WaitBuilder, persist};
 pub use watch::{Revisions, Watch, WatchBuilder};
 pub use writing::{DeleteBuilder, Deleted, PutBuilder, Value, Written};
 

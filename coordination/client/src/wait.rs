@@ -136,8 +136,8 @@ impl<T: 'static> IntoFuture for WaitBuilder<T> {
     }
 }
 
-/// Repeats a call for as long as the cluster does not answer.
-pub(crate) async fn persist<T, F: Future<Output = Result<T>>>(call: impl Fn() -> F) -> Result<T> {
+/// Repeats a call for as long as the cluster does not answer. It must be safe to repeat.
+pub async fn persist<T, F: IntoFuture<Output = Result<T>>>(call: impl Fn() -> F) -> Result<T> {
     loop {
         match call().await {
             Err(error) if error.is_transient() => {}
