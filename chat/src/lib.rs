@@ -1,0 +1,1 @@
+//! A chat that compromised servers can neither read, forge nor reorder.

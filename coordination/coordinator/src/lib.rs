@@ -1,0 +1,1 @@
+//! Decides which replica of a database writes, and which replicas copy.

@@ -1,0 +1,1 @@
+//! Streamlet and BFT2F, for comparison with DifATo.
