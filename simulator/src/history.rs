@@ -436,6 +436,9 @@ impl HighWaterMarks {
         owner: u32,
         (name, length, bound): (&'static str, usize, usize),
     ) -> Option<Event> {
+        if length == 0 {
+            return None;
+        }
         let (length, bound) = (length as u64, bound as u64);
         let longest = self.0.entry(name).or_default();
         let news = length > *longest || length > bound;
