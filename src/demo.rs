@@ -4,7 +4,11 @@
 //! sequencer's guest while a client keeps sending. It checks that the order numbers continue
 //! without a gap under the next sequencer, and that two listeners receive the same messages. A
 //! failed check gives a non-zero exit code. The demo always stops the processes and removes the
-//! folder.
+//! folder. With `--web`, a visitor causes the faults instead: see [`web`].
+
+mod faults;
+mod traffic;
+mod web;
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -12,6 +16,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use client::{Client, Message};
 use protocol::messages::Status;
+use serde_json::{Value, json};
 use shared_registers::ids::{OrderNumber, ServerId, Term};
 use tokio::time::{sleep, timeout};
 
@@ -22,7 +27,8 @@ use crate::bench::run::{Group, Load};
 use crate::bench::table::{Row, render};
 use crate::bench::tally::{CLUSTER, Tally};
 use crate::cli::DemoArgs;
-use crate::output::print;
+use crate::monitor::until_interrupted;
+use crate::output;
 use crate::session::{self, Operator};
 use crate::supervisor::Role;
 
@@ -44,22 +50,34 @@ const DEADLINE: Duration = Duration::from_secs(30);
 /// How many of the last messages the listeners compare.
 const COMPARED: u64 = 100;
 
+/// Prints a step of the demo, or nothing with `--json`.
+type Print = fn(&str) -> Result<()>;
+
 /// Runs `difato demo`.
 pub(crate) fn run(args: DemoArgs) -> Result<()> {
-    own::run(demo(&args))?;
+    let print: Print = if args.output.json { |_| Ok(()) } else { output::print };
+    if args.output.web {
+        until_interrupted(web::serve(&args))?;
+    } else {
+        let results = own::run(demo(&args, print))?;
+        if args.output.json {
+            output::print(&format!("{results:#}"))?;
+        }
+    }
     print(
         "Done: everything is stopped and removed. To create your own cluster, run `difato cluster \
          init DIR`;\nadd `--application coordination` for locks and the etcd API.",
     )
 }
 
-async fn demo(args: &DemoArgs) -> Result<()> {
+/// Returns what `--json` prints.
+async fn demo(args: &DemoArgs, print: Print) -> Result<Value> {
     let mut own =
         TempCluster::start(&Spec::new(usize::from(args.f), 1 + LISTENERS.len() as u32)).await?;
     for shape in &args.measure.payloads {
         shape.check(&own.operator.cluster)?;
     }
-    print_processes(&own)?;
+    print_processes(&own, print)?;
     let cluster = &own.operator.cluster;
     let group = Group::connect(own.dir(), cluster, (SENDER, 1), Meter::of_load())?;
 
@@ -74,18 +92,19 @@ async fn demo(args: &DemoArgs) -> Result<()> {
     }
     print(&render(&rows))?;
 
-    kill_the_sequencer(&mut own, group.first(), &mut last).await?;
+    let failover = kill_the_sequencer(&mut own, group.first(), &mut last, print).await?;
 
     let again = (args.measure.requests / 10).max(100);
     print(&format!("\n{again} more requests under the new sequencer:"))?;
-    let row = measure_load(&group, Shape { request: 0, reply: 0 }, again, &mut last).await?;
-    print(&render(&[row]))?;
+    let after = [measure_load(&group, Shape::EMPTY, again, &mut last).await?];
+    print(&render(&after))?;
 
-    compare_listeners(own.dir(), last).await?;
-    own.close()
+    compare_listeners(own.dir(), last, print).await?;
+    own.close()?;
+    Ok(json!({"before": rows, "failover": failover, "after": after, "delivered": last.0}))
 }
 
-fn print_processes(own: &TempCluster) -> Result<()> {
+fn print_processes(own: &TempCluster, print: Print) -> Result<()> {
     let cluster = &own.operator.cluster;
     let (f, n) = (cluster.f, cluster.n());
     print(&format!(
@@ -137,7 +156,8 @@ async fn kill_the_sequencer(
     own: &mut TempCluster,
     client: &Client,
     last: &mut OrderNumber,
-) -> Result<()> {
+    print: Print,
+) -> Result<Value> {
     let TempCluster { supervisor, operator, .. } = own;
     let n = operator.cluster.n();
     let before =
@@ -169,7 +189,12 @@ async fn kill_the_sequencer(
         light.last
     ))?;
     *last = light.last;
-    Ok(())
+    Ok(json!({
+        "killed": sequencer.0,
+        "sequencer": after.term.sequencer(n).0,
+        "term": after.term.0,
+        "pause_ms": light.gap.as_millis() as u64,
+    }))
 }
 
 /// Sends one request at a time, and calls `kill` midway. The order numbers must be consecutive.
@@ -231,7 +256,7 @@ fn most_advanced<E>(reports: &[Result<Status, E>]) -> Option<Status> {
 }
 
 /// Two clients listen to the last messages: they must see the same, without gaps.
-async fn compare_listeners(dir: &Path, last: OrderNumber) -> Result<()> {
+async fn compare_listeners(dir: &Path, last: OrderNumber, print: Print) -> Result<()> {
     let from = OrderNumber(last.0.saturating_sub(COMPARED - 1).max(1));
     let mut received = Vec::new();
     for client in LISTENERS {

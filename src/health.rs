@@ -22,7 +22,7 @@ use tokio::time::sleep;
 use crate::session::Operator;
 
 /// The status of one server, or why it is unknown.
-type StatusReport = Result<Status, StatusError>;
+pub(crate) type StatusReport = Result<Status, StatusError>;
 
 /// How long to retry before reporting a transient problem. This covers the first sequencer change,
 /// with a margin.
@@ -65,6 +65,30 @@ pub(crate) async fn check(
             }
             _ => return (reports, orders),
         }
+    }
+}
+
+/// Gives repeated checks the patience that [`check`] has with transient problems.
+#[derive(Default)]
+pub(crate) struct Verdicts {
+    /// When the cluster last could order, unless a lasting problem came after that.
+    ordered_at: Option<Instant>,
+}
+
+impl Verdicts {
+    /// Takes a result of [`can_order`], and returns the one to report.
+    pub(crate) fn settle(
+        &mut self,
+        now: Instant,
+        orders: Result<(), Trouble>,
+    ) -> Result<(), Trouble> {
+        let recent = self.ordered_at.is_some_and(|then| now - then <= TRANSIENT_WAIT);
+        match &orders {
+            Err(trouble) if trouble.transient && recent => return Ok(()),
+            Err(_) => self.ordered_at = None,
+            Ok(()) => self.ordered_at = Some(now),
+        }
+        orders
     }
 }
 
@@ -114,6 +138,28 @@ pub(crate) fn can_order(f: usize, reports: &[StatusReport]) -> Result<(), Troubl
         return Err(Trouble { why: why.to_owned(), transient: true });
     }
     Ok(())
+}
+
+/// One sentence on whether the cluster can order, which names the [`problems`].
+pub(crate) fn verdict(orders: &Result<(), Trouble>, problems: &[(ServerId, String)]) -> String {
+    let missed: Vec<&str> = problems.iter().map(|(_, why)| why.as_str()).collect();
+    match orders {
+        Ok(()) if missed.is_empty() => "this cluster orders requests".to_owned(),
+        Ok(()) => degraded_message(&missed.join("; ")),
+        Err(trouble) => format!("this cluster cannot order requests: {trouble}"),
+    }
+}
+
+/// Like [`not_serving`], but gives retirement as the reason where it applies.
+pub(crate) fn problems(
+    reports: &[StatusReport],
+    is_retired: impl Fn(ServerId) -> bool,
+) -> Vec<(ServerId, String)> {
+    let mut missed = not_serving(reports);
+    for (id, why) in missed.iter_mut().filter(|(id, _)| is_retired(*id)) {
+        *why = format!("server {id} was retired (to bring it back, see `difato retire --help`)");
+    }
+    missed
 }
 
 /// The message for a cluster that works without the servers in `missed`.
@@ -176,7 +222,7 @@ fn why_inactive(id: ServerId, report: &StatusReport) -> Option<String> {
 }
 
 /// Whether a server reports that its host is connected to the host of `other`.
-fn reaches(status: &Status, other: ServerId) -> bool {
+pub(crate) fn reaches(status: &Status, other: ServerId) -> bool {
     counter(status, "host_connected_to").is_none_or(|hosts| hosts >> other.0 & 1 == 1)
 }
 
@@ -196,11 +242,12 @@ fn is_full(status: &Status) -> bool {
 }
 
 /// Votes count only within one term. Servers in different terms converge when there is a request to
-/// order, so differing terms are a problem only while requests wait.
+/// order, so differing terms are a problem only while requests wait. Clients resend to all servers,
+/// so `f + 1` must say so.
 fn check_common_term(needed: usize, active: &[(ServerId, &Status)]) -> Result<(), Trouble> {
     let count = |term: Term| active.iter().filter(|(_, status)| status.term == term).count();
     let together = active.iter().any(|(_, status)| count(status.term) >= needed);
-    let waiting = active.iter().any(|(_, status)| status.held.orders > 0);
+    let waiting = active.iter().filter(|(_, status)| status.held.orders > 0).count() >= needed;
     if together || !waiting {
         return Ok(());
     }
@@ -325,6 +372,20 @@ mod tests {
     }
 
     #[test]
+    fn a_transient_problem_is_reported_once_it_lasts() {
+        let (mut verdicts, start) = (Verdicts::default(), Instant::now());
+        let mut ready = |second, transient: Option<bool>| {
+            let trouble = transient.map(|transient| Trouble { why: String::new(), transient });
+            verdicts
+                .settle(start + Duration::from_secs(second), trouble.map_or(Ok(()), Err))
+                .is_ok()
+        };
+        assert!(!ready(0, Some(true)), "it has never ordered");
+        assert!(ready(1, None) && ready(2, Some(true)) && !ready(4, Some(true)));
+        assert!(ready(5, None) && !ready(5, Some(false)) && !ready(6, Some(true)));
+    }
+
+    #[test]
     fn a_sequencer_needs_room() {
         let mut reports = all();
         reports[0].window = (10, 10);
@@ -342,6 +403,8 @@ mod tests {
         }
         assert_eq!(judge(reports.clone()), Ok(()), "nothing waits");
         reports[0].held = Held { orders: 1, ..Held::default() };
+        assert_eq!(judge(reports.clone()), Ok(()), "one server alone can say anything");
+        reports[1].held = reports[0].held;
         assert_says(
             reports.clone(),
             true,

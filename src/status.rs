@@ -3,7 +3,10 @@
 //! A compromised guest can report anything. The output is for the operator, and no server acts on
 //! it.
 
+mod watch;
+
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result};
@@ -24,7 +27,7 @@ use crate::retire;
 use crate::session::{self, Operator};
 
 /// The time limit for a status query.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the warning about data loss is shown after a power failure.
 const LOSS_SHOWN_FOR: Duration = Duration::from_secs(24 * 60 * 60);
 /// Limits on the number of counters per server and the length of their names. A correct guest stays
@@ -170,27 +173,35 @@ fn is_shown((name, _): &(String, u64)) -> bool {
     name.len() <= NAME_LETTERS && name.bytes().all(plain)
 }
 
+/// The result of asking all servers once.
+struct Check {
+    answers: Vec<Answer>,
+    orders: Result<(), health::Trouble>,
+    /// The last lines of the output.
+    verdict: String,
+}
+
+impl Check {
+    async fn run(dir: &Path, operator: &Operator) -> Check {
+        let (reported, orders) = health::check(operator, STATUS_TIMEOUT).await;
+        let retired = |id| retire::is_retired(&Paths::new(dir), &operator.cluster, id);
+        let verdict = health::verdict(&orders, &health::problems(&reported, retired));
+        let lost = SystemTime::now()
+            .checked_sub(LOSS_SHOWN_FOR)
+            .and_then(|then| lost::warning_since(then, &reported));
+        let verdict = lost.into_iter().chain([verdict]).collect::<Vec<_>>().join("\n");
+        Check { answers: Answer::all(reported), orders, verdict }
+    }
+}
+
 /// Runs `difato status`.
 pub(crate) fn run(args: StatusArgs) -> Result<()> {
     let operator = Operator::load(&args.dir)?;
-    let (reported, orders) = session::runtime()?.block_on(health::check(&operator, STATUS_TIMEOUT));
-    let paths = Paths::new(&args.dir);
-    let retired = |id: &ServerId| retire::is_retired(&paths, &operator.cluster, *id);
-    let mut missed = health::not_serving(&reported);
-    for (id, why) in missed.iter_mut().filter(|(id, _)| retired(id)) {
-        *why = format!("server {id} was retired (to bring it back, see `difato retire --help`)");
+    if args.watch {
+        return watch::run(&args, operator);
     }
-    let missed: Vec<String> = missed.into_iter().map(|(_, why)| why).collect();
-    let lost = SystemTime::now()
-        .checked_sub(LOSS_SHOWN_FOR)
-        .and_then(|then| lost::warning_since(then, &reported));
-    let answers = Answer::all(reported);
-    let verdict = match &orders {
-        Ok(()) if missed.is_empty() => "this cluster orders requests".to_owned(),
-        Ok(()) => health::degraded_message(&missed.join("; ")),
-        Err(trouble) => format!("this cluster cannot order requests: {trouble}"),
-    };
-    let verdict = lost.into_iter().chain([verdict]).collect::<Vec<_>>().join("\n");
+    let Check { answers, orders, verdict } =
+        session::runtime()?.block_on(Check::run(&args.dir, &operator));
     let printed = if args.json {
         output::eprint(&verdict);
         output::print(&serde_json::to_string_pretty(&answers).context("cannot write JSON")?)
@@ -219,7 +230,23 @@ fn or_dash(value: Option<u64>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
+fn up(answers: &[Answer]) -> impl Iterator<Item = &Up> {
+    answers.iter().filter_map(|answer| match answer {
+        Answer::Up(up) => Some(&**up),
+        Answer::Down { .. } => None,
+    })
+}
+
+fn append_table(text: String, table: &str) -> String {
+    if table.is_empty() { text } else { text + "\n\n" + table }
+}
+
 fn render(answers: &[Answer]) -> String {
+    append_table(render_servers(answers), &render_counters(up(answers)))
+}
+
+/// All but the counters, which do not fit on a screen.
+fn render_servers(answers: &[Answer]) -> String {
     let head = ["server", "up", "term", "sequencer", "committed", "delivered", "behind", "chain"];
     let mut lines = vec![head.map(str::to_owned).to_vec()];
     let mut notes = String::new();
@@ -240,20 +267,8 @@ fn render(answers: &[Answer]) -> String {
             }
         }
     }
-    let up = || {
-        answers.iter().filter_map(|answer| match answer {
-            Answer::Up(up) => Some(&**up),
-            Answer::Down { .. } => None,
-        })
-    };
-    let mut text = columns(&lines) + &notes + &render_host_notes(up());
-    for table in [render_memory(up()), render_counters(up())] {
-        if !table.is_empty() {
-            text += "\n\n";
-            text += &table;
-        }
-    }
-    text
+    let text = columns(&lines) + &notes + &render_host_notes(up(answers));
+    append_table(text, &render_memory(up(answers)))
 }
 
 impl Progress {

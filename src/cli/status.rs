@@ -1,19 +1,34 @@
 //! Arguments of `difato status`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
+
+use crate::coordinate::units::time;
 
 /// `difato status`.
 #[derive(Args)]
 #[command(after_help = STATUS_KEYS)]
 pub(crate) struct StatusArgs {
     /// The cluster's folder.
-    #[arg(long)]
+    #[arg(long, env = "DIFATO_DIR")]
     pub(crate) dir: PathBuf,
     /// Print a JSON array instead of tables.
     #[arg(long)]
     pub(crate) json: bool,
+    /// Repeat until Ctrl-C, without the table of counters. With --json, print one array per line.
+    #[arg(long, short)]
+    pub(crate) watch: bool,
+    /// How often --watch asks, such as 5, 500ms or 1m.
+    #[arg(long, value_name = "TIME", default_value = "1s", requires = "watch")]
+    #[arg(value_parser = interval)]
+    pub(crate) interval: Duration,
+}
+
+fn interval(text: &str) -> Result<Duration, &'static str> {
+    let allowed = Duration::from_millis(100)..=Duration::from_secs(24 * 3600);
+    time(text).ok().filter(|time| allowed.contains(time)).ok_or("expected a time from 100ms to 24h")
 }
 
 const STATUS_KEYS: &str = "\

@@ -41,3 +41,12 @@ fn the_demo_shows_it_all_and_leaves_nothing_behind() {
     let left: Vec<_> = fs::read_dir(temp.path()).unwrap().flatten().collect();
     assert!(left.is_empty(), "{left:?}");
 }
+
+#[test]
+fn the_demo_prints_its_results_as_json() {
+    let _permit = Permit::wait();
+    let said = difato(["demo", "--json", "--requests", "10", "--payloads", "0/0"]).run().done();
+    let results: serde_json::Value = serde_json::from_str(&said).unwrap();
+    assert_eq!(results["before"][0]["requests"], 10, "{said}");
+    assert_ne!(results["failover"]["killed"], results["failover"]["sequencer"], "{said}");
+}

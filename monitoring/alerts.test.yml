@@ -1,0 +1,73 @@
+# Run with `promtool test rules`, or `.ci/browser prometheus`.
+rule_files: [alerts.yml]
+tests:
+  - name: a restart, a retired server and a client's wrong MAC wake nobody
+    interval: 1m
+    input_series:
+      - {series: 'up{job="difato"}', values: 1x20}
+      - {series: 'difato_cluster_ready', values: 1x19 0}
+      - {series: 'difato_cluster_servers', values: 5x20}
+      - {series: 'difato_cluster_term', values: 0x15 2x4}
+      - {series: 'difato_server_healthy{server="0"}', values: 1x17 0 0 1}
+      - {series: 'difato_server_healthy{server="1"}', values: 0x20}
+      - {series: 'difato_server_retired{server="1"}', values: 1x20}
+      - {series: 'difato_host_lost_timestamp_seconds', values: 0x20}
+      - {series: 'difato_host_refusals_total{reason="dropped_order_mac"}', values: 0+1x20}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples: []
+
+  - name: an outage
+    interval: 1m
+    input_series:
+      - {series: 'up{job="difato"}', values: 1x20}
+      - {series: 'difato_cluster_ready', values: 1x17 0x2}
+      - {series: 'difato_cluster_servers', values: 3x20}
+      - {series: 'difato_cluster_term', values: 0+1x20}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="DifatoCannotOrder"}', value: 1}
+          - {labels: '{alertname="DifatoFrequentSequencerChanges"}', value: 1}
+
+  - name: no exporter
+    interval: 1m
+    input_series:
+      - {series: 'up{job="difato"}', values: 0x20}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="DifatoExporterDown"}', value: 1}
+
+  - name: everything is wrong with one server
+    interval: 1m
+    input_series:
+      - {series: 'up{job="difato"}', values: 1x20}
+      - {series: 'difato_cluster_ready', values: 1x20}
+      - {series: 'difato_cluster_healthy_servers', values: 2x20}
+      - {series: 'difato_cluster_needed_servers', values: 2x20}
+      - {series: 'difato_server_healthy', values: 0x20}
+      - {series: 'difato_guest_behind_requests', values: 0+5000x20}
+      - {series: 'difato_host_ring_used_bytes', values: 95x20}
+      - {series: 'difato_host_ring_size_bytes', values: 100x20}
+      - {series: 'difato_guest_snapshots_fail', values: 1x20}
+      - {series: 'difato_guest_checkpoints_differing_total', values: 0x10 1x9}
+      - {series: 'difato_host_refusals_total{reason="bad_heads"}', values: 0x10 1x9}
+      - {series: 'difato_host_refusals_total{reason="links_refused"}', values: 0+1x20}
+      - {series: 'difato_host_lost_timestamp_seconds', values: 0x10 600x9}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="DifatoServerUnhealthy"}', value: 1}
+          - {labels: '{alertname="DifatoNoSpareServer"}', value: 1}
+          - {labels: '{alertname="DifatoServerBehind"}', value: 1}
+          - {labels: '{alertname="DifatoRingNearlyFull"}', value: 1}
+          - {labels: '{alertname="DifatoSnapshotsFail"}', value: 1}
+          - {labels: '{alertname="DifatoStateDiffers"}', value: 1}
+          - {labels: '{alertname="DifatoGuestWritesNoise"}', value: 1}
+          - {labels: '{alertname="DifatoStrangerOnTrustedNetwork"}', value: 1}
+          - {labels: '{alertname="DifatoRequestsMayBeLost"}', value: 1}

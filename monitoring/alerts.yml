@@ -1,0 +1,105 @@
+# Alerting rules for `difato exporter`. See docs/monitoring.md.
+#
+# A compromised guest can report anything. So "critical" rules use only what f+1 servers say, and a
+# single guest can cause only a warning about its own server.
+groups:
+  - name: difato
+    rules:
+      - alert: DifatoCannotOrder
+        expr: difato_cluster_ready == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The cluster cannot order requests.
+          description: Clients get no answers. /readyz and `difato status` give the reason.
+
+      - alert: DifatoExporterDown
+        expr: up{job="difato"} == 0 or absent(up{job="difato"})
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Prometheus cannot reach the exporter.
+          description: No other alert can fire. Check `difato exporter` and the job's name.
+
+      - alert: DifatoServerUnhealthy
+        expr: >-
+          avg_over_time(difato_server_healthy[2m]) < 0.75
+          unless difato_server_retired == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Server {{ $labels.server }} is not healthy.
+          description: It is down, cut off or keeps failing. `difato status` gives the reason.
+
+      - alert: DifatoNoSpareServer
+        expr: >-
+          difato_cluster_healthy_servers <= difato_cluster_needed_servers
+          and difato_cluster_ready == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: One more fault stops the cluster.
+          description: Repair the servers that `difato status` names.
+
+      - alert: DifatoFrequentSequencerChanges
+        expr: delta(difato_cluster_term[15m]) > 2 * difato_cluster_servers
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The sequencer keeps changing.
+          description: Each change pauses the service. The guests' logs say why they left a term.
+
+      - alert: DifatoServerBehind
+        expr: difato_guest_behind_requests > 10000
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Server {{ $labels.server }} does not keep up.
+          description: Check its processor, its disk and the trusted network.
+
+      - alert: DifatoRingNearlyFull
+        expr: difato_host_ring_used_bytes / difato_host_ring_size_bytes > 0.9
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A ring on server {{ $labels.server }} is nearly full.
+          description: Checkpoints do not free stream {{ $labels.stream }}. Check the guests' disks.
+
+      - alert: DifatoSnapshotsFail
+        expr: difato_guest_snapshots_fail == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Server {{ $labels.server }} cannot store snapshots.
+          description: Its disk is full or broken. See the guest's log.
+
+      - alert: DifatoStateDiffers
+        expr: increase(difato_guest_checkpoints_differing_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The state of server {{ $labels.server }} differs from the others.
+          description: The application is not deterministic, or the guest is damaged.
+
+      - alert: DifatoGuestWritesNoise
+        expr: >-
+          increase(difato_host_refusals_total{
+          reason=~"bad_heads|dropped_framing|dropped_malformed"}[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Guest {{ $labels.server }} wrote what no correct guest writes.
+          description: Its host refused it. Treat the guest as compromised, and replace it.
+
+      - alert: DifatoStrangerOnTrustedNetwork
+        expr: increase(difato_host_refusals_total{reason="links_refused"}[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Host {{ $labels.server }} keeps refusing a peer.
+          description: A host has wrong keys, or the trusted network is not private.
+
+      - alert: DifatoRequestsMayBeLost
+        expr: time() - (difato_host_lost_timestamp_seconds > 0) < 3600
+        labels: {severity: warning}
+        annotations:
+          summary: Server {{ $labels.server }} lost data in a power failure.
+          description: Requests that were answered just before it may be missing.

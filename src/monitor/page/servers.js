@@ -1,0 +1,62 @@
+// The diagram of guests, hosts and networks, and the list of what they refused.
+
+import { copies, element, find, number, setList, setText, sum } from "./dom.js";
+
+/** A word and a tone. `process` is known only in the demo. */
+function guestState({ answers, problem, report }, process) {
+  if (process === "killed") return [process, "bad"];
+  if (process === "paused") return [process, "warn"];
+  if (!answers) return ["no answer", "bad"];
+  if (report.catching_up) return ["catching up", "warn"];
+  return problem ? ["impaired", "warn"] : ["running", "good"];
+}
+
+function showBox(box, name, [word, tone]) {
+  setText(".name", name, box);
+  setText(".state", word, box).className = `state ${tone}`;
+  box.dataset.tone = tone;
+}
+
+function showGuest(box, id, server, leads, process) {
+  showBox(box, `Guest ${id}`, guestState(server, process));
+  const follows = box.dataset.tone === "good" ? "Checks and votes" : "Out of action";
+  setText(".role", leads ? "★ Sequencer" : follows, box);
+  setText(".delivered", number(server.report?.delivered), box);
+  setText(".chain", server.report?.chain.slice(0, 8) ?? "–", box);
+}
+
+function showHost(box, id, { answers, report }) {
+  const tone = report?.host === "running" ? "good" : "bad";
+  showBox(box, `Host ${id}`, answers ? [report.host, tone] : ["no report", ""]);
+  const known = answers && report.host !== "stopped";
+  setText(".links", known ? report.links.join(", ") || "none" : "–", box);
+  const counts = report?.refusals.filter(({ by }) => by === "host").map(({ count }) => count);
+  setText(".refused", number(counts && sum(counts)), box).classList.toggle("some", !!counts?.[0]);
+  return known && report.links.length > 0;
+}
+
+export function showServers({ servers, addresses, sequencer }, demo) {
+  const columns = copies("#servers", "#server", servers.length);
+  servers.forEach((server, id) => {
+    const column = columns[id];
+    column.dataset.id = id;
+    column.title = server.problem ?? "";
+    column.classList.toggle("leads", id === sequencer);
+    showGuest(find(".guest", column), id, server, id === sequencer, demo?.guests[id]);
+    const linked = showHost(find(".host", column), id, server);
+    setText(".payload code", addresses[id][0], column);
+    setText(".trusted code", addresses[id][1], column);
+    find(".payload", column).classList.toggle("cut", !server.answers);
+    find(".trusted", column).classList.toggle("cut", !linked);
+  });
+}
+
+export function showRefusals({ servers }) {
+  const all = servers.flatMap(({ report }, id) =>
+    (report?.refusals ?? []).map((refusal) => ({ id, ...refusal })));
+  find("#nothing-refused").hidden = all.length > 0;
+  setList("#refusals", all, ({ id, by, why, count, counter }) => {
+    const who = element("p", "note", `Refused by ${by} ${id} · `, element("code", "", counter));
+    return element("li", "", element("b", "some", `${number(count)}×`), ` ${why}.`, who);
+  });
+}

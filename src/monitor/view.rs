@@ -1,0 +1,207 @@
+//! What the page shows. Snapshots go in, and the JSON of `/state.json` comes out.
+//!
+//! Only numbers come from guests. Every text is made here or in [`crate::health`].
+
+use std::collections::VecDeque;
+use std::time::{Duration, SystemTime};
+
+use humantime::format_rfc3339_seconds;
+use protocol::messages::Status;
+use serde::Serialize;
+use shared_registers::cluster::Cluster;
+use shared_registers::ids::ServerId;
+
+use super::counters::{self, RECORDS, REFUSALS};
+use super::limits::{CHART_POINTS, EVENTS, RATE_POINTS};
+use super::snapshot::Snapshot;
+use crate::health::{counter, reaches};
+
+/// The present state and the recent past.
+#[derive(Clone, Default, Serialize)]
+pub(super) struct View {
+    demo: bool,
+    ready: bool,
+    /// Why the cluster is not ready.
+    trouble: Option<String>,
+    needed: usize,
+    healthy: usize,
+    delivered: Option<u64>,
+    term: Option<u64>,
+    sequencer: Option<u16>,
+    servers: Vec<Server>,
+    /// By server id: on the payload network and on the trusted network.
+    addresses: Vec<(String, String)>,
+    /// Oldest first, at most [`CHART_POINTS`].
+    points: VecDeque<Point>,
+    /// Newest first, at most [`EVENTS`].
+    events: VecDeque<Event>,
+}
+
+#[derive(Clone, Serialize)]
+struct Server {
+    answers: bool,
+    problem: Option<String>,
+    /// The last report, which is kept while the guest does not answer.
+    report: Option<Report>,
+}
+
+#[derive(Clone, Serialize)]
+struct Report {
+    host: &'static str,
+    catching_up: bool,
+    delivered: u64,
+    chain: String,
+    links: Vec<u16>,
+    /// Proposals, votes and changes in its stream.
+    records: [u64; 3],
+    stream_bytes: u64,
+    refusals: Vec<Refusal>,
+}
+
+#[derive(Clone, Serialize)]
+struct Refusal {
+    by: &'static str,
+    counter: &'static str,
+    why: &'static str,
+    count: u64,
+}
+
+#[derive(Clone, Serialize)]
+struct Point {
+    /// Since the dashboard started.
+    seconds: f64,
+    #[serde(skip)]
+    delivered: Option<u64>,
+    rate: f64,
+    latency_ms: Option<f64>,
+}
+
+#[derive(Clone, Serialize)]
+struct Event {
+    at: String,
+    text: String,
+}
+
+impl Report {
+    fn new(id: ServerId, n: usize, status: &Status) -> Report {
+        let count = |name| counter(status, name).unwrap_or(0);
+        let host = match (status.host_up, count("host_still_ms"), count("host_recovers")) {
+            (false, ..) => "stopped",
+            (_, 1.., _) => "stalled",
+            (_, _, 1) => "recovering",
+            _ => "running",
+        };
+        let refusals = REFUSALS.iter().map(|&(counter, why)| Refusal {
+            by: counters::split(counter).0,
+            counter,
+            why,
+            count: count(counter),
+        });
+        let links = ServerId::all(n).filter(|peer| *peer != id && reaches(status, *peer));
+        Report {
+            host,
+            catching_up: status.catching_up.is_some(),
+            delivered: status.delivered.0,
+            chain: status.chain.to_string(),
+            links: links.map(|peer| peer.0).collect(),
+            records: RECORDS.map(|(name, _)| count(name)),
+            stream_bytes: count("host_admitted_bytes"),
+            refusals: refusals.filter(|refusal| refusal.count > 0).collect(),
+        }
+    }
+}
+
+impl View {
+    pub(super) fn new(demo: bool) -> View {
+        View { demo, ..View::default() }
+    }
+
+    pub(super) fn set_addresses(&mut self, cluster: &Cluster) {
+        let trusted = cluster.servers.iter().map(|server| server.trusted.to_string());
+        self.addresses = cluster.payload_addresses().into_iter().zip(trusted).collect();
+    }
+
+    /// Takes in the round that began `at` after the start.
+    pub(super) fn update(&mut self, now: &Snapshot, at: Duration, latency: Option<Duration>) {
+        for text in self.changes(now) {
+            let at = format_rfc3339_seconds(SystemTime::now()).to_string();
+            self.events.push_front(Event { at, text });
+        }
+        self.events.truncate(EVENTS);
+        self.add_point(at.as_secs_f64(), now.delivered(), latency);
+        self.ready = now.orders.is_ok();
+        self.trouble = now.orders.as_ref().err().map(ToString::to_string);
+        (self.needed, self.healthy) = (now.f() + 1, now.healthy());
+        self.delivered = now.delivered().or(self.delivered);
+        (self.term, self.sequencer) = (now.term(), now.sequencer().map(|id| id.0));
+        let servers = now.servers().map(|(id, status)| Server {
+            answers: status.is_some(),
+            problem: now.problem(id).map(str::to_owned),
+            report: status
+                .map(|status| Report::new(id, now.reports.len(), status))
+                .or_else(|| self.servers.get(id.index())?.report.clone()),
+        });
+        self.servers = servers.collect();
+    }
+
+    fn add_point(&mut self, seconds: f64, delivered: Option<u64>, latency: Option<Duration>) {
+        let since = |then: &Point| {
+            Some(delivered?.saturating_sub(then.delivered?) as f64 / (seconds - then.seconds))
+        };
+        let rate = self.points.iter().rev().take(RATE_POINTS).rev().find_map(since).unwrap_or(0.0);
+        // Idle servers keep reporting their last measurement.
+        let latency = latency.filter(|_| self.demo || rate > 0.0);
+        let latency_ms = latency.map(|time| time.as_secs_f64() * 1e3);
+        if self.points.len() == CHART_POINTS {
+            self.points.pop_front();
+        }
+        self.points.push_back(Point { seconds, delivered, rate, latency_ms });
+    }
+
+    /// What differs from the last round, as lines for the log.
+    fn changes(&self, now: &Snapshot) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (id, _) in now.servers() {
+            let was_well = self.servers.get(id.index()).is_none_or(|was| was.problem.is_none());
+            match now.problem(id) {
+                Some(why) if was_well => lines.push(why.to_owned()),
+                None if !was_well => lines.push(format!("server {id} is healthy again")),
+                _ => {}
+            }
+        }
+        if let Some((term, id)) = now.term().zip(now.sequencer())
+            && self.term != Some(term)
+        {
+            lines.push(format!("server {id} leads as the sequencer of term {term}"));
+        }
+        match (self.ready, now.orders.is_ok()) {
+            (false, true) => lines.push("the cluster orders requests".to_owned()),
+            (true, false) => lines.push("the cluster cannot order requests".to_owned()),
+            _ => {}
+        }
+        lines
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use client::StatusError;
+
+    use super::super::snapshot::tests::{beside, lie};
+    use super::*;
+
+    #[test]
+    fn a_flapping_liar_moves_no_headline_and_fills_no_memory() {
+        let mut view = View::new(false);
+        for round in 0..2 * CHART_POINTS as u64 {
+            let third = if round % 2 == 0 { Ok(lie(u64::MAX)) } else { Err(StatusError::Ended) };
+            view.update(&beside(third, 10 * round), Duration::from_secs(round), None);
+            let headline = (view.ready, view.sequencer, view.delivered);
+            assert_eq!(headline, (true, Some(1), Some(10 * round)));
+        }
+        assert_eq!((view.points.len(), view.events.len()), (CHART_POINTS, EVENTS));
+        assert!(view.points.iter().all(|point| point.rate == 10.0));
+        let json = serde_json::to_string(&view).unwrap();
+        assert!(json.contains("bad_frames") && !json.contains("lie"), "{json}");
+    }
+}

@@ -1,0 +1,123 @@
+//! `difato exporter`, `dashboard` and `status --watch`, and the files in `monitoring/`.
+//! `tests/browser` tests the page and the demo's buttons.
+
+use std::collections::BTreeSet;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+use nix::sys::signal::Signal;
+use serde_json::Value;
+use testing::processes::clients::Caller;
+use testing::processes::command::Running;
+use testing::processes::{Builder, Folder, PATIENCE, Role, until};
+
+use crate::{DIFATO, difato};
+
+const NAMING_METRICS: [&str; 3] = [
+    include_str!("../../monitoring/alerts.yml"),
+    include_str!("../../monitoring/grafana.json"),
+    include_str!("../../docs/monitoring.md"),
+];
+
+fn start(folder: &Folder, args: &[&str]) -> Running {
+    let running = difato(args.iter().copied()).env("DIFATO_DIR", folder.paths().dir()).spawn();
+    until("the command prints a line", || running.stdout().contains('\n'));
+    running
+}
+
+/// A command that serves HTTP.
+struct Web {
+    running: Running,
+    address: String,
+}
+
+impl Web {
+    fn start(folder: &Folder, command: &str) -> Web {
+        let running = start(folder, &[command, "--listen", "127.0.0.1:0", "--json"]);
+        let printed: Value = serde_json::from_str(&running.stdout()).unwrap();
+        Web { running, address: printed["url"].as_str().unwrap().replace("http://", "") }
+    }
+
+    fn ask(&self, request: &str, host: &str) -> (u16, String) {
+        let mut stream = TcpStream::connect(&self.address).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        write!(stream, "{request} HTTP/1.0\r\nHost: {host}\r\n\r\n").unwrap();
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).unwrap();
+        let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+        (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
+    }
+
+    fn get(&self, path: &str) -> (u16, String) {
+        self.ask(&format!("GET {path}"), &self.address)
+    }
+
+    fn await_answer(&self, path: &str, code: u16, words: &str) {
+        until(&format!("{path} answers {code} with `{words}`"), || {
+            let answer = self.get(path);
+            answer.0 == code && answer.1.contains(words)
+        });
+    }
+}
+
+fn metric_names(text: &str) -> BTreeSet<&str> {
+    let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
+    words.filter(|word| word.starts_with("difato_") && !word.ends_with('_')).collect()
+}
+
+#[test]
+fn the_watchers_follow_a_cluster_through_an_outage() {
+    let mut cluster = Builder::new(DIFATO).start();
+    let caller = Caller::new(&cluster.folder, 0);
+    caller.invoke_all("before anyone watches", 3);
+    let exporter = Web::start(&cluster.folder, "exporter");
+    let dashboard = Web::start(&cluster.folder, "dashboard");
+    let tables = start(&cluster.folder, &["status", "--watch", "--interval", "200ms"]);
+    let json = start(&cluster.folder, &["status", "--watch", "--json"]);
+    assert_eq!(caller.invoke_all("watching orders nothing", 2), [4, 5]);
+
+    exporter.await_answer("/metrics", 200, "\ndifato_cluster_order_number 5");
+    dashboard.await_answer("/state.json", 200, r#""healthy":3,"delivered":5,"#);
+    let (_, metrics) = exporter.get("/metrics");
+    for named in NAMING_METRICS.map(metric_names) {
+        let missing = &named - &metric_names(&metrics);
+        assert!(named.len() > 5 && missing.is_empty(), "not served: {missing:?}");
+    }
+    assert_eq!(dashboard.ask("GET /state.json", "other.example").0, 403);
+    assert_eq!(dashboard.ask("POST /api/guests/0/kill", "localhost").0, 403);
+
+    cluster.kill(Role::Guest, 2);
+    exporter.await_answer("/readyz", 200, "server 2 does not answer");
+    exporter.await_answer("/metrics", 200, "\ndifato_guest_up{server=\"2\"} 0");
+    cluster.kill(Role::Guest, 1);
+    exporter.await_answer("/readyz", 503, "1 of 3 servers are active");
+    exporter.await_answer("/healthz", 200, "ok");
+    dashboard.await_answer("/state.json", 200, r#""ready":false"#);
+    until("the outage is printed", || tables.stdout().contains("cannot order requests"));
+    cluster.restart(Role::Guest, 1);
+    exporter.await_answer("/readyz", 200, "this cluster orders requests");
+
+    until("the status is repeated", || json.stdout().lines().count() > 1);
+    for line in json.stop(Signal::SIGINT).done().lines() {
+        assert_eq!(serde_json::from_str::<Vec<Value>>(line).unwrap().len(), 3);
+    }
+    for running in [tables, exporter.running, dashboard.running] {
+        assert!(!running.stop(Signal::SIGTERM).done().contains('\x1b'));
+    }
+}
+
+#[test]
+fn watchers_start_without_servers_and_refuse_bad_arguments() {
+    let folder = Builder::new(DIFATO).init();
+    let exporter = Web::start(&folder, "exporter");
+    assert_eq!((exporter.get("/healthz").0, exporter.get("/readyz").0), (200, 503));
+    for (command, args, words) in [
+        ("exporter", ["--listen", exporter.address.as_str()], "choose another address"),
+        ("dashboard", ["--listen", "0.0.0.0:0"], "not a loopback address"),
+        ("status", ["--watch", "--interval=0"], "from 100ms to 24h"),
+        ("status", ["--interval", "1"], "--watch"),
+    ] {
+        let said = folder.command(command, &args);
+        assert!(said.code == Some(2) && said.stderr.contains(words), "{said}");
+    }
+}
