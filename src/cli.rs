@@ -1,14 +1,21 @@
 //! The command line. `clap` parses the arguments into a [`Cli`]. The doc comments on the items
 //! below are the text of `--help`.
 
+pub(crate) mod backup;
 mod bench;
 mod client;
 mod cluster;
 pub(crate) mod coordinate;
+pub(crate) mod coordinator;
+pub(crate) mod environment;
 pub(crate) mod etcd;
 pub(crate) mod lock;
+pub(crate) mod manual;
+pub(crate) mod monitor;
+pub(crate) mod server;
 pub(crate) mod spaces;
 mod status;
+pub(crate) mod usage;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -25,7 +32,7 @@ use crate::bench::payload::Shape;
 
 /// Puts clients' messages into one order on 2f+1 servers, even if f of them are compromised.
 #[derive(Parser)]
-#[command(name = "difato", version = VERSION)]
+#[command(name = "difato", version = VERSION, after_help = environment::HELP)]
 pub(crate) struct Cli {
     /// What to do.
     #[command(subcommand)]
@@ -40,7 +47,9 @@ pub(crate) enum Command {
     Cluster(ClusterCommand),
     #[command(flatten)]
     Coordinate(coordinate::CoordinateCommand),
-    /// The process that stops the command of `difato lock` in time.
+    /// Tell one replica of a database whether it writes or copies.
+    Coordinator(coordinator::CoordinatorArgs),
+    /// The process that stops the command of `difato lock` or `difato coordinator` in time.
     #[command(hide = true)]
     Watchdog(WatchdogArgs),
     /// The command, as the watchdog runs it.
@@ -50,7 +59,7 @@ pub(crate) enum Command {
     HostAgent(RoleArgs),
     /// Run the guest process of one server.
     GuestReplica(GuestArgs),
-    /// Send messages, and print the order number of each.
+    /// Send messages, and print the order number and the reply of each.
     Send(SendArgs),
     /// Print the ordered messages.
     Listen(ListenArgs),
@@ -58,6 +67,10 @@ pub(crate) enum Command {
     Bench(BenchArgs),
     /// Show the state of every server, and whether the cluster can order requests.
     Status(StatusArgs),
+    /// Serve the status of all servers to Prometheus, with /healthz and /readyz.
+    Exporter(monitor::ExporterArgs),
+    /// Show the cluster live on a web page, on loopback.
+    Dashboard(monitor::DashboardArgs),
     /// Run the guest of one server, and replace it with a clean one when due.
     Guard(GuardArgs),
     /// The guest's command, as the guard runs it.
@@ -65,8 +78,19 @@ pub(crate) enum Command {
     Guarded(GuardedArgs),
     /// Mark a server as permanently gone, so that the others do not wait for it.
     Retire(RetireArgs),
+    /// Change where a server runs.
+    #[command(subcommand)]
+    Server(server::ServerCommand),
+    /// Save the state of a whole cluster in one file.
+    Backup(backup::BackupArgs),
+    /// Create a new cluster from a backup.
+    Restore(backup::RestoreArgs),
     /// Start a temporary cluster, measure it, and kill its sequencer to show failover.
     Demo(DemoArgs),
+    /// Print the completion script for a shell.
+    Completions(manual::CompletionsArgs),
+    /// Write the man pages into a folder.
+    Man(manual::ManArgs),
     /// One process of the ring that `bench --floor` measures.
     #[command(hide = true)]
     FloorNode(FloorNodeArgs),
@@ -76,10 +100,10 @@ pub(crate) enum Command {
 #[derive(Args)]
 pub(crate) struct RoleArgs {
     /// The cluster's folder.
-    #[arg(long)]
+    #[arg(long, env = environment::DIR)]
     pub(crate) dir: PathBuf,
     /// The server id.
-    #[arg(long)]
+    #[arg(long, env = environment::ID)]
     pub(crate) id: u16,
     /// Exit when this parent process exits.
     #[arg(long, value_name = "PID", hide = true)]
@@ -91,10 +115,10 @@ pub(crate) struct RoleArgs {
 #[command(after_help = TURNS)]
 pub(crate) struct GuardArgs {
     /// The cluster's folder.
-    #[arg(long)]
+    #[arg(long, env = environment::DIR)]
     pub(crate) dir: PathBuf,
     /// The server id.
-    #[arg(long)]
+    #[arg(long, env = environment::ID)]
     pub(crate) id: u16,
     /// Replace the guest once per PERIOD (such as 90s, 30m, 12h, 1d), in this server's turn
     /// [default: only when it is convicted of an invalid proposal].
@@ -152,10 +176,10 @@ pub(crate) struct GuardedArgs {
 #[derive(Args)]
 pub(crate) struct GuestArgs {
     /// The cluster's folder.
-    #[arg(long, required_unless_present = "vm")]
+    #[arg(long, required_unless_present = "vm", env = environment::DIR)]
     pub(crate) dir: Option<PathBuf>,
     /// The server id.
-    #[arg(long, required_unless_present = "vm")]
+    #[arg(long, required_unless_present = "vm", env = environment::ID)]
     pub(crate) id: Option<u16>,
     /// Run as the init process of a virtual machine. The host supplies all settings (see `vm/`).
     #[arg(long, conflicts_with_all = ["dir", "id", "supervised_by"])]
@@ -170,11 +194,14 @@ pub(crate) struct GuestArgs {
 #[command(after_help = COMING_BACK)]
 pub(crate) struct RetireArgs {
     /// The cluster's folder. If the servers are on several machines, run the command on each.
-    #[arg(long)]
+    #[arg(long, env = environment::DIR)]
     pub(crate) dir: PathBuf,
     /// The id of the server to retire.
     #[arg(long)]
     pub(crate) id: u16,
+    /// Print the result as a JSON object.
+    #[arg(long)]
+    pub(crate) json: bool,
 }
 
 const COMING_BACK: &str = "\
@@ -191,6 +218,9 @@ pub(crate) struct DemoArgs {
     /// What is measured.
     #[command(flatten)]
     pub(crate) measure: Measure,
+    /// How it is shown.
+    #[command(flatten)]
+    pub(crate) output: monitor::DemoOutput,
 }
 
 /// `difato floor-node`.

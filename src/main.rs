@@ -9,27 +9,35 @@
 //! | [`role`] | `host-agent`, `guest-replica`, `guard`, and the hidden `guarded` |
 //! | [`send`], [`listen`], [`status`], [`retire`] | the subcommands of the same names |
 //! | [`coordinate`] | `lock`, `get`, `put` and the other commands of the coordination service |
+//! | [`databases`] | `coordinator` |
 //! | [`watchdog`] | the hidden `watchdog` and `watched` |
 //! | [`mod@bench`] | `bench`, and the hidden `floor-node` |
+//! | [`monitor`] | `exporter`, `dashboard` |
+//! | [`backup`], [`server`] | `backup`, `restore`, `server move` |
 //! | [`demo`] | `demo` |
+//! | [`manual`] | `completions`, `man` |
 //!
 //! Shared modules: [`cli`] (arguments), [`exit`] (exit codes), [`output`] (stdout and stderr),
 //! [`health`] (whether a cluster can order), [`outages`] and [`lost`] (warnings), [`escape`]
 //! (payloads as text), [`regular`] (opening and syncing files), [`registers`] (a host's read file),
-//! [`session`] (client set-up) and [`supervisor`] (child processes).
+//! [`session`] (client set-up), [`shell`] (quoting) and [`supervisor`] (child processes).
 
 #![forbid(unsafe_code)]
 
+mod backup;
 mod bench;
 mod cli;
+mod cluster_text;
 mod coordinate;
+mod databases;
 mod demo;
-mod escape;
 mod exit;
 mod health;
 mod init;
 mod listen;
 mod lost;
+mod manual;
+mod monitor;
 mod outages;
 mod output;
 mod registers;
@@ -37,7 +45,9 @@ mod regular;
 mod retire;
 mod role;
 mod send;
+mod server;
 mod session;
+mod shell;
 mod status;
 mod supervisor;
 mod up;
@@ -46,17 +56,17 @@ mod watchdog;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use clap::Parser;
+use coordination_client::escape;
 
-use crate::cli::{Cli, ClusterCommand, Command};
+use crate::cli::{ClusterCommand, Command};
 
 // A deployed build must not contain deliberately broken rules (see `shared_registers::canary`).
 const _: () = assert!(!shared_registers::canary::BUILT_IN, "`canaries` is for the simulator alone");
 
 fn main() -> ExitCode {
-    let cli = match Cli::try_parse() {
+    let cli = match cli::usage::parse() {
         Ok(cli) => cli,
-        Err(error) => return exit::report_usage(&error),
+        Err(code) => return code,
     };
     // A server process must exit even if its stderr is blocked.
     let eprint =
@@ -80,6 +90,7 @@ fn run(command: Command) -> Result<()> {
         Command::Cluster(ClusterCommand::Init(args)) => init::run(args),
         Command::Cluster(ClusterCommand::Up(args)) => up::run(args),
         Command::Coordinate(command) => coordinate::run(command),
+        Command::Coordinator(args) => databases::run(&args),
         Command::Watchdog(args) => watchdog::process::run(&args),
         Command::Watched(args) => watchdog::process::become_command(&args),
         Command::HostAgent(args) => role::run_host_agent(args),
@@ -90,8 +101,15 @@ fn run(command: Command) -> Result<()> {
         Command::Listen(args) => listen::run(args),
         Command::Bench(args) => bench::run(args),
         Command::Status(args) => status::run(args),
+        Command::Exporter(args) => monitor::exporter::run(&args),
+        Command::Dashboard(args) => monitor::dashboard::run(&args),
+        Command::Backup(args) => backup::run(&args),
+        Command::Restore(args) => backup::restore::run(&args),
+        Command::Server(command) => server::run(&command),
         Command::Retire(args) => retire::run(&args),
         Command::Demo(args) => demo::run(args),
+        Command::Completions(args) => manual::print_completions(&args),
+        Command::Man(args) => manual::write_man_pages(&args),
         Command::FloorNode(args) => bench::floor_node::run(args),
     }
 }
