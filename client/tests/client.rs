@@ -1,29 +1,53 @@
 //! Tests of the client library against a fake cluster on loopback.
 
-mod fake;
-
-use std::future::Future;
 use std::time::{Duration, Instant};
 
 use client::{
     Client, ClientConfig, ClientError, Ignored, Outcome, ServerAccount, StatusError, query_status,
 };
-use fake::{BOUND, Behaviour, Behaviour::*, Fake, Lie, echo};
 use protocol::listener;
 use shared_registers::ids::{ClientId, OrderId, OrderNumber, Term};
+use testing::processes::clients::runtime;
+use testing::processes::fake::{BOUND, Behaviour, Behaviour::*, Fake, Lie, echo};
 use testing::processes::folder::{Folder, write_keys};
 use tokio::time::timeout;
 
 /// Runs a test on one thread, as the client runs in production, with a time limit.
 fn run<F: Future<Output = ()>>(test: F) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(async { timeout(3 * BOUND, test).await.expect("it takes too long") });
+    runtime().block_on(async { timeout(3 * BOUND, test).await.expect("it takes too long") });
 }
 
 async fn start(behaviours: &[Behaviour]) -> (Fake, Client) {
-    let fake = Fake::start(behaviours).await;
-    let client = fake.client();
-    (fake, client)
+    start_with(behaviours, |_| {}).await
+}
+
+/// Like [`start`]. `change` adjusts the client's configuration.
+async fn start_with(servers: &[Behaviour], change: impl Fn(&mut ClientConfig)) -> (Fake, Client) {
+    let fake = Fake::start(servers).await;
+    let mut config = fake.config();
+    change(&mut config);
+    (fake, Client::connect(config))
+}
+
+/// Runs `story` with each behaviour at each of three servers, and the others honest. The runs are
+/// concurrent, because they mostly wait for the client's timers.
+fn with_each<F>(faults: &[Behaviour], story: impl Fn(Client) -> F)
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    run(async {
+        let mut stories = tokio::task::JoinSet::new();
+        for (fault, place) in faults.iter().flat_map(|fault| [0, 1, 2].map(|at| (*fault, at))) {
+            let mut behaviours = [Honest; 3];
+            behaviours[place] = fault;
+            stories.spawn(story(start(&behaviours).await.1));
+        }
+        stories.join_all().await;
+    });
+}
+
+const fn ms(ms: u64) -> Duration {
+    Duration::from_millis(ms)
 }
 
 #[test]
@@ -45,10 +69,8 @@ fn an_invocation_is_answered_by_the_application() {
 #[test]
 fn replies_from_before_a_connection_need_no_resend() {
     run(async {
-        let fake = Fake::start(&[Honest, Late, Late]).await;
-        let mut config = fake.config();
-        config.resend = 10 * BOUND;
-        assert_eq!(Client::connect(config).invoke(vec![1, 2]).await.unwrap().bytes, [2, 1]);
+        let (_fake, client) = start_with(&[Honest, Late, Late], |c| c.resend = 10 * BOUND).await;
+        assert_eq!(client.invoke(vec![1, 2]).await.unwrap().bytes, [2, 1]);
     });
 }
 
@@ -121,29 +143,19 @@ fn whatever_a_server_says_alone_is_ignored_and_counted() {
 
 #[test]
 fn f_servers_may_lie_be_silent_be_down_or_hold_other_keys() {
-    run(async {
-        for bad in [Lying, Silent, Down, WrongKey, Refusing, Flaky] {
-            for place in 0..3 {
-                let mut behaviours = [Honest; 3];
-                behaviours[place] = bad;
-                let (_fake, client) = start(&behaviours).await;
-                for round in 1..=4u8 {
-                    let reply = client.invoke(vec![round, 7]).await.unwrap();
-                    assert_eq!((reply.order.0, &reply.bytes[..]), (round.into(), &[7, round][..]));
-                }
-                client.close().await;
-            }
+    with_each(&[Lying, Silent, Down, WrongKey, Refusing, Flaky], |client| async move {
+        for round in 1..=4u8 {
+            let reply = client.invoke(vec![round, 7]).await.unwrap();
+            assert_eq!((reply.order.0, &reply.bytes[..]), (round.into(), &[7, round][..]));
         }
+        client.close().await;
     });
 }
 
 #[test]
 fn many_in_flight_are_ordered_as_they_were_submitted() {
     run(async {
-        let fake = Fake::start(&[Honest; 3]).await;
-        let mut config = fake.config();
-        config.max_in_flight = 8;
-        let client = Client::connect(config);
+        let (_fake, client) = start_with(&[Honest; 3], |c| c.max_in_flight = 8).await;
         let mut pending = Vec::new();
         for i in 0..200u8 {
             pending.push(client.submit(vec![i]).await.unwrap());
@@ -168,14 +180,10 @@ fn many_in_flight_are_ordered_as_they_were_submitted() {
 #[test]
 fn more_than_max_in_flight_wait() {
     run(async {
-        let fake = Fake::start(&[Silent; 3]).await;
-        let mut config = fake.config();
-        config.max_in_flight = 2;
-        config.deadline = Duration::from_millis(150);
-        let client = Client::connect(config);
+        let (_fake, client) = with_slots(Silent, 2, ms(150)).await;
         let first = client.submit(vec![1]).await.unwrap();
         let second = client.submit(vec![2]).await.unwrap();
-        assert!(timeout(Duration::from_millis(20), client.submit(vec![3])).await.is_err());
+        assert!(timeout(ms(20), client.submit(vec![3])).await.is_err());
         // Callers that stop waiting free their slots, although their requests stay in flight.
         let (third, first) = tokio::join!(client.invoke(vec![3]), first);
         assert!(matches!(first, Err(ClientError::Deadline(_))));
@@ -187,16 +195,13 @@ fn more_than_max_in_flight_wait() {
 #[test]
 fn more_bytes_than_servers_hold_wait() {
     run(async {
-        let fake = Fake::start(&[Silent; 3]).await;
-        let mut config = fake.config();
-        config.deadline = Duration::from_millis(500);
-        let client = Client::connect(config);
+        let (_fake, client) = start_with(&[Silent; 3], |c| c.deadline = ms(500)).await;
         let payload = || vec![7; 1 << 20];
         let first = client.submit(payload()).await.unwrap();
         let second = client.submit(payload()).await.unwrap();
-        assert!(timeout(Duration::from_millis(20), client.submit(payload())).await.is_err());
+        assert!(timeout(ms(20), client.submit(payload())).await.is_err());
         // An empty request always fits. The dropped request does not block it.
-        assert!(timeout(Duration::from_millis(200), client.submit(Vec::new())).await.is_ok());
+        assert!(timeout(ms(200), client.submit(Vec::new())).await.is_ok());
         drop((first, second));
         // The bytes of the others are freed when their callers stop waiting.
         let (empty, third) = tokio::join!(client.submit(Vec::new()), client.submit(payload()));
@@ -207,8 +212,7 @@ fn more_bytes_than_servers_hold_wait() {
 #[test]
 fn wrong_reply_keys_fail_at_once_with_the_reason() {
     run(async {
-        let fake = Fake::start(&[WrongKey, Honest, WrongKey]).await;
-        let client = fake.client();
+        let (_fake, client) = start(&[WrongKey, Honest, WrongKey]).await;
         let begun = Instant::now();
         for _ in 0..2 {
             let error = client.invoke(vec![1]).await.unwrap_err();
@@ -223,8 +227,7 @@ fn wrong_reply_keys_fail_at_once_with_the_reason() {
 #[test]
 fn wrong_reply_keys_end_a_subscription_with_the_reason() {
     run(async {
-        let fake = Fake::start(&[WrongKey, Honest, WrongKey]).await;
-        let client = fake.client();
+        let (_fake, client) = start(&[WrongKey, Honest, WrongKey]).await;
         let begun = Instant::now();
         // The second subscription starts after the wrong keys were detected.
         for _ in 0..2 {
@@ -241,10 +244,7 @@ fn wrong_reply_keys_end_a_subscription_with_the_reason() {
 #[test]
 fn the_deadline_says_what_each_server_did() {
     run(async {
-        let fake = Fake::start(&[Down, Silent, WrongKey]).await;
-        let mut config = fake.config();
-        config.deadline = Duration::from_millis(250);
-        let client = Client::connect(config);
+        let (_fake, client) = start_with(&[Down, Silent, WrongKey], |c| c.deadline = ms(250)).await;
         let error = client.invoke(vec![1]).await.unwrap_err();
         assert_eq!(
             error.to_string(),
@@ -269,7 +269,7 @@ fn the_deadline_names_liars() {
         ] {
             let fake = Fake::start(&[Honest, Down, Telling(lie)]).await;
             let mut config = fake.config();
-            (config.deadline, config.resend) = (Duration::from_millis(250), BOUND);
+            (config.deadline, config.resend) = (ms(250), BOUND);
             let client = Client::connect(config);
             // A server that connects later is asked for its reply, and would lie twice.
             while client.reach().await.unwrap().connected() < 2 {
@@ -285,10 +285,8 @@ fn the_deadline_names_liars() {
 #[test]
 fn a_lone_answer_is_told_and_not_believed() {
     run(async {
-        let fake = Fake::start(&[Honest, Down, Down]).await;
-        let mut config = fake.config();
-        config.deadline = Duration::from_millis(250);
-        let error = Client::connect(config).invoke(vec![1]).await.unwrap_err();
+        let (_fake, client) = start_with(&[Honest, Down, Down], |c| c.deadline = ms(250)).await;
+        let error = client.invoke(vec![1]).await.unwrap_err();
         assert!(error.to_string().contains("server 0 says that it was delivered as 1"), "{error}");
     });
 }
@@ -305,9 +303,9 @@ fn an_order_that_the_hosts_refuse_fails_with_the_reason() {
 #[test]
 fn a_payload_over_the_limit_fails_at_once() {
     run(async {
-        let fake = Fake::start(&[Down; 3]).await;
+        let (fake, client) = start(&[Down; 3]).await;
         let limit = fake.cluster.limits.max_payload_bytes;
-        let error = fake.client().invoke(vec![0; limit + 1]).await.unwrap_err();
+        let error = client.invoke(vec![0; limit + 1]).await.unwrap_err();
         assert!(matches!(error, ClientError::TooLarge { limit: l, .. } if l == limit), "{error}");
     });
 }
@@ -335,25 +333,18 @@ fn closing_ends_what_is_in_flight() {
 
 #[test]
 fn a_subscription_has_every_message_in_order_from_where_it_began() {
-    run(async {
-        for bad in [Honest, Lying, Silent, Down, WrongKey] {
-            for place in 0..3 {
-                let mut behaviours = [Honest; 3];
-                behaviours[place] = bad;
-                let (_fake, client) = start(&behaviours).await;
-                for i in 0..3 {
-                    client.broadcast(vec![i]).await.unwrap();
-                }
-                let mut subscription = client.subscribe(OrderNumber(2));
-                client.broadcast(vec![3]).await.unwrap();
-                for i in 1..4u8 {
-                    let message = subscription.next().await.unwrap();
-                    assert_eq!((message.order.0, message.payload), (u64::from(i) + 1, vec![i]));
-                    assert_eq!((message.client, message.count), (ClientId(0), u64::from(i) + 1));
-                }
-                client.close().await;
-            }
+    with_each(&[Honest, Lying, Silent, Down, WrongKey], |client| async move {
+        for i in 0..3 {
+            client.broadcast(vec![i]).await.unwrap();
         }
+        let mut subscription = client.subscribe(OrderNumber(2));
+        client.broadcast(vec![3]).await.unwrap();
+        for i in 1..4u8 {
+            let message = subscription.next().await.unwrap();
+            assert_eq!((message.order.0, message.payload), (u64::from(i) + 1, vec![i]));
+            assert_eq!((message.client, message.count), (ClientId(0), u64::from(i) + 1));
+        }
+        client.close().await;
     });
 }
 
@@ -370,7 +361,7 @@ async fn broadcast(client: &Client, total: u64) {
 
 async fn until(what: impl Fn() -> bool) {
     while !what() {
-        tokio::time::sleep(Duration::from_millis(1)).await;
+        tokio::time::sleep(ms(1)).await;
     }
 }
 
@@ -384,7 +375,7 @@ fn servers_send_no_more_than_a_subscriber_reads_and_nothing_twice() {
         // One window in the listener, and one that waits for the subscriber.
         let window = listener::WINDOW_MESSAGES;
         until(|| fake.sent().iter().all(|sent| *sent >= window)).await;
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        tokio::time::sleep(ms(50)).await;
         assert!(fake.sent().iter().all(|sent| *sent <= 2 * window), "{:?}", fake.sent());
         for i in 0..total {
             assert_eq!(subscription.next().await.unwrap().order.0, i + 1);
@@ -436,7 +427,7 @@ fn a_slow_subscriber_misses_nothing_and_a_new_one_takes_its_place() {
 fn the_operator_hears_from_every_server() {
     run(async {
         let fake = Fake::start(&[Honest, WrongKey, Down, Silent, Honest]).await;
-        let wait = Duration::from_millis(300);
+        let wait = ms(300);
         let answers = query_status(&fake.cluster, &fake.operator_keys(), wait).await;
         assert_eq!(answers[0].as_ref().unwrap().id.0, 0);
         assert_eq!(answers[1], Err(StatusError::WrongKey));
@@ -465,10 +456,7 @@ fn a_configuration_is_loaded_and_its_keys_are_counted() {
 #[test]
 fn what_nobody_was_sent_is_not_ordered_when_servers_come_back() {
     run(async {
-        let fake = Fake::start(&[Down; 3]).await;
-        let mut config = fake.config();
-        config.deadline = Duration::from_millis(100);
-        let client = Client::connect(config);
+        let (_fake, client) = start_with(&[Down; 3], |c| c.deadline = ms(100)).await;
         let error = client.invoke(vec![1]).await.unwrap_err();
         assert_eq!(error.outcome(), Outcome::NotOrdered, "{error}");
         assert!(
@@ -486,7 +474,7 @@ fn whoever_gives_up_is_told_what_became_of_each_request() {
         let first = client.submit(vec![1]).await.unwrap();
         let second = client.submit(vec![2]).await.unwrap();
         while client.unanswered().await.unwrap().len() < 2 {
-            tokio::time::sleep(Duration::from_millis(1)).await;
+            tokio::time::sleep(ms(1)).await;
         }
         let reach = client.reach().await.unwrap();
         assert_eq!((reach.quorum, reach.servers[2].is_some()), (2, true), "{reach}");
@@ -574,10 +562,7 @@ fn a_subscription_from_now_on_hears_what_comes_and_nothing_before() {
 
 /// A fake cluster, and a client with the given number of slots.
 async fn with_slots(behaviour: Behaviour, slots: usize, deadline: Duration) -> (Fake, Client) {
-    let fake = Fake::start(&[behaviour; 3]).await;
-    let mut config = fake.config();
-    (config.max_in_flight, config.deadline) = (slots, deadline);
-    (fake, Client::connect(config))
+    start_with(&[behaviour; 3], |c| (c.max_in_flight, c.deadline) = (slots, deadline)).await
 }
 
 #[test]
@@ -605,10 +590,10 @@ fn what_is_dropped_before_it_is_on_its_way_is_never_sent() {
 #[test]
 fn whoever_has_no_place_in_time_hears_that_it_was_not_sent() {
     run(async {
-        let (_fake, client) = with_slots(Silent, 1, Duration::from_millis(300)).await;
+        let (_fake, client) = with_slots(Silent, 1, ms(300)).await;
         let begun = Instant::now();
         let first = client.submit(vec![1]).await.unwrap();
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        tokio::time::sleep(ms(100)).await;
         let (second, third) = tokio::join!(client.submit(vec![2]), client.invoke(vec![3]));
         assert!(begun.elapsed() < BOUND / 2);
         for error in [second.unwrap().await.unwrap_err(), third.unwrap_err()] {

@@ -1,6 +1,8 @@
 //! Tests P7 in virtual time. A slow sequencer must not cut the throughput below half for more than
 //! 10 s. An honest sequencer on a noisy machine must not be treated as slow.
 
+use std::sync::OnceLock;
+
 use shared_registers::ids::{ClientId, Micros};
 use shared_registers::record::Reason;
 use simulator::guest::strategies::{Attack, Strategy, When};
@@ -15,9 +17,12 @@ const fn ms(ms: u64) -> Micros {
 
 /// The number of requests that a fault-free cluster delivers in 2 s.
 fn baseline(f: usize) -> u64 {
-    let mut load = Load::new(1, f, CLIENTS, |_| {});
-    load.run(ms(1_000));
-    load.run(ms(2_000))
+    static KNOWN: [OnceLock<u64>; 2] = [OnceLock::new(), OnceLock::new()];
+    *KNOWN[f - 1].get_or_init(|| {
+        let mut load = Load::new(1, f, CLIENTS, |_| {});
+        load.run(ms(1_000));
+        load.run(ms(2_000))
+    })
 }
 
 /// Calls [`assert_half_throughput_with`] with the same attack for the first `f` sequencers.
@@ -103,8 +108,10 @@ fn a_slow_sequencer_is_replaced_however_much_waits_for_it() {
             })
         };
         let neglects = Strategy { attack: Attack::Neglect(None, ms(250)), when: When::Always };
-        let [fair, ordered] = [load(&[]), load(&[neglects])].map(|mut load| {
-            load.run(ms(8_000));
+        // A fault-free cluster has no sequencer to replace first.
+        let runs = [(load(&[]), 1_000), (load(&[neglects]), 8_000)];
+        let [fair, ordered] = runs.map(|(mut load, before)| {
+            load.run(ms(before));
             let ordered = load.run(ms(2_000));
             println!("signed: {signs}: {ordered} in 2 s, {:?}, {:?}", load.left(), load.measured());
             ordered
@@ -149,7 +156,7 @@ fn what_is_tolerated_leaves_half() {
 #[test]
 fn an_honest_sequencer_on_a_noisy_machine_is_not_taken_for_slow() {
     // PACE_SEEDS sets another number.
-    let seeds = std::env::var("PACE_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(8);
+    let seeds = testing::setting("PACE_SEEDS", 8_u64);
     let mut changed = Vec::new();
     for seed in 1..=seeds {
         let f = 1 + seed as usize % 2;

@@ -8,6 +8,7 @@
 //! | [`memory`] | register files with simulated crashes and power failures |
 //! | [`hosts`] | hosts and their links; the test plays the guests |
 //! | [`guests`] | hosts with real guests |
+//! | [`streams`] | random streams of guests that sometimes break the rules |
 //! | [`mailboxes`] | an application with a lease clock and news |
 //! | `processes` | clusters of real processes (optional feature) |
 
@@ -21,3 +22,18 @@ pub mod mailboxes;
 pub mod memory;
 #[cfg(feature = "processes")]
 pub mod processes;
+pub mod streams;
+
+/// The value of an environment variable; `otherwise` if it is not set.
+///
+/// # Panics
+///
+/// If the value cannot be parsed.
+pub fn setting<T: std::str::FromStr>(name: &str, otherwise: T) -> T {
+    match std::env::var(name) {
+        Ok(text) => {
+            text.parse().unwrap_or_else(|_| panic!("{name} is `{text}`, which is not valid"))
+        }
+        Err(_) => otherwise,
+    }
+}

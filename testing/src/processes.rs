@@ -3,7 +3,9 @@
 //!
 //! | module | one job |
 //! |---|---|
-//! | [`cluster`] | a cluster that `difato cluster init` made, with its processes |
+//! | [`cluster`] | a cluster of hosts and guests as processes |
+//! | [`machines`] | a cluster of virtual machines |
+//! | [`fake`] | scripted servers for tests of a client |
 //! | [`folder`] | a cluster's folder |
 //! | [`command`] | runs a command and captures its output |
 //! | [`own`] | runs the test executable as a child process |
@@ -16,7 +18,9 @@
 pub mod clients;
 pub mod cluster;
 pub mod command;
+pub mod fake;
 pub mod folder;
+pub mod machines;
 pub mod own;
 pub mod peer;
 pub mod permit;
@@ -43,10 +47,24 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 ///
 /// If the condition does not hold within [`PATIENCE`].
 pub fn until(what: &str, mut condition: impl FnMut() -> bool) {
+    poll(what, PATIENCE, POLL_INTERVAL, || condition().then_some(()));
+}
+
+/// Calls `look` at the interval `every` until it returns a value. Panics after `patience`.
+#[track_caller]
+fn poll<T>(
+    what: &str,
+    patience: Duration,
+    every: Duration,
+    mut look: impl FnMut() -> Option<T>,
+) -> T {
     let start = Instant::now();
-    while !condition() {
-        assert!(start.elapsed() < PATIENCE, "waited {PATIENCE:?} in vain: {what}");
-        thread::sleep(POLL_INTERVAL);
+    loop {
+        if let Some(seen) = look() {
+            return seen;
+        }
+        assert!(start.elapsed() < patience, "waited {patience:?} in vain: {what}");
+        thread::sleep(every);
     }
 }
 

@@ -1,18 +1,17 @@
 //! Starts and kills client and listener processes, and collects the events from their logs.
 
 use std::collections::BTreeMap;
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::path::PathBuf;
-use std::process::{Child, Stdio};
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use shared_registers::ids::{ClientId, Micros};
 use simulator::history::Event;
+use testing::processes::Cluster;
+use testing::processes::command::Process;
 
 use crate::log::{Line, Tail, now};
-use crate::process::{self, Task};
-use testing::processes::Cluster;
+use crate::process;
 
 /// What a client is for.
 #[derive(Clone, Copy, Debug)]
@@ -27,7 +26,7 @@ struct ClientProcess {
     job: Job,
     /// How often it was started.
     life: u64,
-    child: Option<Child>,
+    child: Option<Process>,
     tail: Option<Tail>,
     /// It has said that it is done.
     ended: bool,
@@ -97,18 +96,13 @@ impl Clients {
         assert!(person.child.is_none(), "client {id} runs");
         person.life += 1;
         let (seed, life) = (self.seed, person.life);
-        let task = match person.job {
-            Job::Send { in_flight, pause_ms } => Task::Send { seed, life, in_flight, pause_ms },
-            Job::Listen => Task::Listen { from: person.heard + 1 },
-        };
         let log = self.notes.join(format!("{id}-{life}"));
         fs::write(&log, "").unwrap();
         person.tail = Some(Tail::open(&log, id as u32));
         let said = self.dir.join("logs").join(format!("client-{id}.log"));
-        let said = OpenOptions::new().create(true).append(true).open(said).unwrap();
-        let mut command = process::client(&self.dir, id as u32, task, &log);
-        command.stdout(Stdio::from(said.try_clone().unwrap())).stderr(said);
-        person.child = Some(command.spawn().unwrap());
+        let run = [seed, life, person.heard + 1];
+        let mut command = process::client(&self.dir, id as u32, person.job, run, &log);
+        person.child = Some(Process::logged(&mut command, &said));
     }
 
     /// Starts a listener afresh from the first order number.
@@ -123,9 +117,7 @@ impl Clients {
 
     /// Kills a client (SIGKILL). Its outstanding requests no longer need answers.
     pub(crate) fn kill(&mut self, id: usize) {
-        let mut child = self.people[id].child.take().expect("a client that runs");
-        child.kill().unwrap();
-        child.wait().unwrap();
+        drop(self.people[id].child.take().expect("a client that runs"));
         self.read(id);
         self.people[id].waiting.clear();
         let client = ClientId(id as u32);
@@ -134,13 +126,12 @@ impl Clients {
 
     /// SIGSTOP, SIGCONT.
     pub(crate) fn signal(&self, id: usize, signal: Signal) {
-        let child = self.people[id].child.as_ref().expect("a client that runs");
-        kill(Pid::from_raw(child.id() as i32), signal).unwrap();
+        self.people[id].child.as_ref().expect("a client that runs").signal(signal);
     }
 
     /// Tells a client to do nothing new, and to end when it is done.
     pub(crate) fn dismiss(&mut self, id: usize) {
-        drop(self.people[id].child.as_mut().and_then(|child| child.stdin.take()));
+        self.people[id].child.iter_mut().for_each(Process::close_input);
     }
 
     /// Whether a client that was dismissed has said that it is done, and ended.
@@ -150,7 +141,7 @@ impl Clients {
             return false;
         }
         if let Some(mut child) = person.child.take() {
-            child.wait().unwrap();
+            child.wait();
         }
         true
     }
@@ -165,7 +156,7 @@ impl Clients {
             self.read(id);
             let person = &mut self.people[id];
             if let Some(child) = &mut person.child
-                && let Some(status) = child.try_wait().unwrap()
+                && let Some(status) = child.ended()
             {
                 self.read(id);
                 assert!(self.people[id].ended, "client {id} has ended: {status}");
@@ -222,14 +213,5 @@ impl Clients {
 
     pub(crate) fn is_listener(&self, id: usize) -> bool {
         matches!(self.people[id].job, Job::Listen)
-    }
-}
-
-impl Drop for Clients {
-    fn drop(&mut self) {
-        for child in self.people.iter_mut().filter_map(|person| person.child.as_mut()) {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
     }
 }

@@ -1,21 +1,15 @@
 //! Kills a host agent repeatedly under load and leaves its file intact (R6). It must resume without
 //! losing or changing any record.
 
-use std::time::Duration;
-
 use simulator::recorded::Bytes;
+use testing::processes::{Builder, PATIENCE, Role, reproduce_with};
+use testing::setting;
 
 use crate::DIFATO;
 use crate::clients::Job;
-use crate::process;
 use crate::registers::Streams;
-use crate::settings::setting;
-use testing::processes::{Builder, Role, reproduce_with};
-
 use crate::world::World;
 
-/// The timeout for every wait.
-const PATIENCE: Duration = Duration::from_secs(30);
 /// Records that a stream has to gain between two kills.
 const RECORDS: usize = 4;
 const VICTIM: u16 = 1;
@@ -49,11 +43,7 @@ fn a_host_that_is_killed_many_times_continues_its_stream() {
     let kills: usize = setting("STORM_KILLS", 15);
     let seed: u64 = setting("STORM_SEED", 1);
     reproduce_with(format!("STORM_KILLS={kills} STORM_SEED={seed} "));
-    let cluster = Builder::new(DIFATO)
-        .clients(JOBS.len() as u32)
-        .guest(process::guest)
-        .set("retain_bytes", 64 << 20)
-        .start();
+    let cluster = Builder::new(DIFATO).set("retain_bytes", 64 << 20);
     let mut world = World::new(cluster, seed, &JOBS);
     world.calm();
     world.resume_faults();

@@ -15,10 +15,11 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use shared_registers::ids::{ClientId, OrderNumber};
 use simulator::application::Tally;
-
-use crate::log::{LEAST_BYTES, Log, Submission};
 use testing::processes::clients::runtime;
 use testing::processes::own::TestProcess;
+
+use crate::clients::Job;
+use crate::log::{LEAST_BYTES, Log, Submission};
 
 /// In effect no deadline, because the storm enforces its own.
 const DEADLINE: Duration = Duration::from_secs(24 * 3600);
@@ -34,34 +35,15 @@ pub(crate) fn guest(dir: &Path, id: u16) -> Command {
     TestProcess::command(TEST, "guest", dir, u32::from(id))
 }
 
-/// What a client does.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Task {
-    /// Sends for as long as its standard input is open; then waits for all answers and ends.
-    Send {
-        /// The seed for its messages and pauses.
-        seed: u64,
-        /// Which run of this client it is.
-        life: u64,
-        /// Most requests in flight.
-        in_flight: usize,
-        /// Between two requests, at most.
-        pause_ms: u64,
-    },
-    /// Listens from an order number on, until its standard input is closed.
-    Listen {
-        /// The first order number.
-        from: u64,
-    },
-}
-
-/// A client that logs all events to the file `log`.
-pub(crate) fn client(dir: &Path, id: u32, task: Task, log: &Path) -> Command {
-    let (kind, numbers) = match task {
-        Task::Send { seed, life, in_flight, pause_ms } => {
+/// Run number `life` of a client, which logs all events to the file `log`. A listener starts at
+/// order number `from`. When its standard input closes, the client waits for all answers and exits.
+pub(crate) fn client(dir: &Path, id: u32, job: Job, run: [u64; 3], log: &Path) -> Command {
+    let [seed, life, from] = run;
+    let (kind, numbers) = match job {
+        Job::Send { in_flight, pause_ms } => {
             ("send", format!("{seed} {life} {in_flight} {pause_ms}"))
         }
-        Task::Listen { from } => ("listen", from.to_string()),
+        Job::Listen => ("listen", from.to_string()),
     };
     let mut command = TestProcess::command(TEST, kind, dir, id);
     command.env("STORM_TASK", numbers).env("STORM_LOG", log).stdin(Stdio::piped());

@@ -4,15 +4,13 @@ use std::time::{Duration, Instant};
 
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
+use testing::processes::{Builder, Role, reproduce_with};
+use testing::setting;
 
 use crate::DIFATO;
 use crate::clients::Job;
-use crate::process;
 use crate::registers::Streams;
 use crate::schedule;
-use crate::settings::setting;
-use testing::processes::{Builder, Role, reproduce_with};
-
 use crate::world::World;
 
 /// Room for each server's records: so little that rings wrap around, and hosts that were away jump.
@@ -35,7 +33,7 @@ const JOBS: [Job; 5] = [
 fn a_storm_from_a_seed() {
     let seed: u64 = setting("STORM_SEED", 1);
     let seconds = Duration::from_secs(setting("STORM_SECONDS", 0));
-    let time = Duration::from_secs(setting("STORM_ROUND_SECONDS", 6));
+    let time = Duration::from_secs(setting("STORM_ROUND_SECONDS", 3));
     let only: u16 = setting("STORM_F", 0);
     let start = Instant::now();
     for round in 0.. {
@@ -59,13 +57,10 @@ fn run_round(seed: u64, f: u16, time: Duration) {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let cluster = Builder::new(DIFATO)
         .f(f.into())
-        .clients(JOBS.len() as u32)
-        .guest(process::guest)
         .set("ring_bytes", ring_bytes)
         .set("max_payload_bytes", MAX_PAYLOAD_BYTES)
         .set("retain_bytes", 64 << 20)
-        .set("change_cap_ms", 2000)
-        .start();
+        .set("change_cap_ms", 2000);
     let mut world = World::new(cluster, seed, &JOBS);
     world.calm();
     for phase in 1..=PHASES {

@@ -5,12 +5,10 @@ use shared_registers::crypto::Digest;
 use shared_registers::ids::{Batch, Micros, OrderNumber};
 use simulator::history::Event;
 use simulator::recorded::Recorded;
+use testing::processes::Builder;
 
 use crate::DIFATO;
 use crate::clients::Job;
-use crate::process;
-use testing::processes::Builder;
-
 use crate::world::{LIVENESS, World};
 
 const JOBS: [Job; 3] =
@@ -19,9 +17,7 @@ const JOBS: [Job; 3] =
 const SOME: u64 = 200;
 
 fn recorded() -> Recorded {
-    let clients = JOBS.len() as u32;
-    let mut world =
-        World::new(Builder::new(DIFATO).clients(clients).guest(process::guest).start(), 1, &JOBS);
+    let mut world = World::new(Builder::new(DIFATO), 1, &JOBS);
     world.await_that("some messages", LIVENESS, |world| world.crew.last > SOME);
     world.calm();
     world.finish();

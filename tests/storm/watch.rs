@@ -5,13 +5,12 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use protocol::messages::Status;
-use shared_registers::cluster::{OperatorKeys, load_keys};
 use shared_registers::ids::{Micros, ServerId};
+use testing::processes::Cluster;
+use testing::processes::clients::runtime;
 use tokio::sync::oneshot;
 
 use crate::log::now;
-use testing::processes::Cluster;
-use testing::processes::clients::runtime;
 
 /// The interval between two queries to a server.
 const EVERY: Duration = Duration::from_millis(50);
@@ -33,8 +32,7 @@ impl Watch {
         let answers = Arc::new(Mutex::new(vec![None; cluster.n()]));
         let (end, ended) = oneshot::channel();
         let description = Arc::new(cluster.description.clone());
-        let keys = cluster.folder.paths().operator_keys();
-        let keys: Arc<OperatorKeys> = Arc::new(load_keys(&keys).unwrap());
+        let keys = Arc::new(cluster.folder.operator_keys());
         let known = answers.clone();
         let thread = thread::spawn(move || {
             runtime().block_on(async move {

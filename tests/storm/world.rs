@@ -11,13 +11,12 @@ use nix::sys::signal::Signal;
 use shared_registers::ids::{Batch, Micros, ServerId};
 use simulator::history::Event;
 use simulator::recorded::Recorded;
+use testing::processes::{Builder, Cluster, Role};
 
 use crate::clients::{Clients, Job};
 use crate::log::now;
 use crate::registers::Streams;
 use crate::schedule::{Fault, FaultKind};
-use testing::processes::{Cluster, Role};
-
 use crate::watch::Watch;
 
 /// The time limit for a returning server to catch up.
@@ -28,10 +27,8 @@ pub(crate) const LIVENESS: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(4);
 /// Anonymous memory of a process, in KiB. A guest keeps 64 MiB of payloads for listeners, and what
 /// it has not delivered; a host next to nothing.
-const MEMORY_KIB: [(Role, &str, u64); 2] = [
-    (Role::Host, "KiB of anonymous memory of a host", 64 << 10),
-    (Role::Guest, "KiB of anonymous memory of a guest", 192 << 10),
-];
+const GUEST_KIB: (&str, u64) = ("KiB of anonymous memory of a guest", 192 << 10);
+const HOST_KIB: (&str, u64) = ("KiB of anonymous memory of a host", 64 << 10);
 const MEMORY_EVERY: Micros = Micros::from_ms(500);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,8 +70,9 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// Starts the clients of a cluster that serves.
-    pub(crate) fn new(cluster: Cluster, seed: u64, jobs: &[Job]) -> World {
+    /// Starts a cluster, and one client for each job.
+    pub(crate) fn new(cluster: Builder, seed: u64, jobs: &[Job]) -> World {
+        let cluster = cluster.clients(jobs.len() as u32).guest(crate::process::guest).start();
         let mut crew = Clients::new(&cluster, seed, jobs);
         crew.start_all();
         World {
@@ -200,28 +198,15 @@ impl World {
             return;
         }
         self.memory_at = now();
-        for (role, name, bound) in MEMORY_KIB {
-            for id in self.cluster.ids() {
-                let Some(length) = self.anonymous_kib(role, id) else { continue };
-                let most = self.memory.entry((role, id)).or_default();
-                if length > *most {
-                    *most = length;
-                    let event = Event::Queue { owner: u32::from(id), name, length, bound };
-                    self.crew.noted.push((now(), event));
-                }
+        for ((role, id), length) in self.cluster.private_memory() {
+            let (name, bound) = if role == Role::Host { HOST_KIB } else { GUEST_KIB };
+            let most = self.memory.entry((role, id)).or_default();
+            if length > *most {
+                *most = length;
+                let event = Event::Queue { owner: u32::from(id), name, length, bound };
+                self.crew.noted.push((now(), event));
             }
         }
-    }
-
-    /// Memory of a process that runs, without the register files.
-    pub(crate) fn anonymous_kib(&self, role: Role, id: u16) -> Option<u64> {
-        if !self.cluster.has(role, id) {
-            return None;
-        }
-        let path = format!("/proc/{}/status", self.cluster.pid(role, id));
-        let text = std::fs::read_to_string(path).ok()?;
-        let line = text.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
-        line.split_whitespace().next()?.parse().ok()
     }
 
     /// The most that any process of a kind ever had, in KiB.

@@ -15,8 +15,7 @@ use shared_registers::ids::{ServerId, Term};
 use shared_registers::layout::{DropReason, read};
 use shared_registers::record::Body;
 use shared_registers::words::{MappedReadOnly, VecWords, Words};
-
-use crate::cluster::{Cluster, intruder_image, run, try_run, until};
+use testing::processes::machines::{Machines, intruder_image, run, try_run, until};
 
 const BROKEN_IN: u16 = 2;
 const TAG: &str = "42";
@@ -28,10 +27,10 @@ const LISTEN_SECONDS: &str = "4";
 fn who_owns_a_machine_owns_no_more() {
     let one_card = ["--no-guests", "--one-nic", TAG];
     let cluster = if vlans() {
-        Cluster::up(&one_card)
+        Machines::up(&one_card)
     } else {
         println!("NOT TRIED: the trusted network as a VLAN (this kernel makes no VLAN devices)");
-        Cluster::up(&one_card[..1])
+        Machines::up(&one_card[..1])
     };
     cluster.script("start-guest", &["0"]);
     cluster.script("start-guest", &["1"]);
@@ -58,7 +57,7 @@ fn vlans() -> bool {
 }
 
 /// Checks the attacks on the register files.
-fn registers(cluster: &Cluster, before: &[u64]) {
+fn registers(cluster: &Machines, before: &[u64]) {
     let said = until("the intruder is done with the registers", || {
         let said = cluster.log("guest-2.log");
         assert!(!said.contains("intruder: failed"), "{said}");
@@ -93,7 +92,7 @@ fn registers(cluster: &Cluster, before: &[u64]) {
 }
 
 /// An attacker who escapes the VM is QEMU's user (60600 + I for guest I) and gains no access.
-fn permissions(cluster: &Cluster) {
+fn permissions(cluster: &Machines) {
     let folder = paths(cluster, BROKEN_IN).registers(ServerId(BROKEN_IN));
     let may = |user: &str, what: &str, file: &str| {
         let file = folder.join(file);
@@ -109,7 +108,7 @@ fn permissions(cluster: &Cluster) {
 #[test]
 #[ignore = "needs root, QEMU and vm/build-image: see tests/vm/main.rs"]
 fn who_breaks_out_of_its_machine_reaches_no_network() {
-    let cluster = Cluster::up(&["--no-guests"]);
+    let cluster = Machines::up(&["--no-guests"]);
     let reaches = |user: &str| {
         let space = format!("{}-h2", cluster.name);
         let as_user = ["setpriv", "--reuid", user, "--regid", user, "--clear-groups"];
@@ -125,7 +124,7 @@ fn who_breaks_out_of_its_machine_reaches_no_network() {
 }
 
 /// Checks which of the attacker's frames left its host, and which frames it received.
-fn network(cluster: &Cluster) {
+fn network(cluster: &Machines) {
     let others = || {
         let said = cluster.log("guest-2.log");
         let last = said.lines().rev().find_map(|line| {
@@ -161,7 +160,7 @@ fn network(cluster: &Cluster) {
 
 /// Shows that the isolation depends on the firewall rules. While the VM's runner is suspended,
 /// frames escape without the rules. Once resumed, the runner must detect that they are missing.
-fn without_rules(cluster: &Cluster) {
+fn without_rules(cluster: &Machines) {
     let runner = runner(cluster);
     kill(runner, Signal::SIGSTOP).unwrap();
     cluster.inside("h2", &["nft", "flush", "ruleset"]);
@@ -178,7 +177,7 @@ fn without_rules(cluster: &Cluster) {
 }
 
 /// The process that runs the machine of the broken-in guest: QEMU's parent.
-fn runner(cluster: &Cluster) -> Pid {
+fn runner(cluster: &Machines) -> Pid {
     let space = format!("{}-h{BROKEN_IN}", cluster.name);
     let processes = run(&["ip", "netns", "pids", &space]);
     let parent = |process: &str| {
@@ -191,7 +190,7 @@ fn runner(cluster: &Cluster) -> Pid {
 }
 
 /// How many of the intruder's frames of each kind come out of its host's card.
-fn escaped_frames(cluster: &Cluster) -> BTreeMap<String, u64> {
+fn escaped_frames(cluster: &Machines) -> BTreeMap<String, u64> {
     let program = intruder_image().join("vm-intruder");
     let listen = [program.to_str().unwrap(), "listen", "p2", LISTEN_SECONDS];
     let said = cluster.inside("net", &listen);
@@ -202,24 +201,24 @@ fn escaped_frames(cluster: &Cluster) -> BTreeMap<String, u64> {
     heard
 }
 
-fn paths(cluster: &Cluster, host: u16) -> Paths {
+fn paths(cluster: &Machines, host: u16) -> Paths {
     Paths::new(cluster.dir().join("hosts").join(host.to_string()))
 }
 
-fn read_file(cluster: &Cluster, host: u16) -> MappedReadOnly {
+fn read_file(cluster: &Machines, host: u16) -> MappedReadOnly {
     let file = File::open(paths(cluster, host).read_file(ServerId(host))).unwrap();
     MappedReadOnly::map(&file).unwrap()
 }
 
 /// What a guest of `host` would read.
-fn attach(cluster: &Cluster, host: u16) -> GuestRegisters<MappedReadOnly, VecWords> {
+fn attach(cluster: &Machines, host: u16) -> GuestRegisters<MappedReadOnly, VecWords> {
     let geometry = Description::load(&paths(cluster, host)).unwrap().geometry(ServerId(host));
     let write = VecWords::new(geometry.write_file_bytes() as usize / 8);
     GuestRegisters::attach(geometry, read_file(cluster, host), write).unwrap()
 }
 
 /// The words of a read file that must not change: the host's identity and the first records.
-fn rings(cluster: &Cluster, host: u16) -> Vec<u64> {
+fn rings(cluster: &Machines, host: u16) -> Vec<u64> {
     let words = read_file(cluster, host);
     let registers = attach(cluster, host);
     let geometry = registers.geometry();
@@ -230,7 +229,7 @@ fn rings(cluster: &Cluster, host: u16) -> Vec<u64> {
 }
 
 /// The stream and the stamped writer of each CHANGE on a host.
-fn changes(cluster: &Cluster, host: u16) -> Vec<(ServerId, ServerId)> {
+fn changes(cluster: &Machines, host: u16) -> Vec<(ServerId, ServerId)> {
     let mut registers = attach(cluster, host);
     let mut found = Vec::new();
     for stream in ServerId::all(3) {

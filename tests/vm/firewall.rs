@@ -5,8 +5,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown, symlink};
 
 use shared_registers::bell;
-
-use crate::cluster::{Cluster, clean_image, run, try_run, until};
+use testing::processes::machines::{Machines, clean_image, run, try_run, until};
 
 /// `vm/network`'s arguments for server 1 of a `vm/cluster`.
 pub(crate) const SERVER_1: [&str; 10] = [
@@ -22,17 +21,17 @@ pub(crate) const SERVER_1: [&str; 10] = [
     "60601",
 ];
 
-pub(crate) fn network(cluster: &Cluster, what: &str) {
+pub(crate) fn network(cluster: &Machines, what: &str) {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/vm/network");
     cluster.inside("h1", &[&[script, what], &SERVER_1[..]].concat());
 }
 
 /// How often the log of guest 1's guard has these words.
-fn count_in_log(cluster: &Cluster, words: &str) -> usize {
+fn count_in_log(cluster: &Machines, words: &str) -> usize {
     cluster.log("run-guest-1.log").matches(words).count()
 }
 
-fn ends_disconnected(cluster: &Cluster, times: usize) {
+fn ends_disconnected(cluster: &Machines, times: usize) {
     until("its machine has ended", || {
         (count_in_log(cluster, "have changed; restore them with vm/network") >= times).then_some(())
     });
@@ -42,7 +41,7 @@ fn ends_disconnected(cluster: &Cluster, times: usize) {
 #[ignore = "needs root, QEMU and vm/build-image: see tests/vm/main.rs"]
 fn a_machine_ends_with_the_rules_around_it_and_comes_back_with_them() {
     // A guard runs each. No turn begins while this runs: they last for years.
-    let cluster = Cluster::up(&["--rejuvenate", "10000d"]);
+    let cluster = Machines::up(&["--rejuvenate", "10000d"]);
     assert_eq!(cluster.send("0", &["one"]), [1]);
     let tap_is_up = || {
         let said = cluster.inside("h1", &["ip", "-o", "link", "show", "difato-tap"]);
@@ -79,7 +78,7 @@ fn a_machine_ends_with_the_rules_around_it_and_comes_back_with_them() {
 #[test]
 #[ignore = "needs root, QEMU and vm/build-image: see tests/vm/main.rs"]
 fn rules_are_the_last_to_go() {
-    let cluster = Cluster::up(&["--no-guests"]);
+    let cluster = Machines::up(&["--no-guests"]);
     let folder = tempfile::tempdir().unwrap();
     let (shim, early) = (folder.path().join("nft"), folder.path().join("early"));
     let (early_path, folder) = (early.to_str().unwrap(), folder.path().to_str().unwrap());
@@ -105,7 +104,7 @@ fn rules_are_the_last_to_go() {
 #[test]
 #[ignore = "needs root, QEMU and vm/build-image: see tests/vm/main.rs"]
 fn the_trusted_network_carries_no_ipv6() {
-    let cluster = Cluster::up(&["--no-guests"]);
+    let cluster = Machines::up(&["--no-guests"]);
     for (space, address) in [("h0", "fd00:d1fa::1/64"), ("h1", "fd00:d1fa::2/64")] {
         let add = ["ip", "address", "add", address, "dev", "trusted", "nodad"];
         cluster.inside(space, &add);
@@ -134,7 +133,7 @@ fn the_trusted_network_carries_no_ipv6() {
 #[test]
 #[ignore = "needs root, QEMU and vm/build-image: see tests/vm/main.rs"]
 fn a_host_agents_user_does_not_become_root_by_its_guest() {
-    let cluster = Cluster::up(&["--no-guests"]);
+    let cluster = Machines::up(&["--no-guests"]);
     let host = cluster.dir().join("hosts/1");
     // They come last.
     let files = ["registers/1/read", "registers/1/write"];

@@ -7,18 +7,17 @@ use std::path::{Path, PathBuf};
 use std::thread::{self, JoinHandle};
 
 use tempfile::TempDir;
-
-use crate::cluster::{Cluster, clean_image, run, until};
+use testing::processes::machines::{Machines, clean_image, run, until};
 
 /// Server 1 without a guest, and a folder of stubs at the front of `PATH`.
 pub(crate) struct Host {
-    pub(crate) cluster: Cluster,
+    pub(crate) cluster: Machines,
     programs: TempDir,
 }
 
 impl Host {
     pub(crate) fn new() -> Host {
-        let cluster = Cluster::up(&["--no-guests"]);
+        let cluster = Machines::up(&["--no-guests"]);
         let programs = tempfile::tempdir().unwrap();
         fs::set_permissions(programs.path(), Permissions::from_mode(0o755)).unwrap();
         let this = Host { cluster, programs };

@@ -2,13 +2,13 @@
 
 use std::time::Instant;
 
-use crate::cluster::{Cluster, until};
+use testing::processes::machines::{Machines, until};
 
 #[test]
 #[ignore = "needs root, QEMU and vm/build-image: see tests/vm/main.rs"]
 fn three_machines_order_requests_and_any_one_may_be_lost() {
     let started = Instant::now();
-    let cluster = Cluster::up(&[]);
+    let cluster = Machines::up(&[]);
     println!("three machines serve {:.1} s after vm/cluster up", started.elapsed().as_secs_f64());
     assert_eq!(cluster.send("0", &["one", "two", "three"]), [1, 2, 3]);
     (0..3).for_each(|server| cluster.until_active(server, 3));
@@ -44,7 +44,7 @@ fn a_machine_without_a_disk_comes_back_by_a_snapshot_of_the_others() {
     // Rings that hold some hundred messages.
     let settings = ["ring_bytes=2097152", "write_ring_bytes=1048576", "max_payload_bytes=65536"];
     let settings: Vec<_> = settings.iter().flat_map(|one| ["--set", one]).collect();
-    let cluster = Cluster::up(&settings);
+    let cluster = Machines::up(&settings);
     let payload = "x".repeat(8000);
     let mut sent = 0;
     let mut send = |commands: u64| {
@@ -77,7 +77,7 @@ fn a_machine_without_a_disk_comes_back_by_a_snapshot_of_the_others() {
 #[test]
 #[ignore = "needs root, QEMU and vm/build-image: see tests/vm/main.rs"]
 fn a_machine_goes_on_with_a_host_agent_that_was_killed() {
-    let cluster = Cluster::up(&[]);
+    let cluster = Machines::up(&[]);
     assert_eq!(cluster.send("0", &["one"]), [1]);
     cluster.script("stop-host", &["1"]);
     assert_eq!(cluster.send("0", &["two", "three"]), [2, 3]);

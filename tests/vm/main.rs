@@ -17,7 +17,6 @@
 //! | `DIFATO_VM_ACCEL` | `kvm`, `tcg` or `auto` [default: `tcg`] |
 
 mod break_in;
-mod cluster;
 mod firewall;
 mod host;
 mod machines;

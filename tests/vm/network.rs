@@ -1,9 +1,11 @@
 //! Tests that the setup of `vm/network` and its systemd unit survives other firewalls, and other
 //! programs that manage the same card.
 
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
-use crate::cluster::{Cluster, try_run, until};
+use testing::processes::command::Process;
+use testing::processes::machines::{Machines, try_run, until};
+
 use crate::firewall::{SERVER_1, network};
 use crate::host::Host;
 
@@ -21,34 +23,23 @@ while :; do
     sleep "$(unit RestartSec)"
 done"#;
 
-/// The unit of host 1.
-struct Unit(Child);
-
-impl Unit {
-    fn start(cluster: &Cluster) -> Unit {
-        let space = format!("{}-h1", cluster.name);
-        let script = format!("NETWORK_OPTIONS='{}'\n{SYSTEMD}", SERVER_1.join(" "));
-        let mut command = Command::new("ip");
-        command.args(["netns", "exec", &space, "bash", "-c", &script]);
-        command.current_dir(env!("CARGO_MANIFEST_DIR")).stdin(Stdio::null());
-        Unit(command.spawn().unwrap())
-    }
-}
-
-impl Drop for Unit {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+/// Starts the unit of host 1.
+fn start_unit(cluster: &Machines) -> Process {
+    let space = format!("{}-h1", cluster.name);
+    let script = format!("NETWORK_OPTIONS='{}'\n{SYSTEMD}", SERVER_1.join(" "));
+    let mut command = Command::new("ip");
+    command.args(["netns", "exec", &space, "bash", "-c", &script]);
+    command.current_dir(env!("CARGO_MANIFEST_DIR")).stdin(Stdio::null());
+    Process::spawn(&mut command)
 }
 
 /// `systemctl start nftables` on Debian loads a file that begins with `flush ruleset`.
 #[test]
 #[ignore = "needs root, QEMU and vm/build-image: see tests/vm/main.rs"]
 fn the_unit_sets_its_rules_again_after_another_firewall_was_loaded() {
-    let cluster = Cluster::up(&["--no-guests"]);
+    let cluster = Machines::up(&["--no-guests"]);
     network(&cluster, "down");
-    let _unit = Unit::start(&cluster);
+    let _unit = start_unit(&cluster);
     let connected = || {
         let tables = cluster.inside("h1", &["nft", "list", "tables"]);
         let devices = cluster.inside("h1", &["ip", "-o", "link", "show"]);
@@ -88,7 +79,7 @@ fn a_machine_ends_when_its_bridge_loses_the_card() {
 #[test]
 #[ignore = "needs root, QEMU and vm/build-image: see tests/vm/main.rs"]
 fn the_host_says_nothing_on_the_payload_network() {
-    let cluster = Cluster::up(&["--no-guests"]);
+    let cluster = Machines::up(&["--no-guests"]);
     for device in ["payload", "difato-tap", "difato-pay"] {
         let addresses = cluster.inside("h1", &["ip", "-o", "-6", "address", "show", device]);
         assert_eq!(addresses, "", "{device} has an address");

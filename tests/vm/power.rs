@@ -10,8 +10,7 @@ use client::{Client, ClientConfig};
 use nix::sched::{CloneFlags, setns};
 use protocol::application::KeyValue;
 use testing::processes::clients::runtime;
-
-use crate::cluster::{Cluster, until};
+use testing::processes::machines::{Machines, until};
 
 /// Rings that hold some two hundred requests.
 const SETTINGS: [&str; 4] = [
@@ -33,7 +32,7 @@ fn value(key: u16) -> Vec<u8> {
 }
 
 /// Sends requests one at a time as client 0 on the payload network. Returns the replies.
-fn invoke_all(cluster: &Cluster, requests: impl Iterator<Item = Vec<u8>> + Send) -> Vec<Vec<u8>> {
+fn invoke_all(cluster: &Machines, requests: impl Iterator<Item = Vec<u8>> + Send) -> Vec<Vec<u8>> {
     let config = ClientConfig::load(&cluster.dir(), 0).unwrap();
     let network = File::open(format!("/run/netns/{}-client", cluster.name)).unwrap();
     let ask = || {
@@ -52,7 +51,7 @@ fn invoke_all(cluster: &Cluster, requests: impl Iterator<Item = Vec<u8>> + Send)
     thread::scope(|scope| scope.spawn(ask).join().unwrap())
 }
 
-fn put_all(cluster: &Cluster, keys: std::ops::Range<u16>) {
+fn put_all(cluster: &Machines, keys: std::ops::Range<u16>) {
     let count = keys.len();
     let replies =
         invoke_all(cluster, keys.map(|key| KeyValue::put(&key.to_le_bytes(), &value(key))));
@@ -60,7 +59,7 @@ fn put_all(cluster: &Cluster, keys: std::ops::Range<u16>) {
 }
 
 /// Asks for some of the keys.
-fn assert_all_there(cluster: &Cluster, keys: std::ops::Range<u16>) {
+fn assert_all_there(cluster: &Machines, keys: std::ops::Range<u16>) {
     let some: Vec<_> = keys.step_by(37).collect();
     let replies = invoke_all(cluster, some.iter().map(|key| KeyValue::get(&key.to_le_bytes())));
     for (key, reply) in some.into_iter().zip(replies) {
@@ -68,7 +67,7 @@ fn assert_all_there(cluster: &Cluster, keys: std::ops::Range<u16>) {
     }
 }
 
-fn disk(cluster: &Cluster, server: usize) -> PathBuf {
+fn disk(cluster: &Machines, server: usize) -> PathBuf {
     cluster.dir().join(format!("hosts/{server}/snapshots/{server}.disk"))
 }
 
@@ -76,7 +75,7 @@ fn disk(cluster: &Cluster, server: usize) -> PathBuf {
 #[ignore = "needs root, QEMU and vm/build-image: see tests/vm/main.rs"]
 fn the_state_outlives_a_power_failure_of_all_machines_and_the_loss_of_any_disk() {
     let settings: Vec<_> = SETTINGS.iter().flat_map(|one| ["--set", one]).collect();
-    let cluster = Cluster::up(&settings);
+    let cluster = Machines::up(&settings);
     put_all(&cluster, 0..KEYS);
     until("every guest has read that a checkpoint is stable", || {
         let status = cluster.status();

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use crate::cluster::{Cluster, clean_image, intruder_image, run, try_run, until};
+use testing::processes::machines::{Machines, clean_image, intruder_image, run, try_run, until};
 
 /// Under TCG a machine needs several seconds to become active. This period gives each twenty.
 const PERIOD: &str = "60s";
@@ -36,7 +36,7 @@ struct Answers {
 }
 
 impl Load {
-    fn start(cluster: &Cluster) -> Load {
+    fn start(cluster: &Machines) -> Load {
         let mut send = in_client(cluster, &["send", "--client", "0", "--lines"]);
         let mut send = send.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let (mut to, from) = (send.stdin.take().unwrap(), send.stdout.take().unwrap());
@@ -79,7 +79,7 @@ impl Load {
 }
 
 /// The command on the payload network, to be killed with the cluster.
-fn in_client(cluster: &Cluster, args: &[&str]) -> Command {
+fn in_client(cluster: &Machines, args: &[&str]) -> Command {
     let mut command = Command::new("ip");
     command.args(["netns", "exec", &format!("{}-client", cluster.name)]);
     command.arg(cluster.dir().join("bin/difato")).arg(args[0]);
@@ -90,7 +90,7 @@ fn in_client(cluster: &Cluster, args: &[&str]) -> Command {
 #[test]
 #[ignore = "takes minutes: see tests/vm/main.rs"]
 fn every_machine_is_replaced_twice_under_load_and_no_request_is_lost() {
-    let cluster = Cluster::up(&["--rejuvenate", PERIOD]);
+    let cluster = Machines::up(&["--rejuvenate", PERIOD]);
     let (started, load) = (Instant::now(), Load::start(&cluster));
     let replaced = |server: u16| {
         let said = cluster.log(&format!("run-guest-{server}.log"));
@@ -124,7 +124,7 @@ fn every_machine_is_replaced_twice_under_load_and_no_request_is_lost() {
 #[test]
 #[ignore = "needs root, QEMU, vm/build-image and tests/vm/build-intruder: see tests/vm/main.rs"]
 fn a_sequencers_machine_that_proposes_what_it_must_not_is_replaced_at_once() {
-    let cluster = Cluster::up(&["--no-guests", "--rejuvenate", "30d"]);
+    let cluster = Machines::up(&["--no-guests", "--rejuvenate", "30d"]);
     let folder = tempfile::tempdir().unwrap();
     fs::set_permissions(folder.path(), Permissions::from_mode(0o755)).unwrap();
     let initramfs = folder.path().join("initramfs");

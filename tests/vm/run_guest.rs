@@ -3,7 +3,8 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 
-use crate::cluster::{clean_image, until};
+use testing::processes::machines::{clean_image, until};
+
 use crate::host::Host;
 
 #[test]

@@ -3,19 +3,15 @@
 
 use std::fs::{self, File};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
-
-use crate::cluster::clean_image;
+use testing::processes::command::CommandLine;
+use testing::processes::machines::{clean_image, sources};
 
 /// The installation folder, which holds the programs that the units run.
 const INSTALLED: &str = "/usr/lib/difato";
-
-fn sources() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-}
 
 /// The commands of all units.
 fn commands() -> Vec<String> {
@@ -71,26 +67,15 @@ fn units_start_what_an_upgrade_installs() {
 /// Runs a unit's command for server 0 in its own network namespace, until it logs `words`.
 #[track_caller]
 fn run_until_logged(host: &Path, cluster: &Path, command: &str, words: &str) {
-    let log = host.join("log");
     let command = command.replace(INSTALLED, host.join(&INSTALLED[1..]).to_str().unwrap());
     let command = command.replace("/var/lib/difato", cluster.to_str().unwrap()).replace("%i", "0");
     let script = format!("ip link set lo up; exec {command}");
-    let mut process = Command::new("unshare")
-        .args(["--net", "bash", "-c", &script])
-        .stdin(Stdio::null())
-        .stderr(File::create(&log).unwrap())
-        .spawn()
-        .unwrap();
+    let process = CommandLine::new("unshare", ["--net", "bash", "-c", &script]).spawn();
     let start = Instant::now();
-    let found = loop {
-        let text = fs::read_to_string(&log).unwrap();
-        if text.contains(words) || start.elapsed() > Duration::from_secs(20) {
-            break text;
-        }
+    while !process.stderr().contains(words) && start.elapsed() < Duration::from_secs(20) {
         std::thread::sleep(Duration::from_millis(20));
-    };
-    process.kill().unwrap();
-    process.wait().unwrap();
+    }
+    let found = process.stderr();
     assert!(found.contains(words), "{command}: {found}");
 }
 

@@ -4,16 +4,16 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use protocol::messages::{self, ToGuest, max_frame_bytes};
 use shared_registers::channel::{Channel, Event};
 use shared_registers::ids::ServerId;
 use shared_registers::link::{Link, Party};
 use testing::keys::forward_key;
-use testing::processes::PATIENCE;
+use testing::processes::Cluster;
 
-use crate::cluster::{Cluster, N};
+use crate::N;
 
 /// What it does when it is asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,13 +35,7 @@ pub(crate) struct Liar {
 
 impl Liar {
     pub(crate) fn start(cluster: &Cluster, me: u16, lie: Lie) -> Liar {
-        let until = Instant::now() + PATIENCE;
-        let listener = loop {
-            match TcpListener::bind(cluster.payload(me)) {
-                Ok(listener) => break listener,
-                Err(error) => assert!(Instant::now() < until, "{error}"),
-            }
-        };
+        let listener = TcpListener::bind(cluster.payload(me)).unwrap();
         listener.set_nonblocking(true).unwrap();
         let (stop, asked) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
         let (id, max) = (cluster.description.id(), cluster.description.limits.max_payload_bytes);

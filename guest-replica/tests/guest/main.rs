@@ -1,7 +1,6 @@
 //! Tests of guests in normal operation and under attack from the payload network.
 
 mod catch_up;
-mod cluster;
 #[cfg(feature = "faulty-guest")]
 mod faulty;
 mod liar;
@@ -11,30 +10,89 @@ mod trace;
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write;
+use std::ops::RangeInclusive;
+use std::os::unix::net::UnixStream;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use cluster::{Cluster, PROGRAM, Shape};
 use guest_replica::{CONNECTIONS_PER_CLIENT, MAX_UNPROVEN, Options};
-use protocol::messages::{Body, Delivery, Reply, ToClient, ToGuest, ToServer};
+use nix::sys::signal::Signal;
+use protocol::application::Log;
+use protocol::messages::{Body, Delivery, OrderMessage, Reply, ToClient, ToGuest, ToServer};
 use protocol::signing::SigningKey;
+use shared_registers::cluster::{Cluster as Description, Paths};
 use shared_registers::crypto::Secret;
 use shared_registers::ids::{ClientId, OrderNumber, ServerId};
 use shared_registers::link::Party;
 use testing::keys::{forward_key, reply_key};
+use testing::mailboxes::Mailboxes;
+use testing::processes::command::CommandLine;
 use testing::processes::own::TestProcess;
 use testing::processes::peer::{Peer, await_raw_closed, connect};
-use testing::processes::until;
+use testing::processes::{Cluster, Folder, Role, path};
 
-fn broadcast(
-    cluster: &Cluster,
-    client: u32,
-    counts: std::ops::RangeInclusive<u64>,
-    payload: &[u8],
-) {
+const N: usize = 3;
+/// The program that a guest's machine starts.
+const PROGRAM: &str = env!("CARGO_BIN_EXE_guest-replica");
+/// Longer than any wait in these tests. Test clients send a request to one server only, and do not
+/// resend to all (P3). If that server suspected the sequencer on a busy machine, no other server
+/// would follow it. A guest that is paused must also remain the sequencer.
+const CHANGE_MS: u64 = 60_000;
+
+/// Three servers that do not run yet. `change` adjusts their settings.
+fn idle(change: impl FnOnce(&mut Description)) -> Cluster {
+    let folder = Folder::made(1, 4, |cluster| {
+        let (timing, limits) = (&mut cluster.timing, &mut cluster.limits);
+        [timing.change_ms, timing.change_cap_ms, timing.host_down_ms] = [CHANGE_MS; 3];
+        (limits.ring_bytes, limits.write_ring_bytes) = (16 << 20, 8 << 20);
+        (limits.max_payload_bytes, limits.client_rate) = (1 << 20, 0);
+        change(cluster);
+    });
+    Cluster::idle(
+        folder,
+        |dir, id| TestProcess::command("as_a_process", "host", dir, id.into()),
+        |dir, id| TestProcess::command("as_a_process", "guest", dir, id.into()),
+    )
+}
+
+fn start() -> Cluster {
+    idle(|_| {}).serving()
+}
+
+#[test]
+#[ignore = "not a test: the entry point for a process of a cluster"]
+fn as_a_process() {
+    let Some(TestProcess { kind, dir, id }) = TestProcess::this() else { return };
+    let id = id as u16;
+    if kind == "host" {
+        let options = host_agent::Options { dir, id };
+        host_agent::run(&options, &mut |_, line| eprintln!("{line}")).unwrap();
+    } else if Description::load(&Paths::new(&dir)).unwrap().application == "mailboxes" {
+        guest_replica::run_with(Options { dir, id }, Mailboxes::default).unwrap();
+    } else {
+        guest_replica::run(Options { dir, id }).unwrap();
+    }
+}
+
+fn request(client: u32, count: u64, payload: &[u8]) -> OrderMessage {
+    testing::keys::order(N, client, 1, count, payload)
+}
+
+/// Sends request `count` of client 0 on all connections. Each must report order number `count`.
+fn send_to_all(clients: &mut [Peer], count: u64) {
+    clients.iter_mut().for_each(|client| client.order(&request(0, count, b"hello")));
+    for client in clients {
+        // A request that arrives after its delivery is answered again.
+        let mut answers = std::iter::repeat_with(|| reply(client));
+        let answer = answers.find(|answer| answer.count >= count).unwrap();
+        assert_eq!((answer.count, answer.order), (count, OrderNumber(count)));
+    }
+}
+
+fn broadcast(cluster: &Cluster, client: u32, counts: RangeInclusive<u64>, payload: &[u8]) {
     let mut peer = cluster.client(client, 0);
     for count in counts.clone() {
-        peer.send(&ToServer::Order(cluster.order(client, count, payload)));
+        peer.order(&request(client, count, payload));
     }
     for expected in counts {
         let Reply { count, .. } = reply(&mut peer);
@@ -76,22 +134,14 @@ fn delivery(peer: &mut Peer) -> Delivery {
 
 #[test]
 fn orders_are_delivered_answered_and_followed_by_subscribers() {
-    let cluster = Cluster::start();
+    let cluster = start();
     let mut listeners: Vec<_> = (0..3).map(|server| cluster.client(1, server)).collect();
     for listener in &mut listeners {
         subscribe(listener, 0);
     }
     let mut clients: Vec<_> = (0..3).map(|server| cluster.client(0, server)).collect();
     for count in 1..=5 {
-        for client in &mut clients {
-            client.send(&ToServer::Order(cluster.order(0, count, b"hello")));
-        }
-        for client in &mut clients {
-            // A request that arrives after its delivery is answered again.
-            let mut answers = std::iter::repeat_with(|| reply(client));
-            let answer = answers.find(|answer| answer.count >= count).unwrap();
-            assert_eq!((answer.count, answer.order), (count, OrderNumber(count)));
-        }
+        send_to_all(&mut clients, count);
         for (server, listener) in listeners.iter_mut().enumerate() {
             let next = delivery(listener);
             assert_eq!(next.order, OrderNumber(count));
@@ -115,67 +165,67 @@ fn orders_are_delivered_answered_and_followed_by_subscribers() {
 
 #[test]
 fn an_order_for_the_wrong_server_is_forwarded_to_the_sequencer() {
-    let cluster = Cluster::start();
+    let cluster = start();
     let mut client = cluster.client(0, 1);
-    client.send(&ToServer::Order(cluster.order(0, 1, b"x")));
+    client.order(&request(0, 1, b"x"));
     assert_eq!(reply(&mut client).order, OrderNumber(1));
-    cluster.await_count(1, "forwards_sent", 1);
-    cluster.await_count(0, "forwards_received", 1);
+    cluster.await_counter(1, "forwards_sent", 1);
+    cluster.await_counter(0, "forwards_received", 1);
 }
 
 #[test]
 fn what_is_over_a_clients_rate_waits_in_its_connection_and_harms_nobody() {
-    let cluster = Cluster::start_with(Shape { client_rate: 50, ..Shape::ROOMY });
+    let cluster = idle(|cluster| cluster.limits.client_rate = 50).serving();
     let (mut eager, start) = (cluster.client(0, 0), Instant::now());
     for count in 1..=100 {
-        eager.send(&ToServer::Order(cluster.order(0, count, b"one of many")));
+        eager.order(&request(0, count, b"one of many"));
     }
-    cluster.await_count(0, "rests", 1);
+    cluster.await_counter(0, "rests", 1);
     broadcast(&cluster, 1, 1..=1, b"another's only one");
-    let taken = cluster.count(0, "orders_received");
+    let taken = cluster.counter(0, "orders_received");
     assert!(taken < 100, "{taken} were read by then");
     // Nothing is lost, and nobody suspects the sequencer.
     (1..=100).for_each(|count| assert_eq!(reply(&mut eager).count, count));
     // 5 at once, and one more: the others come one in 20 ms.
     assert!(start.elapsed() > Duration::from_millis(94 * 20), "{:?}", start.elapsed());
-    assert_eq!(cluster.count(0, "changes_written"), 0);
+    assert_eq!(cluster.counter(0, "changes_written"), 0);
 }
 
 #[test]
 fn who_sends_the_same_again_and_again_is_read_at_leisure() {
-    let cluster = Cluster::start();
+    let cluster = start();
     broadcast(&cluster, 0, 1..=1, b"x");
     let mut flooder = cluster.client(0, 0);
     for _ in 0..4000 {
-        flooder.send(&ToServer::Order(cluster.order(0, 1, b"x")));
+        flooder.order(&request(0, 1, b"x"));
     }
-    cluster.await_count(0, "rests", 1);
+    cluster.await_counter(0, "rests", 1);
     broadcast(&cluster, 1, 1..=1, b"another's");
     // What it sends next comes in its turn.
-    flooder.send(&ToServer::Order(cluster.order(0, 2, b"y")));
+    flooder.order(&request(0, 2, b"y"));
     while reply(&mut flooder).count < 2 {}
 }
 
 #[test]
 fn a_guest_that_forwards_forged_signatures_is_soon_not_heard() {
-    let cluster = Cluster::start();
+    let cluster = start();
     let key = forward_key(ServerId(0), ServerId(1));
-    let mut liar = cluster.dial(Party::Guest(ServerId(1)), 0, &key);
+    let mut liar = Peer::dial(&cluster.description, Party::Guest(ServerId(1)), 0, &key);
     let key = SigningKey::new(&Secret::new([99; 32]));
     for count in 1..=500 {
-        liar.send_as_guest(&ToGuest::Forward(cluster.order(0, count, b"x").signed(&key)));
+        liar.send_as_guest(&ToGuest::Forward(request(0, count, b"x").signed(&key)));
     }
-    cluster.await_count(0, "forwards_unheard", 400);
-    assert!(cluster.count(0, "signatures_checked") < 100, "each costs as much as an order");
+    cluster.await_counter(0, "forwards_unheard", 400);
+    assert!(cluster.counter(0, "signatures_checked") < 100, "each costs as much as an order");
     // Requests with MACs are still accepted.
-    liar.send_as_guest(&ToGuest::Forward(cluster.order(0, 1, b"good")));
+    liar.send_as_guest(&ToGuest::Forward(request(0, 1, b"good")));
     broadcast(&cluster, 1, 1..=1, b"another's");
-    until("a forwarded order is delivered", || cluster.status(0).delivered >= OrderNumber(2));
+    cluster.await_delivered(0, 2);
 }
 
 #[test]
 fn noise_is_counted_and_hurts_nobody() {
-    let cluster = Cluster::start();
+    let cluster = start();
     broadcast(&cluster, 0, 1..=1, b"before");
     let mut byte = 1u8;
     for round in 1..=50 {
@@ -189,13 +239,13 @@ fn noise_is_counted_and_hurts_nobody() {
         let _ = stream.write_all(&noise);
         await_raw_closed(&mut stream);
     }
-    assert_eq!(cluster.count(0, "refused_connections"), 50);
+    assert_eq!(cluster.counter(0, "refused_connections"), 50);
     broadcast(&cluster, 0, 2..=2, b"after");
 }
 
 #[test]
 fn a_forged_party_is_refused() {
-    let cluster = Cluster::start();
+    let cluster = start();
     let key = reply_key(ClientId(1), ServerId(0));
     let parties = [
         Party::Client(ClientId(0)),
@@ -207,38 +257,38 @@ fn a_forged_party_is_refused() {
         Party::Operator,
     ];
     for party in parties {
-        assert!(!cluster.dial(party, 0, &key).is_established(), "{party:?}");
+        assert!(!Peer::dial(&cluster.description, party, 0, &key).is_established(), "{party:?}");
     }
-    assert!(cluster.dial(Party::Client(ClientId(1)), 0, &key).is_established());
-    cluster.await_count(0, "refused_connections", parties.len() as u64);
+    assert!(Peer::dial(&cluster.description, Party::Client(ClientId(1)), 0, &key).is_established());
+    cluster.await_counter(0, "refused_connections", parties.len() as u64);
 }
 
 #[test]
 fn nobody_may_say_what_is_not_its_to_say() {
-    let cluster = Cluster::start();
+    let cluster = start();
     // Another client's request, with valid MACs.
     let mut client = cluster.client(1, 0);
-    client.send(&ToServer::Order(cluster.order(0, 1, b"not mine")));
+    client.order(&request(0, 1, b"not mine"));
     client.await_closed();
     // The operator may only query status and trace points.
     let mut operator = cluster.operator(0);
     subscribe(&mut operator, 1);
     operator.await_closed();
-    assert_eq!(cluster.count(0, "bad_frames"), 2);
-    assert_eq!(cluster.count(0, "orders_received"), 0);
+    assert_eq!(cluster.counter(0, "bad_frames"), 2);
+    assert_eq!(cluster.counter(0, "orders_received"), 0);
     broadcast(&cluster, 0, 1..=1, b"mine");
 }
 
 #[test]
 fn the_number_of_connections_is_bounded() {
-    let cluster = Cluster::start();
+    let cluster = start();
     // Strangers: the oldest goes first, and clients still get in.
     let mut strangers: Vec<_> =
         (0..MAX_UNPROVEN + 5).map(|_| connect(cluster.payload(0))).collect();
     for stranger in &mut strangers[..5] {
         await_raw_closed(stranger);
     }
-    assert!(cluster.count(0, "connections") <= MAX_UNPROVEN as u64 + 1);
+    assert!(cluster.counter(0, "connections") <= MAX_UNPROVEN as u64 + 1);
     // One client: the oldest goes first, and other clients keep theirs.
     let mut other = cluster.client(1, 0);
     let mut greedy: Vec<_> =
@@ -253,7 +303,7 @@ fn the_number_of_connections_is_bounded() {
 
 #[test]
 fn a_slow_subscriber_stops_nobody() {
-    let cluster = Cluster::start();
+    let cluster = idle(|cluster| cluster.limits.ring_bytes = 64 << 20).serving();
     let mut slow = cluster.client(1, 0);
     subscribe(&mut slow, 1);
     // Far more than sockets and the link's buffer hold.
@@ -265,7 +315,7 @@ fn a_slow_subscriber_stops_nobody() {
         broadcast(&cluster, 0, count..=count, &payload);
         assert_eq!(delivery(&mut quick).order, OrderNumber(count));
     }
-    assert!(cluster.count(0, "deliveries_sent") < 2 * last, "the slow one held all this");
+    assert!(cluster.counter(0, "deliveries_sent") < 2 * last, "the slow one held all this");
     // When it reads again it gets everything, in order.
     for count in 1..=last {
         assert_eq!(delivery(&mut slow).order, OrderNumber(count));
@@ -274,14 +324,14 @@ fn a_slow_subscriber_stops_nobody() {
 
 #[test]
 fn a_subscriber_is_sent_what_it_has_credit_for() {
-    let cluster = Cluster::start();
+    let cluster = start();
     broadcast(&cluster, 0, 1..=10, b"hello");
     let mut listener = cluster.client(1, 0);
     let (from, bytes) = (OrderNumber(1), 1 << 20);
     listener.send(&ToServer::Subscribe { from, messages: 3, bytes });
     (1..=3).for_each(|order| assert_eq!(delivery(&mut listener).order.0, order));
     assert_no_message(&mut listener);
-    assert_eq!(cluster.count(0, "deliveries_sent"), 3);
+    assert_eq!(cluster.counter(0, "deliveries_sent"), 3);
     listener.send(&ToServer::Credit { messages: 2, bytes: 0 });
     (4..=5).for_each(|order| assert_eq!(delivery(&mut listener).order.0, order));
     assert_no_message(&mut listener);
@@ -297,16 +347,16 @@ fn a_subscriber_is_sent_what_it_has_credit_for() {
     listener.send(&ToServer::Credit { messages: u64::MAX, bytes: u64::MAX });
     broadcast(&cluster, 0, 11..=12, b"hello");
     assert_no_message(&mut listener);
-    assert_eq!(cluster.count(0, "deliveries_sent"), 8);
+    assert_eq!(cluster.counter(0, "deliveries_sent"), 8);
 }
 
 #[test]
 fn a_restarted_guest_remembers_through_the_registers() {
-    let mut cluster = Cluster::start();
+    let mut cluster = start();
     broadcast(&cluster, 0, 1..=20, b"x");
     let before = cluster.status(0);
-    cluster.stop_guest(0).unwrap();
-    cluster.start_guest(0);
+    cluster.stop(Role::Guest, 0);
+    cluster.restart(Role::Guest, 0);
     let after = cluster.status(0);
     assert_eq!((before.delivered, before.chain), (after.delivered, after.chain));
     // It goes on as sequencer where it was.
@@ -315,73 +365,74 @@ fn a_restarted_guest_remembers_through_the_registers() {
 
 #[test]
 fn a_restarted_guest_does_not_answer_all_again_that_was_answered() {
-    let mut cluster = Cluster::start();
+    let mut cluster = start();
     // One by one, so that it has records for several turns to read.
     let mut client = cluster.client(0, 0);
     for count in 1..=2500 {
-        client.send(&ToServer::Order(cluster.order(0, count, b"x")));
+        client.order(&request(0, count, b"x"));
         assert_eq!(reply(&mut client).count, count);
     }
-    cluster.stop_guest(1).unwrap();
-    cluster.start_guest(1);
+    cluster.stop(Role::Guest, 1);
+    cluster.start(Role::Guest, 1);
     // This client is there before all is read, and has nothing to ask.
     let _client = cluster.client(0, 1);
-    wait_until_active(&cluster, 1);
-    let repeated = cluster.count(1, "replies_sent");
+    cluster.await_status(1, "is active", |status| status.catching_up.is_none());
+    let repeated = cluster.counter(1, "replies_sent");
     println!("{repeated} answers were repeated");
     assert!(repeated <= 256, "{repeated}");
 }
 
-fn wait_until_active(cluster: &Cluster, id: u16) {
-    until("the guest is active", || cluster.status(id).catching_up.is_none());
+fn restart_hosts(cluster: &mut Cluster) {
+    cluster.start_all(Role::Host);
+    for id in cluster.ids() {
+        cluster.await_status(id, "finds its host", |status| status.host_up);
+    }
 }
 
 #[test]
 fn a_guest_outlives_its_host_agent() {
-    let mut cluster = Cluster::start();
+    let mut cluster = start();
     broadcast(&cluster, 0, 1..=3, b"x");
-    cluster.stop_hosts();
+    cluster.stop_all(Role::Host);
     // What is known is still served.
-    cluster.await_count(0, "bells_lost", 1);
+    cluster.await_counter(0, "bells_lost", 1);
     let mut listener = cluster.client(1, 0);
     subscribe(&mut listener, 2);
     assert_eq!(delivery(&mut listener).order, OrderNumber(2));
-    cluster.start_hosts();
-    (0..3).for_each(|server| cluster.await_host(server));
+    restart_hosts(&mut cluster);
     broadcast(&cluster, 0, 4..=6, b"y");
 }
 
 #[test]
 fn a_guest_that_loses_its_host_hangs_up_on_those_who_ordered_and_on_nobody_else() {
-    let mut cluster = Cluster::start();
+    let mut cluster = start();
     let (mut client, mut listener) = (cluster.client(0, 0), cluster.client(1, 0));
-    client.send(&ToServer::Order(cluster.order(0, 1, b"x")));
+    client.order(&request(0, 1, b"x"));
     assert_eq!(reply(&mut client).order, OrderNumber(1));
     subscribe(&mut listener, 1);
     assert_eq!(delivery(&mut listener).order, OrderNumber(1));
-    cluster.stop_hosts();
+    cluster.stop_all(Role::Host);
     client.await_closed();
     assert_no_message(&mut listener);
     // A client that reconnects meanwhile does not wait forever either.
     let mut client = cluster.client(0, 0);
-    client.send(&ToServer::Order(cluster.order(0, 2, b"y")));
+    client.order(&request(0, 2, b"y"));
     client.await_closed();
-    cluster.start_hosts();
-    (0..3).for_each(|server| cluster.await_host(server));
+    restart_hosts(&mut cluster);
     broadcast(&cluster, 0, 2..=3, b"y");
     assert_eq!(delivery(&mut listener).order, OrderNumber(2));
 }
 
 #[test]
 fn a_guest_whose_register_files_were_replaced_starts_over() {
-    let mut cluster = Cluster::start();
+    let mut cluster = start();
     broadcast(&cluster, 0, 1..=1, b"x");
-    cluster.stop_hosts();
-    let path = cluster.paths().read_file(ServerId(0));
+    cluster.stop_all(Role::Host);
+    let path = cluster.folder.paths().read_file(ServerId(0));
     fs::copy(&path, path.with_extension("new")).unwrap();
     fs::rename(path.with_extension("new"), &path).unwrap();
     let mut before = cluster.operator(0);
-    cluster.start_hosts();
+    cluster.start_all(Role::Host);
     before.await_closed();
     // R6: it reads everything again, and goes on as sequencer.
     broadcast(&cluster, 0, 2..=4, b"y");
@@ -390,19 +441,17 @@ fn a_guest_whose_register_files_were_replaced_starts_over() {
 
 #[test]
 fn a_guest_may_come_before_its_host_agent() {
-    let mut cluster = Cluster::idle(Shape::ROOMY);
-    for id in 0..3 {
-        cluster.start_guest(id);
-    }
+    let mut cluster = idle(|_| {});
+    cluster.start_all(Role::Guest);
     // Bound already, and waiting.
     drop(connect(cluster.payload(2)));
-    cluster.start_hosts();
+    cluster.start_all(Role::Host);
     broadcast(&cluster, 0, 1..=1, b"x");
 }
 
 #[test]
 fn what_is_wrong_is_said_in_one_sentence() {
-    let cluster = Cluster::idle(Shape::ROOMY);
+    let cluster = idle(|_| {});
     let options = Options { dir: cluster.folder.dir.clone(), id: 1 };
     let error = |options: &Options| guest_replica::run(options.clone()).unwrap_err().to_string();
 
@@ -414,7 +463,7 @@ fn what_is_wrong_is_said_in_one_sentence() {
     );
     drop(taken);
 
-    let toml = cluster.paths().cluster_toml();
+    let toml = cluster.folder.paths().cluster_toml();
     let good = fs::read_to_string(&toml).unwrap();
     fs::write(&toml, good.replace("\"log\"", "\"lag\"")).unwrap();
     let text = error(&options);
@@ -429,7 +478,7 @@ fn what_is_wrong_is_said_in_one_sentence() {
 /// As a program of its own: what the guests' machines start.
 #[test]
 fn the_program_says_in_one_sentence_what_it_cannot_do() {
-    let cluster = Cluster::idle(Shape::ROOMY);
+    let cluster = idle(|_| {});
     let dir = cluster.folder.dir.to_str().unwrap();
     let cases: [(&[&str], &str); 8] = [
         (&[], "--dir is missing"),
@@ -450,19 +499,18 @@ fn the_program_says_in_one_sentence_what_it_cannot_do() {
 }
 
 #[test]
-#[ignore = "not a test: the entry point for a host of a cluster"]
-fn as_a_host() {
-    let Some(TestProcess { dir, id, .. }) = TestProcess::this() else { return };
-    let options = host_agent::Options { dir, id: id as u16 };
-    host_agent::run(&options, &mut |_, line| eprintln!("{line}")).unwrap();
-}
-
-#[test]
 fn a_signal_ends_the_process_cleanly() {
-    let mut cluster = Cluster::idle(Shape::ROOMY);
-    cluster.start_hosts();
-    cluster.start_child(0);
-    assert_eq!(cluster.status(0).id, ServerId(0));
-    let said = cluster.stop_child(0);
-    assert_eq!(said.code, Some(0), "{said}");
+    let mut cluster = idle(|_| {});
+    cluster.start_all(Role::Host);
+    let guest =
+        CommandLine::new(PROGRAM, ["--dir", path(&cluster.folder.dir), "--id", "0"]).spawn();
+    assert_eq!(cluster.await_status(0, "answers", |_| true).id, ServerId(0));
+    guest.stop(Signal::SIGTERM).done();
+    // A guest that shares its process stops when its socket closes.
+    let (stop, stopped) = UnixStream::pair().unwrap();
+    let options = Options { dir: cluster.folder.dir.clone(), id: 0 };
+    let guest = std::thread::spawn(move || guest_replica::run_until(options, || Log, stopped));
+    cluster.await_status(0, "answers", |_| true);
+    drop(stop);
+    guest.join().unwrap().unwrap();
 }

@@ -7,14 +7,13 @@ use protocol::application::MAX_PREVIEW_BYTES;
 use protocol::messages::{ServerFrame, ToClient, ToServer};
 use shared_registers::crypto::Digest;
 use shared_registers::ids::OrderNumber;
-use testing::processes::PATIENCE;
 use testing::processes::clients::runtime;
+use testing::processes::{Cluster, PATIENCE, Role};
 
-use crate::broadcast;
-use crate::cluster::{Cluster, Shape};
+use crate::{broadcast, idle, request};
 
 fn start() -> Cluster {
-    Cluster::start_with(Shape { application: "mailboxes", ..Shape::ROOMY })
+    idle(|c| (c.application, c.lease_clock) = ("mailboxes".into(), true)).serving()
 }
 
 fn connect(cluster: &Cluster, client: u32) -> Client {
@@ -39,9 +38,9 @@ fn news_reaches_waiting_late_and_reconnected_clients_and_the_lease_clock_runs() 
         let first = Instant::now();
         believes(&waiting, 1, &[1, 2]).await;
         believes(&connect(&cluster, 2), 1, &[1, 2]).await;
-        (1..3).for_each(|id| cluster.stop_guest(id).unwrap());
+        (1..3).for_each(|id| cluster.stop(Role::Guest, id));
         believes(&waiting, 0, &[]).await;
-        cluster.start_guest(2);
+        cluster.start(Role::Guest, 2);
         believes(&waiting, 1, &[1, 2]).await;
         let between = first.elapsed();
         let reply = sender.invoke(vec![1]).await.unwrap();
@@ -57,10 +56,10 @@ fn news_reaches_waiting_late_and_reconnected_clients_and_the_lease_clock_runs() 
 fn a_connection_that_was_full_gets_the_newest_number() {
     let cluster = start();
     let (mut stuck, mut busy, mut count) = (cluster.client(1, 0), cluster.client(1, 0), 0);
-    while cluster.count(0, "news_dropped") == 0 {
+    while cluster.counter(0, "news_dropped") == 0 {
         for _ in 0..50 {
             count += 1;
-            busy.order(&cluster.order(1, count, &[1; MAX_PREVIEW_BYTES]));
+            busy.order(&request(1, count, &[1; MAX_PREVIEW_BYTES]));
             crate::reply(&mut busy);
         }
         assert!(count < 10_000, "the guest queues news without a bound");

@@ -10,8 +10,7 @@ use protocol::trace::{Moment, Points};
 use shared_registers::ids::{ClientId, OrderId, ServerId};
 use testing::processes::peer::Peer;
 
-use crate::broadcast;
-use crate::cluster::Cluster;
+use crate::{broadcast, start};
 
 /// Much longer than a request needs to be delivered everywhere.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -42,7 +41,7 @@ fn all(operator: &mut Peer, mut from: u64) -> Vec<Moment> {
 
 #[test]
 fn a_guest_notes_what_it_does_with_an_order_from_when_it_is_asked_on() {
-    let cluster = Cluster::start();
+    let cluster = start();
     broadcast(&cluster, 0, 1..=1, b"before");
     let mut operators: Vec<_> = (0..3).map(|server| cluster.operator(server)).collect();
     let begin: Vec<u64> =
@@ -93,11 +92,11 @@ fn a_guest_notes_what_it_does_with_an_order_from_when_it_is_asked_on() {
 
 #[test]
 fn only_the_operator_may_have_points_noted() {
-    let cluster = Cluster::start();
+    let cluster = start();
     let mut client = cluster.client(1, 0);
     client.send(&ToServer::Trace { from: 0 });
     client.await_closed();
-    assert_eq!((cluster.count(0, "bad_frames"), cluster.count(0, "traces_sent")), (1, 0));
+    assert_eq!((cluster.counter(0, "bad_frames"), cluster.counter(0, "traces_sent")), (1, 0));
     broadcast(&cluster, 0, 1..=3, b"x");
     // Nothing was noted.
     assert_eq!(ask(&mut cluster.operator(0), 0), Points::default());
@@ -114,7 +113,7 @@ impl Drop for End<'_> {
 
 #[test]
 fn who_asks_all_the_time_stops_nobody() {
-    let cluster = Cluster::start();
+    let cluster = start();
     let over = AtomicBool::new(false);
     thread::scope(|scope| {
         let _end = End(&over);
@@ -127,7 +126,7 @@ fn who_asks_all_the_time_stops_nobody() {
                 }
             });
         }
-        cluster.await_count(0, "traces_sent", 100);
+        cluster.await_counter(0, "traces_sent", 100);
         broadcast(&cluster, 0, 1..=200, b"meanwhile");
     });
     let mut operator = cluster.operator(0);

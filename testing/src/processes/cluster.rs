@@ -2,21 +2,22 @@
 //! starts, stops and queries individual processes.
 
 use std::collections::BTreeMap;
-use std::fs::{self, OpenOptions};
-use std::os::unix::process::CommandExt;
+use std::fs;
+use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use client::StatusError;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use protocol::messages::Status;
 use shared_registers::cluster::Cluster as Description;
+use shared_registers::ids::ServerId;
 
-use super::command::CommandLine;
+use super::clients::runtime;
+use super::command::{CommandLine, Process};
 use super::folder::{Folder, addresses};
 use super::permit::Permit;
-use super::{path, until};
+use super::{PATIENCE, POLL_INTERVAL, path, poll, resident};
 
 /// Room for all records of a test.
 const RING_BYTES: u64 = 16 << 20;
@@ -49,7 +50,7 @@ pub struct Builder {
     guest: Option<Program>,
 }
 
-/// Builds a guest command from a cluster folder and a server id, to replace `difato guest-replica`.
+/// Builds a command from a cluster folder and a server id, to replace a subcommand of `difato`.
 pub type Program = fn(&Path, u16) -> Command;
 
 impl Builder {
@@ -114,26 +115,8 @@ impl Builder {
 
     /// Starts the cluster and waits until it serves and all hosts are connected.
     pub fn start(self) -> Cluster {
-        let permit = Permit::wait();
         let guest = self.guest;
-        let folder = self.init();
-        let description = folder.description();
-        fs::create_dir(folder.paths().logs()).unwrap();
-        let processes = BTreeMap::new();
-        let mut cluster = Cluster { folder, description, processes, guest, _permit: permit };
-        for role in [Role::Host, Role::Guest] {
-            for id in cluster.ids() {
-                cluster.start(role, id);
-            }
-        }
-        let peers = cluster.n() as u64 - 1;
-        until("all servers serve and all hosts are connected", || {
-            let connected = |said: &Result<Status, _>| {
-                said.as_ref().is_ok_and(|status| counter(status, "host_link_ups") >= peers)
-            };
-            cluster.query_status().iter().all(connected)
-        });
-        cluster
+        Cluster::new(self.init(), None, guest).serving()
     }
 }
 
@@ -149,12 +132,41 @@ pub struct Cluster {
     pub folder: Folder,
     /// The contents of `cluster.toml` at startup.
     pub description: Description,
-    processes: BTreeMap<(Role, u16), Child>,
+    processes: BTreeMap<(Role, u16), Process>,
     guest: Option<Program>,
+    /// Replaces `difato host-agent`. Only [`Cluster::idle`] sets it.
+    host: Option<Program>,
     _permit: Permit,
 }
 
 impl Cluster {
+    fn new(folder: Folder, host: Option<Program>, guest: Option<Program>) -> Cluster {
+        fs::create_dir_all(folder.paths().logs()).unwrap();
+        let (description, processes) = (folder.description(), BTreeMap::new());
+        Cluster { folder, description, processes, guest, host, _permit: Permit::wait() }
+    }
+
+    /// A cluster of the given programs, for packages without `difato`. Nothing runs yet. On drop,
+    /// its guests must stop without an error.
+    pub fn idle(folder: Folder, host: Program, guest: Program) -> Cluster {
+        Cluster::new(folder, Some(host), Some(guest))
+    }
+
+    /// Starts all processes, and waits until they serve and all hosts are connected.
+    pub fn serving(mut self) -> Cluster {
+        self.start_all(Role::Host);
+        self.start_all(Role::Guest);
+        for id in self.ids() {
+            self.await_counter(id, "host_link_ups", self.n() as u64 - 1);
+        }
+        self
+    }
+
+    /// A server's address on the payload network.
+    pub fn payload(&self, id: u16) -> SocketAddr {
+        self.description.servers[usize::from(id)].payload
+    }
+
     /// How many servers there are.
     pub fn n(&self) -> usize {
         self.description.n()
@@ -169,24 +181,17 @@ impl Cluster {
     pub fn start(&mut self, role: Role, id: u16) {
         assert!(!self.processes.contains_key(&(role, id)), "{role:?} {id} runs");
         let log = self.folder.paths().logs().join(format!("{}-{id}.log", role.subcommand()));
-        let log = OpenOptions::new().create(true).append(true).open(log).unwrap();
-        let child = self
-            .command(role, id)
-            // If the tests are killed, the orphaned group's SIGHUP wakes a stopped process, so none
-            // is left behind.
-            .process_group(0)
-            // The log should end with the error, not with a backtrace.
-            .env_remove("RUST_BACKTRACE")
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().unwrap())
-            .stderr(log)
-            .spawn()
-            .unwrap();
-        self.processes.insert((role, id), child);
+        let process = Process::logged(self.command(role, id).stdin(Stdio::null()), &log);
+        self.processes.insert((role, id), process);
+    }
+
+    /// Starts all hosts or all guests.
+    pub fn start_all(&mut self, role: Role) {
+        self.ids().for_each(|id| self.start(role, id));
     }
 
     fn command(&self, role: Role, id: u16) -> Command {
-        if let (Role::Guest, Some(program)) = (role, self.guest) {
+        if let Some(program) = if role == Role::Host { self.host } else { self.guest } {
             return program(&self.folder.dir, id);
         }
         let mut command = Command::new(self.folder.program());
@@ -203,63 +208,69 @@ impl Cluster {
 
     /// The id of a tracked process.
     pub fn pid(&self, role: Role, id: u16) -> i32 {
-        self.processes[&(role, id)].id() as i32
+        self.processes[&(role, id)].pid()
     }
 
     /// Suspends a process (SIGSTOP).
     pub fn pause(&self, role: Role, id: u16) {
-        kill(Pid::from_raw(self.pid(role, id)), Signal::SIGSTOP).unwrap();
+        self.processes[&(role, id)].signal(Signal::SIGSTOP);
     }
 
     /// Resumes a process (SIGCONT).
     pub fn resume(&self, role: Role, id: u16) {
-        kill(Pid::from_raw(self.pid(role, id)), Signal::SIGCONT).unwrap();
+        self.processes[&(role, id)].signal(Signal::SIGCONT);
     }
 
     /// Kills a process at once (SIGKILL).
     pub fn kill(&mut self, role: Role, id: u16) {
-        let mut child = self.processes.remove(&(role, id)).expect("a process that runs");
-        child.kill().unwrap();
-        child.wait().unwrap();
+        drop(self.take(role, id));
+    }
+
+    fn take(&mut self, role: Role, id: u16) -> Process {
+        self.processes.remove(&(role, id)).expect("a process that was started")
     }
 
     /// Kills all processes at once (SIGKILL).
     pub fn kill_all(&mut self) {
-        for child in self.processes.values_mut() {
-            child.kill().unwrap();
-        }
-        for (_, mut child) in std::mem::take(&mut self.processes) {
-            child.wait().unwrap();
-        }
+        self.processes.retain(|_, process| process.ended().is_none());
+        self.processes.values().for_each(|process| process.signal(Signal::SIGKILL));
+        self.processes.clear();
     }
 
     /// Stops a process (SIGTERM).
     pub fn stop(&mut self, role: Role, id: u16) {
-        let child = self.processes.get_mut(&(role, id)).expect("a process that runs");
-        kill(Pid::from_raw(child.id() as i32), Signal::SIGTERM).unwrap();
-        until("a process that was told to stop ends", || child.try_wait().unwrap().is_some());
-        let status = child.wait().unwrap();
-        self.processes.remove(&(role, id));
+        self.processes[&(role, id)].signal(Signal::SIGTERM);
+        let status = self.take(role, id).wait();
         assert!(status.success(), "{role:?} {id} stopped with {status}");
+    }
+
+    /// Stops all hosts or all guests that run.
+    pub fn stop_all(&mut self, role: Role) {
+        let running: Vec<_> = self.ids().filter(|id| self.has(role, *id)).collect();
+        running.into_iter().for_each(|id| self.stop(role, id));
     }
 
     /// Reaps a process that exited by itself with code 2.
     pub fn reap(&mut self, role: Role, id: u16) {
-        let mut child = self.processes.remove(&(role, id)).expect("a process that was started");
-        until("a process ends", || child.try_wait().unwrap().is_some());
-        assert_eq!(child.wait().unwrap().code(), Some(2), "{role:?} {id}");
+        assert_eq!(self.take(role, id).wait().code(), Some(2), "{role:?} {id}");
+    }
+
+    /// The private memory (RssAnon) of each process that runs, in KiB.
+    pub fn private_memory(&self) -> BTreeMap<(Role, u16), u64> {
+        let kib = |process: &Process| resident::kib(&resident::status(process.pid()), "RssAnon:");
+        self.processes.iter().filter_map(|(of, process)| Some((*of, kib(process)?))).collect()
     }
 
     /// Restarts a process and waits until its server answers.
     pub fn restart(&mut self, role: Role, id: u16) {
         self.start(role, id);
-        until("a server answers again", || self.query_status()[usize::from(id)].is_ok());
+        self.await_status(id, "answers again", |_| true);
     }
 
     /// Asserts that no process has exited unexpectedly.
     pub fn assert_all_run(&mut self) {
         for ((role, id), child) in &mut self.processes {
-            let ended = child.try_wait().unwrap();
+            let ended = child.ended();
             assert!(ended.is_none(), "{role:?} {id} has died: {ended:?}");
         }
     }
@@ -271,9 +282,23 @@ impl Cluster {
 
     /// Queries the status of one server.
     pub fn status(&self, id: u16) -> Status {
-        self.query_status()
-            .swap_remove(usize::from(id))
-            .unwrap_or_else(|e| panic!("server {id}: {e}"))
+        self.query(id).unwrap_or_else(|e| panic!("server {id}: {e}"))
+    }
+
+    fn query(&self, id: u16) -> Result<Status, StatusError> {
+        let (cluster, keys) = (self.folder.description(), self.folder.operator_keys());
+        runtime().block_on(client::query_server(&cluster, &keys, ServerId(id), PATIENCE / 3))
+    }
+
+    /// Waits until a server answers with a status that is `wanted`, and returns it.
+    pub fn await_status(&self, id: u16, what: &str, wanted: impl Fn(&Status) -> bool) -> Status {
+        let what = format!("server {id} {what}");
+        poll(&what, 2 * PATIENCE, POLL_INTERVAL, || self.query(id).ok().filter(&wanted))
+    }
+
+    /// Waits until a server's counter is at least `least`.
+    pub fn await_counter(&self, id: u16, name: &str, least: u64) {
+        self.await_status(id, &format!("counts {least} {name}"), |s| counter(s, name) >= least);
     }
 
     /// The value of one server's counter.
@@ -304,18 +329,15 @@ impl Cluster {
 
     /// Waits until a server has delivered order number `order`.
     pub fn await_delivered(&self, id: u16, order: u64) {
-        until(&format!("server {id} has delivered order {order}"), || {
-            let said = self.query_status().swap_remove(usize::from(id));
-            said.is_ok_and(|status| status.delivered.0 >= order)
-        });
+        self.await_status(id, &format!("has delivered order {order}"), |s| s.delivered.0 >= order);
     }
 }
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        for child in self.processes.values_mut() {
-            let _ = child.kill();
-            let _ = child.wait();
+        if self.host.is_some() && !std::thread::panicking() {
+            self.stop_all(Role::Guest);
         }
+        self.kill_all();
     }
 }

@@ -4,14 +4,15 @@
 use std::fmt;
 use std::fs::{self, File};
 use std::io::{Read, Seek, Write};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::{Signal, kill};
+use nix::sys::signal::{SigSet, SigmaskHow, Signal, kill};
 use nix::unistd::Pid;
 
-use super::print_reproduction_on_failure;
+use super::{PATIENCE, POLL_INTERVAL, poll, print_reproduction_on_failure};
 
 /// The timeout for a command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
@@ -119,14 +120,14 @@ impl CommandLine {
     /// Starts it with an input that is written while it runs.
     pub fn spawn_fed(self) -> (Running, ChildStdin) {
         let mut running = self.start(Stdio::piped());
-        let input = running.child.stdin.take().unwrap();
+        let input = running.child.0.stdin.take().unwrap();
         (running, input)
     }
 
     fn start(mut self, input: Stdio) -> Running {
         let [output, errors] = std::array::from_fn(|_| tempfile::tempfile().unwrap());
         let command = self.command.stdin(input).stdout(output.try_clone().unwrap());
-        let child = command.stderr(errors.try_clone().unwrap()).spawn().unwrap();
+        let child = Process::spawn(command.stderr(errors.try_clone().unwrap()));
         Running { child, output, errors, command: format!("{command:?}") }
     }
 
@@ -143,7 +144,7 @@ impl CommandLine {
 
 /// A running command. It is killed on drop.
 pub struct Running {
-    child: Child,
+    child: Process,
     output: File,
     errors: File,
     command: String,
@@ -152,7 +153,7 @@ pub struct Running {
 impl Running {
     /// Its process id.
     pub fn pid(&self) -> i32 {
-        self.child.id() as i32
+        self.child.pid()
     }
 
     /// Its stdout so far.
@@ -167,19 +168,19 @@ impl Running {
 
     /// Kills it (SIGKILL).
     pub fn kill(&mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
+        self.child.0.kill().unwrap();
+        self.child.0.wait().unwrap();
     }
 
     /// Sends a signal and waits for the command to exit.
     pub fn stop(self, signal: Signal) -> CommandOutput {
-        kill(Pid::from_raw(self.pid()), signal).unwrap();
+        self.child.signal(signal);
         self.wait()
     }
 
     /// Whether it has ended.
     pub fn has_ended(&mut self) -> bool {
-        self.child.try_wait().unwrap().is_some()
+        self.child.ended().is_some()
     }
 
     /// Waits until it ends.
@@ -195,16 +196,66 @@ impl Running {
             assert!(!late, "did not exit within {patience:?}: {} {said:?}", self.command);
             std::thread::sleep(Duration::from_millis(5));
         }
-        let code = self.child.wait().unwrap().code();
+        let code = self.child.wait().code();
         let command = std::mem::take(&mut self.command);
         CommandOutput { code, stdout: self.stdout(), stderr: self.stderr(), command }
     }
 }
 
-impl Drop for Running {
+/// A child process. It is killed on drop.
+pub struct Process(Child);
+
+impl Process {
+    /// Starts a command.
+    pub fn spawn(command: &mut Command) -> Process {
+        Process(command.spawn().unwrap())
+    }
+
+    /// Starts a process of a cluster, and appends its output to `log`.
+    pub fn logged(command: &mut Command, log: &Path) -> Process {
+        let log = File::options().create(true).append(true).open(log).unwrap();
+        // The log should end with the error, not with a backtrace.
+        command.env_remove("RUST_BACKTRACE").stdout(log.try_clone().unwrap()).stderr(log);
+        // A test executable inherits this mask, so that its main thread leaves SIGTERM to the server.
+        let own = std::env::current_exe().is_ok_and(|own| own == command.get_program());
+        let blocked: SigSet = own.then_some(Signal::SIGTERM).into_iter().collect();
+        let before = blocked.thread_swap_mask(SigmaskHow::SIG_BLOCK).unwrap();
+        // If the tests are killed, the orphaned group's SIGHUP wakes a stopped process.
+        let process = Process::spawn(command.process_group(0));
+        before.thread_set_mask().unwrap();
+        process
+    }
+
+    /// Its process id.
+    pub fn pid(&self) -> i32 {
+        self.0.id() as i32
+    }
+
+    /// Sends a signal.
+    pub fn signal(&self, signal: Signal) {
+        kill(Pid::from_raw(self.pid()), signal).unwrap();
+    }
+
+    /// Closes the pipe to its standard input.
+    pub fn close_input(&mut self) {
+        self.0.stdin = None;
+    }
+
+    /// Its exit status, if it has exited.
+    pub fn ended(&mut self) -> Option<ExitStatus> {
+        self.0.try_wait().unwrap()
+    }
+
+    /// Waits until it exits.
+    pub fn wait(&mut self) -> ExitStatus {
+        poll("a process ends", PATIENCE, POLL_INTERVAL, || self.ended())
+    }
+}
+
+impl Drop for Process {
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        let _ = self.0.kill();
+        let _ = self.0.wait();
     }
 }
 

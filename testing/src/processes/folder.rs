@@ -1,8 +1,7 @@
 //! Creates and edits a test cluster's folder: `cluster.toml`, keys, and the files that its
 //! processes write.
 
-use std::collections::VecDeque;
-use std::fmt::Write as _;
+use std::collections::{BTreeSet, VecDeque};
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -27,7 +26,7 @@ use crate::keys::{self, CLUSTER};
 /// The timeout for a status query.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Lines of each log that a failure prints.
-const LOG_LINES: usize = 15;
+const LOG_LINES: usize = 20;
 
 /// Returns unique addresses for the trusted and the payload network. They use this process's own
 /// loopback addresses, and ports below the ephemeral range. Probing for a free port would not do,
@@ -152,40 +151,42 @@ impl Folder {
         CommandLine::new(self.program(), here).args(args.iter().copied()).run()
     }
 
+    /// The operator's keys.
+    pub fn operator_keys(&self) -> OperatorKeys {
+        load_keys(&self.paths().operator_keys()).unwrap_or_else(|error| panic!("{error}"))
+    }
+
     /// Queries the status of all servers.
     pub fn query_status(&self) -> Vec<Result<Status, StatusError>> {
-        let keys: Result<OperatorKeys, _> = load_keys(&self.paths().operator_keys());
-        let keys = keys.unwrap_or_else(|error| panic!("{error}"));
+        let keys = self.operator_keys();
         runtime().block_on(client::query_status(&self.description(), &keys, STATUS_TIMEOUT))
     }
 
     /// The log of a process of this name.
     pub fn log(&self, name: &str) -> String {
-        let file = self.paths().logs().join(format!("{name}.log"));
-        String::from_utf8_lossy(&fs::read(file).unwrap_or_default()).into_owned()
+        read_log(&self.paths().logs().join(format!("{name}.log")))
     }
+}
 
-    fn log_tails(&self) -> String {
-        let mut text = String::new();
-        let Ok(logs) = fs::read_dir(self.paths().logs()) else { return text };
-        let mut logs: Vec<_> = logs.flatten().map(|entry| entry.path()).collect();
-        logs.sort();
-        for log in logs {
-            let all = fs::read(&log).unwrap_or_default();
-            let all = String::from_utf8_lossy(&all);
-            let lines: Vec<_> = all.lines().collect();
-            let tail = &lines[lines.len().saturating_sub(LOG_LINES)..];
-            let _ = writeln!(text, "--- {}\n{}", path(&log), tail.join("\n"));
-        }
-        text
+/// The contents of a log. A missing one is empty.
+pub(super) fn read_log(file: &Path) -> String {
+    String::from_utf8_lossy(&fs::read(file).unwrap_or_default()).into_owned()
+}
+
+/// Prints the end of each log in the folder `logs`, if the test is failing.
+pub(super) fn print_logs_on_failure(logs: &Path) {
+    let (true, Ok(logs)) = (thread::panicking(), fs::read_dir(logs)) else { return };
+    for log in logs.flatten().map(|entry| entry.path()).collect::<BTreeSet<_>>() {
+        let all = read_log(&log);
+        let lines: Vec<_> = all.lines().collect();
+        let tail = &lines[lines.len().saturating_sub(LOG_LINES)..];
+        eprintln!("--- {}\n{}", path(&log), tail.join("\n"));
     }
 }
 
 impl Drop for Folder {
     fn drop(&mut self) {
-        if thread::panicking() {
-            eprintln!("the ends of the logs:\n{}", self.log_tails());
-        }
+        print_logs_on_failure(&self.paths().logs());
     }
 }
 

@@ -4,19 +4,35 @@
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::AsFd;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use protocol::messages::{
     self, OrderMessage, ServerFrame, ToClient, ToGuest, ToServer, max_frame_bytes,
 };
 use shared_registers::channel::{Channel, Event};
-use shared_registers::cluster::Cluster as Description;
+use shared_registers::cluster::{ClientKeys, Cluster as Description, load_keys};
 use shared_registers::crypto::Secret;
-use shared_registers::ids::ServerId;
+use shared_registers::ids::{ClientId, ServerId};
 use shared_registers::link::{Link, LinkError, Party};
 
-use super::{PATIENCE, until};
+use super::{Cluster, PATIENCE, until};
+
+/// Raw connections to the cluster's guests.
+impl Cluster {
+    /// Connects to a guest as a client.
+    pub fn client(&self, client: u32, server: u16) -> Peer {
+        let id = ClientId(client);
+        let keys: ClientKeys = load_keys(&self.folder.paths().client_keys(id)).unwrap();
+        Peer::dial(&self.description, Party::Client(id), server, &keys.replies[usize::from(server)])
+    }
+
+    /// Connects to a guest as the operator.
+    pub fn operator(&self, server: u16) -> Peer {
+        let keys = self.folder.operator_keys();
+        Peer::dial(&self.description, Party::Operator, server, &keys.replies[usize::from(server)])
+    }
+}
 
 /// A connection to a guest.
 pub struct Peer {
@@ -139,16 +155,10 @@ impl Peer {
 
 /// Connects as soon as the address accepts connections.
 pub fn connect(address: SocketAddr) -> TcpStream {
-    let start = Instant::now();
-    loop {
-        match TcpStream::connect(address) {
-            Ok(stream) => {
-                stream.set_nonblocking(true).expect("it is a socket");
-                return stream;
-            }
-            Err(error) => assert!(start.elapsed() < PATIENCE, "{address}: {error}"),
-        }
-    }
+    let (what, every) = (format!("{address} accepts connections"), Duration::from_micros(200));
+    let stream = super::poll(&what, PATIENCE, every, || TcpStream::connect(address).ok());
+    stream.set_nonblocking(true).expect("it is a socket");
+    stream
 }
 
 /// Waits until the other end of a raw connection is closed.

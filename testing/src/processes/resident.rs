@@ -26,12 +26,9 @@ impl Memory {
     ///
     /// If it does not run.
     pub fn of(pid: i32, registers: &Path) -> Memory {
-        let read = |what: &str| fs::read_to_string(format!("/proc/{pid}/{what}")).unwrap();
-        let (status, maps) = (read("status"), read("smaps"));
-        let word = |name: &str| {
-            let line = status.lines().find_map(|line| line.strip_prefix(name)).unwrap();
-            line.split_whitespace().next().unwrap().parse().unwrap()
-        };
+        let maps = fs::read_to_string(format!("/proc/{pid}/smaps")).unwrap();
+        let status = status(pid);
+        let word = |name: &str| kib(&status, name).unwrap();
         Memory {
             resident: word("VmRSS:"),
             private: word("RssAnon:"),
@@ -40,6 +37,16 @@ impl Memory {
             registers: mapped(&maps, registers),
         }
     }
+}
+
+/// The text of `/proc/PID/status`. It is empty if the process is gone.
+pub(super) fn status(pid: i32) -> String {
+    fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default()
+}
+
+/// The value of one line of a [`status`].
+pub(super) fn kib(status: &str, name: &str) -> Option<u64> {
+    status.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()?.parse().ok()
 }
 
 /// The resident KiB of the files in `folder`, according to `smaps`.

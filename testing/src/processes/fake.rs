@@ -2,11 +2,12 @@
 //! client's frames go in, and the answers of a real cluster come out. Each server can be given a
 //! fault.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use client::{Client, ClientConfig};
+use client::ClientConfig;
 use protocol::messages::{
     Body, Credit, Delivery, Refusal, Reply, Status, ToClient, ToServer, decode, encode,
     max_frame_bytes,
@@ -16,19 +17,21 @@ use shared_registers::cluster::{ClientKeys, Cluster, OperatorKeys, ServerAddress
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber, ServerId, Term};
 use shared_registers::order;
-use testing::keys::{CLUSTER, client_file, order_key, reply_key};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 
+use crate::keys::{CLUSTER, client_file, order_key, reply_key};
+
 /// The only client that it knows.
 const CLIENT: ClientId = ClientId(0);
 /// A test that waits longer than this has failed.
-pub(crate) const BOUND: Duration = Duration::from_secs(20);
+pub const BOUND: Duration = Duration::from_secs(20);
 
 /// What a server does.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Behaviour {
+pub enum Behaviour {
+    /// Answers correctly.
     Honest,
     /// Makes up replies and deliveries.
     Lying,
@@ -52,7 +55,7 @@ pub(crate) enum Behaviour {
 
 /// What a compromised server may send to a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Lie {
+pub enum Lie {
     /// A wrong order number.
     Order,
     /// A wrong reply.
@@ -81,6 +84,8 @@ pub(crate) enum Lie {
 struct Shared {
     behaviours: Vec<Behaviour>,
     delivered: Vec<(OrderId, Vec<u8>)>,
+    /// The index in `delivered`, by session and count.
+    index: BTreeMap<(u64, u64), usize>,
     /// For each server, the queue of messages to send to the client.
     outboxes: Vec<mpsc::UnboundedSender<ToClient>>,
     /// By server: which delivery is next, and the credit for it.
@@ -92,19 +97,20 @@ struct Shared {
 }
 
 /// The cluster.
-pub(crate) struct Fake {
-    pub(crate) cluster: Cluster,
-    behaviours: Vec<Behaviour>,
+pub struct Fake {
+    /// Its settings and addresses.
+    pub cluster: Cluster,
     shared: Arc<Mutex<Shared>>,
 }
 
 /// What the application replies to a message.
-pub(crate) fn echo(payload: &[u8]) -> Vec<u8> {
+pub fn echo(payload: &[u8]) -> Vec<u8> {
     payload.iter().rev().copied().collect()
 }
 
 impl Fake {
-    pub(crate) async fn start(behaviours: &[Behaviour]) -> Fake {
+    /// Starts one server for each behaviour, on the current runtime.
+    pub async fn start(behaviours: &[Behaviour]) -> Fake {
         let shared = Shared { behaviours: behaviours.to_vec(), ..Shared::default() };
         let shared = Arc::new(Mutex::new(shared));
         let mut servers = Vec::new();
@@ -124,44 +130,43 @@ impl Fake {
         }
         let f = (behaviours.len() - 1) / 2;
         let cluster = Cluster::new(CLUSTER, f, 4, "echo", servers);
-        Fake { cluster, behaviours: behaviours.to_vec(), shared }
+        Fake { cluster, shared }
     }
 
-    pub(crate) fn keys(&self) -> ClientKeys {
-        client_file(CLIENT, self.behaviours.len())
+    /// The client's keys.
+    pub fn keys(&self) -> ClientKeys {
+        client_file(CLIENT, self.cluster.n())
     }
 
-    pub(crate) fn operator_keys(&self) -> OperatorKeys {
+    /// The operator's keys.
+    pub fn operator_keys(&self) -> OperatorKeys {
         OperatorKeys { replies: self.keys().replies }
     }
 
-    pub(crate) fn config(&self) -> ClientConfig {
+    /// The client's configuration.
+    pub fn config(&self) -> ClientConfig {
         let mut config = ClientConfig::new(&self.cluster, CLIENT, &self.keys()).unwrap();
         config.deadline = BOUND;
         config
     }
 
-    pub(crate) fn client(&self) -> Client {
-        Client::connect(self.config())
-    }
-
     /// By server: how many deliveries it has sent a subscriber.
-    pub(crate) fn sent(&self) -> Vec<u64> {
+    pub fn sent(&self) -> Vec<u64> {
         self.shared.lock().unwrap().sent.clone()
     }
 
     /// Bytes of floods that clients have read, or their sockets hold.
-    pub(crate) fn flooded(&self) -> u64 {
+    pub fn flooded(&self) -> u64 {
         self.shared.lock().unwrap().flooded.load(Ordering::Relaxed)
     }
 
     /// How many servers have a subscriber.
-    pub(crate) fn subscribed(&self) -> usize {
+    pub fn subscribed(&self) -> usize {
         self.shared.lock().unwrap().subscribed.iter().flatten().count()
     }
 
     /// Payloads in the order of their delivery.
-    pub(crate) fn delivered(&self) -> Vec<Vec<u8>> {
+    pub fn delivered(&self) -> Vec<Vec<u8>> {
         self.shared.lock().unwrap().delivered.iter().map(|(_, p)| p.clone()).collect()
     }
 }
@@ -179,6 +184,7 @@ impl Server {
         }
         loop {
             let (stream, _) = listener.accept().await.unwrap();
+            stream.set_nodelay(true).unwrap();
             // One connection at a time is all that these tests need.
             self.serve(stream, &mut told).await;
             self.shared.lock().unwrap().subscribed[self.id] = None;
@@ -239,6 +245,7 @@ impl Server {
         if self.behaviour == Behaviour::Silent {
             return Vec::new();
         }
+        let lie = self.behaviour == Behaviour::Lying;
         match message {
             ToServer::Order(order) if self.behaviour == Behaviour::Refusing => {
                 let OrderId { session, count, .. } = order.id;
@@ -248,11 +255,11 @@ impl Server {
                 let digest = order::digest(&CLUSTER, sent.id, &sent.payload);
                 let key = order_key(CLIENT, ServerId(self.id as u16));
                 assert_eq!(order::mac(&key, &digest).0, *sent.macs[self.id]);
-                if let Some(at) = shared.delivered.iter().position(|(id, _)| *id == sent.id) {
-                    return vec![self.reply(&shared, at, true)];
+                let OrderId { session, count, .. } = sent.id;
+                if let Some(at) = shared.index.get(&(session, count)) {
+                    return vec![reply(&shared, *at, true, lie)];
                 }
-                let last = shared.delivered.iter().filter(|(id, _)| id.session == sent.id.session);
-                if last.count() as u64 + 1 == sent.id.count {
+                if count == 1 || shared.index.contains_key(&(session, count - 1)) {
                     deliver(&mut shared, sent.id, sent.payload);
                 }
                 Vec::new()
@@ -271,13 +278,10 @@ impl Server {
                 Vec::new()
             }
             ToServer::FetchReply { session, count } => {
-                let find =
-                    |(id, _): &(OrderId, Vec<u8>)| (id.session, id.count) == (session, count);
-                let at = shared.delivered.iter().position(find);
-                at.map(|at| self.reply(&shared, at, true)).into_iter().collect()
+                let at = shared.index.get(&(session, count));
+                at.map(|at| reply(&shared, *at, true, lie)).into_iter().collect()
             }
             ToServer::FetchDelivery { order } => {
-                let lie = self.behaviour == Behaviour::Lying;
                 vec![ToClient::Delivery(delivery(&shared, order.0 as usize - 1, true, lie))]
             }
             ToServer::Status => {
@@ -287,10 +291,6 @@ impl Server {
             }
             ToServer::Trace { .. } | ToServer::Sent { .. } => Vec::new(),
         }
-    }
-
-    fn reply(&self, shared: &Shared, at: usize, with: bool) -> ToClient {
-        reply(shared, at, with, self.behaviour == Behaviour::Lying)
     }
 }
 
@@ -361,8 +361,9 @@ fn flood(mut stream: std::net::TcpStream, mut channel: Channel, lie: Lie, floode
 
 /// Appends a request to the list. Every server replies, and server 0 includes the bytes.
 fn deliver(shared: &mut Shared, id: OrderId, payload: Vec<u8>) {
+    let at = shared.delivered.len();
     shared.delivered.push((id, payload));
-    let at = shared.delivered.len() - 1;
+    shared.index.insert((id.session, id.count), at);
     for server in 0..shared.outboxes.len() {
         let behaviour = shared.behaviours[server];
         if matches!(behaviour, Behaviour::Silent | Behaviour::Down) {
