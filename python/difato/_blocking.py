@@ -1,0 +1,31 @@
+"""The entry points for blocking programs."""
+
+from __future__ import annotations
+
+from ._arguments import REQUEST_SECONDS, STATUS_SECONDS, Folder, Time
+from ._clients import Broadcast, Connection, query_status
+from ._data import ServerStatus
+from ._modes import Blocking, finish
+
+
+def connect(
+    dir: Folder | None = None, *, client: int | None = None, timeout: Time = REQUEST_SECONDS
+) -> Connection[Blocking]:
+    """Connects to the coordination service of the cluster in `dir`, by default `DIFATO_DIR`.
+
+    `client` defaults to `DIFATO_CLIENT`, or to the smallest free id above 0. The call does not wait
+    for the servers. A request without an answer raises `Unavailable` after `timeout`.
+    """
+    return Connection(Blocking(), dir, client, timeout)
+
+
+def broadcast(
+    dir: Folder | None = None, *, client: int | None = None, timeout: Time = REQUEST_SECONDS
+) -> Broadcast[Blocking]:
+    """Like `connect`, for the plain broadcast. It needs `client` or `DIFATO_CLIENT`."""
+    return Broadcast(Blocking(), dir, client, timeout)
+
+
+def status(dir: Folder | None = None, *, timeout: Time = STATUS_SECONDS) -> list[ServerStatus]:
+    """Asks every server for its status. It needs `keys/operator.key`."""
+    return finish(query_status(Blocking(), dir, timeout))

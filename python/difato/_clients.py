@@ -1,0 +1,91 @@
+"""The connections to a cluster: to its coordination service, or to its plain broadcast."""
+
+from __future__ import annotations
+
+import os
+from functools import partial
+from typing import Literal
+
+from . import _native
+from ._arguments import Folder, Time, Value, client_id, cluster_folder, seconds, to_bytes
+from ._data import Message, Reply, ServerStatus, SpaceInfo, SpaceOptions, to_space_info
+from ._handle import Client, M, Session, operation
+from ._modes import Async, Blocking
+from ._space import Space
+from ._stream import Stream
+from .errors import ConfigError, InvalidArgument
+
+
+class Connection(Client[M]):
+    """A connection to the coordination service, from `connect`. Threads and tasks may share it."""
+
+    def __init__(self, mode: M, dir: Folder | None, client: int | None, timeout: Time) -> None:
+        self._native = _native.Connection(cluster_folder(dir), client_id(client), seconds(timeout))
+        super().__init__(Session(mode, self._native.close))
+        self.client_id = self._native.client_id()
+
+    def space(self, name: str | None = None) -> Space[M]:
+        """This space, or else `DIFATO_SPACE` or "default". Its first use reports a missing one."""
+        if name is None:
+            name = os.environ.get("DIFATO_SPACE") or "default"
+        return Space(self._session, self._native.space(name), name)
+
+    @operation
+    async def create_space(self, name: str, options: SpaceOptions | None = None) -> Space[M]:
+        """Creates a space, by default open to all clients. At first only client 0 may."""
+        await self._run(self._native.create_space(name, options or SpaceOptions(None, None, None)))
+        return self.space(name)
+
+    @operation
+    async def delete_space(self, name: str) -> None:
+        """Deletes a space with its entries and leases."""
+        await self._run(self._native.delete_space(name))
+
+    @operation
+    async def spaces(self) -> list[SpaceInfo]:
+        """The spaces in which this client has a right."""
+        return [to_space_info(space) for space in await self._run(self._native.spaces())]
+
+
+class Broadcast(Client[M]):
+    """A client of the atomic broadcast, from `broadcast`. Threads and tasks may share it."""
+
+    def __init__(self, mode: M, dir: Folder | None, client: int | None, timeout: Time) -> None:
+        folder, client = cluster_folder(dir), client_id(client)
+        if client is None:
+            raise ConfigError("no client id is named; pass `client`, or set DIFATO_CLIENT")
+        self._native = _native.Broadcast(folder, client, seconds(timeout))
+        super().__init__(Session(mode, self._native.close))
+        self.client_id = client
+
+    @operation
+    async def send(self, payload: Value) -> int:
+        """Sends a request, and returns its order number."""
+        return await self._run(self._native.send(to_bytes(payload)))
+
+    @operation
+    async def invoke(self, payload: Value) -> Reply:
+        """Sends a request, and returns the application's reply."""
+        return Reply(*await self._run(self._native.invoke(to_bytes(payload))))
+
+    def listen(self, start: int | Literal["oldest", "now"] = "oldest") -> Stream[Message, M]:
+        """The ordered requests of all clients. An earlier listener of this client gets `Closed`."""
+        named: dict[object, int | None] = {"oldest": 0, "now": None}
+        if start in named:
+            first = named[start]
+        elif isinstance(start, int) and 0 < start < 2**64:
+            first = start
+        else:
+            raise InvalidArgument(f"`start` is {start!r}; give 'oldest', 'now' or a number from 1")
+        begin = partial(self._native.listen, first)
+        return Stream(self._session, begin, lambda raw: Message(**raw))._opened_if_blocking()
+
+
+async def query_status(
+    mode: Blocking | Async, dir: Folder | None, timeout: Time
+) -> list[ServerStatus]:
+    """Asks all servers at once."""
+    servers = await mode.wait(_native.status(cluster_folder(dir), seconds(timeout)))
+    for raw in servers:
+        raw["sequencer"] = None if raw["term"] is None else raw["term"] % len(servers)
+    return [ServerStatus(up=raw["why"] is None, **raw) for raw in servers]

@@ -1,0 +1,31 @@
+"""The entry points for asyncio. Their objects have the same methods, as coroutines."""
+
+from __future__ import annotations
+
+from ._arguments import REQUEST_SECONDS, STATUS_SECONDS, Folder, Time
+from ._clients import Broadcast, Connection, query_status
+from ._data import ServerStatus
+from ._modes import Async
+
+__all__ = ["broadcast", "connect", "status"]
+
+
+def connect(
+    dir: Folder | None = None, *, client: int | None = None, timeout: Time = REQUEST_SECONDS
+) -> Connection[Async]:
+    """Like `difato.connect`, for `async with` or `await`."""
+    return Connection(Async(), dir, client, timeout)
+
+
+def broadcast(
+    dir: Folder | None = None, *, client: int | None = None, timeout: Time = REQUEST_SECONDS
+) -> Broadcast[Async]:
+    """Like `difato.broadcast`, for `async with` or `await`."""
+    return Broadcast(Async(), dir, client, timeout)
+
+
+async def status(
+    dir: Folder | None = None, *, timeout: Time = STATUS_SECONDS
+) -> list[ServerStatus]:
+    """Like `difato.status`."""
+    return await query_status(Async(), dir, timeout)

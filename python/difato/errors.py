@@ -1,0 +1,76 @@
+"""The exceptions of this package. All derive from `Error`."""
+
+
+class Error(Exception):
+    """A call has failed."""
+
+    may_have_happened: bool = False
+    """Whether the request may have been executed. If so, read before you repeat it."""
+
+
+class InvalidArgument(Error, ValueError):
+    """A key, a name or a time is malformed, or arguments do not fit together."""
+
+
+class UsageError(Error, RuntimeError):
+    """The object is not in a state for this call, such as a lock that is acquired twice."""
+
+
+class ConfigError(Error):
+    """The cluster's files are missing or wrong."""
+
+
+class ClientInUse(ConfigError):
+    """Another connection on this machine has the client id."""
+
+
+class Closed(Error):
+    """The object or its connection was closed, or belongs to the parent process."""
+
+
+class TimedOut(Error, TimeoutError):
+    """A wait has reached its `timeout`. It has taken nothing."""
+
+
+class Unavailable(Error, ConnectionError):
+    """The cluster did not answer. See `may_have_happened`."""
+
+
+class LeaseLost(Error):
+    """A lease has ended. Stop the work that depends on it."""
+
+
+class LockLost(LeaseLost):
+    """A lock or a claimed job is no longer held. Another client may have it."""
+
+
+class BadSecret(Error):
+    """An entry does not open as a secret."""
+
+
+class Refused(Error):
+    """The cluster has refused the request. Nothing has changed."""
+
+
+class Denied(Refused, PermissionError):
+    """The client lacks a right."""
+
+
+class NotFound(Refused, LookupError):
+    """The space, lease or entry that the request needs does not exist."""
+
+
+class Exists(Refused):
+    """The name is taken."""
+
+
+class TooLarge(Refused):
+    """The request or its reply exceeds a limit."""
+
+
+class Full(Refused):
+    """The space, or the client's share, has no room left."""
+
+
+class TooOld(Refused):
+    """The history that a read, watch or listener needs is gone. Start from the current state."""

@@ -1,0 +1,117 @@
+//! The plain atomic broadcast, and the servers' status.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use client::{Client, ClientConfig};
+use pyo3::prelude::*;
+use shared_registers::cluster::{Cluster, OperatorKeys, Paths, load_keys};
+use shared_registers::ids::OrderNumber;
+
+use crate::call::{Call, Source};
+use crate::error::Result;
+use crate::request::duration;
+use crate::runtime::{Owned, runtime};
+
+#[derive(IntoPyObject)]
+struct Message {
+    order: u64,
+    client: u32,
+    session: u64,
+    count: u64,
+    time_us: u64,
+    payload: Vec<u8>,
+}
+
+impl From<client::Message> for Message {
+    fn from(message: client::Message) -> Message {
+        let client::Message { order, client, session, count, time, payload } = message;
+        Message { order: order.0, client: client.0, session, count, time_us: time.0, payload }
+    }
+}
+
+#[pyclass(frozen, module = "difato._native")]
+pub(crate) struct Broadcast(Owned<Arc<Client>>);
+
+#[pymethods]
+impl Broadcast {
+    #[new]
+    fn new(dir: PathBuf, client: u32, timeout: f64) -> Result<Broadcast> {
+        let mut config = ClientConfig::load(&dir, client)?;
+        config.deadline = duration(timeout);
+        let _context = runtime()?.enter();
+        Ok(Broadcast(Owned::new(Arc::new(Client::connect(config)))))
+    }
+
+    fn send(&self, payload: Vec<u8>) -> Result<Call> {
+        let client = self.0.get()?;
+        Ok(Call::new(async move { Ok(client.broadcast(payload).await?.order.0) }))
+    }
+
+    fn invoke(&self, payload: Vec<u8>) -> Result<Call> {
+        let client = self.0.get()?;
+        Ok(Call::new(async move {
+            let reply = client.invoke(payload).await?;
+            Ok((reply.order.0, reply.bytes))
+        }))
+    }
+
+    /// `None` starts now, and 0 at the oldest message.
+    fn listen(&self, start: Option<u64>) -> Result<Call> {
+        let client = self.0.get()?;
+        Ok(Call::new(async move {
+            let messages = match start {
+                None => client.subscribe_now().await?.1,
+                Some(0) => client.subscribe_oldest(),
+                Some(order) => client.subscribe(OrderNumber(order)),
+            };
+            Ok(Source::new(messages, |messages| {
+                Call::new(async move { Ok(Message::from(messages.lock().await.next().await?)) })
+            }))
+        }))
+    }
+
+    fn close(&self) -> Call {
+        let client = self.0.take().and_then(Arc::into_inner);
+        Call::new(async move {
+            if let Some(client) = client {
+                client.close().await;
+            }
+            Ok(())
+        })
+    }
+}
+
+#[derive(Default, IntoPyObject)]
+struct ServerStatus {
+    id: usize,
+    why: Option<String>,
+    term: Option<u64>,
+    delivered: Option<u64>,
+    catching_up: bool,
+    counters: BTreeMap<String, u64>,
+}
+
+/// Asks all servers for their status.
+#[pyfunction]
+pub(crate) fn status(dir: PathBuf, timeout: f64) -> Result<Call> {
+    let paths = Paths::new(&dir);
+    let cluster = Cluster::load(&paths)?;
+    let keys: OperatorKeys = load_keys(&paths.operator_keys())?;
+    Ok(Call::new(async move {
+        let answers = client::query_status(&cluster, &keys, duration(timeout)).await;
+        let servers = answers.into_iter().enumerate().map(|(id, answer)| match answer {
+            Ok(status) => ServerStatus {
+                id,
+                why: (!status.host_up).then(|| "its host agent is not running".into()),
+                term: Some(status.term.0),
+                delivered: Some(status.delivered.0),
+                catching_up: status.catching_up.is_some(),
+                counters: status.counters.into_iter().collect(),
+            },
+            Err(why) => ServerStatus { id, why: Some(why.to_string()), ..ServerStatus::default() },
+        });
+        Ok(Vec::from_iter(servers))
+    }))
+}

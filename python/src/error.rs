@@ -1,0 +1,102 @@
+//! The errors of the client libraries go in, and the exceptions of `difato.errors` come out.
+
+use std::fmt::Display;
+
+use client::{ClientError, Outcome};
+use coordination_client::{Error, Refusal};
+use pyo3::prelude::*;
+use shared_registers::cluster::ConfigError;
+
+pub(crate) type Result<T> = std::result::Result<T, Failure>;
+
+/// An exception that is not yet a Python object.
+pub(crate) struct Failure {
+    class: &'static str,
+    message: String,
+    may_have_happened: bool,
+}
+
+impl Failure {
+    pub(crate) fn new(class: &'static str, message: impl Display) -> Failure {
+        Failure { class, message: message.to_string(), may_have_happened: false }
+    }
+
+    pub(crate) fn invalid(message: impl Display) -> Failure {
+        Failure::new("InvalidArgument", message)
+    }
+
+    pub(crate) fn closed() -> Failure {
+        Failure::new("Closed", "this object or its connection was closed; open a new one")
+    }
+
+    pub(crate) fn system(what: &str, error: impl Display) -> Failure {
+        Failure::new("Error", format!("cannot get {what} from the operating system: {error}"))
+    }
+
+    pub(crate) fn uncertain(self, may_have_happened: bool) -> Failure {
+        Failure { may_have_happened, ..self }
+    }
+
+    fn exception(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
+        let exception = py.import("difato.errors")?.getattr(self.class)?.call1((self.message,))?;
+        exception.setattr("may_have_happened", self.may_have_happened)?;
+        Ok(exception)
+    }
+}
+
+impl From<Failure> for PyErr {
+    fn from(failure: Failure) -> PyErr {
+        Python::attach(|py| failure.exception(py).map_or_else(|error| error, PyErr::from_value))
+    }
+}
+
+impl From<ConfigError> for Failure {
+    fn from(error: ConfigError) -> Failure {
+        Failure::new("ConfigError", error)
+    }
+}
+
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Failure {
+        let class = match &error {
+            ClientError::Deadline(why) if why.private_order => {
+                return Failure::new("Denied", &error);
+            }
+            ClientError::Deadline(_) | ClientError::Gone(_) => "Unavailable",
+            ClientError::WrongKey { .. } => "ConfigError",
+            ClientError::Refused { .. } => "Denied",
+            ClientError::TooLarge { .. } => "TooLarge",
+            ClientError::TooOld { .. } => "TooOld",
+            ClientError::Replaced | ClientError::Closed => "Closed",
+        };
+        Failure::new(class, &error).uncertain(error.outcome() != Outcome::NotOrdered)
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Failure {
+        let class = match &error {
+            Error::Unanswered(error) => return error.clone().into(),
+            Error::Refused(Refusal::NoSpace(_) | Refusal::NotFound(_) | Refusal::Expired(_)) => {
+                "NotFound"
+            }
+            Error::Refused(Refusal::Denied { .. }) => "Denied",
+            Error::Refused(Refusal::Exists(_)) => "Exists",
+            Error::Refused(Refusal::TooLarge(..)) => "TooLarge",
+            Error::Refused(Refusal::Full(..)) => "Full",
+            Error::Refused(Refusal::TooOld { .. }) | Error::SpaceReplaced(_) => "TooOld",
+            Error::Refused(Refusal::Malformed(_)) | Error::Usage(_) => "InvalidArgument",
+            Error::Refused(_) => "Refused",
+            Error::Busy(_) | Error::Unavailable(_) | Error::Unknown => "Unavailable",
+            Error::TimedOut(_) => "TimedOut",
+            Error::LeaseLost(_) => "LeaseLost",
+            Error::LockLost(_) => "LockLost",
+            Error::BadSecret { .. } => "BadSecret",
+            Error::InUse { .. } => "ClientInUse",
+            Error::Config(_) | Error::WrongApplication => "ConfigError",
+            Error::Closed => "Closed",
+            _ => "Error",
+        };
+        Failure::new(class, &error).uncertain(error.may_have_happened())
+    }
+}

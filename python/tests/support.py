@@ -1,0 +1,73 @@
+"""Real clusters, the `difato` command and Python programs as processes."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import textwrap
+import time
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from pathlib import Path
+
+ROOT = Path(__file__).parents[2]
+DIFATO = os.environ.get("DIFATO", str(ROOT / "target/debug/difato"))
+PATIENCE = 60
+
+
+def command(*args: str | Path, code: int = 0) -> str:
+    """Runs `difato`, checks its exit code, and returns its output."""
+    done = subprocess.run([DIFATO, *args], capture_output=True, text=True, timeout=PATIENCE)
+    assert done.returncode == code, done.stderr
+    return done.stdout.strip()
+
+
+@contextmanager
+def process(*args: str | Path, stderr: int | None = None) -> Iterator[subprocess.Popen[str]]:
+    """A process that is stopped at the end of the block."""
+    with subprocess.Popen(args, stdout=subprocess.PIPE, stderr=stderr, text=True) as child:
+        try:
+            yield child
+        finally:
+            child.terminate()
+            try:
+                child.wait(PATIENCE)
+            finally:
+                child.kill()
+
+
+def program(source: str) -> AbstractContextManager[subprocess.Popen[str]]:
+    """A Python process with `cluster` and `space`. Its errors go to its output."""
+    start = "import difato, os, signal, sys, threading\n"
+    start += "cluster = difato.connect()\nspace = cluster.space()\n"
+    flags = "-I", "-u", "-Wignore::DeprecationWarning", "-c"
+    return process(
+        sys.executable, *flags, start + textwrap.dedent(source), stderr=subprocess.STDOUT
+    )
+
+
+def line(child: subprocess.Popen[str]) -> str:
+    """The next line of its output."""
+    assert child.stdout
+    text: str = child.stdout.readline()
+    assert text, "the process has ended"
+    return text.strip()
+
+
+@contextmanager
+def running(folder: Path, application: str) -> Iterator[Path]:
+    """A new cluster of three servers."""
+    command("cluster", "init", folder, "--application", application, "--durability", "process")
+    with process(DIFATO, "cluster", "up", folder) as cluster:
+        while "up and serving" not in line(cluster):
+            pass
+        yield folder
+
+
+def until(condition: Callable[[], object]) -> None:
+    """Waits until the condition holds."""
+    deadline = time.monotonic() + PATIENCE
+    while not condition():
+        assert time.monotonic() < deadline, "the condition did not come true"
+        time.sleep(0.01)
