@@ -16,7 +16,7 @@
 //! |---|---|---|
 //! | `STORM_SEED` | the first round's seed; each further round has the next | 1 |
 //! | `STORM_SECONDS` | rounds begin until so many seconds have passed | 0: one of each `f` |
-//! | `STORM_ROUND_SECONDS` | how long a round breaks things, besides its calms | 3 |
+//! | `STORM_ROUND_SECONDS` | how long a round breaks things, besides its calms | 6 |
 //! | `STORM_F` | 1 or 2 | the rounds take turns |
 //! | `STORM_RING_BYTES` | `ring_bytes` in `cluster.toml` | 2 MiB: rings wrap around |
 //! | `STORM_KILLS` | how often the kill loop kills | 15 |

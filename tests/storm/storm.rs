@@ -33,7 +33,7 @@ const JOBS: [Job; 5] = [
 fn a_storm_from_a_seed() {
     let seed: u64 = setting("STORM_SEED", 1);
     let seconds = Duration::from_secs(setting("STORM_SECONDS", 0));
-    let time = Duration::from_secs(setting("STORM_ROUND_SECONDS", 3));
+    let time = Duration::from_secs(setting("STORM_ROUND_SECONDS", 6));
     let only: u16 = setting("STORM_F", 0);
     let start = Instant::now();
     for round in 0.. {
