@@ -73,12 +73,14 @@ impl World {
     /// Starts a cluster, and one client for each job.
     pub(crate) fn new(cluster: Builder, seed: u64, jobs: &[Job]) -> World {
         let cluster = cluster.clients(jobs.len() as u32).guest(crate::process::guest).start();
+        // Attaching copies files. Under load, the rings could wrap around meanwhile.
+        let streams = Streams::attach_all(&cluster);
         let mut crew = Clients::new(&cluster, seed, jobs);
         crew.start_all();
         World {
             crew,
             watch: Watch::start(&cluster),
-            streams: Streams::attach_all(&cluster),
+            streams,
             health: cluster.ids().map(|_| Health::default()).collect(),
             returns: Vec::new(),
             memory: BTreeMap::new(),
