@@ -7,12 +7,11 @@
 //! | [`take`], [`watch`], [`leases`] | `take`, `watch`, `lease` |
 //! | [`spaces`] | `space`, `settings` |
 //! | [`etcd`] | `etcd` |
-//! | [`keys`], [`units`] | keys, ranges, times, sizes and lists of clients as text |
+//! | [`units`] | times, sizes and lists of clients as text |
 //! | [`mod@print`] | entries as text and JSON |
 
 mod entries;
 mod etcd;
-pub(crate) mod keys;
 mod leases;
 mod lock;
 mod print;
@@ -21,13 +20,14 @@ mod take;
 pub(crate) mod units;
 mod watch;
 
-use std::env;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Result;
 use client::name_liars;
-use coordination_client::{Coordination, DEFAULT_SPACE, Error, Space, persist};
+pub(crate) use coordination_client::key_text as keys;
+use coordination_client::{Coordination, DEFAULT_SPACE, Error, Space, Who, persist};
+use shared_registers::cluster::{Cluster, Paths};
 use tokio::time::timeout;
 
 use crate::cli::coordinate::{CoordinateCommand, InSpace, Target};
@@ -72,9 +72,16 @@ pub(crate) fn exit_code(error: &Error) -> u8 {
 
 impl Target {
     fn dir(&self) -> Result<PathBuf> {
-        let set = env::var_os("DIFATO_DIR").filter(|dir| !dir.is_empty()).map(PathBuf::from);
         let missing = "the cluster's folder is not named; give --dir DIR, or set DIFATO_DIR";
-        self.dir.clone().or(set).ok_or_else(|| bad_input(missing))
+        self.dir.clone().ok_or_else(|| bad_input(missing))
+    }
+
+    /// Refuses an id that no client has. A client that is added later would get its rights.
+    fn check_clients(&self, flag: &str, clients: Option<&Who>) -> Result<()> {
+        let Some(Who::Only(ids)) = clients else { return Ok(()) };
+        let cluster = Cluster::load(&Paths::new(self.dir()?))?;
+        let unknown = ids.iter().find_map(|id| cluster.client(*id).err());
+        unknown.map_or(Ok(()), |error| Err(bad_input(format!("{flag}: {error}"))))
     }
 
     /// Connects, does the work, names lying servers, and ends the leases of the connection.
@@ -99,9 +106,7 @@ impl Target {
 
 impl InSpace {
     fn name(&self) -> String {
-        let set = env::var_os("DIFATO_SPACE").filter(|name| !name.is_empty());
-        let set = set.map(|name| name.to_string_lossy().into_owned());
-        self.space.clone().or(set).unwrap_or_else(|| DEFAULT_SPACE.into())
+        self.space.clone().unwrap_or_else(|| DEFAULT_SPACE.into())
     }
 
     /// Like [`Target::connected`], for work in one space.

@@ -15,7 +15,7 @@ use guest_replica::program::ProgramError;
 use host_agent::AgentError;
 use shared_registers::cluster::ConfigError;
 
-use crate::{coordinate, output};
+use crate::coordinate;
 
 /// Invalid input. The text says what is wrong, where, and what to do. Exit code 2.
 #[derive(Debug)]
@@ -142,31 +142,6 @@ fn error_line(error: &anyhow::Error) -> String {
 fn one_line(text: &str) -> String {
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
     lines.collect::<Vec<_>>().join(": ")
-}
-
-/// Prints a command-line error, or the requested help.
-pub(crate) fn report_usage(error: &clap::Error) -> ExitCode {
-    use clap::error::ErrorKind::{
-        DisplayHelp, DisplayHelpOnMissingArgumentOrSubcommand, DisplayVersion,
-    };
-    match error.kind() {
-        DisplayHelp | DisplayVersion => {
-            let _ = error.print();
-            return ExitCode::SUCCESS;
-        }
-        DisplayHelpOnMissingArgumentOrSubcommand => {
-            let _ = error.print();
-            return ExitCode::from(2);
-        }
-        _ => {}
-    }
-    let text = error.to_string();
-    // Later paragraphs only repeat the usage, which `--help` explains better.
-    let what = text.split("\n\n").next().unwrap_or_default();
-    let what =
-        one_line(what.trim_start_matches("error: ")).replace("::", ":").replace(">: --", ">, --");
-    output::eprint(&format!("{what}; add --help to see the usage"));
-    ExitCode::from(2)
 }
 
 #[cfg(test)]

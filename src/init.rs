@@ -27,6 +27,7 @@ use std::path::Path;
 use anyhow::{Context, Result, anyhow};
 use protocol::signing::SigningKey;
 use serde::Serialize;
+use serde_json::{Value, json};
 use shared_registers::cluster::{
     ClientAuth, ClientKeys, Cluster, Durability, GuestKeys, HostKeys, OperatorKeys, Paths, PeerKey,
     ServerAddresses, names,
@@ -39,6 +40,7 @@ use crate::cli::{ApplicationName, InitArgs};
 use crate::exit::bad_input;
 use crate::output;
 use crate::regular::{sync, sync_all};
+use crate::shell::quote_path;
 
 /// The comment at the top of a new `cluster.toml`.
 const EXPLANATION: &str = "\
@@ -147,7 +149,17 @@ pub(crate) fn run(args: InitArgs) -> Result<()> {
              twice and repeat its token",
         );
     }
+    if args.json {
+        return output::print(&output::json_line(&to_json(&args.dir, &cluster)));
+    }
     output::print(&summary(&args.dir, &cluster))
+}
+
+fn to_json(dir: &Path, cluster: &Cluster) -> Value {
+    json!({
+        "dir": dir.to_string_lossy(), "cluster_id": hex::encode(cluster.id().0), "f": cluster.f,
+        "clients": cluster.clients, "application": cluster.application, "servers": cluster.servers,
+    })
 }
 
 fn summary(dir: &Path, cluster: &Cluster) -> String {
@@ -166,13 +178,13 @@ fn summary(dir: &Path, cluster: &Cluster) -> String {
             names::to_text(&server.payload)
         );
     }
-    let commands = first_commands(dir, cluster);
+    let (at, commands) = (quote_path(dir), first_commands(dir, cluster));
     format!("{text}Next:\n  difato cluster up {at}\nand, in other terminals,\n{commands}")
 }
 
 /// Commands to try on a running cluster, one on each line.
 pub(crate) fn first_commands(dir: &Path, cluster: &Cluster) -> String {
-    let (at, last) = (dir.display(), cluster.clients - 1);
+    let (at, last) = (quote_path(dir), cluster.clients - 1);
     if cluster.application != coordination::NAME {
         return format!(
             "  difato listen --dir {at} --client {last}\n\

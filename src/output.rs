@@ -4,8 +4,9 @@
 //! [`eprint_nonblocking`] and [`print_nonblocking`], which drop lines that do not fit, as their
 //! [`log`] does.
 
+use std::fmt::Write as _;
 use std::io::{self, ErrorKind, StdoutLock, Write};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{LazyLock, Mutex, PoisonError};
 
 use anyhow::{Context, Result};
@@ -13,6 +14,8 @@ use guest_replica::log;
 use host_agent::lines::Lines;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::unistd::dup2_stdout;
+use serde_json::Value;
 
 use crate::exit::OutputClosed;
 
@@ -48,9 +51,33 @@ pub(crate) fn print(text: &str) -> Result<()> {
     output.flush()
 }
 
+/// One line of JSON. It also escapes the control characters that JSON would allow.
+pub(crate) fn json_line(value: &Value) -> String {
+    value.to_string().chars().fold(String::new(), |mut line, character| {
+        if character.is_control() {
+            let _ = write!(line, "\\u{:04x}", u32::from(character));
+        } else {
+            line.push(character);
+        }
+        line
+    })
+}
+
 /// Prints a warning or an error on stderr. Write errors are ignored.
 pub(crate) fn eprint(what: &str) {
     let _ = writeln!(io::stderr(), "difato: {what}");
+}
+
+/// Sends all that is printed to stderr instead. Returns the real stdout, for [`restore`].
+pub(crate) fn divert_to_stderr() -> Result<OwnedFd> {
+    let stdout = io::stdout().as_fd().try_clone_to_owned().context("cannot share stdout")?;
+    dup2_stdout(io::stderr()).context("cannot redirect stdout")?;
+    Ok(stdout)
+}
+
+/// Ends [`divert_to_stderr`].
+pub(crate) fn restore(stdout: OwnedFd) -> Result<()> {
+    dup2_stdout(stdout).context("cannot restore stdout")
 }
 
 /// `None` if no file descriptor was available. All lines are dropped in that case.

@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering;
 use anyhow::{Context, Result};
 use nix::fcntl::{Flock, FlockArg};
 use nix::unistd::{Uid, User};
+use serde_json::json;
 use shared_registers::cluster::{Cluster, Paths, Retired, RetiredServer};
 use shared_registers::ids::ServerId;
 use shared_registers::layout::{self, LinkState, floor_from_word, floor_word, hint_word, read};
@@ -86,6 +87,9 @@ pub(crate) fn run(args: &RetireArgs) -> Result<()> {
     list.retired.retain(|entry| entry.id != id.0);
     list.retired.push(RetiredServer { id: id.0, below: floors[id.index()] | 1 });
     write(&paths, &list)?;
+    if args.json {
+        return output::print(&json!({ "retired": id.0 }).to_string());
+    }
     output::print(&format!(
         "Server {id} is retired: the host agents that use this folder now ignore it and no longer \
          wait for it.\nTo bring it back, remove {} on its machine and start it while all other \

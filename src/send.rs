@@ -1,4 +1,4 @@
-//! `difato send`: messages in, order numbers out.
+//! `difato send`: messages in, order numbers and replies out.
 //!
 //! Several messages are in flight at a time. The cluster delivers a client's messages in sending
 //! order, so the order numbers are printed in input order.
@@ -6,24 +6,24 @@
 //! | module | purpose |
 //! |---|---|
 //! | [`input`] | reads the messages |
-//! | [`numbers`] | prints their order numbers |
+//! | [`answers`] | prints their order numbers and replies |
 //! | [`rest`] | explains how to send the rest after a failure |
 
+mod answers;
 mod input;
-mod numbers;
 mod rest;
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use client::{Client, ClientConfig, ClientError, Outcome, Pending};
+use client::{Client, ClientConfig, ClientError, Pending};
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::{ClientId, OrderId};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use self::numbers::Numbers;
+use self::answers::{Answer, Answers};
 use self::rest::Rest;
 use crate::cli::{SendArgs, Unanswered};
 use crate::exit::bad_input;
@@ -33,8 +33,8 @@ use crate::session::{self, Interrupt};
 
 /// The maximum number of messages in flight.
 const OUTSTANDING: u64 = 64;
-/// After a failure, how long to wait for the last order numbers to be read from stdout.
-const LAST_NUMBERS: Duration = Duration::from_secs(1);
+/// After a failure, how long to wait for the last answers to be read from stdout.
+const LAST_ANSWERS: Duration = Duration::from_secs(1);
 
 /// Runs `difato send`.
 pub(crate) fn run(args: SendArgs) -> Result<()> {
@@ -53,23 +53,23 @@ pub(crate) fn run(args: SendArgs) -> Result<()> {
     session::runtime()?.block_on(async {
         let mut interrupt = Interrupt::new()?;
         let mut messages = input::messages(&args, cluster.limits.max_payload_bytes);
-        let (client, numbers) = (Client::connect(config), Numbers::start());
+        let (client, answers) = (Client::connect(config), Answers::start(&args));
         let mut sending = Sending { in_flight: VecDeque::new(), ordered: 0, resume: args.resume };
         let sent = tokio::select! {
-            sent = sending.send_all(&client, &mut messages, &numbers) => sent,
+            sent = sending.send_all(&client, &mut messages, &answers) => sent,
             () = outages::report(&client, &args.dir) => Ok(()),
             () = interrupt.wait() => Err(Stopped::other(anyhow!("interrupted"))),
         };
         if let Err(stopped) = sent {
-            let (rest, error) = sending.collect_outcomes(&client, &numbers, stopped).await;
+            let (rest, error) = sending.collect_outcomes(&client, &answers, stopped).await;
             rest.lines(&args).iter().for_each(|line| output::eprint(line));
             // A blocked stdout must not hold back the error.
-            let _ = timeout(LAST_NUMBERS, numbers.finish()).await;
+            let _ = timeout(LAST_ANSWERS, answers.finish()).await;
             return Err(error);
         }
         session::report_liars([&client]).await;
         tokio::select! {
-            () = numbers.finish() => {}
+            () = answers.finish() => {}
             () = interrupt.wait() => {}
         }
         Ok(())
@@ -77,7 +77,8 @@ pub(crate) fn run(args: SendArgs) -> Result<()> {
 }
 
 fn config(args: &SendArgs) -> Result<ClientConfig> {
-    let config = ClientConfig::load(&args.dir, args.client)?;
+    let mut config = ClientConfig::load(&args.dir, args.client)?;
+    config.deadline = args.timeout;
     Ok(match args.resume {
         Some(Unanswered { session, first, .. }) => {
             config.resume(OrderId { client: ClientId(args.client), session, count: first })?
@@ -132,28 +133,25 @@ impl Sending {
         &mut self,
         client: &Client,
         messages: &mut mpsc::Receiver<Result<Vec<u8>>>,
-        numbers: &Numbers,
+        answers: &Answers,
     ) -> Result<(), Stopped> {
         let mut ended = None;
         loop {
             let room = ended.is_none() && self.has_room();
+            let next_message = async {
+                answers.wait_for_room().await;
+                messages.recv().await
+            };
             tokio::select! {
                 biased;
                 answer = async { self.in_flight.front_mut().expect("not empty").await },
                     if !self.in_flight.is_empty() =>
                 {
                     self.in_flight.pop_front();
-                    let order = match answer {
-                        Ok(reply) => Some(reply.order),
-                        Err(error) => match error.outcome() {
-                            Outcome::Ordered { order } => order,
-                            _ => return Err(error.into()),
-                        },
-                    };
+                    answers.print(&Answer::of(answer)?);
                     self.ordered += 1;
-                    numbers.print(order).await;
                 }
-                message = messages.recv(), if room => match message {
+                message = next_message, if room => match message {
                     Some(Ok(message)) => {
                         let pending = client.submit(message).await;
                         self.in_flight.push_back(pending.map_err(|e| Stopped::other(e.into()))?);
@@ -171,7 +169,7 @@ impl Sending {
     async fn collect_outcomes(
         mut self,
         client: &Client,
-        numbers: &Numbers,
+        answers: &Answers,
         stopped: Stopped,
     ) -> (Rest, anyhow::Error) {
         // A closed client has already failed all pending requests.
@@ -181,22 +179,17 @@ impl Sending {
         let mut failed: Vec<_> = stopped.first.map(|error| (place, error)).into_iter().collect();
         for pending in self.in_flight.drain(..) {
             place += 1;
-            let answer = pending.await;
-            let order = match &answer {
-                Ok(reply) => Some(Some(reply.order)),
-                Err(error) => match error.outcome() {
-                    Outcome::Ordered { order } => Some(order),
-                    _ => None,
+            match pending.await {
+                result if failed.is_empty() => match Answer::of(result) {
+                    Ok(answer) => {
+                        self.ordered += 1;
+                        answers.print(&answer);
+                    }
+                    Err(error) => failed.push((place, error)),
                 },
-            };
-            match (order, answer) {
-                (Some(order), _) if failed.is_empty() => {
-                    self.ordered += 1;
-                    numbers.print(order).await;
-                }
                 // This message is answered again when the earlier ones are resent.
-                (_, Ok(_)) => {}
-                (_, Err(error)) => failed.push((place, error)),
+                Ok(_) => {}
+                Err(error) => failed.push((place, error)),
             }
         }
         let rest = Rest::new(self.ordered, &failed, &unanswered, self.resume);

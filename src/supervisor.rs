@@ -31,6 +31,7 @@ use shared_registers::ids::ServerId;
 
 use crate::exit::bad_input;
 use crate::output;
+use crate::shell::quote_path;
 use log::Log;
 
 /// How long a process may take to stop before it is killed. A host agent first syncs its files, and
@@ -91,14 +92,8 @@ impl Process {
                 "cannot write {path}: {error}; the log of {role} {id} is discarded"
             ));
         }
-        let fault = program.fault.as_ref().map(|fault| (guest_replica::FAULT_VARIABLE, fault));
-        let child = Command::new(&program.path)
-            .envs(fault)
-            .arg(role.subcommand())
-            .arg("--dir")
-            .arg(dir)
-            .args(["--id", &id.to_string()])
-            .args(["--supervised-by", &std::process::id().to_string()])
+        let child = program
+            .command(dir, role, id)
             .stdin(Stdio::null())
             .stdout(stdout)
             .stderr(stderr)
@@ -146,6 +141,14 @@ impl Death {
         self.id
     }
 
+    /// The event of `cluster up --json`.
+    pub(crate) fn to_json(&self) -> serde_json::Value {
+        serde_json::json!({
+            "event": "exited", "server": self.id.0, "process": self.role.subcommand(),
+            "pid": self.pid, "code": self.status.code(), "signal": self.status.signal(),
+        })
+    }
+
     /// The error message of the process, if it exited because of bad input.
     pub(crate) fn bad_input(&self) -> Option<String> {
         let said = self.last_line.as_deref().unwrap_or("exited without an error message");
@@ -182,10 +185,31 @@ impl fmt::Display for Death {
 /// What a process runs.
 #[derive(Clone)]
 pub(crate) struct Program {
-    /// It must know the subcommand of the role.
+    /// It must know the subcommand of the role, unless it is standalone.
     pub(crate) path: PathBuf,
     /// The fault that a deliberately faulty guest should show.
     pub(crate) fault: Option<String>,
+    /// Whether it is a user's guest, which takes only the folder and the server id.
+    pub(crate) standalone: bool,
+}
+
+impl Program {
+    fn command(&self, dir: &Path, role: Role, id: ServerId) -> Command {
+        let (id, parent) = (id.to_string(), std::process::id().to_string());
+        if self.standalone {
+            // `guarded` ties the process to this one, and then becomes the program.
+            let mut command = Command::new("/proc/self/exe");
+            command.args(["guarded", "--guard", &parent, "--"]).arg(&self.path);
+            // The folder must not look like a flag.
+            command.arg(Path::new(".").join(dir)).arg(id);
+            return command;
+        }
+        let mut command = Command::new(&self.path);
+        command.envs(self.fault.as_ref().map(|fault| (guest_replica::FAULT_VARIABLE, fault)));
+        command.arg(role.subcommand()).arg("--dir").arg(dir);
+        command.args(["--id", &id, "--supervised-by", &parent]);
+        command
+    }
 }
 
 /// Guests that run another program than this one, by server.
@@ -215,7 +239,7 @@ impl Supervisor {
         programs: &Programs,
     ) -> Result<Supervisor> {
         let path = std::env::current_exe().context("cannot find the path of this executable")?;
-        let own = Program { path, fault: None };
+        let own = Program { path, fault: None, standalone: false };
         let paths = Paths::new(dir);
         let lock = lock(&paths)?;
         let mut folder = DirBuilder::new();
@@ -349,7 +373,7 @@ fn lock(paths: &Paths) -> Result<Flock<File>> {
     let path = paths.cluster_toml();
     let file = File::open(&path).with_context(|| format!("cannot open {}", path.display()))?;
     Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|(_, _)| {
-        let dir = paths.dir().display();
+        let dir = quote_path(paths.dir());
         bad_input(format!("another `difato cluster up {dir}` is running; stop it first"))
     })
 }

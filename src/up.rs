@@ -3,18 +3,22 @@
 //! A cluster's folder goes in. A line comes out whenever a process dies or the cluster's health
 //! changes.
 
+mod events;
+mod guest;
+
 use std::collections::BTreeSet;
 use std::fmt;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Result, bail};
 use guest_replica::log;
+use serde_json::json;
 use shared_registers::cluster::Paths;
 
+use self::events::Events;
 use crate::cli::UpArgs;
 use crate::exit::bad_input;
 use crate::health;
-use crate::init;
 use crate::lost;
 use crate::output;
 use crate::registers;
@@ -37,14 +41,16 @@ const START_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) fn run(args: UpArgs) -> Result<()> {
     log::never_wait();
     let (paths, operator) = (Paths::new(&args.dir), Operator::load(&args.dir)?);
+    let guests = guest::programs(args.guest.as_deref(), operator.cluster.n())?;
+    let events = Events { json: args.json };
     let runtime = session::runtime()?;
     runtime.block_on(async {
         // Catch signals first, so that an early Ctrl-C leaves no child behind.
         let mut interrupt = Interrupt::new()?;
         let began = SystemTime::now();
-        let mut supervisor = Supervisor::start(&args.dir, &operator.cluster)?;
+        let mut supervisor = Supervisor::start_with(&args.dir, &operator.cluster, &guests)?;
         let done = tokio::select! {
-            done = watch(&mut supervisor, &paths, &operator, began) => done,
+            done = watch(&mut supervisor, &paths, &operator, began, events) => done,
             () = interrupt.wait() => Ok(()),
         };
         let unclean = supervisor.stop();
@@ -55,7 +61,7 @@ pub(crate) fn run(args: UpArgs) -> Result<()> {
         if !unclean.is_empty() {
             bail!("not every process stopped cleanly");
         }
-        output::print_nonblocking("all processes stopped");
+        events.stopped();
         Ok(())
     })
 }
@@ -67,6 +73,7 @@ async fn watch(
     paths: &Paths,
     operator: &Operator,
     began: SystemTime,
+    events: Events,
 ) -> Result<()> {
     let cluster = &operator.cluster;
     let (mut unstarted, mut has_served) = (BTreeSet::new(), false);
@@ -77,7 +84,7 @@ async fn watch(
             match death.bad_input() {
                 // R6: the others continue without a retired server, and its guest has no host.
                 Some(why) if retire::is_retired(paths, cluster, death.id()) => {
-                    output::eprint_nonblocking(&why);
+                    events.problem(&death.to_json(), &why);
                     if supervisor.runs(Role::GuestReplica, death.id()) {
                         supervisor.kill(Role::GuestReplica, death.id())?;
                     }
@@ -88,23 +95,24 @@ async fn watch(
                     if too_many || !registers::has_written_records(paths, cluster, death.id()) {
                         return Err(bad_input(why));
                     }
-                    output::eprint_nonblocking(&why);
+                    events.problem(&death.to_json(), &why);
                 }
-                _ => output::eprint_nonblocking(&death.to_string()),
+                _ => events.problem(&death.to_json(), &death.to_string()),
             }
         }
         if supervisor.processes().is_empty() {
             bail!("every process has died");
         }
+        if !has_served && supervisor.pids(Role::GuestReplica).is_empty() {
+            bail!("every guest ended before it served; see the logs in {}", paths.logs().display());
+        }
         if Instant::now() >= ask_at {
             supervisor.trim_logs();
             match reported.observe(Instant::now(), query_state(supervisor, operator).await) {
                 Some(State::Healthy) => {
-                    output::print_nonblocking(&serving_message(supervisor, operator));
-                    if !has_served && cluster.application == coordination::NAME {
-                        output::print_nonblocking("Try in another terminal:");
-                        let commands = init::first_commands(paths.dir(), cluster);
-                        commands.lines().for_each(output::print_nonblocking);
+                    events.serving(supervisor.processes().len(), cluster.n());
+                    if !has_served {
+                        events.suggest_commands(paths.dir(), cluster);
                     }
                     if !has_served
                         && let Some(lost) =
@@ -114,7 +122,7 @@ async fn watch(
                     }
                 }
                 Some(trouble) => {
-                    output::eprint_nonblocking(&trouble.to_string());
+                    events.problem(&json!({ "event": trouble.name() }), &trouble.to_string());
                     supervisor
                         .last_warnings()
                         .iter()
@@ -139,6 +147,16 @@ enum State {
     Degraded(String),
     /// It cannot order requests.
     Unavailable(String),
+}
+
+impl State {
+    fn name(&self) -> &'static str {
+        match self {
+            State::Healthy => "serving",
+            State::Degraded(_) => "degraded",
+            State::Unavailable(_) => "unavailable",
+        }
+    }
 }
 
 impl fmt::Display for State {
@@ -200,14 +218,6 @@ pub(crate) async fn until_serving(supervisor: &mut Supervisor, operator: &Operat
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-}
-
-fn serving_message(supervisor: &Supervisor, operator: &Operator) -> String {
-    let (count, n) = (supervisor.processes().len(), operator.cluster.n());
-    if count == 2 * n {
-        return format!("{n} servers are up and serving ({count} processes); Ctrl-C stops them");
-    }
-    format!("{count} of {} processes are up, and serving; Ctrl-C stops them", 2 * n)
 }
 
 #[cfg(test)]

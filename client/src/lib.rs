@@ -29,8 +29,12 @@
 //! [`ClientError::outcome`] returns what is known. With [`ClientConfig::resume`] you can resend the
 //! request, even from another process, and it is not ordered twice.
 //!
+//! A program needs no other crate of DifATo. This one exports every type of its interface.
+//!
 //! | module | purpose |
 //! |---|---|
+//! | [`application`] | what an application of your own needs |
+//! | [`cluster`], [`messages`] | types for keys from elsewhere, status queries and witnesses |
 //! | `config` | the cluster, the keys, the time-outs |
 //! | `error` | what went wrong, and which server did what |
 //! | `outcome` | whether a request that failed was ordered |
@@ -57,9 +61,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use protocol::client_session::MAX_IN_FLIGHT;
 use protocol::listener::Start;
-use shared_registers::ids::{OrderId, OrderNumber};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -69,10 +71,43 @@ use driver::{Command, Driver, Request};
 pub use config::{ClientConfig, Witness};
 pub use error::{ClientError, NoAnswer, Reach, ServerAccount, name_liars};
 pub use outcome::Outcome;
+pub use protocol::application::{Application, Bytes, Malformed};
+pub use protocol::client_session::MAX_IN_FLIGHT;
 pub use protocol::ignored::Ignored;
+pub use protocol::messages::{Refusal, Status};
 pub use protocol::news::News;
+pub use shared_registers::cluster::ConfigError;
+pub use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber, ServerId};
 pub use status::{StatusError, query_server, query_status, query_trace};
 pub use subscription::{Message, Subscription};
+pub use tokio;
+
+/// What an [`Application`] needs. The feature `guest` adds `launch`, the whole `main` of a program
+/// that replicates it.
+pub mod application {
+    #[cfg(feature = "guest")]
+    pub use guest_replica::{GuestError, Options, program::launch, run_until, run_with};
+    pub use protocol::application::*;
+}
+
+/// A cluster's description and keys, for [`ClientConfig::new`] and [`query_status`].
+pub mod cluster {
+    pub use shared_registers::cluster::{
+        ClientAuth, ClientKeys, Cluster, Durability, OperatorKeys, Paths, load_keys, parse_keys,
+    };
+    pub use shared_registers::crypto::{ClusterId, Secret};
+}
+
+/// What servers send: the parts of a [`Status`] and of a trace, and what a [`Witness`] sees.
+pub mod messages {
+    pub use protocol::messages::{
+        Body, CatchingUp, Delivery, Held, Reply, StableAt, Stage, ToClient,
+    };
+    pub use protocol::trace::{Moment, Point, Points};
+    pub use shared_registers::channel::ChannelError;
+    pub use shared_registers::crypto::Digest;
+    pub use shared_registers::ids::{Batch, Term};
+}
 
 /// Longer deadlines are capped at this value.
 const MAX_DEADLINE: Duration = Duration::from_secs(365 * 24 * 3600);

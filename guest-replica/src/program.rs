@@ -1,9 +1,15 @@
-//! The entry point of `guest-replica` and `difato guest-replica`. Takes the options and runs a
-//! guest with a built-in application, as an ordinary process or as the init of a virtual machine.
-//! Errors come with an exit code.
+//! The entry point of `guest-replica`, of `difato guest-replica`, and of programs with their own
+//! application. Takes the arguments and runs a guest, as an ordinary process or as the init of a
+//! virtual machine. Errors come with an exit code.
+
+use std::io::{self, Write};
+use std::process::ExitCode;
+
+use lexopt::{Arg, Parser, ValueExt};
+use protocol::application::Application;
 
 use crate::vm::{self, VmError};
-use crate::{GuestError, Options, log};
+use crate::{GuestError, Options, VERSION, log};
 
 /// Why the program ends.
 #[derive(Debug, thiserror::Error)]
@@ -32,16 +38,104 @@ impl ProgramError {
 /// virtual machine. The host then supplies the configuration, and the machine powers off when the
 /// guest stops.
 pub fn run(options: Option<Options>) -> Result<(), ProgramError> {
-    let Some(options) = options else { return run_machine() };
+    run_guest(options, Box::new(crate::run))
+}
+
+/// The whole `main` of a program that replicates your own application. It reads the arguments,
+/// starts the log, and calls [`run_with`](crate::run_with).
+///
+/// The program then works with `difato cluster up DIR --guest PROGRAM`, as `PROGRAM --dir DIR --id
+/// I` beside a host agent, and in an image from `vm/build-image --binary PROGRAM`.
+pub fn launch<A: Application + 'static>(application: impl FnMut() -> A + 'static) -> ExitCode {
+    let parser = Parser::from_env();
+    let name = parser.bin_name().and_then(|path| path.rsplit('/').next()).unwrap_or("guest");
+    run_command_line(name, Box::new(|options| crate::run_with(options, application)))
+}
+
+/// Like [`launch`], with the application that `cluster.toml` names.
+pub fn launch_built_in() -> ExitCode {
+    run_command_line("guest-replica", Box::new(crate::run))
+}
+
+/// Runs a guest with one application until it is stopped.
+type Runner = Box<dyn FnOnce(Options) -> Result<(), GuestError>>;
+
+enum Mode {
+    /// See [`run`].
+    Guest(Option<Options>),
+    Help,
+    Version,
+}
+
+fn parse(mut args: Parser) -> Result<Mode, lexopt::Error> {
+    // `vm/run-guest` passes this `difato` subcommand to every init.
+    args.raw_args()?.next_if(|word| word == "guest-replica");
+    let (mut dir, mut id, mut vm) = (None, None, false);
+    while let Some(arg) = args.next()? {
+        match arg {
+            Arg::Long("dir") => dir = Some(args.value()?.into()),
+            Arg::Long("id") => id = Some(args.value()?.parse()?),
+            // `cluster up --guest` passes DIR and I without flags.
+            Arg::Value(word) if dir.is_none() => dir = Some(word.into()),
+            Arg::Value(word) if id.is_none() => id = Some(word.parse()?),
+            Arg::Long("vm") => vm = true,
+            Arg::Long("help") | Arg::Short('h') => return Ok(Mode::Help),
+            Arg::Long("version") | Arg::Short('V') => return Ok(Mode::Version),
+            other => return Err(other.unexpected()),
+        }
+    }
+    match (dir, id, vm) {
+        (Some(dir), Some(id), false) => Ok(Mode::Guest(Some(Options { dir, id }))),
+        (None, None, true) => Ok(Mode::Guest(None)),
+        (.., true) => Err("--vm cannot be combined with --dir or --id".into()),
+        (None, ..) => Err("--dir is missing".into()),
+        (_, None, _) => Err("--id is missing".into()),
+    }
+}
+
+fn run_command_line(name: &str, runner: Runner) -> ExitCode {
+    let usage = format!(
+        "usage: {name} --dir DIR --id I   (DIR holds cluster.toml, I is a server id), or {name} \
+         --vm as the init of a virtual machine"
+    );
+    let fail = |code: u8, why: String| {
+        log::line(&format!("{name}: {why}"));
+        ExitCode::from(code)
+    };
+    let print = |text: &str| {
+        // Standard output may be closed.
+        let _ = writeln!(io::stdout(), "{text}");
+        ExitCode::SUCCESS
+    };
+    let options = match parse(Parser::from_env()) {
+        Ok(Mode::Guest(options)) => options,
+        Ok(Mode::Help) => return print(&usage),
+        Ok(Mode::Version) => return print(&format!("guest-replica {VERSION}")),
+        Err(error) => return fail(2, format!("{error}; {usage}")),
+    };
+    // An application may have set up its own log.
+    if !tracing::dispatcher::has_been_set()
+        && let Err(error) = log::start()
+    {
+        return fail(2, error.to_string());
+    }
+    match run_guest(options, runner) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => fail(error.exit_code(), error.to_string()),
+    }
+}
+
+fn run_guest(options: Option<Options>, runner: Runner) -> Result<(), ProgramError> {
+    let Some(options) = options else { return run_machine(runner) };
     log::never_wait();
-    Ok(crate::run(options)?)
+    Ok(runner(options)?)
 }
 
 /// Runs as init. An init cannot exit, so this logs any error to the console and powers off.
-fn run_machine() -> Result<(), ProgramError> {
+fn run_machine(runner: Runner) -> Result<(), ProgramError> {
     let ended = match vm::boot() {
-        // `run` needs /proc, which `boot` mounts.
-        Ok(options) => run(Some(options)),
+        // The guest needs /proc, which `boot` mounts.
+        Ok(options) => run_guest(Some(options), runner),
         Err(error @ VmError::NotInit) => return Err(error.into()),
         Err(error) => Err(error.into()),
     };

@@ -33,7 +33,7 @@ pub(crate) fn program(path: &Path) -> Result<Program> {
     let said = Command::new(path).arg("--version").output();
     let said = said.map_err(|error| bad_input(format!("--faulty {at} cannot be run: {error}")))?;
     if String::from_utf8_lossy(&said.stdout).contains(FAULTY_VERSION) {
-        return Ok(Program { path: path.to_owned(), fault: None });
+        return Ok(Program { path: path.to_owned(), fault: None, standalone: false });
     }
     Err(bad_input(format!(
         "--faulty {at} was built without the faulty guest; build it with `cargo build --release \

@@ -65,19 +65,37 @@ use self::run::{Group, Load};
 use self::table::{Row, render};
 use self::tally::{CLUSTER, Tally};
 use self::trace::{MOST_TRACED, Tracer};
-use crate::cli::{ApplicationName, BenchArgs};
+use crate::cli::{ApplicationName, BenchArgs, environment};
 use crate::exit::bad_input;
 use crate::output;
 use crate::session::Operator;
 
 /// Runs `difato bench`.
-pub(crate) fn run(args: BenchArgs) -> Result<()> {
+pub(crate) fn run(mut args: BenchArgs) -> Result<()> {
+    complete_from_environment(&mut args)?;
     // Open the file first, so that a bad path fails before the measurement.
-    let json = args.json.as_deref().map(table::open).transpose()?;
+    let json = args.json.as_ref().and_then(Option::as_deref).map(table::open).transpose()?;
+    let stdout = (args.json == Some(None)).then(output::divert_to_stderr).transpose()?;
     let elements = own::run(async {
         if args.targets { against_targets(&args).await } else { measure(&args).await }
     })?;
+    if let Some(stdout) = stdout {
+        output::restore(stdout)?;
+        output::print(&serde_json::to_string_pretty(&elements)?)?;
+    }
     json.map_or(Ok(()), |file| table::write(file, &elements))
+}
+
+/// Variables alone never aim the load at a running cluster. That takes `--dir` or `--client`.
+fn complete_from_environment(args: &mut BenchArgs) -> Result<()> {
+    if args.dir.is_some() {
+        let inherited = || environment::value(environment::CLIENT)?.to_str()?.parse().ok();
+        args.client = args.client.or_else(inherited);
+    } else if args.client.is_some() {
+        let missing = || bad_input("--client needs a cluster; give --dir DIR, or set DIFATO_DIR");
+        args.dir = Some(environment::value(environment::DIR).ok_or_else(missing)?.into());
+    }
+    Ok(())
 }
 
 /// An element of the JSON file's array.

@@ -17,10 +17,11 @@ use crate::bench::payload::Shape;
 pub(crate) struct BenchArgs {
     /// The folder of a running cluster whose application is echo-sized [default: start a temporary
     /// cluster on this machine and remove it afterwards].
-    #[arg(long, conflicts_with_all = ["f", "durability", "client_auth", "spin_us"])]
+    #[arg(long, conflicts_with_all = TEMPORARY_ONLY)]
     pub(crate) dir: Option<PathBuf>,
-    /// The client id to send as; with --clients, the first id.
-    #[arg(long, value_name = "C", requires = "dir")]
+    /// The client id to send as; with --clients, the first id. If you give only one of --dir and
+    /// --client, the other comes from DIFATO_DIR or DIFATO_CLIENT.
+    #[arg(long, value_name = "C", conflicts_with_all = TEMPORARY_ONLY)]
     pub(crate) client: Option<u32>,
     /// What is measured.
     #[command(flatten)]
@@ -32,9 +33,10 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_name = "K", default_value_t = 1,
           value_parser = clap::value_parser!(u16).range(1..=MAX_OUTSTANDING as i64))]
     pub(crate) outstanding: u16,
-    /// Also write the table to this file, as JSON.
+    /// Also write the table to this file, as JSON. Without FILE, the JSON goes to stdout, and the
+    /// tables go to stderr.
     #[arg(long, value_name = "FILE")]
-    pub(crate) json: Option<PathBuf>,
+    pub(crate) json: Option<Option<PathBuf>>,
     /// Also measure the floor, before and after the payloads. The floor is the time that an
     /// unprocessed message needs through 8 processes, with a request's channel types and sizes.
     #[arg(long)]
@@ -153,6 +155,9 @@ pub(crate) struct Figures {
     #[arg(long, value_name = "FILE.svg", conflicts_with_all = OTHERS)]
     pub(crate) plot: Option<PathBuf>,
 }
+
+/// The settings of a temporary cluster.
+const TEMPORARY_ONLY: [&str; 4] = ["f", "durability", "client_auth", "spin_us"];
 
 /// Arguments that select the cluster or the load. [`Figures`] use fixed settings instead.
 const OTHERS: [&str; 11] = [

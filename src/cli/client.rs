@@ -4,17 +4,22 @@ use std::ffi::OsString;
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
+use std::time::Duration;
 
 use clap::Args;
+use clap::builder::BoolishValueParser;
+
+use super::environment;
+use crate::coordinate::units::time;
 
 /// `difato send`.
-#[derive(Args)]
+#[derive(Args, Default)]
 pub(crate) struct SendArgs {
     /// The cluster's folder.
-    #[arg(long)]
+    #[arg(long, env = environment::DIR)]
     pub(crate) dir: PathBuf,
     /// The client id.
-    #[arg(long, value_name = "C")]
+    #[arg(long, value_name = "C", env = environment::CLIENT)]
     pub(crate) client: u32,
     /// The messages, in the order in which to send them.
     #[arg(value_name = "MESSAGE", conflicts_with = "lines")]
@@ -29,6 +34,22 @@ pub(crate) struct SendArgs {
     /// value that the earlier run printed.
     #[arg(long, value_name = "SESSION.FIRST-LAST", overrides_with = "resume")]
     pub(crate) resume: Option<Unanswered>,
+    /// Give up if a message has no answer after this time, such as 5, 0.5, 30s or 2m.
+    #[arg(long, value_name = "TIME", default_value = "15s", value_parser = timeout)]
+    #[arg(env = environment::TIMEOUT, overrides_with = "timeout")]
+    pub(crate) timeout: Duration,
+    /// Print the application's reply after each order number [default: only on a terminal].
+    #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true,
+          default_missing_value = "true", value_parser = BoolishValueParser::new(),
+          hide_possible_values = true)]
+    pub(crate) replies: Option<bool>,
+    /// Print one JSON object per message: `order`, `reply` (if it is text) and `reply_base64`.
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+fn timeout(text: &str) -> Result<Duration, &'static str> {
+    Some(time(text)?).filter(|time| !time.is_zero()).ok_or("expected a time above 0")
 }
 
 /// Requests of a client's session that had no answer.
@@ -69,10 +90,10 @@ impl FromStr for Unanswered {
 #[command(after_help = ESCAPES)]
 pub(crate) struct ListenArgs {
     /// The cluster's folder.
-    #[arg(long)]
+    #[arg(long, env = environment::DIR)]
     pub(crate) dir: PathBuf,
     /// The client id.
-    #[arg(long, value_name = "C")]
+    #[arg(long, value_name = "C", env = environment::CLIENT)]
     pub(crate) client: u32,
     /// Where to start: an order number, `oldest` (the oldest available message) or `now` (new
     /// messages) [default: 1, or the oldest if that has expired].

@@ -7,6 +7,8 @@ use clap::{Args, Subcommand, ValueEnum};
 use shared_registers::cluster::{ClientAuth, Durability, MAX_SPIN_US, names};
 use shared_registers::limits::{MAX_CLIENTS, MAX_SERVERS};
 
+use super::environment;
+
 /// The subcommands of `difato cluster`.
 #[derive(Subcommand)]
 pub(crate) enum ClusterCommand {
@@ -20,6 +22,7 @@ pub(crate) enum ClusterCommand {
 #[derive(Args)]
 pub(crate) struct InitArgs {
     /// The folder to create. If it exists, it must be empty.
+    #[arg(env = environment::DIR)]
     pub(crate) dir: PathBuf,
     /// How many faulty servers to tolerate. The cluster has 2F+1 servers.
     #[arg(long, value_name = "F", default_value_t = 1,
@@ -51,6 +54,9 @@ pub(crate) struct InitArgs {
     #[arg(long, value_name = "US", default_value_t = 0,
           value_parser = clap::value_parser!(u64).range(0..=MAX_SPIN_US))]
     pub(crate) spin_us: u64,
+    /// Describe the new cluster as a JSON object.
+    #[arg(long)]
+    pub(crate) json: bool,
 }
 
 /// `--durability`.
@@ -123,5 +129,12 @@ impl ApplicationName {
 #[derive(Args)]
 pub(crate) struct UpArgs {
     /// The cluster's folder.
+    #[arg(env = environment::DIR)]
     pub(crate) dir: PathBuf,
+    /// Run your own application: start `PROGRAM DIR ID` as each guest (see docs/clients.md).
+    #[arg(long, value_name = "PROGRAM")]
+    pub(crate) guest: Option<PathBuf>,
+    /// Print one JSON object per event: serving, degraded, unavailable, exited or stopped.
+    #[arg(long)]
+    pub(crate) json: bool,
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use coordination_client::{Key, LeaseId, Revision, Who};
 
+use super::environment;
 use super::etcd::EtcdArgs;
 use super::lock::LockArgs;
 use super::spaces::{SettingsArgs, SpaceArgs};
@@ -53,11 +54,11 @@ pub(super) fn positive(text: &str) -> Result<u64, &'static str> {
 /// The flags of every command of the service.
 #[derive(Args)]
 pub(crate) struct Target {
-    /// The cluster's folder [default: $DIFATO_DIR].
-    #[arg(long, global = true, display_order = 100)]
+    /// The cluster's folder.
+    #[arg(long, global = true, display_order = 100, env = environment::DIR)]
     pub(crate) dir: Option<PathBuf>,
     /// The client id [default: the smallest above 0 whose key file is there and not in use].
-    #[arg(long, value_name = "C", global = true, display_order = 101)]
+    #[arg(long, value_name = "C", global = true, display_order = 101, env = environment::CLIENT)]
     pub(crate) client: Option<u32>,
     /// Print one JSON object per line.
     #[arg(long, global = true, display_order = 103)]
@@ -69,8 +70,8 @@ pub(crate) struct Target {
 pub(crate) struct InSpace {
     #[command(flatten)]
     pub(crate) target: Target,
-    /// The space [default: $DIFATO_SPACE, or `default`].
-    #[arg(long, value_name = "NAME", global = true, display_order = 102)]
+    /// The space [default: `default`].
+    #[arg(long, value_name = "NAME", global = true, display_order = 102, env = environment::SPACE)]
     pub(crate) space: Option<String>,
 }
 

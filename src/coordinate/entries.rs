@@ -145,6 +145,7 @@ impl Guards {
 
 /// Runs `difato put`.
 pub(super) async fn put(args: &PutArgs) -> Result<()> {
+    args.place.target.check_clients("--readers", args.readers.as_ref())?;
     let has_readers = match &args.readers {
         Some(Who::All) => false,
         Some(Who::Only(readers)) if !readers.is_empty() => true,

@@ -17,12 +17,13 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::units::seconds;
 use super::{UNAVAILABLE, keys, leases, persist, print};
+use crate::cli::environment;
 use crate::cli::lock::LockArgs;
 use crate::escape::escape;
 use crate::exit::{Exit, bad_input};
 use crate::output;
 use crate::watchdog::signals::{Signals, exit_code};
-use crate::watchdog::{Ending, Instruction, Rules, Watchdog};
+use crate::watchdog::{Ending, Instruction, KILL_MARGIN, Rules, Watchdog};
 
 /// The variable with the fencing token.
 const TOKEN_VARIABLE: &str = "DIFATO_TOKEN";
@@ -33,8 +34,6 @@ const SPACE_VARIABLE: &str = "DIFATO_LOCK_SPACE";
 
 /// The longest time from SIGTERM to SIGKILL without `--grace`.
 const MAX_DEFAULT_GRACE: Duration = Duration::from_secs(10);
-/// SIGKILL comes this long before 0.9 of the lease, because finding the processes takes time.
-const KILL_MARGIN: Duration = Duration::from_millis(50);
 /// A shorter wait is not reported.
 const REPORT_AFTER: Duration = Duration::from_millis(50);
 /// How many holders of a semaphore are named.
@@ -203,12 +202,17 @@ impl<'a> Contender<'a> {
             output::print(&print::json_line(&object))
                 .map_err(|error| Exit::with(126, format!("did not run the command: {error:#}")))?;
         }
-        let variables = [
+        let mut variables = vec![
             (TOKEN_VARIABLE, token.to_string()),
             (KEY_VARIABLE, key),
             (SPACE_VARIABLE, self.space.name().into()),
             ("DIFATO_LEASE", lease.to_string()),
         ];
+        // This process occupies its client id, so the command has to take another.
+        let inherited = env::var(environment::CLIENT).ok().and_then(|id| id.parse::<u32>().ok());
+        if inherited == Some(self.space.coordination().client_id()) {
+            variables.push((environment::CLIENT, String::new()));
+        }
         let until = lock.lease().valid_until().unwrap_or_default();
         let deadline = until.saturating_sub(KILL_MARGIN);
         let rules = Rules { deadline, grace: self.grace, keep_children: *keep_children };

@@ -2,7 +2,6 @@
 //! key or value reaches a terminal.
 
 use std::borrow::Cow;
-use std::fmt::Write;
 use std::io::{self, IsTerminal};
 
 use anyhow::Result;
@@ -13,19 +12,8 @@ use serde_json::{Value, json};
 
 use super::keys;
 use crate::escape::escape;
+pub(super) use crate::output::json_line;
 use crate::output::{self, Output};
-
-/// One line of JSON. It also escapes the control characters that JSON would allow.
-pub(super) fn json_line(value: &Value) -> String {
-    value.to_string().chars().fold(String::new(), |mut line, character| {
-        if character.is_control() {
-            let _ = write!(line, "\\u{:04x}", u32::from(character));
-        } else {
-            line.push(character);
-        }
-        line
-    })
-}
 
 /// Prints a result as JSON or as text.
 pub(super) fn result(as_json: bool, json: &Value, text: &str) -> Result<()> {

@@ -10,6 +10,7 @@ use tokio::sync::mpsc;
 
 use crate::cli::SendArgs;
 use crate::exit::bad_input;
+use crate::output;
 
 /// Lines of standard input that are read ahead.
 const LINES_AHEAD: usize = 64;
@@ -23,8 +24,9 @@ pub(super) fn messages(args: &SendArgs, max_bytes: usize) -> mpsc::Receiver<Resu
         thread::spawn(move || read_lines(std::io::stdin().lock(), (skip, max_bytes), &to));
     } else {
         let given = args.messages.clone();
-        let skip = usize::try_from(skip).unwrap_or(usize::MAX);
         thread::spawn(move || {
+            report_all_skipped(skip, given.len() as u64, &to);
+            let skip = usize::try_from(skip).unwrap_or(usize::MAX);
             for message in given.into_iter().skip(skip) {
                 let message = check(message.into_vec(), max_bytes);
                 if to.blocking_send(message).is_err() {
@@ -34,6 +36,19 @@ pub(super) fn messages(args: &SendArgs, max_bytes: usize) -> mpsc::Receiver<Resu
         });
     }
     messages
+}
+
+/// Says so if `--skip` leaves none of the `count` messages. Skipping exactly all is no error,
+/// because a failed run may advise it.
+fn report_all_skipped(skip: u64, count: u64, to: &mpsc::Sender<Result<Vec<u8>>>) {
+    if skip > count {
+        let _ = to.blocking_send(Err(bad_input(format!(
+            "nothing was sent: --skip {skip} is more than the number of messages ({count}); give \
+             all messages of the earlier run, or lower --skip"
+        ))));
+    } else if skip == count && skip > 0 {
+        output::eprint(&format!("nothing was sent: --skip {skip} leaves no message"));
+    }
 }
 
 fn check(message: Vec<u8>, max_bytes: usize) -> Result<Vec<u8>> {
@@ -51,22 +66,20 @@ fn check(message: Vec<u8>, max_bytes: usize) -> Result<Vec<u8>> {
 /// of the input, or when the channel closes.
 fn read_lines(
     mut input: impl BufRead,
-    (mut skip, max_bytes): (u64, usize),
+    (skip, max_bytes): (u64, usize),
     to: &mpsc::Sender<Result<Vec<u8>>>,
 ) {
-    loop {
+    for count in 0.. {
         let mut line = Vec::new();
         // One byte more than is allowed, and the line break.
         let mut bounded = input.by_ref().take(max_bytes as u64 + 2);
         match bounded.read_until(b'\n', &mut line).context("cannot read stdin") {
-            Ok(0) => return,
+            Ok(0) => return report_all_skipped(skip, count, to),
             Ok(_) => {
                 line.pop_if(|last| *last == b'\n');
                 let line = check(line, max_bytes);
                 let stop = line.is_err();
-                if skip > 0 && !stop {
-                    skip -= 1;
-                } else if to.blocking_send(line).is_err() || stop {
+                if (count >= skip || stop) && (to.blocking_send(line).is_err() || stop) {
                     return;
                 }
             }
@@ -96,6 +109,7 @@ mod tests {
         assert_eq!(lines(input, 0, 100), wanted);
         assert_eq!(lines(input, 2, 100), wanted[2..]);
         assert!(lines(input, 4, 100).is_empty());
+        assert!(lines(input, 5, 100)[0].as_ref().unwrap_err().contains("of messages (4)"));
         assert!(lines(b"", 0, 100).is_empty());
     }
 

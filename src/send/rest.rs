@@ -104,12 +104,10 @@ impl Rest {
 
 #[cfg(test)]
 mod tests {
-    use std::path::PathBuf;
-
     use super::*;
 
     fn args(lines: bool, skip: u64, resume: Option<Unanswered>) -> SendArgs {
-        SendArgs { dir: PathBuf::new(), client: 0, messages: Vec::new(), lines, skip, resume }
+        SendArgs { lines, skip, resume, ..SendArgs::default() }
     }
 
     const AGAIN: Unanswered = Unanswered { session: 17, first: 300, last: 363 };

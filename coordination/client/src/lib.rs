@@ -23,6 +23,7 @@
 //! | `connection`, `space` | the two main handles |
 //! | `reading`, `writing`, `tuples`, `secrets` | entries |
 //! | `lease`, `wait`, `watch`, `lock` | what lasts longer than one request |
+//! | [`key_text`], [`escape`] | keys and bytes as the command `difato` reads and prints them |
 //! | `transport` | sending one request |
 //! | `driver`, `inbox`, `clock` | I/O around `coordination::session` |
 
@@ -57,8 +58,10 @@ mod config;
 mod connection;
 mod driver;
 mod error;
+pub mod escape;
 mod identity;
 mod inbox;
+pub mod key_text;
 mod lease;
 pub mod limits;
 mod lock;

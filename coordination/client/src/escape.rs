@@ -1,10 +1,10 @@
-//! Turns the bytes of a payload into one line of text for `difato listen`.
+//! Turns the bytes of a key, a value or a payload into one line of text.
 
 use std::fmt::Write;
 
 /// Leaves text unchanged. Each byte of a control character or of invalid UTF-8 becomes `\xNN`, and
 /// a backslash becomes `\\`. So the result has no line break, and no two payloads look alike.
-pub(crate) fn escape(payload: &[u8]) -> String {
+pub fn escape(payload: &[u8]) -> String {
     let mut text = String::with_capacity(payload.len());
     for chunk in payload.utf8_chunks() {
         for c in chunk.valid().chars() {

@@ -1,8 +1,9 @@
 //! Keys and ranges as people write them. [`parse`] reads everything that [`to_text`] writes.
 //!
-//! `/` separates fields. A field is text unless it begins with one of [`TYPES`].
+//! `/` separates fields. A field is text unless it begins with `int:`, `bool:`, `hex:`, `bytes:`
+//! or `text:`. An error is a sentence for the user.
 
-use coordination_client::{Field, FieldPattern, Key, Range};
+use crate::{Field, FieldPattern, Key, Range};
 
 use crate::escape::escape;
 
@@ -13,7 +14,7 @@ const TYPES: [&str; 5] = ["int:", "bool:", "hex:", REST, "text:"];
 type Parsed<T> = Result<T, String>;
 
 /// Reads a key.
-pub(crate) fn parse(text: &str) -> Parsed<Key> {
+pub fn parse(text: &str) -> Parsed<Key> {
     if text.is_empty() {
         return Err("the key is empty; name one, such as config/port".into());
     }
@@ -21,7 +22,7 @@ pub(crate) fn parse(text: &str) -> Parsed<Key> {
 }
 
 /// The keys that begin with this text. After a final `/`, a field of any type may follow.
-pub(super) fn prefix(text: &str) -> Parsed<Range> {
+pub fn prefix(text: &str) -> Parsed<Range> {
     let key = parse(text)?;
     if split(text).last() != Some("") {
         return Ok(Range::Prefix(key));
@@ -43,7 +44,7 @@ fn successor(field: Field) -> Field {
 }
 
 /// Reads a pattern, whose fields may also be `*` or `FIRST..END`.
-pub(super) fn pattern(text: &str) -> Parsed<Range> {
+pub fn pattern(text: &str) -> Parsed<Range> {
     let end = |text: &str| (!text.is_empty()).then(|| field(text)).transpose();
     let one = |text| match cut(text, "..") {
         _ if text == "*" => Ok(FieldPattern::Any),
@@ -119,7 +120,7 @@ fn unescape(text: &str) -> Parsed<Vec<u8>> {
 }
 
 /// Writes a key as one word, without control characters.
-pub(super) fn to_text(key: &Key) -> String {
+pub fn to_text(key: &Key) -> String {
     let count = key.field_count();
     let one = |(index, field)| match field {
         Field::Bool(value) => format!("bool:{value}"),
@@ -138,7 +139,7 @@ pub(super) fn to_text(key: &Key) -> String {
 
 #[cfg(test)]
 mod tests {
-    use coordination_client::{key, pattern};
+    use crate::{key, pattern};
 
     use super::*;
 

@@ -1,0 +1,82 @@
+use super::*;
+
+fn complaint(line: &str) -> String {
+    let words = Vec::from_iter(line.split(' ').map(String::from));
+    let parsed = Cli::command().no_binary_name(true).try_get_matches_from(&words);
+    sentence(parsed.expect_err(line), &words)
+}
+
+#[test]
+fn a_typing_error_gets_a_suggestion() {
+    for (line, end) in [
+        ("stauts", "'stauts'; did you mean 'status'?"),
+        ("LOCK", "did you mean 'lock'?"),
+        ("watchd", "did you mean 'watch'?"),
+        ("init c", "did you mean 'cluster init'?"),
+        ("lease grnat", "did you mean 'grant'?"),
+        ("send --timout 5", "did you mean '--timeout'?"),
+        ("cluster init c --application cordination", "did you mean 'coordination'?"),
+        ("cluster up --dir c", "give <DIR> without --dir"),
+        ("put key -x", "put -- before a value that begins with -"),
+        ("zzzzzz", "add --help to see the usage"),
+    ] {
+        assert!(complaint(line).ends_with(end), "{line}: {}", complaint(line));
+    }
+}
+
+#[test]
+fn the_users_words_are_repeated_exactly_and_on_one_line() {
+    for (line, part) in [
+        ("cluster init c --trusted fd00::1", "'fd00::1' for"),
+        ("cluster init c --trusted a\n\nb", r"`a\x0a\x0ab` is neither"),
+        ("a::b\n\n\x1b[2J", r"'a::b\x0a\x0a\x1b[2J'"),
+        ("cluster init c --durability x\n\ny", "[possible values: process, disk]"),
+    ] {
+        assert!(complaint(line).contains(part), "{line}: {}", complaint(line));
+    }
+}
+
+/// The full names of the commands in `--help` that fail a check.
+fn commands_without(check: fn(&Command) -> bool) -> Vec<String> {
+    let mut root = Cli::command().disable_help_subcommand(true);
+    root.build();
+    let (mut left, mut found) = (vec![&root], Vec::new());
+    while let Some(command) = left.pop() {
+        left.extend(command.get_subcommands().filter(|inner| !inner.is_hide_set()));
+        if !command.is_subcommand_required_set() && !check(command) {
+            found.push(command.get_bin_name().unwrap().replace("difato ", ""));
+        }
+    }
+    found.sort();
+    found
+}
+
+#[test]
+fn every_command_with_results_has_json() {
+    let has_json =
+        |command: &Command| command.get_arguments().any(|a| a.get_long() == Some("json"));
+    // These write only a log, a script or files.
+    let without_results = ["completions", "guard", "guest-replica", "host-agent", "man"];
+    assert_eq!(commands_without(has_json), without_results);
+}
+
+#[test]
+fn every_command_reads_the_folder_and_the_client_from_the_environment() {
+    let reads_them = |command: &Command| {
+        command.get_arguments().all(|arg| match arg.get_long() {
+            Some("dir") => arg.get_env() == Some(environment::DIR.as_ref()),
+            Some("client") => arg.get_env() == Some(environment::CLIENT.as_ref()),
+            _ => true,
+        })
+    };
+    // It reads them itself, because without flags it must start a temporary cluster.
+    assert_eq!(commands_without(reads_them), ["bench"]);
+}
+
+#[test]
+fn every_command_and_argument_is_explained() {
+    let is_explained = |command: &Command| {
+        command.get_about().is_some() && command.get_arguments().all(|arg| arg.get_help().is_some())
+    };
+    assert_eq!(commands_without(is_explained), [""; 0]);
+}
