@@ -15,8 +15,10 @@
 //! |---|---|
 //! | [`process`] | the watchdog process |
 //! | [`tree`] | finding and signalling descendants |
+//! | [`outsider`] | a running process in the place of the command |
 //! | [`signals`] | the signals that the caller passes on |
 
+mod outsider;
 pub(crate) mod process;
 pub(crate) mod signals;
 mod tree;
@@ -25,21 +27,25 @@ use std::ffi::OsString;
 use std::io::{self, PipeWriter, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::process::CommandExt;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use nix::fcntl::{FcntlArg, FdFlag, OFlag, fcntl};
 use nix::sys::signal::Signal;
+use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe;
 use tokio::signal::unix::{SignalKind, signal};
 
+use self::outsider::Outsider;
 use self::tree::Tree;
 
 /// This executable, even if an update has replaced its file.
 const THIS_PROGRAM: &str = "/proc/self/exe";
+/// A deadline is set this long before 0.9 of a lease, because finding the processes takes time.
+pub(crate) const KILL_MARGIN: Duration = Duration::from_millis(50);
 
 /// When the command is stopped.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -82,6 +88,7 @@ pub(crate) struct Watchdog {
     received: Vec<u8>,
     process: std::process::Child,
     tree: Tree,
+    outsider: Option<Outsider>,
 }
 
 impl Watchdog {
@@ -91,6 +98,41 @@ impl Watchdog {
         variables: &[(&str, String)],
         rules: Rules,
     ) -> Result<Watchdog> {
+        Watchdog::spawn(
+            Command::new(THIS_PROGRAM).envs(variables.iter().cloned()),
+            command,
+            rules,
+            None,
+        )
+    }
+
+    /// Like [`Self::start`], with another standard input and output.
+    pub(crate) fn piped(
+        command: &[OsString],
+        [stdin, stdout]: [Stdio; 2],
+        rules: Rules,
+    ) -> Result<Watchdog> {
+        Watchdog::spawn(
+            Command::new(THIS_PROGRAM).stdin(stdin).stdout(stdout),
+            command,
+            rules,
+            None,
+        )
+    }
+
+    /// Watches a running process. It gets no grace time, and its exit code counts as 0.
+    pub(crate) fn attach(pid: i32, rules: Rules) -> Result<Watchdog> {
+        let mut program = Command::new(THIS_PROGRAM);
+        program.stdin(Stdio::null()).stdout(Stdio::null());
+        Watchdog::spawn(&mut program, &[pid.to_string().into()], rules, Some(Outsider::find(pid)?))
+    }
+
+    fn spawn(
+        program: &mut Command,
+        command: &[OsString],
+        rules: Rules,
+        outsider: Option<Outsider>,
+    ) -> Result<Watchdog> {
         // An ignored SIGCHLD is inherited and discards exit codes. A handler replaces it.
         drop(signal(SignalKind::child())?);
         let tree = Tree::adopt_orphans()?;
@@ -98,19 +140,18 @@ impl Watchdog {
         fcntl(&input, FcntlArg::F_SETFD(FdFlag::empty()))?;
         fcntl(&output, FcntlArg::F_SETFD(FdFlag::empty()))?;
         fcntl(&instructions, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
-        write_line(&mut instructions, &rules)?;
+        write_line(&mut instructions, &(rules, outsider))?;
         let report = pipe::Receiver::from_owned_fd(report.into())?;
-        let process = Command::new(THIS_PROGRAM)
+        let process = program
             // `pkill difato` must not hit the watchdog together with its caller.
             .arg0("lease")
             .arg("watchdog")
             .args([input.as_raw_fd(), output.as_raw_fd()].map(|fd| fd.to_string()))
             .arg("--")
             .args(command)
-            .envs(variables.iter().cloned())
             .spawn()
             .context("cannot start the watchdog process")?;
-        Ok(Watchdog { instructions, report, received: Vec::new(), process, tree })
+        Ok(Watchdog { instructions, report, received: Vec::new(), process, tree, outsider })
     }
 
     /// Sends an instruction. It never blocks.
@@ -130,6 +171,7 @@ impl Watchdog {
 
     /// Kills the watchdog, the command and its descendants, and waits until they are gone.
     pub(crate) fn kill(&mut self) -> Ending {
+        let outside = self.outsider.map_or(0, |outsider| outsider.kill(Pid::this()));
         self.tree.signal(&[Signal::SIGKILL]);
         let _ = self.process.wait();
         // The command may have ended in time while this process was suspended.
@@ -137,7 +179,7 @@ impl Watchdog {
         let bytes = nix::unistd::read(&self.report, &mut rest).unwrap_or(0);
         self.received.extend(&rest[..bytes]);
         let ending = serde_json::from_slice(&self.received).unwrap_or_default();
-        Ending { survivors: self.tree.kill(), ..ending }
+        Ending { survivors: outside + self.tree.kill(), ..ending }
     }
 }
 

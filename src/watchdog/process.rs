@@ -8,6 +8,7 @@ use std::io::{BufRead, BufReader, ErrorKind};
 use std::os::fd::{AsFd, RawFd};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use coordination_client::boot_time;
@@ -21,11 +22,15 @@ use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid, waitpid};
 use nix::unistd::{Pid, close, getppid, setsid};
 use serde::de::DeserializeOwned;
 
+use super::outsider::Outsider;
 use super::signals::exit_code;
 use super::tree::Tree;
 use super::{Ending, Instruction, Rules, THIS_PROGRAM, write_line};
 use crate::cli::{GuardedArgs, WatchdogArgs};
 use crate::exit::Exit;
+
+/// How often the watchdog looks whether an [`Outsider`] has exited.
+const OUTSIDER_POLL: Duration = Duration::from_millis(50);
 
 /// Runs `difato watchdog`.
 pub(crate) fn run(args: &WatchdogArgs) -> Result<()> {
@@ -33,23 +38,48 @@ pub(crate) fn run(args: &WatchdogArgs) -> Result<()> {
     prctl::set_name(c"lease-watchdog")?;
     let mut input = BufReader::new(inherited(args.input, File::options().read(true))?);
     let mut output = inherited(args.output, File::options().write(true))?;
-    let rules: Rules = read_line(&mut input).context("the watchdog got no deadline")?;
+    let (rules, outsider): (Rules, Option<Outsider>) =
+        read_line(&mut input).context("the watchdog got no deadline")?;
     let tree = Tree::adopt_orphans()?;
     let exits = SignalFd::with_flags(&Signal::SIGCHLD.into(), SfdFlags::all())?;
     let timer = TimerFd::new(ClockId::CLOCK_BOOTTIME, TimerFlags::TFD_CLOEXEC)?;
     let mut ending = Ending::default();
-    if boot_time() + rules.grace < rules.deadline {
+    let mut events = Events { input: Some(input), exits, timer };
+    if let Some(outsider) = outsider {
+        let caller = getppid();
+        let exited = follow_outsider(outsider, rules.deadline, &mut events);
+        ending.survivors = outsider.kill(caller);
+        ending.code = exited?.then_some(0);
+    } else if boot_time() + rules.grace < rules.deadline {
         let command = Command::new(THIS_PROGRAM)
             .args(["watched", "--guard", &Pid::this().to_string(), "--"])
             .args(&args.command)
             .spawn()
             .context("cannot start the command")?;
-        let mut watch = Watch { command, rules, input: Some(input), exits, timer };
+        let mut watch = Watch { command, rules, events };
         ending = watch.run(&tree).inspect_err(|_| _ = tree.kill())?;
     }
     // The caller may be gone.
     let _ = write_line(&mut output, &ending);
     Ok(())
+}
+
+/// Returns `true` when the process has exited, and `false` when it is time to kill it.
+fn follow_outsider(
+    outsider: Outsider,
+    mut deadline: Duration,
+    events: &mut Events,
+) -> Result<bool> {
+    setsid()?;
+    while outsider.runs() && boot_time() < deadline {
+        match events.sleep_until(deadline.min(boot_time() + OUTSIDER_POLL))? {
+            Some(Instruction::Extend(later)) => deadline = later,
+            Some(Instruction::Signal(number)) => _ = outsider.signal(number.try_into().ok()),
+            Some(Instruction::Stop) => break,
+            None => {}
+        }
+    }
+    Ok(!outsider.runs())
 }
 
 /// Runs `difato watched`, which turns into the command. The kernel kills it if the watchdog dies.
@@ -79,10 +109,7 @@ fn read_line<T: DeserializeOwned>(input: &mut BufReader<File>) -> Option<T> {
 struct Watch {
     command: Child,
     rules: Rules,
-    /// `None` once the caller is gone.
-    input: Option<BufReader<File>>,
-    exits: SignalFd,
-    timer: TimerFd,
+    events: Events,
 }
 
 impl Watch {
@@ -100,7 +127,7 @@ impl Watch {
             ending.leftovers = if ending.code.is_some() { asked } else { 0 };
         }
         while self.reap()? && boot_time() < kill_at {
-            self.sleep_until(kill_at)?;
+            self.events.sleep_until(kill_at)?;
         }
         ending.survivors = tree.kill();
         self.reap()?;
@@ -118,7 +145,7 @@ impl Watch {
             if let Some(status) = self.command.try_wait()? {
                 return Ok(status.code().map(|code| code as u8).or(status.signal().map(exit_code)));
             }
-            match self.sleep_until(stop_at)? {
+            match self.events.sleep_until(stop_at)? {
                 Some(Instruction::Extend(deadline)) => self.rules.deadline = deadline,
                 // A command that has changed its user may refuse the signal.
                 Some(Instruction::Signal(number)) => _ = kill(self.pid(), number.try_into().ok()),
@@ -147,9 +174,19 @@ impl Watch {
             let _ = waitpid(exited, Some(WaitPidFlag::WNOHANG));
         }
     }
+}
 
+/// What wakes the watchdog.
+struct Events {
+    /// `None` once the caller is gone.
+    input: Option<BufReader<File>>,
+    exits: SignalFd,
+    timer: TimerFd,
+}
+
+impl Events {
     /// Returns early when a child exits or an instruction arrives. The caller's exit means `Stop`.
-    fn sleep_until(&mut self, time: std::time::Duration) -> Result<Option<Instruction>> {
+    fn sleep_until(&mut self, time: Duration) -> Result<Option<Instruction>> {
         if self.input.as_ref().is_none_or(|input| input.buffer().is_empty()) {
             self.timer
                 .set(Expiration::OneShot(time.into()), TimerSetTimeFlags::TFD_TIMER_ABSTIME)?;

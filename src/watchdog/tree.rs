@@ -13,7 +13,7 @@ use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 
 /// The pause before we look again whether killed processes are gone.
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The processes that this one starts from now on, with their descendants.
 pub(super) struct Tree {
@@ -47,21 +47,7 @@ impl Tree {
         if waitid(Id::All, peek) == Err(Errno::ECHILD) {
             return Vec::new();
         }
-        let mut children: HashMap<Pid, Vec<(Pid, bool)>> = HashMap::new();
-        for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
-            let pid = entry.file_name().to_str().and_then(|name| name.parse().ok());
-            if let Some(pid) = pid.map(Pid::from_raw).filter(|pid| !self.strangers.contains(pid))
-                && let Some((parent, runs)) = status(pid)
-            {
-                children.entry(parent).or_default().push((pid, runs));
-            }
-        }
-        let (mut running, mut open) = (Vec::new(), vec![(Pid::this(), false)]);
-        while let Some((pid, runs)) = open.pop() {
-            running.extend(runs.then_some(pid));
-            open.extend(children.remove(&pid).unwrap_or_default());
-        }
-        running
+        descendants(Pid::this(), &self.strangers)
     }
 
     /// Sends these signals to each process.
@@ -93,13 +79,41 @@ impl Tree {
     }
 }
 
-/// The parent of a process, and whether the process still runs.
-fn status(pid: Pid) -> Option<(Pid, bool)> {
+/// The running descendants of `root`, parents first, without the `spared` ones and theirs.
+pub(super) fn descendants(root: Pid, spared: &[Pid]) -> Vec<Pid> {
+    let mut children: HashMap<Pid, Vec<(Pid, bool)>> = HashMap::new();
+    for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
+        let pid = entry.file_name().to_str().and_then(|name| name.parse().ok());
+        if let Some(pid) = pid.map(Pid::from_raw).filter(|pid| !spared.contains(pid))
+            && let Some(Status { parent, runs, .. }) = status(pid)
+        {
+            children.entry(parent).or_default().push((pid, runs));
+        }
+    }
+    let (mut running, mut open) = (Vec::new(), vec![(root, false)]);
+    while let Some((pid, runs)) = open.pop() {
+        running.extend(runs.then_some(pid));
+        open.extend(children.remove(&pid).unwrap_or_default());
+    }
+    running
+}
+
+/// What `/proc` says about a process.
+pub(super) struct Status {
+    parent: Pid,
+    pub(super) runs: bool,
+    /// In clock ticks since the boot.
+    pub(super) started: u64,
+}
+
+pub(super) fn status(pid: Pid) -> Option<Status> {
     let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
     let stat = String::from_utf8_lossy(&stat);
     // The name before the last parenthesis may hold anything.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     let (state, parent, threads) = (*fields.first()?, fields.get(1)?, *fields.get(17)?);
     // A process whose first thread has exited looks like a zombie.
-    Some((Pid::from_raw(parent.parse().ok()?), state != "Z" || threads != "1"))
+    let runs = state != "Z" || threads != "1";
+    let started = fields.get(19)?.parse().ok()?;
+    Some(Status { parent: Pid::from_raw(parent.parse().ok()?), runs, started })
 }
