@@ -1,1 +1,0 @@
-//! A replicated SQLite database that uses the coordinator.

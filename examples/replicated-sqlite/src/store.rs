@@ -1,0 +1,110 @@
+//! The SQLite file. Commits travel as its write-ahead log, which holds whole pages. So replicas
+//! are equal also after `random()`, and applying a log again does no harm.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::absolute;
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+use rusqlite::fallible_iterator::FallibleIterator;
+use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
+use rusqlite::types::ValueRef;
+use rusqlite::{Batch, Connection};
+
+use crate::limits::{MAX_DATABASE_BYTES, MAX_ROWS_BYTES, MAX_SQL_TIME};
+
+/// Creates or recovers the file, and returns its random name. A new file gets a new name, so the
+/// coordinator does not take it for the one that was lost.
+pub(crate) fn identify(file: &str) -> Result<String> {
+    let name = format!("{file}.id");
+    if !fs::metadata(file).is_ok_and(|file| file.len() > 0) || !fs::exists(&name)? {
+        replace(&name, format!("{:08x}", getrandom::u32()?).as_bytes())?;
+    }
+    open(file)?;
+    Ok(fs::read_to_string(name)?.trim().into())
+}
+
+pub(crate) fn open(file: &str) -> Result<Connection> {
+    let db = Connection::open(absolute(file)?)?;
+    db.execute_batch(
+        "PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL;
+         PRAGMA wal_autocheckpoint = 0; PRAGMA cache_spill = OFF",
+    )?;
+    let page: u32 = db.query_row("PRAGMA page_size", [], |row| row.get(0))?;
+    db.execute_batch(&format!("PRAGMA max_page_count = {}", MAX_DATABASE_BYTES / page))?;
+    Ok(db)
+}
+
+/// Replaces a file durably, and whole or not at all.
+pub(crate) fn replace(file: &str, bytes: &[u8]) -> Result<()> {
+    let mut new = File::create(format!("{file}.new"))?;
+    new.write_all(bytes).and_then(|()| new.sync_all())?;
+    fs::rename(format!("{file}.new"), file)?;
+    Ok(File::open(absolute(file)?.with_file_name(""))?.sync_all()?)
+}
+
+/// Moves the log into the file, and empties it.
+pub(crate) fn checkpoint(db: &Connection) -> Result<()> {
+    Ok(db.execute_batch("PRAGMA wal_checkpoint(TRUNCATE)")?)
+}
+
+/// Applies the writer's log to a file that is not open, as SQLite does after a crash.
+pub(crate) fn apply(file: &str, log: &[u8]) -> Result<()> {
+    fs::write(format!("{file}-wal"), log)?;
+    let pages: i64 = open(file)?.query_row("PRAGMA wal_checkpoint", [], |row| row.get(2))?;
+    ensure!(pages > 0, "the writer's log is damaged, or another program has removed it");
+    Ok(())
+}
+
+/// Runs a client's statements, and returns their rows. No transaction stays open.
+pub(crate) fn execute(db: &Connection, sql: &[u8]) -> Result<String> {
+    let began = Instant::now();
+    db.progress_handler(1000, Some(move || began.elapsed() > MAX_SQL_TIME))?;
+    db.authorizer(Some(authorize))?;
+    let rows = rows(db, sql);
+    db.authorizer(None::<fn(AuthContext<'_>) -> Authorization>)?;
+    db.progress_handler(0, None::<fn() -> bool>)?;
+    if !db.is_autocommit() {
+        db.execute_batch("ROLLBACK")?;
+        ensure!(rows.is_err(), "the transaction was rolled back; send BEGIN and COMMIT together");
+    }
+    rows
+}
+
+/// Refuses what would not reach the copiers, or would change how the log works.
+fn authorize(context: AuthContext<'_>) -> Authorization {
+    let harmless = ["table_info", "table_list", "index_list", "integrity_check", "user_version"];
+    let allowed = match context.action {
+        AuthAction::Pragma { pragma_name, .. } => harmless.contains(&&*pragma_name.to_lowercase()),
+        AuthAction::Attach { .. } | AuthAction::Unknown { .. } => false,
+        AuthAction::Insert { .. } => context.database_name != Some("temp"),
+        _ => true,
+    };
+    if allowed { Authorization::Allow } else { Authorization::Deny }
+}
+
+fn rows(db: &Connection, sql: &[u8]) -> Result<String> {
+    ensure!(!sql.contains(&0), "the SQL contains a zero byte; send it as UTF-8");
+    let (mut statements, mut text) = (Batch::new(db, str::from_utf8(sql)?), String::new());
+    while let Some(mut statement) = statements.next()? {
+        let (columns, mut rows) = (statement.column_count(), statement.query([])?);
+        while let Some(row) = rows.next()? {
+            text += &Vec::from_iter((0..columns).map(|i| show(row.get_ref_unwrap(i)))).join("|");
+            text.push('\n');
+            ensure!(text.len() <= MAX_ROWS_BYTES, "the rows exceed {MAX_ROWS_BYTES} bytes");
+        }
+    }
+    Ok(text)
+}
+
+fn show(value: ValueRef<'_>) -> String {
+    let printable = |c: char| if c.is_control() { c.escape_debug().to_string() } else { c.into() };
+    match value {
+        ValueRef::Null => String::new(),
+        ValueRef::Integer(number) => number.to_string(),
+        ValueRef::Real(number) => format!("{number:?}"),
+        ValueRef::Text(text) => String::from_utf8_lossy(text).chars().map(printable).collect(),
+        ValueRef::Blob(bytes) => bytes.escape_ascii().to_string(),
+    }
+}

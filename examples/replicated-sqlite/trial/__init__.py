@@ -1,0 +1,1 @@
+"""Starts the replicated database, breaks it, and checks the acknowledged rows."""
