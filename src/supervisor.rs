@@ -228,16 +228,7 @@ pub(crate) struct Supervisor {
 impl Supervisor {
     /// Starts a host agent and a guest replica for every server. To be called on the main thread:
     /// a child ends with the *thread* that started it.
-    pub(crate) fn start(dir: &Path, cluster: &Cluster) -> Result<Supervisor> {
-        Supervisor::start_with(dir, cluster, &Programs::new())
-    }
-
-    /// The same, with guests that run other programs than this one.
-    pub(crate) fn start_with(
-        dir: &Path,
-        cluster: &Cluster,
-        programs: &Programs,
-    ) -> Result<Supervisor> {
+    pub(crate) fn start(dir: &Path, cluster: &Cluster, programs: &Programs) -> Result<Supervisor> {
         let path = std::env::current_exe().context("cannot find the path of this executable")?;
         let own = Program { path, fault: None, standalone: false };
         let paths = Paths::new(dir);

@@ -48,7 +48,7 @@ pub(crate) fn run(args: UpArgs) -> Result<()> {
         // Catch signals first, so that an early Ctrl-C leaves no child behind.
         let mut interrupt = Interrupt::new()?;
         let began = SystemTime::now();
-        let mut supervisor = Supervisor::start_with(&args.dir, &operator.cluster, &guests)?;
+        let mut supervisor = Supervisor::start(&args.dir, &operator.cluster, &guests)?;
         let done = tokio::select! {
             done = watch(&mut supervisor, &paths, &operator, began, events) => done,
             () = interrupt.wait() => Ok(()),

@@ -86,7 +86,7 @@ impl TempCluster {
         };
         let cluster = init::create(&dir, &wanted)?;
         let operator = Operator::load(&dir)?;
-        let supervisor = Supervisor::start_with(&dir, &cluster, &spec.programs)?;
+        let supervisor = Supervisor::start(&dir, &cluster, &spec.programs)?;
         let mut own = TempCluster { supervisor, operator, dir, folder };
         up::until_serving(&mut own.supervisor, &own.operator).await?;
         Ok(own)
