@@ -8,6 +8,10 @@ PATH=$PATH:/usr/sbin:/sbin
 # The programs that vm/build-image puts beside the image. `difato` is for operators and clients. The
 # units start the others.
 host_programs=(difato guard host-agent)
+# The folder above vm/ is a checkout, or an installation such as /usr/lib/difato.
+top=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+is_installed() { [[ ! -f $top/Cargo.toml ]]; }
+if is_installed; then default_image=$top/image; else default_image=$top/target/vm-image; fi
 
 # Reports a failure and exits with code 1.
 die() { echo "$me: $*" >&2; exit 1; }
@@ -86,10 +90,10 @@ pack() {
 build_static() {
     local folder=${CARGO_TARGET_DIR:-$root/target} program programs=()
     for program; do programs+=(--bin "$program"); done
-    command -v cargo >/dev/null || refuse "cargo was not found; install Rust (see README.md), or build on a machine that has it"
+    command -v "${CARGO:-cargo}" >/dev/null || refuse "cargo was not found; install Rust (see README.md), or build on a machine that has it"
     # shellcheck source=static.sh
     . "$root/vm/static.sh"
     # With --workspace, shared dependencies are built only once.
-    (cd "$root" && cargo build --release --locked --quiet --workspace "${programs[@]}" --target "$static_target" --target-dir "$folder") >&2
+    (cd "$root" && "${CARGO:-cargo}" build --release --locked --quiet --workspace "${programs[@]}" --target "$static_target" --target-dir "$folder") >&2 || return
     echo "$folder/$static_target/release"
 }
