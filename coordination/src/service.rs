@@ -10,6 +10,7 @@
 //! | `leases` | leases and their end |
 //! | `tickets`, `waits`, `watches`, `interest` | clients that wait for something |
 //! | `collecting` | how they get it |
+//! | `restoring` | what changes when a backup is restored |
 
 mod budget;
 mod collecting;
@@ -20,6 +21,7 @@ mod interest;
 mod items;
 mod leases;
 mod reading;
+mod restoring;
 mod rights;
 mod snapshot;
 mod space;
@@ -32,7 +34,7 @@ mod watches;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use protocol::application::{Application, ClientId, Delivered, Malformed, OrderNumber};
+use protocol::application::{Application, ClientId, Delivered, Malformed, Micros, OrderNumber};
 use serde::{Deserialize, Serialize};
 
 use self::budget::Budget;
@@ -94,6 +96,8 @@ struct Head {
 pub struct Service {
     sizes: Sizes,
     head: Head,
+    /// New spaces begin above this revision. It is 0 unless the cluster was restored.
+    revision_floor: Revision,
     store: Store,
     spaces: Spaces,
     leases: Leases,
@@ -130,6 +134,7 @@ impl Service {
         Service {
             sizes,
             head,
+            revision_floor: 0,
             store: Store::new(sizes.segment_bytes),
             spaces: Spaces::default(),
             leases: Leases::default(),
@@ -301,6 +306,10 @@ impl Application for Service {
     fn news_preview(&self, client: ClientId) -> Vec<u8> {
         let preview = self.preview(client.0);
         if preview == Preview::default() { Vec::new() } else { preview.encode() }
+    }
+
+    fn on_cluster_restored(&mut self, time: Micros) {
+        self.begin_restored(time);
     }
 
     fn order_is_public(&self) -> bool {

@@ -76,7 +76,8 @@ pub mod vm;
 
 pub use error::GuestError;
 pub use limits::{CONNECTIONS_PER_CLIENT, MAX_UNPROVEN};
-pub use setup::raise_open_files;
+pub use setup::{raise_open_files, replica_config};
+pub use store::offline;
 
 use setup::Setup;
 

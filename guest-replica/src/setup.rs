@@ -45,8 +45,7 @@ impl Setup {
 
     /// The address of a guest.
     pub(crate) fn place(&self, id: ServerId) -> Place {
-        let addresses = self.cluster.servers.iter().map(|server| server.payload);
-        self.places.get_or_init(|| Places::look_up(addresses.collect())).of(id)
+        self.places.get_or_init(|| Places::look_up(&self.paths, &self.cluster, self.me)).of(id)
     }
 
     /// Listens on the server's payload address, and on nothing else.
@@ -79,34 +78,12 @@ impl Setup {
     /// The core's configuration.
     pub(crate) fn config(&self) -> Config {
         Config {
-            replica: self.replica(),
+            replica: replica_config(&self.cluster, self.me),
             verifier: Verifier::new(self.cluster.id(), self.keys.publics.clone()),
             exchange: Micros::from_ms(self.cluster.timing.exchange_ms),
             silence: SOURCE_SILENCE,
             records_at_once: RECORDS_PER_TURN,
             stores: true,
-        }
-    }
-
-    fn replica(&self) -> replica::Config {
-        let Cluster { timing, limits, .. } = &self.cluster;
-        let registers = self.cluster.geometry(self.me).limits;
-        replica::Config {
-            me: self.me,
-            n: self.cluster.n(),
-            clients: self.cluster.clients,
-            cluster: self.cluster.id(),
-            max_payload_bytes: limits.max_payload_bytes,
-            window: limits.window,
-            checkpoint_weight: registers.checkpoint_weight(),
-            soft_batch_bytes: registers.soft_batch_bytes(),
-            orders_per_batch: shared_registers::limits::MAX_ORDERS_PER_BATCH,
-            change: Micros::from_ms(timing.change_ms),
-            change_cap: Micros::from_ms(timing.change_cap_ms),
-            host_down: Micros::from_ms(timing.host_down_ms),
-            signatures: self.cluster.client_auth == ClientAuth::Signature,
-            retain_messages: limits.retain_messages,
-            retain_bytes: limits.retain_bytes,
         }
     }
 
@@ -139,6 +116,29 @@ impl Setup {
             keys[usize::from(peer.server)] = Some(peer.key.mac_key());
         }
         keys
+    }
+}
+
+/// The settings of the replica of server `me`.
+pub fn replica_config(cluster: &Cluster, me: ServerId) -> replica::Config {
+    let Cluster { timing, limits, .. } = cluster;
+    let registers = cluster.geometry(me).limits;
+    replica::Config {
+        me,
+        n: cluster.n(),
+        clients: cluster.clients,
+        cluster: cluster.id(),
+        max_payload_bytes: limits.max_payload_bytes,
+        window: limits.window,
+        checkpoint_weight: registers.checkpoint_weight(),
+        soft_batch_bytes: registers.soft_batch_bytes(),
+        orders_per_batch: shared_registers::limits::MAX_ORDERS_PER_BATCH,
+        change: Micros::from_ms(timing.change_ms),
+        change_cap: Micros::from_ms(timing.change_cap_ms),
+        host_down: Micros::from_ms(timing.host_down_ms),
+        signatures: cluster.client_auth == ClientAuth::Signature,
+        retain_messages: limits.retain_messages,
+        retain_bytes: limits.retain_bytes,
     }
 }
 

@@ -16,10 +16,12 @@
 //! | `files` | the interface of both storage backends |
 //! | `folder` | the backend for a folder |
 //! | `disk` | the backend for the raw disk of a virtual machine |
+//! | `offline` | access from the host, for backups |
 
 mod disk;
 mod files;
 mod folder;
+pub mod offline;
 pub(crate) mod owner;
 mod snapshots;
 

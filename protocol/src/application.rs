@@ -89,6 +89,16 @@ pub trait Application: Send {
         Vec::new()
     }
 
+    /// Called when the cluster was created by `difato restore`: after the last request of the
+    /// backup, and before the first new one. `time` is the time of the restore, in microseconds
+    /// since 1970. It is the same at every replica.
+    ///
+    /// The old cluster may have run on after the backup. End here what it has granted, and move
+    /// counters past every value that it may have used.
+    fn on_cluster_restored(&mut self, time: Micros) {
+        let _ = time;
+    }
+
     /// Whether every client may read all requests. If not, servers refuse subscriptions (N3). A
     /// guest asks once, before it executes anything.
     fn order_is_public(&self) -> bool {

@@ -342,6 +342,13 @@ impl Ledger {
     }
 }
 
+/// A group of the client table, with each client's last request but without any reply.
+pub(crate) fn without_replies(part: &Part) -> Result<Part, Malformed> {
+    let (first, group) = parse(&mut Reader::new(part.head()))?;
+    let group = Vec::from_iter(group.iter().map(|&(last, _)| Entry { last, ..Entry::default() }));
+    Ok(group_part(first, &group))
+}
+
 fn group_part(first: u32, group: &[Entry]) -> Part {
     let (mut head, mut bodies) = (Vec::new(), Vec::new());
     head.put_u32(first);

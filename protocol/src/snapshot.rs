@@ -16,6 +16,9 @@
 //! lists the digest of each body (a request or reply), computed when that body arrived. An
 //! application chunk is a head without bodies.
 
+mod backlog;
+mod restored;
+
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -25,6 +28,7 @@ use shared_registers::crypto::{ClusterId, DIGEST_BYTES, Digest};
 use shared_registers::ids::{Batch, Micros, OrderNumber, Seq, Term};
 use shared_registers::record::Checkpoint;
 
+pub use self::backlog::{Recorder, restore_application};
 use crate::limits::{MAX_PART_BYTES, MAX_PARTS, MAX_SNAPSHOT_BYTES};
 use crate::reader::{Base, Mark, Start, WriterStart};
 use crate::{history, ledger};
@@ -42,6 +46,9 @@ pub enum Kind {
     Clients,
     /// A chunk of the application's state.
     Application,
+    /// Calls that the application has yet to get: see [`Recorder`]. Only backups and the first
+    /// snapshot of a restored cluster have such parts, after all others.
+    Backlog,
 }
 
 impl Kind {
@@ -50,6 +57,7 @@ impl Kind {
             Kind::History => 1,
             Kind::Clients => 2,
             Kind::Application => 3,
+            Kind::Backlog => 4,
         }
     }
 
@@ -58,6 +66,7 @@ impl Kind {
             1 => Ok(Kind::History),
             2 => Ok(Kind::Clients),
             3 => Ok(Kind::Application),
+            4 => Ok(Kind::Backlog),
             _ => Err(Malformed),
         }
     }
@@ -103,7 +112,7 @@ impl Part {
         let head = match entry.kind {
             Kind::History => history::head_bytes(&bytes)?,
             Kind::Clients => ledger::head_bytes(&bytes)?,
-            Kind::Application => bytes.len(),
+            Kind::Application | Kind::Backlog => bytes.len(),
         };
         let named = |head: &[u8]| head_digest(entry.kind, head) == entry.digest;
         if head > bytes.len() || !(named(&bytes[..head]) || broken(Canary::S6Part)) {
@@ -113,7 +122,7 @@ impl Part {
         let bodies = match entry.kind {
             Kind::History => history::bodies(&head, &rest, cluster)?,
             Kind::Clients => ledger::bodies(&head, &rest)?,
-            Kind::Application => Vec::new(),
+            Kind::Application | Kind::Backlog => Vec::new(),
         };
         Ok(Part { entry, head, bodies })
     }

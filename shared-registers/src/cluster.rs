@@ -54,6 +54,8 @@ pub struct Cluster {
     /// 64 hexadecimal digits that name the cluster in every MAC.
     #[serde(with = "hex::serde")]
     cluster_id: [u8; 32],
+    /// In a restored cluster, the id that `cluster init` chose. Clients bind secrets to it.
+    pub first_cluster_id: Option<String>,
     /// How many faulty servers are tolerated; there are `2f + 1`.
     pub f: usize,
     /// How many clients hold keys.
@@ -261,6 +263,7 @@ impl Cluster {
     ) -> Cluster {
         Cluster {
             cluster_id: id.0,
+            first_cluster_id: None,
             f,
             clients,
             application: application.to_owned(),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use client::ClientConfig;
 use coordination::session::shortest_lease;
 use shared_registers::cluster::{ClientKeys, Cluster, ConfigError, Paths, load_keys};
+use shared_registers::crypto::ClusterId;
 
 use crate::identity::{self, KeyLock};
 use crate::limits::DEFAULT_LEASE;
@@ -59,6 +60,7 @@ impl Config {
             None => identity::claim_any(&paths, &cluster)?,
         };
         let keys: ClientKeys = load_keys(&paths.client_keys(client))?;
+        let first_id = first_id(&cluster)?;
         let shortest = shortest_lease(cluster.f, cluster.timing.change_cap_ms);
         Ok(Config {
             transport: ClientConfig::new(&cluster, client, &keys)?,
@@ -67,7 +69,7 @@ impl Config {
             default_lease: DEFAULT_LEASE,
             rate: cluster.limits.client_rate,
             first_lease: None,
-            keyring: Keyring::new(cluster.id(), cluster.sealing_keys, client.0, &keys.signing),
+            keyring: Keyring::new(first_id, cluster.sealing_keys, client.0, &keys.signing),
             key_lock,
         })
     }
@@ -94,4 +96,13 @@ impl Config {
         self.transport.deadline = deadline;
         self
     }
+}
+
+/// The id that secrets are bound to. A restored cluster keeps it.
+fn first_id(cluster: &Cluster) -> Result<ClusterId> {
+    let Some(text) = &cluster.first_cluster_id else { return Ok(cluster.id()) };
+    let why = "first_cluster_id in cluster.toml is not 64 hexadecimal digits; copy the file from a \
+               server";
+    let id = blake3::Hash::from_hex(text).map_err(|_| ConfigError(why.to_owned()))?;
+    Ok(ClusterId(id.into()))
 }

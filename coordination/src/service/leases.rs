@@ -169,7 +169,7 @@ impl Service {
     }
 
     /// In one revision, deletes the lease's entries and returns those that its grants had taken.
-    fn end_lease(&mut self, id: SpaceId, number: LeaseId) {
+    pub(super) fn end_lease(&mut self, id: SpaceId, number: LeaseId) {
         self.leases.remove(&mut self.store, id, number);
         self.release_held(id, &self.spaces.get(id).entries.held_of_lease(number));
         let space = self.spaces.get_mut(id);

@@ -15,6 +15,8 @@ use crate::{Key, codec};
 
 /// A new layout gets a new number.
 const TAG: &[u8] = b"difato coordination 1\n";
+/// The layout in a restored cluster: the revision floor (`u64`, little-endian) follows the tag.
+const RESTORED_TAG: &[u8] = b"difato coordination 2\n";
 
 #[derive(Serialize, Deserialize)]
 struct FirstChunk<'a> {
@@ -29,16 +31,24 @@ impl Service {
     pub(super) fn to_chunks(&self) -> Vec<Bytes> {
         let (layout, open_segment, sealed) = self.store.snapshot();
         let (head, spaces) = (self.head.clone(), self.spaces.heads());
-        let mut first = TAG.to_vec();
+        let mut first = match self.revision_floor {
+            0 => TAG.to_vec(),
+            floor => [RESTORED_TAG, &floor.to_le_bytes()].concat(),
+        };
         codec::append(&FirstChunk { head, spaces, layout, open_segment }, &mut first);
         std::iter::once(first.into()).chain(sealed).collect()
     }
 
     pub(super) fn from_chunks(sizes: Sizes, chunks: &[Bytes]) -> Option<Service> {
         let (first, sealed) = chunks.split_first()?;
-        let first: FirstChunk<'_> = codec::parse(first.strip_prefix(TAG)?)?;
+        let (floor, first) = match first.strip_prefix(TAG) {
+            Some(rest) => (&[0; 8], rest),
+            None => first.strip_prefix(RESTORED_TAG)?.split_first_chunk()?,
+        };
+        let first: FirstChunk<'_> = codec::parse(first)?;
         let store = Store::restore(sizes.segment_bytes, &first.layout, first.open_segment, sealed)?;
         let mut service = Service::without_spaces(sizes, first.head);
+        service.revision_floor = u64::from_le_bytes(*floor);
         // A space's options may be newer than its entries, so the spaces come first.
         let mut heads = BTreeMap::from_iter(first.spaces.into_iter().map(|head| (head.item, head)));
         for (id, item) in store.items() {

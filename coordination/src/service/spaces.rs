@@ -70,7 +70,8 @@ impl Service {
         self.head.last_space += 1;
         let id = self.head.last_space;
         let item = self.store.insert(&Item::Space(name, Cow::Borrowed(&options)));
-        let head = SpaceHead { id, item, revision: 1, oldest: 0, last_number: 0 };
+        let oldest = self.revision_floor;
+        let head = SpaceHead { id, item, revision: oldest + 1, oldest, last_number: 0 };
         self.spaces.insert(name, Space::new(&self.store, head, options));
         Ok(Answer::Space(self.spaces.get(id).info(name)))
     }

@@ -17,6 +17,7 @@ mod dice;
 mod model;
 mod random;
 mod ranges;
+mod restoring;
 mod rights;
 mod snapshots;
 mod stored;

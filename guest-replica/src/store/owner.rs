@@ -133,6 +133,11 @@ fn is_restorable(
     kept.sort_by_key(|(checkpoint, _)| std::cmp::Reverse((checkpoint.term, checkpoint.batch)));
     let mut refused = false;
     for (_, manifest) in kept {
+        // A backup from before the first checkpoint has only requests, and no state to restore.
+        let has = |kind| manifest.parts.iter().any(|entry| entry.kind == kind);
+        if has(Kind::Backlog) && !has(Kind::Application) {
+            continue;
+        }
         let Some(chunks) = chunks(files, &manifest, cluster) else { continue };
         if make().restore(&chunks).is_ok() {
             return Ok(true);
@@ -166,8 +171,8 @@ fn wrong_owner(setup: &Setup, store: &Path, found: &str, started: &str) -> Guest
             toml.display()
         ),
         false => {
-            "Start that program as each server's guest, together with `difato host-agent`; do \
-                  not use `difato cluster up` or `difato guest-replica`"
+            "Start `difato cluster up --guest PROGRAM`, or start that program as each server's \
+             guest together with `difato host-agent`"
                 .to_owned()
         }
     };

@@ -26,7 +26,7 @@ use crate::ledger::Ledger;
 use crate::limits::{PENDING_SNAPSHOTS, PIECE_BYTES, WINDOW_CHECKPOINTS};
 use crate::messages::StableAt;
 use crate::reader::{CommittedBatch, Reader};
-use crate::snapshot::{Content, Kind, Manifest, Part, Snapshot};
+use crate::snapshot::{Content, Kind, Manifest, Part, Snapshot, restore_application};
 
 /// What was delivered up to a batch at which a checkpoint is due.
 struct Pending {
@@ -374,7 +374,7 @@ impl Replica {
         let counters = (manifest.delivered, manifest.time, manifest.skipped);
         let ledger = Ledger::restore(config.clients, counters, &of(Kind::Clients))?;
         let chunks = of(Kind::Application);
-        application.restore(&chunks.iter().map(|part| part.head().clone()).collect::<Vec<_>>())?;
+        restore_application(&mut *application, snapshot.parts())?;
         let (window, weight) = (config.window, config.checkpoint_weight);
         let (start, cluster) = (&manifest.start, config.cluster);
         let reader = Reader::from_start(cluster, window, weight, start, checkpoint.clone());

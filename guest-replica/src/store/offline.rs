@@ -1,0 +1,96 @@
+//! Access to a guest's store from its host, for backups. Digests go in, and unverified bytes come
+//! out. A restore fills new stores.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, Read};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use nix::libc::{O_NOFOLLOW, O_NONBLOCK};
+use protocol::limits::MAX_MANIFEST_BYTES;
+use protocol::snapshot::{Entry, Snapshot};
+use shared_registers::crypto::Digest;
+
+use super::disk::Disk;
+use super::files::{Files, Name};
+use super::folder::{Folder, file_name};
+use super::owner::{OWNER, Owner};
+use super::snapshots::{Snapshots, VerifiedParts};
+use crate::limits::OWNER_BYTES;
+
+/// Reads a store, and never writes to it. The guest may be running, and may be compromised.
+pub struct StoreReader(Backend);
+
+enum Backend {
+    Folder(PathBuf),
+    Disk(Disk),
+}
+
+impl StoreReader {
+    /// Opens a folder, or the disk file of a virtual machine as its index is now.
+    pub fn open(path: &Path) -> io::Result<StoreReader> {
+        if path.is_dir() {
+            return Ok(StoreReader(Backend::Folder(path.to_owned())));
+        }
+        let file = open_untrusted(path)?;
+        let bytes = file.metadata()?.len();
+        Ok(StoreReader(Backend::Disk(Disk::on(file, bytes))))
+    }
+
+    /// What is stored as the manifest with this digest.
+    pub fn manifest(&self, digest: Digest) -> Option<Vec<u8>> {
+        self.read(Name::Manifest(digest), MAX_MANIFEST_BYTES).ok()
+    }
+
+    /// What is stored as this part.
+    pub fn part(&self, entry: &Entry) -> Option<Vec<u8>> {
+        self.read(Name::Part(entry.digest), entry.size).ok()
+    }
+
+    /// The application that the guest has named as the owner of its state. A disk names none.
+    pub fn owner(&self) -> Option<String> {
+        let Backend::Folder(folder) = &self.0 else { return None };
+        let bytes = read_untrusted(&folder.join(OWNER), OWNER_BYTES as u64).ok()?;
+        Some(str::from_utf8(&bytes).ok()?.trim().to_owned()).filter(|name| !name.is_empty())
+    }
+
+    fn read(&self, name: Name, max: u64) -> io::Result<Vec<u8>> {
+        match &self.0 {
+            Backend::Folder(folder) => read_untrusted(&folder.join(file_name(name)), max),
+            Backend::Disk(disk) => disk.read(name, 0, max),
+        }
+    }
+}
+
+/// Does not follow a link to another user's file, and does not wait for a FIFO.
+fn open_untrusted(path: &Path) -> io::Result<File> {
+    OpenOptions::new().read(true).custom_flags(O_NOFOLLOW | O_NONBLOCK).open(path)
+}
+
+fn read_untrusted(path: &Path, max: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    open_untrusted(path)?.take(max).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+/// Creates the store of a guest process, with one snapshot of the application `owner`.
+pub fn create_folder(path: &Path, snapshot: &Snapshot, owner: Option<&str>) -> io::Result<()> {
+    let folder = Folder::new(path);
+    if let Some(name) = owner {
+        Owner::of(folder.clone()).set(name, true)?;
+    }
+    put(Arc::new(folder), snapshot)
+}
+
+/// Creates the disk file of a virtual machine, with one snapshot. It ends after its last used
+/// block, and may be extended to any size.
+pub fn create_disk(path: &Path, snapshot: &Snapshot) -> io::Result<()> {
+    let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(path)?;
+    put(Arc::new(Disk::on(file, u64::MAX)), snapshot)
+}
+
+fn put(files: Arc<dyn Files>, snapshot: &Snapshot) -> io::Result<()> {
+    let mut snapshots = Snapshots::open(files, None, snapshot.checkpoint().cut.len())?;
+    snapshots.put(snapshot, &VerifiedParts::default(), || false).map(drop)
+}
