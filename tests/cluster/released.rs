@@ -11,6 +11,7 @@ use testing::processes::permit::Permit;
 use testing::processes::{Builder, Folder, Role, path};
 
 use crate::DIFATO;
+use crate::backup::{back_up, restore};
 use crate::up::{interrupt, up};
 
 /// The block size for copying. A block of zeros stays a hole.
@@ -64,7 +65,14 @@ fn a_cluster_of_the_first_release_opens_whole_and_goes_on() {
     unpack(&released("data-e720b25.tar.zst"), temp.path());
     let folder = Folder::existing(DIFATO, temp, "c");
     folder.move_to_own_addresses();
-    let running = up(&folder);
+    let (backup, _) = back_up(&folder, "backup");
+    assert_whole_and_goes_on(&folder);
+    restore(&folder, &[&backup]);
+    assert_whole_and_goes_on(&folder);
+}
+
+fn assert_whole_and_goes_on(folder: &Folder) {
+    let running = up(folder);
     let arguments = ["--client", "2", "--from", "1", "--count", "3002"];
     let heard = folder.command("listen", &arguments).done();
     let stored = std::fs::read_to_string(released("lines-e720b25.txt")).unwrap();

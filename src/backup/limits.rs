@@ -1,0 +1,18 @@
+//! The bounds of backups.
+
+use std::time::Duration;
+
+use shared_registers::ids::Micros;
+
+/// The largest configuration file, key file or header in a backup.
+pub(super) const MAX_FILE_BYTES: u64 = 64 << 20;
+/// How many of the newest stable checkpoints are tried.
+pub(super) const CHECKPOINTS_TRIED: usize = 16;
+/// The pause before the files of a running server are read again.
+pub(super) const POLL: Duration = Duration::from_millis(20);
+/// A host that sends only heartbeats for this long has no record left to send.
+pub(super) const QUIET: Duration = Duration::from_secs(1);
+/// The same as a number of heartbeats, if that is longer.
+pub(super) const QUIET_HEARTBEATS: u64 = 8;
+/// How far the clocks of two machines may differ.
+pub(super) const CLOCK_SKEW: Micros = Micros::from_ms(5000);

@@ -1,0 +1,175 @@
+//! Tests `difato backup` and `difato restore`.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+
+use protocol::application::KeyValue;
+use serde_json::Value;
+use shared_registers::ids::ServerId;
+use testing::processes::clients::{Caller, Traffic, heard};
+use testing::processes::command::{CommandLine, CommandOutput};
+use testing::processes::own::TestProcess;
+use testing::processes::{Builder, Cluster, Folder, Role, path};
+
+use crate::DIFATO;
+
+fn json(output: CommandOutput) -> Value {
+    serde_json::from_str(&output.done()).unwrap()
+}
+
+/// Returns the file, and the last order number in it.
+pub(crate) fn back_up(folder: &Folder, name: &str) -> (String, u64) {
+    let file = path(&folder.beside().join(name)).to_owned();
+    let result = json(folder.command("backup", &[&file, "--json", "--timeout", "50s"]));
+    (file, result["order"].as_u64().unwrap())
+}
+
+/// Replaces the folder by the one of a backup.
+pub(crate) fn restore(folder: &Folder, args: &[&str]) {
+    let old = folder.description().id();
+    fs::remove_dir_all(&folder.dir).unwrap();
+    folder.command("restore", args).done();
+    fs::create_dir(folder.paths().logs()).unwrap();
+    assert_ne!(folder.description().id(), old);
+}
+
+/// Destroys the cluster, and starts the one of a backup in its place.
+fn replace(cluster: &mut Cluster, file: &str) {
+    cluster.kill_all();
+    restore(&cluster.folder, &[file]);
+    cluster.start_all(Role::Host);
+    cluster.start_all(Role::Guest);
+}
+
+#[track_caller]
+pub(crate) fn assert_refused(output: &CommandOutput, code: i32, why: &str) {
+    assert_eq!((output.code, output.stderr.lines().count()), (Some(code), 1), "{output}");
+    assert!(output.stderr.contains(why), "{output}");
+}
+
+/// The folder that one host would have on a machine of its own.
+fn folder_of_host(all: &Folder, id: ServerId) -> Folder {
+    let own = Folder::existing(DIFATO, tempfile::tempdir().unwrap(), "c");
+    let files = |folder: &Folder| {
+        let paths = folder.paths();
+        [paths.cluster_toml(), paths.host_keys(id), paths.registers(id), paths.snapshots(id)]
+    };
+    for (from, to) in files(all).iter().zip(files(&own)) {
+        fs::create_dir_all(to.parent().unwrap()).unwrap();
+        std::os::unix::fs::symlink(from, to).unwrap();
+    }
+    own
+}
+
+fn files_in(folder: PathBuf) -> Vec<PathBuf> {
+    fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect()
+}
+
+#[test]
+fn a_backup_on_one_host_has_all_answered_requests_and_trusts_no_snapshot() {
+    let small = Builder::new(DIFATO).set("max_payload_bytes", 16 << 10).set("ring_bytes", 2 << 20);
+    let mut cluster = small.application("kv").start();
+    let put = |key: u8| KeyValue::put(&[key], &[key; 15_000]);
+    Caller::new(&cluster.folder, 0).invoke_many((0..=255).map(put));
+    let host = folder_of_host(&cluster.folder, ServerId(2));
+    assert_eq!(back_up(&host, "idle").1, 256);
+    let mut traffic = Traffic::start(&cluster, 1, 1);
+    traffic.await_more(10);
+    let answered = Caller::new(&cluster.folder, 0).invoke(KeyValue::delete(&[7])).order.0;
+    assert!(back_up(&host, "busy").1 >= answered);
+    let last = traffic.finish().last();
+    let payloads = |folder| Vec::from_iter(heard(folder, 2, last).into_iter().map(|m| m.payload));
+    let before = payloads(&cluster.folder);
+
+    let never = path(&host.beside().join("never")).to_owned();
+    (0..2).for_each(|id| cluster.kill(Role::Host, id));
+    assert_refused(&host.command("backup", &[&never, "--timeout", "100ms"]), 1, "--allow-stale");
+    cluster.kill_all();
+    for file in files_in(cluster.folder.paths().snapshots(ServerId(2))) {
+        let mut bytes = fs::read(&file).unwrap();
+        if !path(&file).contains("manifest-") {
+            bytes.iter_mut().rev().take(1).for_each(|byte| *byte ^= 0x40);
+        }
+        fs::write(file, bytes).unwrap();
+    }
+    assert_refused(&host.command("backup", &[&never, "--allow-stale"]), 1, "no snapshot");
+
+    // The state also passes through the disks of virtual machines.
+    restore(&cluster.folder, &[&back_up(&cluster.folder, "killed").0, "--guests", "vm"]);
+    assert!(cluster.folder.dir.join("snapshots/1.disk").is_file());
+    restore(&cluster.folder, &[&back_up(&cluster.folder, "disks").0, "--guests", "process"]);
+    fs::remove_dir_all(cluster.folder.paths().registers(ServerId(1))).unwrap();
+    fs::remove_dir_all(cluster.folder.paths().snapshots(ServerId(1))).unwrap();
+    cluster.start_all(Role::Host);
+    cluster.start_all(Role::Guest);
+    assert!(heard(&cluster.folder, 2, last).into_iter().map(|m| m.payload).eq(before));
+    let caller = Caller::new(&cluster.folder, 0);
+    assert_eq!(caller.invoke(KeyValue::get(&[7])).bytes, b"N");
+    for key in [0, 255] {
+        assert_eq!(caller.invoke(KeyValue::get(&[key])).bytes[1..], [key; 15_000]);
+    }
+    // These need new checkpoints.
+    assert_eq!(caller.invoke_many((0..=255).map(put)).last(), Some(&(last + 259)));
+    cluster.await_delivered(1, last + 259);
+}
+
+#[test]
+fn a_restored_service_has_its_secrets_no_leases_and_higher_tokens() {
+    let mut cluster = Builder::new(DIFATO).application("coordination").start();
+    let token = |folder: &Folder| -> u64 {
+        let printed = folder.command("lock", &["job", "--", "printenv", "DIFATO_TOKEN"]).done();
+        printed.trim().parse().unwrap()
+    };
+    let folder = &cluster.folder;
+    folder.command("put", &["password", "sesame", "--secret", "--readers", "2"]).done();
+    let lease = crate::difato(["lease", "grant", "1h", "--dir", path(&folder.dir)]).run().done();
+    folder.command("put", &["member", "here", "--lease", lease.trim()]).done();
+    let (mut file, _) = back_up(folder, "first");
+    let mut highest = token(folder);
+    check_refusals(folder, &file);
+    // The same backup twice, and then a backup of a restored cluster.
+    for round in 0..3 {
+        if round == 2 {
+            file = back_up(&cluster.folder, "second").0;
+        }
+        replace(&mut cluster, &file);
+        let folder = &cluster.folder;
+        assert_eq!(folder.command("get", &["password", "--client", "2"]).done().trim(), "sesame");
+        assert_eq!(folder.command("get", &["member"]).code, Some(1));
+        let next = token(folder);
+        assert!(next > highest + 1000, "{next} after {highest}");
+        highest = next;
+    }
+}
+
+#[test]
+fn the_guests_of_a_users_application_execute_the_requests_of_the_backup() {
+    let builder = Builder::new(DIFATO).guest(|dir, id| {
+        TestProcess::command("application_state::as_a_guest", "counter", dir, id.into())
+    });
+    let mut cluster = builder.start();
+    assert_eq!(Caller::new(&cluster.folder, 0).invoke("5").bytes, b"5");
+    let (file, _) = back_up(&cluster.folder, "counter");
+    replace(&mut cluster, &file);
+    // The first batch needs a change of term.
+    cluster.kill(Role::Guest, 0);
+    assert_eq!(Caller::new(&cluster.folder, 0).invoke("2").bytes, b"7");
+}
+
+fn check_refusals(folder: &Folder, file: &str) {
+    let bytes = fs::read(file).unwrap();
+    assert_eq!(fs::metadata(file).unwrap().permissions().mode() & 0o777, 0o600);
+    assert_refused(&folder.command("backup", &[file]), 2, "exists already");
+    assert_refused(&folder.command("restore", &[file]), 2, "exists already");
+    let empty = tempfile::tempdir().unwrap();
+    let new = path(&empty.path().join("new")).to_owned();
+    let cut = crate::difato(["restore", "-", "--dir", &new]).stdin(&bytes[..bytes.len() - 1]);
+    assert_refused(&cut.run(), 2, "incomplete");
+    for args in [["backup", &new, "--dir", path(&folder.dir)], ["restore", file, "--dir", &new]] {
+        let without_space = CommandLine::new("sh", ["-c", r#"ulimit -f 4; exec "$@""#, "", DIFATO]);
+        assert_refused(&without_space.args(args).run(), 1, "free some space");
+    }
+    assert_eq!(fs::read_dir(empty.path()).unwrap().count(), 0);
+    assert_eq!(fs::read(file).unwrap(), bytes);
+}
