@@ -20,6 +20,7 @@ use std::time::Instant;
 
 use nix::errno::Errno;
 use nix::sys::epoll::EpollFlags;
+use protocol::guest::port::{self, Port};
 use protocol::guest::{self as core, Action, NotRestored};
 use protocol::limits::HINTS_EVERY;
 use protocol::messages::ToClient;
@@ -122,7 +123,7 @@ fn run_once(
     let clients = setup.cluster.clients as usize;
     let guest = Guest {
         clock,
-        core: core::Guest::start(setup.config(), Box::new(application), &registers.files),
+        core: port::start(setup.config(), Box::new(application), &registers.files),
         spin: Micros(setup.cluster.timing.spin_us),
         now: Micros(0),
         name,
@@ -343,7 +344,8 @@ impl Guest<'_> {
         let was_at_work = self.core.is_active();
         let Guest { core, registers, out, connections, counters, trace, clock, now, .. } = self;
         let mut looking_on = RecordHooks { connections, counters, trace, clock, now };
-        let read = core.read(*looking_on.now, &mut registers.files, &mut looking_on, out);
+        let read =
+            Port::new(*looking_on.now, core, &mut registers.files, out).read(&mut looking_on);
         let read = match read {
             Ok(read) => read,
             Err(why) => {
@@ -388,7 +390,7 @@ impl Guest<'_> {
             self.hints_at = now.plus(HINTS_EVERY);
             self.registers.check_full();
         }
-        self.core.act(now, &mut self.registers.files, rung || due, &mut self.out);
+        Port::new(now, &mut self.core, &mut self.registers.files, &mut self.out).act(rung || due);
     }
 }
 

@@ -1,7 +1,7 @@
-//! Takes deliveries from [`protocol::guest::subscriptions`], queues them on this guest's
+//! Takes deliveries from [`protocol::guest::port`], queues them on this guest's
 //! connections, and counts them.
 
-use protocol::guest::subscriptions;
+use protocol::guest::port;
 use protocol::messages::ToClient;
 
 use crate::connections::Connections;
@@ -11,7 +11,7 @@ use crate::net::Token;
 /// The connections, with the counters for what is sent on them.
 pub(crate) struct Counted<'a>(pub(crate) &'a mut Connections, pub(crate) &'a mut Counters);
 
-impl subscriptions::Connections<Token> for Counted<'_> {
+impl port::Connections for Counted<'_> {
     fn is_open(&self, to: Token) -> bool {
         self.0.is_open(to)
     }

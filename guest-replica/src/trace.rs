@@ -86,12 +86,12 @@ impl Trace {
     }
 
     /// Records the deliveries that reading a record caused.
-    pub(crate) fn delivered(&mut self, outputs: &[Action]) {
+    pub(crate) fn delivered<'a>(&mut self, outputs: impl Iterator<Item = &'a Action>) {
         if self.room == 0 {
             return;
         }
         let at_ns = wall_ns();
-        let replies = outputs.iter().filter_map(|output| match output {
+        let replies = outputs.filter_map(|output| match output {
             Action::ToClient(client, answer) => replied(*client, answer),
             _ => None,
         });

@@ -1,23 +1,21 @@
 //! The complete logic of a guest, without I/O.
 //!
-//! Production, simulator, fuzzer and tests all run this [`Guest`]. Each supplies a *driver*, which
-//! owns the network, the clock and the snapshot store.
+//! A [`Guest`] has one entry, [`Guest::step`]: the time and an [`Event`] go in, and [`Action`]s
+//! come out. All its other methods are queries, such as [`Guest::next_deadline`].
 //!
-//! # Input
+//! | party | what goes in | what comes out |
+//! |---|---|---|
+//! | streams | records, reclaimed records, the end of a read | move the cursors |
+//! | host | drop notices, hints, room in the ring, sync state | write this record, sync the disk |
+//! | write file | a frame was written, or found no room | |
+//! | clients | messages, connections, room on a connection | replies, deliveries, news |
+//! | other guests | forwarded requests, fetches, snapshot pieces | the same |
+//! | store | a snapshot is stored or loaded | store, load or delete a snapshot |
+//! | operator | | notes for the log |
 //!
-//! * Records from the registers, through [`Guest::read`].
-//! * The host's drop notices, hints and free ring space, through [`Guest::act`].
-//! * [`Event`]s, through [`Guest::step`]: messages from clients and guests, closed connections, and
-//!   results from the store. The current time comes in as the argument `now`.
-//!
-//! # Output
-//!
-//! * [`Action`]s for the driver: write a frame, send a message, store or load a snapshot, log.
-//! * Deliveries for subscribers, through [`Guest::deliver`].
-//! * When to run again: [`Guest::next_deadline`] and [`Guest::wanted`].
-//!
-//! In each turn, the driver passes network events to `step`, calls `read` and `act`, carries out
-//! the actions, and calls `deliver`. After writing frames it calls [`Guest::count_written`].
+//! Production, simulator, fuzzer and tests each supply a *driver*, which owns the network, the
+//! clock and the snapshot store. They share the [`port`], which moves events and actions between
+//! the guest and its [`registers`]. No other module touches the registers.
 //!
 //! # Where each rule is
 //!
@@ -49,46 +47,42 @@
 //! | section 6 | state transfer | `guest/catch_up`, `guest/wanted`, `transfer` |
 //! | section 7 | probation, signatures | `replica/probation`, `signing` |
 //!
-//! In addition, [`registers`] accesses the two register files, `frames` queues frames while the
-//! write file is full, `pulse` detects a stalled host, and `status` builds the status report.
+//! In addition, `frames` queues frames while the write file is full, `pulse` detects a stalled
+//! host, and `status` builds the status report.
 
 mod acting;
 mod answers;
 mod catch_up;
 mod claims;
+mod events;
 mod frames;
 mod held;
+pub mod port;
 mod pulse;
 mod reading;
 pub mod registers;
 mod status;
-pub mod subscriptions;
+mod subscriptions;
 mod wanted;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-use bytes::Bytes;
-use shared_registers::crypto::Digest;
-use shared_registers::ids::{Batch, ClientId, Micros, OrderNumber, Seq, ServerId, Term};
+use shared_registers::ids::{Batch, ClientId, Micros, ServerId, Term};
 use shared_registers::limits::RegisterLimits;
-use shared_registers::record::{Checkpoint, Reason};
-use shared_registers::words::{News, Words, WordsMut};
+use shared_registers::words::News;
 
 use crate::application::Application;
-use crate::messages::{OrderMessage, ToClient, ToGuest, ToServer};
 use crate::replica::{self, Replica};
 use crate::signing::Verifier;
-use crate::snapshot::Snapshot;
 use crate::transfer::Progress;
 use catch_up::CatchUp;
 use claims::PendingClaims;
+pub use events::{Action, Command, Event, Note};
 use frames::Frames;
 use held::HeldAnswers;
 use pulse::Pulse;
-pub use reading::{NotRestored, Read, Watch};
-use registers::{DropNotice, GuestRegisters, HostHint};
-use subscriptions::{Connections, Subscriptions};
+pub use reading::{NotRestored, Read};
+use subscriptions::Subscriptions;
 
 /// Identifies an incoming connection.
 pub type Connection = u64;
@@ -108,127 +102,11 @@ pub struct Config {
     /// The time-out for a snapshot source. After a time-out, other sources are used for the same
     /// length of time.
     pub silence: Micros,
-    /// Records per call of [`Guest::read`]. The last pass over the streams may exceed it.
+    /// Records per call of [`port::Port::read`]. The last pass over the streams may exceed it.
     pub records_at_once: usize,
     /// Whether the guest has a snapshot store. Without one (in tests) it claims checkpoints at
     /// once.
     pub stores: bool,
-}
-
-/// An input to [`Guest::step`].
-pub enum Event<'a> {
-    /// A message from an authenticated client.
-    Client(Connection, ClientId, ToServer),
-    /// A forwarded request or a snapshot fetch from an authenticated guest.
-    Guest(Connection, ServerId, ToGuest),
-    /// This connection is gone.
-    Closed(Connection),
-    /// A client has authenticated a new connection. Only connected clients get news (N1).
-    Connected(ClientId),
-    /// A client's last connection is gone.
-    Disconnected(ClientId),
-    /// A connection had no room for an [`Action::News`]. The guest tries again later.
-    NewsDropped(ClientId),
-    /// Another guest's answer to [`Action::Ask`].
-    Answer(ServerId, ToGuest),
-    /// The connection to a snapshot source was lost. Its outstanding answers will not arrive.
-    SourceLost(ServerId),
-    /// [`Action::Store`] is done.
-    Stored(Checkpoint),
-    /// The result of [`Action::Load`]; `None` if the store lacks this digest.
-    Loaded(Digest, Option<Bytes>),
-    /// The host dropped a frame (R1).
-    Dropped(DropNotice),
-    /// What the host knows of all hosts (R8).
-    Hints(&'a [HostHint]),
-    /// The free bytes in the ring of this guest's stream (R7).
-    Room(u64),
-    /// No more input is ready, or [`Guest::next_deadline`] has passed.
-    Idle,
-}
-
-/// An output of the guest, for the driver to carry out.
-#[derive(Debug)]
-pub enum Action {
-    /// Write this frame body, meant for position `seq` of the own stream: see [`Guest::write`].
-    Write {
-        /// The position.
-        seq: Seq,
-        /// The encoded body.
-        body: Vec<u8>,
-    },
-    /// Send this to a client. The driver chooses the connection.
-    ToClient(ClientId, ToClient),
-    /// Answer on the connection of the question.
-    Reply(Connection, ToClient),
-    /// Send this on every connection of the client (N1).
-    News(ClientId, crate::news::News),
-    /// Answer with [`ServerFrame::Private`](crate::messages::ServerFrame::Private) (N3).
-    Private(Connection),
-    /// Forward this request to another guest.
-    Forward(ServerId, OrderMessage),
-    /// Answer another guest on the connection of its question.
-    Piece(Connection, ToGuest),
-    /// Answer another guest from the store, given a digest and a byte offset. See
-    /// [`transfer::answer`](crate::transfer::answer).
-    StoredPiece(Connection, Digest, u64),
-    /// Ask another guest. It is answered with [`Event::Answer`] or [`Event::SourceLost`], or never.
-    Ask(ServerId, ToGuest),
-    /// Store this snapshot and confirm with [`Event::Stored`]. An older snapshot that is still
-    /// queued may be discarded.
-    Store(Arc<Snapshot>),
-    /// The store may delete snapshots before this checkpoint, once it holds a newer one.
-    Settle((Term, Batch)),
-    /// Load a manifest or part from the store. The driver must answer with [`Event::Loaded`].
-    Load {
-        /// The digest of the manifest or part.
-        digest: Digest,
-        /// The size in bytes, if known.
-        size: Option<u64>,
-    },
-    /// The result of verifying loaded data against its digest.
-    Checked {
-        /// The digest of the manifest or part.
-        digest: Digest,
-        /// The number of bytes loaded.
-        bytes: u64,
-        /// Whether the data is intact.
-        whole: bool,
-    },
-    /// Log this event.
-    Note(Note),
-}
-
-/// An event for the log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Note {
-    /// The guest has read all exposed records and may act (P6).
-    Active {
-        /// The last delivery.
-        delivered: OrderNumber,
-        /// Nothing was ever delivered.
-        fresh: bool,
-    },
-    /// The host reclaimed an unread record, so the guest needs a snapshot.
-    FellBehind {
-        /// The record's stream.
-        writer: ServerId,
-        /// The last delivery.
-        delivered: OrderNumber,
-    },
-    /// The guest starts to fetch this checkpoint's snapshot.
-    Wants(Box<Checkpoint>),
-    /// The snapshot is complete. Holds the transfer's totals and the last source.
-    Got(Progress, Option<ServerId>),
-    /// The guest restored a snapshot.
-    Restored {
-        /// The snapshot's checkpoint.
-        checkpoint: Box<Checkpoint>,
-        /// The last delivery.
-        delivered: OrderNumber,
-    },
-    /// The guest left a term, for this reason.
-    Left(Term, Reason),
 }
 
 /// What a guest counts, besides what its replica does.
@@ -278,7 +156,7 @@ pub struct Guest<'a> {
     frames: Frames,
     held: HeldAnswers,
     claims: PendingClaims,
-    subscriptions: Subscriptions<Connection>,
+    subscriptions: Subscriptions,
     order_is_public: bool,
     /// The clients that have a connection. A replica learns of them when it may act.
     connected: BTreeSet<ClientId>,
@@ -293,22 +171,23 @@ pub struct Guest<'a> {
 type Settling = ((Term, Batch), Box<[u64]>);
 
 impl<'a> Guest<'a> {
-    /// Creates a guest on newly attached registers. The driver must replace the guest when the host
-    /// begins or ends a recovery (R6).
-    pub fn start<R: Words, W: WordsMut>(
+    /// Creates a guest for registers with these limits. `reads_only` says that the host is
+    /// recovering. The driver must replace the guest when a recovery begins or ends (R6).
+    pub fn new(
         config: Config,
         mut application: Applications<'a>,
-        registers: &GuestRegisters<R, W>,
+        limits: RegisterLimits,
+        reads_only: bool,
     ) -> Guest<'a> {
         let first = application();
         let order_is_public = first.order_is_public();
         let replica = Replica::new(config.replica.clone(), first);
         Guest {
             core: Core::reading(replica, config.stores),
-            limits: registers.geometry().limits,
+            limits,
             config,
             application,
-            reads_only: registers.recovering().is_some(),
+            reads_only,
             unread: true,
             frames: Frames::default(),
             held: HeldAnswers::default(),
@@ -354,27 +233,33 @@ impl<'a> Guest<'a> {
                     way.on_loaded(digest, bytes, out);
                 }
             }
+            Event::Record(record) => self.on_record(now, record, out),
+            Event::Reclaimed(writer) => self.on_reclaimed(writer, out),
+            Event::Exhausted => {
+                if let Core::CatchingUp(way) = &mut self.core {
+                    way.wanted.count_lowest();
+                }
+            }
+            Event::Read { read, drained } => self.on_read(read, drained, out),
+            Event::Scanned { more, reclaimed } => self.on_scanned(now, more, reclaimed, out),
             Event::Dropped(notice) => self.on_dropped(now, notice, out),
-            Event::Hints(hints) => self.pass_host_input(now, replica::Input::Hints(hints), out),
+            Event::Hints(hints) => self.on_hints(now, hints, out),
             Event::Room(free) => self.on_room(free),
             Event::Idle => self.on_idle(now, out),
+            Event::MaySync => self.request_syncs(now, out),
+            Event::Written(seq) => self.frames.on_written(seq, &mut self.counters),
+            Event::Unwritten(seq, body) => self.frames.keep(seq, body, &mut self.counters),
+            Event::Rung { votes_count } => self.count_written(now, votes_count, out),
+            // R9: these two produce only answers that need not wait for the disk.
+            Event::Synced { counts, answers_wait } => {
+                self.held.on_synced(counts, answers_wait);
+                return self.held.release_synced(self.config.replica.me, self.core.replica(), out);
+            }
+            Event::Writable(on) => return self.on_writable(on, out),
         }
         if let Some(replica) = self.core.replica() {
             self.held.hold_unsynced(replica, out, from);
         }
-    }
-
-    /// Sends pending deliveries to subscribers whose connections have room. Returns whether more
-    /// can be sent at once.
-    pub fn deliver(&mut self, connections: &mut impl Connections<Connection>) -> bool {
-        let Guest { core, held, subscriptions, .. } = self;
-        let Some(replica) = core.replica() else {
-            subscriptions.forget_closed(connections);
-            return false;
-        };
-        let bytes = replica.sends_payloads(held.waits());
-        let lookup = |order| replica.delivery(order, bytes);
-        subscriptions.pump(held.last(replica.last_delivered()), lookup, connections)
     }
 
     /// The replica; `None` while the guest needs a snapshot.

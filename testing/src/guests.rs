@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use protocol::application::{Application, Log};
-use protocol::guest::{Action, Config, Connection, Event, Guest, Watch};
+use protocol::guest::port::{self, Port, Watch};
+use protocol::guest::{Action, Config, Connection, Event, Guest};
 use protocol::limits::PIECE_BYTES;
 use protocol::messages::{self, OrderMessage, Status, ToClient, ToGuest, ToServer};
 use protocol::news::News;
@@ -184,7 +185,7 @@ impl Guests {
         self.hosts.restart_guest(i);
         let mut config = self.config.clone();
         config.replica.me = id(i);
-        let guest = Guest::start(config, Box::new(self.application), self.hosts.guest(i));
+        let guest = port::start(config, Box::new(self.application), self.hosts.guest(i));
         (self.seats[i].guest, self.seats[i].storing) = (Some(guest), VecDeque::new());
         while self.read(i) {}
     }
@@ -269,7 +270,7 @@ impl Guests {
     pub fn read(&mut self, i: usize) -> bool {
         let (now, mut count, mut out) = (self.now(), Count(0), Vec::new());
         let Some(guest) = &mut self.seats[i].guest else { return false };
-        let read = guest.read(now, self.hosts.guest(i), &mut count, &mut out);
+        let read = Port::new(now, guest, self.hosts.guest(i), &mut out).read(&mut count);
         let read = read.expect("a claimed snapshot is valid");
         assert_eq!(read.damaged, None, "a host exposed a damaged record");
         self.apply_actions(i, out) | read.more | (count.0 > 0)
@@ -279,12 +280,13 @@ impl Guests {
     pub fn act(&mut self, i: usize) -> bool {
         let (now, mut out) = (self.now(), Vec::new());
         let Some(guest) = &mut self.seats[i].guest else { return false };
-        guest.act(now, self.hosts.guest(i), true, &mut out);
+        Port::new(now, guest, self.hosts.guest(i), &mut out).act(true);
         let any = self.apply_actions(i, out);
         if let Some(guest) = &mut self.seats[i].guest {
-            guest.write_waiting(self.hosts.guest(i));
             let mut out = Vec::new();
-            guest.count_written(now, self.hosts.guest(i), &mut (), &mut out);
+            let mut port = Port::new(now, guest, self.hosts.guest(i), &mut out);
+            port.write_waiting();
+            port.rung(&mut ());
             self.apply_actions(i, out);
         }
         any
@@ -364,12 +366,13 @@ impl Guests {
     }
 
     fn apply_actions(&mut self, i: usize, out: Vec<Action>) -> bool {
-        let any = !out.is_empty();
+        let (now, any) = (self.now(), !out.is_empty());
         for action in out {
             match action {
                 Action::Write { seq, body } => {
                     if let Some(guest) = &mut self.seats[i].guest {
-                        guest.write((seq, body), self.hosts.guest(i));
+                        Port::new(now, guest, self.hosts.guest(i), &mut Vec::new())
+                            .write(seq, body);
                     }
                 }
                 Action::ToClient(client, answer) => self.answer(i, client, answer),
@@ -406,7 +409,7 @@ impl Guests {
                     self.step(i, Event::Loaded(digest, found));
                 }
                 Action::Checked { whole, .. } => assert!(whole, "the disk altered a snapshot"),
-                Action::Note(_) => {}
+                Action::Note(_) | Action::Port(_) => {}
             }
         }
         any
@@ -421,7 +424,7 @@ impl Guests {
 impl Guests {
     /// A guest's status report.
     pub fn report(&self, i: usize) -> Status {
-        self.guest(i).status(self.now(), &self.hosts.servers[i].guest)
+        port::status(self.now(), self.guest(i), &self.hosts.servers[i].guest)
     }
 
     /// The term that a guest is in, and its last delivery.

@@ -2,6 +2,7 @@
 //! per-turn budgets. Also answers status and trace queries, and sends deliveries to subscribers.
 
 use protocol::guest::Event;
+use protocol::guest::port::Port;
 use protocol::messages::{OrderMessage, Status, ToClient, ToGuest, ToServer};
 use protocol::replica::Replica;
 use protocol::trace::Moment;
@@ -151,7 +152,8 @@ impl Guest<'_> {
 
     /// Sends pending deliveries to subscribers. Returns whether more can be sent at once.
     pub(super) fn deliver(&mut self) -> bool {
-        self.core.deliver(&mut Counted(&mut self.connections, &mut self.counters))
+        Port::new(self.now, &mut self.core, &mut self.registers.files, &mut self.out)
+            .deliver(&mut Counted(&mut self.connections, &mut self.counters))
     }
 
     fn answer_trace(&mut self, token: Token, from: u64) {

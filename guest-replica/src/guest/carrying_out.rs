@@ -1,5 +1,6 @@
 //! Executes the core's actions as register writes, messages, store operations and log lines.
 
+use protocol::guest::port::Port;
 use protocol::guest::{Action, Event, Note};
 use protocol::messages::{ServerFrame, ToClient, ToGuest};
 use protocol::trace::Moment;
@@ -54,6 +55,8 @@ impl Guest<'_> {
     /// other server waits for them.
     pub(super) fn execute_actions(&mut self) {
         let mut actions = std::mem::take(&mut self.out);
+        let now = self.now;
+        let mut port = Port::new(now, &mut self.core, &mut self.registers.files, &mut self.out);
         for action in &mut actions {
             if let Action::Write { seq, body } = action {
                 let (seq, body) = (*seq, std::mem::take(body));
@@ -61,14 +64,13 @@ impl Guest<'_> {
                 let Some(body) = self.connections.faulty.write(self.setup.cluster.n(), body) else {
                     continue;
                 };
-                self.core.write((seq, body), &mut self.registers.files);
+                port.write(seq, body);
                 self.trace.note(|| Moment::Written(seq));
             }
         }
-        let now = self.now;
-        self.core.write_waiting(&mut self.registers.files);
+        port.write_waiting();
         self.registers.ring_if_needed(now, &mut self.counters);
-        self.count_written(&mut actions);
+        self.report_rung(&mut actions);
         for action in actions.drain(..) {
             self.execute_action(now, action);
         }
@@ -78,10 +80,10 @@ impl Guest<'_> {
         self.out = actions;
     }
 
-    fn count_written(&mut self, out: &mut Vec<Action>) {
+    fn report_rung(&mut self, out: &mut Vec<Action>) {
         let Guest { core, registers, connections, counters, trace, clock, now, .. } = self;
         let mut looking_on = RecordHooks { connections, counters, trace, clock, now };
-        core.count_written(*looking_on.now, &registers.files, &mut looking_on, out);
+        Port::new(*looking_on.now, core, &mut registers.files, out).rung(&mut looking_on);
     }
 
     /// Executes the actions of one message at once, so that the connection's queue bounds their
@@ -99,8 +101,8 @@ impl Guest<'_> {
     fn execute_action(&mut self, now: Micros, action: Action) {
         let Guest { connections, counters, trace, store, .. } = self;
         match action {
-            // Writes have already been executed.
-            Action::Write { .. } => {}
+            // The port has already executed these.
+            Action::Write { .. } | Action::Port(_) => {}
             Action::ToClient(client, message) => {
                 answer(connections, counters, trace, client, &message);
             }

@@ -1,7 +1,8 @@
-//! Hooks that the core calls around each record that it reads. They record trace points, update the
+//! Hooks that the port calls around each record that it reads. They record trace points, update the
 //! time, and send replies early when too many are pending.
 
-use protocol::guest::{Action, Watch};
+use protocol::guest::Action;
+use protocol::guest::port::Watch;
 use protocol::limits::ACTIONS_HELD;
 use protocol::replica::Replica;
 use shared_registers::ids::Micros;
@@ -27,8 +28,14 @@ impl Watch for RecordHooks<'_> {
         self.trace.read(record);
     }
 
-    fn after(&mut self, _: Micros, _: &Replica, out: &[Action]) -> Micros {
-        if !out.is_empty() {
+    fn after<'a>(
+        &mut self,
+        _: Micros,
+        _: &Replica,
+        out: impl Iterator<Item = &'a Action>,
+    ) -> Micros {
+        let mut out = out.peekable();
+        if out.peek().is_some() {
             self.trace.delivered(out);
             // The application ran, and may have taken any amount of time.
             *self.now = self.clock.now();

@@ -1,6 +1,6 @@
 //! Turns the core's notes into log lines, and its state and the counters into status replies.
 
-use protocol::guest::Note;
+use protocol::guest::{Note, port};
 use protocol::messages::Status;
 use protocol::transfer::Progress;
 use shared_registers::ids::{Micros, ServerId, Term};
@@ -17,7 +17,7 @@ pub(super) struct Transfer {
 
 impl Guest<'_> {
     pub(super) fn make_status(&self) -> Status {
-        let mut status = self.core.status(self.now, &self.registers.files);
+        let mut status = port::status(self.now, &self.core, &self.registers.files);
         status.host_up = self.registers.has_bell();
         let mut counters = self.counters.clone();
         self.store.count(&mut counters);

@@ -102,6 +102,18 @@ impl Guest<'_> {
         }
     }
 
+    /// The last delivery that subscribers may get (R9).
+    pub(super) fn last_visible(&self) -> OrderNumber {
+        self.replica().map_or(OrderNumber(0), |replica| self.held.last(replica.last_delivered()))
+    }
+
+    pub(super) fn on_writable(&mut self, on: Connection, out: &mut Vec<Action>) {
+        let Some(replica) = self.core.replica() else { return };
+        let (last, bytes) = (self.last_visible(), replica.sends_payloads(self.held.waits()));
+        let next = self.subscriptions.take_next(on, last, |order| replica.delivery(order, bytes));
+        out.extend(next.map(|message| Action::Reply(on, message)));
+    }
+
     fn on_fetch_delivery(&mut self, on: Connection, order: OrderNumber, out: &mut Vec<Action>) {
         let Some(replica) = self.core.replica() else { return };
         let found = match replica.delivery(order, true) {

@@ -4,19 +4,15 @@
 //! the local store, fetches the rest from other guests, and returns the snapshot (P6, section 6).
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{Micros, Seq, ServerId};
 use shared_registers::record::Checkpoint;
-use shared_registers::words::{Words, WordsMut};
 
-use super::reading::Read;
-use super::registers::{GuestRegisters, Next};
 use super::wanted::Wanted;
-use super::{Action, Config, Counters, Note};
+use super::{Action, Command, Config, Counters, Note};
 use crate::limits::LOADED_AT_ONCE;
 use crate::messages::ToGuest;
 use crate::snapshot::{Entry, Part, Snapshot};
@@ -25,7 +21,7 @@ use crate::transfer::{FetchConfig, Progress};
 /// The state of a guest that needs a snapshot.
 pub(super) struct CatchUp {
     n: usize,
-    wanted: Wanted,
+    pub(super) wanted: Wanted,
     /// Everything that is left was looked at once.
     looked: bool,
     /// None if there is no store.
@@ -47,13 +43,13 @@ struct Loading {
 impl CatchUp {
     /// `known` holds snapshot parts that are already in memory. `stable` is the last known stable
     /// checkpoint.
-    pub(super) fn new<R: Words, W: WordsMut>(
+    pub(super) fn new(
         config: &Config,
         known: Vec<Arc<Part>>,
         stable: Option<Checkpoint>,
-        registers: &mut GuestRegisters<R, W>,
+        out: &mut Vec<Action>,
     ) -> CatchUp {
-        registers.rewind_all();
+        rewind_all(config.replica.n, out);
         let (replica, silence) = (&config.replica, config.silence);
         let fetch = FetchConfig { me: replica.me, n: replica.n, cluster: replica.cluster, silence };
         CatchUp {
@@ -66,22 +62,23 @@ impl CatchUp {
         }
     }
 
-    /// Scans up to `most` records, then asks for missing snapshot data.
-    pub(super) fn turn<R: Words, W: WordsMut>(
+    /// Asks for missing snapshot data after a series of records. Returns whether there is more to
+    /// scan.
+    pub(super) fn on_scanned(
         &mut self,
         now: Micros,
-        most: usize,
-        registers: &mut GuestRegisters<R, W>,
+        mut more: bool,
+        reclaimed: &[Seq],
         out: &mut Vec<Action>,
-    ) -> Read {
-        let mut read = self.scan(most, registers);
-        self.looked |= !read.more;
-        if !read.more && self.wanted.needs_rescan(now, |writer| registers.first(writer)) {
-            registers.rewind_all();
-            read.more = true;
+    ) -> bool {
+        let first = |writer: ServerId| reclaimed[writer.index()];
+        self.looked |= !more;
+        if !more && self.wanted.needs_rescan(now, first) {
+            rewind_all(self.n, out);
+            more = true;
         }
         if self.looked
-            && let Some(stable) = self.wanted.choose(|writer| registers.first(writer))
+            && let Some(stable) = self.wanted.choose(first)
         {
             out.push(Action::Note(Note::Wants(Box::new(stable.clone()))));
             if let Some(loading) = &mut self.loading {
@@ -92,34 +89,7 @@ impl CatchUp {
         }
         self.load(out);
         self.ask(now, out);
-        read
-    }
-
-    /// Passes up to `most` records to [`Wanted`].
-    fn scan<R: Words, W: WordsMut>(
-        &mut self,
-        most: usize,
-        registers: &mut GuestRegisters<R, W>,
-    ) -> Read {
-        let mut damaged = None;
-        let Ok(more) = self.wanted.scan(most, |wanted, writer| -> Result<_, Infallible> {
-            match registers.next(writer) {
-                Next::Nothing => return Ok(false),
-                // The record was reclaimed during the copy.
-                Next::Reclaimed => {
-                    registers.rewind(writer);
-                    return Ok(true);
-                }
-                Next::Damaged => {
-                    damaged = Some(writer);
-                    return Ok(false);
-                }
-                Next::Record(record) => wanted.on_record(&record),
-            }
-            registers.advance(writer);
-            Ok(true)
-        });
-        Read { more, damaged }
+        more
     }
 
     /// Asks the local store for parts, some MiB at a time.
@@ -196,24 +166,9 @@ impl CatchUp {
     }
 
     /// Returns the snapshot once it is complete and the records after its cut are still available.
-    /// Moves all stream cursors to the cut.
-    pub(super) fn take_snapshot<R: Words, W: WordsMut>(
-        &mut self,
-        registers: &mut GuestRegisters<R, W>,
-    ) -> Option<Snapshot> {
-        if !self.wanted.has_usable_snapshot(|writer| registers.first(writer)) {
-            return None;
-        }
-        let snapshot = self.wanted.fetch()?.snapshot()?;
-        for (writer, read) in ServerId::all(self.n).zip(&snapshot.checkpoint().cut) {
-            if registers.seek(writer, Seq(*read)).is_err() {
-                // It was reclaimed just now.
-                registers.rewind_all();
-                self.looked = false;
-                return None;
-            }
-        }
-        Some(snapshot)
+    pub(super) fn snapshot(&self, reclaimed: &[Seq]) -> Option<Snapshot> {
+        let usable = self.wanted.has_usable_snapshot(|writer| reclaimed[writer.index()]);
+        self.wanted.fetch().filter(|_| usable)?.snapshot()
     }
 
     /// When the next timer expires.
@@ -225,4 +180,8 @@ impl CatchUp {
     pub(super) fn progress(&self) -> Option<(Progress, Option<ServerId>)> {
         Some((self.wanted.fetch()?.progress(), self.source))
     }
+}
+
+fn rewind_all(n: usize, out: &mut Vec<Action>) {
+    out.extend(ServerId::all(n).map(|writer| Action::Port(Command::Rewind(writer))));
 }

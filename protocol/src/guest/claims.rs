@@ -6,13 +6,11 @@
 //! A host that jumps to a checkpoint counts the records before the cut without having them. After a
 //! power failure the other hosts wait for those records, so a claimant's disk must have them.
 
-use shared_registers::ids::Seq;
 use shared_registers::limits::CLAIMS_HELD;
 use shared_registers::record::Checkpoint;
-use shared_registers::words::{Words, WordsMut};
 
 use super::Action;
-use super::registers::GuestRegisters;
+use super::held::HeldAnswers;
 use crate::replica::Replica;
 
 /// The checkpoints that wait for a sync.
@@ -33,14 +31,9 @@ impl PendingClaims {
         }
     }
 
-    /// Asks the host to sync the records while the store writes the snapshot.
-    pub(super) fn request_sync<R: Words, W: WordsMut>(
-        &mut self,
-        registers: &mut GuestRegisters<R, W>,
-    ) {
-        if self.to_sync.take().is_some_and(|cut| !registers.has_synced(&cut)) {
-            registers.want_sync(Seq(0));
-        }
+    /// Returns whether the host should sync the records while the store writes the snapshot.
+    pub(super) fn request_sync(&mut self, disk: &HeldAnswers) -> bool {
+        self.to_sync.take().is_some_and(|cut| !disk.has_synced(&cut))
     }
 
     /// The snapshot of this checkpoint is in the store.
@@ -52,12 +45,8 @@ impl PendingClaims {
     }
 
     /// Lets the replica claim the stored checkpoints whose cuts are synced.
-    pub(super) fn release<R: Words, W: WordsMut>(
-        &mut self,
-        replica: &mut Replica,
-        registers: &GuestRegisters<R, W>,
-    ) {
-        let synced = self.stored.extract_if(.., |claim| registers.has_synced(&claim.cut));
+    pub(super) fn release(&mut self, replica: &mut Replica, disk: &HeldAnswers) {
+        let synced = self.stored.extract_if(.., |claim| disk.has_synced(&claim.cut));
         synced.for_each(|claim| replica.on_stored(&claim));
     }
 }

@@ -1,4 +1,4 @@
-//! Writes the replica's frames to the write file, and queues them in order while it is full.
+//! Queues the replica's frames in order while the write file is full.
 //!
 //! If the queue overflows, further frames are discarded. When there is room again, the replica gets
 //! a drop notice as if from the host, and rewrites them.
@@ -6,10 +6,8 @@
 use std::collections::VecDeque;
 
 use shared_registers::ids::Seq;
-use shared_registers::words::{Words, WordsMut};
 
 use super::Counters;
-use super::registers::{GuestRegisters, WriteFull};
 use crate::limits::{FRAME_BYTES_QUEUED, FRAMES_QUEUED};
 
 /// Frames on their way into the write file.
@@ -24,19 +22,9 @@ pub(super) struct Frames {
 }
 
 impl Frames {
-    /// Writes a frame, or keeps it until there is room.
-    pub(super) fn write<R: Words, W: WordsMut>(
-        &mut self,
-        (seq, body): (Seq, Vec<u8>),
-        files: &mut GuestRegisters<R, W>,
-        counters: &mut Counters,
-    ) {
-        self.flush(files, counters);
-        let behind = self.lost.is_some() || !self.queue.is_empty();
-        if !behind && files.write(seq, &body).is_ok() {
-            self.written = Some(seq);
-            counters.frames_written += 1;
-        } else if self.lost.is_some()
+    /// Keeps a frame until there is room.
+    pub(super) fn keep(&mut self, seq: Seq, body: Vec<u8>, counters: &mut Counters) {
+        if self.lost.is_some()
             || self.queue.len() >= FRAMES_QUEUED
             || self.bytes >= FRAME_BYTES_QUEUED
         {
@@ -48,23 +36,16 @@ impl Frames {
         }
     }
 
-    /// Writes what waits, as far as there is room.
-    pub(super) fn flush<R: Words, W: WordsMut>(
-        &mut self,
-        files: &mut GuestRegisters<R, W>,
-        counters: &mut Counters,
-    ) {
-        while let Some((seq, body)) = self.queue.front() {
-            match files.write(*seq, body) {
-                Ok(()) => {
-                    self.written = Some(*seq);
-                    counters.frames_written += 1;
-                }
-                Err(WriteFull) => return,
-            }
-            self.bytes -= body.len();
-            self.queue.pop_front();
-        }
+    /// The frame that has waited longest.
+    pub(super) fn oldest(&self) -> Option<&(Seq, Vec<u8>)> {
+        self.queue.front()
+    }
+
+    /// A frame was written: the oldest, if any waits.
+    pub(super) fn on_written(&mut self, seq: Seq, counters: &mut Counters) {
+        self.bytes -= self.queue.pop_front().map_or(0, |(_, body)| body.len());
+        self.written = Some(seq);
+        counters.frames_written += 1;
     }
 
     /// Returns the first discarded frame, if any, once all queued frames are written.
@@ -90,70 +71,5 @@ impl Frames {
     /// Forgets everything: the core writes it again.
     pub(super) fn clear(&mut self) {
         *self = Frames::default();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use shared_registers::crypto::ClusterId;
-    use shared_registers::host_side::{HostRegisters, Taken};
-    use shared_registers::ids::ServerId;
-    use shared_registers::layout::Geometry;
-    use shared_registers::limits::RegisterLimits;
-    use shared_registers::words::VecWords;
-
-    use super::*;
-
-    /// What a host finds in the write file now.
-    fn taken(host: &mut HostRegisters<Arc<VecWords>, Arc<VecWords>>) -> Vec<u64> {
-        let mut seqs = Vec::new();
-        while let Taken::Frame(frame) = host.take() {
-            seqs.push(frame.seq.0);
-            host.consume();
-        }
-        seqs
-    }
-
-    #[test]
-    fn frames_wait_in_order_and_the_first_one_given_up_is_named() {
-        let limits = RegisterLimits {
-            max_payload_bytes: 64,
-            ring_bytes: 1 << 26,
-            write_ring_bytes: 1 << 22,
-        };
-        let geometry = Geometry { n: 3, server: ServerId(0), cluster: ClusterId([1; 32]), limits };
-        let words = |bytes: u64| Arc::new(VecWords::new((bytes / 8) as usize));
-        let (read, write) = (words(geometry.read_file_bytes()), words(geometry.write_file_bytes()));
-        let mut host = HostRegisters::create(geometry, read.clone(), write.clone()).unwrap();
-        let mut files = GuestRegisters::attach(geometry, read, write).unwrap();
-        let (mut frames, mut counters) = (Frames::default(), Counters::default());
-
-        // The file holds three frames of this size, and the queue its bound.
-        let body = vec![7; 1 << 20];
-        let small = vec![7; 1];
-        let kept = 3 + FRAMES_QUEUED as u64;
-        for seq in 1..=kept + 2 {
-            let body = if seq <= 4 { &body } else { &small };
-            frames.write((Seq(seq), body.clone()), &mut files, &mut counters);
-        }
-        assert_eq!(frames.take_lost(), None, "earlier frames still wait");
-        let mut seen = Vec::new();
-        loop {
-            let now = taken(&mut host);
-            frames.flush(&mut files, &mut counters);
-            if now.is_empty() {
-                break;
-            }
-            seen.extend(now);
-        }
-        assert_eq!(seen, (1..=kept).collect::<Vec<_>>());
-        assert_eq!(counters.frames_given_up, 2);
-        assert_eq!(frames.take_lost(), Some(Seq(kept + 1)));
-
-        // The core writes it again, and it passes.
-        frames.write((Seq(kept + 1), small), &mut files, &mut counters);
-        assert_eq!(taken(&mut host), [kept + 1]);
     }
 }

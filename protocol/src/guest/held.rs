@@ -11,22 +11,22 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use shared_registers::canary::{Canary, broken};
-use shared_registers::ids::{Batch, ClientId, Micros, OrderNumber, Seq, Term};
+use shared_registers::ids::{Batch, ClientId, Micros, OrderNumber, ServerId, Term};
 use shared_registers::layout::SET;
 use shared_registers::record::{ACCEPT, Accept, Body};
-use shared_registers::words::{Words, WordsMut};
 
 use super::Action;
-use super::registers::GuestRegisters;
 use crate::limits::{ANSWER_BYTES_HELD, ANSWERS_HELD, DELIVERIES_MARKED, SYNC_PATIENCE};
 use crate::messages::{self, ToClient};
-use crate::replica::Replica;
+use crate::replica::{Config, Replica};
 
 /// The held answers and the sync state.
 #[derive(Default)]
 pub(super) struct HeldAnswers {
     /// Whether the host says what is synced.
     waits: bool,
+    /// The synced records of each stream; empty if the host reports none.
+    counts: Vec<u64>,
     /// The last batch that the disk has.
     synced: Batch,
     /// The last batch for which a sync was wanted.
@@ -40,6 +40,8 @@ pub(super) struct HeldAnswers {
     /// The last delivery that the disk has.
     delivered: OrderNumber,
     answers: VecDeque<(Batch, Action)>,
+    /// How many of them the last event added.
+    added: usize,
     bytes: usize,
     /// Answers discarded because the queue overflowed.
     given_up: u64,
@@ -48,22 +50,30 @@ pub(super) struct HeldAnswers {
 }
 
 impl HeldAnswers {
-    /// Reads the sync state and releases the answers that it covers.
-    pub(super) fn release_synced<R: Words, W: WordsMut>(
+    /// Takes in the host's sync state.
+    pub(super) fn on_synced(&mut self, counts: &[u64], answers_wait: bool) {
+        counts.clone_into(&mut self.counts);
+        self.waits = answers_wait && !broken(Canary::R9Memory);
+    }
+
+    /// Whether each stream is synced up to `upto`. True if the host reports no counts.
+    pub(super) fn has_synced(&self, upto: &[u64]) -> bool {
+        self.counts.iter().zip(upto).all(|(synced, upto)| synced >= upto)
+    }
+
+    /// Releases the answers that the sync state covers.
+    pub(super) fn release_synced(
         &mut self,
+        me: ServerId,
         replica: Option<&Replica>,
-        registers: &mut GuestRegisters<R, W>,
         out: &mut Vec<Action>,
     ) {
-        registers.refresh_synced();
-        self.waits = registers.answers_wait() && !broken(Canary::R9Memory);
-        let synced = registers.synced();
         let Some(replica) = replica else { return };
         let reader = replica.reader();
         let (taken, last) = (reader.taken().0, replica.last_delivered());
-        let upto = match synced {
+        let upto = match &self.counts[..] {
             synced if self.waits && broken(Canary::R9OwnVote) => {
-                let me = registers.geometry().server.index();
+                let me = me.index();
                 let mut own = vec![0; synced.len()];
                 own[me] = synced[me];
                 reader.committed_upto(&own)
@@ -98,12 +108,14 @@ impl HeldAnswers {
     /// Removes and holds the answers in `out[from..]` that may depend on unsynced records.
     pub(super) fn hold_unsynced(&mut self, replica: &Replica, out: &mut Vec<Action>, from: usize) {
         let taken = replica.reader().taken().0;
+        self.added = 0;
         if !self.waits || taken <= self.synced || out.len() <= from {
             return;
         }
         for answer in out.extract_if(from.., |action| follows_from_a_delivery(action)) {
             self.bytes += size(&answer);
             self.answers.push_back((taken, answer));
+            self.added += 1;
         }
         while self.answers.len() > ANSWERS_HELD || self.bytes > ANSWER_BYTES_HELD {
             let Some((_, answer)) = self.answers.pop_front() else { return };
@@ -115,19 +127,20 @@ impl HeldAnswers {
         }
     }
 
+    /// The answers that the last [`Self::hold_unsynced`] held.
+    pub(super) fn just_held(&self) -> impl Iterator<Item = &Action> {
+        let from = self.answers.len().saturating_sub(self.added);
+        self.answers.range(from..).map(|(_, answer)| answer)
+    }
+
     /// The last delivery that clients may see.
     pub(super) fn last(&self, delivered: OrderNumber) -> OrderNumber {
         if self.waits { self.delivered.min(delivered) } else { delivered }
     }
 
-    /// Requests a sync for new deliveries. A closely followed sequencer waits first: the backups
-    /// answer its clients earlier, and may share its disk.
-    pub(super) fn request_sync<R: Words, W: WordsMut>(
-        &mut self,
-        now: Micros,
-        replica: &Replica,
-        registers: &mut GuestRegisters<R, W>,
-    ) {
+    /// Returns whether to request a sync for new deliveries. A closely followed sequencer waits
+    /// first: the backups answer its clients earlier, and may share its disk.
+    pub(super) fn request_sync(&mut self, now: Micros, replica: &Replica) -> bool {
         let taken = replica.reader().taken().0;
         if self.wanted_in < replica.reader().oldest() {
             // Those votes are pruned. Only a later term's votes can now release the answers.
@@ -135,15 +148,15 @@ impl HeldAnswers {
         }
         if !self.waits || taken <= self.synced.max(self.wanted) {
             self.want_at = None;
-            return;
+            return false;
         }
         let patience = if replica.is_followed() { SYNC_PATIENCE } else { Micros(0) };
         let at = *self.want_at.get_or_insert(now.plus(patience));
         if now >= at {
             (self.wanted, self.want_at) = (taken, None);
             self.wanted_in = replica.reader().committing_term();
-            registers.want_sync(Seq(0));
         }
+        now >= at
     }
 
     /// When [`Self::request_sync`] is next due.
@@ -161,26 +174,27 @@ impl HeldAnswers {
         self.wanted > self.synced
     }
 
-    /// Requests a sync with the frame for `seq` if it holds the vote that completes `f + 1`. An
-    /// earlier sync would need a second one.
-    pub(super) fn before_write<R: Words, W: WordsMut>(
+    /// Returns whether to request a sync with this frame, because it holds the vote that completes
+    /// `f + 1`. An earlier sync would need a second one.
+    pub(super) fn request_sync_with(
         &mut self,
-        (seq, body): (Seq, &[u8]),
+        body: &[u8],
         replica: &Replica,
-        registers: &mut GuestRegisters<R, W>,
-    ) {
-        let (me, n) = (registers.geometry().server, registers.geometry().n);
+        config: &Config,
+    ) -> bool {
+        let Config { me, n, .. } = *config;
         if !self.waits || body.first() != Some(&ACCEPT) {
-            return;
+            return false;
         }
         let Ok(Body::Accept(Accept { term, vote: Some(vote), .. })) = Body::decode(body, n) else {
-            return;
+            return false;
         };
         let commits = replica.reader().committed_with((me, term, vote.upto));
-        if commits > Some(self.wanted.max(self.synced)) {
+        let completes = commits > Some(self.wanted.max(self.synced));
+        if completes {
             (self.wanted, self.wanted_in) = (commits.unwrap_or_default(), term);
-            registers.want_sync(seq);
         }
+        completes
     }
 
     /// The clients whose news was given up since the last call.

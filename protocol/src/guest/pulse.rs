@@ -12,8 +12,6 @@ use crate::limits::{HINTS_EVERY, HOST_STILL};
 #[derive(Default)]
 pub(super) struct Pulse {
     hints: Vec<HostHint>,
-    /// What it had shown before that.
-    before: Vec<HostHint>,
     looked: Micros,
     /// How long the hints have been unchanged. Pauses of the guest do not count.
     same: Micros,
@@ -21,20 +19,13 @@ pub(super) struct Pulse {
 
 impl Pulse {
     /// Takes in what the host shows now. Call this every [`HINTS_EVERY`], or more often.
-    pub(super) fn update(&mut self, now: Micros, hints: impl Iterator<Item = HostHint>) {
-        std::mem::swap(&mut self.hints, &mut self.before);
-        self.hints.clear();
-        self.hints.extend(hints);
+    pub(super) fn update(&mut self, now: Micros, hints: &[HostHint]) {
         let passed = now.since(std::mem::replace(&mut self.looked, now));
         self.same = self.same.plus(passed.min(Micros(10 * HINTS_EVERY.0)));
-        if self.hints != self.before {
+        if self.hints != hints {
+            hints.clone_into(&mut self.hints);
             self.same = Micros(0);
         }
-    }
-
-    /// What the host showed last.
-    pub(super) fn hints(&self) -> &[HostHint] {
-        &self.hints
     }
 
     /// How long the host has been stalled, if it is. `exchange` is its normal update interval.
@@ -56,7 +47,7 @@ mod tests {
         let mut now = Micros(0);
         let mut look = |pulse: &mut Pulse, after: Micros, silence| {
             now = now.plus(after);
-            pulse.update(now, hints(silence).into_iter());
+            pulse.update(now, &hints(silence));
         };
         look(&mut pulse, HINTS_EVERY, 1);
         // This guest was stopped, and not its host.
@@ -67,6 +58,6 @@ mod tests {
         assert!(pulse.stalled_for(often).is_some());
         assert_eq!(pulse.stalled_for(HOST_STILL), None, "it shows something new as seldom");
         look(&mut pulse, HINTS_EVERY, 2);
-        assert_eq!((pulse.stalled_for(often), pulse.hints()), (None, &hints(2)[..]));
+        assert_eq!(pulse.stalled_for(often), None);
     }
 }

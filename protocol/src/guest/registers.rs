@@ -186,12 +186,6 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
         !waits && self.read.load(read::DROPS, Ordering::Acquire) == self.drops
     }
 
-    /// R9: whether each stream was synced up to `upto` at the last [`Self::refresh_synced`]. True
-    /// if the host reports no counts.
-    pub fn has_synced(&self, upto: &[u64]) -> bool {
-        self.synced.iter().zip(upto).all(|(synced, upto)| synced >= upto)
-    }
-
     /// R9: requests a sync once this guest's stream contains record `upto`.
     pub fn want_sync(&mut self, upto: Seq) {
         let times = self.write.load(write::WANTS_SYNC, Ordering::Relaxed).wrapping_add(1) & 0xffff;
@@ -335,11 +329,6 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
         self.cursors[writer.index()] = Cursor { at, wanted: 0, lost: false };
     }
 
-    /// Rewinds all streams.
-    pub fn rewind_all(&mut self) {
-        ServerId::all(self.geometry.n).for_each(|writer| self.rewind(writer));
-    }
-
     /// Publishes a frame that is meant for position `seq` of the own stream, acknowledging every
     /// drop that [`Self::drop_notice`] has told of. The caller then rings if
     /// [`Self::must_ring`] says so.
@@ -383,11 +372,6 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
             reason: DropReason::ALL.into_iter().find(|r| *r as u64 == code),
             orders: (0..MAX_ORDERS_PER_BATCH).filter(failed).collect(),
         })
-    }
-
-    /// Builds a drop notice for a frame that the guest discarded without writing it.
-    pub fn given_up(&self, seq: Seq) -> DropNotice {
-        DropNotice { drops: self.drops, seq, reason: None, orders: Vec::new() }
     }
 
     /// R8's hints, one per server; the own entry means nothing.

@@ -9,19 +9,9 @@ use std::collections::BTreeMap;
 
 use shared_registers::ids::OrderNumber;
 
-use crate::limits::DELIVERIES_PER_TURN;
+use super::Connection;
 use crate::messages::{Credit, ToClient};
 use crate::replica::Lookup;
-
-/// The connections that deliveries go to. `C` names one.
-pub trait Connections<C> {
-    /// Whether there is such a connection still.
-    fn is_open(&self, to: C) -> bool;
-    /// Whether it can be sent something now.
-    fn has_room(&self, to: C) -> bool;
-    /// Sends a delivery or `TOO_OLD`.
-    fn send(&mut self, to: C, message: ToClient);
-}
 
 struct Subscriber {
     /// The next delivery that it wants.
@@ -30,18 +20,19 @@ struct Subscriber {
 }
 
 /// The subscriptions. There is at most one per connection.
-pub struct Subscriptions<C>(BTreeMap<C, Subscriber>);
+#[derive(Default)]
+pub(super) struct Subscriptions(BTreeMap<Connection, Subscriber>);
 
-impl<C> Default for Subscriptions<C> {
-    fn default() -> Subscriptions<C> {
-        Subscriptions(BTreeMap::new())
-    }
-}
-
-impl<C: Copy + Ord> Subscriptions<C> {
+impl Subscriptions {
     /// Replaces the connection's subscription with one that starts at `from`. Zero `messages`
     /// unsubscribes.
-    pub fn subscribe(&mut self, on: C, from: OrderNumber, messages: u64, bytes: u64) {
+    pub(super) fn subscribe(
+        &mut self,
+        on: Connection,
+        from: OrderNumber,
+        messages: u64,
+        bytes: u64,
+    ) {
         if messages == 0 {
             self.0.remove(&on);
             return;
@@ -51,66 +42,55 @@ impl<C: Copy + Ord> Subscriptions<C> {
     }
 
     /// Adds to the connection's credit.
-    pub fn give_credit(&mut self, on: C, messages: u64, bytes: u64) {
+    pub(super) fn give_credit(&mut self, on: Connection, messages: u64, bytes: u64) {
         if let Some(subscriber) = self.0.get_mut(&on) {
             subscriber.credit.add(messages, bytes);
         }
     }
 
     /// Charges a fetched delivery to the connection's byte credit.
-    pub fn on_fetched(&mut self, on: C, delivery: &ToClient) {
+    pub(super) fn on_fetched(&mut self, on: Connection, delivery: &ToClient) {
         if let Some(subscriber) = self.0.get_mut(&on) {
             subscriber.credit.spend_bytes(cost(delivery));
         }
     }
 
     /// Forgets a connection that is gone.
-    pub fn remove(&mut self, on: C) {
+    pub(super) fn remove(&mut self, on: Connection) {
         self.0.remove(&on);
     }
 
-    /// Removes the subscriptions of closed connections. Call this in turns without [`Self::pump`],
-    /// or they accumulate.
-    pub fn forget_closed(&mut self, connections: &impl Connections<C>) {
-        self.0.retain(|on, _| connections.is_open(*on));
-    }
-
     /// Each subscriber's remaining credit, in messages and bytes.
-    pub fn credits(&self) -> impl Iterator<Item = (u64, i64)> + '_ {
+    pub(super) fn credits(&self) -> impl Iterator<Item = (u64, i64)> + '_ {
         self.0.values().map(|subscriber| subscriber.credit.left())
     }
 
-    /// Sends each subscriber what it has room and credit for, up to `last`, which `lookup` finds.
-    /// Returns whether one of them could take more at once.
-    pub fn pump(
+    /// Each subscriber's connection, and whether a delivery up to `last` is due on it.
+    pub(super) fn due(&self, last: OrderNumber) -> impl Iterator<Item = (Connection, bool)> + '_ {
+        self.0.iter().map(move |(on, subscriber)| (*on, subscriber.wants(last)))
+    }
+
+    /// Returns the subscriber's next message up to `last`, which `lookup` finds, if it has credit.
+    pub(super) fn take_next(
         &mut self,
+        on: Connection,
         last: OrderNumber,
         lookup: impl Fn(OrderNumber) -> Lookup,
-        connections: &mut impl Connections<C>,
-    ) -> bool {
-        let mut more = false;
-        self.0.retain(|on, subscriber| {
-            for _ in 0..DELIVERIES_PER_TURN {
-                if !subscriber.wants(last) || !connections.has_room(*on) {
-                    return connections.is_open(*on);
-                }
-                match lookup(subscriber.next) {
-                    Lookup::Future => return true,
-                    Lookup::Found(delivery) => {
-                        subscriber.credit.spend(cost(&delivery));
-                        subscriber.next = subscriber.next.next();
-                        connections.send(*on, delivery);
-                    }
-                    Lookup::TooOld { first } => {
-                        connections.send(*on, ToClient::TooOld { from: subscriber.next, first });
-                        return false;
-                    }
-                }
+    ) -> Option<ToClient> {
+        let subscriber = self.0.get_mut(&on).filter(|subscriber| subscriber.wants(last))?;
+        let from = subscriber.next;
+        match lookup(from) {
+            Lookup::Future => None,
+            Lookup::Found(delivery) => {
+                subscriber.credit.spend(cost(&delivery));
+                subscriber.next = from.next();
+                Some(delivery)
             }
-            more |= subscriber.wants(last) && connections.has_room(*on);
-            true
-        });
-        more
+            Lookup::TooOld { first } => {
+                self.0.remove(&on);
+                Some(ToClient::TooOld { from, first })
+            }
+        }
     }
 }
 
@@ -141,31 +121,10 @@ mod tests {
     const LAST: OrderNumber = OrderNumber(1000);
     /// What the payloads here take.
     const PAYLOAD: u64 = 22;
+    const ON: Connection = 1;
 
-    /// One connection, whose name is `()`.
-    struct One {
-        open: bool,
-        room: usize,
-        sent: Vec<ToClient>,
-    }
-
-    impl Connections<()> for One {
-        fn is_open(&self, (): ()) -> bool {
-            self.open
-        }
-
-        fn has_room(&self, (): ()) -> bool {
-            self.open && self.room > 0
-        }
-
-        fn send(&mut self, (): (), message: ToClient) {
-            self.room -= 1;
-            self.sent.push(message);
-        }
-    }
-
-    fn one() -> (Subscriptions<()>, One) {
-        (Subscriptions::default(), One { open: true, room: usize::MAX, sent: Vec::new() })
+    fn one() -> (Subscriptions, Vec<ToClient>) {
+        Default::default()
     }
 
     fn delivery(order: OrderNumber) -> ToClient {
@@ -176,86 +135,63 @@ mod tests {
     }
 
     /// What is sent until nothing more is to do at once; and how often the replica was asked.
-    fn pump(subscriptions: &mut Subscriptions<()>, to: &mut One) -> (usize, usize) {
-        let (before, asked) = (to.sent.len(), Cell::new(0));
+    fn pump(subscriptions: &mut Subscriptions, to: &mut Vec<ToClient>) -> (usize, usize) {
+        let (before, asked) = (to.len(), Cell::new(0));
         let lookup = |order| {
             asked.set(asked.get() + 1);
             Lookup::Found(delivery(order))
         };
-        while subscriptions.pump(LAST, lookup, to) {}
-        (to.sent.len() - before, asked.get())
+        to.extend(std::iter::from_fn(|| subscriptions.take_next(ON, LAST, lookup)));
+        (to.len() - before, asked.get())
     }
 
     #[test]
     fn who_has_no_credit_gets_nothing_and_costs_nothing() {
         let (mut all, mut to) = one();
-        all.subscribe((), OrderNumber(1), 3, 0);
+        all.subscribe(ON, OrderNumber(1), 3, 0);
         assert_eq!(pump(&mut all, &mut to), (0, 0));
         let cost = DELIVERY_COST_BYTES + PAYLOAD;
-        all.give_credit((), 0, 2 * cost);
+        all.give_credit(ON, 0, 2 * cost);
         assert_eq!(pump(&mut all, &mut to), (2, 2));
-        all.give_credit((), 0, 1);
+        all.give_credit(ON, 0, 1);
         assert_eq!(pump(&mut all, &mut to), (1, 1));
-        all.give_credit((), 0, u64::MAX);
+        all.give_credit(ON, 0, u64::MAX);
         assert_eq!(pump(&mut all, &mut to), (0, 0));
-        all.give_credit((), 100, 0);
+        all.give_credit(ON, 100, 0);
         assert_eq!(pump(&mut all, &mut to), (100, 100));
         // It replaces what there was.
-        all.subscribe((), OrderNumber(1), 5, u64::MAX);
+        all.subscribe(ON, OrderNumber(1), 5, u64::MAX);
         assert_eq!(pump(&mut all, &mut to), (5, 5));
-        assert_eq!(to.sent.last(), Some(&delivery(OrderNumber(5))));
-    }
-
-    #[test]
-    fn who_has_no_room_waits_where_it_is() {
-        let (mut all, mut to) = one();
-        to.room = 2;
-        all.subscribe((), OrderNumber(7), 10, u64::MAX);
-        assert_eq!(pump(&mut all, &mut to), (2, 2));
-        to.room = 1;
-        assert_eq!(pump(&mut all, &mut to), (1, 1));
-        assert_eq!(to.sent.last(), Some(&delivery(OrderNumber(9))));
+        assert_eq!(to.last(), Some(&delivery(OrderNumber(5))));
     }
 
     #[test]
     fn what_was_asked_for_takes_credit_in_bytes() {
         let (mut all, mut to) = one();
-        all.subscribe((), OrderNumber(1), 10, 1);
-        all.on_fetched((), &delivery(OrderNumber(9)));
+        all.subscribe(ON, OrderNumber(1), 10, 1);
+        all.on_fetched(ON, &delivery(OrderNumber(9)));
         assert_eq!(pump(&mut all, &mut to), (0, 0));
-        all.give_credit((), 0, DELIVERY_COST_BYTES + PAYLOAD);
+        all.give_credit(ON, 0, DELIVERY_COST_BYTES + PAYLOAD);
         assert_eq!(pump(&mut all, &mut to), (1, 1));
     }
 
     #[test]
     fn who_wants_what_has_expired_is_told_so_once() {
         let (mut all, mut to) = one();
-        all.subscribe((), OrderNumber(3), 10, u64::MAX);
+        all.subscribe(ON, OrderNumber(3), 10, u64::MAX);
         let first = OrderNumber(17);
-        assert!(!all.pump(LAST, |_| Lookup::TooOld { first }, &mut to));
-        assert_eq!(to.sent, [ToClient::TooOld { from: OrderNumber(3), first }]);
-        assert!(all.0.is_empty());
-    }
-
-    /// A guest that catches up has nothing to send, and may take long.
-    #[test]
-    fn who_is_gone_is_forgotten_though_nothing_is_sent() {
-        let (mut all, mut to) = one();
-        all.subscribe((), OrderNumber(1), 10, 1);
-        all.forget_closed(&to);
-        assert_eq!(all.0.len(), 1);
-        to.open = false;
-        all.forget_closed(&to);
+        to.extend(all.take_next(ON, LAST, |_| Lookup::TooOld { first }));
+        assert_eq!(to, [ToClient::TooOld { from: OrderNumber(3), first }]);
         assert!(all.0.is_empty());
     }
 
     #[test]
     fn who_unsubscribes_gets_nothing_whatever_its_credit() {
         let (mut all, mut to) = one();
-        all.subscribe((), OrderNumber(1), u64::MAX, u64::MAX);
+        all.subscribe(ON, OrderNumber(1), u64::MAX, u64::MAX);
         let ToServer::Subscribe { from, messages, bytes } = ToServer::UNSUBSCRIBE else { panic!() };
-        all.subscribe((), from, messages, bytes);
-        all.give_credit((), u64::MAX, u64::MAX);
+        all.subscribe(ON, from, messages, bytes);
+        all.give_credit(ON, u64::MAX, u64::MAX);
         assert_eq!(pump(&mut all, &mut to), (0, 0));
         assert!(all.0.is_empty());
     }

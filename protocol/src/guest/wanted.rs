@@ -3,7 +3,7 @@
 //! The input is the remaining records, whose claims show which checkpoint is stable. The output is
 //! a [`Fetch`] of the newest stable snapshot (section 6).
 //!
-//! Claims are counted lowest first ([`Claims::count_lowest`]). [`Wanted::scan`] therefore pauses a
+//! Claims are counted lowest first ([`Claims::count_lowest`]). The scan therefore pauses a
 //! stream at a claim until every other stream has reached a claim or its end.
 //!
 //! The cluster keeps running. When a newer checkpoint becomes stable, the transfer switches to it,
@@ -44,27 +44,14 @@ impl Wanted {
         Wanted { config, claims, found, fetch: None, rescan_at: None, known }
     }
 
-    /// Scans up to `most` records, and returns whether there may be more. `next` must pass a
-    /// stream's next record to [`Self::on_record`], and return whether there was one.
-    pub(super) fn scan<E>(
-        &mut self,
-        most: usize,
-        mut next: impl FnMut(&mut Wanted, ServerId) -> Result<bool, E>,
-    ) -> Result<bool, E> {
-        let mut count = 0;
-        loop {
-            for writer in ServerId::all(self.config.n) {
-                while count < most && self.found[writer.index()].is_none() && next(self, writer)? {
-                    count += 1;
-                }
-            }
-            if count == most {
-                return Ok(true); // Not every stream was shown as far as it goes.
-            }
-            if self.claims.count_lowest(&mut self.found).is_none() {
-                return Ok(false);
-            }
-        }
+    /// Whether this stream waits at a claim that is not counted yet.
+    pub(super) fn is_paused(&self, writer: ServerId) -> bool {
+        self.found[writer.index()].is_some()
+    }
+
+    /// Counts the lowest claim found. Every stream must be paused or at its end.
+    pub(super) fn count_lowest(&mut self) {
+        self.claims.count_lowest(&mut self.found);
     }
 
     /// Looks at the next record of a stream.
@@ -97,7 +84,7 @@ impl Wanted {
         Some(stable)
     }
 
-    /// Returns whether the caller must [scan](Self::scan) all streams again from the start. Call
+    /// Returns whether the caller must scan all streams again from the start. Call
     /// this after a complete scan.
     ///
     /// If a source discarded the wanted snapshot, or the host reclaimed records after it, a newer
@@ -182,6 +169,24 @@ mod tests {
         assert!(claims.count_lowest(found).is_some() && claims.count_lowest(found).is_none());
     }
 
+    /// Shows `wanted` all records of these streams, as it asks for them.
+    fn scan(wanted: &mut Wanted, streams: [Vec<Option<Checkpoint>>; 2]) {
+        let mut streams = streams.map(Vec::into_iter);
+        loop {
+            for (writer, stream) in ServerId::all(2).zip(&mut streams) {
+                while !wanted.is_paused(writer)
+                    && let Some(claim) = stream.next()
+                {
+                    on_record(wanted, writer, claim.as_ref());
+                }
+            }
+            if !ServerId::all(2).any(|writer| wanted.is_paused(writer)) {
+                return;
+            }
+            wanted.count_lowest();
+        }
+    }
+
     /// A scan by stream, or by equal record counts, misses a stable checkpoint when a compromised
     /// guest makes later claims (simulator seed 583).
     #[test]
@@ -189,29 +194,13 @@ mod tests {
         let (me, n, cluster) = (ServerId(2), 3, ClusterId([1; 32]));
         let config = FetchConfig { me, n, cluster, silence: Micros(1) };
         let stable = checkpoint(3, 3);
-        for (most, before) in [(1, 0), (7, 100), (64, 2000), (10_000, 2000)] {
+        for before in [0, 100, 2000] {
             let mut wanted = Wanted::new(config, vec![], None);
             // Server 0's stream has one claim after the other; server 1's has one, far behind.
             let dense = (3..40).map(|batch| Some(checkpoint(batch, batch)));
             let deep = std::iter::repeat_n(None, before).chain([Some(stable.clone())]);
-            let mut streams: [Vec<_>; 3] = [dense.collect(), deep.collect(), Vec::new()];
-            streams.iter_mut().for_each(|stream| stream.reverse());
-            let all: usize = streams.iter().map(Vec::len).sum();
-            let mut looks = 0;
-            let mut scan = || {
-                wanted.scan(most, |wanted, writer| {
-                    let next = streams[writer.index()].pop();
-                    if let Some(claim) = &next {
-                        on_record(wanted, writer, claim.as_ref());
-                    }
-                    Ok::<_, ()>(next.is_some())
-                })
-            };
-            while scan().unwrap() {
-                looks += 1;
-                assert!(looks <= all / most + 1, "no more than it was told");
-            }
-            assert_eq!(wanted.choose(|_| Seq(0)), Some(&stable), "{most} at a time");
+            scan(&mut wanted, [dense.collect(), deep.collect()]);
+            assert_eq!(wanted.choose(|_| Seq(0)), Some(&stable), "behind {before} records");
         }
     }
 
@@ -227,25 +216,10 @@ mod tests {
         assert_eq!(wanted.choose(|_| Seq(0)), Some(&old));
         // Server 0 claims what is true, and then so much else that this is forgotten.
         let others = 11..12 + CLAIMS_HELD as u64;
-        let streams = [
-            [new.clone()].into_iter().chain(others.map(|at| checkpoint(at, at))).collect(),
-            vec![new.clone()],
-        ];
-        let scan = |wanted: &mut Wanted, writers: std::ops::Range<usize>| {
-            let mut streams = streams.clone().map(Vec::into_iter);
-            let more = wanted.scan(1000, |wanted, writer| {
-                let stream =
-                    streams.get_mut(writer.index()).filter(|_| writers.contains(&writer.index()));
-                let next = stream.and_then(Iterator::next);
-                if let Some(claim) = &next {
-                    on_record(wanted, writer, Some(claim));
-                }
-                Ok::<_, ()>(next.is_some())
-            });
-            assert_eq!(more, Ok(false));
-        };
-        scan(&mut wanted, 0..1);
-        scan(&mut wanted, 1..2);
+        let flood = [new.clone()].into_iter().chain(others.map(|at| checkpoint(at, at)));
+        let streams = [flood.map(Some).collect(), vec![Some(new.clone())]];
+        scan(&mut wanted, [streams[0].clone(), vec![]]);
+        scan(&mut wanted, [vec![], streams[1].clone()]);
         assert_eq!(wanted.choose(|_| Seq(0)), None, "one claim at a time");
         assert!(!wanted.needs_rescan(Micros(0), |_| Seq(0)), "nobody has said that it is gone");
         let mut asked = Vec::new();
@@ -259,7 +233,7 @@ mod tests {
             wanted.needs_rescan(Micros(0), |_| Seq(0))
                 && !wanted.needs_rescan(Micros(0), |_| Seq(0))
         );
-        scan(&mut wanted, 0..2);
+        scan(&mut wanted, streams);
         assert_eq!(wanted.choose(|_| Seq(0)), Some(&new));
     }
 

@@ -5,6 +5,7 @@ mod checkpoints;
 mod fairness;
 mod lease_clock;
 mod news;
+mod port;
 mod oracle;
 mod probation;
 mod stories;

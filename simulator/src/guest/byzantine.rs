@@ -1,17 +1,17 @@
-//! A Byzantine guest. It runs one or two correct guests, called puppets, and alters their inputs
-//! and outputs according to its strategies.
+//! The attacker in a Byzantine guest. The driver shows it the inputs and actions of the cores, and
+//! it rewrites them according to its strategies. It holds the write file and the doorbell.
 //!
-//! The puppets' frames pass through `rewrite`. `schemes` watches the registers and adds frames of
-//! its own. The puppets number their frames without knowing of the added ones, so they act only
+//! The cores' frames pass through `rewrite`. `schemes` watches the registers and adds frames of
+//! its own. The cores number their frames without knowing of the added ones, so they act only
 //! while this guest has no frame in flight. A suppressed frame is reported to them as a drop, and
 //! they then produce a new one.
 
 use std::collections::VecDeque;
 
 use protocol::bodies::EncodeBody;
-use protocol::guest::registers::{DropNotice, GuestRegisters, Next};
-use protocol::guest::{Action, Event};
-use protocol::messages::{ToClient, ToGuest, ToServer};
+use protocol::guest::registers::{DropNotice, GuestRegisters, HostHint, Next};
+use protocol::guest::{Action, Event, Read};
+use protocol::messages::{ToGuest, ToServer};
 use protocol::replica::Replica;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -20,8 +20,6 @@ use shared_registers::ids::{ClientId, Micros, Seq, ServerId, Term};
 use shared_registers::record::Body;
 use shared_registers::words::News;
 
-use super::network::{Network, client_of, connection_of};
-use super::puppet::Puppet;
 use super::script::Script;
 use super::strategies::{Attack, Strategy, When};
 use super::view::View;
@@ -32,7 +30,7 @@ use testing::memory::Memory;
 const POLL_EVERY: Micros = Micros::from_ms(5);
 /// Maximum number of delayed frames or requests. Further ones are dropped.
 const WAITING: usize = 256;
-/// Maximum number of turns per step.
+/// Maximum number of turns that an attacker allows per input.
 const TURNS: usize = 16;
 /// Occasions of one strategy that are remembered as used.
 const USED: usize = 64;
@@ -43,8 +41,8 @@ struct Armed {
     used: VecDeque<(u64, u64)>,
 }
 
-/// A Byzantine guest process.
-pub struct Byzantine {
+/// The strategies of a compromised guest, and their state.
+pub(super) struct Byzantine {
     pub(super) me: ServerId,
     pub(super) n: usize,
     pub(super) registers: GuestRegisters<Memory, Memory>,
@@ -54,9 +52,8 @@ pub struct Byzantine {
     pub(super) shown: Memory,
     /// Frames to overwrite once they are consumed: end of the frame, word index, new value.
     pub(super) used_up: Vec<(u64, usize, u64)>,
-    pub(super) puppets: Vec<Puppet>,
     pub(super) view: View,
-    /// The guest missed records. Its view is invalid until a puppet has a snapshot.
+    /// The guest missed records. Its view is invalid until a core has a snapshot.
     lost: bool,
     armed: Vec<Armed>,
     pub(super) rng: ChaCha8Rng,
@@ -67,7 +64,16 @@ pub struct Byzantine {
     pub(super) now: Micros,
     pub(super) change_timeout: Micros,
     pub(super) window: u64,
-    ready: bool,
+    /// The host has consumed the frames of the previous guest.
+    pub(super) ready: bool,
+    /// No frame of this guest keeps a restored core from acting (P6).
+    drained: bool,
+    /// Nothing is sent or written in response to the current input.
+    pub(super) silent: bool,
+    /// The turns since the current input.
+    turns: usize,
+    /// The view was valid and no frame was in flight after this turn's read.
+    settled: bool,
     /// The position of the next frame.
     pub(super) next: Seq,
     /// The own segment, with the CHANGEs in flight.
@@ -83,26 +89,23 @@ pub struct Byzantine {
     /// Delayed bodies, with their due times.
     later: VecDeque<(Micros, Vec<u8>)>,
     /// Delayed client requests, with their due times.
-    neglected: VecDeque<(Micros, ClientId, ToServer)>,
-    /// A puppet's frame was suppressed, or another frame was inserted.
+    neglected: Vec<(Micros, GuestInput)>,
+    /// A core's frame was suppressed, or another frame was inserted.
     pub(super) tampered: bool,
     resync: bool,
     poll_at: Micros,
 }
 
 impl Byzantine {
-    /// Starts on the files of its host.
-    pub fn start(now: Micros, config: &GuestConfig, read: Memory, write: Memory) -> Byzantine {
+    /// Takes over the files of its host.
+    pub(super) fn new(now: Micros, config: &GuestConfig, read: Memory, write: Memory) -> Byzantine {
         let registers = GuestRegisters::attach(config.geometry, read.clone(), write.clone());
-        let puppet = |_| Puppet::start(config, read.clone());
-        let twin = config.strategies.iter().any(|strategy| strategy.attack == Attack::Twin);
         let armed = |strategy: &Strategy| Armed { strategy: *strategy, used: VecDeque::new() };
         Byzantine {
             me: config.me,
             n: config.n,
             registers: registers.expect("the engine made the files for this geometry"),
             file: write,
-            puppets: (0..1 + usize::from(twin)).map(puppet).collect(),
             shown: read,
             used_up: Vec::new(),
             view: View::new(config),
@@ -116,6 +119,10 @@ impl Byzantine {
             change_timeout: config.core.replica.change,
             window: config.core.replica.window,
             ready: false,
+            drained: false,
+            silent: false,
+            turns: 0,
+            settled: false,
             next: Seq(1),
             segment: Term(0),
             opened: None,
@@ -123,126 +130,64 @@ impl Byzantine {
             claimed: Vec::new(),
             outbox: Vec::new(),
             later: VecDeque::new(),
-            neglected: VecDeque::new(),
+            neglected: Vec::new(),
             tampered: false,
             resync: false,
             poll_at: now,
         }
     }
 
-    /// When the next [`GuestInput::Timer`] is due.
-    pub fn next_deadline(&self) -> Option<Micros> {
+    /// When the next [`GuestInput::Timer`] is due, given the cores' deadline.
+    pub(super) fn rewrite_deadline(&self, core: Option<Micros>) -> Option<Micros> {
         let later = self.later.front().map(|(at, _)| *at);
         let neglected = self.neglected.iter().map(|(at, ..)| *at).min();
-        let core = self.puppets.iter().filter_map(|puppet| puppet.core.next_deadline()).min();
-        // A stalled puppet keeps an expired deadline. The minimum delay prevents a busy loop.
+        // A stalled core keeps an expired deadline. The minimum delay prevents a busy loop.
         let core = core.map(|at| at.max(self.now.plus(Micros(1_000))));
         [later, neglected, core, Some(self.poll_at)].into_iter().flatten().min()
     }
 
-    /// Whether it takes connections yet.
-    pub fn serves(&self) -> bool {
-        self.ready && !self.refuses()
-    }
-
-    /// Whether the guest refuses all client connections.
-    pub fn refuses(&self) -> bool {
-        self.armed.iter().any(|armed| armed.strategy.attack == Attack::Refuse)
-    }
-
-    /// Handles an input and appends the resulting actions to `out`.
-    pub fn step(&mut self, now: Micros, input: GuestInput, out: &mut Vec<GuestOutput>) {
-        self.now = self.now.max(now);
-        self.registers.wake();
-        let silent = self.active_attack(|attack| *attack == Attack::Silent).is_some();
-        let mut wanted = Vec::new();
-        if self.ready {
-            self.take(input, &mut wanted, out);
-            self.take_neglected(&mut wanted);
-        }
-        for _ in 0..TURNS {
-            self.turn(silent, &mut wanted, out);
-            self.registers.doze(News::ALL);
-            if !self.ready || !self.registers.has_news(News::ALL) {
-                break;
-            }
-            self.registers.wake();
-        }
-        if silent {
-            out.clear();
-        } else if self.registers.must_ring() {
-            out.push(GuestOutput::RingHost);
-        }
-    }
-
-    fn take(&mut self, input: GuestInput, wanted: &mut Vec<Action>, out: &mut Vec<GuestOutput>) {
-        match input {
-            GuestInput::FromClient(client, message) => {
-                self.lie_unasked(client, &message, out);
-                if let ToServer::Order(order) = &message {
-                    self.view.learn(order);
-                    if self.active_attack(|attack| *attack == Attack::Starve(client)).is_some() {
-                        return;
-                    }
-                    if let Some(delay) = self.neglects(client) {
-                        if self.neglected.len() < WAITING {
-                            self.neglected.push_back((self.now.plus(delay), client, message));
-                        }
-                        return;
-                    }
-                }
-                self.pass_to_puppet(client, message, wanted);
-            }
-            GuestInput::FromGuest(server, order) => {
-                self.view.learn(&order);
-                let client = order.id.client;
-                if self.active_attack(|attack| *attack == Attack::Starve(client)).is_none() {
-                    let forward =
-                        Event::Guest(u64::from(server.0), server, ToGuest::Forward(order));
-                    let now = self.now;
-                    self.puppet_of(client).step(now, forward, wanted);
-                }
-            }
-            GuestInput::Transfer(server, message) => {
-                self.on_transfer(server, message, wanted, out);
-            }
-            GuestInput::SourceLost(source) => {
-                self.step_puppets(|| Event::SourceLost(source), wanted);
-            }
-            GuestInput::ClientConnected(client) => {
-                self.step_puppets(|| Event::Connected(client), wanted);
-            }
-            GuestInput::ClientLost(client) => {
-                self.step_puppets(|| Event::Disconnected(client), wanted);
-                self.step_puppets(|| Event::Closed(connection_of(client)), wanted);
-            }
-            GuestInput::Registers | GuestInput::Timer => {}
-        }
-    }
-
-    /// The puppet that serves this client.
-    fn puppet_of(&mut self, client: ClientId) -> &mut Puppet {
-        let puppet = client.index() % self.puppets.len();
-        &mut self.puppets[puppet]
-    }
-
-    fn pass_to_puppet(&mut self, client: ClientId, message: ToServer, wanted: &mut Vec<Action>) {
-        let (now, on) = (self.now, connection_of(client));
-        let puppet = self.puppet_of(client);
-        if message == ToServer::Status {
-            let status = ToClient::Status(Box::new(puppet.status(now)));
-            wanted.push(Action::Reply(on, status));
-        }
-        puppet.step(now, Event::Client(on, client, message), wanted);
-    }
-
-    pub(super) fn step_puppets<'a>(
+    /// Returns what the cores get in place of `input`, including delayed requests that are due.
+    pub(super) fn rewrite_input(
         &mut self,
-        event: impl Fn() -> Event<'a>,
-        wanted: &mut Vec<Action>,
-    ) {
-        let now = self.now;
-        self.puppets.iter_mut().for_each(|puppet| puppet.step(now, event(), wanted));
+        now: Micros,
+        input: GuestInput,
+        out: &mut Vec<GuestOutput>,
+    ) -> Vec<GuestInput> {
+        (self.now, self.turns) = (now, 0);
+        self.registers.wake();
+        self.silent = self.active_attack(|attack| *attack == Attack::Silent).is_some();
+        if !self.ready {
+            return Vec::new();
+        }
+        let input = self.filter_input(input, out);
+        let due = self.neglected.extract_if(.., |(at, _)| *at <= now);
+        input.into_iter().chain(due.map(|(_, input)| input)).collect()
+    }
+
+    fn filter_input(
+        &mut self,
+        input: GuestInput,
+        out: &mut Vec<GuestOutput>,
+    ) -> Option<GuestInput> {
+        if let GuestInput::FromClient(client, message) = &input {
+            self.lie_unasked(*client, message, out);
+        }
+        let (client, order, direct) = match &input {
+            GuestInput::FromClient(client, ToServer::Order(order)) => (*client, order, true),
+            GuestInput::FromGuest(_, order) => (order.id.client, order, false),
+            _ => return Some(input),
+        };
+        self.view.learn(order);
+        if self.active_attack(|attack| *attack == Attack::Starve(client)).is_some() {
+            return None;
+        }
+        if direct && let Some(delay) = self.neglects(client) {
+            if self.neglected.len() < WAITING {
+                self.neglected.push((self.now.plus(delay), input));
+            }
+            return None;
+        }
+        Some(input)
     }
 
     /// The delay to apply to this client's requests, if any.
@@ -254,68 +199,88 @@ impl Byzantine {
         }
     }
 
-    fn take_neglected(&mut self, wanted: &mut Vec<Action>) {
-        let now = self.now;
-        let due = self.neglected.iter().filter(|(at, ..)| *at <= now).cloned().collect::<Vec<_>>();
-        self.neglected.retain(|(at, ..)| *at > now);
-        for (_, client, message) in due {
-            self.pass_to_puppet(client, message, wanted);
+    /// Returns whether the cores may have a turn. `active` says that all of them may act (P6).
+    pub(super) fn begin_turn(&mut self, active: bool) -> bool {
+        self.turns += 1;
+        self.drained = active || self.registers.drained();
+        if !self.ready {
+            (self.ready, self.poll_at) = (self.drained, self.now.plus(POLL_EVERY));
         }
+        self.ready
     }
 
-    fn turn(&mut self, silent: bool, wanted: &mut Vec<Action>, out: &mut Vec<GuestOutput>) {
-        if !self.ready {
-            self.poll_at = self.now.plus(POLL_EVERY);
-            if !self.registers.drained() {
-                return;
-            }
-            self.ready = true;
-        }
-        self.read_records(wanted);
-        let in_flight = self.in_flight();
+    /// Returns what the cores are told in place of the host's state. They learn nothing of the room
+    /// in the ring. `replica` is the first core's, and `hints` is a buffer.
+    pub(super) fn host_events<'a>(
+        &mut self,
+        replica: Option<&Replica>,
+        hints: &'a mut Vec<HostHint>,
+    ) -> Vec<Event<'a>> {
+        let mut events = vec![Event::Read { read: Read::default(), drained: self.drained }];
+        self.update_view(replica);
+        self.settled = !self.lost && !self.in_flight();
         if !self.lost {
-            self.on_drops(wanted);
-            if !in_flight {
-                self.act(wanted);
+            events.extend(self.drop_notice().map(Event::Dropped));
+        }
+        if self.settled && self.now >= self.poll_at {
+            self.poll_at = self.now.plus(POLL_EVERY);
+            hints.extend(self.registers.hints());
+            events.push(Event::Hints(hints));
+        }
+        if self.settled && !self.hesitates() {
+            events.push(Event::Idle);
+        }
+        events
+    }
+
+    /// Returns what the driver does in place of `action`. Frames wait for [`Self::write_frames`].
+    pub(super) fn rewrite_action(&mut self, mut action: Action) -> Option<Action> {
+        match action {
+            Action::Write { .. } if self.silent => self.resync = true,
+            Action::Write { ref body, .. } => self.rewrite(body),
+            Action::ToClient(_, ref mut answer) | Action::Reply(_, ref mut answer) => {
+                self.corrupt_message(answer);
             }
-        }
-        for action in std::mem::take(wanted) {
-            match action {
-                Action::Write { .. } if silent => self.resync = true,
-                Action::Write { body, .. } => self.rewrite(&body),
-                Action::ToClient(client, answer) => self.answer(client, answer, out),
-                Action::Reply(on, answer) => self.answer(client_of(on), answer, out),
-                Action::News(client, news) => out.push(GuestOutput::News(client, news)),
-                Action::Forward(to, mut order) => {
-                    if self.active_attack(|attack| *attack == Attack::Garble).is_some() {
-                        order.payload.push(b'?');
-                    }
-                    out.push(GuestOutput::ToGuest(to, order));
-                }
-                Action::Ask(to, question) => out.push(GuestOutput::Transfer(to, question)),
-                // It has no store, and its logs mean nothing.
-                _ => {}
+            Action::Forward(_, ref mut order) => {
+                let garbles = self.active_attack(|attack| *attack == Attack::Garble);
+                order.payload.extend(garbles.map(|_| b'?'));
             }
+            Action::Piece(on, piece) => action = Action::Piece(on, self.corrupt_piece(piece)?),
+            Action::StoredPiece(on, digest, _) => {
+                action = Action::Piece(on, self.corrupt_piece(ToGuest::Gone { digest })?);
+            }
+            _ => {}
         }
-        if silent {
-            self.outbox.clear();
-            return;
+        (!matches!(action, Action::Write { .. } | Action::Note(_))).then_some(action)
+    }
+
+    /// Writes the rewritten frames and those of the schemes.
+    pub(super) fn write_frames(&mut self) {
+        if self.silent {
+            return self.outbox.clear();
         }
-        if !in_flight && !self.lost {
+        if self.settled {
             self.run_schemes();
         }
         self.flush();
         self.abuse();
-        let mut deliveries = Vec::new();
-        for puppet in &mut self.puppets {
-            puppet.core.deliver(&mut Network(&mut deliveries));
-        }
-        for delivery in deliveries {
-            match delivery {
-                GuestOutput::ToClient(client, delivery) => self.answer(client, delivery, out),
-                other => out.push(other),
+    }
+
+    /// Returns whether the guest sleeps after this turn. If so, it rings, or silences `out`.
+    pub(super) fn sleeps(&mut self, out: &mut Vec<GuestOutput>) -> bool {
+        self.registers.doze(News::ALL);
+        if self.ready && self.registers.has_news(News::ALL) {
+            self.registers.wake();
+            if self.turns < TURNS {
+                return false;
             }
         }
+        if self.silent {
+            out.clear();
+        } else if self.registers.must_ring() {
+            out.push(GuestOutput::RingHost);
+        }
+        true
     }
 
     /// Whether something that this guest wrote, or will write, was not read back.
@@ -323,12 +288,8 @@ impl Byzantine {
         self.view.read_count(self.me).next() < self.next || !self.later.is_empty()
     }
 
-    fn read_records(&mut self, wanted: &mut Vec<Action>) {
-        let all_at_work = self.puppets.iter().all(|puppet| puppet.core.is_active());
-        let drained = all_at_work || self.registers.drained();
-        let now = self.now;
-        self.puppets.iter_mut().for_each(|puppet| puppet.read(now, drained, wanted));
-        if self.lost && !self.resume_from_snapshot() {
+    fn update_view(&mut self, replica: Option<&Replica>) {
+        if self.lost && !self.resume_from_snapshot(replica) {
             self.poll_at = self.now.plus(POLL_EVERY);
             return;
         }
@@ -360,47 +321,35 @@ impl Byzantine {
         self.segment = self.segment.max(self.view.reader.segment(self.me));
     }
 
-    /// Resumes from a puppet's snapshot, if there is one. Returns whether it did.
-    fn resume_from_snapshot(&mut self) -> bool {
-        let snapshot = self.puppets[0].core.replica().and_then(Replica::snapshot).cloned();
-        let Some(snapshot) = snapshot else { return false };
+    /// Resumes from a core's snapshot, if there is one. Returns whether it did.
+    fn resume_from_snapshot(&mut self, replica: Option<&Replica>) -> bool {
+        let Some(snapshot) = replica.and_then(Replica::snapshot) else { return false };
         let mut cuts = ServerId::all(self.n).zip(&snapshot.checkpoint().cut);
         if cuts.any(|(writer, cut)| self.registers.seek(writer, Seq(*cut)).is_err()) {
             return false;
         }
-        self.view.start_from(&snapshot);
+        self.view.start_from(snapshot);
         self.lost = false;
         true
     }
 
-    fn on_drops(&mut self, wanted: &mut Vec<Action>) {
+    /// The host's drop notice, or one for a suppressed frame.
+    fn drop_notice(&mut self) -> Option<DropNotice> {
         let notice = self.registers.drop_notice();
         if notice.is_none() && (!self.resync || self.in_flight()) {
-            return;
+            return None;
         }
         self.resync = false;
         let own = DropNotice { drops: 0, seq: self.next, reason: None, orders: Vec::new() };
         let mut notice = notice.unwrap_or(own);
-        // The dropped frame may not be the puppet's. All frames in flight are lost with it.
+        // The dropped frame may not be the core's. All frames in flight are lost with it.
         if self.tampered {
             notice.orders.clear();
         }
         self.next = self.view.read_count(self.me).next();
         self.segment = self.view.reader.segment(self.me);
         notice.seq = notice.seq.min(self.next);
-        self.step_puppets(|| Event::Dropped(notice.clone()), wanted);
-    }
-
-    fn act(&mut self, wanted: &mut Vec<Action>) {
-        if self.now >= self.poll_at {
-            self.poll_at = self.now.plus(POLL_EVERY);
-            let hints: Vec<_> = self.registers.hints().collect();
-            self.step_puppets(|| Event::Hints(&hints), wanted);
-        }
-        if self.hesitates() {
-            return;
-        }
-        self.step_puppets(|| Event::Idle, wanted);
+        Some(notice)
     }
 
     /// Whether the guest has a strategy with this attack. This draws no random number.
@@ -466,7 +415,7 @@ impl Byzantine {
         }
     }
 
-    /// Suppresses a puppet's frame. The puppet gets a drop notice later.
+    /// Suppresses a core's frame. The core gets a drop notice later.
     pub(super) fn suppress_frame(&mut self) {
         (self.resync, self.tampered) = (true, true);
     }

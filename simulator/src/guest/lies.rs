@@ -19,19 +19,13 @@ impl Byzantine {
         self.active_attack(|attack| *attack == Attack::Lie(lie)).is_some()
     }
 
-    /// Sends an answer after applying the active lies.
-    pub(super) fn answer(
-        &mut self,
-        client: ClientId,
-        mut answer: ToClient,
-        out: &mut Vec<GuestOutput>,
-    ) {
-        match &mut answer {
+    /// Applies the active lies to an answer.
+    pub(super) fn corrupt_message(&mut self, answer: &mut ToClient) {
+        match answer {
             ToClient::Reply(reply) => self.corrupt_reply(reply),
             ToClient::Delivery(delivery) => self.corrupt_delivery(delivery),
             _ => {}
         }
-        out.push(GuestOutput::ToClient(client, answer));
     }
 
     fn corrupt_reply(&mut self, reply: &mut Reply) {

@@ -1,16 +1,15 @@
 //! The guests of a simulated cluster, correct or Byzantine.
 //!
 //! A [`Guest`] is one running guest process. The engine passes it doorbell, network and timer
-//! inputs, and performs the actions that it returns. A guest without strategies is [`Correct`]: the
-//! production guest on the production registers. Any other guest is [`Byzantine`]: the same code
-//! with its actions rewritten.
+//! inputs, and performs the actions that it returns. Every guest is the production core under the
+//! same driver. If it has strategies, they rewrite the inputs and actions of that core.
 //!
 //! | module | purpose |
 //! |---|---|
-//! | [`correct`] | the correct guest |
+//! | `driver` | runs the core |
+//! | `report` | events for the history |
 //! | [`strategies`] | attacks as data, and how a seed selects them |
-//! | [`byzantine`] | the Byzantine guest |
-//! | `puppet` | a correct guest inside a Byzantine one |
+//! | `byzantine` | applies the strategies to inputs and actions |
 //! | `view` | a Byzantine guest's knowledge of the cluster |
 //! | `rewrite`, `schemes`, `openings` | altered and added frames |
 //! | `lies` | false answers to clients |
@@ -21,12 +20,12 @@
 //! | `network` | connections to clients and other guests |
 
 mod abuse;
-pub mod byzantine;
-pub mod correct;
+mod byzantine;
+mod driver;
 mod lies;
 mod network;
 mod openings;
-mod puppet;
+mod report;
 mod rewrite;
 mod schemes;
 pub mod script;
@@ -44,12 +43,10 @@ use shared_registers::ids::{ClientId, Micros, ServerId};
 use shared_registers::layout::Geometry;
 
 use crate::history::Event;
-use byzantine::Byzantine;
-use correct::Correct;
+pub use driver::Guest;
 use script::Script;
 use store::Disk;
 use strategies::Strategy;
-use testing::memory::Memory;
 
 /// The configuration of a guest process.
 #[derive(Clone)]
@@ -115,69 +112,4 @@ pub enum GuestOutput {
     RingHost,
     /// Add this event to the history. Only the events of correct guests count.
     Note(Event),
-}
-
-/// A running guest process.
-pub enum Guest {
-    /// A guest that follows the protocol.
-    Correct(Box<Correct>),
-    /// A guest that an attacker controls.
-    Byzantine(Box<Byzantine>),
-}
-
-impl Guest {
-    /// Starts on the files of its host: `read`, which only the host may write, and `write`.
-    pub fn start(now: Micros, config: &GuestConfig, read: Memory, write: Memory) -> Guest {
-        match config.strategies.is_empty() {
-            true => Guest::Correct(Box::new(Correct::start(now, config, read, write))),
-            false => Guest::Byzantine(Box::new(Byzantine::start(now, config, read, write))),
-        }
-    }
-
-    /// Handles an input and appends the resulting actions to `out`, in execution order.
-    pub fn step(&mut self, now: Micros, input: GuestInput, out: &mut Vec<GuestOutput>) {
-        match self {
-            Guest::Correct(guest) => guest.step(now, input, out),
-            Guest::Byzantine(guest) => guest.step(now, input, out),
-        }
-    }
-
-    /// When the next [`GuestInput::Timer`] is due.
-    pub fn next_deadline(&self) -> Option<Micros> {
-        match self {
-            Guest::Correct(guest) => guest.next_deadline(),
-            Guest::Byzantine(guest) => guest.next_deadline(),
-        }
-    }
-
-    /// The current term of a correct guest, if it has a replica.
-    #[cfg(test)]
-    pub(crate) fn term(&self) -> Option<shared_registers::ids::Term> {
-        match self {
-            Guest::Correct(guest) => guest.term(),
-            Guest::Byzantine(_) => None,
-        }
-    }
-
-    /// A correct guest's measurements of the sequencer (P7): the duration of a voting round and the
-    /// mean wait, in microseconds.
-    pub fn pace(&self) -> Option<(u64, u64)> {
-        match self {
-            Guest::Correct(guest) => guest.pace(),
-            Guest::Byzantine(_) => None,
-        }
-    }
-
-    /// Whether the guest refuses all client connections.
-    pub fn refuses(&self) -> bool {
-        matches!(self, Guest::Byzantine(guest) if guest.refuses())
-    }
-
-    /// Whether it takes connections yet (P6).
-    pub fn serves(&self) -> bool {
-        match self {
-            Guest::Correct(guest) => guest.serves(),
-            Guest::Byzantine(guest) => guest.serves(),
-        }
-    }
 }

@@ -1,13 +1,11 @@
 //! The payload network as a guest's core sees it. There is one connection per client and per other
-//! guest. A connection is always writable, and a send becomes a [`GuestOutput`].
+//! guest. A connection is writable unless an attacker keeps the guest silent.
 
-use protocol::guest::subscriptions::Connections;
-use protocol::guest::{Connection, Guest};
+use protocol::guest::port::Connections;
+use protocol::guest::{Action, Connection, Guest};
 use protocol::limits::{MAX_CREDIT_BYTES, MAX_CREDIT_MESSAGES};
 use protocol::messages::ToClient;
 use shared_registers::ids::{ClientId, ServerId};
-
-use super::GuestOutput;
 
 /// The connection id of a client.
 pub(super) fn connection_of(client: ClientId) -> Connection {
@@ -25,19 +23,22 @@ pub(super) fn server_of(on: Connection) -> ServerId {
 }
 
 /// The network, for deliveries.
-pub(super) struct Network<'a>(pub(super) &'a mut Vec<GuestOutput>);
+pub(super) struct Network {
+    pub(super) full: bool,
+    pub(super) sent: Vec<Action>,
+}
 
-impl Connections<Connection> for Network<'_> {
+impl Connections for Network {
     fn is_open(&self, _: Connection) -> bool {
         true
     }
 
     fn has_room(&self, _: Connection) -> bool {
-        true
+        !self.full
     }
 
     fn send(&mut self, to: Connection, message: ToClient) {
-        self.0.push(GuestOutput::ToClient(client_of(to), message));
+        self.sent.push(Action::Reply(to, message));
     }
 }
 

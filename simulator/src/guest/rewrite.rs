@@ -1,4 +1,4 @@
-//! Takes the frames that a Byzantine guest's puppets want to write, and alters, delays or
+//! Takes the frames that a Byzantine guest's cores want to write, and alters, delays or
 //! suppresses them according to the active strategies.
 
 use rand::RngExt;
@@ -15,7 +15,7 @@ use super::view::{Item, OwnedProof, View};
 const ANNOUNCED_MS: u64 = 8;
 
 impl Byzantine {
-    /// Applies the strategies to a puppet's frame and queues the result.
+    /// Applies the strategies to a core's frame and queues the result.
     pub(super) fn rewrite(&mut self, bytes: &[u8]) {
         let body = Body::decode(bytes, self.n).expect("a replica encoded it");
         match &body {

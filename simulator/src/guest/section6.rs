@@ -1,16 +1,13 @@
-//! Attacks on checkpoints (section 6). A Byzantine guest turns its puppets' claims into false
+//! Attacks on checkpoints (section 6). A Byzantine guest turns its cores' claims into false
 //! claims, and answers snapshot fetches with false data.
 
-use protocol::guest::{Action, Event};
 use protocol::messages::ToGuest;
 use protocol::snapshot::Manifest;
-use protocol::transfer;
 use rand::{Rng, RngExt};
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{Batch, ServerId, Term};
 use shared_registers::record::{Accept, Body, Checkpoint};
 
-use super::GuestOutput;
 use super::byzantine::Byzantine;
 use super::strategies::{Attack, ClaimLie, SourceLie};
 
@@ -72,7 +69,7 @@ impl Byzantine {
         }
     }
 
-    /// Writes a claim flood every [`MANY`] deliveries and after each claim of a puppet, as soon as
+    /// Writes a claim flood every [`MANY`] deliveries and after each claim of a core, as soon as
     /// there are enough records.
     fn claim_many(&mut self) {
         let occasion = (self.view.delivered_count() / MANY, self.claims);
@@ -108,31 +105,10 @@ impl Byzantine {
         self.queue_body(&Body::Accept(Accept { term, vote: None, checkpoint: Some(claim) }));
     }
 
-    /// Handles another guest's snapshot fetch or answer.
-    pub(super) fn on_transfer(
-        &mut self,
-        server: ServerId,
-        message: ToGuest,
-        wanted: &mut Vec<Action>,
-        out: &mut Vec<GuestOutput>,
-    ) {
-        match message {
-            ToGuest::Fetch { digest, from } => {
-                let replica = self.puppets[0].core.replica();
-                let held = replica.and_then(|replica| replica.piece_of(&digest, from));
-                let answer = transfer::answer(digest, from, held);
-                let lie = self.active_attack(|attack| matches!(attack, Attack::Source(_)));
-                let answer = match lie {
-                    Some(Attack::Source(lie)) => self.corrupt_answer(lie, answer),
-                    _ => Some(answer),
-                };
-                out.extend(answer.map(|answer| GuestOutput::Transfer(server, answer)));
-            }
-            answer => self.step_puppets(|| Event::Answer(server, answer.clone()), wanted),
-        }
-    }
-
-    fn corrupt_answer(&mut self, lie: SourceLie, answer: ToGuest) -> Option<ToGuest> {
+    /// Returns what to send in place of the true answer to a snapshot fetch, if anything.
+    pub(super) fn corrupt_piece(&mut self, answer: ToGuest) -> Option<ToGuest> {
+        let attack = self.active_attack(|attack| matches!(attack, Attack::Source(_)));
+        let Some(Attack::Source(lie)) = attack else { return Some(answer) };
         let (digest, from, total, bytes) = match answer {
             ToGuest::Piece { digest, from, total, bytes } => (digest, from, total, bytes),
             other => return Some(other),

@@ -446,7 +446,7 @@ fn who_garbles_forwards_what_the_sequencers_host_refuses() {
 fn a_frame_is_rewritten_before_between_and_after_its_hosts_looks() {
     let mut stage = TestCluster::new(1, &[Attack::Abuse(Abuse::Rewrite)], &Script::default());
     let (read, write) = stage.hosts.files(1);
-    let Guest::Byzantine(guest) = &mut stage.guests[1] else { panic!("it is broken into") };
+    let guest = stage.guests[1].attacker.as_mut().expect("it is broken into");
     let look = |word| write.load(word, Ordering::SeqCst);
     let [before, between, after] = [200, 201, 202];
     guest.rewrite_word(before, 0);
@@ -489,7 +489,7 @@ fn who_announces_says_what_it_then_proposes() {
 fn twins_propose_the_same_batch_each_with_its_own_orders() {
     let forked = |attacks: &[Attack]| {
         let mut stage = TestCluster::new(0, attacks, &Script::default());
-        // While the first request is in flight, both puppets collect requests for the same batch.
+        // While the first request is in flight, both cores collect requests for the same batch.
         for (client, count) in [(0, 1), (0, 2), (1, 1)] {
             stage.send_to(0, client, count);
         }
