@@ -1,7 +1,7 @@
 # Alerting rules for `difato exporter`. See docs/monitoring.md.
 #
 # A compromised guest can report anything. So "critical" rules use only what f+1 servers say, and a
-# single guest can cause only a warning about its own server.
+# single guest can cause only warnings.
 groups:
   - name: difato
     rules:

@@ -16,7 +16,7 @@ pub(super) const REFUSALS: &[(&str, &str)] = &[
     ("host_dropped_unacknowledged", "A record followed one that was refused"),
     ("host_dropped_stale", "A record was written twice"),
     ("host_links_refused", "A peer on the trusted network had a wrong key or sent noise"),
-    ("refused_connections", "A connection had no valid key, or was one too many"),
+    ("refused_connections", "A connection did not prove its key, or was one too many"),
     ("bad_frames", "An authenticated connection sent invalid data"),
     ("orders_forged", "A request had a forged signature"),
     ("orders_over_limit", "A request was malformed or over a limit"),

@@ -33,6 +33,9 @@ pub(super) struct View {
     addresses: Vec<(String, String)>,
     /// Oldest first, at most [`CHART_POINTS`].
     points: VecDeque<Point>,
+    /// The latency of the last round, whether it was shown or not.
+    #[serde(skip)]
+    last_latency: Option<Duration>,
     /// Newest first, at most [`EVENTS`].
     events: VecDeque<Event>,
 }
@@ -149,8 +152,9 @@ impl View {
             Some(delivered?.saturating_sub(then.delivered?) as f64 / (seconds - then.seconds))
         };
         let rate = self.points.iter().rev().take(RATE_POINTS).rev().find_map(since).unwrap_or(0.0);
-        // Idle servers keep reporting their last measurement.
-        let latency = latency.filter(|_| self.demo || rate > 0.0);
+        // Servers repeat their last measurement until they have a new one.
+        let is_new = std::mem::replace(&mut self.last_latency, latency) != latency;
+        let latency = latency.filter(|_| self.demo || (is_new && rate > 0.0));
         let latency_ms = latency.map(|time| time.as_secs_f64() * 1e3);
         if self.points.len() == CHART_POINTS {
             self.points.pop_front();
@@ -172,7 +176,7 @@ impl View {
         if let Some((term, id)) = now.term().zip(now.sequencer())
             && self.term != Some(term)
         {
-            lines.push(format!("server {id} leads as the sequencer of term {term}"));
+            lines.push(format!("server {id} is the sequencer (term {term})"));
         }
         match (self.ready, now.orders.is_ok()) {
             (false, true) => lines.push("the cluster orders requests".to_owned()),
@@ -189,6 +193,17 @@ mod tests {
 
     use super::super::snapshot::tests::{beside, lie};
     use super::*;
+
+    #[test]
+    fn an_old_measurement_is_not_shown_as_new() {
+        let mut view = View::new(false);
+        for (round, seconds) in (0..).zip([1, 1, 2, 2]) {
+            let (at, latency) = (Duration::from_secs(round), Duration::from_secs(seconds));
+            view.update(&beside(Err(StatusError::Ended), round), at, Some(latency));
+        }
+        let shown: Vec<_> = view.points.iter().map(|point| point.latency_ms).collect();
+        assert_eq!(shown, [None, None, Some(2000.0), None]);
+    }
 
     #[test]
     fn a_flapping_liar_moves_no_headline_and_fills_no_memory() {

@@ -31,9 +31,12 @@ class Dashboard(BrowserTest):
         self.find(".tape .propose")
         self.find(".tape .vote")
 
-        first = self.sequencer()
-        self.press(first, "noise")
-        self.wait_for_text("#refusals", f"Refused by host {first}")
+        def noise_is_refused() -> bool:
+            # The guest's next record can overwrite the noise before the host has read it.
+            self.press(2, "noise")
+            return "Refused by host 2" in self.text("#refusals")
+
+        until("the host refuses noise", noise_is_refused)
         self.wait_for_text("#refusals", "The register file")
         self.assert_order_goes_on()
 

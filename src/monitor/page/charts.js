@@ -4,8 +4,6 @@ import { copies, element, find, number, rounded, setText, sum } from "./dom.js";
 
 const SECONDS_SHOWN = 60;
 const [WIDTH, HEIGHT] = [600, 100];
-/** A value counts as current for this many points. */
-const CURRENT_POINTS = 4;
 const MAX_BLOCKS = 80;
 const RECORD_KINDS = ["propose", "vote", "change"];
 
@@ -18,14 +16,16 @@ function showChart(section, points, key, format) {
     return `M${x - 2} ${HEIGHT}v${-Math.max(3, (HEIGHT * point[key]) / peak)}`;
   };
   find("path", section).setAttribute("d", known.filter((point) => point[key]).map(bar).join(""));
-  const current = points.slice(-CURRENT_POINTS).findLast((point) => point[key] !== null);
-  setText(".figure", current ? format(current[key]) : "–", section);
+  // The last sample stands for as long as requests flow.
+  const current = points.at(-1).rate > 0 ? known.at(-1)?.[key] : points.at(-1)[key];
+  setText(".figure", Number.isFinite(current) ? format(current) : "–", section);
   setText(".peak", `Last minute: ${peak ? `up to ${format(peak)}` : "nothing measured"}.`, section);
 }
 
 export function showCharts({ points }) {
   const time = (ms) => (ms < 1000 ? `${rounded(ms)} ms` : `${rounded(ms / 1000)} s`);
-  showChart(find("#rate"), points, "rate", (rate) => `${rounded(rate)} requests/s`);
+  const perSecond = (rate) => `${rounded(Math.round(rate * 10) / 10)} requests/s`;
+  showChart(find("#rate"), points, "rate", perSecond);
   showChart(find("#latency"), points, "latency_ms", time);
 }
 
@@ -44,7 +44,9 @@ export function showStreams({ servers }) {
     const [row, tape] = [rows[id], find(".tape", rows[id])];
     setText("b", `Guest ${id}`, row);
     if (!report) return;
-    setText("span", `${number(sum(report.records))} records, ${size(report.stream_bytes)}`, row);
+    const count = sum(report.records);
+    const records = count === 1 ? "1 record" : `${number(count)} records`;
+    setText("span", `${records}, ${size(report.stream_bytes)}`, row);
     RECORD_KINDS.forEach((kind, index) => {
       if (report.records[index] > (drawn.get(row)?.[index] ?? 0)) tape.prepend(element("i", kind));
     });

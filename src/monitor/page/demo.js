@@ -4,8 +4,8 @@ import { element, find, number, sentence, setList, setText } from "./dom.js";
 
 /** For each action: its label, and what to look for afterwards. */
 const ACTIONS = {
-  kill: ["Kill", (id) => `You killed guest ${id}. The numbers go on while most servers work. ` +
-    "Kill more, and the cluster waits."],
+  kill: ["Kill", (id) => `You killed guest ${id}. The numbers go on while a majority works. ` +
+    "Without one, the cluster waits."],
   restart: ["Restart", (id) => `Guest ${id} reads what it missed from the streams, and arrives ` +
     "at the same fingerprint as the others."],
   pause: ["Pause", (id) => `Guest ${id} is frozen, and nobody was told. If it leads, the others ` +

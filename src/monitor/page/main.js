@@ -22,7 +22,7 @@ function setVerdict(tone, headline, detail) {
 }
 
 function showVerdict({ ready, trouble, healthy, needed, servers }) {
-  const count = `${healthy} of ${servers.length} servers are healthy`;
+  const count = `${healthy} of ${servers.length} servers ${healthy === 1 ? "is" : "are"} healthy`;
   if (ready) {
     const tone = healthy === servers.length ? "good" : "warn";
     setVerdict(tone, "The cluster orders requests", `${count}, and ${needed} are enough.`);
@@ -45,7 +45,7 @@ function show(state, demo) {
   showVerdict(state);
   setText("#tolerated", `${state.needed - 1} of the ${state.servers.length}`);
   setText("#quorum", `${state.needed} of ${state.servers.length}`);
-  setText("#delivered", number(state.delivered));
+  setText("#delivered", number(demo?.answered.at(-1)?.order ?? state.delivered));
   setText("#leader", describeLeader(state));
   setList("#events", state.events, ({ at, text }) => {
     const time = element("time", "", new Date(at).toLocaleTimeString("en-GB"));

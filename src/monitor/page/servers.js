@@ -19,17 +19,21 @@ function showBox(box, name, [word, tone]) {
 
 function showGuest(box, id, server, leads, process) {
   showBox(box, `Guest ${id}`, guestState(server, process));
-  const follows = box.dataset.tone === "good" ? "Checks and votes" : "Out of action";
+  const follows = box.dataset.tone === "good" ? "Voter" : "Out of action";
   setText(".role", leads ? "★ Sequencer" : follows, box);
   setText(".delivered", number(server.report?.delivered), box);
-  setText(".chain", server.report?.chain.slice(0, 8) ?? "–", box);
+  setText(".chain", server.report?.chain.slice(0, 6) ?? "–", box);
+}
+
+function nameHosts(ids) {
+  return ids.length === 0 ? "none" : `${ids.length === 1 ? "host" : "hosts"} ${ids.join(", ")}`;
 }
 
 function showHost(box, id, { answers, report }) {
   const tone = report?.host === "running" ? "good" : "bad";
   showBox(box, `Host ${id}`, answers ? [report.host, tone] : ["no report", ""]);
   const known = answers && report.host !== "stopped";
-  setText(".links", known ? report.links.join(", ") || "none" : "–", box);
+  setText(".links", known ? nameHosts(report.links) : "–", box);
   const counts = report?.refusals.filter(({ by }) => by === "host").map(({ count }) => count);
   setText(".refused", number(counts && sum(counts)), box).classList.toggle("some", !!counts?.[0]);
   return known && report.links.length > 0;
