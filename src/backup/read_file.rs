@@ -29,7 +29,10 @@ pub(super) fn write(
     let unused = SparseWords::new(geometry.write_file_bytes());
     let mut host =
         HostRegisters::create(geometry, words.clone(), unused).map_err(io::Error::other)?;
+    // The own stream jumps only during a recovery.
+    host.set_header(read::RECOVERING, SET);
     host.jump(&checkpoint.cut, &vec![None; geometry.n]);
+    host.set_header(read::RECOVERING, 0);
     let claim = Accept { term: checkpoint.term, vote: None, checkpoint: Some(checkpoint.clone()) };
     let mut body = Vec::new();
     Body::Accept(claim).encode(&mut body);
