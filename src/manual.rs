@@ -44,10 +44,19 @@ fn visible(command: &Command) -> impl Iterator<Item = &Command> {
 fn write_pages(command: &Command, folder: &Path) -> io::Result<()> {
     let title = command.get_display_name().unwrap_or(command.get_name()).to_uppercase();
     // An empty date would shift the later fields of the title line.
-    let man = Man::new(command.clone().after_help(None)).title(title).date("\"\"");
+    let man = Man::new(command.clone()).title(title).date("\"\"");
     let man = man.source(format!("DifATo {VERSION}")).manual("DifATo Manual");
     let mut page = Vec::new();
-    man.render(&mut page)?;
+    man.render_title(&mut page)?;
+    man.render_name_section(&mut page)?;
+    // The generator's synopsis omits values, and the `--` before a command.
+    let usage = command.clone().render_usage().to_string().replace("Usage: ", "");
+    Roff::new().control("SH", ["SYNOPSIS"]).text([roman(usage)]).to_writer(&mut page)?;
+    man.render_description_section(&mut page)?;
+    man.render_options_section(&mut page)?;
+    if command.has_subcommands() {
+        man.render_subcommands_section(&mut page)?;
+    }
     last_sections(command).to_writer(&mut page)?;
     fs::write(folder.join(man.get_filename()), page)?;
     visible(command).try_for_each(|inner| write_pages(inner, folder))

@@ -34,7 +34,7 @@ fn sentence(error: Error, words: &[String]) -> String {
     let advice = similar_name(&error, &command)
         .map(|name| format!("did you mean '{name}'?"))
         .or_else(|| about_variables(&error, &command, words))
-        .or_else(|| about_values(&error, &command))
+        .or_else(|| about_position(&error, &command))
         .unwrap_or_else(|| "add --help to see the usage".into());
     printable(&format!("{}; {advice}", mistake(error)))
 }
@@ -115,13 +115,17 @@ fn about_variables(error: &Error, command: &Command, words: &[String]) -> Option
     (!is_typed && environment::value(first)? == **value).then(|| format!("correct {first}"))
 }
 
-/// Helps with a value that looks like a flag, and with a flag that should be a plain value.
-fn about_values(error: &Error, command: &Command) -> Option<String> {
+/// Helps with a flag in the wrong place, and with a value that looks like a flag.
+fn about_position(error: &Error, command: &Command) -> Option<String> {
     let typed = context(error, ContextKind::InvalidArg).first()?;
-    let first = command.get_positionals().next()?;
     if error.kind() != ErrorKind::UnknownArgument {
         return None;
     }
+    let mut flags = command.get_arguments().filter_map(|arg| arg.get_long());
+    if flags.any(|flag| typed.strip_prefix("--") == Some(flag)) {
+        return Some(format!("put {typed} after '{}'", command.get_name()));
+    }
+    let first = command.get_positionals().next()?;
     match typed.strip_prefix("--") {
         Some(name) => (first.get_id() == name).then(|| format!("give {first} without {typed}")),
         None => typed.starts_with('-').then(|| "put -- before a value that begins with -".into()),

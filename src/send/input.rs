@@ -79,7 +79,10 @@ fn read_lines(
                 line.pop_if(|last| *last == b'\n');
                 let line = check(line, max_bytes);
                 let stop = line.is_err();
-                if (count >= skip || stop) && (to.blocking_send(line).is_err() || stop) {
+                if count < skip && !stop {
+                    continue;
+                }
+                if to.blocking_send(line).is_err() || stop {
                     return;
                 }
             }

@@ -126,6 +126,7 @@ fn completions_and_man_pages_cover_the_visible_commands() {
     difato(["man", "--out", path(temp.path())]).run().done();
     let page = |name| fs::read_to_string(temp.path().join(format!("difato-{name}.1")));
     assert!(page("lock").unwrap().contains("DIFATO_TOKEN"));
+    assert!(page("lock").unwrap().contains(r"<NAME> \-\- <COMMAND>"));
     assert!(page("lease-grant").unwrap().contains("DIFATO_DIR"));
     assert!(page("watchdog").is_err());
 }

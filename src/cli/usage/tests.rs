@@ -17,6 +17,7 @@ fn a_typing_error_gets_a_suggestion() {
         ("send --timout 5", "did you mean '--timeout'?"),
         ("cluster init c --application cordination", "did you mean 'coordination'?"),
         ("cluster up --dir c", "give <DIR> without --dir"),
+        ("--dir c status", "put --dir after 'status'"),
         ("put key -x", "put -- before a value that begins with -"),
         ("zzzzzz", "add --help to see the usage"),
     ] {
