@@ -134,7 +134,7 @@ fn explain(obstacle: &Obstacle, database: &str) -> String {
         Obstacle::Writer(id) => format!("the writer {id} has not yet admitted this replica"),
         Obstacle::Stale(current) => format!(
             "there is no writer, and this replica may lack acknowledged writes; start one of [{}], \
-             or delete the entry {} to accept their loss",
+             or accept the loss by putting the id of the best copy into the entry {}",
             escape(current.as_bytes()),
             keys::to_text(&key!["database", database, "current"]),
         ),

@@ -19,7 +19,7 @@ use crate::{DIFATO, difato};
 
 #[test]
 fn coordinators_give_roles_and_stop_their_replicas() {
-    let cluster = Builder::new(DIFATO).application("coordination").start();
+    let cluster = Builder::new(DIFATO).application("coordination").clients(32).start();
     let scenarios: [fn(&Path); 6] = [
         only_a_replica_with_all_writes_takes_over,
         the_new_writer_waits_for_the_fence,

@@ -6,11 +6,11 @@ use std::io::Write;
 use std::path::absolute;
 use std::time::Instant;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use rusqlite::fallible_iterator::FallibleIterator;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::types::ValueRef;
-use rusqlite::{Batch, Connection};
+use rusqlite::{Batch, Connection, Error, ErrorCode};
 
 use crate::limits::{MAX_DATABASE_BYTES, MAX_ROWS_BYTES, MAX_SQL_TIME};
 
@@ -69,7 +69,13 @@ pub(crate) fn execute(db: &Connection, sql: &[u8]) -> Result<String> {
         db.execute_batch("ROLLBACK")?;
         ensure!(rows.is_err(), "the transaction was rolled back; send BEGIN and COMMIT together");
     }
-    rows
+    match rows.as_ref().err().and_then(|e| e.downcast_ref()).and_then(Error::sqlite_error_code) {
+        Some(ErrorCode::AuthorizationForStatementDenied) => {
+            bail!("ATTACH, VACUUM, temporary tables and most pragmas cannot be replicated")
+        }
+        Some(ErrorCode::OperationInterrupted) => bail!("the SQL ran for over {MAX_SQL_TIME:?}"),
+        _ => rows,
+    }
 }
 
 /// Refuses what would not reach the copiers, or would change how the log works.
