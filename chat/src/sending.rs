@@ -1,0 +1,172 @@
+//! Sends the outbox: each message once, and in the order of typing within its topic.
+//!
+//! A message is written together with a receipt, `["sent", id]`, and only if that is absent. So a
+//! request can be repeated at any time.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anyhow::{Context, Result, bail};
+use coordination_client::{
+    Batch, Compare, Error, Executed, Get, Outcome, Put, Range, SecretValue, Space, Subject, Test,
+    key,
+};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use crate::directory::{Gate, Topic};
+use crate::limits::{BATCH, RETRY};
+use crate::locked;
+use crate::log::Query;
+use crate::message::{Place, random};
+use crate::outbox::{Record, Waiting};
+use crate::service::LOG;
+use crate::session::Session;
+
+/// Runs a sender for each topic, so that a closed one does not hold up the others.
+pub(crate) async fn run(session: Arc<Session>) {
+    let (mut senders, mut busy) = (JoinSet::new(), BTreeMap::new());
+    loop {
+        for Waiting { topic, .. } in &locked(&session.outbox).waiting {
+            let start = || senders.spawn(drain(session.clone(), topic.clone()));
+            busy.entry(topic.clone()).or_insert_with(start);
+        }
+        tokio::select! {
+            () = session.typed.notified() => {}
+            Some(ended) = senders.join_next() => {
+                if let Ok(topic) = ended {
+                    busy.remove(&topic);
+                }
+            }
+        }
+    }
+}
+
+async fn drain(session: Arc<Session>, topic: String) -> String {
+    while session.has_waiting(&topic) {
+        let problem = send_some(&session, &topic).await.err();
+        let Some(problem) = problem else {
+            locked(&session.obstacles).remove(&topic);
+            continue;
+        };
+        locked(&session.obstacles).insert(topic.clone(), format!("{problem:#}"));
+        sleep(RETRY).await;
+    }
+    locked(&session.obstacles).remove(&topic);
+    topic
+}
+
+/// How to write to a topic, by one state of the directory.
+struct Route {
+    at: Topic,
+    gate: Gate,
+    version: u32,
+    key: SecretValue,
+}
+
+async fn send_some(session: &Session, topic: &str) -> Result<()> {
+    let service = &session.service;
+    service.open_topic(topic).await?;
+    let route = service.look(|all| {
+        let (at, (version, key)) = (*all.topics.get(topic)?, all.keys.last_key_value()?);
+        let gate = all.clusters.get(&at.cluster)?.gate;
+        Some(Route { at, gate, version: *version, key: key.clone() })
+    });
+    let route = route.context("the chat's key is missing")?;
+    if route.at.closed {
+        bail!("the topic is being moved; if that takes long, client 0 must repeat the move");
+    }
+    let log = service.space(route.at.cluster, LOG)?;
+    // A message is handed only to a cluster that answers. Until then, it can be taken back.
+    let gate = test_of_gate(session, &log, route.gate).await?;
+    settle_earlier_parts(session, topic, route.at).await?;
+    let messages = hand_over(session, topic, route.at.part)?;
+    let mut batch = Batch::default().when(gate);
+    for Waiting { body, .. } in &messages {
+        let sealed = body.seal(route.version, &route.key, (topic, route.at.part, service.me));
+        let receipt = Range::Under(key!["sent", body.id]);
+        batch = batch
+            .when(Test::absent(receipt.clone()))
+            .then(Put { numbered: true, ..Put::new(key!["log", topic, route.at.part], sealed) })
+            .then(Put::new(key!["sent", body.id], ""))
+            .otherwise(Get { limit: Some(1), keys_only: true, ..Get::new(receipt) });
+    }
+    let result: Result<Executed, Error> =
+        service.ask(|| async { Ok(log.batch(batch.clone()).await) }).await?;
+    let in_vain = match &result {
+        Ok(done) => !done.outcome.passed,
+        Err(error) => !error.may_have_happened(),
+    };
+    if in_vain {
+        let fresh = messages.iter().filter(|it| it.tried.is_none()).map(|it| it.number);
+        locked(&session.outbox).record(Record::Tried(fresh.collect(), None))?;
+    }
+    let done = result.map_err(|error| service.explain(error))?;
+    confirm(session, topic, route.at.part, &messages, &done)
+}
+
+async fn test_of_gate(session: &Session, log: &Space, gate: Gate) -> Result<Test> {
+    let gates = Range::Under(key!["gate"]);
+    let count = Get { limit: Some(0), ..Get::new(gates.clone()) };
+    // A restored cluster has no leases, and so no gate until client 0 makes the next one.
+    Ok(if session.service.page(log, &count).await?.count == 0 {
+        Test::absent(gates)
+    } else {
+        Test::new(key!["gate", gate.number], Compare::Equal, Subject::Created(gate.created))
+    })
+}
+
+/// Receipts do not move with a topic. Its copied log shows which messages have arrived.
+async fn settle_earlier_parts(session: &Session, topic: &str, at: Topic) -> Result<()> {
+    let unsure = |it: &&Waiting| it.topic == topic && it.tried.is_some_and(|part| part != at.part);
+    let mut unsure = Vec::from_iter(locked(&session.outbox).waiting.iter().filter(unsure).cloned());
+    if unsure.is_empty() {
+        return Ok(());
+    }
+    let own = Query { sender: Some(session.service.me), ..Query::ALL };
+    let (arrived, _) = session.service.read(topic, at, own).await?;
+    unsure.retain(|it| arrived.iter().any(|message| message.body.id == it.body.id));
+    locked(&session.outbox).record(Record::Gone(unsure.iter().map(|it| it.number).collect()))
+}
+
+/// Notes that the next messages may arrive, and returns them as they were before.
+fn hand_over(session: &Session, topic: &str, part: u32) -> Result<Vec<Waiting>> {
+    let mut outbox = locked(&session.outbox);
+    let next = outbox.waiting.iter().filter(|it| it.topic == topic).take(BATCH);
+    let next: Vec<Waiting> = next.cloned().collect();
+    outbox.record(Record::Tried(next.iter().map(|it| it.number).collect(), Some(part)))?;
+    Ok(next)
+}
+
+/// Takes the messages that are in the log out of the outbox.
+fn confirm(
+    session: &Session,
+    topic: &str,
+    part: u32,
+    messages: &[Waiting],
+    done: &Executed,
+) -> Result<()> {
+    let (mut outbox, mut gone) = (locked(&session.outbox), Vec::new());
+    for (message, outcome) in messages.iter().zip(&done.outcome.outcomes) {
+        let revision = match outcome {
+            Outcome::Get(found) if found.count == 0 => continue,
+            Outcome::Get(found) => found
+                .entries
+                .first()
+                .filter(|it| it.owner == session.service.me)
+                .map(|it| it.created),
+            _ => Some(done.revision),
+        };
+        if let Some(revision) = revision {
+            gone.push(message.number);
+            locked(&session.sent).insert(topic.to_owned(), Place::end(part, revision));
+        } else {
+            // Another member has forged the receipt.
+            outbox.record(Record::Renamed(message.number, i64::from_le_bytes(random())))?;
+        }
+    }
+    if gone.is_empty() && !done.outcome.passed {
+        bail!("client 0 is changing the chat; if that takes long, it must run `difato chat init`");
+    }
+    outbox.record(Record::Gone(gone))
+}

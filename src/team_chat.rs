@@ -1,0 +1,33 @@
+//! `difato chat`. The crate `chat` does the work; this module adds exit codes and a cluster for the
+//! benchmark.
+
+use std::io;
+
+use anyhow::Result;
+use shared_registers::cluster::Durability;
+
+use crate::bench::own::{self, Spec, TempCluster};
+use crate::exit::{OutputClosed, bad_input};
+
+/// Connections, key file, outbox and timer of one person in the benchmark, with some to spare.
+const FILES_PER_PERSON: u64 = 12;
+
+pub(crate) fn run(args: &chat::Arguments) -> Result<()> {
+    let Some(plan) = args.bench() else { return chat::run(args).map_err(classify) };
+    let (application, durability) = (coordination::NAME, Durability::Disk);
+    let spec = Spec { application, durability, ..Spec::new(1, plan.clients()) };
+    guest_replica::raise_open_files(FILES_PER_PERSON * u64::from(plan.clients()));
+    own::run(async {
+        let cluster = TempCluster::start(&spec).await?;
+        plan.run(cluster.dir(), args.json).await?;
+        cluster.close()
+    })
+}
+
+fn classify(error: anyhow::Error) -> anyhow::Error {
+    match error.downcast_ref::<io::Error>().map(io::Error::kind) {
+        Some(io::ErrorKind::BrokenPipe) => OutputClosed.into(),
+        None if !error.is::<coordination_client::Error>() => bad_input(format!("{error:#}")),
+        _ => error,
+    }
+}

@@ -1,0 +1,223 @@
+//! Tests `difato chat` as scripts use it. `tests/browser/test_chat.py` has terminal and page.
+
+mod forgery;
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::process::{ChildStdin, Command};
+
+use serde_json::Value;
+use testing::processes::command::{CommandLine, CommandOutput, Running, faulty};
+use testing::processes::{Builder, Cluster, Role, path, until};
+
+use crate::DIFATO;
+
+fn builder() -> Builder {
+    Builder::new(DIFATO).application("coordination").clients(21)
+}
+
+fn chat(cluster: &Cluster, args: &str) -> CommandLine {
+    let command = CommandLine::new(DIFATO, ["chat", "--json", "--dir", path(&cluster.folder.dir)]);
+    command.args(args.split_whitespace())
+}
+
+fn script(cluster: &Cluster, client: usize, input: &str) -> CommandOutput {
+    chat(cluster, &format!("--client {client}")).stdin(input.as_bytes()).run()
+}
+
+/// The messages of this type in an output, each as `name: text`.
+fn said(output: &str, kind: &str) -> Vec<String> {
+    let objects = output.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    let text = |value: &Value| value.as_str().unwrap().to_owned();
+    let messages = objects.filter(|object| object["type"] == kind);
+    messages.map(|it| format!("{}: {}", text(&it["name"]), text(&it["text"]))).collect()
+}
+
+fn export(cluster: &Cluster, args: &str) -> Vec<String> {
+    said(&chat(cluster, &format!("export {args}")).run().done(), "message")
+}
+
+#[track_caller]
+fn assert_refused(output: CommandOutput, words: &str) {
+    let has_words = output.stderr.contains(words) || output.stdout.contains(words);
+    assert!(output.code == Some(2) && has_words, "{output}");
+}
+
+/// A running client.
+struct Person(Running, ChildStdin);
+
+impl Person {
+    fn start(cluster: &Cluster, client: usize, topic: &str) -> Person {
+        let (running, input) =
+            chat(cluster, &format!("--client {client} --topic {topic}")).spawn_fed();
+        Person(running, input)
+    }
+
+    fn join(cluster: &Cluster, client: usize, topic: &str) -> Person {
+        let person = Person::start(cluster, client, topic);
+        person.sees("joined");
+        person
+    }
+
+    fn types(&self, line: &str) {
+        writeln!(&self.1, "{line}").unwrap();
+    }
+
+    fn sees(&self, words: &str) {
+        until(&format!("a client prints {words}"), || self.0.stdout().contains(words));
+    }
+
+    fn log(&self, length: usize) -> Vec<String> {
+        let log = || said(&self.0.stdout(), "message");
+        until(&format!("a client has {length} messages"), || log().len() >= length);
+        log()
+    }
+}
+
+/// Guest 0 lies, if there is a build that can.
+fn guest(dir: &Path, id: u16) -> Command {
+    let liar = if id == 0 { faulty("a chat with a guest that lies") } else { None };
+    let mut command = Command::new(liar.unwrap_or(DIFATO.into()));
+    command.args(["guest-replica", "--dir", path(dir), "--id", &id.to_string()]);
+    command.args(["--supervised-by", &std::process::id().to_string()]).env("DIFATO_FAULT", "liar");
+    command
+}
+
+/// Copies the private, writable memory of a child process into a file.
+fn dump_memory(pid: i32, to: &Path) {
+    let memory = File::open(format!("/proc/{pid}/mem")).unwrap();
+    let mut dump = File::create(to).unwrap();
+    for line in fs::read_to_string(format!("/proc/{pid}/maps")).unwrap().lines() {
+        let Some((range, _)) = line.split_once(" rw-p ") else { continue };
+        let ends = Vec::from_iter(range.split('-').map(|it| u64::from_str_radix(it, 16).unwrap()));
+        let mut bytes = vec![0; (ends[1] - ends[0]) as usize];
+        let length = memory.read_at(&mut bytes, ends[0]).unwrap_or(0);
+        dump.write_all(&bytes[..length]).unwrap();
+    }
+}
+
+/// Whether a file, or any file in a folder, has these words.
+fn holds(place: &Path, words: &str) -> bool {
+    Command::new("grep").args(["-rqsF", words]).arg(place).status().unwrap().success()
+}
+
+#[test]
+fn twenty_people_see_one_log_while_servers_die_and_a_guest_lies() {
+    const EACH: usize = 12;
+    let mut cluster = builder().f(2).guest(guest).start();
+    let names = String::from_iter((1..=20).map(|id| format!(" p{id}={id}")));
+    chat(&cluster, &format!("init {names}")).run().done();
+    let topic = |id: usize| format!("open-topic-{}", id % 5);
+    let people = Vec::from_iter((1..=20).map(|id| Person::start(&cluster, id, &topic(id))));
+    people.iter().for_each(|person| person.sees("joined"));
+    for half in [0..EACH / 2, EACH / 2..EACH] {
+        let victim = cluster.sequencer().max(1 + u16::from(half.start > 0));
+        for n in half.clone() {
+            people.iter().for_each(|person| person.types(&format!("confidential {n}")));
+            if n == half.start + 2 {
+                cluster.kill(Role::Guest, victim);
+                cluster.kill(Role::Host, victim);
+            }
+        }
+        people.iter().for_each(|person| drop(person.log(4 * half.end)));
+        cluster.start(Role::Host, victim);
+        cluster.start(Role::Guest, victim);
+        cluster.await_delivered(victim, 1);
+    }
+    let logs = Vec::from_iter((0..5).map(|id| export(&cluster, &topic(id))));
+    for (id, person) in (1..=20usize).zip(&people) {
+        let mut log = person.log(4 * EACH);
+        assert_eq!(log, logs[id % 5]);
+        log.retain(|line| line.starts_with(&format!("p{id}:")));
+        assert_eq!(log, Vec::from_iter((0..EACH).map(|n| format!("p{id}: confidential {n}"))));
+    }
+    // The topics are not secret, which shows that the search works.
+    let (dump, files) = (cluster.folder.beside().join("memory"), &cluster.folder.dir);
+    for id in cluster.ids() {
+        until("a guest's memory has the topics", || {
+            dump_memory(cluster.pid(Role::Guest, id), &dump);
+            holds(&dump, "open-topic-")
+        });
+        assert!(!holds(&dump, "confidential"));
+    }
+    assert!(holds(&files.join("registers"), "open-topic-") && !holds(files, "confidential"));
+}
+
+#[test]
+fn what_is_typed_without_a_quorum_survives_a_restart_and_goes_out_once() {
+    let cluster = builder().start();
+    chat(&cluster, "init rui=1 ana=2").run().done();
+    let (mut rui, ana) =
+        (Person::join(&cluster, 1, "general"), Person::join(&cluster, 2, "general"));
+    (1..3).for_each(|id| cluster.pause(Role::Guest, id));
+    rui.types("first\na mistake\nsecond\n/unsend 2");
+    rui.sees("taken_back");
+    rui.0.kill();
+    let outbox = cluster.folder.dir.join("chat/client-1/outbox");
+    File::options().append(true).open(&outbox).unwrap().write_all(b"{\"add\":[4,").unwrap();
+    let mut rui = Person::start(&cluster, 1, "general");
+    rui.types("third");
+    rui.sees("third");
+    let before = fs::read(&outbox).unwrap();
+    assert!(!holds(&outbox, "third"));
+    (1..3).for_each(|id| cluster.resume(Role::Guest, id));
+    ana.sees("third");
+
+    // As after a crash between the cluster's answer and its note on disk.
+    rui.0.kill();
+    fs::write(&outbox, before).unwrap();
+    script(&cluster, 1, "last\n").done();
+    assert_eq!(ana.log(4), ["rui: first", "rui: second", "rui: third", "rui: last"]);
+}
+
+#[test]
+fn a_topic_moves_while_people_type() {
+    let (first, second) = (builder().start(), builder().start());
+    chat(&first, "init rui=1 ana=2").run().done();
+    let people = [1, 2].map(|id| Person::join(&first, id, "general"));
+    chat(&first, "cluster add --name second").args([path(&second.folder.dir)]).run().done();
+    chat(&first, "invite tom=3").run().done();
+    let topics = || chat(&first, "topics").run().done();
+    until("both are online", || topics().contains(r#"["ana","rui"]"#));
+    chat(&first, "--client 3 --topic new").stdin(b"hello\n").run().done();
+    assert!(topics().lines().any(|line| line.contains("new") && line.contains("second")));
+
+    let mut typed = 0;
+    for target in ["second", path(&first.folder.dir), "second"] {
+        let mut moving = chat(&first, "move general").args([target]).spawn();
+        until("the topic has moved", || {
+            people.iter().for_each(|person| person.types(&typed.to_string()));
+            typed += 1;
+            moving.has_ended()
+        });
+        moving.wait().done();
+        people[0].log(2 * typed);
+    }
+
+    // A move that fails halfway leaves the topic closed until it is repeated.
+    forgery::resize(&first, "chat-moved", 1);
+    let back = || chat(&first, "move general").args([path(&first.folder.dir)]).run();
+    assert_refused(back(), "stays closed");
+    people.iter().for_each(|person| person.types(&typed.to_string()));
+    people[0].sees("being moved");
+    forgery::resize(&first, "chat-moved", 1 << 30);
+    back().done();
+
+    let log = people[0].log(2 * typed + 2);
+    assert_eq!(log, people[1].log(log.len()));
+    assert_eq!(log, export(&first, "general --client 3"));
+    for name in ["rui", "ana"] {
+        let own = Vec::from_iter(log.iter().filter(|line| line.starts_with(name)).cloned());
+        assert_eq!(own, Vec::from_iter((0..=typed).map(|n| format!("{name}: {n}"))));
+    }
+    assert_eq!(said(&script(&first, 3, "/logs 3\n").done(), "log"), log[log.len() - 3..]);
+}
+
+#[test]
+fn the_benchmark_gives_delays_and_a_rate() {
+    let args = "chat bench --people 1,3 --time-ms 100".split(' ');
+    let figures = CommandLine::new(DIFATO, args).measure().done();
+    assert!(figures.contains("3 in a topic") && figures.contains("messages/s"), "{figures}");
+}
