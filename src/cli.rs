@@ -47,6 +47,8 @@ pub(crate) enum Command {
     Cluster(ClusterCommand),
     #[command(flatten)]
     Coordinate(coordinate::CoordinateCommand),
+    /// Chat with your team; the servers can neither read, forge nor reorder messages.
+    Chat(chat::Arguments),
     /// Tell one replica of a database whether it writes or copies.
     Coordinator(coordinator::CoordinatorArgs),
     /// The process that stops the command of `difato lock` or `difato coordinator` in time.

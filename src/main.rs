@@ -9,6 +9,7 @@
 //! | [`role`] | `host-agent`, `guest-replica`, `guard`, and the hidden `guarded` |
 //! | [`send`], [`listen`], [`status`], [`retire`] | the subcommands of the same names |
 //! | [`coordinate`] | `lock`, `get`, `put` and the other commands of the coordination service |
+//! | [`team_chat`] | `chat` |
 //! | [`databases`] | `coordinator` |
 //! | [`watchdog`] | the hidden `watchdog` and `watched` |
 //! | [`mod@bench`] | `bench`, and the hidden `floor-node` |
@@ -50,6 +51,7 @@ mod session;
 mod shell;
 mod status;
 mod supervisor;
+mod team_chat;
 mod up;
 mod watchdog;
 
@@ -90,6 +92,7 @@ fn run(command: Command) -> Result<()> {
         Command::Cluster(ClusterCommand::Init(args)) => init::run(args),
         Command::Cluster(ClusterCommand::Up(args)) => up::run(args),
         Command::Coordinate(command) => coordinate::run(command),
+        Command::Chat(args) => team_chat::run(&args),
         Command::Coordinator(args) => databases::run(&args),
         Command::Watchdog(args) => watchdog::process::run(&args),
         Command::Watched(args) => watchdog::process::become_command(&args),

@@ -46,6 +46,7 @@ mod side_channels;
 mod signatures;
 mod soak;
 mod starting;
+mod team_chat;
 mod trace;
 mod up;
 
