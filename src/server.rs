@@ -86,6 +86,6 @@ fn summary(id: u16, moved: &[(&str, SocketAddr, SocketAddr)]) -> String {
         text += &format!("Server {id}: {process} moves from {old} to {new} when you restart it.\n");
     }
     text + "First run this command on each other machine that has a copy of cluster.toml.\n\
-            The other servers follow by themselves. Clients, and guests in virtual machines, learn\n\
-            a new payload address at their next start."
+            The other servers follow by themselves. Clients, and guests in virtual machines,\n\
+            learn a new payload address at their next start."
 }
