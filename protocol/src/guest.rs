@@ -317,7 +317,7 @@ impl<'a> Guest<'a> {
                 [replica.next_deadline(), news, sync].into_iter().flatten().min()
             }
             Core::Replica { .. } => None,
-            Core::CatchingUp(way) => way.next_deadline(),
+            Core::CatchingUp(way) => way.wanted.next_deadline(),
         }
     }
 }

@@ -2,7 +2,7 @@
 //! time, and send replies early when too many are pending.
 
 use protocol::guest::Action;
-use protocol::guest::port::Watch;
+use protocol::guest::port::{Results, Watch};
 use protocol::limits::ACTIONS_HELD;
 use protocol::replica::Replica;
 use shared_registers::ids::Micros;
@@ -28,12 +28,7 @@ impl Watch for RecordHooks<'_> {
         self.trace.read(record);
     }
 
-    fn after<'a>(
-        &mut self,
-        _: Micros,
-        _: &Replica,
-        out: impl Iterator<Item = &'a Action>,
-    ) -> Micros {
+    fn after(&mut self, _: Micros, _: &Replica, out: Results<'_, '_>) -> Micros {
         let mut out = out.peekable();
         if out.peek().is_some() {
             self.trace.delivered(out);

@@ -171,11 +171,6 @@ impl CatchUp {
         self.wanted.fetch().filter(|_| usable)?.snapshot()
     }
 
-    /// When the next timer expires.
-    pub(super) fn next_deadline(&self) -> Option<Micros> {
-        self.wanted.next_deadline()
-    }
-
     /// The progress and last source of the snapshot transfer, if there is one.
     pub(super) fn progress(&self) -> Option<(Progress, Option<ServerId>)> {
         Some((self.wanted.fetch()?.progress(), self.source))

@@ -22,19 +22,16 @@ use crate::messages::ToClient;
 use crate::replica::Replica;
 pub use status::status;
 
+/// The actions that an event caused, including the answers that wait for the disk.
+pub type Results<'r, 'a> = &'r mut dyn Iterator<Item = &'a Action>;
+
 /// Callbacks that observe a replica while it reads.
 pub trait Watch {
     /// Called before each record.
     fn before(&mut self, _: &Record<'_>) {}
 
-    /// Called after each record with the resulting actions, including the answers that wait for
-    /// the disk. Returns the current time.
-    fn after<'a>(
-        &mut self,
-        now: Micros,
-        _: &Replica,
-        _: impl Iterator<Item = &'a Action>,
-    ) -> Micros {
+    /// Called after each record. Returns the current time.
+    fn after(&mut self, now: Micros, _: &Replica, _: Results<'_, '_>) -> Micros {
         now
     }
 
@@ -233,7 +230,7 @@ impl<'p, 'a, R: Words, W: WordsMut> Port<'p, 'a, R, W> {
     /// Shows `watch` the results of the last event. Its actions begin at `from`.
     fn show(&mut self, from: usize, watch: &mut impl Watch) {
         if let Some(replica) = self.guest.replica() {
-            let actions = self.out[from..].iter().chain(self.guest.held.just_held());
+            let actions = &mut self.out[from..].iter().chain(self.guest.held.just_held());
             self.now = watch.after(self.now, replica, actions);
         }
     }

@@ -123,10 +123,6 @@ mod tests {
     const PAYLOAD: u64 = 22;
     const ON: Connection = 1;
 
-    fn one() -> (Subscriptions, Vec<ToClient>) {
-        Default::default()
-    }
-
     fn delivery(order: OrderNumber) -> ToClient {
         let id = OrderId { client: ClientId(0), session: 1, count: order.0 };
         let payload = Body::Here(vec![0; PAYLOAD as usize].into());
@@ -147,7 +143,7 @@ mod tests {
 
     #[test]
     fn who_has_no_credit_gets_nothing_and_costs_nothing() {
-        let (mut all, mut to) = one();
+        let (mut all, mut to) = (Subscriptions::default(), Vec::new());
         all.subscribe(ON, OrderNumber(1), 3, 0);
         assert_eq!(pump(&mut all, &mut to), (0, 0));
         let cost = DELIVERY_COST_BYTES + PAYLOAD;
@@ -167,7 +163,7 @@ mod tests {
 
     #[test]
     fn what_was_asked_for_takes_credit_in_bytes() {
-        let (mut all, mut to) = one();
+        let (mut all, mut to) = (Subscriptions::default(), Vec::new());
         all.subscribe(ON, OrderNumber(1), 10, 1);
         all.on_fetched(ON, &delivery(OrderNumber(9)));
         assert_eq!(pump(&mut all, &mut to), (0, 0));
@@ -177,7 +173,7 @@ mod tests {
 
     #[test]
     fn who_wants_what_has_expired_is_told_so_once() {
-        let (mut all, mut to) = one();
+        let (mut all, mut to) = (Subscriptions::default(), Vec::new());
         all.subscribe(ON, OrderNumber(3), 10, u64::MAX);
         let first = OrderNumber(17);
         to.extend(all.take_next(ON, LAST, |_| Lookup::TooOld { first }));
@@ -187,7 +183,7 @@ mod tests {
 
     #[test]
     fn who_unsubscribes_gets_nothing_whatever_its_credit() {
-        let (mut all, mut to) = one();
+        let (mut all, mut to) = (Subscriptions::default(), Vec::new());
         all.subscribe(ON, OrderNumber(1), u64::MAX, u64::MAX);
         let ToServer::Subscribe { from, messages, bytes } = ToServer::UNSUBSCRIBE else { panic!() };
         all.subscribe(ON, from, messages, bytes);

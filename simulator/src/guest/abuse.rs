@@ -5,16 +5,12 @@ use std::sync::atomic::Ordering;
 
 use rand::RngExt;
 use shared_registers::ids::{Batch, Seq};
-use shared_registers::layout::{read, write};
+use shared_registers::layout::{FRAME_HEADER_BYTES, FRAME_MAGIC, read, write};
 use shared_registers::words::{Words, WordsMut};
 
 use super::byzantine::Byzantine;
 use super::strategies::{Abuse, Attack};
 
-/// The upper half of a frame's first word: see `shared_registers::layout`.
-const FRAME_MAGIC: u64 = 0x4472_4146 << 32;
-/// Bytes of a frame before its body.
-const FRAME_HEADER_BYTES: u64 = 24;
 /// Frames of a flood.
 const FLOOD: u64 = 200;
 /// More than the number of times that a host reads a frame.
@@ -47,7 +43,7 @@ impl Byzantine {
     /// Applies the active attacks to the frame with this body that was published at `at`.
     pub(super) fn corrupt_frame(&mut self, at: u64, body: &[u8]) {
         if self.abuses(Abuse::Rewrite) {
-            let words = FRAME_HEADER_BYTES / 8 + (body.len() as u64).div_ceil(8);
+            let words = (FRAME_HEADER_BYTES + body.len()).div_ceil(8) as u64;
             let word = self.rng.random_range(0..words);
             let looks = self.rng.random_range(0..=LOOKS);
             self.rewrite_word(self.word_at(at + word * 8), looks);

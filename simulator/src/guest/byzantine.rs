@@ -8,7 +8,6 @@
 
 use std::collections::VecDeque;
 
-use protocol::bodies::EncodeBody;
 use protocol::guest::registers::{DropNotice, GuestRegisters, HostHint, Next};
 use protocol::guest::{Action, Event, Read};
 use protocol::messages::{ToGuest, ToServer};
@@ -24,6 +23,7 @@ use super::script::Script;
 use super::strategies::{Attack, Strategy, When};
 use super::view::View;
 use super::{GuestConfig, GuestInput, GuestOutput};
+use testing::bodies::encoded;
 use testing::memory::Memory;
 
 /// The polling interval of a Byzantine guest when no doorbell rings.
@@ -393,19 +393,15 @@ impl Byzantine {
 
     /// Queues a body for writing, whether it is valid or not.
     pub(super) fn queue_body(&mut self, body: &Body<'_>) {
-        let mut bytes = Vec::new();
-        body.encode(&mut bytes);
         if let Body::Change(change) = body {
             self.segment = self.segment.max(change.term.next());
         }
-        self.outbox.push(bytes);
+        self.outbox.push(encoded(body));
     }
 
     /// Queues a body for writing after a delay.
     pub(super) fn queue_body_after(&mut self, after: Micros, body: &Body<'_>) {
-        let mut bytes = Vec::new();
-        body.encode(&mut bytes);
-        self.postpone(after, bytes);
+        self.postpone(after, encoded(body));
     }
 
     fn postpone(&mut self, after: Micros, bytes: Vec<u8>) {

@@ -29,6 +29,7 @@ const TURNS: usize = 10_000;
 /// A running guest process.
 pub struct Guest {
     me: ServerId,
+    n: usize,
     /// One core, or two under [`Attack::Twin`], each with its registers.
     cores: Vec<(core::Guest<'static>, GuestRegisters<Memory, Memory>)>,
     pub(super) attacker: Option<Box<Byzantine>>,
@@ -61,6 +62,7 @@ impl Guest {
         };
         Guest {
             me: config.me,
+            n: config.n,
             cores: (0..=usize::from(twin)).map(start).collect(),
             attacker: attacker.map(Box::new),
             store: store.map(|(disk, takes)| Store::new(disk, takes)),
@@ -152,7 +154,7 @@ impl Guest {
                 // P3: a request from a client must be forwarded to the sequencer at once.
                 if let (Some(id), Some(before)) = (id, before)
                     && self.taken_and_forwarded().is_some_and(|n| n.0 > before.0 && n.1 == before.1)
-                    && self.term().map(|term| term.sequencer(self.reporter.n)) != Some(self.me)
+                    && self.term().map(|term| term.sequencer(self.n)) != Some(self.me)
                 {
                     out.push(GuestOutput::Note(history::Event::KeptBack { server: self.me, id }));
                 }

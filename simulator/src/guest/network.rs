@@ -2,8 +2,7 @@
 //! guest. A connection is writable unless an attacker keeps the guest silent.
 
 use protocol::guest::port::Connections;
-use protocol::guest::{Action, Connection, Guest};
-use protocol::limits::{MAX_CREDIT_BYTES, MAX_CREDIT_MESSAGES};
+use protocol::guest::{Action, Connection};
 use protocol::messages::ToClient;
 use shared_registers::ids::{ClientId, ServerId};
 
@@ -40,15 +39,4 @@ impl Connections for Network {
     fn send(&mut self, to: Connection, message: ToClient) {
         self.sent.push(Action::Reply(to, message));
     }
-}
-
-/// Measures the number of subscribers and the largest credit.
-pub(super) fn subscribers(guest: &Guest<'_>, clients: usize) -> [(&'static str, usize, usize); 3] {
-    let messages = guest.credits().map(|(messages, _)| messages as usize).max().unwrap_or(0);
-    let bytes = guest.credits().map(|(_, bytes)| bytes.max(0) as usize).max().unwrap_or(0);
-    [
-        ("subscribers of a guest", guest.credits().count(), clients),
-        ("messages of a subscriber's credit", messages, MAX_CREDIT_MESSAGES as usize),
-        ("bytes of a subscriber's credit", bytes, MAX_CREDIT_BYTES as usize),
-    ]
 }

@@ -1,15 +1,14 @@
 //! Observes a correct guest's core, and reports its progress and queue lengths to the history.
 
-use protocol::guest::port::Watch;
-use protocol::guest::{Action, Guest, Note};
-use protocol::limits::FRAMES_QUEUED;
+use protocol::guest::port::{Results, Watch};
+use protocol::guest::{Guest, Note};
+use protocol::limits::{FRAMES_QUEUED, MAX_CREDIT_BYTES, MAX_CREDIT_MESSAGES};
 use protocol::messages::{Body, ToClient};
 use protocol::replica::{Lookup, Replica};
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{Micros, OrderNumber, ServerId};
 use shared_registers::record::Checkpoint;
 
-use super::network::subscribers;
 use super::{GuestConfig, GuestOutput};
 use crate::history::{Event, HighWaterMarks};
 
@@ -24,14 +23,8 @@ struct Reported {
 }
 
 /// Reports the effects of each record to the history.
-#[derive(Default)]
 pub(super) struct Reporter {
-    me: ServerId,
-    pub(super) n: usize,
-    correct: bool,
-    clients: usize,
-    window: u64,
-    ring_records: usize,
+    config: GuestConfig,
     /// The longest that each queue has been.
     longest: HighWaterMarks,
     noted: Reported,
@@ -40,14 +33,11 @@ pub(super) struct Reporter {
 }
 
 impl Watch for Reporter {
-    fn after<'a>(
-        &mut self,
-        now: Micros,
-        replica: &Replica,
-        _: impl Iterator<Item = &'a Action>,
-    ) -> Micros {
-        let Reporter { correct: true, me, noted, notes: out, .. } = self else { return now };
-        let server = *me;
+    fn after(&mut self, now: Micros, replica: &Replica, _: Results<'_, '_>) -> Micros {
+        if !self.config.strategies.is_empty() {
+            return now;
+        }
+        let (server, noted, out) = (self.config.me, &mut self.noted, &mut self.notes);
         while noted.delivered < replica.last_delivered() {
             noted.delivered = noted.delivered.next();
             let Lookup::Found(ToClient::Delivery(delivery)) =
@@ -85,20 +75,13 @@ impl Watch for Reporter {
 
 impl Reporter {
     pub(super) fn new(config: &GuestConfig) -> Reporter {
-        Reporter {
-            me: config.me,
-            n: config.n,
-            correct: config.strategies.is_empty(),
-            clients: config.core.replica.clients as usize,
-            window: config.core.replica.window,
-            ring_records: config.geometry.max_records(),
-            ..Reporter::default()
-        }
+        let (longest, noted, notes) = Default::default();
+        Reporter { config: config.clone(), longest, noted, notes }
     }
 
     /// Reports the loss or restoration of the replica to the history.
     pub(super) fn note(&mut self, core: &Guest<'_>, note: Note, out: &mut Vec<GuestOutput>) {
-        let server = self.me;
+        let server = self.config.me;
         match note {
             Note::FellBehind { .. } => {
                 out.push(GuestOutput::Note(Event::FellBehind { server }));
@@ -127,8 +110,8 @@ impl Reporter {
             self.noted.settled.as_ref().map_or(0, |settled| settled[writer.index()])
         };
         let since = |writer| reader.read_count(writer).0.saturating_sub(settled(writer)) as usize;
-        let since: usize = ServerId::all(self.n).map(since).sum();
-        let rings = self.n * self.ring_records;
+        let since: usize = ServerId::all(self.config.n).map(since).sum();
+        let rings = self.config.n * self.config.geometry.max_records();
         [
             ("records since the stable cut", since, rings),
             // Of what lies before the cut: the last vote, and two CHANGEs.
@@ -136,7 +119,7 @@ impl Reporter {
             ("CHANGEs kept of one writer", changes, since + 2),
             // The checkpoint's term and the next term, which may be dead.
             ("terms kept", terms, since + 2),
-            ("batches kept", batches, since + self.window as usize + 1),
+            ("batches kept", batches, since + self.config.core.replica.window as usize + 1),
         ]
     }
 
@@ -146,7 +129,14 @@ impl Reporter {
         let replicas = core.replica().map(Replica::queues).into_iter().flatten();
         let replicas = replicas.map(|queue| (queue.name, queue.length, queue.bound));
         let reader = core.replica().map(|replica| self.reader_queues(replica));
-        let subscribers = subscribers(core, self.clients);
+        let messages = core.credits().map(|(messages, _)| messages as usize).max().unwrap_or(0);
+        let bytes = core.credits().map(|(_, bytes)| bytes.max(0) as usize).max().unwrap_or(0);
+        let clients = self.config.core.replica.clients as usize;
+        let subscribers = [
+            ("subscribers of a guest", core.credits().count(), clients),
+            ("messages of a subscriber's credit", messages, MAX_CREDIT_MESSAGES as usize),
+            ("bytes of a subscriber's credit", bytes, MAX_CREDIT_BYTES as usize),
+        ];
         // The manifest bounds it, which f + 1 claims vouch for.
         let fetched = core.transfer().map(|(progress, _)| {
             let (got, all) = progress.bytes;
@@ -154,7 +144,7 @@ impl Reporter {
         });
         let all = replicas.chain(reader.into_iter().flatten()).chain(subscribers);
         for queue in all.chain([frames]).chain(fetched) {
-            let news = self.longest.update(u32::from(self.me.0), queue);
+            let news = self.longest.update(u32::from(self.config.me.0), queue);
             out.extend(news.map(GuestOutput::Note));
         }
     }
