@@ -14,5 +14,5 @@ fn a_wrong_batch_ends_its_term_and_no_order_is_lost() {
     assert!(wrong[0] > 0 && wrong.iter().sum::<u64>() >= ORDERS / 10 - N as u64, "{wrong:?}");
     let terms = (0..N as u16).map(|id| cluster.status(id).term.0);
     let terms: Vec<u64> = terms.collect();
-    assert!(terms.iter().all(|term| *term == wrong.iter().sum()), "{terms:?}, {wrong:?}");
+    assert!(terms.iter().all(|term| *term == wrong.iter().sum::<u64>()), "{terms:?}, {wrong:?}");
 }
