@@ -11,6 +11,7 @@ pub(crate) mod environment;
 pub(crate) mod etcd;
 pub(crate) mod lock;
 pub(crate) mod manual;
+pub(crate) mod members;
 pub(crate) mod monitor;
 pub(crate) mod server;
 pub(crate) mod spaces;
@@ -45,6 +46,9 @@ pub(crate) enum Command {
     /// Create a cluster, or run one on this machine.
     #[command(subcommand)]
     Cluster(ClusterCommand),
+    /// Add, revoke, rotate or list clients, without a restart.
+    #[command(subcommand)]
+    Client(members::ClientCommand),
     #[command(flatten)]
     Coordinate(coordinate::CoordinateCommand),
     /// Chat with your team; the servers can neither read, forge nor reorder messages.

@@ -79,8 +79,12 @@ impl Target {
     /// Refuses an id that no client has. A client that is added later would get its rights.
     fn check_clients(&self, flag: &str, clients: Option<&Who>) -> Result<()> {
         let Some(Who::Only(ids)) = clients else { return Ok(()) };
-        let cluster = Cluster::load(&Paths::new(self.dir()?))?;
-        let unknown = ids.iter().find_map(|id| cluster.client(*id).err());
+        let paths = Paths::new(self.dir()?);
+        let (cluster, changes) = (Cluster::load(&paths)?, client::directory::load(&paths)?);
+        // A revocation must not break the scripts that name the client.
+        let mut active = ids.iter().filter(|id| !changes.revoked.contains(id));
+        let find = |id: &u32| client::directory::find(&paths, &cluster, &changes, *id).err();
+        let unknown = active.find_map(find);
         unknown.map_or(Ok(()), |error| Err(bad_input(format!("{flag}: {error}"))))
     }
 

@@ -50,6 +50,7 @@ const EXPLANATION: &str = "\
 # Do not change `cluster_id`, `f`, `clients` or the number of [[server]] tables: they must match
 # the key files. For other values, create a new cluster in another folder with
 # `difato cluster init`. The new cluster does not have the messages of this one.
+# To get more clients, run `difato client add`.
 #
 # application         What the guests replicate. It must be the same on all servers.
 #                     `echo-sized`: replies with the size that the request asks for (benchmarks).
@@ -398,7 +399,8 @@ fn pairwise_secrets(n: usize) -> Result<Vec<Vec<PeerKey>>> {
     Ok(keys)
 }
 
-fn secret() -> Result<Secret> {
+/// A fresh secret.
+pub(crate) fn secret() -> Result<Secret> {
     let mut bytes = Zeroizing::new([0; 32]);
     random(&mut *bytes)?;
     Ok(Secret::new(*bytes))

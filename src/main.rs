@@ -15,6 +15,7 @@
 //! | [`mod@bench`] | `bench`, and the hidden `floor-node` |
 //! | [`monitor`] | `exporter`, `dashboard` |
 //! | [`backup`], [`server`] | `backup`, `restore`, `server move` |
+//! | [`members`] | `client` |
 //! | [`demo`] | `demo` |
 //! | [`manual`] | `completions`, `man` |
 //!
@@ -38,6 +39,7 @@ mod init;
 mod listen;
 mod lost;
 mod manual;
+mod members;
 mod monitor;
 mod outages;
 mod output;
@@ -109,6 +111,7 @@ fn run(command: Command) -> Result<()> {
         Command::Backup(args) => backup::run(&args),
         Command::Restore(args) => backup::restore::run(&args),
         Command::Server(command) => server::run(&command),
+        Command::Client(command) => members::run(command),
         Command::Retire(args) => retire::run(&args),
         Command::Demo(args) => demo::run(args),
         Command::Completions(args) => manual::print_completions(&args),

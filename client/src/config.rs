@@ -13,6 +13,8 @@ use shared_registers::cluster::{ClientAuth, ClientKeys, Cluster, ConfigError, Pa
 use shared_registers::crypto::{ClusterId, MacKey, Secret};
 use shared_registers::ids::{ClientId, Micros, OrderId, ServerId};
 
+use crate::directory;
+
 /// A callback that receives every message of every server, before answers are compared.
 pub type Witness = Arc<dyn Fn(ServerId, &ToClient) + Send + Sync>;
 
@@ -65,8 +67,11 @@ impl ClientConfig {
     /// match the number of servers.
     pub fn load(dir: &Path, client: u32) -> Result<ClientConfig, ConfigError> {
         let paths = Paths::new(dir);
-        let cluster = Cluster::load(&paths)?;
-        let client = cluster.client(client)?;
+        let mut cluster = Cluster::load(&paths)?;
+        let changes = directory::load(&paths)?;
+        let client = directory::find(&paths, &cluster, &changes, client)?;
+        // Servers share their memory among all clients, including the added ones.
+        cluster.clients = cluster.clients.max(changes.clients).max(client.0 + 1);
         let keys = load_keys(&paths.client_keys(client))?;
         ClientConfig::new(&cluster, client, &keys)
     }

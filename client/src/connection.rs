@@ -91,7 +91,7 @@ pub(crate) struct Connection {
     lookup: Option<Task<Vec<SocketAddr>>>,
     backoff: Duration,
     problem: ServerAccount,
-    /// The server has authenticated at least once.
+    /// The server has authenticated at least once, and has not withdrawn the key since.
     proven: bool,
     flood_limiter: FloodLimiter,
     /// Counts of the server's frames that were ignored at this layer.
@@ -247,6 +247,10 @@ impl Connection {
                     return Poll::Pending;
                 }
                 Stage::Open { wire, .. } => match ready!(wire.poll_event(cx, scratch)) {
+                    Ok(Incoming::Message(message, _)) if message == ToClient::KEY_WITHDRAWN => {
+                        self.proven = false;
+                        return self.disconnect(now, ServerAccount::WrongKey);
+                    }
                     Ok(incoming) => return Poll::Ready(incoming),
                     Err(WireError::Channel(ChannelError::BadMac)) => {
                         return self.disconnect(now, ServerAccount::BadMac);

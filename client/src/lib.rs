@@ -47,6 +47,7 @@
 
 mod config;
 mod connection;
+pub mod directory;
 mod driver;
 mod error;
 mod limits;

@@ -6,6 +6,7 @@
 //! turn of the event loop. Messages wait in their connection's inbox. A connection is read only
 //! when its inbox is empty.
 
+mod keys;
 mod news;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -18,6 +19,7 @@ use protocol::messages::{self, OrderMessage, ServerFrame, ToClient, ToGuest, ToS
 use shared_registers::channel::{Channel, Event};
 use shared_registers::crypto::{ClusterId, MacKey};
 use shared_registers::ids::{ClientId, Micros, ServerId};
+use shared_registers::limits::MAX_CLIENTS;
 use shared_registers::link::{Link, LinkError, Party};
 
 use crate::counters::Counters;
@@ -110,7 +112,8 @@ impl Identity {
             Party::Guest(server) => {
                 let message = messages::decode_to_guest(bytes, self.n).ok()?;
                 let may = match &message {
-                    ToGuest::Forward(order) => order.id.client.index() < self.keys.replies.len(),
+                    // The other guest may know of a client before this one does.
+                    ToGuest::Forward(order) => order.id.client.index() < MAX_CLIENTS,
                     ToGuest::Fetch { .. } => true,
                     // Answers arrive only on outgoing connections.
                     ToGuest::Piece { .. } | ToGuest::Gone { .. } => false,
@@ -147,6 +150,8 @@ struct Connection {
 struct Route {
     last: Option<Token>,
     all: Vec<Token>,
+    /// Earlier connections may have begun their handshake with a key that is withdrawn.
+    first_valid: Token,
 }
 
 /// All accepted connections.
@@ -336,6 +341,9 @@ impl Connections {
     /// Enforces the connection limits after a peer has authenticated as `party`.
     fn admit(&mut self, token: Token, party: Party, counters: &mut Counters) {
         if let Party::Client(client) = party {
+            if token < self.routes[client.index()].first_valid {
+                return self.refuse(token, counters);
+            }
             self.routes[client.index()].all.push(token);
             self.came_or_left.insert(client);
         }
@@ -452,7 +460,7 @@ impl Connections {
 
     /// Where a client's answers go, by index: `None` when there are no more.
     pub(crate) fn route_of(&self, client: ClientId, index: usize) -> Option<Token> {
-        let Route { last, all } = self.routes.get(client.index())?;
+        let Route { last, all, .. } = self.routes.get(client.index())?;
         match last {
             Some(token) => (index == 0).then_some(*token),
             None => all.get(index).copied(),

@@ -25,8 +25,10 @@ use protocol::guest::{self as core, Action, NotRestored};
 use protocol::limits::HINTS_EVERY;
 use protocol::messages::ToClient;
 use shared_registers::ids::{Micros, Seq, ServerId};
+use shared_registers::limits::MAX_CLIENTS;
 
 use crate::Factory;
+use crate::clients::Clients;
 use crate::connections::{Bounds, Connections};
 use crate::counters::Counters;
 use crate::error::GuestError;
@@ -120,7 +122,6 @@ fn run_once(
         .map_err(GuestError::system("watch the payload address"))?;
     poll.watch(store.event(), STORE, EpollFlags::EPOLLIN)
         .map_err(GuestError::system("watch the store"))?;
-    let clients = setup.cluster.clients as usize;
     let guest = Guest {
         clock,
         core: port::start(setup.config(), Box::new(application), &registers.files),
@@ -130,8 +131,9 @@ fn run_once(
         setup,
         registers,
         connections: Connections::new(setup.identity(), Bounds::default()),
-        rate: Rate::new(setup.cluster.limits.client_rate, RATE_BURST, clients),
-        useless: Rate::new(USELESS_RATE, USELESS_BURST, clients),
+        clients: Clients::new(setup),
+        rate: Rate::new(setup.cluster.limits.client_rate, RATE_BURST, MAX_CLIENTS),
+        useless: Rate::new(USELESS_RATE, USELESS_BURST, MAX_CLIENTS),
         forgeries: Rate::new(FORGERIES_RATE, FORGERIES_BURST, setup.cluster.n()),
         peers: setup.peers(),
         store,
@@ -164,6 +166,7 @@ struct Guest<'a> {
     setup: &'a Setup,
     registers: Registers,
     connections: Connections,
+    clients: Clients<'a>,
     /// Limits the requests of each client.
     rate: Rate,
     /// Limits each client's duplicate and excess requests.
@@ -279,6 +282,10 @@ impl Guest<'_> {
             }
         }
         self.run_timers(now)?;
+        // K4: after the sockets are read, so that no forwarded request is ahead of its key.
+        if let Some(all) = self.clients.refresh(&self.registers.header, &mut self.connections) {
+            self.core.step(now, core::Event::Clients(all), &mut self.out);
+        }
         self.serve();
         let unread = self.read()?;
         self.act(rung);

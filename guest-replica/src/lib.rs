@@ -54,6 +54,7 @@ use shared_registers::words::explain_bus_errors;
 
 mod bell;
 mod built_in;
+mod clients;
 mod connections;
 mod counters;
 mod error;

@@ -125,8 +125,8 @@ pub(crate) struct Registers {
     /// Keeps the guest alive if a file is truncated. Declared first, as in [`Mapped`].
     sigbus: SigbusGuard,
     pub(crate) files: Files,
-    /// The read file once more, to check its header.
-    header: Arc<MappedReadOnly>,
+    /// The read file once more, for its header and what it says about clients.
+    pub(crate) header: Arc<MappedReadOnly>,
     places: RegisterPaths,
     inodes: [Inode; 2],
     /// The host's state when this guest began to read (R6).

@@ -28,7 +28,7 @@ pub(crate) struct Setup {
     pub(crate) cluster: Cluster,
     /// See [`Places::look_up`].
     places: OnceLock<Places>,
-    keys: GuestKeys,
+    pub(crate) keys: GuestKeys,
 }
 
 impl Setup {

@@ -71,8 +71,8 @@ pub(crate) struct Admission {
     n: usize,
     cluster: ClusterId,
     max_payload_bytes: usize,
-    /// By client.
-    keys: Vec<OrderKey>,
+    /// By client; `None` if it is revoked.
+    pub(crate) keys: Vec<Option<OrderKey>>,
 }
 
 impl Admission {
@@ -82,7 +82,7 @@ impl Admission {
             n: geometry.n,
             cluster: geometry.cluster,
             max_payload_bytes: geometry.limits.max_payload_bytes,
-            keys,
+            keys: keys.into_iter().map(Some).collect(),
         }
     }
 
@@ -143,7 +143,8 @@ impl Admission {
     }
 
     fn check_order(&self, order: &OrderView<'_>) -> Result<(), DropReason> {
-        let key = self.keys.get(order.id.client.index()).ok_or(DropReason::UnknownClient)?;
+        let key = self.keys.get(order.id.client.index()).and_then(Option::as_ref);
+        let key = key.ok_or(DropReason::UnknownClient)?;
         if order.payload.len() > self.max_payload_bytes {
             return Err(DropReason::TooLarge);
         }

@@ -36,12 +36,13 @@ use shared_registers::layout::{read, waits_in_words};
 use shared_registers::order::OrderKey;
 use shared_registers::words::explain_bus_errors;
 
+use crate::clients::{self, ClientFile, Stamp, has_changed};
 use crate::files;
 use crate::host::{Host, HostConfig, Input, Now, PeerFault};
 use crate::limits::{
-    BELL_BYTES, BELL_READS, EVENTS_PER_TURN, FULL_LOG_MS, LINK_DEAD_HEARTBEATS, LINK_DEAD_MS,
-    LISTEN_RETRY_MS, MAX_INCARNATION, PORT_TRIES, RECOVERY_LOG_MS, RETIRED_POLL_MS, RINGS_UNREAD,
-    TRIES_PER_LINE,
+    BELL_BYTES, BELL_READS, CLIENTS_POLL_MS, EVENTS_PER_TURN, FULL_LOG_MS, LINK_DEAD_HEARTBEATS,
+    LINK_DEAD_MS, LISTEN_RETRY_MS, MAX_INCARNATION, PORT_TRIES, RECOVERY_LOG_MS, RETIRED_POLL_MS,
+    RINGS_UNREAD, TRIES_PER_LINE,
 };
 use crate::net::{FIRST_TOKEN, Level, Log, MappedHost, Net, NetConfig};
 use crate::syncs::Syncs;
@@ -193,9 +194,13 @@ fn system<E: Into<io::Error>>(what: &'static str) -> impl FnOnce(E) -> AgentErro
 /// Every error is a message for the operator. The caller prints it and exits with code 2.
 pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), AgentError> {
     let paths = Paths::new(&options.dir);
+    let mut cluster_stamp = None;
+    has_changed(&paths.cluster_toml(), &mut cluster_stamp);
     let mut cluster = Cluster::load(&paths)?;
     let (me, addresses) = cluster.server(options.id)?;
     let (order_keys, links) = load_host_keys(&paths.host_keys(me), &cluster, me)?;
+    let (path, key) = (paths.host_keys(me).with_extension("clients"), order_keys[0].shared.clone());
+    let mut clients = ClientFile { path, key, stamp: None, version: 0 };
     // These steps may take long, so do them before signals are blocked.
     let lock = files::lock(&paths, me, log)?;
     let (listener, address) = listen(&addresses.trusted, &paths, me, log)?;
@@ -203,7 +208,7 @@ pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), Ag
     let signals = block_signals()?;
     explain_bus_errors().map_err(system("SIGBUS"))?;
 
-    let net =
+    let mut net =
         Net::new(net_config(&cluster, me, links), listener, LISTENER).map_err(system("epoll"))?;
     files::make_folder(&paths.run())?;
     let bell = Bell::listen(&paths.bell(me), &net.epoll)?;
@@ -212,7 +217,9 @@ pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), Ag
     let opened = files::open(&paths, cluster.geometry(me), cluster.limits.durability)?;
     let (start, exchange) = (Instant::now(), Micros::from_ms(cluster.timing.exchange_ms));
     let config = HostConfig { order_keys, exchange, lease_clock: cluster.lease_clock };
-    let host = Host::new(config, opened.registers, now(start));
+    let mut host = Host::new(config, opened.registers, now(start));
+    clients.refresh(&mut host, &mut net).map_err(AgentError::file(&clients.path))?;
+    clients::publish(&mut net, &host, &opened.read).map_err(system("writing the client list"))?;
     let (held, lost_at) = (host.registers().copied(me), host.registers().header(read::LOST_AT));
     let started = format!("host agent {me} started: listens on {address}, holds {held} records");
     log(Level::Info, &format!("{started} of its own stream"));
@@ -245,9 +252,12 @@ pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), Ag
         waits_logged: None,
         lost_at,
         retired_at: Micros(0),
+        clients,
+        clients_at: Micros(0),
+        cluster_stamp,
         syncs,
     };
-    agent.serve(log)?;
+    agent.serve(&opened.read, log)?;
     agent.close(&opened.read)?;
     drop(lock);
     log(Level::Info, &format!("host agent {me} stopped"));
@@ -439,12 +449,17 @@ struct Agent {
     lost_at: u64,
     /// When to look for retired servers.
     retired_at: Micros,
+    clients: ClientFile,
+    /// When to look for changed clients.
+    clients_at: Micros,
+    /// `cluster.toml` when its addresses were last read.
+    cluster_stamp: Stamp,
     syncs: Syncs,
 }
 
 impl Agent {
     /// Runs the event loop until a signal arrives.
-    fn serve(&mut self, log: &mut Log<'_>) -> Result<(), AgentError> {
+    fn serve(&mut self, read_file: &File, log: &mut Log<'_>) -> Result<(), AgentError> {
         let mut events = [EpollEvent::empty(); EVENTS_PER_TURN];
         let mut more = true;
         loop {
@@ -477,6 +492,15 @@ impl Agent {
             }
             self.report_guest_presence(now);
             self.refresh_servers(now, log)?;
+            if now.mono >= self.clients_at {
+                self.clients_at = now.mono.plus(Micros::from_ms(CLIENTS_POLL_MS));
+                if let Err(error) = self.clients.refresh(&mut self.host, &mut self.net) {
+                    log(Level::Error, &format!("ignored {}: {error}", self.clients.path.display()));
+                }
+            }
+            // K2: before the peers get the notice. A full disk must not stop the host, and `difato
+            // client` reports a list that does not appear.
+            let _ = clients::publish(&mut self.net, &self.host, read_file);
             self.log_recovery(now.mono, log);
             if now.mono >= self.tick_at {
                 self.tick_at = now.mono.plus(self.exchange);
@@ -575,14 +599,21 @@ impl Agent {
         AgentError::Over { id: self.me, folder: self.paths.registers(self.me) }
     }
 
-    /// Applies name lookups and rereads `retired.toml`, which an operator may change at any time
-    /// (R6).
+    /// Applies name lookups. Rereads the other hosts' addresses and `retired.toml` (R6), which an
+    /// operator may change at any time.
     fn refresh_servers(&mut self, now: Now, log: &mut Log<'_>) -> Result<(), AgentError> {
         if now.mono < self.retired_at {
             return Ok(());
         }
         let first = self.retired_at == Micros(0);
         self.retired_at = now.mono.plus(Micros::from_ms(RETIRED_POLL_MS));
+        if has_changed(&self.paths.cluster_toml(), &mut self.cluster_stamp)
+            && let Ok(cluster) = Cluster::load(&self.paths)
+        {
+            let hosts = self.net.config.hosts.iter_mut().zip(cluster.servers);
+            hosts.filter(|(_, to)| to.id != self.me.0).for_each(|(host, to)| host.0 = to.trusted);
+            self.names = names::look_up(self.net.config.hosts.iter().map(|host| host.0).collect());
+        }
         for (id, found) in self.names.try_iter() {
             match found {
                 Ok(address) => self.net.config.hosts[id.index()].0 = address,

@@ -102,7 +102,7 @@ pub struct Host<R: WordsMut, W: Words> {
     me: ServerId,
     n: usize,
     registers: HostRegisters<R, W>,
-    admission: Admission,
+    pub(crate) admission: Admission,
     checkpoints: Checkpoints,
     peers: Peers,
     /// Present while the host is recovering (R6).

@@ -17,6 +17,7 @@
 //! | [`host`] | the host itself, without I/O or a clock; what a simulator drives |
 //! | `admission` | R1 in one function: a frame becomes an admitted record, or is dropped |
 //! | `checkpoints` | section 6: finds the stable checkpoint, for reclaiming |
+//! | `clients` | K2: follows changes of the clients' keys |
 //! | `peers` | R5 and R8: what each peer has, and what it is owed |
 //! | `recovery` | R6: finds the end of the host's stream after data loss |
 //! | [`agent`] | the process: one thread, one epoll loop around [`Host`] |
@@ -33,6 +34,7 @@
 mod admission;
 pub mod agent;
 mod checkpoints;
+mod clients;
 mod files;
 pub mod host;
 mod limits;

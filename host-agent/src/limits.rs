@@ -49,6 +49,8 @@ pub(crate) const PORT_TRIES: u32 = 6;
 pub(crate) const TRIES_PER_LINE: u32 = 10;
 /// Interval at which a recovering host logs the hosts that it waits for.
 pub(crate) const RECOVERY_LOG_MS: u64 = 5_000;
+/// Interval between two looks at `keys/host-I.clients`.
+pub(crate) const CLIENTS_POLL_MS: u64 = 100;
 /// Interval between two reads of `retired.toml`.
 pub(crate) const RETIRED_POLL_MS: u64 = 1_000;
 /// Interval between background syncs of the read file with durability `process`.

@@ -25,6 +25,7 @@ use crate::limits::{
     HANDSHAKE_MS, MAX_ACCEPTS_PER_TURN, MAX_STRANGERS, READ_BYTES, REDIAL_MAX_MS, REDIAL_MIN_MS,
     REFUSAL_LOG_MS,
 };
+use crate::peers::NOTICE;
 
 /// The host over mapped files.
 pub(crate) type MappedHost = Host<MappedReadWrite, MappedReadOnly>;
@@ -66,6 +67,8 @@ struct Conn {
     deadline: Micros,
     /// Whether the event loop waits for room in the socket.
     writing: bool,
+    /// The number of the last notice that was sent.
+    noticed: u64,
 }
 
 /// What is known of another host.
@@ -90,6 +93,10 @@ struct Refusals {
 pub(crate) struct Net {
     pub(crate) config: NetConfig,
     pub(crate) epoll: Epoll,
+    /// K2: this host's notice about clients, and its number. Number 0 is never sent.
+    pub(crate) notice: (u64, Vec<u8>),
+    /// K2: what is still to be written to the read file, by slot.
+    pub(crate) for_guest: BTreeMap<usize, Vec<u8>>,
     listener: TcpListener,
     remotes: Vec<Remote>,
     conns: BTreeMap<u64, Conn>,
@@ -111,6 +118,8 @@ impl Net {
             remotes: vec![remote; config.hosts.len()],
             config,
             epoll,
+            notice: (0, Vec::new()),
+            for_guest: BTreeMap::new(),
             listener,
             conns: BTreeMap::new(),
             next_token: FIRST_TOKEN,
@@ -194,7 +203,7 @@ impl Net {
         self.next_token += 1;
         self.epoll.add(link.socket(), EpollEvent::new(EpollFlags::EPOLLIN, token))?;
         let deadline = now.plus(Micros::from_ms(HANDSHAKE_MS));
-        let conn = Conn { link, peer: None, dialed, deadline, writing: false };
+        let conn = Conn { link, peer: None, dialed, deadline, writing: false, noticed: 0 };
         self.conns.insert(token, conn);
         Ok(())
     }
@@ -220,6 +229,9 @@ impl Net {
                 (Event::Established(Party::Host(id)), _) => {
                     peer = Some(id);
                     Input::PeerUp(id)
+                }
+                (Event::Frame([NOTICE, notice @ ..]), Some(id)) => {
+                    return drop(self.for_guest.insert(id.index(), notice.to_vec()));
                 }
                 (Event::Frame(bytes), Some(id)) if fault.is_none() => Input::PeerFrame(id, bytes),
                 _ => return,
@@ -275,7 +287,9 @@ impl Net {
         for (token, conn) in &mut self.conns {
             let mut sent = true;
             while let Some(peer) = conn.peer.filter(|_| sent && conn.link.has_room()) {
-                if !host.next_frame(peer, &mut self.frame) {
+                if std::mem::replace(&mut conn.noticed, self.notice.0) != self.notice.0 {
+                    self.frame = [&[NOTICE], &self.notice.1[..]].concat();
+                } else if !host.next_frame(peer, &mut self.frame) {
                     break;
                 }
                 sent = conn.link.send(|out| out.extend_from_slice(&self.frame));

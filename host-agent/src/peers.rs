@@ -46,6 +46,8 @@ const LENGTHS: u8 = 1;
 /// First byte of a RECORD frame.
 pub(crate) const RECORD: u8 = 2;
 const JUMP: u8 = 3;
+/// A notice about clients (K2). The agent sends and takes these frames, not the core.
+pub(crate) const NOTICE: u8 = 4;
 /// A peer whose ring stays full for this many exchanges is sent the stable checkpoint.
 const FULL_FOR: u32 = 8;
 /// No limit: send every record of the stream.

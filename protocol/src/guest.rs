@@ -212,6 +212,7 @@ impl<'a> Guest<'a> {
             Event::Closed(on) => self.subscriptions.remove(on),
             Event::Connected(client) => self.on_connected(client),
             Event::Disconnected(client) => self.on_disconnected(client),
+            Event::Clients(standings) => self.set_clients(now, standings),
             Event::NewsDropped(client) => {
                 if let Some(replica) = self.core.active_replica() {
                     replica.repeat_news(client);

@@ -19,6 +19,7 @@ use shared_registers::canary::{Canary, broken};
 use shared_registers::codec::{Malformed, Put, Reader};
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber};
+use shared_registers::limits::MAX_CLIENTS;
 
 use crate::limits::{
     CLIENTS_PER_PART, KEPT_REPLIES, KEPT_REPLY_BYTES, KEPT_REPLY_TOTAL_BYTES, SMALL_REPLY_BYTES,
@@ -188,7 +189,7 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// The ledger before the first delivery, for clients `0..clients`.
+    /// The ledger before the first delivery, of a cluster that was created with so many clients.
     pub fn new(clients: u32) -> Ledger {
         Ledger {
             clients: (0..clients).map(|_| Entry::default()).collect(),
@@ -204,6 +205,8 @@ impl Ledger {
     pub fn verdict(&self, id: OrderId) -> Verdict {
         match self.clients.get(id.client.index()) {
             Some(entry) => judge(entry.last, id),
+            // K5: a host has admitted the request, whether or not this server knows its client.
+            None if id.client.index() < MAX_CLIENTS => judge((0, 0), id),
             None => Verdict::Unknown,
         }
     }
@@ -228,6 +231,12 @@ impl Ledger {
                 self.delivered = self.delivered.next();
             }
             return None;
+        }
+        if id.client.index() >= self.clients.len() {
+            // K5. A last group that was not full changes too.
+            self.parts.truncate(self.clients.len() / CLIENTS_PER_PART);
+            self.clients.resize_with(id.client.index() + 1, Entry::default);
+            self.parts.resize(self.clients.len().div_ceil(CLIENTS_PER_PART), None);
         }
         self.parts[id.client.index() / CLIENTS_PER_PART] = None;
         let entry = &mut self.clients[id.client.index()];
@@ -289,7 +298,7 @@ impl Ledger {
         groups.map(part).collect()
     }
 
-    /// Restores a ledger from snapshot parts.
+    /// Restores a ledger from snapshot parts, which must hold at least `clients` clients.
     pub fn restore(
         clients: u32,
         (delivered, time, skipped): (OrderNumber, Micros, u64),
@@ -298,8 +307,7 @@ impl Ledger {
         let mut table = Vec::with_capacity(clients as usize);
         for part in parts {
             let (first, group) = parse(&mut Reader::new(part.head()))?;
-            let expected = (clients as usize - table.len()).min(CLIENTS_PER_PART);
-            if first as usize != table.len() || group.len() != expected {
+            if first as usize != table.len() || !table.len().is_multiple_of(CLIENTS_PER_PART) {
                 return Err(Malformed);
             }
             let mut bodies = part.bodies().iter();
@@ -313,7 +321,7 @@ impl Ledger {
                 table.push(entry);
             }
         }
-        if table.len() != clients as usize {
+        if !(clients as usize..=MAX_CLIENTS).contains(&table.len()) {
             return Err(Malformed);
         }
         let parts = parts.iter().map(|part| Some(part.clone())).collect();
@@ -394,8 +402,25 @@ mod tests {
         assert_eq!(deliver(&mut ledger, id(0, 9, 2)), None, "a later session begins at 1");
         assert_eq!(deliver(&mut ledger, id(0, 9, 1)), Some(4));
         assert_eq!(deliver(&mut ledger, id(0, 5, 3)), None, "an older session");
-        assert_eq!(deliver(&mut ledger, id(2, 1, 1)), None, "no such client");
+        assert_eq!(deliver(&mut ledger, id(MAX_CLIENTS as u32, 1, 1)), None, "no such client");
         assert_eq!(ledger.skipped(), 5);
+    }
+
+    #[test]
+    fn k5_the_table_grows_by_deliveries_alone() {
+        let entries =
+            |ledger: &mut Ledger| Vec::from_iter(ledger.parts().iter().map(|p| p.entry()));
+        let (mut replayed, mut restored) = (Ledger::new(3), Ledger::new(3));
+        for client in [3, 300, 5, MAX_CLIENTS as u32 - 1] {
+            let before = entries(&mut restored);
+            assert_eq!(restored.deliver(id(client, 1, 2), Micros(0)), None);
+            assert_eq!(entries(&mut restored), before);
+            answer(&mut replayed, client, 1..=1, 8);
+            answer(&mut restored, client, 1..=1, 8);
+            let counters = (restored.delivered(), restored.time(), restored.skipped());
+            restored = Ledger::restore(3, counters, &restored.parts()).unwrap();
+        }
+        assert_eq!(entries(&mut restored), entries(&mut replayed));
     }
 
     #[test]

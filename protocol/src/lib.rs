@@ -28,6 +28,7 @@
 //! | [`ignored`] | counts messages that a client ignored | P5 |
 //! | [`messages`] | encodes the payload network's messages | section 3 |
 //! | [`bodies`] | encodes the bodies of records | section 3 |
+//! | [`roster`] | lists added, revoked and rotated clients | K1-K3 |
 //! | [`signing`] | signs and verifies requests | section 7 |
 //! | [`trace`] | defines timestamps for latency measurements | |
 //! | [`limits`] | names every fixed bound | |
@@ -49,6 +50,7 @@ pub mod oracle;
 pub mod pool;
 pub mod reader;
 pub mod replica;
+pub mod roster;
 pub mod signing;
 pub mod snapshot;
 pub mod trace;

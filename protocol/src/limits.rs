@@ -15,6 +15,12 @@ pub fn bytes_in_flight(clients: u32) -> usize {
     DIRECT_BYTES.min(DIRECT_TOTAL_BYTES / (clients as usize).max(1)) / 2
 }
 
+/// How often `difato client` can give one client new keys. A reader may have to try each of its own
+/// keys with each of the writer's to open a secret.
+pub const MAX_ROTATIONS: usize = 100;
+/// The longest contents of a slot for clients in the read file.
+pub const MAX_SLOT_BYTES: usize = 768 << 10;
+
 /// Requests held that one other server forwarded.
 pub const FORWARDED_ORDERS: usize = 1024;
 /// Payload bytes held per forwarding server. One request is always allowed.

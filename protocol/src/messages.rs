@@ -264,6 +264,12 @@ pub enum ToClient {
     Sign,
 }
 
+impl ToClient {
+    /// The last frame on a connection whose key was revoked or replaced (K3). It names no request.
+    pub const KEY_WITHDRAWN: ToClient =
+        ToClient::Refused { session: 0, count: 0, reason: Refusal::BadMac };
+}
+
 /// Any frame from a guest to a client.
 ///
 /// A guest sends only [`Self::Message`] unless its application has news or a private order.

@@ -141,6 +141,17 @@ impl Pool {
         }
     }
 
+    /// The number of clients that it has room for.
+    pub(crate) fn clients(&self) -> usize {
+        self.direct.len()
+    }
+
+    /// Makes room for a larger number of clients.
+    pub(crate) fn grow(&mut self, clients: usize) {
+        self.direct.resize_with(clients, Copies::default);
+        self.signed.resize_with(clients, Copies::default);
+    }
+
     fn copies(&self, source: Source) -> Option<&Copies> {
         match source {
             Source::Client(client) => self.direct.get(client.index()),

@@ -11,6 +11,7 @@
 //! | `intake` | holds and forwards incoming requests | P1, P3, P5 |
 //! | `answers` | sends replies and `STALE` | P1, P5 |
 //! | `news` | decides when a client gets `NEWS` | N1 |
+//! | `clients` | follows added, revoked and rotated clients | K3, K4 |
 //! | `probation` | decides which clients must sign | section 7 |
 //! | `reading` | reads records and executes deliveries | V0, C2, P5, L2 |
 //! | `checkpoints` | takes snapshots, claims and prunes | section 6 |
@@ -23,6 +24,7 @@
 
 mod answers;
 mod checkpoints;
+mod clients;
 mod frames;
 mod intake;
 mod news;
@@ -33,6 +35,8 @@ mod reading;
 mod room;
 mod sequencing;
 mod suspicion;
+
+use std::sync::Arc;
 
 use shared_registers::canary::{Canary, broken};
 use shared_registers::crypto::ClusterId;
@@ -48,6 +52,7 @@ use crate::ledger::Ledger;
 use crate::messages::{self, Status, ToClient};
 use crate::pool::Pool;
 use crate::reader::Reader;
+use crate::roster::slots::Standing;
 use crate::signing::CheckedOrder;
 use checkpoints::Checkpoints;
 use frames::{FrameSummary, Frames};
@@ -65,7 +70,7 @@ pub struct Config {
     pub me: ServerId,
     /// How many servers there are: `2f + 1`.
     pub n: usize,
-    /// How many clients there are.
+    /// How many clients the cluster was created with.
     pub clients: u32,
     /// The cluster.
     pub cluster: ClusterId,
@@ -159,6 +164,8 @@ pub struct Replica {
     ledger: Ledger,
     history: History,
     pool: Pool,
+    /// By client. Empty as long as no client was changed.
+    standings: Arc<[Standing]>,
     application: Box<dyn Application>,
     frames: Frames,
     sequencing: Sequencing,
@@ -185,6 +192,7 @@ impl Replica {
             ledger: Ledger::new(config.clients),
             history: History::new(config.retain_messages, config.retain_bytes),
             pool: Pool::new(config.clients, config.n),
+            standings: Arc::default(),
             application,
             frames: Frames::default(),
             sequencing: Sequencing::default(),

@@ -4,12 +4,15 @@
 //! Only hosts can check a request's MACs, but anyone can check a signature. A signed request
 //! therefore counts as its client's own, whichever server forwards it.
 
+use std::sync::Arc;
+
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use shared_registers::crypto::{ClusterId, PublicKey, SIGNATURE_BYTES, Secret};
 use shared_registers::ids::ClientId;
 use shared_registers::order;
 
 use crate::messages::OrderMessage;
+use crate::roster::slots::Standing;
 
 /// A client's private key.
 pub struct SigningKey(Ed25519KeyPair);
@@ -55,12 +58,14 @@ pub struct Verifier {
     cluster: ClusterId,
     /// By client.
     keys: Vec<PublicKey>,
+    /// By client, once clients were changed. They take precedence over `keys`.
+    pub(crate) standings: Arc<[Standing]>,
 }
 
 impl Verifier {
     /// For the clients of a cluster that have these keys.
     pub fn new(cluster: ClusterId, keys: Vec<PublicKey>) -> Verifier {
-        Verifier { cluster, keys }
+        Verifier { cluster, keys, standings: Arc::default() }
     }
 
     /// Rejects a signed request with an invalid signature or digest, as a host would. A request
@@ -68,7 +73,10 @@ impl Verifier {
     pub fn check(&self, order: OrderMessage) -> Result<CheckedOrder, Forged> {
         let Some(signature) = &order.signature else { return Ok(CheckedOrder(order)) };
         let ClientId(client) = order.id.client;
-        let key = self.keys.get(client as usize).ok_or(Forged)?;
+        let key = match self.standings.get(client as usize) {
+            Some(standing) => standing.member.key.ok_or(Forged)?,
+            None => *self.keys.get(client as usize).ok_or(Forged)?,
+        };
         let named = order::digest(&self.cluster, order.id, &order.payload) == order.digest;
         match named && key.verify(&order::to_sign(&order.digest), signature) {
             true => Ok(CheckedOrder(order)),

@@ -6,6 +6,7 @@
 //! DIR/keys/host-0.key ...     link keys and request keys of a host, clients' public keys
 //! DIR/keys/guest-0.key ...    reply keys and forwarding keys of a guest, clients' public keys
 //! DIR/keys/client-0.key ...   request keys, reply keys and signing key of a client
+//! DIR/keys/host-0.clients ... the clients' keys after `difato client` has changed them
 //! DIR/keys/operator.key       for `difato status`
 //! DIR/registers/0/read|write  the two register files of server 0
 //! DIR/registers/0/fresh       marks a server that has never started
@@ -58,7 +59,7 @@ pub struct Cluster {
     pub first_cluster_id: Option<String>,
     /// How many faulty servers are tolerated; there are `2f + 1`.
     pub f: usize,
-    /// How many clients hold keys.
+    /// How many clients the cluster was created with. `difato client add` does not change it.
     pub clients: u32,
     /// Which application the guests run: `log`, `echo-sized`, `kv` or `coordination`.
     pub application: String,
@@ -536,9 +537,11 @@ pub fn load_keys<K: DeserializeOwned>(path: &Path) -> Result<K, ConfigError> {
     let cannot = |error| ConfigError(format!("cannot read the key file {at}: {error}"));
     let mode = fs::metadata(path).map_err(cannot)?.permissions().mode() & 0o777;
     if mode & 0o077 != 0 {
+        let plain = at.to_string().chars().all(|c| c.is_alphanumeric() || "/._-".contains(c));
+        let (quote, word) = (if plain { "" } else { "'" }, at.to_string().replace('\'', "'\\''"));
         return Err(ConfigError(format!(
-            "the key file {at} can be read by others (mode {mode:o}): run `chmod 600 {at}`, and \
-             make new keys if others may have read it"
+            "the key file {at} can be read by others (mode {mode:o}): run `chmod 600 \
+             {quote}{word}{quote}`, and make new keys if others may have read it"
         )));
     }
     let help = "put back the one that `difato cluster init` made with this cluster";

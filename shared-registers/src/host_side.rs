@@ -419,13 +419,11 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.read.load(which, Ordering::Relaxed)
     }
 
-    /// Stores the header word `BOOT`, `CLEAN` or `DURABLE`.
+    /// Stores one of the header words that the agent manages.
     pub fn set_header(&self, which: usize, value: u64) {
-        assert!(
-            [read::BOOT, read::CLEAN, read::DURABLE, read::RECOVERING].contains(&which),
-            "callers may not set this header word"
-        );
-        self.read.store(which, value, Ordering::Relaxed);
+        let open = [read::BOOT, read::CLEAN, read::DURABLE, read::RECOVERING, read::CLIENT_SLOTS];
+        assert!(open.contains(&which), "callers may not set this header word");
+        self.read.store(which, value, Ordering::Release);
     }
 
     /// Whether the latest records may be lost (R6). That is the case if the file is from another

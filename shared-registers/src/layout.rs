@@ -66,6 +66,9 @@ pub mod read {
     pub const CONSUMED: usize = 17;
     /// 1 while the guest's own stream's ring is full (R7): no frame is taken.
     pub const STREAM_FULL: usize = 18;
+    /// K2: one bit for each [slot](super::Geometry::client_slot) that is written. The upper half
+    /// counts the writes.
+    pub const CLIENT_SLOTS: usize = 19;
     /// The number of drops so far that the guest must acknowledge. Each overwrites the last notice.
     pub const DROPS: usize = 24;
     /// The notice: which frame (the stream position that it would have had).
@@ -234,6 +237,12 @@ impl Geometry {
     /// [`SET`] if all are that were ever exposed.
     pub fn synced_word(&self, writer: ServerId) -> usize {
         (self.kept_bytes() / 8) as usize + writer.index()
+    }
+
+    /// K2: the offset of a slot in the read file's padding, which is nearly a ring long. Slot `i`
+    /// holds host `i`'s notice about clients. Slot `n` is longer, and holds the guest's table.
+    pub fn client_slot(&self, slot: usize) -> u64 {
+        self.read_bytes() + slot as u64 * (32 << 10)
     }
 
     /// Bytes of the write file that are used.

@@ -13,7 +13,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use client::Client;
 use indicatif::{ProgressBar, ProgressStyle};
-use shared_registers::cluster::Cluster;
+use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::OrderNumber;
 use tokio::task::JoinSet;
 
@@ -78,14 +78,15 @@ impl Group {
     ) -> Result<Group> {
         raise_open_files(cluster, count)?;
         let end = u64::from(first) + u64::from(count);
+        let known = client::directory::load(&Paths::new(dir))?.clients.max(cluster.clients);
         // A single unknown client gets the same error as in every other command.
-        if count > 1 && end > u64::from(cluster.clients) {
+        if count > 1 && end > u64::from(known) {
             return Err(bad_input(format!(
                 "--clients {count} needs clients {first} to {}, but the cluster has keys for \
                  clients 0 to {}; use fewer, or create a cluster with more (`difato cluster init \
                  --clients`)",
                 end - 1,
-                cluster.clients.saturating_sub(1)
+                known - 1
             )));
         }
         let clients = (first..).take(count as usize);

@@ -106,6 +106,7 @@ pub(super) const LEVELS: &[(&str, &str)] = &[
     ("order_wait_fair_us", "The wait that a correct sequencer may cause under this load"),
     ("register_round_us", "Typical time that servers take to vote on a proposal"),
     ("stable_batch", "The batch of the last stable checkpoint"),
+    ("client_list", "The version of the client list that this guest uses"),
     ("clients_on_probation", "Clients that this server asks to sign"),
     ("connections", "Open incoming connections"),
     ("snapshots_fail", "1 while the guest cannot store snapshots"),

@@ -33,6 +33,7 @@ mod health;
 mod liars;
 mod listening;
 mod lost_machines;
+mod members;
 mod memory;
 mod monitoring;
 mod no_spare;

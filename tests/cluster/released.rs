@@ -10,9 +10,9 @@ use ruzstd::decoding::StreamingDecoder;
 use testing::processes::permit::Permit;
 use testing::processes::{Builder, Folder, Role, path};
 
-use crate::DIFATO;
 use crate::backup::{back_up, restore};
 use crate::up::{interrupt, up};
+use crate::{DIFATO, members};
 
 /// The block size for copying. A block of zeros stays a hole.
 const BLOCK: usize = 64 << 10;
@@ -79,6 +79,11 @@ fn assert_whole_and_goes_on(folder: &Folder) {
     assert!(heard == stored, "{} lines, not those that were stored", heard.lines().count());
     let send = ["--client", "0", "after the update"];
     assert_eq!(folder.command("send", &send).done(), "3003\n");
+    let before = client::ClientConfig::load(&folder.dir, 2).unwrap();
+    members::change(&folder.dir, "revoke 2");
+    let added = members::change(&folder.dir, "add")["clients"][0]["id"].to_string();
+    assert_eq!(folder.command("send", &["--client", &added, "new"]).done(), "3004\n");
+    members::assert_refused(&before);
     interrupt(running);
 }
 

@@ -4,7 +4,7 @@ use std::io::ErrorKind::{NotADirectory, NotFound};
 use std::path::Path;
 use std::time::Duration;
 
-use client::ClientConfig;
+use client::{ClientConfig, directory};
 use coordination::session::shortest_lease;
 use shared_registers::cluster::{ClientKeys, Cluster, ConfigError, Paths, load_keys};
 use shared_registers::crypto::ClusterId;
@@ -47,7 +47,7 @@ impl Config {
                 dir.as_ref().display()
             )))?;
         }
-        let cluster = Cluster::load(&paths)?;
+        let mut cluster = Cluster::load(&paths)?;
         if !cluster.application.eq_ignore_ascii_case(coordination::NAME) {
             let (dir, application) = (dir.as_ref().display(), &cluster.application);
             Err(ConfigError(format!(
@@ -55,10 +55,13 @@ impl Config {
                  one with `difato cluster init DIR --application coordination`"
             )))?;
         }
-        let (client, key_lock) = match client.map(|id| cluster.client(id)).transpose()? {
+        let changes = directory::load(&paths)?;
+        let find = |id| directory::find(&paths, &cluster, &changes, id);
+        let (client, key_lock) = match client.map(find).transpose()? {
             Some(client) => (client, identity::claim(&paths, client)?),
-            None => identity::claim_any(&paths, &cluster)?,
+            None => identity::claim_any(&paths, &changes)?,
         };
+        cluster.clients = cluster.clients.max(changes.clients).max(client.0 + 1);
         let keys: ClientKeys = load_keys(&paths.client_keys(client))?;
         let first_id = first_id(&cluster)?;
         let shortest = shortest_lease(cluster.f, cluster.timing.change_cap_ms);
@@ -69,7 +72,8 @@ impl Config {
             default_lease: DEFAULT_LEASE,
             rate: cluster.limits.client_rate,
             first_lease: None,
-            keyring: Keyring::new(first_id, cluster.sealing_keys, client.0, &keys.signing),
+            keyring: Keyring::new(first_id, cluster.sealing_keys, client.0, &keys.signing)
+                .following(&paths)?,
             key_lock,
         })
     }

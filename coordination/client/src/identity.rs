@@ -5,11 +5,13 @@
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
 
+use client::directory::Directory;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::stat::{major, minor};
-use shared_registers::cluster::{Cluster, ConfigError, Paths};
+use shared_registers::cluster::{ConfigError, Paths};
 use shared_registers::ids::ClientId;
+use shared_registers::limits::MAX_CLIENTS;
 
 use crate::{Error, Result};
 
@@ -33,10 +35,10 @@ pub(crate) fn claim(paths: &Paths, client: ClientId) -> Result<KeyLock> {
     }
 }
 
-/// Locks the key file of the smallest free client above 0.
-pub(crate) fn claim_any(paths: &Paths, cluster: &Cluster) -> Result<(ClientId, KeyLock)> {
+/// Locks the key file of the smallest free client above 0 that is not known to be revoked.
+pub(crate) fn claim_any(paths: &Paths, changes: &Directory) -> Result<(ClientId, KeyLock)> {
     let mut first_problem = None;
-    for client in (1..cluster.clients).map(ClientId) {
+    for client in (1..MAX_CLIENTS as u32).filter(|id| !changes.revoked.contains(id)).map(ClientId) {
         if paths.client_keys(client).try_exists().unwrap_or(true) {
             match claim(paths, client) {
                 Ok(lock) => return Ok((client, lock)),

@@ -4,20 +4,25 @@
 //! the seals (84 each), and the value, encrypted under that key with ChaCha20-Poly1305. A seal is
 //! a reader's id and the key, sealed with HPKE. Its authenticated mode proves who wrote the secret.
 
+mod changes;
+
 use std::collections::BTreeSet;
 
+use client::directory;
 use hpke::aead::ChaCha20Poly1305 as Cipher;
 use hpke::kdf::HkdfSha256 as Kdf;
 use hpke::kem::X25519HkdfSha256 as X25519;
 use hpke::{Deserializable, Kem, OpModeR, OpModeS, Serializable};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
-use shared_registers::cluster::ConfigError;
+use shared_registers::cluster::{ConfigError, Paths};
 use shared_registers::crypto::{ClusterId, PublicKey, Secret};
+use shared_registers::ids::ClientId;
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
 use crate::limits::MAX_LISTED_CLIENTS;
 use crate::{Entry, Error, Key, Measure, Refusal, Result};
+use changes::Changes;
 
 const FORMAT: u8 = 1;
 const TAG_BYTES: usize = 16;
@@ -25,6 +30,11 @@ const TAG_BYTES: usize = 16;
 const SEAL_BYTES: usize = 4 + 32 + 32 + TAG_BYTES;
 /// Each key encrypts one value.
 const NONCE: [u8; 12] = [0; 12];
+
+const LACKS_FORMER_KEY: &str = "it is damaged, or was sealed before this client's rotation and \
+    needs its keys/client-ID.former.key";
+const DOES_NOT_OPEN: &str = "it is damaged, or was copied from another entry, or its writer has a \
+    new key that clients.toml here lacks";
 
 type Public = <X25519 as Kem>::PublicKey;
 type KeyPair = (<X25519 as Kem>::PrivateKey, Public);
@@ -72,9 +82,13 @@ fn cipher(key: &[u8]) -> LessSafeKey {
 /// One client's private key, and all clients' public keys.
 pub(crate) struct Keyring {
     cluster: ClusterId,
+    /// The keys in `cluster.toml`, by client.
     publics: Vec<PublicKey>,
+    changes: Changes,
     client: u32,
     own: KeyPair,
+    /// The client's keys before its rotations, newest first.
+    former: Vec<KeyPair>,
 }
 
 impl Keyring {
@@ -84,17 +98,35 @@ impl Keyring {
         client: u32,
         signing: &Secret,
     ) -> Keyring {
-        Keyring { cluster, publics, client, own: key_pair(signing) }
+        let (changes, former) = (Changes::default(), Vec::new());
+        Keyring { cluster, publics, changes, client, own: key_pair(signing), former }
+    }
+
+    /// Adds what `difato client` writes to the folder.
+    pub(crate) fn following(self, paths: &Paths) -> Result<Keyring> {
+        let former = directory::former_keys(paths, ClientId(self.client))?;
+        let former = former.signing.iter().rev().map(key_pair).collect();
+        Ok(Keyring { changes: Changes::in_folder(paths), former, ..self })
+    }
+
+    /// All keys that a client has had, newest first. There is at least one.
+    fn history(&self, client: u32) -> Result<Vec<Public>> {
+        let changes = self.changes.current()?;
+        let later = changes.sealing.iter().rev().filter(|listed| listed.client == client);
+        let all = later.map(|listed| &listed.key).chain(self.publics.get(client as usize));
+        let all: Vec<_> = all.filter_map(|key| Public::from_bytes(key.bytes()).ok()).collect();
+        let valid = all.first().is_some_and(|key| client != self.client || *key == self.own.1);
+        if valid { Ok(all) } else { Err(no_key(client)) }
     }
 
     fn public(&self, client: u32) -> Result<Public> {
-        let listed = self.publics.get(client as usize);
-        let key = listed.and_then(|key| Public::from_bytes(key.bytes()).ok());
-        key.filter(|key| client != self.client || *key == self.own.1).ok_or_else(|| no_key(client))
+        Ok(self.history(client)?.swap_remove(0))
     }
 
+    /// An added or rotated client needs `clients.toml` only once it uses secrets.
     pub(crate) fn check_own(&self) -> Result<()> {
-        if self.publics.is_empty() { Ok(()) } else { self.public(self.client).map(drop) }
+        let changed = self.client as usize >= self.publics.len() || !self.former.is_empty();
+        if changed { Ok(()) } else { self.public(self.client).map(drop) }
     }
 
     /// The digest of where a secret belongs.
@@ -104,7 +136,7 @@ impl Keyring {
         blake3::derive_key("DifATo coordination service: secret, version 1", &parts.concat())
     }
 
-    /// Encrypts a value for the readers and this client.
+    /// Encrypts a value for this client and the readers that are not revoked.
     pub(crate) fn seal(
         &self,
         space: &str,
@@ -115,7 +147,9 @@ impl Keyring {
         if readers.len() > MAX_LISTED_CLIENTS {
             Err(Refusal::TooLarge(Measure::Clients, MAX_LISTED_CLIENTS as u64))?;
         }
-        let readers: BTreeSet<u32> = readers.iter().copied().chain([self.client]).collect();
+        let changes = self.changes.current()?;
+        let readers = readers.iter().copied().filter(|reader| !changes.revoked.contains(reader));
+        let readers: BTreeSet<u32> = readers.chain([self.client]).collect();
         let place = self.place(space, self.client, key);
         let mut fresh = Zeroizing::new([0; 32]);
         getrandom::fill(&mut *fresh).map_err(|error| Error::system("random numbers", error))?;
@@ -152,21 +186,30 @@ impl Keyring {
         if !entry.secret {
             return Err(bad("it was stored without encryption"));
         }
-        self.public(self.client)?;
+        let lacks_keys = self.history(self.client)?.len() > 1 + self.former.len();
         let (digest, seals, body) = split(&entry.value).ok_or_else(damaged)?;
         let id = self.client.to_le_bytes();
         let seal = seals.chunks(SEAL_BYTES).find_map(|seal| seal.strip_prefix(&id));
         let seal = seal.ok_or_else(|| bad("it was not sealed for this client"))?;
         let place = self.place(space, entry.owner, &entry.key);
-        let key = hpke::single_shot_open::<Cipher, Kdf, X25519>(
-            &OpModeR::Auth(self.public(entry.owner)?),
-            &self.own.0,
-            &Deserializable::from_bytes(&seal[..32]).map_err(|_| damaged())?,
-            &[&place[..], &id].concat(),
-            &seal[32..],
-            blake3::hash(body).as_bytes(),
-        );
-        let key = Zeroizing::new(key.map_err(|_| damaged())?);
+        let encapsulated = Deserializable::from_bytes(&seal[..32]).map_err(|_| damaged())?;
+        let (info, body_digest) = ([&place[..], &id].concat(), blake3::hash(body));
+        let open = |own: &KeyPair, writer: &Public| {
+            hpke::single_shot_open::<Cipher, Kdf, X25519>(
+                &OpModeR::Auth(writer.clone()),
+                &own.0,
+                &encapsulated,
+                &info,
+                &seal[32..],
+                body_digest.as_bytes(),
+            )
+        };
+        // Either client may have been rotated since the secret was written.
+        let writers = self.history(entry.owner)?;
+        let mut own = [&self.own].into_iter().chain(&self.former);
+        let key = own.find_map(|own| writers.iter().find_map(|writer| open(own, writer).ok()));
+        let why = if lacks_keys { LACKS_FORMER_KEY } else { DOES_NOT_OPEN };
+        let key = Zeroizing::new(key.ok_or_else(|| bad(why))?);
         if blake3::hash(&key) != *digest {
             return Err(bad("the key that was sealed for this client does not match its digest"));
         }
@@ -189,7 +232,8 @@ fn split(bytes: &[u8]) -> Option<(&[u8; 32], &[u8], &[u8])> {
 fn no_key(client: u32) -> Error {
     Error::Config(ConfigError(format!(
         "`sealing_keys` in cluster.toml has no valid key for client {client}; check the client \
-         id, and use the cluster.toml that was made with the key files"
+         id, and use the cluster.toml that was made with the key files, and the newest \
+         clients.toml if that client was added or rotated"
     )))
 }
 

@@ -23,6 +23,7 @@ impl Guest<'_> {
         self.store.count(&mut counters);
         counters.list(&mut status.counters);
         status.counters.push(("connections".to_owned(), self.connections.len() as u64));
+        status.counters.push(("client_list".to_owned(), self.clients.version().into()));
         #[cfg(feature = "faulty-guest")]
         status.counters.push(("wrong_proposals".to_owned(), self.connections.faulty.wrong()));
         status

@@ -4,11 +4,14 @@
 //! A guest that is catching up drops requests, because it cannot tell whether they were delivered.
 //! Clients resend them.
 
+use std::sync::Arc;
+
 use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber, ServerId};
 
-use super::{Action, Connection, Guest};
+use super::{Action, Connection, Core, Guest};
 use crate::messages::{OrderMessage, Refusal, ToClient, ToGuest, ToServer};
 use crate::replica::{Input, Lookup};
+use crate::roster::slots::Standing;
 use crate::signing::Forged;
 use crate::transfer;
 
@@ -24,6 +27,13 @@ impl Guest<'_> {
             Some(replica) => replica.step(now, input, out),
             None => self.counters.not_at_work += 1,
         }
+    }
+
+    pub(super) fn set_clients(&mut self, now: Micros, standings: Arc<[Standing]>) {
+        if let Core::Replica { replica, .. } = &mut self.core {
+            replica.set_clients(now, standings.clone());
+        }
+        self.config.verifier.standings = standings;
     }
 
     pub(super) fn on_connected(&mut self, client: ClientId) {

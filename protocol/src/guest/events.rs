@@ -10,6 +10,7 @@ use shared_registers::record::{Checkpoint, Reason, Record};
 use super::registers::{DropNotice, HostHint};
 use super::{Connection, NotRestored, Read};
 use crate::messages::{OrderMessage, ToClient, ToGuest, ToServer};
+use crate::roster::slots::Standing;
 use crate::snapshot::Snapshot;
 use crate::transfer::Progress;
 
@@ -26,6 +27,8 @@ pub enum Event<'a> {
     Connected(ClientId),
     /// A client's last connection is gone.
     Disconnected(ClientId),
+    /// Clients were added, revoked or rotated. Holds the standings of all, by id (K3, K4).
+    Clients(Arc<[Standing]>),
     /// A connection had no room for an [`Action::News`]. The guest tries again later.
     NewsDropped(ClientId),
     /// Another guest's answer to [`Action::Ask`].

@@ -125,6 +125,7 @@ impl Guest<'_> {
         self.unread = true;
         out.push(Action::Note(Note::Restored { checkpoint, delivered }));
         self.core = Core::reading(replica, self.config.stores);
+        self.set_clients(Micros(0), self.config.verifier.standings.clone());
         Ok(())
     }
 

@@ -16,6 +16,10 @@ impl UnaskedBudget {
         UnaskedBudget(vec![0; clients as usize])
     }
 
+    pub(super) fn grow(&mut self, clients: usize) {
+        self.0.resize(clients, 0);
+    }
+
     /// Charges a reply to the client's budget. Returns whether it fits.
     fn try_spend(&mut self, client: ClientId, bytes: usize) -> bool {
         let Some(left) = self.0.get_mut(client.index()).filter(|_| bytes > 0) else { return false };
@@ -67,8 +71,11 @@ impl Replica {
     }
 
     pub(super) fn on_fetch_reply(&mut self, id: OrderId, out: &mut Vec<Action>) {
-        let verdict = self.ledger.verdict(id);
-        let asks_for_last = id.session == 0 && verdict != Verdict::Unknown;
+        let verdict = self.verdict(id);
+        if verdict == Verdict::Unknown {
+            return;
+        }
+        let asks_for_last = id.session == 0;
         if self.answer(id, true, out) {
             self.unasked.0[id.client.index()] = UNASKED_BYTES;
         } else if verdict == Verdict::Stale || asks_for_last {

@@ -16,7 +16,7 @@ impl Replica {
     /// Whether the request is undelivered, not too far ahead, and not already held as an identical
     /// signed copy.
     pub fn lacks(&self, order: &OrderMessage) -> bool {
-        let verdict = self.ledger.verdict(order.id);
+        let verdict = self.verdict(order.id);
         let open = matches!(verdict, Verdict::Next | Verdict::Early) && !self.is_far(order.id);
         open && !self.pool.holds_signed(order)
     }
@@ -38,7 +38,7 @@ impl Replica {
 
     pub(super) fn on_order(&mut self, now: Micros, order: OrderMessage, out: &mut Vec<Action>) {
         let (id, client) = (order.id, order.id.client);
-        match self.ledger.verdict(id) {
+        match self.verdict(id) {
             Verdict::Delivered => {
                 // P1: a duplicate gets the kept reply.
                 self.counters.replies_repeated += u64::from(self.answer(id, false, out));
@@ -78,7 +78,7 @@ impl Replica {
         order: OrderMessage,
         out: &mut Vec<Action>,
     ) {
-        match self.ledger.verdict(order.id) {
+        match self.verdict(order.id) {
             Verdict::Next | Verdict::Early if order.is_signed() => {
                 self.hold_and_forward(now, order, out);
             }

@@ -137,6 +137,20 @@ impl Pace {
         }
     }
 
+    /// Adapts to a larger number of clients.
+    pub(super) fn grow(&mut self, clients: usize) {
+        let sized = Pace::of(self.f, clients as u32, self.change);
+        (self.turn_within, self.most) = (sized.turn_within, sized.most);
+        (self.window, self.judged_every) = (sized.window, sized.judged_every);
+        self.heard.resize(clients, Micros(0));
+        self.signs.resize(clients, false);
+    }
+
+    /// K4: the requests sent so far may have waited for a key.
+    pub(super) fn excuse(&mut self, now: Micros) {
+        self.excused = now;
+    }
+
     /// Resets the measurements. The new sequencer is not blamed for earlier waits, and gains
     /// nothing from rounds that it stretched as a backup.
     pub(super) fn on_term(&mut self, now: Micros) {

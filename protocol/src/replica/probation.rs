@@ -31,10 +31,14 @@ pub(super) struct Probation {
 
 impl Probation {
     pub(super) fn new(config: &Config) -> Probation {
-        let most = config.n;
-        let from_the_start = if config.signatures { most } else { 0 };
-        let changes = vec![from_the_start; config.clients as usize];
-        Probation { changes, most, news: None, remind_at: Micros(0) }
+        let mut probation =
+            Probation { changes: Vec::new(), most: config.n, news: None, remind_at: Micros(0) };
+        probation.grow(config.clients as usize, config);
+        probation
+    }
+
+    pub(super) fn grow(&mut self, clients: usize, config: &Config) {
+        self.changes.resize(clients, if config.signatures { self.most } else { 0 });
     }
 
     /// Whether a client is on probation.
@@ -68,6 +72,9 @@ impl Replica {
     /// The request of a client that makes this replica suspect its sequencer if it is not
     /// delivered.
     pub(super) fn watched_request(&self, client: ClientId) -> Option<(Source, &Held)> {
+        if self.sequencer_lacks_key(client) {
+            return None;
+        }
         let next = self.pool.own_next_of(client, self.ledger.last(client))?;
         (matches!(next.0, Source::Signed(_)) || !self.probation.holds(client)).then_some(next)
     }

@@ -38,7 +38,7 @@ impl Replica {
         let [direct, signed, forwarded] = self.pool.largest();
         // A source's only request may be as large as any.
         let largest = self.config.max_payload_bytes;
-        let clients = self.config.clients as usize;
+        let clients = self.pool.clients();
         let (left, may_leave) = self.probation.most_changes();
         [
             queue("requests held for one client", direct.0, DIRECT_ORDERS),

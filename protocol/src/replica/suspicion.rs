@@ -72,6 +72,10 @@ impl Suspicion {
         }
     }
 
+    pub(super) fn grow(&mut self, clients: usize) {
+        self.delivered_at.resize(clients, Micros(0));
+    }
+
     /// Live batches that are not committed.
     pub(super) fn len(&self) -> usize {
         self.uncommitted.len()

@@ -2,11 +2,12 @@
 
 mod byzantine;
 mod checkpoints;
+mod clients;
 mod fairness;
 mod lease_clock;
 mod news;
-mod port;
 mod oracle;
+mod port;
 mod probation;
 mod stories;
 mod tally;

@@ -1,0 +1,74 @@
+//! Which clients exist. A cluster's folder goes in, and what `difato client` has left there for
+//! clients comes out.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::PathBuf;
+
+pub use protocol::roster::{Directory, FormerKeys, SealingKey};
+use shared_registers::cluster::{Cluster, ConfigError, Paths, decode, load_keys, parse_keys};
+use shared_registers::ids::ClientId;
+use shared_registers::limits::MAX_CLIENTS;
+
+/// The path of `clients.toml`.
+pub fn path(paths: &Paths) -> PathBuf {
+    paths.dir().join("clients.toml")
+}
+
+/// Reads `clients.toml`. Without that file, no change is known.
+///
+/// # Errors
+///
+/// The file is unreadable or damaged.
+pub fn load(paths: &Paths) -> Result<Directory, ConfigError> {
+    let path = path(paths);
+    let bytes = match fs::read(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Directory::default()),
+        bytes => bytes.map_err(|error| error.to_string()),
+    };
+    bytes.and_then(|bytes| parse_keys(&decode(&bytes)?)).map_err(|why| {
+        ConfigError(format!("cannot read {}: {why}; put back a copy from any host", path.display()))
+    })
+}
+
+/// Checks that a client exists. For an added client, its key file is evidence enough.
+///
+/// # Errors
+///
+/// The client is unknown or revoked.
+pub fn find(
+    paths: &Paths,
+    cluster: &Cluster,
+    directory: &Directory,
+    id: u32,
+) -> Result<ClientId, ConfigError> {
+    if directory.revoked.contains(&id) {
+        return Err(ConfigError(format!(
+            "client {id} is revoked; use another, or make one with `difato client add`"
+        )));
+    }
+    let exists = id < directory.clients || paths.client_keys(ClientId(id)).exists();
+    if exists && (id as usize) < MAX_CLIENTS {
+        Ok(ClientId(id))
+    } else if directory.clients > cluster.clients {
+        let last = directory.clients - 1;
+        Err(ConfigError(format!("unknown client {id}: clients.toml names clients 0 to {last}")))
+    } else {
+        cluster.client(id)
+    }
+}
+
+/// The path of the keys that a client had before its rotations.
+pub fn former_keys_path(paths: &Paths, client: ClientId) -> PathBuf {
+    paths.client_keys(client).with_extension("former.key")
+}
+
+/// Reads the keys that a client had before its rotations, if there are any.
+///
+/// # Errors
+///
+/// The file is unreadable, damaged, or readable by others.
+pub fn former_keys(paths: &Paths, client: ClientId) -> Result<FormerKeys, ConfigError> {
+    let path = former_keys_path(paths, client);
+    if path.exists() { load_keys(&path) } else { Ok(FormerKeys::default()) }
+}

@@ -1,0 +1,81 @@
+//! Follows `keys/host-I.clients`, which `difato client` writes (K2). The file goes in. Request keys
+//! for the host, a table for its guest and a notice for the other hosts come out.
+//!
+//! The host does not interpret tables and notices. The file is little-endian:
+//!
+//! ```text
+//! MAC of the rest | version u32 | length u32, table | length u32, notice |
+//!   per client: request key, public key (zeros if it is revoked)
+//! ```
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use shared_registers::codec::{Malformed, Reader};
+use shared_registers::crypto::{MacKey, PublicKey, Secret};
+use shared_registers::layout::read;
+use shared_registers::order::OrderKey;
+
+use crate::net::{MappedHost, Net};
+
+/// Identifies one state of a file.
+pub(crate) type Stamp = Option<(u64, i64, i64)>;
+
+/// Whether the file exists, and has changed since the last call with this stamp.
+pub(crate) fn has_changed(path: &Path, stamp: &mut Stamp) -> bool {
+    let now = fs::metadata(path).ok().map(|file| (file.ino(), file.ctime(), file.ctime_nsec()));
+    std::mem::replace(stamp, now) != now && now.is_some()
+}
+
+/// The file, and what was last read of it.
+pub(crate) struct ClientFile {
+    pub(crate) path: PathBuf,
+    /// The first request key in the host's key file. It ties the file to this host.
+    pub(crate) key: MacKey,
+    pub(crate) stamp: Stamp,
+    /// It never falls.
+    pub(crate) version: u32,
+}
+
+impl ClientFile {
+    /// Reads the file if it has changed. After an error, the earlier keys stay in use.
+    pub(crate) fn refresh(&mut self, host: &mut MappedHost, net: &mut Net) -> io::Result<()> {
+        if !has_changed(&self.path, &mut self.stamp) {
+            return Ok(());
+        }
+        let why = "it is damaged, outdated or another host's (`difato client apply` rewrites it)";
+        self.load(&fs::read(&self.path)?, host, net).map_err(|_| io::Error::other(why))
+    }
+
+    fn load(&mut self, file: &[u8], host: &mut MappedHost, net: &mut Net) -> Result<(), Malformed> {
+        let (mac, rest) = file.split_first_chunk().ok_or(Malformed)?;
+        let (mut from, mut keys) = (Reader::new(rest), Vec::new());
+        let version = from.u32()?;
+        if !self.key.verify(&[b"difato clients\0", rest], mac) || version < self.version {
+            return Err(Malformed);
+        }
+        let mut part = || from.u32().and_then(|bytes| from.bytes(bytes as usize));
+        let (table, notice) = (part()?, part()?);
+        while from.left() > 0 {
+            let shared = Secret::new(*from.array()?).mac_key();
+            keys.push(PublicKey::new(*from.array()?).map(|public| OrderKey { shared, public }));
+        }
+        (self.version, host.admission.keys) = (version, keys);
+        net.for_guest.insert(net.config.hosts.len(), table.to_vec());
+        net.notice = (net.notice.0 + 1, notice.to_vec());
+        Ok(())
+    }
+}
+
+/// Copies new tables and notices into the read file. Their space is not reserved, so this does not
+/// use the mapping. After an error, the next call tries again.
+pub(crate) fn publish(net: &mut Net, host: &MappedHost, file: &File) -> io::Result<()> {
+    while let Some(slot) = net.for_guest.first_entry() {
+        file.write_all_at(slot.get(), host.registers().geometry().client_slot(*slot.key()))?;
+        let slots = host.registers().header(read::CLIENT_SLOTS) | 1 << slot.remove_entry().0;
+        host.registers().set_header(read::CLIENT_SLOTS, slots.wrapping_add(1 << 32));
+    }
+    Ok(())
+}

@@ -1,0 +1,99 @@
+//! Finds out which client list the servers use, from the read files in a folder.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, bail};
+use nix::fcntl::{Flock, FlockArg};
+use protocol::roster::Roster;
+use protocol::roster::slots::{self, Notice, Table};
+use shared_registers::cluster::load_keys;
+use shared_registers::ids::ServerId;
+
+use super::folder::Folder;
+use crate::exit::bad_input;
+use crate::{registers, session};
+
+/// How long a running host agent may take to use a new list.
+const FOLLOW_WITHIN: Duration = Duration::from_secs(15);
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// How long a guest may take to show which release it runs.
+const STATUS_WITHIN: Duration = Duration::from_millis(500);
+
+/// The list that a host of this folder last gave its guest.
+fn own_notice(folder: &Folder, host: ServerId) -> Option<Notice> {
+    let Folder { paths, cluster } = folder;
+    let file = registers::open(paths, cluster, host)?;
+    let table: Table = slots::load(&file, &cluster.geometry(host), cluster.n())?;
+    Some(Notice::of(&table.roster))
+}
+
+/// The last known list of each host. Empty if no host has run in this folder.
+pub(super) fn notices(folder: &Folder) -> BTreeMap<ServerId, Notice> {
+    let Folder { paths, cluster } = folder;
+    let mut all = BTreeMap::<ServerId, Notice>::new();
+    for here in ServerId::all(cluster.n()) {
+        let Some(file) = registers::open(paths, cluster, here) else { continue };
+        for host in ServerId::all(cluster.n()) {
+            let found = match host == here {
+                true => own_notice(folder, host),
+                false => slots::load(&file, &cluster.geometry(here), host.index()),
+            };
+            let known = all.entry(host).or_default();
+            if let Some(found) = found.filter(|found| found.version > known.version) {
+                *known = found;
+            }
+        }
+    }
+    all
+}
+
+/// Refuses a change that would fork the list, or that a guest could not follow.
+pub(super) fn check_ready(folder: &Folder, old: &Roster, new: &Roster) -> Result<()> {
+    for (host, notice) in notices(folder) {
+        // The same revocation gives the same list on every host.
+        if notice.version > old.version && notice != Notice::of(new) {
+            return Err(bad_input(format!(
+                "host {host} has version {} of the client list, and this folder only {}; run \
+                 `difato client apply` here with that host's keys/clients.key",
+                notice.version, old.version
+            )));
+        }
+    }
+    let (0, Ok(keys)) = (old.version, load_keys(&folder.paths.operator_keys())) else {
+        return Ok(());
+    };
+    let query = client::query_status(&folder.cluster, &keys, STATUS_WITHIN);
+    for (server, status) in session::runtime()?.block_on(query).into_iter().enumerate() {
+        if status.is_ok_and(|it| !it.counters.iter().any(|(name, _)| name == "client_list")) {
+            return Err(bad_input(format!(
+                "guest {server} runs a release that cannot change clients; update all host agents \
+                 and guests first"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Waits until each host agent that runs in this folder uses this version or a later one.
+pub(super) fn await_local_hosts(folder: &Folder, version: u32) -> Result<()> {
+    let runs = |host| {
+        let registers = File::open(folder.paths.registers(host));
+        registers.is_ok_and(|it| Flock::lock(it, FlockArg::LockSharedNonblock).is_err())
+    };
+    let deadline = Instant::now() + FOLLOW_WITHIN;
+    for host in folder.hosts() {
+        while runs(host) && own_notice(folder, host).is_none_or(|it| it.version < version) {
+            if Instant::now() > deadline {
+                bail!(
+                    "version {version} of the client list is stored, but host agent {host} does \
+                     not use it yet; read its log, and restart it if it runs an older release"
+                );
+            }
+            thread::sleep(LOOK_EVERY);
+        }
+    }
+    Ok(())
+}
