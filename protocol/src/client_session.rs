@@ -38,10 +38,10 @@ mod sampling;
 
 use std::collections::BTreeMap;
 
-use shared_registers::canary::{Canary, broken};
 use shared_registers::crypto::{ClusterId, Digest, MacKey};
 use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber, ServerId, Term};
 
+use crate::canary::{Canary, broken};
 use crate::ignored::{Ignored, Recent};
 use crate::limits::DECISIONS_KEPT;
 use crate::messages::{Body, OrderMessage, Refusal, Reply, ToClient, ToServer};

@@ -15,12 +15,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use shared_registers::canary::{Canary, broken};
 use shared_registers::codec::{Malformed, Put, Reader};
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber};
 use shared_registers::limits::MAX_CLIENTS;
 
+use crate::canary::{Canary, broken};
 use crate::limits::{
     CLIENTS_PER_PART, KEPT_REPLIES, KEPT_REPLY_BYTES, KEPT_REPLY_TOTAL_BYTES, SMALL_REPLY_BYTES,
 };

@@ -31,12 +31,14 @@
 //! | [`roster`] | lists added, revoked and rotated clients | K1-K3 |
 //! | [`signing`] | signs and verifies requests | section 7 |
 //! | [`trace`] | defines timestamps for latency measurements | |
+//! | [`canary`] | breaks rules on purpose, in the simulator alone | |
 //! | [`limits`] | names every fixed bound | |
 
 #![forbid(unsafe_code)]
 
 pub mod application;
 pub mod bodies;
+pub mod canary;
 pub mod client_session;
 pub mod guest;
 pub mod history;
@@ -55,5 +57,3 @@ pub mod signing;
 pub mod snapshot;
 pub mod trace;
 pub mod transfer;
-
-pub use shared_registers::canary;

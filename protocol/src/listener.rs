@@ -24,12 +24,12 @@ mod start;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shared_registers::canary::{Canary, broken};
 use shared_registers::crypto::{ClusterId, Digest};
 use shared_registers::ids::{Micros, OrderId, OrderNumber, ServerId};
 use shared_registers::limits::MAX_PAYLOAD_BYTES;
 use shared_registers::order;
 
+use crate::canary::{Canary, broken};
 use crate::ignored::{Ignored, Recent};
 use crate::limits::{DECISIONS_KEPT, FETCH_AHEAD};
 use crate::messages::{Body, Delivery, ToClient, ToServer};

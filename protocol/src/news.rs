@@ -6,9 +6,9 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use shared_registers::canary::{Canary, broken};
 use shared_registers::ids::{OrderNumber, ServerId};
 
+use crate::canary::{Canary, broken};
 use crate::limits::NEWS_KEPT;
 
 /// `NEWS`: what one server says, or what a client believes.

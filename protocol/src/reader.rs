@@ -18,7 +18,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use shared_registers::canary::{Canary, broken};
 use shared_registers::checkpoint::Claims;
 use shared_registers::crypto::{ClusterId, Digest};
 use shared_registers::ids::{Batch, Micros, OrderId, Position, Seq, ServerId, Term};
@@ -29,6 +28,8 @@ pub use start::{Start, WriterStart};
 use term::{LiveBatch, Opening};
 pub use term::{Mark, TermState};
 use writer::{ChangeAt, Writer};
+
+use crate::canary::{Canary, broken};
 
 /// A request of a batch that was read.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -38,13 +38,13 @@ mod suspicion;
 
 use std::sync::Arc;
 
-use shared_registers::canary::{Canary, broken};
 use shared_registers::crypto::ClusterId;
 use shared_registers::ids::{Micros, OrderId, OrderNumber, ServerId, Term};
 use shared_registers::record::{Accept, Body, Change, Reason, Record, Stamp, Vote};
 use shared_registers::words::News;
 
 use crate::application::Application;
+use crate::canary::{Canary, broken};
 use crate::guest::Action;
 use crate::guest::registers::{DropNotice, HostHint};
 use crate::history::History;

@@ -22,13 +22,13 @@ mod restored;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use shared_registers::canary::{Canary, broken};
 use shared_registers::codec::{Malformed, Put, Reader};
 use shared_registers::crypto::{ClusterId, DIGEST_BYTES, Digest};
 use shared_registers::ids::{Batch, Micros, OrderNumber, Seq, Term};
 use shared_registers::record::Checkpoint;
 
 pub use self::backlog::{Recorder, restore_application};
+use crate::canary::{Canary, broken};
 use crate::limits::{MAX_PART_BYTES, MAX_PARTS, MAX_SNAPSHOT_BYTES};
 use crate::reader::{Base, Mark, Start, WriterStart};
 use crate::{history, ledger};

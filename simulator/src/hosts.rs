@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use host_agent::{Host, HostConfig, Input, Now, PeerFault};
+use protocol::canary::{Canary, broken};
 use protocol::limits::LAST_PART;
-use shared_registers::canary::{Canary, broken};
 use shared_registers::crypto::Digest;
 use shared_registers::host_side::{HostRegisters, Sync};
 use shared_registers::ids::{Batch, Micros, Seq, ServerId};

@@ -44,7 +44,7 @@ mod recovery;
 mod servers;
 pub mod service;
 
-pub use shared_registers::canary;
+pub use protocol::canary;
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included};
 
+use protocol::canary::{Canary, broken};
 use serde::{Deserialize, Serialize};
-use shared_registers::canary::{Canary, broken};
 
 use super::Service;
 use super::execution::check_total;

@@ -1,8 +1,8 @@
 //! News, previews and collects go in. Each grant and each change comes out once.
 
 use protocol::application::Micros;
+use protocol::canary::{Canary, broken};
 use protocol::news::News;
-use shared_registers::canary::{Canary, broken};
 
 use super::tickets::{deletes, executed};
 use super::{ACKNOWLEDGE_DELAY, Call, Handle, Loss, Output, Purpose, RETRY_PAUSE, Session, Stop};

@@ -1,7 +1,7 @@
 //! The session's own leases: creating, renewing, losing and ending them.
 
 use protocol::application::Micros;
-use shared_registers::canary::{Canary, broken};
+use protocol::canary::{Canary, broken};
 
 use super::{Call, Handle, Loss, Output, Purpose, RETRY_PAUSE, Session};
 use crate::{Answer, Error, LeaseId, Reply, Request, SpaceRequest};

@@ -1,7 +1,7 @@
 //! The session's waits and watches: starting them, reporting their end, and cancelling them.
 
 use protocol::application::Micros;
-use shared_registers::canary::{Canary, broken};
+use protocol::canary::{Canary, broken};
 
 use super::{
     Call, Executed, Handle, Loss, MAX_TICKETS, Output, Purpose, RETRY_PAUSE, Session, Stop,

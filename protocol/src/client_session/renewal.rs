@@ -2,11 +2,11 @@
 //! session with new counts. The causes are a clock that went back (P1) and a refused request
 //! (section 7).
 
-use shared_registers::canary::{Canary, broken};
 use shared_registers::ids::{Micros, ServerId};
 
 use super::lost::Lost;
 use super::{ClientSession, Failure, Output, ResponseState, ignoring};
+use crate::canary::{Canary, broken};
 use crate::messages::Refusal;
 
 impl ClientSession {

@@ -10,12 +10,12 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use shared_registers::canary::{Canary, broken};
 use shared_registers::ids::{Batch, ClientId, Micros, OrderNumber, ServerId, Term};
 use shared_registers::layout::SET;
 use shared_registers::record::{ACCEPT, Accept, Body};
 
 use super::Action;
+use crate::canary::{Canary, broken};
 use crate::limits::{ANSWER_BYTES_HELD, ANSWERS_HELD, DELIVERIES_MARKED, SYNC_PATIENCE};
 use crate::messages::{self, ToClient};
 use crate::replica::{Config, Replica};

@@ -5,12 +5,12 @@
 //! host may have reclaimed a needed record if the guest was down, is slow or has just started. The
 //! guest then discards its replica and [catches up](super::catch_up). Subscriptions continue.
 
-use shared_registers::canary::{Canary, broken};
 use shared_registers::ids::{Micros, OrderNumber, Seq, ServerId};
 use shared_registers::record::{Record, Stamp};
 
 use super::catch_up::CatchUp;
 use super::{Action, Command, Core, Guest, Note};
+use crate::canary::{Canary, broken};
 use crate::replica::{Input, Replica};
 use crate::snapshot::{Kind, Snapshot};
 

@@ -8,7 +8,6 @@
 
 use std::sync::atomic::Ordering;
 
-use shared_registers::canary::{Canary, broken};
 use shared_registers::ids::{Micros, Seq, ServerId};
 use shared_registers::layout::{
     DropReason, FRAME_HEADER_BYTES, FRAME_MAGIC, Geometry, LayoutError, LinkState, hint_word, read,
@@ -17,6 +16,8 @@ use shared_registers::layout::{
 use shared_registers::limits::MAX_ORDERS_PER_BATCH;
 use shared_registers::record::{HEADER_BYTES, Record};
 use shared_registers::words::{Doorbell, News, Words, WordsMut, padded};
+
+use crate::canary::{Canary, broken};
 
 /// R8's hint about one host. For suspicion (P3), never for safety.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

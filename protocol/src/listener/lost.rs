@@ -9,10 +9,10 @@
 //! older and older messages that it remembers, until `f + 1` servers confirm one. Messages after
 //! that one may have changed.
 
-use shared_registers::canary::{Canary, broken};
 use shared_registers::ids::{OrderNumber, ServerId};
 
 use super::{Listener, Output, Vote};
+use crate::canary::{Canary, broken};
 use crate::limits::REPEATED;
 use crate::messages::{ToClient, ToServer};
 

@@ -15,7 +15,6 @@
 //!
 //! Pruning discards everything else, so the records after the stable cut bound a reader's memory.
 
-use shared_registers::canary::{Canary, broken};
 use shared_registers::checkpoint::Claims;
 use shared_registers::codec::{Malformed, Put, Reader as Bytes};
 use shared_registers::crypto::{ClusterId, Digest};
@@ -25,6 +24,7 @@ use shared_registers::record::{Checkpoint, Stamp};
 use super::term::{LiveBatch, Mark, Opening, TermState};
 use super::writer::{ChangeAt, Writer};
 use super::{Base, Reader};
+use crate::canary::{Canary, broken};
 
 /// One stream at the cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use shared_registers::canary::{Canary, broken};
 use shared_registers::ids::{Batch, Seq, Term};
+
+use crate::canary::{Canary, broken};
 
 /// A vote and its stream position.
 #[derive(Clone, Copy, Debug)]

@@ -11,7 +11,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use shared_registers::canary::{Canary, broken};
 use shared_registers::codec::Malformed;
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{Batch, Term};
@@ -21,6 +20,7 @@ use shared_registers::record::{Accept, Body, Checkpoint};
 use super::frames::FrameSummary;
 use super::{Action, Config, Replica};
 use crate::application::Application;
+use crate::canary::{Canary, broken};
 use crate::history::History;
 use crate::ledger::Ledger;
 use crate::limits::{PENDING_SNAPSHOTS, PIECE_BYTES, WINDOW_CHECKPOINTS};

@@ -6,8 +6,8 @@
 
 use std::collections::VecDeque;
 
+use crate::canary::{Canary, broken};
 use crate::guest::registers::DropNotice;
-use shared_registers::canary::{Canary, broken};
 use shared_registers::ids::{Batch, Micros, OrderId, Seq, Term};
 use shared_registers::layout::DropReason;
 use shared_registers::record::Body;

@@ -2,10 +2,10 @@
 //! backup forwards direct or signed ones to the sequencer. A client's old requests get the cached
 //! reply or `STALE` (P1, P3, P5).
 
-use shared_registers::canary::{Canary, broken};
 use shared_registers::ids::{Micros, OrderId, ServerId};
 
 use super::{Action, Replica};
+use crate::canary::{Canary, broken};
 use crate::ledger::Verdict;
 use crate::limits::{EARLY_ORDERS, FORWARD_AGAIN_US, FORWARDED_AT_ONCE, FORWARDED_AT_ONCE_BYTES};
 use crate::messages::{OrderMessage, ToClient, well_formed};

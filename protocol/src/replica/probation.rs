@@ -10,10 +10,10 @@
 //! include a correct one. If it does, it pays only for signatures. Probation lasts until this
 //! process ends.
 
-use shared_registers::canary::{Canary, broken};
 use shared_registers::ids::{ClientId, Micros};
 
 use super::{Action, Config, Replica};
+use crate::canary::{Canary, broken};
 use crate::limits::REMIND_PART;
 use crate::messages::ToClient;
 use crate::pool::{Held, Source};

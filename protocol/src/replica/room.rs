@@ -9,13 +9,13 @@
 //! claims and one vote per term. That is enough for the checkpoint at a new term's base, which
 //! frees space.
 
-use shared_registers::canary::{Canary, broken};
 use shared_registers::ids::Term;
 use shared_registers::limits::{MAX_ORDERS_PER_BATCH, RegisterLimits};
 use shared_registers::order::ORDER_HEADER_BYTES;
 use shared_registers::record::HEADER_BYTES;
 
 use super::{Config, Replica};
+use crate::canary::{Canary, broken};
 use crate::limits::LAST_PART;
 
 /// What the host said last.

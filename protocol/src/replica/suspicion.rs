@@ -5,8 +5,8 @@
 
 use std::collections::VecDeque;
 
+use crate::canary::{Canary, broken};
 use crate::guest::registers::HostHint;
-use shared_registers::canary::{Canary, broken};
 use shared_registers::ids::{Batch, ClientId, Micros, ServerId};
 use shared_registers::layout::LinkState;
 use shared_registers::record::Reason;

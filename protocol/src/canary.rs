@@ -1,0 +1,213 @@
+//! Breaks protocol rules on purpose, one at a time, to test the simulator's checkers.
+//!
+//! Code that enforces a rule of `docs/protocol.md` passes a [`Canary`] to [`broken`], and skips the
+//! rule if the result is `true`. The simulator, built with the feature `canaries`, breaks each rule
+//! in turn and must detect a violation. Without the feature the result is the constant `false`, and
+//! the compiler removes the code. Binaries use [`BUILT_IN`] to refuse to compile with the feature.
+
+use shared_registers::canary as host;
+pub use shared_registers::canary::BUILT_IN;
+
+macro_rules! canaries {
+    ($($(#[$doc:meta])* $name:ident $(in $module:ident)?,)*) => {
+        /// A way to break a rule.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Canary {
+            $(
+                $(#[$doc])*
+                $(#[doc = concat!("See [`", stringify!($module), "::Canary`].")])?
+                $name,
+            )*
+        }
+
+        impl Canary {
+            /// All of them.
+            pub const ALL: &[Canary] = &[$(Canary::$name,)*];
+
+            /// The same canary in the trusted code, if that code checks it.
+            pub fn in_host(self) -> Option<host::Canary> {
+                match self {
+                    $($(Canary::$name => Some($module::Canary::$name),)?)*
+                    _ => None,
+                }
+            }
+        }
+    };
+}
+
+canaries! {
+    R1OrderMac in host,
+    R1OrderSignature in host,
+    R1OrderDigest in host,
+    R1Change in host,
+    R1DoubleFetch in host,
+    R1Unacknowledged in host,
+    R3Number in host,
+    /// R3: two hosts share one id and admit different records. This violates the fault model
+    /// itself, so the simulator implements it and no host code checks this canary.
+    R3Twin,
+    R4Exposure in host,
+    R4Stamp in host,
+    R5ThirdParties in host,
+    R6OtherBoot in host,
+    R6Answers in host,
+    R6Early in host,
+    R6Past in host,
+    R6Unexposed in host,
+    R6Unsynced in host,
+    /// R7: a guest proposes however little room its own ring has.
+    R7Room,
+    /// R9: a guest answers before any disk has the records.
+    R9Memory,
+    /// R9: a guest answers once its disk has the proposal.
+    R9Proposal,
+    /// R9: a guest answers once its disk has the proposal and its own vote.
+    R9OwnVote,
+    /// R9: a guest answers once its disk has `f` votes.
+    R9Quorum,
+    R9Unexposed in host,
+    /// V0: a record is read before its causal past.
+    V0Seen,
+    /// V1: a vote counts regardless of its segment.
+    V1Vote,
+    /// V1: a PROPOSE counts regardless of its segment.
+    V1Propose,
+    /// V1: a CHANGE closes one segment, also if it is of a later term.
+    V1Jump,
+    /// V2: `f` CHANGEs open a term.
+    V2EvidenceCount,
+    /// V2: CHANGEs of one writer count as often as they are cited.
+    V2EvidenceWriters,
+    /// V2: an opening may cite what it has not seen.
+    V2EvidenceSeen,
+    /// V2: an opening may cite CHANGEs of any term.
+    V2EvidenceTerm,
+    /// V2: a batch may be proposed again, and takes the place of the first.
+    V2Consecutive,
+    /// V2: batches may run ahead of what is committed without end.
+    V2Window,
+    /// V2: a later PROPOSE without requests opens the term once more.
+    V2Reopened,
+    /// V3: a vote may be for a batch that its writer has not seen.
+    V3Unseen,
+    /// V3: a vote counts whatever chain it names.
+    V3Chain,
+    /// V3: a later vote may take an earlier one back.
+    V3Falling,
+    /// V3: a PROPOSE is not its writer's vote.
+    V3Propose,
+    /// V3: an opening is not its writer's vote.
+    V3Opening,
+    /// B1: the base is the lowest of the cited writers' votes.
+    B1Lowest,
+    /// B1: votes are compared by their batch alone.
+    B1BatchOnly,
+    /// B1: only the opener's own votes are looked at.
+    B1OwnVotes,
+    /// C1: `f` votes commit.
+    C1Quorum,
+    /// C2: a delivered request is delivered again.
+    C2Repeated,
+    /// C2: a request is delivered before those that its client sent earlier.
+    C2Early,
+    /// C2: a request that is skipped takes an order number.
+    C2Skipped,
+    /// P1: a client whose clock went back takes the very next session.
+    P1Leap,
+    /// P3: a sequencer does not suspect itself.
+    P3Self,
+    /// P3: a request that its client sent to a backup goes no further.
+    P3Forward,
+    /// P4: a replica keeps voting after its own CHANGE.
+    P4VoteAfterChange,
+    /// P4: an opening without a batch gets no votes.
+    P4BaseVote,
+    /// P5: a client accepts `f` matching replies.
+    P5Quorum,
+    /// P5: a listener accepts `f` matching deliveries.
+    P5ListenerQuorum,
+    /// P5: a listener continues after messages that the servers have lost.
+    P5Lost,
+    /// P8: a guest counts its own vote behind frames that its host may drop.
+    P8Behind,
+    /// P8: a new guest removes its predecessor's frames from the write file.
+    P8Emptied,
+    /// P8: a new guest writes before its host has drained the write file.
+    P8Undrained,
+    /// Section 6: the cut at a term's base is what another term's opening had seen.
+    S6Cut,
+    S6Quorum in host,
+    S6Seen in host,
+    /// Section 6: a checkpoint is claimed before its snapshot is stored.
+    S6Store,
+    /// Section 6: a snapshot leaves out the writers' last CHANGEs.
+    S6LastChange,
+    /// Section 6: a snapshot leaves out that the next term is dead.
+    S6NextDead,
+    /// Section 6: a snapshot leaves out the votes at the cut.
+    S6Votes,
+    /// Section 6: replicas prune nothing at a stable checkpoint.
+    S6Prune,
+    /// Section 6: a fetched manifest is not checked against the claim.
+    S6Manifest,
+    /// Section 6: a fetched part is not checked against the manifest.
+    S6Part,
+    S6Reclaim in host,
+    S6Changed in host,
+    S6JumpChanges in host,
+    /// Section 7: no client is put on probation, whatever its requests cost.
+    S7Probation,
+    ClockAcrossRestart in host,
+    ClockBeforeFrame in host,
+    /// N2: a client believes the news of a single server.
+    NewsFromOne,
+    /// Coordination: a waiting request outlives its lease.
+    WaitWithoutLease,
+    /// Coordination: a client believes a late reply about an earlier lease.
+    OldLeaseReply,
+    /// Coordination: a client collects once, whichever number the reply covers.
+    CollectWithoutCover,
+}
+
+#[cfg(not(feature = "canaries"))]
+/// Whether `canary` is the rule that is broken now: never, in this build.
+pub const fn broken(_: Canary) -> bool {
+    false
+}
+
+#[cfg(feature = "canaries")]
+pub use armed::{broken, with};
+
+#[cfg(feature = "canaries")]
+mod armed {
+    use std::cell::Cell;
+
+    use super::Canary;
+
+    std::thread_local! {
+        static BROKEN: Cell<Option<Canary>> = const { Cell::new(None) };
+    }
+
+    /// Whether `canary` is the rule that is broken now, in this thread.
+    pub fn broken(canary: Canary) -> bool {
+        BROKEN.get() == Some(canary)
+    }
+
+    /// Returns the rule that was broken before.
+    fn set(canary: Option<Canary>) -> Option<Canary> {
+        super::host::BROKEN.set(canary.and_then(Canary::in_host));
+        BROKEN.replace(canary)
+    }
+
+    /// Runs `body` with `canary`, if any, broken in this thread.
+    pub fn with<T>(canary: impl Into<Option<Canary>>, body: impl FnOnce() -> T) -> T {
+        struct Restore(Option<Canary>);
+        impl Drop for Restore {
+            fn drop(&mut self) {
+                set(self.0);
+            }
+        }
+        let _restore = Restore(set(canary.into()));
+        body()
+    }
+}
