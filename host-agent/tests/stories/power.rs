@@ -201,11 +201,11 @@ fn requests_may_be_gone_only_where_more_than_f_lost_their_memory_at_once() {
         assert!((0..n).all(|i| world.waits(i).is_none()));
         say
     };
-    assert_eq!(after(false, 3, &[1]), []);
+    assert!(after(false, 3, &[1]).is_empty());
     assert_eq!(after(false, 3, &[0, 1]), [0, 1]);
-    assert_eq!(after(false, 5, &[0, 1]), []);
+    assert!(after(false, 5, &[0, 1]).is_empty());
     assert_eq!(after(false, 5, &[0, 1, 4]), [0, 1, 4]);
-    assert_eq!(after(true, 3, &[0, 1, 2]), []);
+    assert!(after(true, 3, &[0, 1, 2]).is_empty());
 }
 
 /// A guest writes this, if that leaves so much of its window.
