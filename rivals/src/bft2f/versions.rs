@@ -1,0 +1,107 @@
+//! Version vectors. Signed versions go in, and proofs against servers that lied come out.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::crypto::{Hash, Keys, Signable, Signed};
+use crate::limits::KEPT_VERSIONS;
+
+/// A point in a server's history. Signing it adds the server's id.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Version {
+    /// The view.
+    pub view: u64,
+    /// The number of a batch.
+    pub number: u64,
+    /// The digest that is chained over all batches up to that one.
+    pub digest: Hash,
+}
+
+impl Signable for Version {
+    const KIND: &'static str = "version";
+}
+
+/// Two versions of one server with the same view and number, but different digests.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForkProof(pub Signed<Version>, pub Signed<Version>);
+
+impl ForkProof {
+    /// The server that it accuses.
+    pub fn liar(&self) -> u16 {
+        self.0.signer
+    }
+
+    /// Whether it proves the lie. Anybody with the public keys can check that.
+    pub fn is_valid(&self, keys: &Keys) -> bool {
+        let ForkProof(a, b) = self;
+        (a.signer, a.body.view, a.body.number) == (b.signer, b.body.view, b.body.number)
+            && a.body.digest != b.body.digest
+            && keys.verify(a)
+            && keys.verify(b)
+    }
+}
+
+impl fmt::Display for ForkProof {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Version { view, number, digest } = self.0.body;
+        let (liar, other) = (self.liar(), self.1.body.digest);
+        write!(f, "server {liar} signed both {digest} and {other} for view {view}, number {number}")
+    }
+}
+
+/// The newest version of each server. It also keeps some earlier ones, because the two sides of a
+/// fork rarely end at the same number.
+#[derive(Clone, Debug, Default)]
+pub struct VersionVector {
+    /// By server, then by number and view: at most [`KEPT_VERSIONS`] for each server.
+    versions: BTreeMap<u16, BTreeMap<(u64, u64), Signed<Version>>>,
+    /// At most one for each server, in the order in which they were found.
+    proofs: Vec<ForkProof>,
+}
+
+impl VersionVector {
+    /// Adds a version and compares it with the known ones. Returns false if it is forged.
+    pub fn add(&mut self, version: &Signed<Version>, keys: &Keys) -> bool {
+        let is_valid = keys.verify(version);
+        if is_valid {
+            self.add_checked(version);
+        }
+        is_valid
+    }
+
+    pub(super) fn add_checked(&mut self, version: &Signed<Version>) {
+        let kept = self.versions.entry(version.signer).or_default();
+        let place = (version.body.number, version.body.view);
+        let known = kept.entry(place).or_insert_with(|| version.clone());
+        let proof = (known.body != version.body).then(|| ForkProof(known.clone(), version.clone()));
+        if kept.len() > KEPT_VERSIONS {
+            kept.pop_first();
+        }
+        if let Some(proof) = proof {
+            self.convict(proof);
+        }
+    }
+
+    /// Adds a valid proof.
+    pub(super) fn convict(&mut self, proof: ForkProof) {
+        if self.proofs.iter().all(|known| known.liar() != proof.liar()) {
+            self.proofs.push(proof);
+        }
+    }
+
+    /// The newest version of each server, sorted by server.
+    pub fn newest(&self) -> Vec<Signed<Version>> {
+        self.versions.values().filter_map(|kept| kept.values().next_back()).cloned().collect()
+    }
+
+    pub(crate) fn kept(&self) -> impl Iterator<Item = &Signed<Version>> {
+        self.versions.values().flat_map(BTreeMap::values)
+    }
+
+    /// One proof for each server that is known to have lied.
+    pub fn proofs(&self) -> &[ForkProof] {
+        &self.proofs
+    }
+}
