@@ -93,6 +93,11 @@ pub(crate) enum Command {
     Restore(backup::RestoreArgs),
     /// Start a temporary cluster, measure it, and kill its sequencer to show failover.
     Demo(DemoArgs),
+    /// Run another protocol, Streamlet or BFT2F, as processes on this machine.
+    Rival(rivals::demo::DemoOptions),
+    /// One server of `difato rival` or `difato bench --rivals`.
+    #[command(hide = true)]
+    RivalServer,
     /// Print the completion script for a shell.
     Completions(manual::CompletionsArgs),
     /// Write the man pages into a folder.

@@ -16,6 +16,7 @@
 //! | [`monitor`] | `exporter`, `dashboard` |
 //! | [`backup`], [`server`] | `backup`, `restore`, `server move` |
 //! | [`members`] | `client` |
+//! | [`rival`] | `rival`, and the hidden `rival-server` |
 //! | [`demo`] | `demo` |
 //! | [`manual`] | `completions`, `man` |
 //!
@@ -46,6 +47,7 @@ mod output;
 mod registers;
 mod regular;
 mod retire;
+mod rival;
 mod role;
 mod send;
 mod server;
@@ -116,6 +118,8 @@ fn run(command: Command) -> Result<()> {
         Command::Demo(args) => demo::run(args),
         Command::Completions(args) => manual::print_completions(&args),
         Command::Man(args) => manual::write_man_pages(&args),
+        Command::Rival(options) => rival::run(&options),
+        Command::RivalServer => rival::serve(),
         Command::FloorNode(args) => bench::floor_node::run(args),
     }
 }

@@ -62,7 +62,8 @@ impl RivalClient {
             return Err(SubmitError::TooLarge);
         }
         self.count += 1;
-        let request = self.keys.sign(Request { count: self.count, payload, accepted: self.accepted });
+        let request =
+            self.keys.sign(Request { count: self.count, payload, accepted: self.accepted });
         self.pending = Some(Pending { request, send_at: Micros(0), replies: BTreeMap::new() });
         Ok(self.count)
     }

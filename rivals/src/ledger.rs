@@ -96,8 +96,10 @@ impl Ledger {
             self.head.order = self.head.order.next();
             let Request { count, payload, .. } = request.body.clone();
             let (order, id) = (self.head.order, request_id(request.signer, count));
-            let result = self.application.execute(&Delivered { order, id, time, payload: &payload });
-            let result = if result.len() > MAX_PAYLOAD_BYTES { Bytes::new() } else { result.into() };
+            let result =
+                self.application.execute(&Delivered { order, id, time, payload: &payload });
+            let result =
+                if result.len() > MAX_PAYLOAD_BYTES { Bytes::new() } else { result.into() };
             executed.push(Execution { order, id, payload, result: result.clone() });
             self.answers.insert(request.signer, Answer { count, order, result, number, digest });
         }

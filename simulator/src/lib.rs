@@ -18,6 +18,7 @@
 //! | [`service`] | clients and faults for the coordination service |
 //! | [`history`], [`checkers`] | the events of a run and their verification |
 //! | [`recorded`] | histories of real processes, for the same checkers |
+//! | [`rivals`] | Streamlet and BFT2F under the same faults and checkers |
 //! | [`pace`] | throughput and the reasons for sequencer changes |
 //! | [`clock`], [`cluster`], [`application`], `client` | building blocks |
 
@@ -41,6 +42,7 @@ pub mod plan;
 pub mod recorded;
 mod records;
 mod recovery;
+pub mod rivals;
 mod servers;
 pub mod service;
 

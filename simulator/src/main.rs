@@ -17,6 +17,7 @@ use clap::{Parser, ValueEnum};
 use simulator::checkers::service::ServiceCounts;
 use simulator::engine::FaultCounts;
 use simulator::plan::{self, Overrides};
+use simulator::rivals::{self, Rival};
 use simulator::{DEFAULT_STEPS, Options, Report, Section6, run};
 
 /// Multiples of this seed number run twice.
@@ -56,6 +57,10 @@ struct Args {
     /// Run the coordination service: locks, a queue, watches, and faults that aim at leases
     #[arg(long, conflicts_with = "large_rings")]
     coordination: bool,
+    /// Run another protocol instead of DifATo
+    #[arg(long, ignore_case = true,
+        conflicts_with_all = ["large_rings", "blackouts", "coordination"])]
+    rival: Option<Rival>,
     /// Print the plan and every event of the seed
     #[arg(long, requires = "seed")]
     verbose: bool,
@@ -83,6 +88,7 @@ impl Args {
 /// Totals over all seeds.
 #[derive(Default)]
 struct Summary {
+    rival: Option<Rival>,
     seeds: u64,
     failed: u64,
     compared: u64,
@@ -120,7 +126,8 @@ impl Summary {
         self.failed += 1;
         if self.failed <= MAX_FAILURES_PRINTED {
             let (seed, why) = (report.seed, report.failures.join("\n  "));
-            println!("seed {seed} failed:\n  {why}\n  to reproduce: {}", options.command(seed));
+            let again = self.rival.map_or(options.command(seed), |r| r.command(seed, options));
+            println!("seed {seed} failed:\n  {why}\n  to reproduce: {again}");
         }
     }
 
@@ -161,7 +168,11 @@ impl Summary {
 }
 
 /// Runs a seed. Also returns whether it was run twice and compared.
-fn run_one(seed: u64, options: &Options) -> (Report, bool) {
+fn run_one(rival: Option<Rival>, seed: u64, options: &Options) -> (Report, bool) {
+    let run = |seed, options: &Options| match rival {
+        Some(rival) => rivals::run(rival, seed, options),
+        None => run(seed, options),
+    };
     let mut report = run(seed, options);
     let twice = seed.is_multiple_of(TWICE_EVERY);
     if twice {
@@ -202,8 +213,9 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     }
     let options = args.options();
+    let summary = Summary { rival: args.rival, ..Summary::default() };
     // Threads share an index, because a seed counter could overflow after the largest seed.
-    let (next, summary) = (AtomicU64::new(0), Mutex::new(Summary::default()));
+    let (next, summary) = (AtomicU64::new(0), Mutex::new(summary));
     let (started, cores) =
         (Instant::now(), thread::available_parallelism().map_or(1, NonZero::get));
     thread::scope(|scope| {
@@ -214,7 +226,7 @@ fn main() -> ExitCode {
                     if index >= count {
                         break;
                     }
-                    let (report, compared) = run_one(first + index, &options);
+                    let (report, compared) = run_one(args.rival, first + index, &options);
                     let mut summary = summary.lock().expect("the lock is not poisoned");
                     summary.add(report, compared, &options);
                 }

@@ -22,11 +22,13 @@
 //! | [`scale`] | how cost grows with servers, clients, payloads and batches |
 //! | [`figures`] | runs and plots the measurements on temporary clusters |
 //! | [`coordination`] | the coordination service: writes, watches, locks, many entries |
+//! | [`comparison`] | DifATo beside Streamlet and BFT2F |
 //! | [`plot`] | panels in an SVG file |
 //! | [`table`] | rows as text and as JSON |
 
 mod attacks;
 pub(crate) mod campaign;
+mod comparison;
 pub(crate) mod coordination;
 pub(crate) mod cpu;
 mod failover;
@@ -55,6 +57,7 @@ use serde::Serialize;
 use shared_registers::cluster::{ClientAuth, Cluster, Durability, Paths};
 
 use self::attacks::Attack;
+use self::comparison::Comparison;
 use self::coordination::workloads::timing::Report;
 use self::cpu::Meter;
 use self::floor::Floor;
@@ -73,12 +76,21 @@ use crate::session::Operator;
 /// Runs `difato bench`.
 pub(crate) fn run(mut args: BenchArgs) -> Result<()> {
     complete_from_environment(&mut args)?;
+    let sets_cluster = args.f.is_some() || args.durability.is_some();
+    if args.figures.plot.is_some() && sets_cluster && args.rivals.is_none() {
+        return Err(bad_input(
+            "--plot cannot be used with --f or --durability, except for --rivals",
+        ));
+    }
     // Open the file first, so that a bad path fails before the measurement.
     let json = args.json.as_ref().and_then(Option::as_deref).map(table::open).transpose()?;
     let stdout = (args.json == Some(None)).then(output::divert_to_stderr).transpose()?;
-    let elements = own::run(async {
-        if args.targets { against_targets(&args).await } else { measure(&args).await }
-    })?;
+    let elements = match args.rivals {
+        Some(ms) => comparison::measure(&args, ms)?.into_iter().map(Element::Rival).collect(),
+        None => own::run(async {
+            if args.targets { against_targets(&args).await } else { measure(&args).await }
+        })?,
+    };
     if let Some(stdout) = stdout {
         output::restore(stdout)?;
         output::print(&serde_json::to_string_pretty(&elements)?)?;
@@ -106,6 +118,7 @@ enum Element {
     Trace(Trace),
     Attack(Box<Attack>),
     Coordination(Report),
+    Rival(Comparison),
 }
 
 async fn against_targets(args: &BenchArgs) -> Result<Vec<Element>> {

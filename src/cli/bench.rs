@@ -68,6 +68,12 @@ pub(crate) struct BenchArgs {
     /// microseconds [default: 0].
     #[arg(long, value_name = "US", value_parser = clap::value_parser!(u64).range(0..=MAX_SPIN_US))]
     pub(crate) spin_us: Option<u64>,
+    /// Compare DifATo with Streamlet and BFT2F for f = 1, 2 and 3, or for --f. Each load is
+    /// measured for MS milliseconds [default: 2000]. Also takes --durability, --json and --plot.
+    #[arg(long, value_name = "MS", num_args = 0..=1, require_equals = true,
+          default_missing_value = "2000", value_parser = clap::value_parser!(u64).range(1..=20_000),
+          conflicts_with_all = not_for_rivals())]
+    pub(crate) rivals: Option<u64>,
     /// Further measurements, on temporary clusters.
     #[command(flatten)]
     pub(crate) figures: Figures,
@@ -112,6 +118,17 @@ fn broadcast_only() -> impl Iterator<Item = &'static str> {
     load.into_iter().chain(DRAWN).chain(["failover", "steady", "fairness", "attacks"])
 }
 
+/// Arguments that mean nothing with `--rivals`.
+fn not_for_rivals() -> impl Iterator<Item = &'static str> {
+    let service = ["coordination", "workloads", "time_ms", "waiters", "entries"];
+    broadcast_only().filter(|name| *name != "plot").chain(service).chain(["client_auth", "spin_us"])
+}
+
+/// Arguments that never go with `--plot`. `--f` and `--durability` do, but only for `--rivals`.
+fn not_plotted() -> impl Iterator<Item = &'static str> {
+    OTHERS.into_iter().filter(|name| !["f", "durability"].contains(name))
+}
+
 /// The measurements that start their own temporary clusters, and their plots.
 #[derive(Args)]
 pub(crate) struct Figures {
@@ -151,8 +168,9 @@ pub(crate) struct Figures {
     #[arg(long, conflicts_with_all = [&OTHERS[..], &["payloads"]].concat())]
     pub(crate) scale: bool,
     /// Plot latency by payload, throughput against latency, and the results of --faulty and
-    /// --scale. Loads with many outstanding requests send more than --requests.
-    #[arg(long, value_name = "FILE.svg", conflicts_with_all = OTHERS)]
+    /// --scale. Loads with many outstanding requests send more than --requests. With --rivals, plot
+    /// that comparison instead.
+    #[arg(long, value_name = "FILE.svg", conflicts_with_all = not_plotted())]
     pub(crate) plot: Option<PathBuf>,
 }
 
@@ -246,6 +264,11 @@ With --attacks, the array holds one object per attack instead:
   unanswered            requests that missed their deadline
   ignored               messages that honest clients rejected
   attacked, fault_free  rows as above
+
+With --rivals, it holds one object per protocol and f:
+  protocol, f, servers, trusted, hops, with_f_plus_1_faulty, pause_ms
+  one_client, many_clients  requests, p50_us, requests_per_s, messages_per_request, and
+                            delta_us (null except for Streamlet)
 
 With --coordination, it holds one object per line of the tables. `workload` is the name:
   most workloads   operations, p50_us, p99_us, max_us, per_s, client_cpu_us (per operation)

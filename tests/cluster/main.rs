@@ -42,6 +42,7 @@ mod outcomes;
 mod recovery;
 mod rejoin;
 mod released;
+mod rival;
 mod server_move;
 mod side_channels;
 mod signatures;

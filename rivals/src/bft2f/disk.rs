@@ -49,7 +49,9 @@ impl Bft2f {
                 }
                 Record::Accepted(proposal) => this.accept(proposal),
                 Record::Prepared(prepared) => this.prepared = Some(prepared),
-                Record::Committed(decision) => this.apply(decision).then_some(()).ok_or(Malformed)?,
+                Record::Committed(decision) => {
+                    this.apply(decision).then_some(()).ok_or(Malformed)?
+                }
                 Record::LeftFor(view) => this.leave_for(view),
                 Record::Entered(opening) => this.enter(opening),
             }

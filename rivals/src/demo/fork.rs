@@ -40,7 +40,8 @@ pub(super) fn run<E: From<RunError>>(
     story.step("3. Client 2 last saw the common history, so its next request enters both.")?;
     story.request(TRAVELLER, &CORRECT)?;
 
-    story.step("4. The request after it names the digest of one side. The other side refuses it.")?;
+    story
+        .step("4. The request after it names the digest of one side. The other side refuses it.")?;
     let id = story.request(TRAVELLER, &CORRECT[..1])?;
     story.refusal(CORRECT[1], id)?;
 
@@ -80,7 +81,11 @@ impl<E: From<RunError>> Story<'_, E> {
     /// Waits for the first note of a server from which `pick` takes something.
     fn await_note<T>(&mut self, server: u16, pick: impl Fn(&Note) -> Option<T>) -> Result<T, E> {
         let find = |cluster: &Cluster| {
-            cluster.notes.iter().filter(|(from, _)| *from == server).find_map(|(_, note)| pick(note))
+            cluster
+                .notes
+                .iter()
+                .filter(|(from, _)| *from == server)
+                .find_map(|(_, note)| pick(note))
         };
         self.cluster.wait_for(&format!("server {server}"), |cluster| find(cluster).is_some())?;
         Ok(find(&self.cluster).expect("the wait has ended"))
@@ -98,8 +103,10 @@ impl<E: From<RunError>> Story<'_, E> {
                 _ => None,
             })?;
             self.detail(Line::new(
-                format!("server {server} executes request {count} of client {client}: \
-                         #{number} {digest}"),
+                format!(
+                    "server {server} executes request {count} of client {client}: \
+                         #{number} {digest}"
+                ),
                 json!({"event": "executed", "server": server, "client": client, "count": count,
                     "number": number, "digest": digest}),
             ))?;

@@ -128,7 +128,9 @@ impl DemoOptions {
         };
         let config = RivalConfig::new(protocol, self.f, self.clients, self.delta);
         if self.fork && (protocol, self.f) != (Protocol::Bft2f, 1) {
-            return Err("--fork shows BFT2F with f = 1; run `difato rival bft2f demo --fork`".into());
+            return Err(
+                "--fork shows BFT2F with f = 1; run `difato rival bft2f demo --fork`".into()
+            );
         }
         if !self.faulty.is_empty() && !protocol.is_byzantine() {
             return Err("this Streamlet tolerates only crashes; add --byzantine to --faulty".into());

@@ -71,7 +71,8 @@ impl Watcher {
         let leader = self.config.leader(epoch);
         let json = json!({"event": "notarized", "epoch": epoch, "leader": leader, "height": height,
             "block": hash.to_string(), "parent": parent.to_string(), "fork": fork.is_some()});
-        let text = format!("epoch {epoch:>3}, leader {leader}: {parent} <- {hash} at height {height}");
+        let text =
+            format!("epoch {epoch:>3}, leader {leader}: {parent} <- {hash} at height {height}");
         Some(Line::new(text + &fork.unwrap_or_default(), json))
     }
 
@@ -88,7 +89,8 @@ impl Watcher {
         let others = self.blocks.get(&number).into_iter().flatten().filter(|hash| **hash != digest);
         let abandoned: Vec<String> = others.map(Hash::to_string).collect();
         let requests = batch.executed.len();
-        let mut text = format!("{:>32} {digest} at height {number}, requests: {requests}", "final:");
+        let mut text =
+            format!("{:>32} {digest} at height {number}, requests: {requests}", "final:");
         if !abandoned.is_empty() {
             text += &format!("; the chains join without {}", abandoned.join(", "));
         }

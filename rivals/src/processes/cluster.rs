@@ -292,7 +292,8 @@ impl Cluster {
             }
             let Some(request) = caller.client.poll(now) else { continue };
             let bytes = encode(&Message::Request(request));
-            let reached = self.processes.iter_mut().filter(|(key, _)| !caller.mute_to.contains(key));
+            let reached =
+                self.processes.iter_mut().filter(|(key, _)| !caller.mute_to.contains(key));
             for link in reached.filter_map(|(_, process)| process.clients.as_mut()) {
                 link.send(&bytes);
                 self.sent += 1;

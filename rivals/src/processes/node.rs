@@ -64,7 +64,8 @@ impl Node {
         let keys = Keys::ed25519(settings.config, id, &seed, public);
         let (disk, records) = Disk::open(&log, settings.sync)?;
         let mut rng = ChaCha8Rng::seed_from_u64(now().0);
-        let erratic = settings.faulty.contains(&id).then(|| Erratic::new(keys.clone(), rng.random()));
+        let erratic =
+            settings.faulty.contains(&id).then(|| Erratic::new(keys.clone(), rng.random()));
         let server = server::start(keys, Box::new(EchoSized), &records)?;
         let (sockets, late) = (Sockets::new(listener, token), BTreeMap::new());
         Ok(Node { id, settings, server, disk, parent, sockets, erratic, rng, late, undecodable: 0 })

@@ -62,9 +62,8 @@ impl Tree {
 
     /// Three adjacent blocks with consecutive epochs make the second final.
     fn made_final_by(&self, third: Header) -> Option<Header> {
-        let follows = |a: Header, b: Header| {
-            a.epoch + 1 == b.epoch || broken(RivalCanary::FinalWithGaps)
-        };
+        let follows =
+            |a: Header, b: Header| a.epoch + 1 == b.epoch || broken(RivalCanary::FinalWithGaps);
         let second = self.header(third.parent).filter(|second| follows(*second, third))?;
         if broken(RivalCanary::FinalAfterTwo) {
             return Some(third);
