@@ -22,8 +22,8 @@ const DELTA_STEPS: [u64; 6] = [100, 150, 200, 300, 500, 700];
 const MAX_DELTA: Micros = Micros::from_ms(2000);
 /// Makes BFT2F's view timeout 600 ms, which is DifATo's default `change_ms`.
 const BFT2F_DELTA: Micros = Micros::from_ms(50);
-/// Streamlet answers a client every third epoch, so a run lasts a multiple of three.
-const CYCLE_EPOCHS: u64 = 3;
+/// Streamlet answers a client every second epoch, so a run lasts a multiple of two.
+const CYCLE_EPOCHS: u64 = 2;
 
 /// How every protocol is measured.
 #[derive(Clone, Copy, Debug)]

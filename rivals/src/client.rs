@@ -16,7 +16,7 @@ use crate::crypto::{Keys, Signed};
 use crate::limits::MAX_PAYLOAD_BYTES;
 use crate::message::{Reply, Request};
 
-/// A request is repeated after this many epochs. Streamlet needs three without faults.
+/// A request is repeated after this many epochs. Streamlet needs up to three without faults.
 const RESEND_EPOCHS: u64 = 5;
 
 /// Why a request was not taken.

@@ -18,7 +18,7 @@ use crate::message::encode;
 
 /// A BLAKE3 value. The default stands for the empty history. It prints its first four bytes.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Hash(pub [u8; 32]);
+pub struct Hash(#[serde(with = "serde_bytes")] pub [u8; 32]);
 
 impl Hash {
     /// Hashes a value. Values of different kinds never have the same hash.

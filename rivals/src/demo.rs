@@ -104,7 +104,8 @@ impl Demo<'_> {
         }
         for fault in self.options.restart.iter().filter(|fault| fault.epoch == epoch) {
             let named = fault.server.or_else(|| self.dead_leaders.pop());
-            let Some(id) = named.or(self.cluster.leader()?) else { continue };
+            // If no server runs, any of them can lead.
+            let id = named.or(self.cluster.leader()?).unwrap_or(0);
             self.cluster.restart(id)?;
             announce("restarted", Some(id), format!("restarted server {id} from its disk"));
         }

@@ -16,6 +16,7 @@ use crate::streamlet::messages::{StreamletMessage, Vote};
 const LIE: &[u8] = b"invented";
 
 /// The filter on a faulty server's outgoing messages.
+#[derive(Clone)]
 pub struct Erratic {
     keys: Keys,
     rng: ChaCha8Rng,

@@ -97,7 +97,10 @@ impl RequestBatch {
 
 /// Encodes a message or a record.
 pub fn encode(value: &impl Serialize) -> Bytes {
-    protocol::messages::encode(value).into()
+    // Most values are votes and versions, which then need a single allocation.
+    let mut bytes = Vec::with_capacity(160);
+    protocol::messages::encode_into(value, &mut bytes);
+    bytes.into()
 }
 
 /// Decodes a message or a record that fills `bytes`.

@@ -82,6 +82,9 @@ pub enum Note {
     Voted(Header),
     /// Streamlet: this block joined a notarized chain.
     Notarized(Header),
+    /// Streamlet: this block is final too, but not on its final chain. That takes more than `f`
+    /// servers that lie.
+    Contradicted(Header),
     /// It executed a final block or a committed batch.
     Committed(CommittedBatch),
     /// BFT2F: it continues from a snapshot.

@@ -280,7 +280,11 @@ impl Streamlet {
         }
         self.replica.store(&Record::Notarized(notarized.clone()));
         self.replica.note(Note::Notarized(header));
-        for hash in self.tree.insert(header, notarized) {
+        let finals = match self.tree.insert(header, notarized) {
+            Ok(finals) => finals,
+            Err(other) => return self.replica.note(Note::Contradicted(other)),
+        };
+        for hash in finals {
             self.owed.extend(self.replica.execute(&self.tree.block(hash).block.batch, hash));
         }
     }

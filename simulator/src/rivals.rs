@@ -114,6 +114,7 @@ fn check(world: &mut World, finished: bool) -> Vec<String> {
             world.count("forked history");
         }
     } else {
+        verdicts.push(("finality", voting::check_finality(world)));
         verdicts.push(("votes", voting::check_votes(world)));
         verdicts.push(("five correct leaders", voting::check_progress(world)));
     }

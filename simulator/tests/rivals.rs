@@ -1,5 +1,5 @@
-//! Runs some seeds of each rival. With the feature `canaries`, it also breaks each of five rules and
-//! requires that the right checker notices.
+//! Runs some seeds of each rival. With the feature `canaries`, it also breaks each of five rules
+//! and requires that the right checker notices.
 
 use clap::ValueEnum;
 use simulator::plan::Overrides;
@@ -14,12 +14,14 @@ fn checked(rival: Rival, seed: u64, options: &Options) -> Report {
 
 #[test]
 fn seeds_pass_and_only_too_many_liars_fork_a_history() {
+    let overrides = Overrides { f: Some(1), ..Overrides::default() };
+    let options = Options { overrides, ..Options::default() };
     for &rival in Rival::value_variants() {
-        let all: Vec<_> = (1..=12).map(|seed| checked(rival, seed, &Options::default())).collect();
+        let all: Vec<_> = (1..=12).map(|seed| checked(rival, seed, &options)).collect();
         let forked = all.iter().any(|report| report.faults.contains_key("forked history"));
         assert_eq!(forked, rival == Rival::Bft2fForks);
         assert!(forked || all.iter().all(|report| report.delivered > 0));
-        assert_eq!(all[0].hash, run(rival, 1, &Options::default()).hash);
+        assert_eq!(all[0].hash, run(rival, 1, &options).hash);
         if rival == Rival::Bft2f {
             assert!(all.iter().any(|one| one.sequencer_changes > 0 && one.section6.restored > 0));
         }
@@ -60,12 +62,12 @@ mod canaries {
 
     #[test]
     fn finality_after_two_blocks() {
-        catch(RivalCanary::FinalAfterTwo, Rival::Streamlet, "committed different chains");
+        catch(RivalCanary::FinalAfterTwo, Rival::Streamlet, "different chains");
     }
 
     #[test]
     fn finality_without_consecutive_epochs() {
-        catch(RivalCanary::FinalWithGaps, Rival::Streamlet, "committed different chains");
+        catch(RivalCanary::FinalWithGaps, Rival::Streamlet, "different chains");
     }
 
     #[test]

@@ -34,13 +34,20 @@ impl Bft2f {
 
     /// Sends a heartbeat now.
     pub(super) fn report(&mut self, to: Recipient, stalled: bool) {
+        let mut versions = self.versions.newest();
+        // After a fork, newer versions from the other side would hide those of this side.
+        for commit in self.log.get(&self.committed()).into_iter().flat_map(|last| &last.commits) {
+            if !versions.contains(commit) {
+                versions.push(commit.clone());
+            }
+        }
         let heartbeat = self.replica.keys.sign(Heartbeat {
             view: self.view.number,
             active: self.view.is_active(),
             committed: self.committed(),
             stable: self.checkpoints.stable_number(),
             stalled,
-            versions: self.versions.newest(),
+            versions,
             proofs: self.versions.proofs().to_vec(),
         });
         self.replica.send(to, Bft2fMessage::Heartbeat(heartbeat));
@@ -49,13 +56,15 @@ impl Bft2f {
     pub(super) fn on_heartbeat(&mut self, signed: &Signed<Heartbeat>) -> Result<(), Invalid> {
         let (theirs, keys) = (&signed.body, &self.replica.keys);
         let n = usize::from(self.replica.config.n());
-        require(theirs.versions.len().max(theirs.proofs.len()) <= n && keys.verify(signed))?;
+        require(theirs.versions.len() <= 2 * n && theirs.proofs.len() <= n && keys.verify(signed))?;
         for version in &theirs.versions {
             require(self.versions.add(version, keys))?;
         }
         for proof in &theirs.proofs {
-            require(proof.is_valid(keys))?;
-            self.versions.convict(proof.clone());
+            if !self.versions.has_convicted(proof.liar()) {
+                require(proof.is_valid(keys))?;
+                self.versions.convict(proof.clone());
+            }
         }
         if theirs.stalled {
             for message in self.missed_by(theirs) {
@@ -89,8 +98,11 @@ impl Bft2f {
     }
 
     pub(super) fn on_catch_up(&mut self, signed: Signed<CatchUp>) -> Result<(), Invalid> {
-        require(signed.body.decisions.len() <= PAGE && self.replica.keys.verify(&signed))?;
         let before = self.committed();
+        if signed.body.decisions.last().is_none_or(|last| last.version.number <= before) {
+            return Ok(());
+        }
+        require(signed.body.decisions.len() <= PAGE && self.replica.keys.verify(&signed))?;
         if let Some(state) = signed.body.state.filter(|state| state.last.version.number > before) {
             self.adopt(state)?;
         }

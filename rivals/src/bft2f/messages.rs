@@ -203,7 +203,7 @@ pub struct Heartbeat {
     pub stable: u64,
     /// Whether it asks for whatever it lacks.
     pub stalled: bool,
-    /// Its version vector.
+    /// Its version vector, and the versions that prove its last batch.
     pub versions: Vec<Signed<Version>>,
     /// Its proofs against servers.
     pub proofs: Vec<ForkProof>,
@@ -218,7 +218,7 @@ impl Signable for Heartbeat {
 pub struct CatchUp {
     /// The stable checkpoint, if the recipient is behind it.
     pub state: Option<StableState>,
-    /// The next batches.
+    /// The next batches, from the checkpoint's own on.
     pub decisions: Vec<Decision>,
 }
 

@@ -64,6 +64,10 @@ pub struct VersionVector {
 impl VersionVector {
     /// Adds a version and compares it with the known ones. Returns false if it is forged.
     pub fn add(&mut self, version: &Signed<Version>, keys: &Keys) -> bool {
+        let place = (version.body.number, version.body.view);
+        if self.versions.get(&version.signer).and_then(|kept| kept.get(&place)) == Some(version) {
+            return true;
+        }
         let is_valid = keys.verify(version);
         if is_valid {
             self.add_checked(version);
@@ -84,9 +88,13 @@ impl VersionVector {
         }
     }
 
+    pub(super) fn has_convicted(&self, server: u16) -> bool {
+        self.proofs.iter().any(|proof| proof.liar() == server)
+    }
+
     /// Adds a valid proof.
     pub(super) fn convict(&mut self, proof: ForkProof) {
-        if self.proofs.iter().all(|known| known.liar() != proof.liar()) {
+        if !self.has_convicted(proof.liar()) {
             self.proofs.push(proof);
         }
     }

@@ -35,6 +35,7 @@ impl Watcher {
     }
 
     pub(super) fn observe(&mut self, server: u16, note: Note) {
+        self.one_order &= !matches!(note, Note::Contradicted(_));
         let line = match note {
             Note::Notarized(header) => self.notarized(header),
             Note::Committed(batch) => self.committed(&batch),

@@ -45,19 +45,23 @@ impl Tree {
     }
 
     /// Adds a block at its [place](Self::place). Returns the blocks that become final, in order.
-    pub(super) fn insert(&mut self, header: Header, block: NotarizedBlock) -> Vec<Hash> {
+    /// The error is a block that would be final too, but is on another chain.
+    pub(super) fn insert(
+        &mut self,
+        header: Header,
+        block: NotarizedBlock,
+    ) -> Result<Vec<Hash>, Header> {
         self.blocks.insert(header.hash, (header, block));
         if (header.height, header.epoch) > (self.tip.height, self.tip.epoch) {
             self.tip = header;
         }
-        let Some(last) = self.made_final_by(header) else { return Vec::new() };
+        let Some(last) = self.made_final_by(header) else { return Ok(Vec::new()) };
         let branch = self.branch(last.hash);
-        // A branch can leave the final chain only if more than `f` servers are faulty.
-        if self.final_height() + branch.len() as u64 != last.height {
-            return Vec::new();
+        if !branch.is_empty() && self.final_height() + branch.len() as u64 != last.height {
+            return Err(last);
         }
         self.finals.extend(&branch);
-        branch
+        Ok(branch)
     }
 
     /// Three adjacent blocks with consecutive epochs make the second final.

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use rivals::bft2f::messages::Bft2fMessage::{CatchUp, Commit, Prepare};
+use rivals::bft2f::messages::Bft2fMessage::{CatchUp, Commit, Heartbeat, Prepare};
 use rivals::bft2f::versions::{Version, VersionVector};
 use rivals::client::{RivalClient, SubmitError};
 use rivals::config::Protocol;
@@ -144,6 +144,18 @@ fn a_request_with_another_digest_is_refused() {
     let effects = cluster.machines[0].step(1, vec![Message::Request(request)]);
     assert_eq!(effects.notes, [Note::Refused(request_id(0, 2))]);
     assert!(effects.messages.is_empty());
+}
+
+#[test]
+fn newer_versions_do_not_hide_those_of_the_own_history_from_a_comparison() {
+    let mut cluster = Cluster::new();
+    cluster.submit(0);
+    cluster.run(1, without(3));
+    let own = keys(0).sign(Version { view: 0, number: 1, digest: cluster.head(2).digest });
+    let newer = keys(0).sign(Version { view: 0, number: 2, digest: Hash([7; 32]) });
+    let sent = cluster.machines[2].step(2, vec![Commit(newer.clone()).into()]).messages;
+    let [(_, Message::Bft2f(Heartbeat(heartbeat)))] = &sent[..] else { panic!("{sent:?}") };
+    assert!(heartbeat.body.versions.contains(&own) && heartbeat.body.versions.contains(&newer));
 }
 
 #[test]

@@ -24,6 +24,8 @@ enum Kind {
     Reset,
     /// Many links fail for about an epoch, so that only some servers learn of a quorum.
     Flicker,
+    /// One server's messages are lost for some epochs, while it still hears the others.
+    Mute,
     Crash,
     CrashOfAll,
     Pause,
@@ -42,6 +44,7 @@ impl World {
             (Kind::Partition, network.partition_every),
             (Kind::Reset, network.reset_every.map(|every| (every, Micros::from_ms(150)))),
             (Kind::Flicker, self.rng.random_bool(0.4).then_some((config.delta, config.epochs(1)))),
+            (Kind::Mute, self.rng.random_bool(0.3).then_some((config.epochs(4), config.epochs(6)))),
             (Kind::Crash, servers.guest_crash_every),
             // A server that is back within the epoch could vote in it again.
             (Kind::Crash, self.rng.random_bool(0.4).then_some((config.epochs(8), Micros(2_000)))),
@@ -67,11 +70,15 @@ impl World {
         // The first primary is faulty more often than the others.
         let fixed = usize::from(self.rng.random_bool(0.5));
         servers[fixed..].shuffle(&mut self.rng);
+        // Wrong replies are most dangerous when all faulty servers send them.
+        let erratic_twins = if self.rng.random_bool(0.35) { 1000 } else { 100 };
         for (rank, index) in servers.into_iter().enumerate() {
             let (id, side, faulty) = (index as u16, rank % 2 == 0, rank < count);
             let twin =
                 faulty && self.happens(if forks { 900 } else { 500 }, "faulty server: twins");
-            if faulty && self.happens(if twin { 400 } else { 1000 }, "faulty server: erratic") {
+            if faulty
+                && self.happens(if twin { erratic_twins } else { 1000 }, "faulty server: erratic")
+            {
                 let keys = Keys::simulated(self.config, id);
                 self.processes[index].erratic = Some(Erratic::new(keys, self.rng.random()));
             }
@@ -80,6 +87,7 @@ impl World {
             if twin {
                 let mut second = Process::new(id);
                 (second.faulty, second.twin, second.side) = (true, true, !side);
+                second.erratic = first.erratic.clone();
                 self.processes.push(second);
             }
         }
@@ -123,6 +131,10 @@ impl World {
                 self.cut(time, |world, _, _| world.rng.random_bool(0.4));
                 "payload: flickering links"
             }
+            Kind::Mute => {
+                self.cut(time, |_, from, _| from == Endpoint::Process(victim));
+                "payload: mute server"
+            }
             Kind::Crash => {
                 self.crash(victim, time);
                 "server crash"
@@ -163,7 +175,7 @@ impl World {
         }
     }
 
-    /// Ends the faults. Liars go on lying, and other servers may be dead for good, up to `f` in all.
+    /// Ends the faults. Liars go on lying, and others may die for good: up to `f` in all.
     pub(super) fn heal(&mut self) {
         self.plan.payload = PayloadPlan::calm();
         self.cuts.clear();

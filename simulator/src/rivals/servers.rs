@@ -7,7 +7,7 @@ use protocol::application::Bytes;
 use rivals::crypto::Keys;
 use rivals::erratic::Erratic;
 use rivals::message::{Message, encode};
-use rivals::server::{self, CommittedBatch, Execution, Note, RivalServer};
+use rivals::server::{self, CommittedBatch, Note, RivalServer};
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{Batch, Micros, ServerId, Term};
 use shared_registers::record::Checkpoint;
@@ -112,8 +112,9 @@ impl World {
 
 /// The requests of a batch, as the checkers know them.
 pub(super) fn deliveries(server: ServerId, batch: &CommittedBatch) -> impl Iterator<Item = Event> {
-    batch.executed.iter().cloned().map(move |Execution { order, id, payload, .. }| {
+    batch.executed.iter().map(move |done| {
+        let (order, id, payload) = (done.order, done.id, done.payload.to_vec());
         let digest = shared_registers::order::digest(&CLUSTER, id, &payload);
-        Event::Delivered { server, order, id, digest, time: batch.time, payload: payload.to_vec() }
+        Event::Delivered { server, order, id, digest, time: batch.time, payload }
     })
 }

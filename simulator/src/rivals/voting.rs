@@ -21,6 +21,16 @@ pub(super) fn check_votes(world: &World) -> Result<(), String> {
     Ok(())
 }
 
+/// No server sees blocks of two chains become final.
+pub(super) fn check_finality(world: &World) -> Result<(), String> {
+    for (_, server, note) in &world.notes {
+        if let Note::Contradicted(block) = note {
+            return Err(format!("server {server} saw different chains become final, at {block:?}"));
+        }
+    }
+    Ok(())
+}
+
 /// After the faults, five epochs in a row with correct leaders make a block final at every server.
 pub(super) fn check_progress(world: &World) -> Result<(), String> {
     let config = world.config;

@@ -16,6 +16,7 @@ use super::clients::Caller;
 use super::faults::Fault;
 use super::network::{Cut, Endpoint};
 use super::servers::Process;
+use super::voting::check_finality;
 use crate::Options;
 use crate::engine::FaultCounts;
 use crate::history::History;
@@ -103,7 +104,8 @@ impl World {
         let (healed, mut recovered) = (self.now, None);
         let is_streamlet = self.config.protocol != Protocol::Bft2f;
         let least = self.config.epochs(if is_streamlet { CALM_EPOCHS } else { CALM_EPOCHS / 4 });
-        let most = if self.has_too_many_faults() { least } else { LIVENESS_BOUND };
+        let is_hopeless = self.has_too_many_faults() || check_finality(self).is_err();
+        let most = if is_hopeless { least } else { LIVENESS_BOUND };
         while self.now.since(healed) < most {
             let until = self.now.plus(self.config.delta);
             while self.now < until {
