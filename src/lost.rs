@@ -15,6 +15,7 @@ use crate::health::counter;
 const YEAR_10000_MS: u64 = 253_402_300_800_000;
 
 /// Returns a warning if any server reports that it resumed from such a loss at `after` or later.
+/// The reports are in the order of the server ids.
 pub(crate) fn warning_since(
     after: SystemTime,
     reports: &[Result<Status, StatusError>],
@@ -23,8 +24,9 @@ pub(crate) fn warning_since(
         let at = counter(status, "host_lost_at_ms").filter(|ms| (1..YEAR_10000_MS).contains(ms))?;
         UNIX_EPOCH.checked_add(Duration::from_millis(at)).filter(|at| *at >= after)
     };
-    let all = reports.iter().flatten().filter_map(|status| Some((status.id, resumed_at(status)?)));
-    let all: Vec<_> = all.collect();
+    // A compromised guest can report any id, so the report's position names the server.
+    let times = reports.iter().map(|report| report.as_ref().ok().and_then(resumed_at));
+    let all: Vec<_> = times.enumerate().filter_map(|(id, at)| Some((id, at?))).collect();
     let at = all.iter().map(|(_, at)| *at).min()?;
     let servers: Vec<String> = all.iter().map(|(id, _)| id.to_string()).collect();
     Some(format!(
@@ -54,6 +56,8 @@ mod tests {
         assert!(told.contains("resumed at 1970-01-01T00:01:01Z"), "{told}");
         assert!(warning_since(at(61_500), &reports).unwrap().contains("disk: 2."));
         assert_eq!(warning_since(at(63_000), &reports), None);
+        let lying = [Err(StatusError::TimedOut), says(2, 61_000)];
+        assert!(warning_since(at(0), &lying).unwrap().contains("disk: 1."));
         assert_eq!(
             warning_since(at(0), &[says(0, 0), Err(StatusError::TimedOut), says(1, u64::MAX)]),
             None
