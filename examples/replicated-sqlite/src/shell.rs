@@ -4,9 +4,10 @@ use std::io::{self, IsTerminal, Write};
 use std::net::ToSocketAddrs;
 use std::time::Instant;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 
 use crate::limits::{PATIENCE, RETRY_PAUSE};
+use crate::script::Request;
 use crate::wire::{self, DONE, NOT_WRITER, SQL};
 
 /// A script stops at its first error. On a terminal, the shell goes on.
@@ -14,14 +15,24 @@ pub(crate) fn run(replicas: &[String]) -> Result<()> {
     for address in replicas {
         address.to_socket_addrs().context(format!("{address:?} is not a HOST:PORT"))?;
     }
-    let (terminal, mut sql) = (io::stdin().is_terminal(), String::new());
+    let (terminal, mut request) = (io::stdin().is_terminal(), Request::default());
     loop {
         if terminal {
-            eprint!("{}> ", if sql.trim().is_empty() { "sql" } else { "..." });
+            eprint!("{}> ", if request.sql.is_empty() { "sql" } else { "..." });
         }
-        let ended = io::stdin().read_line(&mut sql).context("cannot read the SQL")? == 0;
-        if is_complete(&sql) || (ended && !sql.trim().is_empty()) {
-            match ask_writer(replicas, &std::mem::take(&mut sql)) {
+        let mut line = String::new();
+        let ended = io::stdin().read_line(&mut line).context("cannot read the SQL")? == 0;
+        if request.sql.is_empty() && matches!(line.trim(), ".quit" | ".exit") {
+            return Ok(());
+        }
+        let dotted = request.sql.is_empty() && line.starts_with('.');
+        if request.push(&line) || dotted || ended {
+            let rows = match std::mem::take(&mut request).sql.trim() {
+                "" => Ok(Vec::new()),
+                _ if dotted => Err(anyhow!("the only dot command is .quit; query sqlite_schema")),
+                sql => ask_writer(replicas, sql),
+            };
+            match rows {
                 Err(error) if terminal => eprintln!("error: {error:#}"),
                 rows => io::stdout().write_all(&rows?)?,
             }
@@ -30,30 +41,6 @@ pub(crate) fn run(replicas: &[String]) -> Result<()> {
             return Ok(());
         }
     }
-}
-
-/// Whether the text ends with `;`, outside of any quote, comment, trigger and transaction.
-fn is_complete(mut sql: &str) -> bool {
-    let pairs = [("'", "'"), ("\"", "\""), ("`", "`"), ("[", "]"), ("--", "\n"), ("/*", "*/")];
-    let (mut code, mut open) = (String::new(), 0);
-    while let Some(next) = sql.chars().next() {
-        if let Some((start, end)) = pairs.iter().find(|(start, _)| sql.starts_with(start)) {
-            let Some((_, rest)) = sql[start.len()..].split_once(end) else { return false };
-            code.push(' ');
-            sql = rest;
-        } else {
-            code.push(next.to_ascii_uppercase());
-            sql = &sql[next.len_utf8()..];
-        }
-    }
-    for statement in code.trim_start_matches('\u{feff}').split(';') {
-        open += match Vec::from_iter(statement.split_whitespace())[..] {
-            ["BEGIN", ..] | ["CREATE", "TRIGGER", ..] => 1,
-            ["COMMIT" | "END", ..] | ["ROLLBACK"] | ["ROLLBACK", "TRANSACTION"] => -1,
-            _ => 0,
-        };
-    }
-    open <= 0 && code.trim_end().ends_with(';')
 }
 
 /// Waits through a fail-over, but never repeats SQL that may have run.

@@ -80,9 +80,15 @@ pub(crate) fn execute(db: &Connection, sql: &[u8]) -> Result<String> {
 
 /// Refuses what would not reach the copiers, or would change how the log works.
 fn authorize(context: AuthContext<'_>) -> Authorization {
-    let harmless = ["table_info", "table_list", "index_list", "integrity_check", "user_version"];
+    // SQLite itself uses some of these, for ALTER TABLE, FTS5 and R*Tree.
+    let harmless = "table_info table_xinfo table_list index_info index_list foreign_key_list \
+                    foreign_key_check integrity_check quick_check user_version";
+    let readable = "data_version page_size page_count foreign_keys";
     let allowed = match context.action {
-        AuthAction::Pragma { pragma_name, .. } => harmless.contains(&&*pragma_name.to_lowercase()),
+        AuthAction::Pragma { pragma_name, pragma_value } => {
+            let among = |names: &str| names.split(' ').any(|n| n.eq_ignore_ascii_case(pragma_name));
+            among(harmless) || (pragma_value.is_none() && among(readable))
+        }
         AuthAction::Attach { .. } | AuthAction::Unknown { .. } => false,
         AuthAction::Insert { .. } => context.database_name != Some("temp"),
         _ => true,
@@ -112,5 +118,23 @@ fn show(value: ValueRef<'_>) -> String {
         ValueRef::Real(number) => format!("{number:?}"),
         ValueRef::Text(text) => String::from_utf8_lossy(text).chars().map(printable).collect(),
         ValueRef::Blob(bytes) => bytes.escape_ascii().to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Connection, execute};
+
+    #[test]
+    fn sqlite_may_use_its_own_pragmas_but_a_client_changes_no_setting() {
+        let db = Connection::open_in_memory().unwrap();
+        let sql = b"create table t (x); alter table t add column y default 1 check (y > 0);
+            create virtual table r using rtree(a, b, c); create virtual table f using fts5(a);
+            insert into f values ('one two'); select a from f('two'); pragma foreign_keys";
+        assert_eq!(execute(&db, sql).unwrap(), "one two\n1\n");
+        for sql in ["pragma page_size = 512", "pragma foreign_keys = 0", "pragma wal_checkpoint"] {
+            let error = execute(&db, sql.as_bytes()).unwrap_err();
+            assert!(error.to_string().contains("cannot be replicated"), "{error}");
+        }
     }
 }
