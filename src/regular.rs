@@ -2,12 +2,13 @@
 //!
 //! Opening needs care, because `difato retire` runs as root on files that another user owns.
 
-use std::fs::{self, File};
+use std::fs::{self, File, Metadata};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 pub(crate) use guard::read_file::open_regular;
-use nix::unistd::syncfs;
+use nix::unistd::{Uid, setgid, setgroups, setuid, syncfs};
 
 /// Above this number of files, the whole file system is synced instead of each file.
 const MANY: usize = 100;
@@ -35,4 +36,14 @@ fn sync_each(folder: &Path) -> io::Result<()> {
         }
     }
     sync(folder)
+}
+
+/// If this process runs as root, it goes on as the owner of `file`.
+pub(crate) fn become_owner(file: &Metadata) -> nix::Result<()> {
+    if Uid::effective().is_root() && file.uid() != 0 {
+        setgroups(&[])?;
+        setgid(file.gid().into())?;
+        setuid(file.uid().into())?;
+    }
+    Ok(())
 }

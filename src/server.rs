@@ -16,7 +16,7 @@ use shared_registers::cluster::{Cluster, Paths, ServerAddresses, names};
 use crate::cli::server::{MoveArgs, ServerCommand};
 use crate::cluster_text::{self, ClusterText};
 use crate::output;
-use crate::regular::sync;
+use crate::regular::{become_owner, sync};
 
 /// Runs `difato server`.
 pub(crate) fn run(command: &ServerCommand) -> Result<()> {
@@ -62,8 +62,13 @@ fn set_addresses(args: &MoveArgs) -> Result<(ServerAddresses, ServerAddresses)> 
 
 /// Replaces a file atomically. It keeps its owner and its mode, and a link to it stays a link.
 fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let path = path.canonicalize()?;
-    let (old, folder) = (path.metadata()?, path.parent().unwrap_or(&path));
+    let (mut path, mut old) = (std::path::absolute(path)?, path.symlink_metadata()?);
+    if old.is_symlink() {
+        // Whoever owns the folder can change the link, and must not lead root to another file.
+        become_owner(&path.parent().unwrap_or(&path).metadata()?)?;
+        (path, old) = (path.canonicalize()?, path.metadata()?);
+    }
+    let folder = path.parent().unwrap_or(&path);
     let new = tempfile::Builder::new().prefix(".cluster-").tempfile_in(folder)?;
     let mut file = new.as_file();
     file.write_all(bytes)?;

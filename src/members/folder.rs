@@ -17,7 +17,6 @@ use anyhow::{Context, Result};
 use client::directory;
 use coordination_client::sealing_key;
 use nix::fcntl::{Flock, FlockArg};
-use nix::unistd::{Uid, setgid, setgroups, setuid};
 use protocol::roster::{Conflict, Roster};
 use protocol::signing::SigningKey;
 use shared_registers::cluster::{ClientKeys, Cluster, HostKeys, Paths, load_keys, parse_keys};
@@ -26,7 +25,7 @@ use zeroize::Zeroizing;
 
 use super::list::{ClientList, roster_in_host_file};
 use crate::exit::bad_input;
-use crate::regular::{sync, sync_all};
+use crate::regular::{become_owner, sync, sync_all};
 
 const PRIVATE: u32 = 0o600;
 const PUBLIC: u32 = 0o644;
@@ -47,13 +46,8 @@ impl Folder {
     /// agent must be able to read the new files, and its links must not lead root elsewhere.
     pub(super) fn lock(&self) -> Result<Flock<File>> {
         let folder = File::open(self.paths.dir()).context("cannot open the cluster's folder")?;
-        let owner = folder.metadata()?;
-        if Uid::effective().is_root() && owner.uid() != 0 {
-            setgroups(&[])
-                .and_then(|()| setgid(owner.gid().into()))
-                .and_then(|()| setuid(owner.uid().into()))
-                .context("cannot become the owner of the cluster's folder")?;
-        }
+        become_owner(&folder.metadata()?)
+            .context("cannot become the owner of the cluster's folder")?;
         let lock = Flock::lock(folder, FlockArg::LockExclusive).map_err(|(_, error)| error);
         lock.context("cannot lock the cluster's folder")
     }
