@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use testing::processes::machines::{Machines, until};
+use testing::processes::machines::{Machines, run, until};
 
 #[test]
 #[ignore = "needs root, QEMU and vm/build-image: see tests/vm/main.rs"]
@@ -36,6 +36,16 @@ fn three_machines_order_requests_and_any_one_may_be_lost() {
     cluster.script("stop-guest", &[&other.to_string()]);
     assert_eq!(cluster.send("1", &["seven", "eight"]), [7, 8]);
     cluster.until_active(sequencer, 8);
+
+    // Running machines learn of a new client from their hosts.
+    let dir = cluster.dir().display().to_string();
+    let difato = format!("{dir}/bin/difato");
+    run(&[&difato, "client", "add", "--dir", &dir]);
+    for host in 0..3 {
+        let (host, list) = (format!("{dir}/hosts/{host}"), format!("{dir}/keys/clients.key"));
+        run(&[&difato, "client", "apply", "--dir", &host, &list]);
+    }
+    assert_eq!(cluster.send("4", &["nine"]), [9]);
 }
 
 #[test]
