@@ -83,8 +83,7 @@ impl Group {
         if count > 1 && end > u64::from(known) {
             return Err(bad_input(format!(
                 "--clients {count} needs clients {first} to {}, but the cluster has keys for \
-                 clients 0 to {}; use fewer, or create a cluster with more (`difato cluster init \
-                 --clients`)",
+                 clients 0 to {}; use fewer, or add some with `difato client add`",
                 end - 1,
                 known - 1
             )));
