@@ -12,6 +12,7 @@ let topic = "";
 let stream;
 let joined = false;
 let unseen = 0;
+let wasAtEnd = true;
 let lastPlace; // of the last message, until it is reported as read
 let state = {};
 let sending = Promise.resolve();
@@ -54,7 +55,8 @@ const isAtEnd = () => messages.scrollHeight - messages.scrollTop - messages.clie
 const scrollToEnd = () => messages.scrollTo(0, messages.scrollHeight);
 
 function noteReading() {
-  if (joined && isAtEnd() && !document.hidden) {
+  wasAtEnd = isAtEnd();
+  if (joined && wasAtEnd && !document.hidden) {
     unseen = 0;
     if (lastPlace) call("read", { place: lastPlace }).catch(complain);
     lastPlace = undefined;
@@ -230,6 +232,7 @@ $("jump").onclick = () => {
   messages.focus();
 };
 messages.onscroll = document.onvisibilitychange = noteReading;
+window.onresize = () => wasAtEnd && scrollToEnd();
 window.onhashchange = () => location.reload();
 window.onbeforeunload = (event) => {
   if ($("text").value) event.preventDefault();

@@ -14,6 +14,7 @@ use coordination_client::{
     SpaceOptions, Who, key, secret,
 };
 use futures_util::future::join_all;
+use shared_registers::cluster::Paths;
 
 use crate::directory::{Cluster, Gate, Person, Topic, put};
 use crate::limits::{CLUSTERS, MOVED_BYTES, PEOPLE};
@@ -46,6 +47,12 @@ pub(crate) async fn init(service: &Service, people: &[(String, u32)]) -> Result<
 pub(crate) async fn invite(service: &Service, people: &[(String, u32)]) -> Result<()> {
     service.load().await?;
     check_people(service, people)?;
+    for (number, cluster) in service.look(|all| all.clusters.clone()) {
+        // Missing files are reported at the end, and do not hold up the invitation.
+        if let Ok(log) = service.space(number, LOG) {
+            check_clients(&log, &cluster.name, people.iter().map(|(_, client)| *client))?;
+        }
+    }
     if service.look(|all| all.keys.is_empty()) {
         decide(service, new_key(service, BTreeSet::from([0]))?).await?;
     }
@@ -64,8 +71,10 @@ pub(crate) async fn invite(service: &Service, people: &[(String, u32)]) -> Resul
 
 fn check_people(service: &Service, people: &[(String, u32)]) -> Result<()> {
     let mut all = service.look(|all| all.people.clone());
+    let revoked = client::directory::load(&Paths::new(&service.dir))?.revoked;
     for (name, client) in people {
-        seal(service, 0, &secret(""), *client).with_context(|| format!("cannot invite {name}"))?;
+        ensure!(!revoked.contains(client), "client {client} is revoked; give {name} another");
+        check_clients(&service.home, &service.dir.to_string_lossy(), [*client])?;
         for (id, Person { name: other, .. }) in &all {
             if id == client {
                 ensure!(other == name, "client {id} is called {other}; give {name} another client");
@@ -75,6 +84,15 @@ fn check_people(service: &Service, people: &[(String, u32)]) -> Result<()> {
         }
         all.insert(*client, Person { name: name.clone(), removed: false });
         ensure!(all.len() <= PEOPLE, "a chat has at most {PEOPLE} people, with the removed ones");
+    }
+    Ok(())
+}
+
+/// Refuses ids that a cluster lacks. A client that is added there later would get their rights.
+fn check_clients(space: &Space, name: &str, clients: impl IntoIterator<Item = u32>) -> Result<()> {
+    for client in clients {
+        let is_known = space.put(key!["key"], secret("")).readers(&[client]).operation().is_ok();
+        ensure!(is_known, "the cluster {name} has no client {client}; see `difato client add`");
     }
     Ok(())
 }
@@ -128,6 +146,7 @@ pub(crate) async fn add_cluster(service: &Service, dir: &Path, name: Option<&str
         let used = space.name == DIRECTORY || (space.name == LOG && space.entries > 0);
         ensure!(!used, "the cluster in {} belongs to another chat; give a new one", dir.display());
     }
+    check_clients(&connection.space_unchecked(LOG), &name, service.look(|all| all.members()))?;
     locked(&service.connections).insert(number, connection);
     register(service, number, name, dir).await?;
     update_cluster(service, number).await

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::{Args, value_parser};
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
@@ -22,6 +22,8 @@ use crate::{Task, admin};
 const MESSAGE_BYTES: usize = 100;
 /// How many people write at once for the rate, each in a topic of its own.
 const WRITERS: usize = 20;
+/// How many people connect at once.
+const JOINING: usize = 20;
 /// The pause before each timed message. Servers space a client's news by up to 50 ms.
 const PAUSE: Duration = Duration::from_millis(60);
 const PATIENCE: Duration = Duration::from_secs(90);
@@ -118,23 +120,25 @@ impl Person {
 }
 
 async fn gather(dir: &Path, count: u32, topic: impl Fn(u32) -> String) -> Result<Vec<Person>> {
-    let mut people = Vec::new();
+    let (mut people, mut joining) = (Vec::new(), Vec::new());
     for id in 1..=count {
         let (session, topic) = (Session::open(dir, Some(id), None)?, topic(id));
         let (running, feed) = (session.clone().run(), Feed::join(&session, &topic));
         let background = Task::spawn(async move { drop(running.await) });
-        let mut person = Person { session, topic, feed, _background: background };
-        while !matches!(person.event().await?, Event::Joined) {}
-        people.push(person);
+        joining.push(Person { session, topic, feed, _background: background });
+        if joining.len() == JOINING || id == count {
+            for person in &mut joining {
+                while !matches!(person.event().await?, Event::Joined) {}
+            }
+            people.append(&mut joining);
+        }
     }
     Ok(people)
 }
 
 async fn dismiss(people: Vec<Person>) {
     let sessions = Vec::from_iter(people.into_iter().map(|person| person.session));
-    for session in sessions {
-        session.close().await;
-    }
+    join_all(sessions.iter().map(|session| session.close())).await;
 }
 
 async fn delay(people: &mut [Person], time: Duration) -> Result<Row> {

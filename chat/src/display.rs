@@ -90,7 +90,11 @@ impl Display {
         if let Display::Script { json: false, .. } = self {
             return Ok(writeln!(io::stderr(), "{}", text::visible(line))?);
         }
-        self.answer(format!("-- {line}"), object)
+        let mut line = format!("-- {line}");
+        if let Display::Terminal { editor, .. } = self {
+            line = text::wrap(&line, editor.columns(), "   ").join("\n");
+        }
+        self.answer(line, object)
     }
 
     /// Brings a terminal up to date.

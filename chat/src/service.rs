@@ -151,7 +151,9 @@ impl Service {
                 inside.display()
             )
         })?;
-        let connection = Coordination::connect(dir, Some(self.me))?;
+        let connection = Coordination::connect(dir, Some(self.me)).with_context(|| {
+            format!("cannot use the cluster {} in {}", wanted.name, dir.display())
+        })?;
         Ok(connections.entry(cluster).or_insert(connection).space_unchecked(name))
     }
 

@@ -101,7 +101,7 @@ class Terminal(ChatTest):
         self.keys(wrapped, "Home")
         self.sees("end")
         self.ana_says("no key was pressed", ODD)
-        self.sees(ODD_SHOWN[-4:])
+        self.sees("🚒")
         self.assertEqual(self.tmux("display", "-p", "#{window_bell_flag}"), "0\n")
         self.keys("<", "End", ">")
         self.sees("end>")
