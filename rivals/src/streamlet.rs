@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 use shared_registers::codec::Malformed;
 use shared_registers::ids::Micros;
 
-use self::messages::{Block, Fetch, Header, NotarizedBlock, StreamletMessage, Vote};
+use self::messages::{Block, Fetch, Header, NotarizedBlock, Segment, StreamletMessage, Vote};
 use self::tree::Tree;
 use crate::canary::{RivalCanary, broken};
 use crate::crypto::{Hash, Signed, Votes};
@@ -128,8 +128,8 @@ impl Streamlet {
                     self.count_votes();
                 }
             }
-            Message::Streamlet(StreamletMessage::Notarized { from, blocks, tip }) => {
-                self.on_notarized(from, blocks, tip)?;
+            Message::Streamlet(StreamletMessage::Notarized(segment)) => {
+                self.on_notarized(&segment)?;
             }
             Message::Streamlet(StreamletMessage::Fetch(fetch)) => {
                 require(self.replica.keys.verify(&fetch))?;
@@ -165,18 +165,19 @@ impl Streamlet {
         Ok(())
     }
 
-    fn on_notarized(
-        &mut self,
-        from: u16,
-        blocks: Vec<NotarizedBlock>,
-        tip: Hash,
-    ) -> Result<(), Invalid> {
+    fn on_notarized(&mut self, segment: &Signed<Segment>) -> Result<(), Invalid> {
+        let (from, blocks, tip) = (segment.signer, &segment.body.blocks, segment.body.tip);
         require(from < self.replica.config.n() && blocks.len() <= PAGE)?;
         let (count, mut above, mut newest) = (blocks.len() as u64, 0, None);
         for notarized in blocks {
             let vote = notarized.block.vote();
             let Some(header) = self.tree.place(&notarized.block, vote) else {
-                self.ask(from, tip);
+                // A liar must not use up the one question that a correct server gets.
+                if self.replica.keys.verify(segment) {
+                    self.ask(from, tip);
+                } else {
+                    self.replica.invalid += 1;
+                }
                 break;
             };
             if self.tree.header(header.hash).is_none() {
@@ -185,7 +186,7 @@ impl Streamlet {
                     self.replica.invalid += 1;
                     break;
                 }
-                self.attach(header, notarized);
+                self.attach(header, notarized.clone());
                 newest = Some(header.hash);
             }
             above = header.height;
@@ -196,6 +197,7 @@ impl Streamlet {
         // A page of blocks that are already final repeats the answer of a faster server.
         let was_useful = newest.is_some() || above >= self.tree.final_height() + count;
         if count == PAGE as u64 && was_useful && self.tree.header(tip).is_none() {
+            require(self.replica.keys.verify(segment))?;
             self.fetch(from, Fetch { tip, above });
         }
         Ok(())
@@ -218,8 +220,8 @@ impl Streamlet {
     }
 
     fn send_blocks(&mut self, to: Recipient, blocks: Vec<NotarizedBlock>, tip: Hash) {
-        let from = self.replica.keys.id();
-        self.replica.send(to, StreamletMessage::Notarized { from, blocks, tip });
+        let segment = self.replica.keys.sign(Segment { blocks, tip });
+        self.replica.send(to, StreamletMessage::Notarized(segment));
     }
 
     /// The leader votes for its block in the same step, so `voted` also prevents a second proposal.

@@ -12,15 +12,9 @@ pub enum StreamletMessage {
     Propose(Signed<Block>),
     /// A vote.
     Vote(Signed<Vote>),
-    /// Adjacent blocks, the lowest first. Their votes prove them, so this needs no signature.
-    Notarized {
-        /// The server to ask for the blocks around them.
-        from: u16,
-        /// The blocks.
-        blocks: Vec<NotarizedBlock>,
-        /// The end of the chain that they belong to.
-        tip: Hash,
-    },
+    /// Notarized blocks. Their votes prove them, so the signature is checked only before the signer
+    /// is asked for more.
+    Notarized(Signed<Segment>),
     /// A question for missing blocks.
     Fetch(Signed<Fetch>),
 }
@@ -86,6 +80,19 @@ pub struct NotarizedBlock {
     pub block: Block,
     /// The votes, sorted by server.
     pub votes: Vec<Signed<Vote>>,
+}
+
+/// A part of a notarized chain.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Segment {
+    /// Adjacent blocks, the lowest first.
+    pub blocks: Vec<NotarizedBlock>,
+    /// The end of the chain that they belong to.
+    pub tip: Hash,
+}
+
+impl Signable for Segment {
+    const KIND: &'static str = "segment";
 }
 
 /// Asks for a part of a chain.

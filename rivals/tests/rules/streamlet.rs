@@ -3,8 +3,8 @@
 use rivals::config::{Protocol, RivalConfig};
 use rivals::crypto::{Hash, Keys};
 use rivals::message::{Message, RequestBatch};
-use rivals::server::Note;
-use rivals::streamlet::messages::{Block, NotarizedBlock, StreamletMessage};
+use rivals::server::{Note, Recipient};
+use rivals::streamlet::messages::{Block, NotarizedBlock, Segment, StreamletMessage};
 use shared_registers::ids::Micros;
 
 use crate::{Machine, config};
@@ -29,7 +29,8 @@ fn notarized(config: RivalConfig, epochs: &[u64], voters: &[u16]) -> Vec<Message
         let vote = block.vote();
         let votes = voters.iter().map(|id| Keys::simulated(config, *id).sign(vote)).collect();
         let blocks = vec![NotarizedBlock { block, votes }];
-        StreamletMessage::Notarized { from: 1, blocks, tip: vote.block }.into()
+        let segment = Keys::simulated(config, 1).sign(Segment { blocks, tip: vote.block });
+        StreamletMessage::Notarized(segment).into()
     });
     messages.collect()
 }
@@ -96,4 +97,20 @@ fn with_one_of_three_dead_three_live_leaders_in_a_row_take_seven_epochs() {
         found += u32::from(in_a_row == 3);
     }
     assert_eq!((20_000.0 / f64::from(found)).round(), 7.0);
+}
+
+#[test]
+fn a_liar_cannot_use_up_the_question_for_missing_blocks_in_the_name_of_another() {
+    let block = chain(&[2, 3]).pop().unwrap();
+    let (tip, blocks) = (block.vote().block, vec![NotarizedBlock { block, votes: vec![] }]);
+    let mut forged = Keys::simulated(byzantine(), 3).sign(Segment { blocks, tip: Hash([7; 32]) });
+    forged.signer = 1;
+    let real = notarized(byzantine(), &[2, 3], &[1, 2, 3]).pop().unwrap();
+    let inbox = vec![StreamletMessage::Notarized(forged).into(), real];
+    let sent = Machine::new(byzantine(), 0).step(9, inbox).messages;
+    let questions = sent.into_iter().filter_map(|(to, message)| match message {
+        Message::Streamlet(StreamletMessage::Fetch(fetch)) => Some((to, fetch.body.tip)),
+        _ => None,
+    });
+    assert_eq!(questions.collect::<Vec<_>>(), [(Recipient::Server(1), tip)]);
 }
