@@ -88,13 +88,19 @@ impl RivalClient {
         if !is_awaited || reply.result.len() > MAX_PAYLOAD_BYTES || !self.keys.verify(&signed) {
             return None;
         }
-        if self.keys.config().protocol == Protocol::Bft2f {
+        let has_versions = self.keys.config().protocol == Protocol::Bft2f;
+        if has_versions {
             let version = reply.version.as_ref().filter(|own| own.signer == signed.signer)?;
             self.versions.add(version, &self.keys).then_some(())?;
         }
         pending.replies.insert(signed.signer, reply.clone());
-        if pending.replies.values().filter(|other| agree(reply, other)).count() < needed {
+        let agreeing = pending.replies.values().filter(|other| agree(reply, other));
+        if agreeing.clone().count() < needed {
             return None;
+        }
+        if has_versions {
+            let versions = agreeing.filter_map(|other| other.version.as_ref());
+            versions.for_each(|version| self.versions.add_agreed(version));
         }
         self.accepted = reply.version.as_ref().map(|version| version.body);
         self.pending = None;

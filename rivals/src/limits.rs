@@ -28,7 +28,8 @@ pub const NUMBER_WINDOW: u64 = 64;
 pub const LOG_INTERVALS: u64 = 4;
 /// How often the timeout of a view doubles.
 pub const MAX_DOUBLINGS: u32 = 5;
-/// Versions of each server that are kept for comparison.
+/// Versions of each server that are kept for comparison: this many of all that were seen, and this
+/// many of those behind the own history.
 pub const KEPT_VERSIONS: usize = 256;
 
 /// Connections that a server accepts before they show the cluster's token.

@@ -112,6 +112,9 @@ fn check(world: &mut World, finished: bool) -> Vec<String> {
         verdicts.push(("proofs", forks::check_proofs(world)));
         if forks::histories(world).len() > 1 {
             world.count("forked history");
+            if world.notes.iter().any(|(_, _, note)| matches!(note, Note::Convicted(_))) {
+                world.count("fork with a proof");
+            }
         }
     } else {
         verdicts.push(("finality", voting::check_finality(world)));

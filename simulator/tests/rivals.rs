@@ -20,6 +20,7 @@ fn seeds_pass_and_only_too_many_liars_fork_a_history() {
         let all: Vec<_> = (1..=12).map(|seed| checked(rival, seed, &options)).collect();
         let forked = all.iter().any(|report| report.faults.contains_key("forked history"));
         assert_eq!(forked, rival == Rival::Bft2fForks);
+        assert_eq!(forked, all.iter().any(|one| one.faults.contains_key("fork with a proof")));
         assert!(forked || all.iter().all(|report| report.delivered > 0));
         assert_eq!(all[0].hash, run(rival, 1, &options).hash);
         if rival == Rival::Bft2f {

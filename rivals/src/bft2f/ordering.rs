@@ -151,7 +151,7 @@ impl Bft2f {
     /// Records the batch with which the ledger now ends, and drops what was open up to it.
     pub(super) fn append_to_log(&mut self, decision: Decision) {
         let last = decision.version.number;
-        decision.commits.iter().for_each(|version| self.versions.add_checked(version));
+        decision.commits.iter().for_each(|version| self.versions.add_agreed(version));
         self.log.insert(last, decision);
         self.slots.retain(|number, _| *number > last);
         self.prepared = None;

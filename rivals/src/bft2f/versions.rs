@@ -51,12 +51,33 @@ impl fmt::Display for ForkProof {
     }
 }
 
+/// By server, then by number and view: the highest [`KEPT_VERSIONS`] for each server.
+#[derive(Clone, Debug, Default)]
+struct Kept(BTreeMap<u16, BTreeMap<(u64, u64), Signed<Version>>>);
+
+impl Kept {
+    /// The version with the same server, number and view.
+    fn counterpart(&self, version: &Signed<Version>) -> Option<&Signed<Version>> {
+        self.0.get(&version.signer)?.get(&(version.body.number, version.body.view))
+    }
+
+    fn insert(&mut self, version: &Signed<Version>) {
+        let kept = self.0.entry(version.signer).or_default();
+        kept.entry((version.body.number, version.body.view)).or_insert_with(|| version.clone());
+        if kept.len() > KEPT_VERSIONS {
+            kept.pop_first();
+        }
+    }
+}
+
 /// The newest version of each server. It also keeps some earlier ones, because the two sides of a
 /// fork rarely end at the same number.
 #[derive(Clone, Debug, Default)]
 pub struct VersionVector {
-    /// By server, then by number and view: at most [`KEPT_VERSIONS`] for each server.
-    versions: BTreeMap<u16, BTreeMap<(u64, u64), Signed<Version>>>,
+    /// Whatever was signed. A liar can fill its part with invented numbers or views.
+    seen: Kept,
+    /// The quorums behind the own history. Invented versions cannot displace these.
+    agreed: Kept,
     /// At most one for each server, in the order in which they were found.
     proofs: Vec<ForkProof>,
 }
@@ -64,8 +85,7 @@ pub struct VersionVector {
 impl VersionVector {
     /// Adds a version and compares it with the known ones. Returns false if it is forged.
     pub fn add(&mut self, version: &Signed<Version>, keys: &Keys) -> bool {
-        let place = (version.body.number, version.body.view);
-        if self.versions.get(&version.signer).and_then(|kept| kept.get(&place)) == Some(version) {
+        if self.seen.counterpart(version) == Some(version) {
             return true;
         }
         let is_valid = keys.verify(version);
@@ -76,16 +96,18 @@ impl VersionVector {
     }
 
     pub(super) fn add_checked(&mut self, version: &Signed<Version>) {
-        let kept = self.versions.entry(version.signer).or_default();
-        let place = (version.body.number, version.body.view);
-        let known = kept.entry(place).or_insert_with(|| version.clone());
-        let proof = (known.body != version.body).then(|| ForkProof(known.clone(), version.clone()));
-        if kept.len() > KEPT_VERSIONS {
-            kept.pop_first();
+        let known = [self.seen.counterpart(version), self.agreed.counterpart(version)];
+        let other = known.into_iter().flatten().find(|known| known.body != version.body).cloned();
+        if let Some(other) = other {
+            self.convict(ForkProof(other, version.clone()));
         }
-        if let Some(proof) = proof {
-            self.convict(proof);
-        }
+        self.seen.insert(version);
+    }
+
+    /// Adds a checked version from the quorum of a committed batch or an accepted result.
+    pub(crate) fn add_agreed(&mut self, version: &Signed<Version>) {
+        self.add_checked(version);
+        self.agreed.insert(version);
     }
 
     pub(super) fn has_convicted(&self, server: u16) -> bool {
@@ -101,11 +123,11 @@ impl VersionVector {
 
     /// The newest version of each server, sorted by server.
     pub fn newest(&self) -> Vec<Signed<Version>> {
-        self.versions.values().filter_map(|kept| kept.values().next_back()).cloned().collect()
+        self.seen.0.values().filter_map(|kept| kept.values().next_back()).cloned().collect()
     }
 
     pub(crate) fn kept(&self) -> impl Iterator<Item = &Signed<Version>> {
-        self.versions.values().flat_map(BTreeMap::values)
+        self.seen.0.values().chain(self.agreed.0.values()).flat_map(BTreeMap::values)
     }
 
     /// One proof for each server that is known to have lied.

@@ -7,6 +7,7 @@ use rivals::bft2f::versions::{Version, VersionVector};
 use rivals::client::{RivalClient, SubmitError};
 use rivals::config::Protocol;
 use rivals::crypto::{Hash, Keys};
+use rivals::limits::KEPT_VERSIONS;
 use rivals::message::{Message, Request, request_id};
 use rivals::server::{Head, Note, Recipient};
 
@@ -174,4 +175,26 @@ fn only_two_signed_digests_for_one_view_and_number_are_a_proof() {
     assert_eq!(vector.newest(), [version(1, 1, 6, 3), version(2, 0, 5, 4)]);
     vector.add(&version(1, 0, 5, 9), &keys(0));
     assert!(matches!(vector.proofs(), [proof] if proof.liar() == 1 && proof.is_valid(&keys(3))));
+}
+
+#[test]
+fn a_flood_of_invented_numbers_or_views_does_not_save_a_liar_from_the_proof() {
+    let lie = |view, number| keys(0).sign(Version { view, number, digest: Hash([7; 32]) });
+    let tell = |cluster: &mut Cluster, view, number| {
+        let mut vector = VersionVector::default();
+        assert!(vector.add(&lie(view, number), &keys(1)));
+        cluster.clients[0].compare(&vector);
+        cluster.machines[2].step(1, vec![Commit(lie(view, number)).into()]).notes
+    };
+    for same_number in [false, true] {
+        let mut cluster = Cluster::new();
+        for high in u64::MAX - KEPT_VERSIONS as u64..=u64::MAX {
+            tell(&mut cluster, high, if same_number { 1 } else { high });
+        }
+        cluster.submit(0);
+        cluster.run(1, without(3));
+        let notes = tell(&mut cluster, 0, 1);
+        assert!(matches!(&notes[..], [Note::Convicted(proof)] if proof.liar() == 0), "{notes:?}");
+        assert!(matches!(cluster.clients[0].versions().proofs(), [proof] if proof.liar() == 0));
+    }
 }
