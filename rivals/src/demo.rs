@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use self::options::Action;
 pub use self::options::DemoOptions;
 use self::watcher::Watcher;
-use crate::config::Protocol;
+use crate::config::{Protocol, RivalConfig};
 use crate::processes::cluster::{Cluster, Figures};
 use crate::processes::{Launcher, RunError, now};
 
@@ -160,10 +160,42 @@ impl Demo<'_> {
         let json = json!({"event": "finished", "answered": answered, "wrong": wrong,
             "one_order": one_order, "tolerated": tolerated});
         show(Line::new(text, json))?;
-        if tolerated && (wrong > 0 || !one_order) {
+        if !kept_promise(config, &self.options.faulty, wrong, one_order) {
             let why = "the protocol broke its promise; please report this output as a bug";
             return Err(RunError::Failed(why.into()).into());
         }
         Ok(())
+    }
+}
+
+/// Whether the protocol allows this outcome. Only liars can excuse one; dead servers never do.
+fn kept_promise(config: RivalConfig, faulty: &[u16], wrong: u64, one_order: bool) -> bool {
+    let liars = (0..config.n()).filter(|id| faulty.contains(id)).count();
+    let f = usize::from(config.f);
+    let outvoted = if config.protocol == Protocol::Bft2f { 2 * f } else { f };
+    (one_order || liars > f) && (wrong == 0 || liars > outvoted)
+}
+
+#[cfg(test)]
+mod tests {
+    use shared_registers::ids::Micros;
+
+    use super::*;
+
+    #[test]
+    fn only_enough_liars_excuse_two_orders_or_a_wrong_result() {
+        for (protocol, faulty, two_orders, wrong_result) in [
+            (Protocol::StreamletCrash, &[][..], false, false),
+            (Protocol::StreamletByzantine, &[1, 1], false, false),
+            (Protocol::StreamletByzantine, &[1, 2], true, true),
+            (Protocol::Bft2f, &[1], false, false),
+            (Protocol::Bft2f, &[1, 2], true, false),
+            (Protocol::Bft2f, &[1, 2, 3], true, true),
+        ] {
+            let config = RivalConfig::new(protocol, 1, 2, Micros(1000));
+            assert!(kept_promise(config, faulty, 0, true));
+            assert_eq!(kept_promise(config, faulty, 0, false), two_orders);
+            assert_eq!(kept_promise(config, faulty, 1, true), wrong_result);
+        }
     }
 }

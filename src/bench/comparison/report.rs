@@ -41,9 +41,11 @@ impl Profile {
 
     pub(super) fn rival(protocol: Protocol) -> Profile {
         let (trusted, hops, with_f_plus_1_faulty) = match protocol {
-            Protocol::StreamletCrash => {
-                ("all servers and the network", 6, "one order, but no progress")
-            }
+            Protocol::StreamletCrash => (
+                "all servers and the network",
+                6,
+                "crashed: one order, no progress; one liar: nothing",
+            ),
             Protocol::StreamletByzantine => {
                 ("signatures", 6, "nothing: clients can be told anything")
             }
