@@ -25,7 +25,8 @@ pub enum ClientError {
     /// `f + 1` servers do not hold the client's reply keys.
     #[error(
         "the MACs of {servers} of {n} servers do not verify: the keys in {key_file} do not match \
-         theirs; they were revoked or rotated, or belong to another cluster; use a current key file"
+         theirs; they were revoked or rotated, or belong to another cluster; get the current key \
+         file and cluster.toml"
     )]
     WrongKey {
         /// How many servers' handshakes failed.
