@@ -88,12 +88,13 @@ pack() {
 
 # Builds static programs reproducibly from the sources in $root, and prints their folder.
 build_static() {
-    local folder=${CARGO_TARGET_DIR:-$root/target} program programs=()
-    for program; do programs+=(--bin "$program"); done
+    local folder=${CARGO_TARGET_DIR:-$root/target} program
     command -v "${CARGO:-cargo}" >/dev/null || refuse "cargo was not found; install Rust (see README.md), or build on a machine that has it"
     # shellcheck source=static.sh
     . "$root/vm/static.sh"
-    # With --workspace, shared dependencies are built only once.
-    (cd "$root" && "${CARGO:-cargo}" build --release --locked --quiet --workspace "${programs[@]}" --target "$static_target" --target-dir "$folder") >&2 || return
+    # One at a time, so that no program gets features and crates that only another one needs.
+    for program; do
+        (cd "$root" && "${CARGO:-cargo}" build --release --locked --quiet -p "$program" --bin "$program" --target "$static_target" --target-dir "$folder") >&2 || return
+    done
     echo "$folder/$static_target/release"
 }
