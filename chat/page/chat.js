@@ -1,6 +1,8 @@
 // The chat's page. Text from people reaches the document only as text nodes.
 
 const KEPT_MESSAGES = 5000;
+const QUIET_MS = 1000;
+const RETRY_MS = 1000;
 const GONE = "the chat program does not answer; start it, and open the link that it prints";
 
 const $ = (id) => document.getElementById(id);
@@ -10,12 +12,15 @@ const messages = $("messages");
 
 let topic = "";
 let stream;
+let retry;
 let joined = false;
 let unseen = 0;
 let wasAtEnd = true;
 let lastPlace; // of the last message, until it is reported as read
 let state = {};
 let sending = Promise.resolve();
+let unsaved = 0; // messages that the chat program has not confirmed
+const refused = []; // their texts, until they go back into the box
 let logRequest;
 let audio;
 
@@ -83,6 +88,13 @@ function ring() {
 function append(list) {
   messages.append(...list.map(render));
   lastPlace = list.at(-1)?.place ?? lastPlace;
+  while (messages.childElementCount > KEPT_MESSAGES) {
+    const first = messages.firstChild;
+    if (first.id === "unread") {
+      first.textContent = "You stopped earlier; the log has the messages in between";
+      first.nextSibling.remove();
+    } else first.remove();
+  }
 }
 
 // Rebuilds a list only if it has changed, and keeps the keyboard's focus in it.
@@ -126,13 +138,15 @@ const handlers = {
     append(list);
     unseen += list.length;
     if (list.some((message) => message.mention)) ring();
-    if (follows) {
-      while (messages.childElementCount > KEPT_MESSAGES) messages.firstChild.remove();
-      scrollToEnd();
-    }
+    if (follows) scrollToEnd();
     noteReading();
   },
   problem: ({ text }) => complain(new Error(text)),
+  crowded({ text }) {
+    stream.close();
+    if ($("trouble").textContent !== text) $("trouble").textContent = text;
+    retry = setTimeout(listen, RETRY_MS);
+  },
   state(now) {
     const follows = isAtEnd();
     fill("topics", now.topics, state.topics, topicItem);
@@ -163,6 +177,11 @@ async function enter(name) {
   $("topic").textContent = topic;
   $("new-topic").value = "";
   $("text").focus();
+  listen();
+}
+
+function listen() {
+  clearTimeout(retry);
   stream?.close();
   reset();
   stream = new EventSource(`/api/events?${new URLSearchParams({ topic, token })}`);
@@ -185,10 +204,19 @@ function send() {
   $("text").value = "";
   complain();
   scrollToEnd();
+  const note = element("li", {},
+    element("b", {}, "Not saved yet, keep this page open: "), element("bdi", {}, message.text));
+  const timer = setTimeout(() => $("unsaved").append(note), QUIET_MS);
+  unsaved += 1;
   // One request at a time keeps the order.
   sending = sending.then(() => call("send", message)).catch((error) => {
-    restore(message.text);
+    refused.push(message.text);
     complain(error);
+  }).finally(() => {
+    clearTimeout(timer);
+    note.remove();
+    unsaved -= 1;
+    if (unsaved === 0 && refused.length > 0) restore(refused.splice(0).join("\n"));
   });
 }
 
@@ -235,6 +263,6 @@ messages.onscroll = document.onvisibilitychange = noteReading;
 window.onresize = () => wasAtEnd && scrollToEnd();
 window.onhashchange = () => location.reload();
 window.onbeforeunload = (event) => {
-  if ($("text").value) event.preventDefault();
+  if ($("text").value || unsaved > 0) event.preventDefault();
 };
 enter(link.get("topic") ?? "");

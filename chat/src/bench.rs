@@ -123,7 +123,7 @@ async fn gather(dir: &Path, count: u32, topic: impl Fn(u32) -> String) -> Result
     let (mut people, mut joining) = (Vec::new(), Vec::new());
     for id in 1..=count {
         let (session, topic) = (Session::open(dir, Some(id), None)?, topic(id));
-        let (running, feed) = (session.clone().run(), Feed::join(&session, &topic));
+        let (running, feed) = (session.clone().run(), Feed::join(&session, &topic, None));
         let background = Task::spawn(async move { drop(running.await) });
         joining.push(Person { session, topic, feed, _background: background });
         if joining.len() == JOINING || id == count {

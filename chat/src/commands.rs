@@ -11,7 +11,7 @@ use shared_registers::ids::ClientId;
 use crate::arguments::{Arguments, ClusterCommand, Command};
 use crate::directory::{Directory, Person};
 use crate::log::Query;
-use crate::service::Service;
+use crate::service::{LOG, Service};
 use crate::{admin, console, text};
 
 /// One line of a result, as text and as JSON.
@@ -84,7 +84,19 @@ async fn execute(service: &Service, command: &Command, json: bool) -> Result<()>
 
 async fn export(service: &Service, topic: &str, json: bool) -> Result<()> {
     service.load().await?;
-    let (messages, _) = service.read(topic, service.topic(topic)?, Query::ALL).await?;
+    let at = service.topic(topic)?;
+    let (messages, _) = service.read(topic, at, Query::ALL).await?;
+    let log = service.space(at.cluster, LOG)?.info().await?;
+    // The service does not tell whose the bytes are, so they may all be one person's.
+    if log.used_bytes >= log.options.share() / 8 * 7 {
+        let [used, share, all] =
+            [log.used_bytes, log.options.share(), log.options.bytes].map(|it| it >> 10);
+        writeln!(
+            io::stderr(),
+            "warning: old messages may be missing: the cluster's log holds {used} KiB, and drops \
+             the oldest beyond {share} KiB of one person or {all} KiB in all; keep earlier exports"
+        )?;
+    }
     let rows = messages.iter().map(|message| {
         let said = message.body.text.replace('\n', "\n    | ");
         (format!("{} {}: {said}", message.time(), message.name), message.json("message", topic))

@@ -56,7 +56,7 @@ async fn talk(session: &Arc<Session>, arguments: &Arguments) -> Result<()> {
     let page = site.map(serve);
     let mut console = Console {
         stays: !display.is_terminal() && (arguments.follow || page.is_some()),
-        sets_marks: display.is_terminal() || page.is_none(),
+        has_page: page.is_some(),
         session: session.clone(),
         display,
         room: Room::enter(session, arguments.topic.clone()),
@@ -66,6 +66,7 @@ async fn talk(session: &Arc<Session>, arguments: &Arguments) -> Result<()> {
         trouble: None,
         progress: Instant::now(),
         waiting: 0,
+        lines: 0,
         refused: 0,
     };
     console.run().await?;
@@ -85,7 +86,7 @@ struct Room {
 impl Room {
     fn enter(session: &Arc<Session>, topic: String) -> Room {
         Room {
-            feed: Feed::join(session, &topic),
+            feed: Feed::join(session, &topic, session.mark(&topic)),
             topic,
             joined: false,
             has_failed: false,
@@ -110,14 +111,16 @@ struct Console {
     next: Option<Typed>,
     /// Whether it goes on after the input has ended.
     stays: bool,
-    /// Whether a message counts as read once it is printed.
-    sets_marks: bool,
+    /// With a page, a message that was printed may still be unread.
+    has_page: bool,
     /// The messages that were shown as waiting.
     marked: BTreeSet<u64>,
     trouble: Option<String>,
     /// When input came, or some of it was worked off.
     progress: Instant,
     waiting: usize,
+    /// Lines that were read.
+    lines: usize,
     /// Lines that had an error.
     refused: usize,
 }
@@ -131,7 +134,11 @@ impl Console {
                 Some(command) if !self.is_due(&command) => self.next = Some(command),
                 Some(Typed::Exit) => return Ok(()),
                 Some(Typed::Send(_)) if self.is_script_blocked() => {
-                    return self.notice("the outbox is full; the rest of the input was not sent");
+                    return Err(Error::Unavailable(SCRIPT_PATIENCE)).context(format!(
+                        "the outbox is full with {WAITING} messages, which go out at the next \
+                         start; repeat the input from line {} on",
+                        self.lines
+                    ));
                 }
                 Some(command) => self.execute(command).or_else(|error| self.refuse(&error))?,
                 None => {}
@@ -140,6 +147,7 @@ impl Console {
             tokio::select! {
                 line = self.display.line(), if has_input && self.next.is_none() => {
                     self.progress = Instant::now();
+                    self.lines += 1;
                     match line.map(|line| typed::parse(&line?)) {
                         Some(Ok(command)) => self.next = Some(command),
                         Some(Err(error)) => self.refuse(&error)?,
@@ -316,8 +324,11 @@ impl Console {
                     let rings = service.is_mentioned(message.sender, &message.body.text);
                     self.display.message(("message", topic), message, rings)?;
                 }
-                if self.sets_marks && !(self.room.joined && messages.is_empty()) {
+                let has_news = !(self.room.joined && messages.is_empty());
+                if has_news && !self.has_page {
                     self.session.set_mark(topic, complete);
+                } else if has_news && self.display.is_terminal() {
+                    self.session.set_terminal_mark(topic, complete);
                 }
                 if !self.room.joined {
                     self.progress = Instant::now();

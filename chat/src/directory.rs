@@ -58,6 +58,8 @@ pub(crate) struct Directory {
     pub(crate) keys: BTreeMap<u32, SecretValue>,
     pub(crate) clusters: BTreeMap<u32, Cluster>,
     pub(crate) topics: BTreeMap<String, Topic>,
+    /// The topics, by the revision that created them.
+    by_age: BTreeSet<(Revision, String)>,
     /// The topic and the client of each valid presence entry.
     pub(crate) present: BTreeMap<Key, (String, u32)>,
     /// The rank of the entry in use, by the first two fields of its key. Reads overtake the watch.
@@ -127,8 +129,9 @@ impl Directory {
             && is_permanent(entry)
             && text::label(name).is_ok_and(|label| label == name)
             && let Some(topic) = self.outranking::<Topic>(entry, rank)
+            && self.topics.insert(name.to_owned(), topic).is_none()
         {
-            self.topics.insert(name.to_owned(), topic);
+            self.by_age.insert((entry.created, name.to_owned()));
         }
     }
 
@@ -168,9 +171,44 @@ impl Directory {
         present.filter_map(|(_, client)| self.name(*client)).collect()
     }
 
+    /// At most `most` topics: the present one, those with people online, and then the oldest.
+    pub(crate) fn main_topics(&self, present: &str, most: usize) -> BTreeSet<&String> {
+        let online = self.present.values().filter(|(_, client)| self.name(*client).is_some());
+        let others = online.map(|it| &it.0).chain(self.by_age.iter().map(|it| &it.1));
+        let mut chosen = BTreeSet::new();
+        for name in [present].into_iter().chain(others.map(String::as_str)) {
+            if chosen.len() == most {
+                break;
+            }
+            chosen.extend(self.topics.get_key_value(name).map(|it| it.0));
+        }
+        chosen
+    }
+
     /// How many people are online in the topics of a cluster.
     pub(crate) fn load(&self, cluster: u32) -> usize {
         self.online_where(|name| self.topics.get(name).is_some_and(|it| it.cluster == cluster))
             .len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coordination_client::key;
+
+    use super::*;
+
+    #[test]
+    fn a_flood_of_topics_does_not_hide_those_in_use() {
+        let mut all = Directory::default();
+        for (created, name) in (1..).zip(["old", "00", "01", "busy", "here"]) {
+            all.topics.insert(name.into(), Topic { cluster: 0, part: 0, closed: false });
+            all.by_age.insert((created, name.into()));
+        }
+        for (client, topic, removed) in [(1u32, "busy", false), (2, "00", true)] {
+            all.people.insert(client, Person { name: client.to_string(), removed });
+            all.present.insert(key!["online", topic, client], (topic.into(), client));
+        }
+        assert_eq!(Vec::from_iter(all.main_topics("here", 3)), ["busy", "here", "old"]);
     }
 }

@@ -56,7 +56,8 @@ impl Display {
         let (editor, day) = match self {
             Display::Terminal { editor, day } => (editor, day),
             Display::Script { json, .. } => {
-                let line = format!("{time} {name}: {}", said.replace('\n', "\\n"));
+                let said = said.replace('\\', r"\\").replace('\n', r"\n");
+                let line = format!("{time} {name}: {said}");
                 return commands::print([(line, message.json(kind, topic))], *json);
             }
         };

@@ -36,14 +36,15 @@ pub(crate) struct Feed {
 }
 
 impl Feed {
-    pub(crate) fn join(session: &Arc<Session>, topic: &str) -> Feed {
+    /// `mark` is where the person has stopped reading.
+    pub(crate) fn join(session: &Arc<Session>, topic: &str, mark: Option<Place>) -> Feed {
         let mut presences = locked(&session.presences);
         presences.retain(|_, task| task.strong_count() > 0);
         let start = || Arc::new(Task::spawn(stay_online(session.clone(), topic.to_owned())));
         let presence = presences.get(topic).and_then(Weak::upgrade).unwrap_or_else(start);
         presences.insert(topic.to_owned(), Arc::downgrade(&presence));
         let (out, events) = mpsc::channel(QUEUED);
-        let reader = Reader { topic: topic.to_owned(), out, complete: None };
+        let reader = Reader { topic: topic.to_owned(), out, mark, complete: None };
         Feed { events, _reader: Task::spawn(reader.run(session.clone())), _presence: presence }
     }
 }
@@ -51,6 +52,7 @@ impl Feed {
 struct Reader {
     topic: String,
     out: mpsc::Sender<Event>,
+    mark: Option<Place>,
     complete: Option<Place>,
 }
 
@@ -77,13 +79,12 @@ impl Reader {
         let has_moved =
             |all: &Directory| all.topics.get(&topic).is_some_and(|it| it.part != at.part);
         if self.complete.is_none() {
-            let mark = session.mark(&topic);
-            let query = Query { last: CONTEXT, after: mark, sender: None };
+            let query = Query { last: CONTEXT, after: self.mark, sender: None };
             let (messages, end) = tokio::select! {
                 read = service.read(&topic, at, query) => read?,
                 () = service.until(has_moved) => return Ok(()),
             };
-            self.greet(messages, mark, end).await;
+            self.greet(messages, end).await;
         }
         tokio::select! {
             failed = self.follow(service, at) => failed,
@@ -91,8 +92,8 @@ impl Reader {
         }
     }
 
-    async fn greet(&mut self, mut messages: Vec<Message>, mark: Option<Place>, end: Place) {
-        let read = messages.partition_point(|it| mark.is_none_or(|mark| it.place <= mark));
+    async fn greet(&mut self, mut messages: Vec<Message>, end: Place) {
+        let read = messages.partition_point(|it| self.mark.is_none_or(|mark| it.place <= mark));
         let unread = messages.split_off(read);
         self.emit(Event::Earlier(messages)).await;
         if !unread.is_empty() {
@@ -106,6 +107,7 @@ impl Reader {
     async fn follow(&mut self, service: &Service, at: Topic) -> Result<()> {
         let missed = Query { last: 0, after: self.complete, sender: None };
         let (messages, end) = service.read(&self.topic, at, missed).await?;
+        self.until_open(service, at).await;
         self.deliver(messages, end).await;
         let (space, range) = (service.space(at.cluster, LOG)?, log::written(&self.topic, at.part));
         let mut watch = service.ask(|| space.watch(range.clone()).after(end.revision)).await?;
@@ -117,8 +119,16 @@ impl Reader {
             let news = news.map_err(|error| service.explain(error))?;
             let entries: Vec<Entry> = news.events.into_iter().filter_map(|it| it.new).collect();
             let messages = service.decrypt(&self.topic, &entries).await?;
+            self.until_open(service, at).await;
             self.deliver(messages, Place::end(at.part, news.complete)).await;
         }
+    }
+
+    /// What a member writes into a closed topic by hand may miss the copy, so it is not shown. If
+    /// the topic moves, this never returns, and the reader goes on from the copy.
+    async fn until_open(&self, service: &Service, at: Topic) {
+        let is_open = |now: &Topic| now.part == at.part && !now.closed;
+        service.until(|all| all.topics.get(&self.topic).is_some_and(is_open)).await;
     }
 
     /// `complete` is right wherever this is cancelled.

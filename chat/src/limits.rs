@@ -35,6 +35,8 @@ pub(crate) const CONTEXT: usize = 20;
 pub(crate) const HISTORY: usize = 500;
 /// Rows that the line editor takes on the screen.
 pub(crate) const EDITOR_ROWS: usize = 8;
+/// Open pages. Each holds one of a browser's six connections to a host, and sending needs one.
+pub(crate) const TABS: usize = 5;
 /// Topics that the page lists.
 pub(crate) const LISTED_TOPICS: usize = 500;
 /// Characters that are shown of a waiting message.

@@ -1,6 +1,6 @@
 //! Reads a topic's log from its end. Entries go in, and messages come out in the service's order.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use coordination_client::Field::Int;
@@ -89,17 +89,36 @@ impl Service {
 
     /// Decrypts entries, and leaves out those that are no messages.
     pub(crate) async fn decrypt(&self, topic: &str, entries: &[Entry]) -> Result<Vec<Message>> {
-        let open_all = |all: &Directory| -> Vec<Message> {
-            entries.iter().filter_map(|entry| open(all, topic, entry)).collect()
-        };
-        let mut messages = self.look(open_all);
-        if messages.len() < entries.len() {
-            // A message can arrive before its key or its sender's name.
-            self.refresh(Range::Between(Some(key!["key"]), Some(key!["online"]))).await?;
-            messages = self.look(open_all);
-        }
+        self.fetch_keys_and_names(entries).await?;
+        let mut messages: Vec<Message> =
+            self.look(|all| entries.iter().filter_map(|entry| open(all, topic, entry)).collect());
         messages.sort_by_key(|message| message.place);
         Ok(messages)
+    }
+
+    /// A message can arrive before its key or its sender's name. Only single entries are read,
+    /// because a member can fill any range of the directory.
+    async fn fetch_keys_and_names(&self, entries: &[Entry]) -> Result<()> {
+        // Unlike `Range::Key`, this is no error for an entry that a member has made unreadable.
+        let only = |key: Key| Range::Between(Some(key.clone()), Some(key.with(false)));
+        let wanted = entries.iter().filter_map(|entry| key_version(&entry.value)).max();
+        let newest = || self.look(|all| all.keys.keys().next_back().copied());
+        // Versions have no gaps, so any number of invented ones costs one read.
+        while let Some(version) = newest()
+            && Some(version) < wanted
+        {
+            self.refresh(only(key!["key", version + 1, self.me])).await?;
+            if newest() == Some(version) {
+                break;
+            }
+        }
+        let senders: BTreeSet<u32> = entries.iter().filter_map(origin).map(|it| it.1).collect();
+        for sender in senders {
+            if !self.look(|all| all.people.contains_key(&sender)) {
+                self.refresh(only(key!["name", sender])).await?;
+            }
+        }
+        Ok(())
     }
 
     /// The wanted messages, oldest first, and the place up to which they are complete.

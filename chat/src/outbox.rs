@@ -82,7 +82,10 @@ impl Outbox {
         {
             let record = serde_json::from_slice::<Record>(line).map_err(anyhow::Error::from);
             let applied = record.and_then(|record| outbox.apply(record));
-            applied.context("its file `outbox` is damaged, or was written with another key")?;
+            applied.context(
+                "its file `outbox` is damaged, or was written with another key; remove that file \
+                 to start without its unsent messages",
+            )?;
         }
         outbox.compact()?;
         Ok(outbox)

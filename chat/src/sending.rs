@@ -23,6 +23,9 @@ use crate::outbox::{Record, Waiting};
 use crate::service::LOG;
 use crate::session::Session;
 
+const CHANGING: &str =
+    "client 0 is changing the chat; if that takes long, it must run `difato chat init`";
+
 /// Runs a sender for each topic, so that a closed one does not hold up the others.
 pub(crate) async fn run(session: Arc<Session>) {
     let (mut senders, mut busy) = (JoinSet::new(), BTreeMap::new());
@@ -77,10 +80,12 @@ async fn send_some(session: &Session, topic: &str) -> Result<()> {
         bail!("the topic is being moved; if that takes long, client 0 must repeat the move");
     }
     let log = service.space(route.at.cluster, LOG)?;
-    // A message is handed only to a cluster that answers. Until then, it can be taken back.
-    let gate = test_of_gate(session, &log, route.gate).await?;
+    // Guests also see a write that fails. So a message is handed over only if the gate has shown,
+    // after it was typed, that the key is current. Until then, it can be taken back.
+    let newest = locked(&session.outbox).waiting.last().map_or(0, |it| it.number);
+    let gate = pass_gate(session, &log, route.gate).await?;
     settle_earlier_parts(session, topic, route.at).await?;
-    let messages = hand_over(session, topic, route.at.part)?;
+    let messages = hand_over(session, topic, route.at.part, newest)?;
     let mut batch = Batch::default().when(gate);
     for Waiting { body, .. } in &messages {
         let sealed = body.seal(route.version, &route.key, (topic, route.at.part, service.me));
@@ -105,15 +110,20 @@ async fn send_some(session: &Session, topic: &str) -> Result<()> {
     confirm(session, topic, route.at.part, &messages, &done)
 }
 
-async fn test_of_gate(session: &Session, log: &Space, gate: Gate) -> Result<Test> {
+/// Fails if the gate was replaced. Returns the test that the write must repeat.
+async fn pass_gate(session: &Session, log: &Space, gate: Gate) -> Result<Test> {
     let gates = Range::Under(key!["gate"]);
-    let count = Get { limit: Some(0), ..Get::new(gates.clone()) };
-    // A restored cluster has no leases, and so no gate until client 0 makes the next one.
-    Ok(if session.service.page(log, &count).await?.count == 0 {
-        Test::absent(gates)
-    } else {
-        Test::new(key!["gate", gate.number], Compare::Equal, Subject::Created(gate.created))
-    })
+    let same = Test::new(key!["gate", gate.number], Compare::Equal, Subject::Created(gate.created));
+    // A new or restored cluster has no gate until client 0 makes one.
+    let none = Test::absent(gates);
+    let known = if gate.created == 0 { none.clone() } else { same };
+    let batch = Batch::default().when(known.clone()).otherwise(Batch::default().when(none.clone()));
+    let done = session.service.ask(|| log.batch(batch.clone())).await?.outcome;
+    match &done.outcomes[..] {
+        _ if done.passed => Ok(known),
+        [Outcome::Batch(inner)] if inner.passed => Ok(none),
+        _ => bail!(CHANGING),
+    }
 }
 
 /// Receipts do not move with a topic. Its copied log shows which messages have arrived.
@@ -129,10 +139,11 @@ async fn settle_earlier_parts(session: &Session, topic: &str, at: Topic) -> Resu
     locked(&session.outbox).record(Record::Gone(unsure.iter().map(|it| it.number).collect()))
 }
 
-/// Notes that the next messages may arrive, and returns them as they were before.
-fn hand_over(session: &Session, topic: &str, part: u32) -> Result<Vec<Waiting>> {
+/// Notes that the next messages up to `newest` may arrive, and returns them as they were before.
+fn hand_over(session: &Session, topic: &str, part: u32, newest: u64) -> Result<Vec<Waiting>> {
     let mut outbox = locked(&session.outbox);
-    let next = outbox.waiting.iter().filter(|it| it.topic == topic).take(BATCH);
+    let next =
+        outbox.waiting.iter().filter(|it| it.topic == topic && it.number <= newest).take(BATCH);
     let next: Vec<Waiting> = next.cloned().collect();
     outbox.record(Record::Tried(next.iter().map(|it| it.number).collect(), Some(part)))?;
     Ok(next)
@@ -166,7 +177,7 @@ fn confirm(
         }
     }
     if gone.is_empty() && !done.outcome.passed {
-        bail!("client 0 is changing the chat; if that takes long, it must run `difato chat init`");
+        bail!(CHANGING);
     }
     outbox.record(Record::Gone(gone))
 }

@@ -99,7 +99,7 @@ impl Service {
     where
         F: IntoFuture<Output = Result<T, Error>>,
     {
-        let mut answer = pin!(async {
+        let answer = async {
             loop {
                 match call().await {
                     Err(error) if self.patient && error.is_transient() => {}
@@ -107,12 +107,8 @@ impl Service {
                 }
                 sleep(RETRY).await;
             }
-        });
-        if let Ok(result) = timeout(QUIET, &mut answer).await {
-            return result;
-        }
-        let _late = self.late.clone();
-        answer.await
+        };
+        note_if_late(&self.late, sleep(QUIET), answer).await
     }
 
     /// Puts a refusal into the chat's terms.
@@ -262,9 +258,42 @@ impl Service {
     }
 }
 
+/// Holds a clone of `late` from the end of `quiet` until the answer comes.
+async fn note_if_late<T>(late: &Arc<()>, quiet: impl Future, answer: impl Future<Output = T>) -> T {
+    let mut answer = pin!(answer);
+    tokio::select! {
+        biased;
+        result = &mut answer => return result,
+        _ = quiet => {}
+    }
+    let _late = late.clone();
+    answer.await
+}
+
 fn no_chat() -> anyhow::Error {
     anyhow!(
         "this cluster has no chat; give the folder of the chat's first cluster, or ask the person \
          who has client 0 to run `difato chat init NAME=CLIENT ...`"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use tokio::sync::Notify;
+
+    use super::*;
+
+    #[test]
+    fn a_request_is_late_only_between_the_quiet_time_and_its_answer() {
+        let (late, quiet, answer) = (Arc::new(()), Notify::new(), Notify::new());
+        let mut request = pin!(note_if_late(&late, quiet.notified(), answer.notified()));
+        let mut done_and_late =
+            || (request.as_mut().now_or_never().is_some(), Arc::strong_count(&late) > 1);
+        assert_eq!(done_and_late(), (false, false));
+        quiet.notify_one();
+        assert_eq!(done_and_late(), (false, true));
+        answer.notify_one();
+        assert_eq!(done_and_late(), (true, false));
+    }
 }

@@ -28,7 +28,7 @@ pub(crate) struct Session {
     pub(crate) sent: Mutex<BTreeMap<String, Place>>,
     /// By topic: the task that keeps this person online, for as long as a feed holds it.
     pub(crate) presences: Mutex<BTreeMap<String, Weak<Task>>>,
-    /// By topic: where the person has stopped reading.
+    /// By topic: where the person has stopped reading. By [`page_key`]: where the page is behind.
     marks: Mutex<BTreeMap<String, Place>>,
     marked: Notify,
     marks_file: PathBuf,
@@ -129,12 +129,33 @@ impl Session {
         locked(&self.marks).get(topic).copied()
     }
 
+    pub(crate) fn page_mark(&self, topic: &str) -> Option<Place> {
+        let marks = locked(&self.marks);
+        marks.get(&page_key(topic)).or(marks.get(topic)).copied()
+    }
+
+    /// Notes that the person has read up to here.
     pub(crate) fn set_mark(&self, topic: &str, place: Place) {
+        self.change_marks(|marks| {
+            marks.insert(topic.to_owned(), place);
+            marks.remove(&page_key(topic));
+        });
+    }
+
+    /// Leaves the page's mark where it is: nobody may be looking at the terminal that serves it.
+    pub(crate) fn set_terminal_mark(&self, topic: &str, place: Place) {
+        self.change_marks(|marks| {
+            let before = marks.insert(topic.to_owned(), place);
+            marks.entry(page_key(topic)).or_insert(before.unwrap_or(place));
+        });
+    }
+
+    fn change_marks(&self, change: impl FnOnce(&mut BTreeMap<String, Place>)) {
         let mut marks = locked(&self.marks);
-        if marks.len() >= MARKS && !marks.contains_key(topic) {
+        while marks.len() > MARKS {
             marks.pop_first();
         }
-        marks.insert(topic.to_owned(), place);
+        change(&mut marks);
         self.marked.notify_one();
     }
 
@@ -144,6 +165,11 @@ impl Session {
         // If this fails, some messages are shown as new again.
         let _ = outbox::replace(&self.marks_file, &content);
     }
+}
+
+/// No topic has a colon in its name.
+fn page_key(topic: &str) -> String {
+    format!("{topic}:page")
 }
 
 pub(crate) fn too_long() -> anyhow::Error {

@@ -8,13 +8,14 @@ use axum::http::StatusCode;
 use axum::response::sse::{self, Sse};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use crate::feed::{Event, Feed};
-use crate::limits::{LISTED_TOPICS, REFRESH};
+use crate::limits::{LISTED_TOPICS, REFRESH, TABS};
 use crate::message::{Message, Place};
 use crate::session::Session;
 use crate::{locked, text};
@@ -61,6 +62,7 @@ pub(crate) fn router(session: &Arc<Session>, first_topic: &str) -> Router {
         .route("/api/unsend", post(unsend))
         .route("/api/log", post(log))
         .route("/api/read", post(read))
+        .layer(Extension(Arc::new(Semaphore::new(TABS))))
         .with_state(session.clone());
     api.merge(local_web::files(&[
         ("/", include_str!("../page/index.html")),
@@ -93,15 +95,29 @@ async fn read(State(session): Shared, Json(asked): Json<Asked>) -> Answer {
 }
 
 /// The person is in the topic for as long as this stream is open.
-async fn events(State(session): Shared, Query(asked): Query<Asked>) -> Result<Response, Refused> {
+async fn events(
+    State(session): Shared,
+    Extension(tabs): Extension<Arc<Semaphore>>,
+    Query(asked): Query<Asked>,
+) -> Result<Response, Refused> {
+    let Ok(_permit) = tabs.try_acquire_owned() else {
+        // A page cannot read the body of a stream that has failed.
+        let text = format!("the chat is open in {TABS} other tabs; close one to read here");
+        let only = event(&json!({"type": "crowded", "text": text}));
+        return Ok(Sse::new(futures_util::stream::iter([only])).into_response());
+    };
     let (topic, mut ticks) = (text::label(&asked.topic)?, interval(REFRESH));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let tab = Tab { feed: Feed::join(&session, &topic), session, topic, ticks, state: Value::Null };
+    let feed = Feed::join(&session, &topic, session.page_mark(&topic));
+    let tab = Tab { feed, session, topic, ticks, state: Value::Null, _permit };
     let stream = futures_util::stream::unfold(tab, |mut tab: Tab| async move {
-        let data = tab.next().await.to_string();
-        Some((Ok::<_, Infallible>(sse::Event::default().data(data)), tab))
+        Some((event(&tab.next().await), tab))
     });
     Ok(Sse::new(stream).keep_alive(sse::KeepAlive::default()).into_response())
+}
+
+fn event(data: &Value) -> Result<sse::Event, Infallible> {
+    Ok(sse::Event::default().data(data.to_string()))
 }
 
 /// One open page.
@@ -112,6 +128,7 @@ struct Tab {
     ticks: Interval,
     /// What the page was last told.
     state: Value,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Tab {
@@ -130,7 +147,10 @@ impl Tab {
     }
 
     fn translate(&self, event: Event) -> Value {
-        let list = |kind: &str, all: Vec<Message>| json!({"type": kind, "messages": describe(&self.session, &all)});
+        let list = |kind: &str, all: Vec<Message>| {
+            let messages = describe(&self.session, &all);
+            json!({"type": kind, "messages": messages})
+        };
         match event {
             Event::Earlier(messages) => list("earlier", messages),
             Event::New(messages, _) => list("new", messages),
@@ -143,7 +163,7 @@ impl Tab {
     fn present_state(&self) -> Value {
         let (waiting, trouble) = (self.session.overdue(), self.session.trouble());
         self.session.service.look(|all| {
-            let topics = Vec::from_iter(all.topics.keys().take(LISTED_TOPICS));
+            let topics = all.main_topics(&self.topic, LISTED_TOPICS);
             let people = Vec::from_iter(all.people.values().map(|person| &person.name));
             json!({
                 "type": "state", "name": all.name(self.session.service.me), "topics": topics,

@@ -10,10 +10,11 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from selenium.webdriver.common.keys import Keys
-from support import DIFATO, PATIENCE, BrowserTest, CommandTest, until
+from support import DIFATO, PATIENCE, BrowserTest, CommandTest, Process, until
 
 ODD = "<b>x</b> \x1b[2J \u202egnp.exe שלום 你好 🚒"
 ODD_SHOWN = "<b>x</b> <U+001B>[2J <U+202E>gnp.exe שלום 你好 🚒"
+WITH_PAGE = ["--client", "1", "--web", "127.0.0.1:0"]
 
 
 class ChatTest(CommandTest):
@@ -43,8 +44,6 @@ class ChatTest(CommandTest):
         self.difato("put", *place, "topic/incident", value)
         self.difato(*self.chat, "init")
 
-
-class Terminal(ChatTest):
     def tmux(self, *args: str, text: str = "") -> str:
         command = ["tmux", "-u", "-f", "/dev/null", "-S", str(self.folder / "tmux"), *args]
         env = {**os.environ, "LC_ALL": "C.UTF-8"}
@@ -60,6 +59,8 @@ class Terminal(ChatTest):
             error.add_note(self.screen())
             raise
 
+
+class Terminal(ChatTest):
     def keys(self, *keys: str) -> None:
         self.tmux("send-keys", *keys)
 
@@ -151,7 +152,8 @@ class Page(ChatTest, BrowserTest):
 
     def test_a_person_chats_with_the_keyboard(self) -> None:
         self.ana_says(*(f"line {n}" for n in range(30)))
-        url = self.start(*self.chat, "--client", "1", "--web", "127.0.0.1:0").url()
+        client = self.start(*self.chat, *WITH_PAGE)
+        url = client.url()
         self.check_access(url)
         self.resize(1000, 700)
         self.browser.get(url)
@@ -191,6 +193,42 @@ class Page(ChatTest, BrowserTest):
         self.find("#new-topic").send_keys("#Network", Keys.ENTER)
         self.wait_for_text('#topics [aria-current="true"]', "network")
         self.assertEqual(self.text("#messages"), "")
+        self.check_stopped_client(client)
+
+    def check_stopped_client(self, client: Process) -> None:
+        warns = "return !dispatchEvent(new Event('beforeunload', {cancelable: true}))"
+        client.child.send_signal(signal.SIGSTOP)
+        self.addCleanup(client.child.send_signal, signal.SIGCONT)
+        self.find("#text").send_keys("held up", Keys.ENTER)
+        self.wait_for_text("#unsaved", "held up")
+        self.screenshot("chat-unsaved")
+        self.assertTrue(self.browser.execute_script(warns))
+        client.child.send_signal(signal.SIGCONT)
+        self.wait_for_text(".own", "held up")
+        until("the message is saved", lambda: not self.text("#unsaved li"))
+        self.assertFalse(self.browser.execute_script(warns))
+
+    def test_the_terminal_that_serves_the_page_leaves_its_line_alone(self) -> None:
+        self.ana_says("read")
+        self.difato(*self.chat, "--client", "1")
+        self.ana_says(*(f"missed {n}" for n in range(30)))
+        self.tmux("new-session", "-d", "-x", "200", "-y", "60", DIFATO, *self.chat, *WITH_PAGE)
+        self.addCleanup(self.tmux, "kill-server")
+        self.sees("missed 29")
+        self.open_as_sixth_tab(next(it for it in self.screen().split() if it.startswith("http:")))
+        self.wait_for_text("#messages", "missed 29")
+        self.assertEqual(self.text("#unread + .message p"), "missed 0")
+
+    def open_as_sixth_tab(self, url: str) -> None:
+        link = urlsplit(url)
+        tabs = [http.client.HTTPConnection(link.netloc, timeout=PATIENCE) for _ in range(5)]
+        for tab in tabs:
+            self.addCleanup(tab.close)
+            tab.request("GET", f"/api/events?topic=incident&{link.fragment}")
+            self.assertEqual(tab.getresponse().status, 200)
+        self.browser.get(url)
+        self.wait_for_text("#trouble", "open in 5 other tabs")
+        tabs[0].close()
 
     def check_access(self, url: str) -> None:
         link = urlsplit(url)

@@ -7,12 +7,14 @@ use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::{ChildStdin, Command};
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use testing::processes::command::{CommandLine, CommandOutput, Running, faulty};
 use testing::processes::{Builder, Cluster, Role, path, until};
 
 use crate::DIFATO;
+use crate::up::{interrupt, up};
 
 fn builder() -> Builder {
     Builder::new(DIFATO).application("coordination").clients(21)
@@ -147,7 +149,7 @@ fn twenty_people_see_one_log_while_servers_die_and_a_guest_lies() {
 
 #[test]
 fn what_is_typed_without_a_quorum_survives_a_restart_and_goes_out_once() {
-    let cluster = builder().start();
+    let mut cluster = builder().start();
     chat(&cluster, "init rui=1 ana=2").run().done();
     let (mut rui, ana) =
         (Person::join(&cluster, 1, "general"), Person::join(&cluster, 2, "general"));
@@ -170,14 +172,35 @@ fn what_is_typed_without_a_quorum_survives_a_restart_and_goes_out_once() {
     fs::write(&outbox, before).unwrap();
     script(&cluster, 1, "last\n").done();
     assert_eq!(ana.log(4), ["rui: first", "rui: second", "rui: third", "rui: last"]);
+    says_nothing_in_the_first_second(&mut cluster);
+}
+
+/// A slow machine cannot fail this: a remark may come at any time, only not early.
+fn says_nothing_in_the_first_second(cluster: &mut Cluster) {
+    let victims = [1, 2].map(|steps| cluster.after_sequencer(steps));
+    let began = Instant::now();
+    let rui = Person::join(cluster, 1, "general");
+    for (victim, words) in victims.into_iter().zip(["still here", "does not answer"]) {
+        cluster.kill(Role::Guest, victim);
+        rui.types("still here");
+        until(&format!("a client prints {words}"), || {
+            let output = rui.0.stdout();
+            let is_calm = !["notice", "waiting", "error"].iter().any(|it| output.contains(it));
+            assert!(is_calm || began.elapsed() >= Duration::from_secs(1), "{output}");
+            output.contains(words)
+        });
+        rui.log(1);
+    }
 }
 
 #[test]
 fn a_topic_moves_while_people_type() {
-    let (first, second) = (builder().start(), builder().start());
+    // Both run under the first one's permit. To wait for another while holding it could deadlock.
+    let (first, second) = (builder().start(), builder().init());
+    let servers = up(&second);
     chat(&first, "init rui=1 ana=2").run().done();
     let people = [1, 2].map(|id| Person::join(&first, id, "general"));
-    chat(&first, "cluster add --name second").args([path(&second.folder.dir)]).run().done();
+    chat(&first, "cluster add --name second").args([path(&second.dir)]).run().done();
     chat(&first, "invite tom=3").run().done();
     let topics = || chat(&first, "topics").run().done();
     until("both are online", || topics().contains(r#"["ana","rui"]"#));
@@ -213,6 +236,7 @@ fn a_topic_moves_while_people_type() {
         assert_eq!(own, Vec::from_iter((0..=typed).map(|n| format!("{name}: {n}"))));
     }
     assert_eq!(said(&script(&first, 3, "/logs 3\n").done(), "log"), log[log.len() - 3..]);
+    interrupt(servers);
 }
 
 #[test]

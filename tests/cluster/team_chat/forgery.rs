@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use coordination_client::{Coordination, Range, Space, SpaceOptions, key, pattern, secret};
+use coordination_client::{
+    Batch, Coordination, Put, Range, Space, SpaceOptions, key, pattern, secret,
+};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use testing::processes::Cluster;
 use testing::processes::clients::runtime;
 
-use super::{Person, assert_refused, builder, chat, export, said, script};
+use super::{Person, assert_refused, builder, chat, export, holds, said, script};
 
 /// Uses a space through the library.
 fn by_hand(
@@ -78,6 +80,54 @@ fn only_client_0_decides_who_reads_and_under_which_name() {
     catches_up_without_the_history(&cluster, &rui);
 }
 
+#[test]
+fn a_sender_that_has_missed_a_removal_gives_the_guests_nothing() {
+    let cluster = builder().start();
+    chat(&cluster, "init rui=1 eve=2").run().done();
+    let rui = Person::join(&cluster, 1, "general");
+    // This is how a removal looks to a client whose directory is behind.
+    by_hand(&cluster, (0, "chat-log"), async |log| {
+        let old = log.list(Range::Under(key!["gate"])).await?.entries[0].lease.unwrap();
+        log.put(key!["gate"], "").numbered().await?;
+        log.end_lease(old).await?;
+        Ok(())
+    });
+    rui.types("not for eve");
+    rui.sees("client 0 is changing the chat");
+    // The registers have every request, and one with a message has the key of its receipt.
+    let was_handed_over = || holds(&cluster.folder.dir.join("registers"), "sent");
+    assert!(!was_handed_over());
+    chat(&cluster, "remove eve").run().done();
+    assert_eq!(rui.log(1), ["rui: not for eve"]);
+    assert!(was_handed_over());
+}
+
+#[test]
+fn a_stolen_key_cannot_flush_the_log() {
+    const LOG_BYTES: usize = 256 << 10;
+    const JUNK_BYTES: usize = 2 << 10;
+    let cluster = builder().start();
+    chat(&cluster, "init rui=1 ana=2").run().done();
+    resize(&cluster, "chat-log", LOG_BYTES as u64);
+    script(&cluster, 1, "evidence\n").done();
+    script(&cluster, 2, "before the theft\n").done();
+    let before = chat(&cluster, "export general").run();
+    assert!(before.stdout.contains("before the theft") && before.stderr.is_empty(), "{before}");
+    by_hand(&cluster, (2, "chat-log"), async |log| {
+        let junk = Put::new(key!["log", "general", 0], vec![1u8; JUNK_BYTES]);
+        let then = vec![Put { numbered: true, ..junk }.into(); 8];
+        let batch = Batch { then, ..Batch::default() };
+        for _ in 0..2 * LOG_BYTES / (8 * JUNK_BYTES) {
+            log.batch(batch.clone()).await?;
+        }
+        Ok(())
+    });
+    script(&cluster, 1, "afterwards\n").done();
+    let after = chat(&cluster, "export general").run();
+    assert!(after.code == Some(0) && after.stderr.contains("may be missing"), "{after}");
+    assert_eq!(said(&after.stdout, "message"), ["rui: evidence", "rui: afterwards"]);
+}
+
 fn forge_directory(cluster: &Cluster) {
     by_hand(cluster, (2, "chat"), async |space| {
         let name = r#"{"name":"boss","removed":false}"#;
@@ -86,6 +136,7 @@ fn forge_directory(cluster: &Cluster) {
         for version in [2, 9] {
             space.put(key!["key", version, 1], secret([0u8; 32])).readers(&[1]).await?;
         }
+        space.put(key!["key", 3, 3], "").readers(&[2]).await?;
         let closed = r#"{"cluster":0,"part":1,"closed":true}"#;
         space.put(key!["topic", "general", 1], closed).await?;
         space.put(key!["topic", "blocked"], closed).await?;
@@ -104,6 +155,7 @@ fn forge_log(cluster: &Cluster) {
         log.put(at.clone(), others).numbered().await?;
         log.put(key!["log", "general", 0, 5, 5, 1], others).await?;
         log.put(at.clone(), "rubbish").numbered().await?;
+        log.put(at.clone(), "\x01 an invented version of the key").numbered().await?;
         log.put(at.clone(), own).numbered().readers(&[1, 3]).await?;
         let lease = log.grant_lease(None, Duration::from_secs(600)).await?;
         log.put(at.clone(), own).numbered().lease(lease.number).await?;
