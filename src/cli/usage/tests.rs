@@ -12,7 +12,7 @@ fn a_typing_error_gets_a_suggestion() {
         ("stauts", "'stauts'; did you mean 'status'?"),
         ("LOCK", "did you mean 'lock'?"),
         ("watchd", "did you mean 'watch'?"),
-        ("init c", "did you mean 'cluster init'?"),
+        ("init c", "did you mean 'cluster init' or 'chat init'?"),
         ("lease grnat", "did you mean 'grant'?"),
         ("send --timout 5", "did you mean '--timeout'?"),
         ("cluster init c --application cordination", "did you mean 'coordination'?"),
