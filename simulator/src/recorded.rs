@@ -57,6 +57,7 @@ impl Recorded {
         let lying = vec![false; self.clients as usize];
         let liveness_bound = self.liveness_bound;
         let facts = Facts {
+            held_up: Micros(0),
             cluster,
             n,
             f: n / 2,

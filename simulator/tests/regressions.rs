@@ -73,3 +73,12 @@ fn rare_crashes_raise_no_false_alarm() {
         .into_iter()
         .for_each(|seed| passes(seed, &Options::default()));
 }
+
+/// A frame that was delayed just before the faults ended keeps the news behind it waiting.
+#[test]
+fn news_behind_a_delayed_frame_is_not_late() {
+    let overrides = Overrides { coordination: true, ..Overrides::default() };
+    for seed in [642_171_356, 642_171_441] {
+        passes(seed, &Options { overrides, ..Options::default() });
+    }
+}

@@ -62,6 +62,8 @@ pub struct Facts {
     pub lying: Vec<bool>,
     /// All requests must complete within this time after the fault phase.
     pub liveness_bound: Micros,
+    /// For how long after the fault phase a delayed frame can still block its connection.
+    pub held_up: Micros,
     /// A description of the work still pending at the end of the run.
     pub complaint: Option<String>,
     /// Whether the application is the coordination service.
@@ -74,7 +76,8 @@ impl Facts {
         let lying = plan.clients.iter().map(|client| client.lying).collect();
         let (cluster, liveness_bound) = (CLUSTER, LIVENESS_BOUND);
         let coordination = plan.service.is_some();
-        Facts { cluster, n: plan.n, f: plan.f, lying, liveness_bound, complaint, coordination }
+        let (n, f, held_up) = (plan.n, plan.f, plan.payload.held_up);
+        Facts { cluster, n, f, lying, liveness_bound, held_up, complaint, coordination }
     }
 
     /// Whether a client follows the protocol.
@@ -134,7 +137,8 @@ mod made_up {
     pub(super) fn facts() -> Facts {
         let lying = vec![false, true];
         let (cluster, liveness_bound) = (CLUSTER, LIVENESS_BOUND);
-        Facts { cluster, n: 3, f: 1, lying, liveness_bound, complaint: None, coordination: false }
+        let (held_up, complaint, coordination) = (Micros(0), None, false);
+        Facts { cluster, n: 3, f: 1, lying, liveness_bound, held_up, complaint, coordination }
     }
 
     /// Runs a checker on these events, spaced one millisecond apart.

@@ -92,20 +92,20 @@ pub(super) fn of(
             _ => {}
         }
     }
-    note_spread(events, &mut all);
+    note_spread(events, facts, &mut all);
     Ok((all, undone))
 }
 
 /// Sets [`Ordered::everywhere`].
-fn note_spread(events: &Events, all: &mut BTreeMap<OrderNumber, Ordered>) {
+fn note_spread(events: &Events, facts: &Facts, all: &mut BTreeMap<OrderNumber, Ordered>) {
     let mut settled = Micros(0);
     let mut last = BTreeMap::new();
     for (at, event) in events {
         match event {
-            Event::Healed { .. }
-            | Event::HostRecovered { .. }
-            | Event::GuestStarted { .. }
-            | Event::Restored { .. } => settled = *at,
+            Event::Healed { .. } => settled = at.plus(facts.held_up),
+            Event::HostRecovered { .. } | Event::GuestStarted { .. } | Event::Restored { .. } => {
+                settled = settled.max(*at);
+            }
             Event::Delivered { order, .. } => drop(last.insert(*order, *at)),
             _ => {}
         }
