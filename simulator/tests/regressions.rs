@@ -78,7 +78,8 @@ fn rare_crashes_raise_no_false_alarm() {
 #[test]
 fn news_behind_a_delayed_frame_is_not_late() {
     let overrides = Overrides { coordination: true, ..Overrides::default() };
+    let options = Options { overrides, ..Options::default() };
     for seed in [642_171_356, 642_171_441] {
-        passes(seed, &Options { overrides, ..Options::default() });
+        passes(seed, &options);
     }
 }
