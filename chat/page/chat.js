@@ -126,6 +126,7 @@ const handlers = {
   unread: markUnread,
   joined() {
     joined = true;
+    $(`topic:${topic}`)?.scrollIntoView({ block: "nearest", inline: "nearest" });
     if ($("unread")) $("unread").scrollIntoView({ block: "center" });
     else scrollToEnd();
     messages.ariaBusy = "false";
@@ -199,7 +200,7 @@ function restore(text) {
 }
 
 function send() {
-  const message = { topic, text: $("text").value };
+  const message = { topic, text: $("text").value.toWellFormed() };
   if (!message.text.trim()) return;
   $("text").value = "";
   complain();

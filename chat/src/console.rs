@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::future::pending;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,23 +26,29 @@ use crate::{Task, commands, locked, web};
 
 /// The pause between the messages of `/logs` in a terminal, which leaves time for `/cancel`.
 const PACE: Duration = Duration::from_millis(1);
+/// How long a script that ends early looks for input that it has not read.
+const LAST_LOOK: Duration = Duration::from_millis(200);
 
 pub(crate) async fn run(dir: &Path, arguments: &Arguments) -> Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
+    let stop = async {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+    };
     let session = Session::open(dir, arguments.client, arguments.state.as_deref())?;
     let mut background = tokio::spawn(session.clone().run());
     let done = tokio::select! {
-        done = talk(&session, arguments) => done,
+        done = talk(&session, arguments, stop) => done,
         ended = &mut background => Err(ended?),
-        _ = terminate.recv() => Ok(()),
-        _ = interrupt.recv() => Ok(()),
     };
     session.close().await;
     done
 }
 
-async fn talk(session: &Arc<Session>, arguments: &Arguments) -> Result<()> {
+async fn talk(session: &Arc<Session>, arguments: &Arguments, stop: impl Future) -> Result<()> {
     let site = match &arguments.web {
         Some(address) => Some(Site::bind(address).await?),
         None => None,
@@ -69,8 +76,19 @@ async fn talk(session: &Arc<Session>, arguments: &Arguments) -> Result<()> {
         lines: 0,
         refused: 0,
     };
-    console.run().await?;
+    let done = tokio::select! {
+        done = console.run() => done,
+        _ = stop => return console.check_nothing_is_left("interrupted").await,
+    };
+    if done.as_ref().is_err_and(is_broken_pipe) {
+        console.check_nothing_is_left("the output was closed").await?;
+    }
+    done?;
     console.finish()
+}
+
+fn is_broken_pipe(error: &anyhow::Error) -> bool {
+    error.downcast_ref().is_some_and(|error: &io::Error| error.kind() == ErrorKind::BrokenPipe)
 }
 
 /// The present topic.
@@ -199,10 +217,34 @@ impl Console {
             return if waiting > 0 { self.notice(&left) } else { Ok(()) };
         }
         if !self.is_settled() || self.logs.is_some() {
+            let left = self.trouble.iter().fold(left, |left, why| format!("{left}; {why}"));
             return Err(Error::Unavailable(SCRIPT_PATIENCE)).context(left);
         }
         ensure!(self.refused == 0, "lines of the input that were refused: {}", self.refused);
         Ok(())
+    }
+
+    /// A script that ends early must fail, unless all its input is in the log.
+    async fn check_nothing_is_left(&mut self, why: &str) -> Result<()> {
+        if self.display.is_terminal() {
+            return Ok(());
+        }
+        let unread = match &self.next {
+            Some(Typed::Exit) => None,
+            Some(Typed::Send(_)) => Some(self.lines),
+            _ => {
+                timeout(LAST_LOOK, self.display.line()).await.ok().flatten().map(|_| self.lines + 1)
+            }
+        };
+        let mut left =
+            Vec::from_iter(unread.map(|at| format!("repeat the input from line {at} on")));
+        if let waiting @ 1.. = self.session.waiting() {
+            left.push(format!("messages that wait on disk until the next start: {waiting}"));
+        }
+        if left.is_empty() {
+            return Ok(());
+        }
+        Err(io::Error::other(format!("{why}; {}", left.join("; "))).into())
     }
 
     fn prompt(&self) -> String {

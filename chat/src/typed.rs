@@ -74,8 +74,10 @@ pub(crate) fn lines() -> mpsc::Receiver<Result<String>> {
     let (out, lines) = mpsc::channel(QUEUED);
     std::thread::spawn(move || {
         let mut input = io::stdin().lock();
-        while let Ok(Some(line)) = read_line(&mut input) {
-            if out.blocking_send(line).is_err() {
+        while let Some(read) = read_line(&mut input).transpose() {
+            let is_last = read.is_err();
+            let line = read.context("cannot read the input").and_then(|line| line);
+            if out.blocking_send(line).is_err() || is_last {
                 break;
             }
         }
@@ -90,8 +92,8 @@ fn read_line(input: &mut impl BufRead) -> io::Result<Option<Result<String>>> {
         input.skip_until(b'\n')?;
         return Ok(Some(Err(too_long())));
     }
-    // The lines of UTF-16 that follow the first one begin with a zero.
-    let line = str::from_utf8(&bytes).ok().filter(|line| !line.starts_with('\0'));
+    // UTF-16 without a BOM can be valid UTF-8, but it has zeros.
+    let line = str::from_utf8(&bytes).ok().filter(|line| !line.contains('\0'));
     let line = line.map(|line| line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']));
     let line = line.context("a line is not UTF-8 and was not sent; convert the input with iconv");
     Ok((length > 0).then(|| line.map(str::to_owned)))
@@ -116,10 +118,10 @@ mod tests {
     #[test]
     fn a_bad_line_does_not_spoil_the_next() {
         let long = "x".repeat(3 * LINE_BYTES);
-        let input = ["\u{feff}a\r\n".as_bytes(), long.as_bytes(), b"\n\xff\nb"].concat();
+        let input = ["\u{feff}a\r\n".as_bytes(), long.as_bytes(), b"\n\xff\nu\0\nb"].concat();
         let mut input = &input[..];
         let lines = std::iter::from_fn(|| read_line(&mut input).unwrap());
         let lines = Vec::from_iter(lines.map(|line| line.unwrap_or_default()));
-        assert_eq!(lines, ["a", "", "", "b"]);
+        assert_eq!(lines, ["a", "", "", "", "b"]);
     }
 }

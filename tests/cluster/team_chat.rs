@@ -9,6 +9,7 @@ use std::path::Path;
 use std::process::{ChildStdin, Command};
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::Signal;
 use serde_json::Value;
 use testing::processes::command::{CommandLine, CommandOutput, Running, faulty};
 use testing::processes::{Builder, Cluster, Role, path, until};
@@ -191,6 +192,31 @@ fn says_nothing_in_the_first_second(cluster: &mut Cluster) {
         });
         rui.log(1);
     }
+}
+
+#[test]
+fn a_script_that_ends_early_fails_and_says_what_is_left() {
+    let cluster = builder().start();
+    chat(&cluster, "init rui=1 ana=2").run().done();
+    let idle = Person::join(&cluster, 1, "general");
+    idle.0.stop(Signal::SIGTERM).done();
+
+    let (reader, closed) = std::io::pipe().unwrap();
+    drop(reader);
+    let input = cluster.folder.beside().join("input");
+    fs::write(&input, "important\n").unwrap();
+    let mut command = Command::new(DIFATO);
+    command.args(["chat", "--json", "--dir", path(&cluster.folder.dir), "--client", "2"]);
+    let ended = command.stdin(File::open(input).unwrap()).stdout(closed).output().unwrap();
+    let said = String::from_utf8_lossy(&ended.stderr);
+    assert!(ended.status.code() == Some(1) && said.contains("the output was closed; "), "{said}");
+
+    let rui = Person::join(&cluster, 1, "general");
+    (1..3).for_each(|id| cluster.pause(Role::Guest, id));
+    rui.types("urgent");
+    rui.sees("urgent");
+    let ended = rui.0.stop(Signal::SIGTERM);
+    assert!(ended.code == Some(1) && ended.stderr.contains("next start: 1"), "{ended}");
 }
 
 #[test]
