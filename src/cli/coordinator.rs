@@ -19,6 +19,9 @@ pub(crate) struct CoordinatorArgs {
     /// The name of the database. It is the same for all its replicas.
     #[arg(value_parser = name)]
     pub(crate) name: String,
+    /// Catches a command that is not preceded by `--`.
+    #[arg(hide = true, num_args = 1, value_name = "COMMAND", value_parser = misplaced)]
+    _misplaced: Vec<String>,
     /// The replica and its arguments, after `--`. No shell interprets them.
     #[arg(last = true)]
     pub(crate) command: Vec<OsString>,
@@ -60,6 +63,10 @@ pub(crate) struct CoordinatorArgs {
 fn name(text: &str) -> Result<String, String> {
     let word = text.parse::<ReplicaId>().map(|_| text.into());
     word.map_err(|_| format!("expected one printable word of up to {MAX_ID_BYTES} bytes"))
+}
+
+fn misplaced(_: &str) -> Result<String, &'static str> {
+    Err("put -- between the name of the database and the command")
 }
 
 const PROTOCOL: &str = "\

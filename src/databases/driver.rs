@@ -1,7 +1,7 @@
 //! The event loop. Lines, renewals, answers and timers go into the step function, and its outputs
 //! are carried out. Nothing that it waits for holds up anything else.
 
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use coordination_client::escape::escape;
@@ -14,6 +14,9 @@ use super::{fence, log, renewal_sent};
 use crate::cli::coordinator::CoordinatorArgs;
 use crate::coordinate::keys;
 use crate::exit::bad_input;
+
+/// After this time without a line from the replica, the coordinator logs a hint.
+const SILENCE: Duration = Duration::from_secs(5);
 
 /// Why a run ends.
 pub(super) enum End {
@@ -68,6 +71,7 @@ impl<'a> Driver<'a> {
 
     pub(super) async fn run(mut self, lease: &Lease, mut watch: Watch) -> End {
         let mut valid_until = Duration::ZERO;
+        let (mut silence, mut is_silent) = (pin!(sleep(SILENCE)), true);
         loop {
             let idle = self.request.is_none();
             let input = tokio::select! {
@@ -77,7 +81,15 @@ impl<'a> Driver<'a> {
                     Input::Renewed(renewal_sent(lease, at))
                 }),
                 () = sleep(self.core.close_at().saturating_sub(boot_time())) => Ok(Input::Timer),
-                message = self.replica.next() => message.map(Input::Message),
+                message = self.replica.next() => {
+                    is_silent = false;
+                    message.map(Input::Message)
+                }
+                () = &mut silence, if is_silent => {
+                    is_silent = false;
+                    log(self.args, "waiting", "no BOOTED yet; does the replica flush its output?");
+                    continue;
+                }
                 Some(answer) = finish(&mut self.request) => answer,
                 Some(fenced) = finish(&mut self.fence) => fenced,
                 changes = watch.next_revisions(), if idle => match changes {

@@ -109,7 +109,15 @@ class Trial:
         writer, *_ = self.heal()
         began, starts = time.monotonic(), writer.starts
         writer.signal_coordinator(signal.SIGSTOP)
-        self._cluster.processes.wait_until("the watchdog kills", lambda: not writer.replica_pid())
+
+        def is_killed() -> bool:
+            successors = [other for other in self._saying("MAKEWRITER") if other is not writer]
+            runs = writer.replica_pid()
+            if successors and runs:
+                raise Failed(f"{successors[0].name} became the writer while {writer.name} ran")
+            return not runs
+
+        self._cluster.processes.wait_until("the watchdog kills", is_killed)
         _say(
             f"stopped the coordinator of the writer {writer.name}; its watchdog killed the replica "
             f"after {time.monotonic() - began:.1f} s; next write {self._outage():.1f} s later"
