@@ -18,6 +18,7 @@ use client::{Client, Message};
 use protocol::messages::Status;
 use serde_json::{Value, json};
 use shared_registers::ids::{OrderNumber, ServerId, Term};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
 use crate::bench::cpu::Meter;
@@ -57,7 +58,14 @@ type Print = fn(&str) -> Result<()>;
 pub(crate) fn run(args: DemoArgs) -> Result<()> {
     let print: Print = if args.output.json { |_| Ok(()) } else { output::print };
     if args.output.web {
-        until_interrupted(web::serve(&args))?;
+        until_interrupted(async {
+            // A closed terminal must not leave the cluster's files behind.
+            let mut hangup = signal(SignalKind::hangup())?;
+            tokio::select! {
+                done = web::serve(&args) => done,
+                _ = hangup.recv() => Ok(()),
+            }
+        })?;
     } else {
         let results = own::run(demo(&args, print))?;
         if args.output.json {

@@ -140,7 +140,7 @@ fn add_status(to: &mut Scope, of: &Snapshot, id: ServerId, status: &Status) {
     let links = counter(status, "host_connected_to");
     for peer in ids().filter(|peer| *peer != id) {
         let up = links.map(|hosts| hosts >> peer.0 & 1);
-        to.with("peer", peer).number("host_link_up", up, "1 if connected to the peer's host");
+        to.with("peer", peer).number("host_link_up", up, "1 if the peer's host and guest are up");
     }
 }
 

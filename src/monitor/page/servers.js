@@ -25,15 +25,15 @@ function showGuest(box, id, server, leads, process) {
   setText(".chain", server.report?.chain.slice(0, 6) ?? "–", box);
 }
 
-function nameHosts(ids) {
-  return ids.length === 0 ? "none" : `${ids.length === 1 ? "host" : "hosts"} ${ids.join(", ")}`;
+function nameServers(ids) {
+  return ids.length === 0 ? "none" : `server${ids.length === 1 ? "" : "s"} ${ids.join(", ")}`;
 }
 
 function showHost(box, id, { answers, report }) {
   const tone = report?.host === "running" ? "good" : "bad";
   showBox(box, `Host ${id}`, answers ? [report.host, tone] : ["no report", ""]);
   const known = answers && report.host !== "stopped";
-  setText(".links", known ? nameHosts(report.links) : "–", box);
+  setText(".links", known ? nameServers(report.links) : "–", box);
   const counts = report?.refusals.filter(({ by }) => by === "host").map(({ count }) => count);
   setText(".refused", number(counts && sum(counts)), box).classList.toggle("some", !!counts?.[0]);
   return known && report.links.length > 0;
