@@ -9,11 +9,13 @@
 //!   each pair of clusters. If the sequencer is among them, measuring starts after the failover.
 //!   After each pair, the healthy cluster loses `f` servers and a new one replaces it, so most
 //!   clusters are measured both ways.
-//! * **Throughput**: many outstanding requests, from 1 client and from 16.
+//! * **Throughput**: many outstanding requests, from 1, 16 and 64 clients.
 //! * **Durability**: the same loads with durability `disk` and `process`.
 //! * **Signatures**: the same loads with signatures and with MACs.
 //!
 //! Unprovoked sequencer changes cause outliers, so they are counted.
+
+use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 use shared_registers::cluster::{ClientAuth, Durability};
@@ -36,10 +38,11 @@ pub(crate) const ANSWER: Shape = Shape { request: 0, reply: 4096 };
 /// 4/4 KB.
 pub(crate) const FULL: Shape = Shape { request: 4096, reply: 4096 };
 /// The loads of the throughput part: payload, clients, outstanding requests of each.
-pub(crate) const MANY: [(Shape, usize, usize); 5] = [
+pub(crate) const MANY: [(Shape, usize, usize); 6] = [
     (Shape::EMPTY, 1, 64),
     (Shape::EMPTY, 16, 4),
     (Shape::EMPTY, 16, 64),
+    (Shape::EMPTY, 64, 1),
     (FULL, 1, 64),
     (FULL, 16, 4),
 ];
@@ -95,7 +98,7 @@ impl Plan {
     fn slice(&self, requests: u64, clients: usize, outstanding: usize) -> Load {
         let requests = requests.div_ceil(self.rounds);
         // Warm up until every outstanding request has been answered and replaced.
-        let many = if outstanding > 1 { 2 * (clients * outstanding) as u64 } else { 0 };
+        let many = if clients * outstanding > 1 { 2 * (clients * outstanding) as u64 } else { 0 };
         Load { requests, warmup: (requests / 10).min(200).max(many), outstanding }
     }
 
@@ -239,9 +242,13 @@ async fn ensure_live_sequencer(own: &TempCluster, dead: &[ServerId]) -> Result<(
 }
 
 async fn throughput(plan: &Plan) -> Result<Measured> {
-    output::print("Throughput: alternating between 1 client and 16 clients ...")?;
-    let own = plan.start(17).await?;
-    let (one, sixteen) = (plan.clients(&own, (0, 1)).await?, plan.clients(&own, (1, 16)).await?);
+    output::print("Throughput: alternating between 1, 16 and 64 clients ...")?;
+    let own = plan.start(1 + 16 + 64).await?;
+    let mut groups = BTreeMap::new();
+    for clients in [(0, 1), (1, 16), (17, 64)] {
+        let group = plan.clients(&own, clients).await?;
+        groups.insert(group.len(), group);
+    }
     let series = |(shape, clients, outstanding)| {
         let load = plan.slice(MANY_TIMES * plan.requests, clients, outstanding);
         Series::new(shape, clients, load, CLUSTER)
@@ -251,7 +258,7 @@ async fn throughput(plan: &Plan) -> Result<Measured> {
     for round in 0..plan.rounds {
         for turn in turns(round, all.len()) {
             let (_, clients, _) = MANY[turn];
-            all[turn].slice(if clients == 1 { &one } else { &sixteen }).await?;
+            all[turn].slice(&groups[&clients]).await?;
         }
     }
     let changes = vec![("throughput", watched.changes().await?)];

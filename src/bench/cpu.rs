@@ -96,7 +96,7 @@ impl Meter {
 }
 
 /// The CPU seconds of one process so far.
-fn used_s(pid: u32) -> Result<f64> {
+pub(super) fn used_s(pid: u32) -> Result<f64> {
     let clock = ClockId::pid_cpu_clock_id(Pid::from_raw(pid as i32));
     let used = clock.and_then(ClockId::now);
     let used = used.with_context(|| format!("cannot read the CPU time of process {pid}"))?;

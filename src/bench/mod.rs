@@ -7,6 +7,7 @@
 //! | [`payload`] | request and reply sizes |
 //! | [`run`](mod@run) | a load on a cluster, measured |
 //! | [`cpu`] | CPU seconds by role |
+//! | [`cost`] | CPU time by process, and the rate that it allows |
 //! | [`tally`] | the sum of one load's slices |
 //! | [`hops`](mod@hops) | the path of a request: channels and bytes |
 //! | [`floor`], [`floor_node`] | the latency of that path without the protocol |
@@ -30,6 +31,7 @@ mod attacks;
 pub(crate) mod campaign;
 mod comparison;
 pub(crate) mod coordination;
+mod cost;
 pub(crate) mod cpu;
 mod failover;
 mod fairness;
@@ -52,7 +54,7 @@ mod trace;
 
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use serde::Serialize;
 use shared_registers::cluster::{ClientAuth, Cluster, Durability, Paths};
 
@@ -85,17 +87,18 @@ pub(crate) fn run(mut args: BenchArgs) -> Result<()> {
     // Open the file first, so that a bad path fails before the measurement.
     let json = args.json.as_ref().and_then(Option::as_deref).map(table::open).transpose()?;
     let stdout = (args.json == Some(None)).then(output::divert_to_stderr).transpose()?;
-    let elements = match args.rivals {
-        Some(ms) => comparison::measure(&args, ms)?.into_iter().map(Element::Rival).collect(),
-        None => own::run(async {
-            if args.targets { against_targets(&args).await } else { measure(&args).await }
-        })?,
+    let (elements, missed) = match args.rivals {
+        Some(ms) => (comparison::measure(&args, ms)?.into_iter().map(Element::Rival).collect(), 0),
+        None if args.targets => own::run(against_targets(&args))?,
+        None => (own::run(measure(&args))?, 0),
     };
     if let Some(stdout) = stdout {
         output::restore(stdout)?;
         output::print(&serde_json::to_string_pretty(&elements)?)?;
     }
-    json.map_or(Ok(()), |file| table::write(file, &elements))
+    json.map_or(Ok(()), |file| table::write(file, &elements))?;
+    ensure!(missed == 0, "missed {missed} of the targets; the table marks them");
+    Ok(())
 }
 
 /// Variables alone never aim the load at a running cluster. That takes `--dir` or `--client`.
@@ -119,17 +122,24 @@ enum Element {
     Attack(Box<Attack>),
     Coordination(Report),
     Rival(Comparison),
+    Cost(cost::Cost),
 }
 
-async fn against_targets(args: &BenchArgs) -> Result<Vec<Element>> {
+/// Also returns how many targets were missed.
+async fn against_targets(args: &BenchArgs) -> Result<(Vec<Element>, usize)> {
     let f = usize::from(args.f.unwrap_or(1));
     let measured = campaign::measure(f, args.measure.requests).await?;
     output::print(&render(&measured.rows))?;
-    output::print(&targets::report(&measured)?)?;
-    Ok(measured.rows.into_iter().map(Element::Row).collect())
+    let (report, missed) = targets::report(&measured)?;
+    output::print(&report)?;
+    Ok((measured.rows.into_iter().map(Element::Row).collect(), missed))
 }
 
 async fn measure(args: &BenchArgs) -> Result<Vec<Element>> {
+    if args.cost {
+        let costs = cost::measure(args.f, args.measure.requests).await?;
+        return Ok(costs.into_iter().map(Element::Cost).collect());
+    }
     if args.service.coordination {
         let reports = coordination::measure(args).await?;
         return Ok(reports.into_iter().map(Element::Coordination).collect());

@@ -43,7 +43,7 @@ impl Target {
             Bar::AtMost(bar) if self.measured <= bar => "reached",
             Bar::AtLeast(bar) if self.measured >= bar => "reached",
             Bar::None => "-",
-            _ => "missed",
+            _ => MISSED,
         }
     }
 
@@ -61,15 +61,17 @@ impl Target {
 }
 
 const TIMES: &str = "x";
+const MISSED: &str = "missed";
 
-/// The targets and whether they are reached, as a table, and how often a sequencer changed.
-pub(crate) fn report(Measured { rows, beside, changes }: &Measured) -> Result<String> {
+/// The targets and whether they are reached, as a table, and how often a sequencer changed. Also
+/// returns how many were missed.
+pub(crate) fn report(Measured { rows, beside, changes }: &Measured) -> Result<(String, usize)> {
     let (rows, beside) = (Rows(rows), Rows(beside));
     let mut targets = latency(&rows)?;
     targets.extend(throughput(&rows)?);
     targets.extend(crash(&rows, &beside)?);
-    targets.extend(paired(&rows, (DISK, "on disk"), (PROCESS, "process"))?);
-    targets.extend(paired(&rows, (SIGNED, "with signatures"), (MACS, "MACs"))?);
+    targets.extend(paired(&rows, (DISK, "on disk"), (PROCESS, "process"), Bar::None)?);
+    targets.extend(paired(&rows, (SIGNED, "with signatures"), (MACS, "MACs"), Bar::AtLeast(0.5))?);
     let head = ["target", "measured", "bar", ""].map(String::from).to_vec();
     let lines: Vec<Vec<String>> =
         std::iter::once(head).chain(targets.iter().map(Target::line)).collect();
@@ -77,7 +79,8 @@ pub(crate) fn report(Measured { rows, beside, changes }: &Measured) -> Result<St
         changes.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
     // One change among thousands of requests affects the maximum, but not the median.
     let changes = changes.join("; ");
-    Ok(columns(&lines) + "\nSequencer changes while it was measured: " + &changes)
+    let missed = targets.iter().filter(|target| target.verdict() == MISSED).count();
+    Ok((columns(&lines) + "\nSequencer changes while it was measured: " + &changes, missed))
 }
 
 /// The rows, to be found by what they are.
@@ -129,12 +132,21 @@ fn throughput(rows: &Rows<'_>) -> Result<Vec<Target>> {
         let (shape, clients, outstanding) = load;
         let row = rows.get(CLUSTER, load)?;
         let what = format!("{shape}, {clients} x {outstanding} outstanding");
+        let rate = match (clients, outstanding) {
+            (16, 4) => 100_000.0,
+            (64, 1) => 50_000.0,
+            _ => 80_000.0,
+        };
         Ok(match shape.request {
-            0 => Target::new(what, row.requests_per_s, "/s", Bar::AtLeast(80_000.0)),
+            0 => Target::new(what, row.requests_per_s, "/s", Bar::AtLeast(rate)),
             _ => Target::new(what, row.payload_mb_per_s, "MB/s", Bar::AtLeast(250.0)),
         })
     };
-    MANY.into_iter().map(target).collect()
+    let large = rows.get(CLUSTER, (FULL, 1, 64))?;
+    let (what, tail) =
+        (format!("{FULL}, 1 x 64: p99 by its p50"), large.p99_us / large.p50_us.max(0.1));
+    let tail = Target::new(what, tail, TIMES, Bar::AtMost(2.0));
+    MANY.into_iter().map(target).chain([Ok(tail)]).collect()
 }
 
 /// Latency with `f` servers dead, relative to the healthy cluster that alternated with it.
@@ -148,9 +160,14 @@ fn crash(rows: &Rows<'_>, beside: &Rows<'_>) -> Result<Vec<Target>> {
     DEAD.into_iter().flat_map(each).map(target).collect()
 }
 
-/// Compares two scenarios (durability or client authentication) without a threshold. `one` and
-/// `other` each hold a scenario and its label.
-fn paired(rows: &Rows<'_>, one: (&str, &str), other: (&str, &str)) -> Result<Vec<Target>> {
+/// Compares two scenarios (durability or client authentication). `one` and `other` each hold a
+/// scenario and its label. `bar` applies to the ratio of their rates.
+fn paired(
+    rows: &Rows<'_>,
+    one: (&str, &str),
+    other: (&str, &str),
+    bar: Bar,
+) -> Result<Vec<Target>> {
     let target = |load: (Shape, usize, usize)| {
         let (shape, clients, outstanding) = load;
         let (of_one, of_other) = (rows.get(one.0, load)?, rows.get(other.0, load)?);
@@ -161,7 +178,7 @@ fn paired(rows: &Rows<'_>, one: (&str, &str), other: (&str, &str)) -> Result<Vec
         } else {
             let what = format!("{shape}, {clients} x {outstanding}: requests/s {pair}");
             let ratio = of_one.requests_per_s / of_other.requests_per_s.max(0.1);
-            Target::new(what, ratio, TIMES, Bar::None)
+            Target::new(what, ratio, TIMES, bar)
         })
     };
     PAIRED.into_iter().map(target).collect()
@@ -208,7 +225,8 @@ mod tests {
 
     #[test]
     fn every_target_stands_beside_its_bar() {
-        let text = report(&measured()).unwrap();
+        let (text, missed) = report(&measured()).unwrap();
+        assert_eq!(missed, 6, "{text}");
         let verdict = |what: &str| {
             let line = text.lines().find(|line| line.starts_with(what)).expect(what);
             line.split_whitespace().last().unwrap().to_owned()
@@ -224,6 +242,10 @@ mod tests {
             ("4096/4096, 16 x 4 outstanding", "missed"),
             ("4096/4096 p50 by all alive's: f dead ", "reached"),
             ("0/0 p50 by all alive's: f dead, the sequencer among them", "reached"),
+            ("0/0, 16 x 4 outstanding", "missed"),
+            ("0/0, 64 x 1 outstanding", "reached"),
+            ("4096/4096, 1 x 64: p99 by its p50", "missed"),
+            ("0/0, 1 x 64: requests/s with signatures by MACs", "reached"),
             ("0/0 p50 on disk by process", "-"),
             ("0/0 p50 with signatures by MACs", "-"),
         ];

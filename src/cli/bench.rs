@@ -60,10 +60,14 @@ pub(crate) struct BenchArgs {
     #[arg(long)]
     pub(crate) trace: bool,
     /// Run all measurements that have a target, on temporary clusters, and report which targets are
-    /// reached. --requests scales the whole run.
+    /// reached. Exits with 1 if one is missed. --requests scales the whole run.
     #[arg(long, conflicts_with_all = ["dir", "client", "payloads", "warmup", "outstanding", "floor",
           "clients", "durability", "client_auth", "spin_us", "trace"])]
     pub(crate) targets: bool,
+    /// Measure each process's CPU time per request for f = 1, 2 and 3, or for --f, and calculate the
+    /// rate with a core for each process. Also takes --requests and --json.
+    #[arg(long, conflicts_with_all = not_for_cost())]
+    pub(crate) cost: bool,
     /// How long host agents and guests of the temporary cluster poll for work before they sleep, in
     /// microseconds [default: 0].
     #[arg(long, value_name = "US", value_parser = clap::value_parser!(u64).range(0..=MAX_SPIN_US))]
@@ -122,6 +126,11 @@ fn broadcast_only() -> impl Iterator<Item = &'static str> {
 fn not_for_rivals() -> impl Iterator<Item = &'static str> {
     let service = ["coordination", "workloads", "time_ms", "waiters", "entries"];
     broadcast_only().filter(|name| *name != "plot").chain(service).chain(["client_auth", "spin_us"])
+}
+
+/// Arguments that mean nothing with `--cost`.
+fn not_for_cost() -> impl Iterator<Item = &'static str> {
+    not_for_rivals().filter(|name| *name != "requests").chain(["rivals", "plot", "durability"])
 }
 
 /// Arguments that never go with `--plot`. `--f` and `--durability` do, but only for `--rivals`.
@@ -256,6 +265,11 @@ With --trace, one object per payload follows the rows:
   whole                the total: mean_us, p50_us, p99_us; the means of the hops add up to it
   servers              an array of server, decisive_replies, decisive_votes, replies, and reply
                        (mean_us, p50_us, p99_us from submission to this server's reply)
+
+With --cost, the array holds one object per load instead:
+  f, payload, clients, outstanding, requests_per_s, calculated_per_s
+  guests_us, host_agents_us  CPU time per request of each server, the sequencer first
+  clients_us                 the same for this process
 
 With --attacks, the array holds one object per attack instead:
   attack                its name
