@@ -13,9 +13,10 @@ from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import NamedTuple
 
+from processes import START_TIMEOUT_S
+
 HOST = "127.0.0.1"
 MEMBERS = range(3)
-START_TIMEOUT_S = 90
 ZOOKEEPER_JAR = "/usr/share/java/zookeeper.jar"
 
 
@@ -37,11 +38,11 @@ class Peer(NamedTuple):
     jit: bool = False
 
 
-def free_ports(kinds: int) -> list[list[int]]:
+def free_ports(kinds: int, members: range = MEMBERS) -> list[list[int]]:
     """Returns, for each kind, a loopback port for each member that is free now."""
     with ExitStack() as stack:
         return [[stack.enter_context(socket.create_server((HOST, 0))).getsockname()[1]
-                 for _ in MEMBERS] for _ in range(kinds)]
+                 for _ in members] for _ in range(kinds)]
 
 
 @contextmanager

@@ -16,6 +16,7 @@ FRONT_END = "difato-etcd"
 TIMED: dict[str, tuple[str, str, Goal | None]] = {
     "write": ("write, p50 us", "p50_us", ("at most", 0.5)),
     "write-64": ("writes/s, 64 outstanding", "per_s", ("at least", 5)),
+    "write-4k-64": ("writes/s of 4 KiB, 64 outstanding", "per_s", None),
     "get": ("get, p50 us", "p50_us", None),
     "get-64": ("gets/s, 64 outstanding", "per_s", None),
     "transaction": ("transaction, p50 us", "p50_us", None),

@@ -17,6 +17,7 @@ pub(crate) struct Etcd<'a>(pub(crate) &'a Job);
 pub(crate) struct Connection {
     client: etcd_client::Client,
     lease: i64,
+    value: Vec<u8>,
 }
 
 impl System for Etcd<'_> {
@@ -33,7 +34,7 @@ impl System for Etcd<'_> {
                 std::process::exit(1);
             }
         });
-        Ok(Connection { client, lease })
+        Ok(Connection { client, lease, value: self.0.value() })
     }
 
     fn pids(&self) -> Vec<u32> {
@@ -56,7 +57,7 @@ impl Client for Connection {
     type Lock = Vec<u8>;
 
     async fn write(&self, key: &str) -> Result<()> {
-        self.client.kv_client().put(key, VALUE, None).await?;
+        self.client.kv_client().put(key, self.value.as_slice(), None).await?;
         Ok(())
     }
 

@@ -18,7 +18,7 @@ use serde::Deserialize;
 use tokio::task::LocalSet;
 
 use crate::workloads::timing::{Report, settle};
-use crate::workloads::{Plan, measure};
+use crate::workloads::{Plan, VALUE, measure};
 
 /// What to measure, and where.
 #[derive(Deserialize)]
@@ -31,6 +31,15 @@ struct Job {
     workloads: Vec<String>,
     time_ms: u64,
     waiters: usize,
+    /// The size of a written value, for the rows of `--plain` that only write.
+    value_bytes: Option<usize>,
+}
+
+impl Job {
+    /// What a write stores.
+    fn value(&self) -> Vec<u8> {
+        self.value_bytes.map_or_else(|| VALUE.to_vec(), |bytes| vec![b'v'; bytes])
+    }
 }
 
 #[tokio::main(flavor = "current_thread")]

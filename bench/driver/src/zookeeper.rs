@@ -13,8 +13,8 @@ use crate::workloads::{Client, LEASE, System, VALUE};
 /// A ZooKeeper ensemble.
 pub(crate) struct ZooKeeper<'a>(pub(crate) &'a Job);
 
-/// One session.
-pub(crate) struct Session(zookeeper_client::Client);
+/// One session, and the value that it writes.
+pub(crate) struct Session(zookeeper_client::Client, Vec<u8>);
 
 impl System for ZooKeeper<'_> {
     type Client = Session;
@@ -23,7 +23,7 @@ impl System for ZooKeeper<'_> {
         let connector = zookeeper_client::Client::connector().with_session_timeout(LEASE);
         let client = connector.connect(&self.0.address.to_string()).await?;
         send_without_delay().context("cannot set TCP_NODELAY")?;
-        Ok(Session(client))
+        Ok(Session(client, self.0.value()))
     }
 
     fn pids(&self) -> Vec<u32> {
@@ -58,7 +58,7 @@ impl Client for Session {
     }
 
     async fn write(&self, key: &str) -> Result<()> {
-        self.0.set_data(key, VALUE, None).await?;
+        self.0.set_data(key, &self.1, None).await?;
         Ok(())
     }
 

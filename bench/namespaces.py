@@ -1,0 +1,67 @@
+"""A private network of nodes on one bridge. Each node has its own `/run` and `/dev/shm`.
+
+Nothing here touches the machine's network or mounts. The namespaces have no names, so the kernel
+removes them with their last process.
+"""
+
+import os
+import subprocess
+from pathlib import Path
+from typing import NamedTuple
+
+from processes import START_TIMEOUT_S, Group, run
+
+IP = "/sbin/ip"
+NEEDS = {"unshare": "util-linux", "nsenter": "util-linux", "mount": "mount", IP: "iproute2"}
+# The largest that a veth device takes. The other systems use loopback, which has 65536.
+MTU = 65535
+# Root needs no user namespace, and in one it could not enlarge socket buffers.
+ROOT = os.geteuid() == 0
+UNSHARE = ["unshare", *([] if ROOT else ["--user", "--map-root-user"]), "--net", "--mount"]
+# Keeps its namespaces until its stdin closes.
+HOLD = ["sh", "-ec", "mount -n -t tmpfs none /run; mount -n -t tmpfs none /dev/shm; echo; exec cat"]
+
+
+class Node(NamedTuple):
+    """The namespaces that a process holds."""
+
+    pid: int
+
+    def enter(self) -> list[str]:
+        """The words that run a command in this node."""
+        user = [] if ROOT else ["--user", "--preserve-credentials"]
+        return ["nsenter", f"--target={self.pid}", *user, "--net", "--mount"]
+
+    def outside(self, path: str) -> Path:
+        """Where we see a file of this node."""
+        return Path(f"/proc/{self.pid}/root{path}")
+
+
+def refusal() -> str:
+    """Why this user cannot set up such a network, or nothing."""
+    script = f"mount -n -t tmpfs none /run; {IP} link add type bridge; {IP} link add type veth"
+    done = subprocess.run([*UNSHARE, "sh", "-ec", script], capture_output=True, text=True,
+                          timeout=START_TIMEOUT_S)
+    return (done.stderr.strip().partition("\n")[0] or "unshare failed") if done.returncode else ""
+
+
+def network(group: Group, addresses: list[str]) -> list[Node]:
+    """Makes a node for each address of one /24 network."""
+
+    def hold(*unshare: str) -> Node:
+        process = group.start(*unshare, *HOLD, talks=True)
+        # Before this line, the process may still be in the machine's namespaces.
+        group.line(process)
+        return Node(process.pid)
+
+    switch, nodes = hold(*UNSHARE), []
+    run(*switch.enter(), IP, "link", "add", "switch", "up", "type", "bridge")
+    for number, address in enumerate(addresses):
+        node = hold(*switch.enter(), "unshare", "--net", "--mount")
+        run(*switch.enter(), IP, "link", "add", f"port{number}", "up", "mtu", MTU,
+            "master", "switch", "type", "veth", "peer", "eth0", "mtu", MTU, "netns", node.pid)
+        run(*node.enter(), IP, "address", "add", f"{address}/24", "dev", "eth0")
+        for device in "lo", "eth0":
+            run(*node.enter(), IP, "link", "set", device, "up")
+        nodes.append(node)
+    return nodes
