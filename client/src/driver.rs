@@ -492,17 +492,27 @@ impl Driver {
             // A request that fails at once frees its slot.
             self.apply_outputs();
             self.assign_slots();
-            let last_slotted = (Excluded(self.given), Included(self.last_slotted));
-            let next = self.requests.range_mut(last_slotted).next();
-            let Some((&ticket, next)) = next.filter(|_| self.session.has_room()) else { return };
-            self.given = ticket;
-            // A request that was dropped before it was sent is never sent.
-            if next.answer.is_closed() {
-                self.remove(ticket);
-                continue;
+            if self.given == self.last_slotted {
+                return;
             }
-            let payload = std::mem::take(&mut next.payload);
-            self.step_session(session::Input::Broadcast { ticket, payload }, now);
+            let (at, mut dropped) = (self.micros_at(now), Vec::new());
+            let slotted = (Excluded(self.given), Included(self.last_slotted));
+            let next = self.requests.range_mut(slotted).filter_map(|(&ticket, next)| {
+                self.given = ticket;
+                // A request that was dropped before it was sent is never sent.
+                if next.answer.is_closed() {
+                    dropped.push(ticket);
+                    return None;
+                }
+                Some((ticket, std::mem::take(&mut next.payload)))
+            });
+            let taken = self.session.broadcast_together(at, next, &mut self.session_outputs);
+            if taken == 0 && dropped.is_empty() {
+                return;
+            }
+            for ticket in dropped {
+                self.remove(ticket);
+            }
         }
     }
 

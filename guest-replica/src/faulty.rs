@@ -97,7 +97,7 @@ impl Faulty {
             Fault::WrongBatches => return Some(self.corrupt_batch(n, frame)),
             Fault::Silent => return None,
             Fault::Slow(delay) => {
-                if let Ok(Body::Propose(propose)) = Body::decode(&frame, n)
+                if let Ok((Body::Propose(propose), _)) = Body::decode_front(&frame, n)
                     && propose.batch != Batch(0)
                 {
                     std::thread::sleep(delay);
@@ -110,7 +110,9 @@ impl Faulty {
 
     /// Gives every tenth batch a wrong number, and returns all other input unchanged.
     fn corrupt_batch(&mut self, n: usize, frame: Vec<u8>) -> Vec<u8> {
-        let Ok(Body::Propose(mut propose)) = Body::decode(&frame, n) else { return frame };
+        let Ok((Body::Propose(mut propose), paths)) = Body::decode_front(&frame, n) else {
+            return frame;
+        };
         if propose.batch == Batch(0) {
             return frame; // An opening without a batch has no number to be wrong.
         }
@@ -121,6 +123,7 @@ impl Faulty {
         propose.batch = propose.batch.next();
         let mut wrong = Vec::with_capacity(frame.len());
         Body::Propose(propose).encode(&mut wrong);
+        wrong.extend_from_slice(paths);
         wrong
     }
 

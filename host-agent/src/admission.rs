@@ -6,10 +6,11 @@
 //! whether it is valid in the protocol.
 
 use shared_registers::canary::{Canary, broken};
-use shared_registers::crypto::ClusterId;
+use shared_registers::crypto::{ClusterId, DIGEST_BYTES, Digest};
 use shared_registers::host_side::{Counter, Frame};
 use shared_registers::ids::{Micros, Seq, ServerId, Term};
 use shared_registers::layout::{DropReason, Geometry};
+use shared_registers::limits::MAX_PATH;
 use shared_registers::order::{self, OrderKey, OrderView, Proof};
 use shared_registers::record::{Body, Record, Stamp};
 
@@ -40,6 +41,22 @@ fn may_change(exposed: &[Option<Term>], writer: ServerId, term: Term) -> bool {
     let quorum = exposed.len() / 2 + 1;
     exposed.iter().filter(|t| t.is_some_and(|t| t.0 >= before)).count() >= quorum
 }
+
+/// Section 7: what each request's proof must cover. `paths` has, for each step from a signed request
+/// up to its root, the request's index and the sibling. Returns `None` if it is malformed.
+fn roots(orders: &[OrderView<'_>], paths: &[u8]) -> Option<Vec<Digest>> {
+    let mut roots = Vec::from_iter(orders.iter().map(|order| order.digest));
+    let (steps, rest) = paths.as_chunks::<{ 2 + DIGEST_BYTES }>();
+    (rest.is_empty() && steps.len() <= MAX_PATH * orders.len()).then_some(())?;
+    for [low, high, sibling @ ..] in steps {
+        let i = usize::from(u16::from_le_bytes([*low, *high]));
+        let Proof::Signature(_) = orders.get(i)?.proof else { return None };
+        roots[i] = order::parent(&roots[i], &Digest(*sibling));
+    }
+    Some(roots)
+}
+
+type Checked = Result<(), DropReason>;
 
 /// Why a frame enters no stream.
 #[derive(Debug, PartialEq, Eq)]
@@ -107,14 +124,16 @@ impl Admission {
         if frame.seq > seq && !broken(Canary::R1Unacknowledged) {
             return Err(DropReason::Number.into());
         }
-        let counter = match Body::decode(frame.body, self.n) {
-            Err(_) => return Err(DropReason::Malformed.into()),
-            Ok(Body::Propose(propose)) => {
-                self.check_orders(&propose.orders)?;
+        let (body, paths) =
+            Body::decode_front(frame.body, self.n).or(Err(DropReason::Malformed))?;
+        let counter = match body {
+            Body::Propose(propose) => {
+                self.check_orders(&propose.orders, paths)?;
                 Counter::Proposes
             }
-            Ok(Body::Accept(_)) => Counter::Accepts,
-            Ok(Body::Change(change)) => {
+            _ if !paths.is_empty() => return Err(DropReason::Malformed.into()),
+            Body::Accept(_) => Counter::Accepts,
+            Body::Change(change) => {
                 if !may_change(&changes(), self.me, change.term) {
                     return Err(DropReason::Change.into());
                 }
@@ -123,17 +142,22 @@ impl Admission {
         };
         let Moment { seen, time, elapsed, incarnation, .. } = moment;
         let stamp = Stamp { writer: self.me, seq, time, elapsed, incarnation, seen };
-        Ok((Record { stamp, body: frame.body }, counter))
+        Ok((Record { stamp, body: &frame.body[..frame.body.len() - paths.len()] }, counter))
     }
 
     /// Checks every request, so that the guest learns of all failures at once.
-    fn check_orders(&self, orders: &[OrderView<'_>]) -> Result<(), Refusal> {
+    fn check_orders(&self, orders: &[OrderView<'_>], paths: &[u8]) -> Result<(), Refusal> {
+        let (roots, mut proven) = (roots(orders, paths).ok_or(DropReason::Malformed)?, None);
         let (mut failed, mut first, mut bad_macs) = (Vec::new(), None, 0);
         for (i, order) in orders.iter().enumerate() {
-            if let Err(reason) = self.check_order(order) {
+            // Neighbours often share a signature, and it is verified once.
+            let claim = Some((order.id.client, roots[i], order.proof));
+            if let Err(reason) = self.check_order(order, &roots[i], claim == proven) {
                 failed.push(i);
                 first = first.or(Some(reason));
                 bad_macs += u64::from(reason == DropReason::OrderMac);
+            } else {
+                proven = claim;
             }
         }
         match first {
@@ -142,7 +166,7 @@ impl Admission {
         }
     }
 
-    fn check_order(&self, order: &OrderView<'_>) -> Result<(), DropReason> {
+    fn check_order(&self, order: &OrderView<'_>, root: &Digest, known: bool) -> Checked {
         let key = self.keys.get(order.id.client.index()).and_then(Option::as_ref);
         let key = key.ok_or(DropReason::UnknownClient)?;
         if order.payload.len() > self.max_payload_bytes {
@@ -151,11 +175,12 @@ impl Admission {
         // Readers trust the digest that the guest wrote, so check it together with the MAC.
         let digest = order::digest(&self.cluster, order.id, order.payload);
         let named = order.digest == digest || broken(Canary::R1OrderDigest);
+        let root = if broken(Canary::R1OrderDigest) { &digest } else { root };
         let unchecked = match order.proof {
             Proof::Mac(_) => Canary::R1OrderMac,
             Proof::Signature(_) => Canary::R1OrderSignature,
         };
-        let proven = key.verify(&digest, order.proof) || broken(unchecked);
+        let proven = known || key.verify(root, order.proof) || broken(unchecked);
         if named && proven { Ok(()) } else { Err(DropReason::OrderMac) }
     }
 }

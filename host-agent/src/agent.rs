@@ -218,6 +218,7 @@ pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), Ag
     let (start, exchange) = (Instant::now(), Micros::from_ms(cluster.timing.exchange_ms));
     let config = HostConfig { order_keys, exchange, lease_clock: cluster.lease_clock };
     let mut host = Host::new(config, opened.registers, now(start));
+    host.registers().set_header(read::TAKES_PATHS, 1);
     clients.refresh(&mut host, &mut net).map_err(AgentError::file(&clients.path))?;
     clients::publish(&mut net, &host, &opened.read).map_err(system("writing the client list"))?;
     let (held, lost_at) = (host.registers().copied(me), host.registers().header(read::LOST_AT));

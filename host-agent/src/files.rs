@@ -66,6 +66,8 @@ pub(crate) fn lock(paths: &Paths, server: ServerId, log: &mut Log<'_>) -> Result
 /// Syncs the read file and marks it clean. After this, the file survives a power failure.
 pub(crate) fn close(registers: &MappedRegisters, read: &File) -> io::Result<()> {
     read.sync_all().inspect_err(|error| registers.fail(error))?;
+    // The next agent may be of an older release.
+    registers.set_header(read::TAKES_PATHS, 0);
     registers.set_header(read::CLEAN, SET);
     read.sync_all()
 }

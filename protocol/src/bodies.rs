@@ -2,13 +2,45 @@
 //! come out. Hosts only decode bodies, so this half is not in the trusted base.
 
 use shared_registers::codec::Put;
-use shared_registers::crypto::Digest;
+use shared_registers::crypto::{DIGEST_BYTES, Digest};
+use shared_registers::order::{ORDER_HEADER_BYTES, OrderView, Proof, SIGNED};
 use shared_registers::record::{ACCEPT, Body, CHANGE, HAS_CHECKPOINT, HAS_VOTE, PROPOSE, Reason};
 
-/// Adds the encoder to [`Body`].
+use crate::messages::PathNode;
+
+/// Adds the encoder to [`Body`] and to its requests.
 pub trait EncodeBody {
     /// Appends the body to `out`.
     fn encode(&self, out: &mut Vec<u8>);
+}
+
+impl EncodeBody for OrderView<'_> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let (signed, proof) = match self.proof {
+            Proof::Mac(mac) => (0, &mac[..]),
+            Proof::Signature(signature) => (SIGNED, &signature[..]),
+        };
+        out.put_u32(self.id.client.0);
+        out.put_u32(self.payload.len() as u32 | signed);
+        out.put_u64(self.id.session);
+        out.put_u64(self.id.count);
+        out.extend_from_slice(&self.digest.0);
+        out.extend_from_slice(proof);
+        out.extend_from_slice(self.payload);
+    }
+}
+
+/// The bytes that one node of a request's path takes in a frame.
+pub const PATH_STEP_BYTES: usize = 2 + DIGEST_BYTES;
+
+/// Appends the paths of a PROPOSE's requests to its frame. Only the proposer's host reads them.
+pub fn encode_paths<'a>(paths: impl Iterator<Item = &'a [PathNode]>, out: &mut Vec<u8>) {
+    for (index, path) in (0..).zip(paths) {
+        for sibling in path {
+            out.put_u16(index);
+            out.extend_from_slice(&sibling[..]);
+        }
+    }
 }
 
 impl EncodeBody for Body<'_> {
@@ -24,6 +56,7 @@ impl EncodeBody for Body<'_> {
                     out.put_u16(cited.writer.0);
                     out.put_u64(cited.seq.0);
                 }
+                out.reserve(p.orders.iter().map(|o| ORDER_HEADER_BYTES + o.payload.len()).sum());
                 for order in &p.orders {
                     order.encode(out);
                 }
@@ -68,7 +101,6 @@ impl EncodeBody for Body<'_> {
 mod tests {
     use proptest::prelude::*;
     use shared_registers::ids::{Batch, ClientId, Micros, OrderId, Position, Seq, ServerId, Term};
-    use shared_registers::order::{OrderView, Proof};
     use shared_registers::record::{
         Accept, Change, Checkpoint, Propose, Record, Stamp, Vote, claims, proposes,
     };

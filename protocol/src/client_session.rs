@@ -35,6 +35,7 @@ mod renewal;
 mod room;
 mod route;
 mod sampling;
+mod together;
 
 use std::collections::BTreeMap;
 
@@ -43,7 +44,7 @@ use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber, ServerId, Te
 
 use crate::canary::{Canary, broken};
 use crate::ignored::{Ignored, Recent};
-use crate::limits::DECISIONS_KEPT;
+use crate::limits::{DECISIONS_KEPT, SIGN_ALONE_FOR};
 use crate::messages::{Body, OrderMessage, Refusal, Reply, ToClient, ToServer};
 use crate::signing::SigningKey;
 
@@ -259,6 +260,10 @@ pub struct ClientSession {
     quiet_until: Micros,
     /// Whether a server has asked for signatures. If so, resent requests are signed.
     asked: bool,
+    /// Set within [`Self::broadcast_together`]: new requests are signed at its end.
+    signs_later: bool,
+    /// Until then, no requests share a signature.
+    signs_alone_until: Micros,
     own_end: LocalDelay,
     sampling: Sampling,
     replies: Replies,
@@ -303,6 +308,8 @@ impl ClientSession {
             under_way: 0,
             quiet_until: Micros(u64::MAX),
             asked: config.signs,
+            signs_later: false,
+            signs_alone_until: Micros(0),
             own_end: LocalDelay::default(),
             sampling: Sampling::new(config.note_every, config.session),
             replies: Replies::new(),
@@ -445,7 +452,8 @@ impl ClientSession {
         let id = OrderId { client: *client, session: self.session, count: self.last_count };
         let message = if self.config.signs {
             self.counters.signed += 1;
-            OrderMessage::new(cluster, id, payload, &[]).signed(signing)
+            let message = OrderMessage::new(cluster, id, payload, &[]);
+            if self.signs_later { message } else { message.signed(signing) }
         } else {
             OrderMessage::new(cluster, id, payload, order_keys)
         };
@@ -602,6 +610,9 @@ impl ClientSession {
         for entry in self.entries.values_mut().filter(|e| !e.failed) {
             if entry.resend_at <= now {
                 if self.asked && entry.agreed.is_none() {
+                    if !entry.message.path().is_empty() {
+                        self.signs_alone_until = now.plus(SIGN_ALONE_FOR);
+                    }
                     self.counters.signed += entry.sign(&self.config.signing);
                 }
                 self.counters.resends += entry.send_to_all(&self.connections, out);

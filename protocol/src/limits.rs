@@ -37,7 +37,12 @@ pub const REMIND_PART: u64 = 4;
 pub const EARLY_ORDERS: u64 = 512;
 /// Requests of one client that one batch takes before the others get their turn.
 pub const ORDERS_PER_CLIENT_TURN: usize = 64;
-/// Signed requests per batch. The host verifies them all before it exposes the batch, and later
+/// Requests that one signature covers.
+pub const SIGNED_TOGETHER: usize = 1 << shared_registers::limits::MAX_PATH;
+/// For how long a client signs each request alone, after one with a shared signature timed out.
+/// Servers of older releases do not take those.
+pub const SIGN_ALONE_FOR: Micros = Micros::from_ms(5_000);
+/// Signatures per batch. The host verifies them all before it exposes the batch, and later
 /// requests wait for all checks in flight.
 pub const SIGNATURES_PER_BATCH: usize = 4;
 /// Payload bytes per client turn; one request is always allowed. Clients get another turn if the

@@ -9,9 +9,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_bytes::ByteArray;
 use shared_registers::codec::Malformed;
-use shared_registers::crypto::{ClusterId, Digest, MAC_BYTES, MacKey, SIGNATURE_BYTES};
+use shared_registers::crypto::{
+    ClusterId, DIGEST_BYTES, Digest, MAC_BYTES, MacKey, SIGNATURE_BYTES,
+};
 use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber, ServerId, Term};
-use shared_registers::limits::{MAX_PAYLOAD_BYTES, MAX_SERVERS};
+use shared_registers::limits::{MAX_PATH, MAX_PAYLOAD_BYTES, MAX_SERVERS};
 use shared_registers::order::{self, OrderView, Proof};
 
 use crate::application::MAX_PREVIEW_BYTES;
@@ -34,6 +36,9 @@ pub const fn max_frame_bytes(max_payload_bytes: usize) -> usize {
     max_payload_bytes + OVERHEAD_BYTES
 }
 
+/// A node of the hash tree over requests that share a signature.
+pub type PathNode = ByteArray<DIGEST_BYTES>;
+
 /// A client's request, with one MAC per host or a single signature.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrderMessage {
@@ -45,7 +50,7 @@ pub struct OrderMessage {
     /// The message.
     #[serde(with = "serde_bytes")]
     pub payload: Vec<u8>,
-    /// `macs[i]` is for host `i`; there are none if it is signed.
+    /// `macs[i]` is for host `i`. A signed request has its [path](Self::path) here instead.
     pub macs: Vec<ByteArray<MAC_BYTES>>,
     /// Its client's signature (section 7).
     pub signature: Option<ByteArray<SIGNATURE_BYTES>>,
@@ -69,6 +74,12 @@ impl OrderMessage {
     /// Whether a signature replaces its MACs.
     pub fn is_signed(&self) -> bool {
         self.signature.is_some()
+    }
+
+    /// The siblings on the way from its digest to the root that its client signed. It is empty
+    /// unless the request shares its signature with others.
+    pub fn path(&self) -> &[PathNode] {
+        if self.is_signed() { &self.macs } else { &[] }
     }
 
     /// The request as it appears in a PROPOSE by the guest of `server`.
@@ -529,8 +540,9 @@ pub fn decode_to_guest(bytes: &[u8], n: usize) -> Result<ToGuest, Malformed> {
 }
 
 pub(crate) fn well_formed(order: &OrderMessage, n: usize) -> bool {
-    let macs = if order.is_signed() { 0 } else { n };
-    order.macs.len() == macs && n <= MAX_SERVERS && order.id.count >= 1
+    let proof =
+        if order.is_signed() { order.path().len() <= MAX_PATH } else { order.macs.len() == n };
+    proof && n <= MAX_SERVERS && order.id.count >= 1
 }
 
 #[cfg(test)]

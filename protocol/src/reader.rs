@@ -42,6 +42,8 @@ pub struct ReadOrder {
     pub payload: Bytes,
     /// Whether its client signed it.
     pub signed: bool,
+    /// Whether the request before it in the batch has the same proof, which was verified once.
+    pub shares_proof: bool,
 }
 
 /// A committed batch, to be delivered.
@@ -317,7 +319,7 @@ impl Reader {
         if propose.batch != term.last().next() || ahead {
             return false;
         }
-        let orders: Arc<[ReadOrder]> = propose.orders.iter().map(|o| self.read_order(o)).collect();
+        let orders = Self::read_orders(&propose.orders);
         let mut digests = Vec::with_capacity(orders.len() * 32);
         for order in orders.iter() {
             digests.extend_from_slice(&order.digest.0);
@@ -340,14 +342,16 @@ impl Reader {
         true
     }
 
-    fn read_order(&self, order: &order::OrderView<'_>) -> ReadOrder {
-        // R1: the proposer's host has checked the digest.
-        ReadOrder {
+    fn read_orders(orders: &[order::OrderView<'_>]) -> Arc<[ReadOrder]> {
+        // R1: the proposer's host has checked the digests.
+        let read = |(i, order): (usize, &order::OrderView<'_>)| ReadOrder {
             id: order.id,
             digest: order.digest,
             payload: Bytes::copy_from_slice(order.payload),
             signed: matches!(order.proof, order::Proof::Signature(_)),
-        }
+            shares_proof: i > 0 && orders[i - 1].proof == order.proof,
+        };
+        orders.iter().enumerate().map(read).collect()
     }
 
     /// The last batch that `term`'s own votes commit within the causal past `seen`.

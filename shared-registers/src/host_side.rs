@@ -421,7 +421,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
 
     /// Stores one of the header words that the agent manages.
     pub fn set_header(&self, which: usize, value: u64) {
-        let open = [read::BOOT, read::CLEAN, read::DURABLE, read::RECOVERING, read::CLIENT_SLOTS];
+        use read::{BOOT, CLEAN, CLIENT_SLOTS, DURABLE, RECOVERING, TAKES_PATHS};
+        let open = [BOOT, CLEAN, DURABLE, RECOVERING, CLIENT_SLOTS, TAKES_PATHS];
         assert!(open.contains(&which), "callers may not set this header word");
         self.read.store(which, value, Ordering::Release);
     }

@@ -69,6 +69,8 @@ pub mod read {
     /// K2: one bit for each [slot](super::Geometry::client_slot) that is written. The upper half
     /// counts the writes.
     pub const CLIENT_SLOTS: usize = 19;
+    /// 1 if the host admits requests that share a signature (section 7).
+    pub const TAKES_PATHS: usize = 20;
     /// The number of drops so far that the guest must acknowledge. Each overwrites the last notice.
     pub const DROPS: usize = 24;
     /// The notice: which frame (the stream position that it would have had).

@@ -7,6 +7,8 @@ pub const MAX_SERVERS: usize = 31;
 pub const MAX_CLIENTS: usize = 4096;
 /// Most requests of one PROPOSE: the drop notice has one bit for each.
 pub const MAX_ORDERS_PER_BATCH: usize = 1024;
+/// The most nodes between a request and the root that its client signed (section 7).
+pub const MAX_PATH: usize = 6;
 /// A batch takes no further request once its payloads are past this many bytes, or past
 /// [`RegisterLimits::soft_batch_bytes`] where rings are small.
 pub const SOFT_BATCH_BYTES: usize = 1 << 20;

@@ -9,7 +9,7 @@
 //! The digest travels with the request. It is untrusted until the proposer's host has recomputed it
 //! (R1). A digest in a stream is correct, so readers do not hash again.
 
-use crate::codec::{Malformed, Put, Reader};
+use crate::codec::{Malformed, Reader};
 use crate::crypto::{
     ClusterId, DIGEST_BYTES, Digest, MAC_BYTES, Mac, MacKey, PublicKey, SIGNATURE_BYTES,
 };
@@ -18,7 +18,7 @@ use crate::ids::{ClientId, OrderId};
 /// Bytes of a request in a PROPOSE besides its payload, at most.
 pub const ORDER_HEADER_BYTES: usize = 24 + DIGEST_BYTES + SIGNATURE_BYTES;
 /// Set in the payload length if the request is signed. No payload is long enough to use this bit.
-const SIGNED: u32 = 1 << 31;
+pub const SIGNED: u32 = 1 << 31;
 
 /// An upper bound on the ring bytes that a request needs besides its payload. It includes the
 /// PROPOSE and ACCEPT records of a batch that holds only this request.
@@ -51,7 +51,13 @@ pub fn mac(key: &MacKey, digest: &Digest) -> Mac {
     key.mac(&[ORDER_MAC, &digest.0])
 }
 
-/// What a client signs, in the place of all MACs.
+/// Section 7: the node above two nodes of a signed tree. Its input is shorter than that of any
+/// request [`digest`], so neither can pass for the other.
+pub fn parent(a: &Digest, b: &Digest) -> Digest {
+    Digest::of(&[&a.min(b).0, &a.max(b).0])
+}
+
+/// What a client signs, in the place of all MACs: a request's digest, or the root of a tree of them.
 pub fn to_sign(digest: &Digest) -> Vec<u8> {
     [&b"difato order signature\0"[..], &digest.0].concat()
 }
@@ -98,24 +104,8 @@ pub struct OrderView<'a> {
 }
 
 impl<'a> OrderView<'a> {
-    /// Appends the request:
-    /// `client u32, payload length u32, session u64, count u64, digest, MAC, payload`, or a
-    /// signature for the MAC, and then the length's highest bit is set.
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        let (signed, proof) = match self.proof {
-            Proof::Mac(mac) => (0, &mac[..]),
-            Proof::Signature(signature) => (SIGNED, &signature[..]),
-        };
-        out.put_u32(self.id.client.0);
-        out.put_u32(self.payload.len() as u32 | signed);
-        out.put_u64(self.id.session);
-        out.put_u64(self.id.count);
-        out.extend_from_slice(&self.digest.0);
-        out.extend_from_slice(proof);
-        out.extend_from_slice(self.payload);
-    }
-
-    /// Takes a request off the front of `from`.
+    /// Takes a request off the front of `from`:
+    /// `client u32, payload length u32, session u64, count u64, digest, MAC or signature, payload`.
     pub fn decode(from: &mut Reader<'a>) -> Result<OrderView<'a>, Malformed> {
         let client = ClientId(from.u32()?);
         let len = from.u32()?;

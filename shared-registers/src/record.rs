@@ -139,17 +139,20 @@ impl<'a> Body<'a> {
     /// Reads a body of a cluster of `n` servers: the shape that R1 calls well-formed. There is one
     /// encoding of each body, and all bytes must be used.
     pub fn decode(bytes: &'a [u8], n: usize) -> Result<Body<'a>, Malformed> {
+        let (body, rest) = Body::decode_front(bytes, n)?;
+        rest.is_empty().then_some(body).ok_or(Malformed)
+    }
+
+    /// Reads a body, and also returns the bytes behind it.
+    pub fn decode_front(bytes: &'a [u8], n: usize) -> Result<(Body<'a>, &'a [u8]), Malformed> {
         let mut from = Reader::new(bytes);
-        let kind = from.u8()?;
-        let flags = from.u8()?;
-        let body = match kind {
-            PROPOSE if flags == 0 => Body::Propose(decode_propose(&mut from, n)?),
-            ACCEPT => Body::Accept(decode_accept(&mut from, flags, n)?),
-            CHANGE => Body::Change(decode_change(&mut from, flags)?),
+        let body = match (from.u8()?, from.u8()?) {
+            (PROPOSE, 0) => Body::Propose(decode_propose(&mut from, n)?),
+            (ACCEPT, flags) => Body::Accept(decode_accept(&mut from, flags, n)?),
+            (CHANGE, code) => Body::Change(decode_change(&mut from, code)?),
             _ => return Err(Malformed),
         };
-        from.end()?;
-        Ok(body)
+        Ok((body, from.bytes(from.left())?))
     }
 }
 

@@ -63,6 +63,7 @@ pub(crate) struct Client {
     sent: BTreeSet<(u64, u64)>,
     unanswered: BTreeSet<u64>,
     in_flight: usize,
+    signs: bool,
     /// Exclusive upper bound on the padding of a payload, in bytes.
     filling: usize,
     longest: HighWaterMarks,
@@ -108,6 +109,7 @@ impl Client {
             sent: BTreeSet::new(),
             unanswered: BTreeSet::new(),
             in_flight: plan.in_flight,
+            signs: timing.signatures,
             filling: rings.filling,
             longest: HighWaterMarks::default(),
             program,
@@ -163,10 +165,14 @@ impl Client {
             }
             Input::Broadcast | Input::Probe => {
                 if self.program.is_none() && self.session.has_room() {
-                    *tickets += 1;
-                    let mut payload = format!("{} {tickets} ", self.id).into_bytes();
-                    payload.resize(payload.len() + rng.random_range(0..self.filling), b'.');
-                    self.broadcast(now, *tickets, payload, out);
+                    // Requests that are submitted together share a signature.
+                    let together = if self.signs { 1 + *tickets % 3 } else { 1 };
+                    let payloads = (*tickets + 1..=*tickets + together).map(|ticket| {
+                        let mut payload = format!("{} {ticket} ", self.id).into_bytes();
+                        payload.resize(payload.len() + rng.random_range(0..self.filling), b'.');
+                        payload
+                    });
+                    self.broadcast(now, tickets, payloads.collect(), out);
                 }
             }
             Input::News(..) => {}
@@ -203,8 +209,7 @@ impl Client {
                 return;
             }
             let Some(payload) = program.next_payload(*tickets + 1) else { return };
-            *tickets += 1;
-            self.broadcast(now, *tickets, payload, out);
+            self.broadcast(now, tickets, vec![payload], out);
         }
     }
 
@@ -229,13 +234,23 @@ impl Client {
         listener.step(now, input, heard);
     }
 
-    fn broadcast(&mut self, now: Micros, ticket: u64, payload: Vec<u8>, out: &mut Vec<Output>) {
-        let client = self.id;
-        out.push(Output::Note(Event::Broadcast { client, ticket, payload: payload.clone() }));
-        self.unanswered.insert(ticket);
-        let input = session::Input::Broadcast { ticket: Ticket(ticket), payload };
+    /// Submits as many of the payloads as the session has room for.
+    fn broadcast(
+        &mut self,
+        now: Micros,
+        tickets: &mut u64,
+        payloads: Vec<Vec<u8>>,
+        out: &mut Vec<Output>,
+    ) {
+        let requests = payloads.into_iter().map(|payload| {
+            *tickets += 1;
+            let (client, ticket) = (self.id, *tickets);
+            out.push(Output::Note(Event::Broadcast { client, ticket, payload: payload.clone() }));
+            self.unanswered.insert(ticket);
+            (Ticket(ticket), payload)
+        });
         let mut to_do = Vec::new();
-        self.session.step(now, input, &mut to_do);
+        self.session.broadcast_together(now, requests, &mut to_do);
         self.apply_actions(now, to_do, out);
     }
 

@@ -1,6 +1,6 @@
 //! Builds encoded record bodies (PROPOSE, ACCEPT, CHANGE) for tests to write in place of a guest.
 
-use protocol::bodies::EncodeBody;
+use protocol::bodies::{EncodeBody, encode_paths};
 use protocol::messages::OrderMessage;
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{Batch, ServerId, Term};
@@ -15,13 +15,12 @@ pub fn encoded(body: &Body<'_>) -> Vec<u8> {
 
 /// A PROPOSE of the guest of `host`, in term 0.
 pub fn propose(host: usize, batch: u64, orders: &[OrderMessage]) -> Vec<u8> {
+    let paths = orders.iter().map(OrderMessage::path);
     let orders = orders.iter().map(|order| order.view(ServerId(host as u16))).collect();
-    encoded(&Body::Propose(Propose {
-        term: Term(0),
-        batch: Batch(batch),
-        evidence: vec![],
-        orders,
-    }))
+    let propose = Propose { term: Term(0), batch: Batch(batch), evidence: vec![], orders };
+    let mut frame = encoded(&Body::Propose(propose));
+    encode_paths(paths, &mut frame);
+    frame
 }
 
 /// A vote in term 0 for a chain that does not exist.

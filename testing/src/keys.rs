@@ -62,6 +62,13 @@ pub fn order(n: usize, client: u32, session: u64, count: u64, payload: &[u8]) ->
     OrderMessage::new(&CLUSTER, id, payload.to_vec(), &order_keys(id.client, n))
 }
 
+/// Requests 1 to `size` of a client's session 1, which share a signature.
+pub fn signed_together(n: usize, client: u32, size: u64) -> Vec<OrderMessage> {
+    let mut all = Vec::from_iter((1..=size).map(|count| order(n, client, 1, count, b"pay")));
+    signing_key(ClientId(client)).sign_together(&mut Vec::from_iter(&mut all));
+    all
+}
+
 /// A request with a valid signature.
 pub fn signed(n: usize, client: u32, session: u64, count: u64, payload: &[u8]) -> OrderMessage {
     order(n, client, session, count, payload).signed(&signing_key(ClientId(client)))

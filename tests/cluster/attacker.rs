@@ -229,6 +229,13 @@ impl RawClient {
         order.clone().signed(&SigningKey::new(&self.keys.signing))
     }
 
+    /// Its first requests of session 1, which share a signature.
+    pub(crate) fn signed_together(&self, cluster: &Cluster, size: u64) -> Vec<OrderMessage> {
+        let mut all = Vec::from_iter((1..=size).map(|count| self.order(cluster, count, "shared")));
+        SigningKey::new(&self.keys.signing).sign_together(&mut Vec::from_iter(&mut all));
+        all
+    }
+
     /// Connects to one server's guest.
     pub(crate) fn dial(&self, cluster: &Cluster, server: u16) -> Peer {
         let key = &self.keys.replies[usize::from(server)];

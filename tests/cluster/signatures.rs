@@ -1,7 +1,9 @@
 //! Tests signatures (section 7): a client whose MACs are valid for only one host, an honest client
 //! that a compromised guest asks to sign, and clusters whose clients always sign.
 
+use std::fs::File;
 use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
@@ -11,6 +13,7 @@ use protocol::messages::{self, Refusal, ToClient, max_frame_bytes};
 use shared_registers::channel::Channel;
 use shared_registers::cluster::{GuestKeys, load_keys};
 use shared_registers::ids::ServerId;
+use shared_registers::layout::read;
 use shared_registers::link::{Link, Party};
 
 use crate::DIFATO;
@@ -155,12 +158,37 @@ fn an_honest_client_that_a_broken_in_guest_asks_to_sign_is_served() {
 }
 
 #[test]
+fn requests_that_share_a_signature_cost_one_check() {
+    let cluster = Builder::new(DIFATO).start();
+    let client = RawClient::new(&cluster, 1);
+    let mut connection = client.dial(&cluster, 0);
+    client.signed_together(&cluster, 64).iter().for_each(|order| connection.order(order));
+    cluster.await_delivered(0, 64);
+    assert_eq!(cluster.counter(0, "signatures_checked"), 1);
+}
+
+#[test]
+fn a_guest_offers_an_older_host_no_shared_signature() {
+    let cluster = Builder::new(DIFATO).start();
+    let path = cluster.folder.paths().read_file(ServerId(0));
+    let file = File::options().write(true).open(path).unwrap();
+    file.write_all_at(&[0; 8], 8 * read::TAKES_PATHS as u64).unwrap();
+    let client = RawClient::new(&cluster, 1);
+    let mut connection = client.dial(&cluster, 0);
+    let group = client.signed_together(&cluster, 2);
+    group.iter().for_each(|order| connection.order(order));
+    connection.order(&client.signed(&group[0]));
+    cluster.await_delivered(0, 1);
+    assert_eq!(cluster.counter(0, "orders_received"), 1);
+}
+
+#[test]
 fn where_clients_sign_from_the_start_a_forged_signature_is_named_and_harms_nobody() {
     let cluster = Builder::new(DIFATO).set("client_auth", "\"signature\"").start();
     let mut traffic = Traffic::start(&cluster, 0, 8);
     traffic.await_more(100);
     let (sequencer, liar) = (cluster.sequencer(), RawClient::new(&cluster, 1));
-    assert!(cluster.counter(sequencer, "signatures_checked") >= 100);
+    assert!(cluster.counter(sequencer, "signatures_checked") >= 100 / 8);
     let right = liar.signed(&liar.order(&cluster, 1, "right"));
     let mut forged = right.clone();
     forged.signature.as_mut().expect("it is signed")[40] ^= 1;

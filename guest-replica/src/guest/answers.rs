@@ -35,7 +35,7 @@ impl Guest<'_> {
                     break;
                 }
                 let needs_check = |order: &OrderMessage, from: Option<ServerId>| {
-                    self.core.lacks(order) && from.is_none_or(|from| self.may_forward(from))
+                    self.core.must_verify(order) && from.is_none_or(|from| self.may_forward(from))
                 };
                 if let Some(cost) = self.connections.next_cost(token, needs_check) {
                     let left = &mut left[cost as usize];
@@ -77,6 +77,10 @@ impl Guest<'_> {
             return;
         }
         match message {
+            // The host is of an older release. The client will resend it with its own signature.
+            Message::Client(_, ToServer::Order(order))
+            | Message::Guest(_, ToGuest::Forward(order))
+                if !order.path().is_empty() && !self.registers.files.takes_paths() => {}
             Message::Status => self.answer_status(token),
             Message::Trace(from) => self.answer_trace(token, from),
             Message::Guest(from, message) => self.handle_guest(token, from, message),

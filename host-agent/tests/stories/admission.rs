@@ -2,12 +2,14 @@
 
 use std::sync::atomic::Ordering;
 
+use protocol::messages::OrderMessage;
 use shared_registers::host_side::Counter;
-use shared_registers::ids::{Seq, ServerId};
+use shared_registers::ids::{ClientId, Seq, ServerId};
 use shared_registers::layout::{DropReason, read, stream_word};
 use shared_registers::words::WordsMut;
-use testing::bodies::{accept, change};
+use testing::bodies::{self, accept, change};
 use testing::hosts::Hosts;
+use testing::keys::{order, signed_together, signing_key};
 
 use crate::{propose, signed};
 
@@ -75,6 +77,46 @@ fn a_signature_is_admitted_in_place_of_a_mac_by_every_host() {
         assert_eq!(dropped(&mut world, &altered, DropReason::OrderMac), [0]);
     }
     assert_eq!(world.counter(0, Counter::OrderMacFailed), 4);
+}
+
+#[test]
+fn a_shared_signature_admits_its_own_requests_and_no_others() {
+    let mut world = Hosts::new(3);
+    let group = signed_together(3, 0, 64);
+    for part in [&group[..], &group[5..7], &group[63..]] {
+        world.write(0, &bodies::propose(0, 1, part));
+    }
+    assert_eq!(world.counter(0, Counter::Proposes), 3);
+
+    // Each forgery follows a request whose signature the host has just verified.
+    let (macs, signature) = (group[1].macs.clone(), group[1].signature);
+    let invented = OrderMessage { macs, signature, ..order(3, 0, 1, 2, b"pay more") };
+    let altered = OrderMessage { payload: b"pay more".to_vec(), ..group[1].clone() };
+    let without_path = OrderMessage { macs: Vec::new(), ..group[1].clone() };
+    let (mut own, mut foreign) = (order(3, 0, 1, 1, b"a"), order(3, 1, 1, 1, b"b"));
+    signing_key(ClientId(0)).sign_together(&mut [&mut own, &mut foreign]);
+    let first = &group[0];
+    for (right, forged) in
+        [(first, invented), (first, altered), (first, without_path), (&own, foreign)]
+    {
+        let body = bodies::propose(0, 1, &[right.clone(), forged.clone(), forged]);
+        assert_eq!(dropped(&mut world, &body, DropReason::OrderMac), [1, 2]);
+    }
+}
+
+#[test]
+fn paths_must_be_whole_short_and_belong_to_signed_requests() {
+    let mut world = Hosts::new(3);
+    let step = |request: u8| [&[request, 0][..], &[7; 32]].concat();
+    for (body, paths) in [
+        (signed(0, 0, b"a"), step(0)[1..].to_vec()),
+        (signed(0, 0, b"a"), step(0).repeat(7)),
+        (signed(0, 0, b"a"), step(1)),
+        (propose(0, &[(0, b"a")]), step(0)),
+        (accept(1), step(0)),
+    ] {
+        dropped(&mut world, &[body, paths].concat(), DropReason::Malformed);
+    }
 }
 
 #[test]

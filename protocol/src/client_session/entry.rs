@@ -62,9 +62,9 @@ impl Entry {
         !self.failed && self.responses[server.index()].vote.is_none()
     }
 
-    /// Replaces the MACs with a signature. Returns the number of signatures made (0 or 1).
+    /// Gives the request a signature of its own. Returns the number of signatures made (0 or 1).
     pub(super) fn sign(&mut self, key: &SigningKey) -> u64 {
-        if self.message.is_signed() {
+        if self.message.is_signed() && self.message.path().is_empty() {
             return 0;
         }
         self.message = self.message.clone().signed(key);

@@ -10,6 +10,7 @@ mod outcomes;
 mod renewal;
 mod room;
 mod telling;
+mod together;
 
 const CLUSTER: ClusterId = ClusterId([9; 32]);
 const RESEND: Micros = Micros::from_ms(300);

@@ -21,6 +21,11 @@ impl Guest<'_> {
         self.replica().is_some_and(|replica| replica.lacks(order))
     }
 
+    /// Whether this signed request would cost the verification of a signature.
+    pub fn must_verify(&self, order: &OrderMessage) -> bool {
+        self.lacks(order) && self.config.verifier.known_root(order).is_none()
+    }
+
     /// Passes a message to the replica. Counts and drops it if the replica may not act yet.
     pub(super) fn pass_message(&mut self, now: Micros, input: Input<'_>, out: &mut Vec<Action>) {
         match self.core.active_replica() {

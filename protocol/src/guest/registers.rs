@@ -397,6 +397,11 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
         self.read.load(read::STREAM_FULL, Ordering::Relaxed) != 0
     }
 
+    /// Whether the host admits requests that share a signature. Older releases do not.
+    pub fn takes_paths(&self) -> bool {
+        self.read.load(read::TAKES_PATHS, Ordering::Relaxed) != 0
+    }
+
     /// The host's counters, in the order of [`shared_registers::host_side::Counter`].
     pub fn counters(&self) -> Vec<u64> {
         (0..read::COUNTERS_LEN)

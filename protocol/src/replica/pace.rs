@@ -239,11 +239,12 @@ impl Pace {
         &mut self,
         client: ClientId,
         last: OrderNumber,
-        (bytes, signed): (usize, bool),
+        (bytes, signed, shares_proof): (usize, bool, bool),
     ) {
         if let Some(signs) = self.signs.get_mut(client.index()) {
             *signs = signed;
         }
+        let signed = signed && !shares_proof;
         let signature = if signed { SIGNATURE_WORK_US } else { 0 };
         let work = ORDER_WORK_US + signature + bytes as u64 / BYTES_PER_WORK_US;
         let signed = self.done.signed + u64::from(signed);

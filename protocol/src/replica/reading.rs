@@ -89,7 +89,8 @@ impl Replica {
         self.pool.forget(id.client, self.ledger.last(id.client));
         self.sequencing.recheck_forwarded();
         self.suspicion.on_delivery(now, id.client);
-        self.pace.on_delivery(id.client, number, (order.payload.len(), order.signed));
+        let work = (order.payload.len(), order.signed, order.shares_proof);
+        self.pace.on_delivery(id.client, number, work);
         self.news.end_pause(id.client);
         self.answer(id, false, out);
     }

@@ -3,17 +3,19 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use shared_registers::crypto::SIGNATURE_BYTES;
 use shared_registers::ids::{Batch, ClientId, OrderId, ServerId, Term};
 use shared_registers::order;
 use shared_registers::record::{Body, Propose};
 
 use super::frames::FrameSummary;
 use super::{Action, Replica};
-use crate::bodies::EncodeBody;
+use crate::bodies::{EncodeBody, PATH_STEP_BYTES, encode_paths};
 use crate::ledger::{Last, Ledger, Verdict, judge};
 use crate::limits::{
     BYTES_PER_CLIENT_TURN, DISTRUSTED_TURN, ORDERS_PER_CLIENT_TURN, PIPELINE, SIGNATURES_PER_BATCH,
 };
+use crate::messages::OrderMessage;
 use crate::pool::{Pool, Source};
 
 /// The sequencer's state. It can be rebuilt from the streams and the pool.
@@ -78,6 +80,8 @@ struct BatchBuilder {
     most: usize,
     soft_bytes: usize,
     signatures: usize,
+    /// The signature of the last request, if it has one.
+    last_signature: Option<[u8; SIGNATURE_BYTES]>,
     /// Requests taken so far from each client whose turn ended with requests left.
     taken: BTreeMap<ClientId, usize>,
     /// One of these turns ended for its bytes.
@@ -188,13 +192,15 @@ impl Replica {
         let me = self.config.me;
         let copies = orders.iter().map(|(source, id)| {
             let held = self.pool.get(*source, *id).expect("a batch is filled with held orders");
-            held.message.view(me)
+            &held.message
         });
+        let messages = Vec::from_iter(copies);
         let mut bytes = Vec::new();
-        let (term, copies) = (self.term, copies.collect::<Vec<_>>());
+        let (term, copies) = (self.term, Vec::from_iter(messages.iter().map(|m| m.view(me))));
         let weight = copies.iter().map(|order| order::weight(order.payload.len())).sum();
         let propose = Propose { term, batch, evidence, orders: copies };
         Body::Propose(propose).encode(&mut bytes);
+        encode_paths(messages.iter().map(|message| message.path()), &mut bytes);
         self.counters.batches_proposed += u64::from(batch != Batch(0));
         self.write_bytes(FrameSummary::Propose { term, orders, weight }, bytes, out);
     }
@@ -311,23 +317,27 @@ impl Replica {
         let Replica { sequencing, pool, ledger, .. } = self;
         let mut taken = filling.taken.get(&client).copied().unwrap_or(0);
         let before = filling.bytes;
-        while let Some(id) = next_of(pool, source, client, sequencing.last(ledger, client)) {
+        while let Some(next) = next_of(pool, source, client, sequencing.last(ledger, client)) {
             let spent = filling.bytes - before >= BYTES_PER_CLIENT_TURN;
-            if filling.full_for(source) || taken >= ORDERS_PER_CLIENT_TURN || spent {
+            let signature = next.signature.map(|signature| *signature);
+            let shares = signature.is_some() && signature == filling.last_signature;
+            let full = if shares { filling.full() } else { filling.full_for(source) };
+            if full || taken >= ORDERS_PER_CLIENT_TURN || spent {
                 filling.taken.insert(client, taken);
                 filling.unfinished |= spent && taken < ORDERS_PER_CLIENT_TURN;
                 return true;
             }
             taken += 1;
-            filling.bytes += pool.get(source, id).map_or(0, |held| held.message.payload.len());
-            filling.orders.push((source, id));
-            filling.signatures += usize::from(source == Source::Signed(client));
-            sequencing.project(ledger, id);
+            filling.bytes += next.payload.len() + next.path().len() * PATH_STEP_BYTES;
+            filling.orders.push((source, next.id));
+            filling.signatures += usize::from(source == Source::Signed(client) && !shares);
+            filling.last_signature = signature;
+            sequencing.project(ledger, next.id);
         }
         false
     }
 }
 
-fn next_of(pool: &Pool, source: Source, client: ClientId, last: Last) -> Option<OrderId> {
-    pool.next_of(source, client, last).map(|held| held.message.id)
+fn next_of(pool: &Pool, source: Source, client: ClientId, last: Last) -> Option<&OrderMessage> {
+    pool.next_of(source, client, last).map(|held| &held.message)
 }

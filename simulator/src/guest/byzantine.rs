@@ -399,12 +399,8 @@ impl Byzantine {
         self.outbox.push(encoded(body));
     }
 
-    /// Queues a body for writing after a delay.
-    pub(super) fn queue_body_after(&mut self, after: Micros, body: &Body<'_>) {
-        self.postpone(after, encoded(body));
-    }
-
-    fn postpone(&mut self, after: Micros, bytes: Vec<u8>) {
+    /// Queues a frame for writing after a delay.
+    pub(super) fn postpone(&mut self, after: Micros, bytes: Vec<u8>) {
         let at = self.later.back().map_or(Micros(0), |(at, _)| *at).max(self.now.plus(after));
         if self.later.len() < WAITING {
             self.later.push_back((at, bytes));

@@ -3,10 +3,10 @@
 
 use rand::RngExt;
 use shared_registers::ids::{Batch, Micros, Position, Seq, ServerId, Term};
-use shared_registers::record::{Body, Propose};
 
 use super::byzantine::Byzantine;
 use super::strategies::{Attack, Citing};
+use super::view::proposal;
 
 /// Maximum delay of an opening that cites an unseen record.
 const UNSEEN_MS: u64 = 10;
@@ -49,8 +49,7 @@ impl Byzantine {
                 // The delay lets some servers, but not all, read the cited record first.
                 after = Micros(self.rng.random_range(0..UNSEEN_MS * 1000));
             }
-            let (batch, orders) = (Batch(0), Vec::new());
-            self.queue_body_after(after, &Body::Propose(Propose { term, batch, evidence, orders }));
+            self.postpone(after, proposal(term, Batch(0), &evidence, &[]));
         }
     }
 

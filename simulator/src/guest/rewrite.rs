@@ -4,12 +4,12 @@
 use rand::RngExt;
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{Batch, ClientId, Micros, OrderId, Position, Term};
-use shared_registers::record::{Accept, Body, Change, Propose, Vote};
+use shared_registers::record::{Accept, Body, Change, Vote};
 
 use super::byzantine::Byzantine;
 use super::script::Announced;
 use super::strategies::{Attack, Forgery};
-use super::view::{Item, OwnedProof, View};
+use super::view::{Item, OwnedProof, View, proposal};
 
 /// The longest time from an announcement to its PROPOSE.
 const ANNOUNCED_MS: u64 = 8;
@@ -17,10 +17,10 @@ const ANNOUNCED_MS: u64 = 8;
 impl Byzantine {
     /// Applies the strategies to a core's frame and queues the result.
     pub(super) fn rewrite(&mut self, bytes: &[u8]) {
-        let body = Body::decode(bytes, self.n).expect("a replica encoded it");
+        let (body, paths) = Body::decode_front(bytes, self.n).expect("a replica encoded it");
         match &body {
             Body::Propose(propose) => {
-                let items = View::items_of(&body);
+                let items = View::items_of(propose, paths);
                 self.rewrite_propose(propose.term, propose.batch, &propose.evidence, items);
             }
             Body::Accept(accept) => self.rewrite_accept(accept),
@@ -45,11 +45,10 @@ impl Byzantine {
         evidence: &[Position],
         items: &[Item],
     ) {
-        let orders = items.iter().map(Item::view).collect();
-        let propose = Propose { term, batch, evidence: evidence.to_vec(), orders };
+        let frame = proposal(term, batch, evidence, items);
         match self.active_attack(|attack| matches!(attack, Attack::Delay(_))) {
-            Some(Attack::Delay(delay)) => self.queue_body_after(delay, &Body::Propose(propose)),
-            _ => self.queue_body(&Body::Propose(propose)),
+            Some(Attack::Delay(delay)) => self.postpone(delay, frame),
+            _ => self.outbox.push(frame),
         }
     }
 
@@ -82,10 +81,8 @@ impl Byzantine {
             && let Some(chain) = self.view.chain_after(term, &items)
         {
             self.script.announce(Announced { term, batch, chain });
-            let orders = items.iter().map(Item::view).collect();
-            let propose = Propose { term, batch: number, evidence: Vec::new(), orders };
             let after = Micros(self.rng.random_range(0..=ANNOUNCED_MS * 1000));
-            return self.queue_body_after(after, &Body::Propose(propose));
+            return self.postpone(after, proposal(term, number, &[], &items));
         }
         self.propose(term, number, evidence, &items);
     }
@@ -124,6 +121,7 @@ impl Byzantine {
             Forgery::WrongMac => {
                 forged.id.count += 1;
                 forged.proof = OwnedProof::Mac(self.rng.random());
+                forged.path.clear();
                 self.view.set_digest(&mut forged);
             }
             Forgery::OtherClient => {
@@ -136,7 +134,10 @@ impl Byzantine {
             Forgery::Signature => {
                 forged.payload.push(b'!');
                 self.view.set_digest(&mut forged);
-                forged.proof = OwnedProof::Signature(Box::new(self.rng.random()));
+                // A shared signature stays, because the host may just have verified it.
+                if forged.path.is_empty() {
+                    forged.proof = OwnedProof::Signature(Box::new(self.rng.random()));
+                }
             }
             Forgery::Misnamed => forged.digest = Digest(self.rng.random()),
             Forgery::Accomplice => {

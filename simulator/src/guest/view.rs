@@ -3,15 +3,16 @@
 
 use std::collections::BTreeMap;
 
+use protocol::bodies::{EncodeBody, PATH_STEP_BYTES, encode_paths};
 use protocol::ledger::{Last, Ledger, Verdict, judge};
-use protocol::messages::OrderMessage;
+use protocol::messages::{OrderMessage, PathNode};
 use protocol::reader::{Reader, RecordEffect, TermState};
 use protocol::replica;
 use protocol::snapshot::{Kind, Manifest, Snapshot};
 use shared_registers::crypto::{ClusterId, Digest, MAC_BYTES, MacKey, SIGNATURE_BYTES};
 use shared_registers::ids::{Batch, ClientId, Micros, OrderId, Position, Seq, ServerId, Term};
 use shared_registers::order::{self, OrderView, Proof};
-use shared_registers::record::{Body, Record};
+use shared_registers::record::{Body, Propose, Record};
 
 use super::GuestConfig;
 
@@ -25,6 +26,8 @@ pub(super) struct Item {
     pub(super) digest: Digest,
     pub(super) proof: OwnedProof,
     pub(super) payload: Vec<u8>,
+    /// Empty if the request was read from a stream, because records have no paths.
+    pub(super) path: Vec<PathNode>,
 }
 
 /// A request's MAC or signature, valid or forged.
@@ -52,18 +55,27 @@ impl OwnedProof {
 
 impl Item {
     pub(super) fn of_message(message: &OrderMessage, host: ServerId) -> Item {
-        Item::of_view(&message.view(host))
+        Item { path: message.path().to_vec(), ..Item::of_view(&message.view(host)) }
     }
 
     pub(super) fn of_view(view: &OrderView<'_>) -> Item {
         let (id, digest, proof) = (view.id, view.digest, OwnedProof::of(view.proof));
-        Item { id, digest, proof, payload: view.payload.to_vec() }
+        Item { id, digest, proof, payload: view.payload.to_vec(), path: Vec::new() }
     }
 
     pub(super) fn view(&self) -> OrderView<'_> {
-        let Item { id, digest, proof, payload } = self;
+        let Item { id, digest, proof, payload, .. } = self;
         OrderView { id: *id, digest: *digest, proof: proof.view(), payload }
     }
+}
+
+/// The frame that proposes these requests.
+pub(super) fn proposal(term: Term, batch: Batch, evidence: &[Position], items: &[Item]) -> Vec<u8> {
+    let (evidence, orders) = (evidence.to_vec(), items.iter().map(Item::view).collect());
+    let mut frame = Vec::new();
+    Body::Propose(Propose { term, batch, evidence, orders }).encode(&mut frame);
+    encode_paths(items.iter().map(|item| &item.path[..]), &mut frame);
+    frame
 }
 
 /// The state built from records and received requests.
@@ -247,6 +259,7 @@ impl View {
         self.set_digest(item);
         if let Some(key) = keys.get(self.me.index()) {
             item.proof = OwnedProof::Mac(order::mac(key, &item.digest).0);
+            item.path.clear();
         }
     }
 
@@ -259,10 +272,11 @@ impl View {
     }
 
     /// The requests of a PROPOSE.
-    pub(super) fn items_of(body: &Body<'_>) -> Vec<Item> {
-        match body {
-            Body::Propose(propose) => propose.orders.iter().map(Item::of_view).collect(),
-            _ => Vec::new(),
+    pub(super) fn items_of(propose: &Propose<'_>, paths: &[u8]) -> Vec<Item> {
+        let mut items = Vec::from_iter(propose.orders.iter().map(Item::of_view));
+        for [low, high, node @ ..] in paths.as_chunks::<PATH_STEP_BYTES>().0 {
+            items[usize::from(u16::from_le_bytes([*low, *high]))].path.push(PathNode::new(*node));
         }
+        items
     }
 }

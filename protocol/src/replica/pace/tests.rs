@@ -46,7 +46,7 @@ impl Story {
         self.pace.on_proposal(self.now, Batch(number));
         let before = self.pace.done();
         let client = ClientId(number as u32 % 4);
-        self.pace.on_delivery(client, OrderNumber(number), (bytes, false));
+        self.pace.on_delivery(client, OrderNumber(number), (bytes, false, false));
         self.pace.on_batch(Batch(number), before);
         let ago = self.now.since(sent);
         self.pace.on_sent(self.now, client, OrderNumber(number), ago);
@@ -184,14 +184,18 @@ fn p7_a_busy_sequencer_may_not_starve_a_client() {
             for _ in 0..16 {
                 order += 1;
                 let client = ClientId(order as u32 % 4);
-                story.pace.on_delivery(client, OrderNumber(order), (0, false));
+                story.pace.on_delivery(client, OrderNumber(order), (0, false, false));
             }
             story.pace.on_batch(Batch(batch), before);
             let client = ClientId(order as u32 % 4);
             let ago = Micros::from_ms(if client.0 == 0 { starved } else { 1 });
             story.pace.on_sent(story.now, client, OrderNumber(order), ago);
             order += 1; // Another client is last in the next batch.
-            story.pace.on_delivery(ClientId(order as u32 % 4), OrderNumber(order), (0, false));
+            story.pace.on_delivery(
+                ClientId(order as u32 % 4),
+                OrderNumber(order),
+                (0, false, false),
+            );
             found |= story.pace.is_slow(story.now);
         }
         assert_eq!(found, slow, "{starved} ms");
