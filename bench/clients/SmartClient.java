@@ -3,11 +3,14 @@ import bftsmart.tom.AsynchServiceProxy;
 import bftsmart.tom.RequestContext;
 import bftsmart.tom.core.messages.TOMMessage;
 import bftsmart.tom.core.messages.TOMMessageType;
+import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.BitSet;
+import java.util.List;
 import java.util.Locale;
 import java.util.Scanner;
 import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.FutureTask;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.LongStream;
@@ -15,12 +18,16 @@ import java.util.stream.LongStream;
 /**
  * A BFT-SMaRt client that runs the loads that bench/plain.py asks for. It times each ordered
  * request until the library's quorum of replicas has answered.
+ *
+ * <p>The library lets a client send only when its previous request is written. One client thus
+ * cannot keep 64 requests outstanding, so several share them, each on its own thread.
  */
 public final class SmartClient {
-    private static final int ID = 1001;
+    private static final int FIRST_ID = 1001;
+    private static final int CLIENTS = 8;
     private static final int PATIENCE_S = 60;
 
-    private final AsynchServiceProxy proxy = new AsynchServiceProxy(ID);
+    private final AsynchServiceProxy proxy;
     private final BlockingQueue<Request> answered = new LinkedBlockingQueue<>();
 
     /** Collects the replies to one request. The library calls it under a lock. */
@@ -48,12 +55,17 @@ public final class SmartClient {
         }
     }
 
+    private SmartClient(int id) {
+        proxy = new AsynchServiceProxy(id);
+    }
+
     public static void main(String[] words) {
         try {
-            SmartClient client = new SmartClient();
+            SmartClient[] clients = new SmartClient[CLIENTS];
+            Arrays.setAll(clients, number -> new SmartClient(FIRST_ID + number));
             System.out.println("ready");
             for (Scanner loads = new Scanner(System.in); loads.hasNextInt(); ) {
-                client.measure(loads.nextInt(), loads.nextInt(), loads.nextInt());
+                measure(clients, loads.nextInt(), loads.nextInt(), loads.nextInt());
             }
         } catch (Throwable problem) {
             problem.printStackTrace();
@@ -63,11 +75,35 @@ public final class SmartClient {
         System.exit(0);
     }
 
-    private void measure(int bytes, int outstanding, int timeMs) throws InterruptedException {
+    private static void measure(SmartClient[] clients, int bytes, int outstanding, int timeMs)
+            throws Exception {
         byte[] payload = new byte[bytes];
         Arrays.fill(payload, (byte) 'v');
-        LongStream.Builder latencies = LongStream.builder();
         long cpu = cpuNanos(), start = System.nanoTime(), end = start + timeMs * 1_000_000L;
+        List<FutureTask<LongStream>> tasks = new ArrayList<>();
+        int used = Math.min(clients.length, outstanding);
+        for (int number = 0; number < used; number++) {
+            SmartClient client = clients[number];
+            int share = (outstanding + number) / used;
+            tasks.add(new FutureTask<>(() -> client.repeat(payload, share, end)));
+            new Thread(tasks.get(number)).start();
+        }
+        LongStream latencies = LongStream.empty();
+        for (FutureTask<LongStream> task : tasks) {
+            latencies = LongStream.concat(latencies, task.get());
+        }
+        double seconds = (System.nanoTime() - start) / 1e9, cpuMicros = (cpuNanos() - cpu) / 1e3;
+        long[] sorted = latencies.sorted().toArray();
+        System.out.println(String.format(Locale.ROOT,
+                "{\"operations\": %d, \"p50_us\": %f, \"p99_us\": %f, \"max_us\": %f, "
+                        + "\"per_s\": %f, \"client_cpu_us\": %f}",
+                sorted.length, micros(sorted, 50), micros(sorted, 99), micros(sorted, 100),
+                sorted.length / seconds, cpuMicros / sorted.length));
+    }
+
+    /** Keeps requests outstanding until the end, and returns their latencies. */
+    private LongStream repeat(byte[] payload, int outstanding, long end) throws Exception {
+        LongStream.Builder latencies = LongStream.builder();
         int open = 0;
         for (; open < outstanding; open++) {
             send(payload);
@@ -86,13 +122,7 @@ public final class SmartClient {
                 open--;
             }
         }
-        double seconds = (System.nanoTime() - start) / 1e9, cpuMicros = (cpuNanos() - cpu) / 1e3;
-        long[] sorted = latencies.build().sorted().toArray();
-        System.out.println(String.format(Locale.ROOT,
-                "{\"operations\": %d, \"p50_us\": %f, \"p99_us\": %f, \"max_us\": %f, "
-                        + "\"per_s\": %f, \"client_cpu_us\": %f}",
-                sorted.length, micros(sorted, 50), micros(sorted, 99), micros(sorted, 100),
-                sorted.length / seconds, cpuMicros / sorted.length));
+        return latencies.build();
     }
 
     private void send(byte[] payload) {
