@@ -24,8 +24,9 @@
 //! A host that lost its file has also lost the floors that it promised to keep. It accepts no
 //! records until it has learned them again from `f` hosts that are past their first pass. At least
 //! one of those still has the floors. No floor was raised in the meantime without this host,
-//! because a host that raises one waits for this host's second-pass answer. The host also applies
-//! an operator's retirement only after it has heard from `f` others, because the retired server may
+//! because a host that raises one waits for this host's second-pass answer. Nobody waits for a
+//! retired host, so it counts only hosts that know of its return. The host also applies an
+//! operator's retirement only after it has heard from `f` others, because the retired server may
 //! have come back since.
 //!
 //! **After a power failure of all hosts**, each lacks different records. At startup, each discards
@@ -100,10 +101,11 @@ impl Recovery {
         self.incarnation.is_none()
     }
 
-    /// Whether this host knows the current floors, so that it may accept records.
+    /// Whether this host knows the current floors, so that it may accept records. A peer that takes
+    /// it for retired does not count: floors can rise there without this host's answer.
     pub(crate) fn knows_floors(&self) -> bool {
-        let named = self.answers.iter().flatten().filter(|answer| !answer.unnamed).count();
-        !self.unnamed() || named >= self.answers.len() / 2
+        let answers = self.answers.iter().flatten().filter(|a| !(a.unnamed && self.unnamed()));
+        answers.filter(|a| !is_retired(a.floors[self.me.index()])).count() >= self.answers.len() / 2
     }
 
     /// Records that the operator has retired a server.

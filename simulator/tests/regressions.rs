@@ -83,3 +83,10 @@ fn news_behind_a_delayed_frame_is_not_late() {
         passes(seed, &options);
     }
 }
+
+/// A retired host was returning, and had a record that its writer then lost. The writer recovered
+/// without asking the retired host, and wrote another record in that place.
+#[test]
+fn a_returning_host_keeps_no_record_that_a_recovery_gave_up() {
+    passes(2_026_593, &Options::default());
+}

@@ -378,6 +378,38 @@ fn nobody_waits_for_a_retired_host_and_nobody_listens_to_it() {
 }
 
 #[test]
+fn a_retired_host_takes_no_record_before_f_hosts_know_of_its_return() {
+    let mut world = Hosts::new(5);
+    world.crash(4);
+    world.step(0, Input::Floor(id(4), 1));
+    world.settle();
+    world.lose(4);
+    world.join(4);
+    // It finishes its first pass, but only host 0 hears of its new incarnation.
+    (0..4).for_each(|other| assert!(world.send_all(other, 4) > 0));
+    assert_eq!(incarnation(&mut world, 4, 4), 2);
+    for other in 1..4 {
+        world.cut(other, 4);
+        world.cut(other, 0);
+    }
+    world.exchanges(3);
+    write_some(&mut world, 0, 1);
+    assert_eq!((incarnation(&mut world, 0, 4), world.copied(4, 0)), (2, 0));
+    // Host 0 loses the record and that knowledge. It recovers without asking host 4.
+    world.crash(0);
+    world.lose(0);
+    (1..4).for_each(|other| world.connect(0, other));
+    world.exchanges(4);
+    assert_eq!((world.waits(0), world.copied(0, 0)), (None, 0));
+    world.join(4);
+    world.exchanges(4);
+    new_guest(&mut world, 0);
+    write_some(&mut world, 0, 2);
+    assert_eq!((world.waits(4), world.copied(4, 0)), (None, world.copied(0, 0)));
+    assert_one_history(&world);
+}
+
+#[test]
 fn who_lost_its_floors_believes_no_old_word_of_a_retired_host() {
     let mut world = Hosts::new(3);
     write_some(&mut world, 0, 2);
