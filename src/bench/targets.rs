@@ -252,7 +252,7 @@ mod tests {
         for (what, verdict_wanted) in wanted {
             assert_eq!(verdict(what), verdict_wanted, "{what}: {text}");
         }
-        for words in ["1.667 x ", " at most 1.5 x", "249.0 MB/s  at least 250 MB/s"] {
+        for words in ["1.667 x ", " at most 1.5 x", "249.0 MB/s   at least 250 MB/s"] {
             assert!(text.contains(words), "no `{words}`: {text}");
         }
         assert!(text.ends_with("while it was measured: cluster 0; f dead 2"), "{text}");

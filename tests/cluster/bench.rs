@@ -109,10 +109,14 @@ fn the_targets_are_all_measured_and_judged() {
     let (tmp, file) = (temp.path().join("tmp"), temp.path().join("targets.json"));
     fs::create_dir(&tmp).unwrap();
     let args = ["bench", "--targets", "--requests", "24", "--json", path(&file)];
-    let said = difato(args).env("TMPDIR", &tmp).measure().done();
+    let ended = difato(args).env("TMPDIR", &tmp).measure();
+    let said = &ended.stdout;
+    let missed = said.lines().filter(|line| line.ends_with(" missed")).count();
+    assert_eq!(ended.code, Some(i32::from(missed > 0)), "{ended}");
+    assert_eq!(ended.stderr.contains(&format!("missed {missed} of")), missed > 0, "{ended}");
     let judged = |line: &&str| ["reached", "missed", " -"].iter().any(|word| line.ends_with(word));
     let from = said.lines().skip_while(|line| !line.starts_with("target "));
-    assert_eq!(from.filter(judged).count(), 6 + 5 + 3 * 3 + 3 + 3, "{said}");
+    assert_eq!(from.filter(judged).count(), 6 + 7 + 3 * 3 + 3 + 3, "{said}");
     let promised = ["0/0 p50 by the floor's", "at most 1.5 x", "4096/4096 p50 by 0/0's"];
     let more = ["0/0, 16 x 4 outstanding", "at least 80000 /s", "at least 250 MB/s"];
     let most = ["0/0 p50 by all alive's: f dead ", "at most 1.1 x", "0/0 p50 on disk by process"];
@@ -128,18 +132,34 @@ fn the_targets_are_all_measured_and_judged() {
     let rows = rows(&file);
     let count = |scenario: &str| rows.iter().filter(|row| row["scenario"] == scenario).count();
     let dead = ["f dead", "f dead, the sequencer among them", "f dead, the next in turn"];
-    assert_eq!(["floor", "cluster", "disk", "process"].map(count), [3, 3 + 5, 3, 3]);
+    assert_eq!(["floor", "cluster", "disk", "process"].map(count), [3, 3 + 6, 3, 3]);
     assert_eq!(dead.map(count), [3, 3, 3]);
     assert_eq!(["signatures", "MACs"].map(count), [3, 3]);
     rows.iter().for_each(check);
     // All that was asked for was measured, and the CPU time of all but the floor.
-    let one_by_one = |row: &&Value| row["outstanding"] == 1 && row["scenario"] == "cluster";
+    let alone = |row: &Value| row["outstanding"] == 1 && row["clients"] == 1;
+    let one_by_one = |row: &&Value| alone(row) && row["scenario"] == "cluster";
     assert!(rows.iter().filter(one_by_one).all(|row| row["requests"] == 24), "{rows:?}");
     for row in &rows {
         assert_eq!(row["cpu_s_per_million"].is_null(), row["scenario"] == "floor", "{row}");
     }
     let left: Vec<_> = fs::read_dir(&tmp).unwrap().flatten().collect();
     assert!(left.is_empty(), "{left:?}");
+}
+
+#[test]
+fn the_cost_of_each_process_is_measured() {
+    let _permit = Permit::wait_for_all();
+    let said = difato(["bench", "--cost", "--f", "1", "--requests", "24", "--json"]).measure();
+    let costs: Vec<Value> = serde_json::from_str(&said.done()).unwrap();
+    assert_eq!(costs.len(), 3);
+    for cost in &costs {
+        let times = ["guests_us", "host_agents_us"].map(|role| cost[role].as_array().unwrap());
+        let times = Vec::from_iter(times.into_iter().flatten().map(|us| us.as_f64().unwrap()));
+        assert!(times.len() == 6 && times.iter().all(|us| *us > 0.0), "{cost}");
+        let busiest = times.into_iter().fold(0.0, f64::max);
+        assert!((cost["calculated_per_s"].as_f64().unwrap() - 1e6 / busiest).abs() < 1.0, "{cost}");
+    }
 }
 
 #[test]
