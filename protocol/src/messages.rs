@@ -570,16 +570,18 @@ mod tests {
     }
 
     #[test]
-    fn an_order_has_macs_for_all_or_a_signature_and_not_both() {
+    fn a_request_has_macs_for_all_or_a_signature_with_a_short_path() {
         let signed = sample().signed(&SigningKey::new(&Secret::new([5; 32])));
         let decoded = |order: &OrderMessage| {
             decode_to_server(&encode(&ToServer::Order(order.clone())), ClientId(2), 3)
         };
         assert_eq!(decoded(&signed), Ok(ToServer::Order(signed.clone())));
-        let (macs, signature) = (sample().macs, signed.signature);
-        let both = OrderMessage { macs, signature, ..sample() };
-        let neither = OrderMessage { macs: Vec::new(), ..sample() };
-        assert_eq!([decoded(&both), decoded(&neither)], [Err(Malformed), Err(Malformed)]);
+        let with_path =
+            |nodes| OrderMessage { macs: vec![PathNode::new([1; 32]); nodes], ..signed.clone() };
+        assert!(decoded(&with_path(MAX_PATH)).is_ok());
+        let (long, neither) =
+            (with_path(MAX_PATH + 1), OrderMessage { macs: Vec::new(), ..sample() });
+        assert_eq!([decoded(&long), decoded(&neither)], [Err(Malformed), Err(Malformed)]);
         // What those with MACs pay for it.
         assert_eq!(encode(&sample().signature).len(), 1);
     }

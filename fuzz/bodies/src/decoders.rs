@@ -15,6 +15,7 @@ use shared_registers::cluster::{
     ClientKeys, Cluster, GuestKeys, HostKeys, OperatorKeys, parse_keys,
 };
 use shared_registers::ids::{ClientId, ServerId};
+use shared_registers::limits::MAX_PATH;
 use shared_registers::limits::MAX_RING_BYTES;
 use shared_registers::record::{Body, Record, Stamp};
 
@@ -27,8 +28,8 @@ pub(crate) fn to_server(bytes: &[u8]) {
         assert_eq!(encode(&message), bytes, "a second encoding");
         match message {
             ToServer::Order(order) => {
-                let macs = if order.is_signed() { 0 } else { N };
-                assert_eq!((order.id.client, order.macs.len()), (client, macs));
+                let allowed = if order.is_signed() { 0..=MAX_PATH } else { N..=N };
+                assert!(order.id.client == client && allowed.contains(&order.macs.len()));
                 assert!(order.id.count > 0);
             }
             ToServer::Subscribe { messages, bytes, .. } | ToServer::Credit { messages, bytes } => {
