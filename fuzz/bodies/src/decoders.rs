@@ -15,8 +15,7 @@ use shared_registers::cluster::{
     ClientKeys, Cluster, GuestKeys, HostKeys, OperatorKeys, parse_keys,
 };
 use shared_registers::ids::{ClientId, ServerId};
-use shared_registers::limits::MAX_PATH;
-use shared_registers::limits::MAX_RING_BYTES;
+use shared_registers::limits::{MAX_PATH, MAX_RING_BYTES};
 use shared_registers::record::{Body, Record, Stamp};
 
 use crate::drafts::N;

@@ -3,7 +3,7 @@
 
 use host_agent::Input;
 use shared_registers::ids::Seq;
-use shared_registers::layout::SET;
+use shared_registers::layout::{SET, floor_to_word, floor_word};
 use shared_registers::words::WordsMut;
 use testing::bodies::accept;
 use testing::hosts::{Hosts, Shape, id};
@@ -86,17 +86,11 @@ fn another_guest_is_shown_only_what_is_synced_until_it_heeds_that_too() {
 #[test]
 fn whoever_was_retired_and_is_not_back_yet_keeps_nothing_that_others_may_have_lost() {
     let mut world = Hosts::connected(Shape::small(3));
-    world.crash(2);
-    for i in 0..2 {
-        world.step(i, Input::Floor(id(2), 1));
-    }
-    // It comes back without its files, and has what host 1 wrote before it has asked everybody.
-    world.lose(2);
-    world.connect(1, 2);
-    world.exchanges(2);
     world.write(1, &accept(1));
     world.settle();
-    assert_eq!((world.waits(2).is_some(), world.copied(2, 1)), (true, 1));
+    // In older releases, a host took records while it still counted as retired.
+    world.poke(2, floor_word(id(2)), |_| floor_to_word(1));
+    assert_eq!(world.copied(2, 1), 1);
     // Its disk alone has got that when the power fails.
     world.files(2).0.sync().unwrap();
     blackout(&mut world);
