@@ -101,11 +101,14 @@ impl Recovery {
         self.incarnation.is_none()
     }
 
-    /// Whether this host knows the current floors, so that it may accept records. A peer that takes
-    /// it for retired does not count: floors can rise there without this host's answer.
+    /// Whether this host knows the current floors, so that it may accept records. While a peer takes
+    /// it for retired, floors can rise without its answer. Then only peers that know of its return
+    /// count.
     pub(crate) fn knows_floors(&self) -> bool {
-        let answers = self.answers.iter().flatten().filter(|a| !(a.unnamed && self.unnamed()));
-        answers.filter(|a| !is_retired(a.floors[self.me.index()])).count() >= self.answers.len() / 2
+        let (me, answers) = (self.me.index(), self.answers.iter().flatten());
+        let returns = answers.clone().any(|answer| is_retired(answer.floors[me]));
+        let aware = answers.filter(|a| !returns || Some(a.floors[me]) == self.incarnation);
+        aware.filter(|a| !(a.unnamed && self.unnamed())).count() >= self.answers.len() / 2
     }
 
     /// Records that the operator has retired a server.

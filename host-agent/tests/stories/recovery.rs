@@ -381,12 +381,18 @@ fn nobody_waits_for_a_retired_host_and_nobody_listens_to_it() {
 fn a_retired_host_takes_no_record_before_f_hosts_know_of_its_return() {
     let mut world = Hosts::new(5);
     world.crash(4);
+    world.lose(4);
+    // This answer is from before host 1 learns of the retirement.
+    world.connect(1, 4);
+    assert!(world.send_all(1, 4) > 0);
+    world.cut(1, 4);
     world.step(0, Input::Floor(id(4), 1));
     world.settle();
-    world.lose(4);
-    world.join(4);
-    // It finishes its first pass, but only host 0 hears of its new incarnation.
-    (0..4).for_each(|other| assert!(world.send_all(other, 4) > 0));
+    // Host 4 finishes its first pass, but only host 0 hears of its new incarnation.
+    for other in [0, 2, 3] {
+        world.connect(other, 4);
+        assert!(world.send_all(other, 4) > 0);
+    }
     assert_eq!(incarnation(&mut world, 4, 4), 2);
     for other in 1..4 {
         world.cut(other, 4);
