@@ -42,8 +42,8 @@ fn may_change(exposed: &[Option<Term>], writer: ServerId, term: Term) -> bool {
     exposed.iter().filter(|t| t.is_some_and(|t| t.0 >= before)).count() >= quorum
 }
 
-/// Section 7: what each request's proof must cover. `paths` has, for each step from a signed request
-/// up to its root, the request's index and the sibling. Returns `None` if it is malformed.
+/// Section 7: what each request's proof must cover. `paths` has, for each step from a signed
+/// request up to its root, the request's index and the sibling. `None` if it is malformed.
 fn roots(orders: &[OrderView<'_>], paths: &[u8]) -> Option<Vec<Digest>> {
     let mut roots = Vec::from_iter(orders.iter().map(|order| order.digest));
     let (steps, rest) = paths.as_chunks::<{ 2 + DIGEST_BYTES }>();

@@ -101,9 +101,9 @@ impl Recovery {
         self.incarnation.is_none()
     }
 
-    /// Whether this host knows the current floors, so that it may accept records. While a peer takes
-    /// it for retired, floors can rise without its answer. Then only peers that know of its return
-    /// count.
+    /// Whether this host knows the current floors, so that it may accept records. While a peer
+    /// takes it for retired, floors can rise without its answer. Then only peers that know of its
+    /// return count.
     pub(crate) fn knows_floors(&self) -> bool {
         let (me, answers) = (self.me.index(), self.answers.iter().flatten());
         let returns = answers.clone().any(|answer| is_retired(answer.floors[me]));

@@ -57,7 +57,7 @@ pub fn parent(a: &Digest, b: &Digest) -> Digest {
     Digest::of(&[&a.min(b).0, &a.max(b).0])
 }
 
-/// What a client signs, in the place of all MACs: a request's digest, or the root of a tree of them.
+/// What a client signs, in place of all MACs: a request's digest, or the root of a tree of them.
 pub fn to_sign(digest: &Digest) -> Vec<u8> {
     [&b"difato order signature\0"[..], &digest.0].concat()
 }

@@ -64,8 +64,8 @@ pub(crate) struct BenchArgs {
     #[arg(long, conflicts_with_all = ["dir", "client", "payloads", "warmup", "outstanding", "floor",
           "clients", "durability", "client_auth", "spin_us", "trace"])]
     pub(crate) targets: bool,
-    /// Measure each process's CPU time per request for f = 1, 2 and 3, or for --f, and calculate the
-    /// rate with a core for each process. Also takes --requests and --json.
+    /// Measure each process's CPU time per request for f = 1, 2 and 3, or for --f, and calculate
+    /// the rate with a core for each process. Also takes --requests and --json.
     #[arg(long, conflicts_with_all = not_for_cost())]
     pub(crate) cost: bool,
     /// How long host agents and guests of the temporary cluster poll for work before they sleep, in
