@@ -38,7 +38,7 @@ use shared_registers::words::explain_bus_errors;
 
 use crate::clients::{self, ClientFile, Stamp, has_changed};
 use crate::files;
-use crate::host::{Host, HostConfig, Input, Now, PeerFault};
+use crate::host::{Host, HostConfig, Input, Now, PeerFault, Turn};
 use crate::limits::{
     BELL_BYTES, BELL_READS, CLIENTS_POLL_MS, EVENTS_PER_TURN, FULL_LOG_MS, LINK_DEAD_HEARTBEATS,
     LINK_DEAD_MS, LISTEN_RETRY_MS, MAX_INCARNATION, PORT_TRIES, RECOVERY_LOG_MS, RETIRED_POLL_MS,
@@ -541,9 +541,8 @@ impl Agent {
             self.host.registers_mut().doze();
         }
         let wait = next.since(self.mono()).0.div_ceil(1000);
-        let wait = i32::try_from(wait).unwrap_or(i32::MAX);
         let wait = if more || has_work(self) { 0 } else { wait };
-        let timeout = EpollTimeout::try_from(wait).unwrap_or(EpollTimeout::ZERO);
+        let timeout = EpollTimeout::try_from(wait).unwrap_or(EpollTimeout::MAX);
         let count = self.wait(events, timeout)?;
         self.host.registers_mut().wake();
         Ok(count)
@@ -563,9 +562,7 @@ impl Agent {
         }
         let now = now(self.start);
         let turn = self.host.step(now, Input::Guest).expect("only a frame can be at fault");
-        if let Some(full) = turn.full {
-            self.log_full(full, log);
-        }
+        self.log_full(turn, log);
     }
 
     /// R8: notifies the host when its guest connects to the doorbell or disconnects.
@@ -581,19 +578,15 @@ impl Agent {
 
     fn read_peer(&mut self, token: u64, now: Now, log: &mut Log<'_>) -> Result<(), AgentError> {
         match self.net.read(token, now, &mut self.host, log) {
-            Ok(turn) => {
-                if let Some(full) = turn.full {
-                    self.log_full(full, log);
-                }
-                Ok(())
-            }
+            Ok(turn) => self.log_full(turn, log),
             Err((peer, PeerFault::Rollback { theirs, ours })) => {
                 let path = self.paths.read_file(self.me);
-                Err(AgentError::Rollback { peer, id: self.me, theirs, ours, path })
+                return Err(AgentError::Rollback { peer, id: self.me, theirs, ours, path });
             }
-            Err((_, PeerFault::Over { .. })) => Err(self.retired_error()),
-            Err((_, PeerFault::Malformed(_))) => Ok(()),
+            Err((_, PeerFault::Over { .. })) => return Err(self.retired_error()),
+            Err((_, PeerFault::Malformed(_))) => {}
         }
+        Ok(())
     }
 
     fn retired_error(&self) -> AgentError {
@@ -667,25 +660,20 @@ impl Agent {
     }
 
     /// R7: logs a full ring, since nothing else shows why the server stalls. It resumes by itself.
-    fn log_full(&mut self, full: StreamFull, log: &mut Log<'_>) {
-        let (StreamFull(writer), now) = (full, now(self.start).mono);
+    fn log_full(&mut self, turn: Turn, log: &mut Log<'_>) {
+        let Some(full @ StreamFull(writer)) = turn.full else { return };
+        let (me, now) = (self.me, self.mono());
         if self.full_logged.is_some_and(|at| now.since(at) < Micros::from_ms(FULL_LOG_MS)) {
             return;
         }
         self.full_logged = Some(now);
-        let what = if writer == self.me {
-            format!("the guest's writes wait from record {} on", self.next_seq(writer))
+        let next = self.host.registers().copied(writer).next();
+        let what = if writer == me {
+            format!("the guest's writes wait from record {next} on")
         } else {
-            format!("copying from server {writer} waits from record {} on", self.next_seq(writer))
+            format!("copying from server {writer} waits from record {next} on")
         };
-        log(
-            Level::Info,
-            &format!("host agent {}: {full}; {what}, until the next checkpoint", self.me),
-        );
-    }
-
-    fn next_seq(&self, writer: ServerId) -> Seq {
-        self.host.registers().copied(writer).next()
+        log(Level::Info, &format!("host agent {me}: {full}; {what}, until the next checkpoint"));
     }
 
     /// Shuts down cleanly. Removes the doorbell socket, so that no guest waits on it.

@@ -28,7 +28,7 @@ use shared_registers::layout::{Geometry, HEADER_BYTES, LayoutError, SET, SYNC_FA
 use shared_registers::words::{MappedReadOnly, MappedReadWrite, Words};
 
 use crate::agent::AgentError;
-use crate::limits::{LOCK_RETRY_MS, LOCK_TRIES, LOCK_TRIES_AT_END};
+use crate::limits::{LOCK_RETRY_MS, LOCK_TRIES, LOCK_TRIES_AT_END, WRITTEN_BYTES};
 use crate::net::{Level, Log};
 
 /// The registers as a process maps them.
@@ -100,12 +100,12 @@ pub(crate) fn open(
     let exists = |path: &Path| path.try_exists().map_err(AgentError::file(path));
     let opened = match (exists(&read)?, exists(&fresh)?) {
         (true, _) => reopen(&read, geometry, write, (boot, durable))?,
-        (false, true) => Ok(create(&read, geometry, write()?, boot)?),
+        (false, true) => Ok(create(&read, geometry, write()?, (boot, durable))?),
         (false, false) => Err("is missing".to_owned()),
     };
     let mut opened = match opened {
         Ok(opened) => opened,
-        Err(wrong) => recover(&read, geometry, write()?, boot, wrong)?,
+        Err(wrong) => recover(&read, geometry, write()?, (boot, durable), wrong)?,
     };
     // What was found counts as synced from here on, and discarded records must not reappear. Linux
     // reports a write error only once, so the next start must learn of it from the file.
@@ -168,12 +168,17 @@ fn reserve(file: &File, bytes: u64) -> io::Result<()> {
     }
 }
 
+/// Maps the read file.
+fn map(file: &File, durable: bool) -> io::Result<MappedReadWrite> {
+    MappedReadWrite::map_synced(file, if durable { 0 } else { WRITTEN_BYTES })
+}
+
 /// Creates the read file under a temporary name and renames it, so it never exists half-made.
 fn create(
     path: &Path,
     geometry: Geometry,
     write: MappedReadOnly,
-    boot: u64,
+    (boot, durable): (u64, bool),
 ) -> Result<Opened, AgentError> {
     let new = path.with_extension("new");
     let make = || {
@@ -182,7 +187,7 @@ fn create(
         // On failure, release the space for other programs.
         reserve(&file, geometry.read_bytes()).inspect_err(|_| drop(file.set_len(0)))?;
         file.set_len(geometry.read_file_bytes())?;
-        Ok((MappedReadWrite::map(&file)?, file))
+        Ok((map(&file, durable)?, file))
     };
     let (words, read) = make().map_err(AgentError::file(&new))?;
     let registers = HostRegisters::create(geometry, words, write)
@@ -213,7 +218,7 @@ fn reopen(
         return Ok(Err(LayoutError::Size { actual, expected }.to_string()));
     }
     reserve(&read, geometry.read_bytes()).map_err(AgentError::file(path))?;
-    let words = MappedReadWrite::map(&read).map_err(AgentError::file(path))?;
+    let words = map(&read, durable).map_err(AgentError::file(path))?;
     let registers = match HostRegisters::reopen(geometry, words, write()?) {
         Ok(registers) => registers,
         Err(why) => return Ok(Err(why.to_string())),
@@ -233,7 +238,7 @@ fn recover(
     path: &Path,
     geometry: Geometry,
     write: MappedReadOnly,
-    boot: u64,
+    (boot, durable): (u64, bool),
     wrong: String,
 ) -> Result<Opened, AgentError> {
     let open = || {
@@ -245,7 +250,7 @@ fn recover(
             file.set_len(geometry.read_file_bytes())?;
         }
         reserve(&file, geometry.read_bytes())?;
-        Ok((MappedReadWrite::map(&file)?, file))
+        Ok((map(&file, durable)?, file))
     };
     let (words, read) = open().map_err(AgentError::file(path))?;
     let word = |which| words.load(which, Ordering::Relaxed);

@@ -255,8 +255,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
                 let cut = checkpoint.cut.iter().copied();
                 let changes = ServerId::all(self.n).zip(cut).map(last);
                 let changes = changes.map(|last| last.filter(|_| !broken(Canary::S6JumpChanges)));
-                let changes = changes.collect();
-                Jump { checkpoint, changes }.encode(out);
+                Jump { changes: changes.collect(), checkpoint }.encode(out);
             }
         }
         true

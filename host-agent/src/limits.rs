@@ -55,6 +55,9 @@ pub(crate) const CLIENTS_POLL_MS: u64 = 100;
 pub(crate) const RETIRED_POLL_MS: u64 = 1_000;
 /// Interval between background syncs of the read file with durability `process`.
 pub(crate) const SYNC_MS: u64 = 1_000;
+/// With durability `process`, records of this size enter the read file through a system call.
+/// Smaller ones often share a page between two syncs. With `disk`, all records enter that way.
+pub(crate) const WRITTEN_BYTES: usize = 16 << 10;
 /// Minimum interval between log lines about failed syncs.
 pub(crate) const SYNC_FAILURE_LOG_MS: u64 = 60_000;
 /// Log lines are truncated to this length, which a pipe writes atomically.

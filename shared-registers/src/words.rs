@@ -9,6 +9,7 @@
 use std::fs::File;
 use std::io;
 use std::ops::BitOrAssign;
+use std::os::unix::fs::FileExt;
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 
@@ -59,7 +60,7 @@ pub trait WordsMut: Words {
     fn clear(&self, start: usize, count: usize) {
         (start..start + count).for_each(|index| self.store(index, 0, Ordering::Relaxed));
     }
-    /// Stores `bytes`, zero-padded to whole words, from word `start` on.
+    /// Stores `bytes` from word `start` on. The rest of the last word becomes zero or stays.
     fn copy_in(&self, start: usize, bytes: &[u8]) {
         let (words, rest) = bytes.as_chunks::<8>();
         for (i, word) in words.iter().enumerate() {
@@ -160,7 +161,8 @@ impl Mapping {
     fn words(&self) -> &[AtomicU64] {
         // SAFETY: `words` is the aligned start of a live mapping of at least `len` words, which
         // outlives `self`. Everybody reaches it as atomics: this process through this slice, which
-        // allows nothing else, others through their own mappings. It is never made a byte slice.
+        // allows nothing else, others through their own mappings. The kernel may write to the file,
+        // which is no different from another process doing so. It is never made a byte slice.
         unsafe { std::slice::from_raw_parts(self.words.as_ptr(), self.len) }
     }
 
@@ -224,13 +226,19 @@ impl Words for MappedReadOnly {
 }
 
 /// A file mapped for reading and writing, shared with everyone else who maps it.
-pub struct MappedReadWrite(Mapping, File);
+pub struct MappedReadWrite(Mapping, File, usize);
 
 impl MappedReadWrite {
     /// Maps all of `file`.
     pub fn map(file: &File) -> io::Result<MappedReadWrite> {
+        Self::map_synced(file, usize::MAX)
+    }
+
+    /// Maps all of a file that is synced often. Copies of at least `written` bytes go in through a
+    /// system call. A store would cost a page fault, and the next sync a TLB flush, for each page.
+    pub fn map_synced(file: &File, written: usize) -> io::Result<MappedReadWrite> {
         let mapping = Mapping::new(MmapOptions::new().map_raw(file)?)?;
-        Ok(MappedReadWrite(mapping, file.try_clone()?))
+        Ok(MappedReadWrite(mapping, file.try_clone()?, written))
     }
 
     /// Syncs the bytes `from..to` of the file to disk.
@@ -256,9 +264,15 @@ impl WordsMut for MappedReadWrite {
         self.0.words()[index].store(value, order);
     }
     fn copy_in(&self, start: usize, bytes: &[u8]) {
-        let (whole, rest) = bytes.as_chunks::<8>();
+        let ((whole, rest), at) = (bytes.as_chunks::<8>(), 8 * start as u64);
         let words = &self.0.words()[start..start + whole.len() + usize::from(!rest.is_empty())];
         self.0.ensure_populated(start, words.len(), Advice::PopulateWrite);
+        // A write would lengthen a file that was cut short. This load ends the process instead, as
+        // a store does. After a failed write, the stores either succeed or end it too.
+        let last = || words.last().map(|word| std::hint::black_box(word.load(Ordering::Relaxed)));
+        if bytes.len() >= self.2 && last().is_some() && self.1.write_all_at(bytes, at).is_ok() {
+            return;
+        }
         for (word, bytes) in words.iter().zip(whole) {
             word.store(u64::from_le_bytes(*bytes), Ordering::Relaxed);
         }
@@ -315,8 +329,7 @@ impl Ring {
         self.bytes - (at & (self.bytes - 1))
     }
 
-    /// Stores `bytes` at offset `at`, zero-padded to whole words. The caller publishes them with a
-    /// release store.
+    /// Stores `bytes` at offset `at`. The caller publishes them with a release store.
     pub fn put<W: WordsMut>(&self, words: &W, at: u64, bytes: &[u8]) {
         let first = self.before_wrap(at).min(bytes.len() as u64) as usize;
         words.copy_in(self.word(at), &bytes[..first]);
@@ -455,6 +468,42 @@ mod tests {
         let (rw, ro) = (MappedReadWrite::map(&file).unwrap(), MappedReadOnly::map(&file).unwrap());
         rw.store(5, 42, Ordering::Release);
         assert_eq!(ro.load(5, Ordering::Acquire), 42);
+    }
+
+    #[test]
+    fn what_is_written_and_what_is_stored_arrive_alike_and_leave_their_neighbours() {
+        let file = tempfile::tempfile().unwrap();
+        file.set_len(3 * PAGE_BYTES as u64).unwrap();
+        let reads = MappedReadOnly::map(&file).unwrap();
+        let ring = Ring { base: PAGE_BYTES / 8, bytes: PAGE_BYTES as u64 };
+        for (fill, written) in [(1, 0), (2, 100), (3, usize::MAX)] {
+            let writes = MappedReadWrite::map_synced(&file, written).unwrap();
+            // Every record follows the one before, and one of them wraps.
+            let (mut at, mut out) = (ring.bytes - 200, Vec::new());
+            let records = [3, 8, 99, 301, 100].map(|len| {
+                let (place, bytes) = (at, vec![fill + len as u8; len]);
+                at += padded(len);
+                (place, bytes)
+            });
+            records.iter().rev().for_each(|(at, bytes)| ring.put(&writes, *at, bytes));
+            for (at, bytes) in records {
+                out.clear();
+                ring.get(&reads, at, bytes.len(), &mut out);
+                assert_eq!(out, bytes, "written from {written} bytes on");
+            }
+            let around = [ring.base - 1, 2 * ring.base].map(|i| reads.load(i, Ordering::Relaxed));
+            assert_eq!(around, [0, 0]);
+        }
+    }
+
+    #[test]
+    fn bytes_that_cannot_be_written_are_stored() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_len(PAGE_BYTES as u64).unwrap();
+        let mut words = MappedReadWrite::map_synced(file.as_file(), 0).unwrap();
+        words.1 = File::open(file.path()).unwrap();
+        words.copy_in(3, &[7; 9]);
+        assert_eq!(std::fs::read(file.path()).unwrap()[24..33], [7; 9]);
     }
 
     /// KiB that are resident of the mappings of a file with these permissions, in this process.

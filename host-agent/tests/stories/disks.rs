@@ -8,7 +8,7 @@ use std::process::Command;
 
 use shared_registers::host_side::{HostRegisters, ReopenError};
 use shared_registers::ids::ServerId;
-use shared_registers::layout::{SYNC_FAILED, read};
+use shared_registers::layout::{HEADER_BYTES, SYNC_FAILED, read};
 use testing::bodies::accept;
 use testing::hosts::{Hosts, Shape};
 use testing::processes::command::CommandLine;
@@ -86,6 +86,23 @@ fn a_file_that_is_cut_short_under_its_host_ends_it_with_a_sentence() {
     let last = said.stderr.lines().last().unwrap();
     assert!(last.starts_with("cannot access a mapped register file (SIGBUS)"), "{said}");
     assert_eq!(said.code, Some(1));
+}
+
+/// A longer file would show zeros in place of the lost records.
+#[test]
+fn a_record_does_not_lengthen_a_file_that_was_cut_short() {
+    let folder = folder();
+    folder.set("durability", "\"disk\"");
+    let agent = host(&folder, 0).spawn();
+    let mut guest = Guest::attach(&folder, 0);
+    guest.write(&accept(1));
+    guest.await_records(0, 1);
+    let file = OpenOptions::new().write(true).open(folder.paths().read_file(ServerId(0))).unwrap();
+    file.set_len(HEADER_BYTES).unwrap();
+    guest.write(&accept(2));
+    let said = agent.wait();
+    assert!(said.stderr.contains("cannot access a mapped register file (SIGBUS)"), "{said}");
+    assert_eq!(file.metadata().unwrap().len(), HEADER_BYTES);
 }
 
 /// Whoever starts it again at once, as systemd does, must not have it trust its memory.

@@ -43,6 +43,14 @@ const STORES: &str = "DIFATO_RINGS_STORES";
 struct Doomed {
     words: MappedReadWrite,
     left: AtomicU64,
+    /// Records go in through a system call, which a kill does not interrupt.
+    writes: bool,
+}
+
+impl Doomed {
+    fn new(words: MappedReadWrite, left: AtomicU64) -> Doomed {
+        Doomed { words, left, writes: false }
+    }
 }
 
 impl Words for Doomed {
@@ -60,6 +68,15 @@ impl WordsMut for Doomed {
             raise(Signal::SIGKILL).expect("a process may kill itself");
         }
         self.words.store(index, value, order);
+    }
+    fn copy_in(&self, start: usize, bytes: &[u8]) {
+        if self.writes {
+            return self.words.copy_in(start, bytes);
+        }
+        for (index, bytes) in (start..).zip(bytes.chunks(8)) {
+            let word = bytes.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte));
+            self.store(index, word, Ordering::Relaxed);
+        }
     }
 }
 
@@ -148,7 +165,7 @@ fn doomed() {
     let left = AtomicU64::new(stores.parse().unwrap());
     match role.as_str() {
         "host" => {
-            let read = Doomed { words: map(&folder, "read"), left };
+            let read = Doomed::new(map(&folder, "read"), left);
             let mut host = HostRegisters::reopen(files(), read, map(&folder, "write")).unwrap();
             host.expose();
             loop {
@@ -158,7 +175,9 @@ fn doomed() {
             }
         }
         "reclaiming host" => {
-            let read = Doomed { words: map(&folder, "read"), left };
+            let file = OpenOptions::new().read(true).write(true).open(folder.join("read")).unwrap();
+            let words = MappedReadWrite::map_synced(&file, 0).unwrap();
+            let read = Doomed { words, writes: left.load(Ordering::Relaxed) % 2 == 1, left };
             let mut host = HostRegisters::reopen(laps(), read, map(&folder, "write")).unwrap();
             host.expose();
             loop {
@@ -171,8 +190,8 @@ fn doomed() {
                 host.expose();
             }
         }
-        "guest" => guest(&folder, Doomed { words: map(&folder, "write"), left }),
-        "careless" => careless(&Doomed { words: map(&folder, "write"), left }),
+        "guest" => guest(&folder, Doomed::new(map(&folder, "write"), left)),
+        "careless" => careless(&Doomed::new(map(&folder, "write"), left)),
         _ => panic!("no such role"),
     }
 }
