@@ -63,8 +63,10 @@ pub(crate) const PIECES_PER_TURN: usize = 64;
 /// Snapshots in the local store: the stable one, and one for each later claim that hosts count.
 /// Shared parts are stored once.
 pub(crate) const SNAPSHOTS_STORED: usize = CLAIMS_HELD + 1;
-/// The write buffer for a store file. Parts consist of many small pieces.
+/// The write buffer for a virtual machine's disk. Parts consist of many small pieces.
 pub(crate) const STORE_BUFFER_BYTES: usize = 256 << 10;
+/// The most that one write to a store folder takes. A typical part needs only one.
+pub(crate) const UNCACHED_BYTES: usize = 2 << 20;
 /// The size of the index on a virtual machine's disk. It fits two snapshots that have the maximum
 /// number of parts and share none.
 pub(crate) const DISK_INDEX_BYTES: usize = 16 << 20;

@@ -15,6 +15,7 @@
 //! | `owner` | records which application owns the state |
 //! | `files` | the interface of both storage backends |
 //! | `folder` | the backend for a folder |
+//! | `uncached` | writes its files past the page cache |
 //! | `disk` | the backend for the raw disk of a virtual machine |
 //! | `offline` | access from the host, for backups |
 
@@ -24,6 +25,7 @@ mod folder;
 pub mod offline;
 pub(crate) mod owner;
 mod snapshots;
+mod uncached;
 
 use std::collections::BTreeSet;
 use std::io;

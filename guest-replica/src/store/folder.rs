@@ -4,14 +4,14 @@
 //! write overwrites a temporary file that a crash left behind.
 
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, BufWriter, ErrorKind, Read, Seek, SeekFrom, Write};
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use shared_registers::crypto::{DIGEST_BYTES, Digest};
 
 use super::files::{Files, Name};
-use crate::limits::STORE_BUFFER_BYTES;
+use super::uncached;
 
 pub(super) const MANIFEST: &str = "manifest-";
 pub(super) const PART: &str = "part-";
@@ -83,11 +83,8 @@ impl Folder {
         file_name: &str,
         pieces: &[&[u8]],
     ) -> io::Result<()> {
-        let mut file = BufWriter::with_capacity(STORE_BUFFER_BYTES, File::create(unfinished)?);
-        for piece in pieces {
-            file.write_all(piece)?;
-        }
-        let file = file.into_inner().map_err(|error| error.into_error())?;
+        let file = File::create(unfinished)?;
+        uncached::write(&file, pieces)?;
         file.sync_data()?;
         fs::rename(unfinished, self.path.join(file_name))
     }
