@@ -63,6 +63,7 @@ impl Field {
             Field::Text(text) => (TEXT, text.as_bytes()),
             Field::Bytes(bytes) => (BYTES, &bytes[..]),
         };
+        out.reserve(1 + content.len() + END.len());
         out.push(tag);
         for &byte in content {
             if byte == 0 { out.extend(ZERO) } else { out.push(byte) }
@@ -169,7 +170,12 @@ impl Key {
 
     /// Decodes what [`Self::as_bytes`] gave.
     pub fn from_bytes(bytes: &[u8]) -> Option<Key> {
-        let valid = split(bytes).take_while(|field| Field::decode(field).is_some());
+        // Most fields are ASCII text or bytes, which need no decoding to be known as valid.
+        let valid = split(bytes).take_while(|field| match field {
+            [BYTES, ..] => true,
+            [TEXT, ..] if field.is_ascii() => true,
+            _ => Field::decode(field).is_some(),
+        });
         (valid.map(<[u8]>::len).sum::<usize>() == bytes.len()).then(|| Key(bytes.into()))
     }
 

@@ -245,8 +245,9 @@ pub struct ClientSession {
     config: SessionConfig,
     session: u64,
     last_count: u64,
-    /// By session and count, which is the order in which they are sent.
-    entries: BTreeMap<(u64, u64), Entry>,
+    /// By session and count, which is the order in which they are sent. Boxed, because the map
+    /// moves its values with each removal.
+    entries: BTreeMap<(u64, u64), Box<Entry>>,
     connections: Vec<Connection>,
     /// The highest term that each server named.
     terms: Vec<Term>,
@@ -486,7 +487,7 @@ impl ClientSession {
             }
             Connection::Unknown => {}
         }
-        self.entries.insert((id.session, id.count), entry);
+        self.entries.insert((id.session, id.count), Box::new(entry));
     }
 
     fn on_reply(&mut self, now: Micros, server: ServerId, reply: Reply, out: &mut Vec<Output>) {
@@ -576,7 +577,7 @@ impl ClientSession {
         self.renew_after_refusal(now, out);
     }
 
-    fn remove(&mut self, key: (u64, u64)) -> Option<Entry> {
+    fn remove(&mut self, key: (u64, u64)) -> Option<Box<Entry>> {
         let entry = self.entries.remove(&key)?;
         self.under_way -= entry.message.payload.len();
         for (held, response) in self.held.iter_mut().zip(&entry.responses) {

@@ -111,6 +111,9 @@ impl Copies {
 
     /// Drops the copies of `client` up to `last`.
     fn forget(&mut self, client: ClientId, last: Last) {
+        if self.orders.is_empty() {
+            return;
+        }
         let start = OrderId { client, session: 0, count: 0 };
         let end = OrderId { client, session: last.0, count: last.1 };
         while let Some((id, _)) = self.orders.range(start..=end).next() {

@@ -48,7 +48,8 @@ impl Transport {
         let wanted = (1 + payload.len() / BYTES_PER_PLACE).min(self.all_places) as u32;
         let _places = match self.places.try_acquire_many(wanted) {
             Ok(places) => places,
-            Err(_) => timeout(self.deadline, self.places.acquire_many(wanted))
+            // Boxed, so that the timer does not enlarge the future of every request.
+            Err(_) => Box::pin(timeout(self.deadline, self.places.acquire_many(wanted)))
                 .await
                 .map_err(|_| Error::Busy(self.deadline))?
                 .map_err(|_| Error::Closed)?,

@@ -33,6 +33,11 @@ pub(super) struct Layout {
 #[derive(Default)]
 struct Segment<Data> {
     data: Data,
+    /// The id of the first item, if there is one.
+    first: ItemId,
+    /// Whether ids are missing between the items, as after a rewrite. Otherwise an item is found
+    /// and removed without a look at `data`, which is seldom in the processor's cache.
+    has_gaps: bool,
     /// Where each item begins.
     offsets: Vec<u32>,
     /// One bit per item.
@@ -58,9 +63,12 @@ impl<Data: AsRef<[u8]>> Segment<Data> {
         if removed.len() != offsets.len().div_ceil(8) {
             return None;
         }
-        let segment = Segment { data, offsets, removed: removed.to_vec(), live: 0 };
+        let first = parse(data.as_ref()).map_or(0, |(id, _)| id);
+        let removed = removed.to_vec();
+        let segment = Segment { data, first, has_gaps: true, offsets, removed, live: 0 };
+        let has_gaps = segment.ids().zip(0..).any(|(id, index)| id.wrapping_sub(first) != index);
         let live = segment.items().map(|(_, item)| HEADER_BYTES + item.len()).sum();
-        Some(Segment { live, ..segment })
+        Some(Segment { has_gaps, live, ..segment })
     }
 
     fn at(&self, offset: u32) -> (ItemId, &[u8]) {
@@ -82,11 +90,9 @@ impl<Data: AsRef<[u8]>> Segment<Data> {
     }
 
     fn index_of(&self, id: ItemId) -> usize {
-        // Ids have no gaps until the segment is rewritten.
-        let guess = (id - self.at(0).0) as usize;
-        let index = match self.offsets.get(guess) {
-            Some(&offset) if self.at(offset).0 == id => Some(guess),
-            _ => self.offsets.binary_search_by_key(&id, |&offset| self.at(offset).0).ok(),
+        let index = match self.has_gaps {
+            true => self.offsets.binary_search_by_key(&id, |&offset| self.at(offset).0).ok(),
+            false => Some((id - self.first) as usize).filter(|&index| index < self.offsets.len()),
         };
         index.filter(|&index| !self.is_removed(index)).expect("the item exists")
     }
@@ -98,7 +104,8 @@ impl<Data: AsRef<[u8]>> Segment<Data> {
     /// Returns the bytes that this frees.
     fn remove(&mut self, id: ItemId) -> usize {
         let index = self.index_of(id);
-        let freed = HEADER_BYTES + self.at(self.offsets[index]).1.len();
+        let end = self.offsets.get(index + 1).map_or(self.data.as_ref().len(), |&at| at as usize);
+        let freed = end - self.offsets[index] as usize;
         self.removed[index / 8] |= 1 << (index % 8);
         self.live -= freed;
         freed
@@ -109,6 +116,10 @@ impl Segment<Vec<u8>> {
     /// Returns the bytes that the item takes.
     fn push(&mut self, id: ItemId, write: impl FnOnce(&mut Vec<u8>)) -> usize {
         let start = self.data.len();
+        if start == 0 {
+            self.first = id;
+        }
+        self.has_gaps |= id - self.first != self.offsets.len() as u64;
         self.data.extend(id.to_le_bytes());
         self.data.extend([0; 4]);
         write(&mut self.data);
@@ -122,9 +133,9 @@ impl Segment<Vec<u8>> {
     }
 
     fn sealed(self) -> Segment<Bytes> {
-        let Segment { data, mut offsets, removed, live } = self;
+        let Segment { data, first, has_gaps, mut offsets, removed, live } = self;
         offsets.shrink_to_fit();
-        Segment { data: data.into_boxed_slice().into(), offsets, removed, live }
+        Segment { data: data.into_boxed_slice().into(), first, has_gaps, offsets, removed, live }
     }
 }
 
@@ -159,7 +170,7 @@ impl Store {
         self.live += self.open.push(id, |out| codec::append(item, out)) as u64;
         if self.open.data.len() >= self.segment_bytes {
             let full = std::mem::take(&mut self.open).sealed();
-            let first = full.at(0).0;
+            let first = full.first;
             self.sealed.insert(first, full);
             self.rewrite_if_sparse(first);
         }
@@ -167,7 +178,7 @@ impl Store {
     }
 
     fn is_open(&self, id: ItemId) -> bool {
-        self.open.ids().next().is_some_and(|first| first <= id)
+        !self.open.offsets.is_empty() && self.open.first <= id
     }
 
     pub(super) fn get(&self, id: ItemId) -> &[u8] {
@@ -209,7 +220,7 @@ impl Store {
             }
         }
         if bytes > 0 {
-            self.sealed.insert(merged.at(0).0, merged.sealed());
+            self.sealed.insert(merged.first, merged.sealed());
         }
     }
 
