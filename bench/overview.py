@@ -62,3 +62,4 @@ def show(results: list[Result], systems: list[str], storages: list[str]) -> None
         print("survives a crash instead.")
     if "corosync" in systems:
         print("Corosync has no disk mode. It delivers a message before other nodes confirm it.")
+    print("etcd, ZooKeeper and Corosync run without encryption.")

@@ -21,7 +21,7 @@ const LOADS: [(Shape, u32, usize, u64); 3] =
 const ATTEMPTS: usize = 5;
 
 const LEGEND: &str = "\
-Times are CPU microseconds per request, with all threads. Other servers follow the sequencer in turn.
+Times are CPU microseconds per request, with all threads. Other servers are listed in turn.
 The last column is a calculation: one second divided by the time of the busiest server process.
 It assumes a core for each process, and enough clients, network and disk to keep that one busy.";
 

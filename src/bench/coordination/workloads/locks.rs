@@ -72,8 +72,8 @@ pub(super) async fn idle<C: Client>(
     for name in &names {
         held.push(clients[0].lock(name).await?);
     }
-    // One period of renewals for each second of the plan, so that both windows hold equally many.
-    let window = (LEASE / 3).mul_f64(plan.time.as_secs_f64());
+    // Whole periods of renewals, so that both windows hold equally many.
+    let window = (LEASE / 3).mul_f64(plan.time.as_secs_f64().ceil());
     let mut figures = vec![("clients", count as f64), ("waiters", plan.waiters as f64)];
     let mut queue = JoinSet::new();
     let (first, others) = names.split_at(1);
