@@ -79,9 +79,11 @@ impl Person {
     }
 }
 
+const LIAR: &str = "a chat with a guest that lies";
+
 /// Guest 0 lies, if there is a build that can.
 fn guest(dir: &Path, id: u16) -> Command {
-    let liar = if id == 0 { faulty("a chat with a guest that lies") } else { None };
+    let liar = if id == 0 { faulty(LIAR) } else { None };
     let mut command = Command::new(liar.unwrap_or(DIFATO.into()));
     command.args(["guest-replica", "--dir", path(dir), "--id", &id.to_string()]);
     command.args(["--supervised-by", &std::process::id().to_string()]).env("DIFATO_FAULT", "liar");
@@ -135,6 +137,12 @@ fn twenty_people_see_one_log_while_servers_die_and_a_guest_lies() {
         assert_eq!(log, logs[id % 5]);
         log.retain(|line| line.starts_with(&format!("p{id}:")));
         assert_eq!(log, Vec::from_iter((0..EACH).map(|n| format!("p{id}: confidential {n}"))));
+    }
+    if faulty(LIAR).is_some() {
+        let spaces = ["space", "list", "--client", "0", "--dir", path(&cluster.folder.dir)];
+        until("a client catches guest 0 lying", || {
+            CommandLine::new(DIFATO, spaces).run().stderr.contains("ignored from server 0")
+        });
     }
     // The topics are not secret, which shows that the search works.
     let (dump, files) = (cluster.folder.beside().join("memory"), &cluster.folder.dir);
