@@ -205,7 +205,7 @@ pub(crate) fn counter(status: &Status, name: &str) -> Option<u64> {
 fn why_inactive(id: ServerId, report: &StatusReport) -> Option<String> {
     let status = match report {
         Ok(status) => status,
-        Err(error) => return Some(format!("server {id} does not answer ({error})")),
+        Err(error) => return Some(format!("server {id} does not answer: {error}")),
     };
     if !status.host_up {
         Some(format!("the host agent of server {id} is not running"))
