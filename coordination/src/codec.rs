@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::fmt;
 use std::marker::PhantomData;
 
+use postcard::ser_flavors::Flavor;
 use serde::{Deserialize, Deserializer, Serialize, de};
 
 use crate::limits::{MAX_DECODED_PARTS, MAX_DEPTH, MAX_MESSAGE_BYTES, MAX_OPERATIONS};
@@ -14,7 +15,32 @@ const FORMAT: u8 = 0xc1;
 
 /// Appends the encoding of `value` to `out`.
 pub(crate) fn append(value: &impl Serialize, out: &mut Vec<u8>) {
-    postcard::to_io(value, out).expect("our types can be encoded");
+    postcard::serialize_with_flavor(value, Append(out)).expect("our types can be encoded");
+}
+
+/// Lets postcard write to the end of a vector.
+struct Append<'a>(&'a mut Vec<u8>);
+
+impl Flavor for Append<'_> {
+    type Output = ();
+
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.0.push(byte);
+        Ok(())
+    }
+
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        match bytes {
+            // Most numbers take one byte, which is not worth a call of `memcpy`.
+            [byte] => self.0.push(*byte),
+            _ => self.0.extend_from_slice(bytes),
+        }
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<()> {
+        Ok(())
+    }
 }
 
 /// The length of the encoding of `value`.

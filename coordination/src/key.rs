@@ -3,11 +3,14 @@
 //! A field is a tag and its content. Text and bytes end with `00 01`, and a zero byte inside them
 //! is written as `00 FF`. So no field's bytes are the beginning of another field's bytes.
 
+mod storage;
+
 use std::borrow::Borrow;
 use std::fmt;
-use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
+use self::storage::KeyBytes;
 
 const BOOL: u8 = 1;
 const INT: u8 = 2;
@@ -65,8 +68,11 @@ impl Field {
         };
         out.reserve(1 + content.len() + END.len());
         out.push(tag);
-        for &byte in content {
-            if byte == 0 { out.extend(ZERO) } else { out.push(byte) }
+        for (index, part) in content.split(|&byte| byte == 0).enumerate() {
+            if index > 0 {
+                out.extend(ZERO);
+            }
+            out.extend_from_slice(part);
         }
         out.extend(END);
     }
@@ -118,7 +124,7 @@ pub(crate) fn split(mut rest: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 /// The name of an entry. The service accepts 1 to 16 fields. Keys sort field by field.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Key(Arc<[u8]>);
+pub struct Key(KeyBytes);
 
 /// Builds a [`Key`]: `key!["member", 7]`.
 #[macro_export]
@@ -133,7 +139,7 @@ impl Key {
     pub fn new(fields: impl IntoIterator<Item = Field>) -> Key {
         let mut bytes = Vec::new();
         fields.into_iter().for_each(|field| field.encode(&mut bytes));
-        Key(bytes.into())
+        Key(KeyBytes::new(&bytes))
     }
 
     /// This key with one more field.
@@ -141,7 +147,7 @@ impl Key {
     pub fn with(&self, field: impl Into<Field>) -> Key {
         let mut bytes = self.0.to_vec();
         field.into().encode(&mut bytes);
-        Key(bytes.into())
+        Key(KeyBytes::new(&bytes))
     }
 
     /// Its fields.
@@ -163,6 +169,11 @@ impl Key {
         split(&self.0).map(size).sum()
     }
 
+    /// Whether [`Self::size`] is at most `most`. A short encoding settles that without counting.
+    pub(crate) fn fits(&self, most: usize) -> bool {
+        self.0.len() <= most || self.size() <= most
+    }
+
     /// Its encoding. Different keys have different bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
@@ -176,7 +187,7 @@ impl Key {
             [TEXT, ..] if field.is_ascii() => true,
             _ => Field::decode(field).is_some(),
         });
-        (valid.map(<[u8]>::len).sum::<usize>() == bytes.len()).then(|| Key(bytes.into()))
+        (valid.map(<[u8]>::len).sum::<usize>() == bytes.len()).then(|| Key(KeyBytes::new(bytes)))
     }
 
     /// The bytes that begin every key whose last text or bytes field continues this key's.

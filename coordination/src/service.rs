@@ -157,6 +157,9 @@ impl Service {
 
     /// Returns the answer, and the revision of the space that the request names.
     fn answer(&mut self, client: u32, request: Request) -> (Result<Answer, Error>, Revision) {
+        if let Err(error) = request.validate() {
+            return (Err(error), 0);
+        }
         let answer = match request {
             Request::Space(name, request) => {
                 let answer = self.answer_in_space(client, &name, request);
@@ -248,13 +251,17 @@ impl Service {
             }
         }
         let mut keys = Vec::new();
-        if !(space.queues.is_empty() && space.watches.is_empty()) {
+        let is_observed = !(space.queues.is_empty() && space.watches.is_empty());
+        if is_observed {
             keys.extend(space.uncommitted().map(|change| change.key.clone()));
             keys.sort_unstable();
         }
         let at = Position::after(space.head.revision);
         space.head.revision += 1;
         space.trim(&mut self.store, self.sizes.history_changes);
+        if !is_observed {
+            return;
+        }
         self.queues.wake(space.queues.concerned(&keys));
         let mut watches = space.watches.concerned(&keys);
         // News would tell a client that has lost its right when the entries change.
@@ -285,8 +292,7 @@ impl Application for Service {
         self.expire_leases();
         self.serve_waits();
         let client = message.id.client;
-        let request = Request::decode(message.payload);
-        let (answer, revision) = match request.and_then(|r| r.validate().map(|()| r)) {
+        let (answer, revision) = match Request::decode(message.payload) {
             Ok(request) => self.answer(client.0, request),
             Err(error) => (Err(error), 0),
         };

@@ -37,7 +37,7 @@ fn require(holds: bool, mistake: Mistake) -> Checked {
     if holds { Ok(()) } else { Err(mistake.into()) }
 }
 
-pub(crate) fn at_most(actual: u64, most: u64, what: Measure) -> Checked {
+fn at_most(actual: u64, most: u64, what: Measure) -> Checked {
     if actual <= most { Ok(()) } else { Err(Error::TooLarge(what, most)) }
 }
 
@@ -105,13 +105,17 @@ fn fields(count: usize) -> Checked {
 
 fn key(key: &Key) -> Checked {
     fields(key.field_count())?;
-    no_longer(key.size(), MAX_KEY_BYTES, Measure::Key)
+    key_fits(key, MAX_KEY_BYTES)
 }
 
 /// The end of a range may have no field, and may lie just behind the longest key.
 fn bound(key: &Key) -> Checked {
     fields(key.field_count().max(1))?;
-    no_longer(key.size().saturating_sub(1), MAX_KEY_BYTES, Measure::Key)
+    key_fits(key, MAX_KEY_BYTES + 1)
+}
+
+fn key_fits(key: &Key, most: usize) -> Checked {
+    if key.fits(most) { Ok(()) } else { Err(Error::TooLarge(Measure::Key, MAX_KEY_BYTES as u64)) }
 }
 
 fn range(range: &Range) -> Checked {

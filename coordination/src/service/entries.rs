@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included};
 
-use super::items::Version;
+use super::items::{Summary, Version};
 use super::store::{ItemId, Store};
 use super::tickets::Handle;
 use crate::range::Span;
@@ -25,8 +25,10 @@ pub(super) struct Entries {
     held: BTreeMap<Key, (Handle, ItemId)>,
     held_by_grant: BTreeSet<(Handle, Key)>,
     held_by_lease: BTreeSet<(LeaseId, Key)>,
-    /// The cost of current and held entries: by owner, and in total under `None`.
-    used: BTreeMap<Option<u32>, u64>,
+    /// The cost of all current and held entries.
+    used: u64,
+    /// The same by owner.
+    used_by: BTreeMap<u32, u64>,
 }
 
 fn keys_of<T: Copy + Ord>(index: &BTreeSet<(T, Key)>, of: T) -> impl Iterator<Item = &Key> {
@@ -54,29 +56,36 @@ impl Entries {
         })
     }
 
-    /// Makes `new` the entry of `key`, and returns the previous one.
-    pub(super) fn set(&mut self, store: &Store, key: &Key, new: Option<ItemId>) -> Option<ItemId> {
+    /// Makes `new` the entry of `key`, and returns the previous one. A caller that has already
+    /// decoded the previous entry passes it as `replaced`.
+    pub(super) fn set(
+        &mut self,
+        store: &Store,
+        key: &Key,
+        new: Option<Summary>,
+        replaced: Option<Summary>,
+    ) -> Option<ItemId> {
         let old = match new {
-            Some(id) => self.current.insert(key.clone(), id),
+            Some(new) => self.current.insert(key.clone(), new.id),
             None => self.remove(key),
         };
         if let Some(id) = old {
-            let version = Version::load(store, id);
-            self.account(&version, |used, cost| used - cost);
-            if let Some(lease) = version.lease {
+            let old =
+                replaced.filter(|old| old.id == id).unwrap_or_else(|| Summary::load(store, id));
+            self.account(old, |used, cost| used - cost);
+            if let Some(lease) = old.lease {
                 self.by_lease.remove(&(lease, key.clone()));
             } else if let Some(by_age) = &mut self.by_age {
                 by_age.remove(&(None, id));
-                by_age.remove(&(Some(version.owner), id));
+                by_age.remove(&(Some(old.owner), id));
             }
         }
-        if let Some(id) = new {
-            let version = Version::load(store, id);
-            self.account(&version, |used, cost| used + cost);
-            if let Some(lease) = version.lease {
+        if let Some(new) = new {
+            self.account(new, |used, cost| used + cost);
+            if let Some(lease) = new.lease {
                 self.by_lease.insert((lease, key.clone()));
             } else if let Some(by_age) = &mut self.by_age {
-                by_age.extend([None, Some(version.owner)].map(|of| ((of, id), key.clone())));
+                by_age.extend([None, Some(new.owner)].map(|of| ((of, new.id), key.clone())));
             }
         }
         old
@@ -91,16 +100,15 @@ impl Entries {
         self.current.remove(key)
     }
 
-    fn account(&mut self, version: &Version<'_>, apply: fn(u64, u64) -> u64) {
-        for owner in [None, Some(version.owner)] {
-            let used = self.used.entry(owner).or_default();
-            *used = apply(*used, version.cost());
+    fn account(&mut self, entry: Summary, apply: impl Fn(u64, u64) -> u64) {
+        for used in [&mut self.used, self.used_by.entry(entry.owner).or_default()] {
+            *used = apply(*used, entry.cost);
         }
     }
 
     /// What the entries of one owner cost, or with `None` those of all.
     pub(super) fn used(&self, owner: Option<u32>) -> u64 {
-        self.used.get(&owner).copied().unwrap_or(0)
+        owner.map_or(self.used, |owner| self.used_by.get(&owner).copied().unwrap_or(0))
     }
 
     /// Builds or drops the index that [`Self::oldest`] needs.
@@ -147,9 +155,9 @@ impl Entries {
     }
 
     pub(super) fn hold(&mut self, store: &Store, key: Key, grant: Handle, id: ItemId) {
-        let version = Version::load(store, id);
-        self.account(&version, |used, cost| used + cost);
-        self.held_by_lease.extend(version.lease.map(|lease| (lease, key.clone())));
+        let entry = Summary::load(store, id);
+        self.account(entry, |used, cost| used + cost);
+        self.held_by_lease.extend(entry.lease.map(|lease| (lease, key.clone())));
         self.held_by_grant.insert((grant, key.clone()));
         self.held.insert(key, (grant, id));
     }
@@ -157,9 +165,9 @@ impl Entries {
     /// Discards the held entry of `key`, if there is one.
     pub(super) fn release(&mut self, store: &mut Store, key: &Key) {
         let Some((grant, id)) = self.held.remove(key) else { return };
-        let version = Version::load(store, id);
-        self.account(&version, |used, cost| used - cost);
-        if let Some(lease) = version.lease {
+        let entry = Summary::load(store, id);
+        self.account(entry, |used, cost| used - cost);
+        if let Some(lease) = entry.lease {
             self.held_by_lease.remove(&(lease, key.clone()));
         }
         self.held_by_grant.remove(&(grant, key.clone()));

@@ -12,10 +12,9 @@ use super::space::{Space, SpaceId};
 use super::store::{ItemId, Store};
 use super::tickets::Handle;
 use crate::limits::{BYTES_PER_EXAMINED, EXAMINED_PER_REQUEST, TOTAL_BYTES};
-use crate::validation::at_most;
 use crate::{
-    Batch, BatchOutcome, Capacity, Content, Delete, Entry, Error, Key, LeaseChange, Measure,
-    Mistake, Operation, Outcome, Put, Range, codec,
+    Batch, BatchOutcome, Capacity, Content, Delete, Error, Key, LeaseChange, Measure, Mistake,
+    Operation, Outcome, Put, Range, codec,
 };
 
 /// Who runs a batch, and within which bounds.
@@ -51,7 +50,7 @@ impl Service {
         let space = self.spaces.get_mut(id);
         let head = space.head;
         let one_pass = space.entries.len() + space.entries.used(None) as usize / BYTES_PER_EXAMINED;
-        let execution = Execution {
+        let mut execution = Execution {
             rights: Rights::of(run.client, &space.options),
             deleting: Budget::of(Measure::Examined, EXAMINED_PER_REQUEST + one_pass),
             max_entry_bytes: self.head.settings.max_entry_bytes,
@@ -82,12 +81,14 @@ impl Service {
 pub(super) fn check_entry_size(put: &Put, most: u64) -> Result<(), Error> {
     let value = put.content.as_ref().map_or(0, |content| content.value.len());
     let number = if put.numbered { size_of::<i64>() } else { 0 };
-    at_most((put.key.size() + number + value) as u64, most, Measure::Entry)
+    let for_key = (most as usize).checked_sub(number + value);
+    let fits = for_key.is_some_and(|for_key| put.key.fits(for_key));
+    if fits { Ok(()) } else { Err(Error::TooLarge(Measure::Entry, most)) }
 }
 
 pub(super) fn check_total(store: &Store) -> Result<(), Error> {
-    let full = Error::Full(Capacity::Service, TOTAL_BYTES);
-    if store.bytes() < TOTAL_BYTES { Ok(()) } else { Err(full) }
+    let full = || Error::Full(Capacity::Service, TOTAL_BYTES);
+    if store.bytes() < TOTAL_BYTES { Ok(()) } else { Err(full()) }
 }
 
 struct Execution<'a> {
@@ -111,7 +112,7 @@ struct Execution<'a> {
 }
 
 impl Execution<'_> {
-    fn run(mut self, branch: &[Operation]) -> Result<Vec<Outcome>, Error> {
+    fn run(&mut self, branch: &[Operation]) -> Result<Vec<Outcome>, Error> {
         let (options, entries) = (&self.space.options, &self.space.entries);
         let quotas = [
             (Some(self.run.client), options.share(), Capacity::Share),
@@ -123,7 +124,7 @@ impl Execution<'_> {
             self.make_room(owner, most, before).ok_or(Error::Full(what, most))?;
         }
         if let Some(grant) = self.run.grant {
-            for (key, id) in self.to_hold {
+            for (key, id) in self.to_hold.drain(..) {
                 let entry = Version::load(self.store, id).into_entry(&key);
                 let id = self.store.insert(&Item::Held(self.run.space, grant, Version::of(&entry)));
                 self.space.entries.hold(self.store, key, grant, id);
@@ -152,7 +153,11 @@ impl Execution<'_> {
     }
 
     fn branch(&mut self, branch: &[Operation]) -> Result<Vec<Outcome>, Error> {
-        branch.iter().map(|operation| self.operation(operation)).collect()
+        let mut outcomes = Vec::with_capacity(branch.len());
+        for operation in branch {
+            outcomes.push(self.operation(operation)?);
+        }
+        Ok(outcomes)
     }
 
     fn operation(&mut self, operation: &Operation) -> Result<Outcome, Error> {
@@ -206,20 +211,33 @@ impl Execution<'_> {
                 self.leases.get(self.run.space, lease).map(|_| Some(lease))?
             }
         };
+        let kept;
         let (Content { value, readers, secret }, owner) = match &put.content {
-            Some(content) => (content.clone(), self.run.client),
+            Some(content) => (content, self.run.client),
             None => {
                 let &Version { value, ref readers, secret, owner, .. } = existing()?;
                 self.run.work.scan(value.len())?;
-                (Content { value: value.to_vec().into(), readers: readers.clone(), secret }, owner)
+                kept = Content { value: value.to_vec().into(), readers: readers.clone(), secret };
+                (&kept, owner)
             }
         };
         let changed = self.space.next_revision();
         let (created, version) = old.as_ref().map_or((changed, 1), |o| (o.created, o.version + 1));
+        let replaced = current.zip(old.as_ref()).map(|(id, old)| old.summary(id));
         let old = old.filter(|_| put.old).map(|old| old.into_entry(&key));
-        let entry = Entry { key, value, created, changed, version, owner, readers, lease, secret };
-        self.to_release.extend(self.space.entries.held(&entry.key));
-        self.space.write(self.store, &entry);
+        let new = Version {
+            key: key.as_bytes(),
+            value,
+            created,
+            changed,
+            version,
+            owner,
+            readers: readers.clone(),
+            lease,
+            secret: *secret,
+        };
+        self.to_release.extend(self.space.entries.held(&key));
+        self.space.write(self.store, &key, new, replaced);
         Ok(Outcome::Put { number, old })
     }
 

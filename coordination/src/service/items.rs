@@ -41,6 +41,22 @@ pub(super) struct Version<'a> {
     pub(super) secret: bool,
 }
 
+/// What the indexes need to know of a stored entry. Passing it on saves decoding the entry again.
+#[derive(Clone, Copy)]
+pub(super) struct Summary {
+    pub(super) id: ItemId,
+    pub(super) owner: u32,
+    pub(super) lease: Option<LeaseId>,
+    /// See [`Version::cost`].
+    pub(super) cost: u64,
+}
+
+impl Summary {
+    pub(super) fn load(store: &Store, id: ItemId) -> Summary {
+        Version::load(store, id).summary(id)
+    }
+}
+
 impl<'a> Version<'a> {
     pub(super) fn load(store: &'a Store, id: ItemId) -> Version<'a> {
         match codec::parse(store.get(id)) {
@@ -59,6 +75,11 @@ impl<'a> Version<'a> {
         let Version { created, changed, version, owner, readers, lease, secret, .. } = self;
         let (key, value) = (key.clone(), Bytes::copy_from_slice(self.value));
         Entry { key, value, created, changed, version, owner, readers, lease, secret }
+    }
+
+    /// Its summary, if it is stored as the item `id`.
+    pub(super) fn summary(&self, id: ItemId) -> Summary {
+        Summary { id, owner: self.owner, lease: self.lease, cost: self.cost() }
     }
 
     pub(super) fn readers_bytes(&self) -> usize {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::items::Item;
-use super::space::{Space, SpaceHead};
+use super::space::{Space, SpaceHead, Stored};
 use super::store::{ItemId, Layout, Store};
 use super::{Head, Service, Sizes};
 use crate::{Key, codec};
@@ -66,10 +66,11 @@ impl Service {
             Item::Space(..) => {}
             Item::Written(space, revision, version) => {
                 let key = Key::from_bytes(version.key)?;
-                self.spaces.try_get_mut(space)?.apply(store, revision, key, id, false);
+                let change = Stored::Written { new: version.summary(id), replaced: None };
+                self.spaces.try_get_mut(space)?.apply(store, revision, key, change);
             }
             Item::Deleted(space, revision, key) => {
-                self.spaces.try_get_mut(space)?.apply(store, revision, key, id, true);
+                self.spaces.try_get_mut(space)?.apply(store, revision, key, Stored::Deleted(id));
             }
             Item::Held(space, grant, version) => {
                 let key = Key::from_bytes(version.key)?;

@@ -9,12 +9,12 @@ use serde::{Deserialize, Serialize};
 
 use super::entries::Entries;
 use super::interest::Interest;
-use super::items::{Item, Version};
+use super::items::{Item, Summary, Version};
 use super::store::{ItemId, Store};
 use super::tickets::Handle;
 use super::waits::QueueId;
 use crate::limits::HISTORY_BYTES;
-use crate::{Entry, Error, Key, Position, Revision, SpaceInfo, SpaceOptions};
+use crate::{Error, Key, Position, Revision, SpaceInfo, SpaceOptions};
 
 /// Stands for a space's name in items. It is never used again.
 pub(super) type SpaceId = u64;
@@ -47,6 +47,13 @@ impl Change {
     pub(super) fn new_version(&self) -> Option<ItemId> {
         (!self.deleted).then_some(self.item)
     }
+}
+
+/// A change that is in the store, and not yet in the indexes.
+#[derive(Clone, Copy)]
+pub(super) enum Stored {
+    Written { new: Summary, replaced: Option<Summary> },
+    Deleted(ItemId),
 }
 
 pub(super) struct Space {
@@ -91,28 +98,32 @@ impl Space {
         self.head.revision + 1
     }
 
-    pub(super) fn write(&mut self, store: &mut Store, entry: &Entry) {
-        let revision = self.next_revision();
-        let item = store.insert(&Item::Written(self.head.id, revision, Version::of(entry)));
-        self.apply(store, revision, entry.key.clone(), item, false);
+    /// Writes the entry of `key`. For `replaced`, see [`Entries::set`].
+    pub(super) fn write(
+        &mut self,
+        store: &mut Store,
+        key: &Key,
+        version: Version<'_>,
+        replaced: Option<Summary>,
+    ) {
+        let (revision, new) = (self.next_revision(), version.summary(store.next_id()));
+        store.insert(&Item::Written(self.head.id, revision, version));
+        self.apply(store, revision, key.clone(), Stored::Written { new, replaced });
     }
 
     pub(super) fn delete(&mut self, store: &mut Store, key: Key) {
         let revision = self.next_revision();
         let item = store.insert(&Item::Deleted(self.head.id, revision, key.clone()));
-        self.apply(store, revision, key, item, true);
+        self.apply(store, revision, key, Stored::Deleted(item));
     }
 
     /// Enters a stored change into the indexes. A restore calls this for each, oldest first.
-    pub(super) fn apply(
-        &mut self,
-        store: &Store,
-        revision: Revision,
-        key: Key,
-        item: ItemId,
-        deleted: bool,
-    ) {
-        let old = self.entries.set(store, &key, (!deleted).then_some(item));
+    pub(super) fn apply(&mut self, store: &Store, revision: Revision, key: Key, change: Stored) {
+        let (item, new, replaced) = match change {
+            Stored::Written { new, replaced } => (new.id, Some(new), replaced),
+            Stored::Deleted(item) => (item, None, None),
+        };
+        let (old, deleted) = (self.entries.set(store, &key, new, replaced), new.is_none());
         if revision < self.head.oldest {
             return;
         }
@@ -137,7 +148,8 @@ impl Space {
     pub(super) fn undo(&mut self, store: &mut Store) {
         let committed = self.history.len() - self.uncommitted().len();
         for change in self.history.drain(committed..).rev() {
-            self.entries.set(store, &change.key, change.old);
+            let old = change.old.map(|id| Summary::load(store, id));
+            self.entries.set(store, &change.key, old, None);
             self.history_bytes -= change.bytes;
             store.remove(change.item);
         }

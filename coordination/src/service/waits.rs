@@ -145,6 +145,9 @@ impl Service {
     }
 
     pub(super) fn serve_waits(&mut self) {
+        if self.queues.woken.is_empty() && self.queues.passed.is_empty() {
+            return;
+        }
         let mut budgets = BTreeMap::new();
         while let Some((_, (queue, handle))) = self.queues.woken.pop_first() {
             let Pending { space, state: State::Waiting(wait), .. } = self.tickets.get(handle)
@@ -186,7 +189,7 @@ impl Service {
         for key in space.entries.held_for(grant) {
             let id = space.entries.held(&key).expect("the indexes of held entries agree");
             let entry = Version::load(&self.store, id).into_entry(&key);
-            space.write(&mut self.store, &entry);
+            space.write(&mut self.store, &entry.key, Version::of(&entry), None);
         }
     }
 
