@@ -8,12 +8,12 @@
 //! copies, because a client can lie and a forwarder can alter it. Only a host can tell which
 //! unsigned copy is authentic.
 
-use std::collections::BTreeMap;
-use std::ops::Bound;
+mod copies;
 
 use shared_registers::ids::{ClientId, Micros, OrderId, ServerId};
 
-use crate::ledger::{Last, Verdict, judge};
+use self::copies::{Copies, Limits};
+use crate::ledger::{Last, Verdict};
 use crate::limits::{
     ABANDONED_US, DIRECT_BYTES, DIRECT_ORDERS, DIRECT_TOTAL_BYTES, FORWARDED_BYTES,
     FORWARDED_ORDERS,
@@ -51,76 +51,6 @@ pub enum Offered {
     Known(Micros),
     /// This source's limit is reached.
     Full,
-}
-
-/// How much one source may have held.
-#[derive(Clone, Copy)]
-struct Limits {
-    orders: usize,
-    bytes: usize,
-}
-
-type CanEvict<'a> = &'a dyn Fn(&Held) -> bool;
-
-/// The copies of one source.
-#[derive(Default)]
-struct Copies {
-    orders: BTreeMap<OrderId, Held>,
-    bytes: usize,
-    /// How many of its copies the local host refused.
-    failures: u64,
-}
-
-impl Copies {
-    /// Adds a copy. At the limit, a client's next request evicts copies that match `may_go`.
-    fn offer(
-        &mut self,
-        held: Held,
-        limits: Limits,
-        is_next: bool,
-        may_go: CanEvict<'_>,
-    ) -> Offered {
-        let (id, bytes) = (held.message.id, held.message.payload.len());
-        if let Some(known) = self.orders.get_mut(&id) {
-            return Offered::Known(std::mem::replace(&mut known.refreshed, held.arrived));
-        }
-        let Limits { orders, bytes: max_bytes } = limits;
-        while self.orders.len() >= orders || (self.bytes + bytes > max_bytes && self.bytes > 0) {
-            let victim = self.orders.values().rev().find(|other| is_next && may_go(other));
-            let Some(victim) = victim.map(|other| other.message.id) else { return Offered::Full };
-            self.remove(victim);
-        }
-        self.bytes += bytes;
-        self.orders.insert(id, held);
-        Offered::Taken
-    }
-
-    fn remove(&mut self, id: OrderId) -> Option<Held> {
-        let held = self.orders.remove(&id)?;
-        self.bytes -= held.message.payload.len();
-        Some(held)
-    }
-
-    /// The request of `client` that C2 would deliver next after `last`, if a copy is here.
-    fn next_of(&self, client: ClientId, last: Last) -> Option<&Held> {
-        let after = OrderId { client, session: last.0, count: last.1 };
-        let end = OrderId { client, session: u64::MAX, count: u64::MAX };
-        let later = self.orders.range((Bound::Excluded(after), Bound::Included(end)));
-        later.map(|(_, held)| held).find(|held| judge(last, held.message.id) == Verdict::Next)
-    }
-
-    /// Drops the copies of `client` up to `last`.
-    fn forget(&mut self, client: ClientId, last: Last) {
-        if self.orders.is_empty() {
-            return;
-        }
-        let start = OrderId { client, session: 0, count: 0 };
-        let end = OrderId { client, session: last.0, count: last.1 };
-        while let Some((id, _)) = self.orders.range(start..=end).next() {
-            let id = *id;
-            self.remove(id);
-        }
-    }
 }
 
 /// All held requests.
@@ -194,7 +124,7 @@ impl Pool {
         };
         let Some(copies) = self.copies_mut(source) else { return Offered::Full };
         let held = Held { message, arrived: now, refreshed: now };
-        let offered = copies.offer(held, limits, is_next, &may_go);
+        let offered = copies.offer(held, limits, is_next, may_go);
         if let (Source::Client(client) | Source::Signed(client), Offered::Taken) = (source, offered)
         {
             self.holding.insert(client);
@@ -204,7 +134,7 @@ impl Pool {
 
     /// A copy that is held.
     pub fn get(&self, source: Source, id: OrderId) -> Option<&Held> {
-        self.copies(source)?.orders.get(&id)
+        self.copies(source)?.get(id)
     }
 
     /// Drops a copy that the local host refused, and remembers it against its source.
@@ -293,15 +223,18 @@ impl Pool {
     /// Each client's `nth` copy, if any, counting from 0. Signed copies come first.
     pub fn direct_nth(&self, nth: usize) -> impl Iterator<Item = &Held> {
         self.holding.iter().filter_map(move |client| {
-            let signed = self.signed[client.index()].orders.values();
-            signed.chain(self.direct[client.index()].orders.values()).nth(nth)
+            let signed = self.signed[client.index()].orders.iter();
+            signed.chain(self.direct[client.index()].orders.iter()).nth(nth)
         })
     }
 
     /// Clients of which `server` forwarded copies.
     pub fn forwarded_clients(&self, server: ServerId) -> Vec<ClientId> {
-        let mut clients: Vec<_> =
-            self.forwarded[server.index()].orders.keys().map(|id| id.client).collect();
+        let mut clients: Vec<_> = self.forwarded[server.index()]
+            .orders
+            .iter()
+            .map(|held| held.message.id.client)
+            .collect();
         clients.dedup();
         clients
     }
@@ -310,6 +243,7 @@ impl Pool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ledger::judge;
 
     const CLIENT: ClientId = ClientId(0);
     const DIRECT: Source = Source::Client(CLIENT);
