@@ -21,7 +21,7 @@ use shared_registers::crypto::{ClusterId, Digest};
 use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber};
 use shared_registers::order;
 
-use crate::limits::{SEGMENT_BYTES, SEGMENT_MESSAGES};
+use crate::limits::{SEGMENT_BYTES, SEGMENT_MESSAGES, SHARED_PAYLOAD_BYTES};
 use crate::snapshot::{Kind, Part};
 
 const HEAD_BYTES: usize = 12;
@@ -213,6 +213,16 @@ impl History {
         self.segments.back_mut().expect("there is one now").push(delivery);
         self.next = self.next.next();
         self.evict_oldest();
+    }
+
+    /// Gives the small payloads of the newest deliveries their own memory, so that they no longer
+    /// keep their batch's buffer alive.
+    pub(crate) fn copy_newest(&mut self, count: usize) {
+        let all = self.segments.iter_mut().flat_map(|segment| &mut segment.kept);
+        let newest = all.rev().take(count);
+        for kept in newest.filter(|kept| kept.payload.len() <= SHARED_PAYLOAD_BYTES) {
+            kept.payload = Bytes::copy_from_slice(&kept.payload);
+        }
     }
 
     /// Drops the oldest deliveries until the history is within its limits.

@@ -4,6 +4,8 @@ use shared_registers::ids::Micros;
 
 /// Direct requests held per client. The same limit applies separately to signed requests.
 pub const DIRECT_ORDERS: usize = 512;
+/// A source whose requests are all gone keeps memory for at most this many.
+pub(crate) const SPARE_COPIES: usize = 16;
 /// Payload bytes held per client. One request is always allowed.
 pub const DIRECT_BYTES: usize = 4 << 20;
 /// Payload bytes held for all clients, divided into equal shares.
@@ -146,6 +148,8 @@ pub const DROP_BACKOFF_US: u64 = 10_000;
 pub const SEGMENT_MESSAGES: usize = 1024;
 /// Payload bytes per history segment. A segment closes when it reaches either limit.
 pub const SEGMENT_BYTES: usize = 1 << 20;
+/// The payloads of a batch share one buffer if they are at most this long.
+pub(crate) const SHARED_PAYLOAD_BYTES: usize = 1 << 10;
 /// Clients whose table entries make a part of a snapshot.
 pub const CLIENTS_PER_PART: usize = 16;
 /// Parts of a snapshot.

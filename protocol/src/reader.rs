@@ -30,6 +30,7 @@ pub use term::{Mark, TermState};
 use writer::{ChangeAt, Writer};
 
 use crate::canary::{Canary, broken};
+use crate::limits::SHARED_PAYLOAD_BYTES;
 
 /// A request of a batch that was read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,7 +39,7 @@ pub struct ReadOrder {
     pub id: OrderId,
     /// Its digest: see [`order::digest`].
     pub digest: Digest,
-    /// The message.
+    /// The message. The small messages of a batch share one buffer.
     pub payload: Bytes,
     /// Whether its client signed it.
     pub signed: bool,
@@ -343,11 +344,17 @@ impl Reader {
     }
 
     fn read_orders(orders: &[order::OrderView<'_>]) -> Arc<[ReadOrder]> {
+        let is_small = |payload: &&[u8]| payload.len() <= SHARED_PAYLOAD_BYTES;
+        let small = Vec::from_iter(orders.iter().map(|order| order.payload).filter(is_small));
+        let mut small = Bytes::from(small.concat());
         // R1: the proposer's host has checked the digests.
         let read = |(i, order): (usize, &order::OrderView<'_>)| ReadOrder {
             id: order.id,
             digest: order.digest,
-            payload: Bytes::copy_from_slice(order.payload),
+            payload: match is_small(&order.payload) {
+                true => small.split_to(order.payload.len()),
+                false => Bytes::copy_from_slice(order.payload),
+            },
             signed: matches!(order.proof, order::Proof::Signature(_)),
             shares_proof: i > 0 && orders[i - 1].proof == order.proof,
         };

@@ -60,8 +60,14 @@ impl Replica {
 
     fn deliver(&mut self, now: Micros, batch: &CommittedBatch, out: &mut Vec<Action>) {
         self.application.advance(batch.elapsed.into()); // L2
+        let before = self.last_delivered();
         for order in batch.orders.iter() {
             self.deliver_order(now, order, batch, out);
+        }
+        let delivered = (self.last_delivered().0 - before.0) as usize;
+        if delivered < batch.orders.len() {
+            // The batch's buffer also holds skipped requests, which the history does not count.
+            self.history.copy_newest(delivered);
         }
         self.announce_batch(now, out);
     }

@@ -1,9 +1,11 @@
 //! Tests the effect of records that a compromised guest writes.
 
-use protocol::messages::OrderMessage;
+use protocol::messages::Body::Here;
+use protocol::messages::{Delivery, OrderMessage, ToClient};
+use protocol::replica::Lookup;
 use shared_registers::crypto::Digest;
 use shared_registers::host_side::Counter;
-use shared_registers::ids::{Batch, Position, Seq, ServerId, Term};
+use shared_registers::ids::{Batch, OrderNumber, Position, Seq, ServerId, Term};
 use shared_registers::record::{Accept, Body, Change, Propose, Reason, Vote};
 use testing::bodies::propose;
 use testing::guests::{CHANGE_MS, Guests};
@@ -65,6 +67,21 @@ fn c2_replayed_repeated_and_reordered_orders_are_delivered_once_in_their_order()
     let counts: Vec<_> = cluster.one_order().iter().map(|o| o.1).collect();
     assert_eq!(counts, [1, 2, 3, 4]);
     assert_eq!(cluster.counter(1, "orders_skipped"), 9);
+}
+
+/// The history counts only delivered bytes. A sequencer must not make it hold replayed ones too.
+#[test]
+fn the_history_keeps_no_buffer_that_holds_skipped_requests() {
+    let mut cluster = broken_in();
+    let orders: Vec<_> = (1..=4).map(|count| order(3, 0, 1, count, b"x")).collect();
+    forge(&mut cluster, 1, &orders[..2]);
+    forge(&mut cluster, 2, &orders);
+    let address = |number| match cluster.replica(1).delivery(OrderNumber(number), true) {
+        Lookup::Found(ToClient::Delivery(Delivery { payload: Here(bytes), .. })) => bytes.as_ptr(),
+        other => panic!("{other:?}"),
+    };
+    let share_a_buffer = |first| address(first).wrapping_add(1) == address(first + 1);
+    assert_eq!([1, 3].map(share_a_buffer), [true, false]);
 }
 
 #[test]
