@@ -410,6 +410,15 @@ impl Driver {
 
     /// Carries out the outputs of the session and the listener.
     fn apply_outputs(&mut self) {
+        if !self.session_outputs.is_empty() {
+            self.apply_session_outputs();
+        }
+        if !self.listener_outputs.is_empty() {
+            self.apply_listener_outputs();
+        }
+    }
+
+    fn apply_session_outputs(&mut self) {
         let mut session_outputs = std::mem::take(&mut self.session_outputs);
         for output in session_outputs.drain(..) {
             match output {
@@ -428,6 +437,9 @@ impl Driver {
             }
         }
         self.session_outputs = session_outputs;
+    }
+
+    fn apply_listener_outputs(&mut self) {
         let mut ended = None;
         let mut listener_outputs = std::mem::take(&mut self.listener_outputs);
         for output in listener_outputs.drain(..) {
@@ -470,18 +482,26 @@ impl Driver {
 
     /// Assigns free slots to the next waiting requests.
     fn assign_slots(&mut self) {
-        let waiting = |last_slotted| (Excluded(last_slotted), Unbounded);
-        while let Some((&ticket, next)) = self.requests.range_mut(waiting(self.last_slotted)).next()
-        {
+        if self.last_slotted == self.last {
+            return;
+        }
+        let mut dropped = Vec::new();
+        for (&ticket, next) in self.requests.range_mut((Excluded(self.last_slotted), Unbounded)) {
             if next.answer.is_closed() {
-                self.remove(ticket);
+                dropped.push(ticket);
             } else if self.free_slots > 0 && self.free_bytes >= next.bytes {
                 self.last_slotted = ticket;
                 self.free_slots -= 1;
                 self.free_bytes -= next.bytes;
                 next.slot_waiter = None;
             } else {
-                return;
+                break;
+            }
+        }
+        for ticket in dropped {
+            // It has no slot to give back, even if a later request got one.
+            if let Some(request) = self.requests.remove(&ticket) {
+                request.load.fetch_sub(request.bytes, Ordering::Relaxed);
             }
         }
     }

@@ -84,3 +84,21 @@ fn servers_are_dialed_by_name_and_one_without_an_address_holds_up_no_other() {
         assert!(error.contains("server 2 unreachable"), "{error}");
     });
 }
+
+#[test]
+fn a_dropped_call_gives_back_no_slot_that_it_never_had() {
+    run(async {
+        let (_commands, queue) = mpsc::unbounded_channel();
+        let (mut driver, load) = (Driver::new(Arc::new(config()), queue), Arc::default());
+        let mut calls = Vec::new();
+        for _ in 0..7 {
+            calls.push(submit(&mut driver, &load, Duration::from_secs(60)).await);
+        }
+        // Four have a slot. Of those that wait, the first is dropped, and the second gets one.
+        calls.remove(4);
+        driver.remove(Ticket(1));
+        driver.assign_slots();
+        assert_eq!((driver.last_slotted, driver.free_slots), (Ticket(6), 0));
+        assert_eq!((driver.requests.len(), load.load(Ordering::Relaxed)), (5, 5000));
+    });
+}

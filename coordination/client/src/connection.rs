@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 use crate::driver::Driver;
 use crate::limits::LOCK_WATCHES;
 use crate::secrets::Keyring;
-use crate::transport::Transport;
+use crate::transport::{self, Transport};
 use crate::{
     Answer, Config, Error, Ignored, Lease, Reach, Reply, Request, Result, Settings, Space,
     SpaceInfo, SpaceOptions, SpaceRequest, locked,
@@ -146,12 +146,22 @@ impl Coordination {
     ///
     /// The service's refusal is in [`Reply::answer`]. A request that fails [`Request::validate`] is
     /// not sent, and gives [`Error::Refused`].
-    pub async fn request(&self, mut request: Request) -> Result<Reply> {
+    pub async fn request(&self, request: Request) -> Result<Reply> {
+        self.send(self.encode(request)?).await
+    }
+
+    /// The first half of [`Self::request`]. Futures that hold only its result are cheaper to move.
+    pub(crate) fn encode(&self, mut request: Request) -> Result<Vec<u8>> {
         if let Request::Space(_, SpaceRequest::Lease { ttl_ms, .. }) = &mut request {
             *ttl_ms = (*ttl_ms).max(self.shortest_lease().as_millis() as u64);
         }
+        transport::encode(&request)
+    }
+
+    /// The second half of [`Self::request`].
+    pub(crate) async fn send(&self, payload: Vec<u8>) -> Result<Reply> {
         let driver = &self.0.driver;
-        driver.transport.request(request).await.inspect_err(|error| driver.note_failure(error))
+        driver.transport.request(payload).await.inspect_err(|error| driver.note_failure(error))
     }
 
     /// Like [`Self::request`], but gives [`Error::Unknown`] after `deadline`. The connection's

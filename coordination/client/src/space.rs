@@ -60,8 +60,12 @@ impl Space {
     }
 
     pub(crate) async fn ask(&self, request: SpaceRequest) -> Result<(Revision, Answer)> {
-        let reply = self.coordination.request(Request::Space(self.name().into(), request)).await?;
+        let reply = self.coordination.send(self.encode(request)?).await?;
         Ok((reply.revision, reply.answer?))
+    }
+
+    fn encode(&self, request: SpaceRequest) -> Result<Vec<u8>> {
+        self.coordination.encode(Request::Space(self.name().into(), request))
     }
 
     /// Runs a batch ahead of the program's requests. Returns whether its tests passed.
@@ -72,9 +76,18 @@ impl Space {
         expect!(reply.answer?, Answer::Batch(outcome) => outcome.passed)
     }
 
-    pub(crate) async fn run(&self, operation: Operation) -> Result<(Revision, Outcome)> {
-        let mut done = self.batch(Batch::default().then(operation)).await?;
-        expect!(done.outcome.outcomes.pop(), Some(outcome) => (done.revision, outcome))
+    /// Runs one operation. It is encoded at once, which keeps the future small.
+    pub(crate) fn run(
+        &self,
+        operation: Operation,
+    ) -> impl Future<Output = Result<(Revision, Outcome)>> {
+        let batch = Batch { then: vec![operation], ..Batch::default() };
+        let payload = self.encode(SpaceRequest::Batch(batch));
+        async move {
+            let reply = self.coordination.send(payload?).await?;
+            let mut done = expect!(reply.answer?, Answer::Batch(outcome) => outcome)?;
+            expect!(done.outcomes.pop(), Some(outcome) => (reply.revision, outcome))
+        }
     }
 
     pub(crate) fn driver(&self) -> &Arc<Driver> {

@@ -42,9 +42,8 @@ impl Transport {
         locked(&self.open).as_ref().map(|(client, _)| client.clone()).ok_or(Error::Closed)
     }
 
-    /// Sends a request of the program, after those that wait already.
-    pub(crate) async fn request(&self, request: Request) -> Result<Reply> {
-        let payload = encode(request)?;
+    /// Sends an [encoded](encode) request of the program, after those that wait already.
+    pub(crate) async fn request(&self, payload: Vec<u8>) -> Result<Reply> {
         let wanted = (1 + payload.len() / BYTES_PER_PLACE).min(self.all_places) as u32;
         let _places = match self.places.try_acquire_many(wanted) {
             Ok(places) => places,
@@ -54,17 +53,14 @@ impl Transport {
                 .map_err(|_| Error::Busy(self.deadline))?
                 .map_err(|_| Error::Closed)?,
         };
-        Ok(self.invoke(payload).await?.1)
+        decode(&self.client()?.invoke(payload).await?)
     }
 
     /// Sends a request of the library. The first poll submits it.
     pub(crate) async fn urgent(&self, request: Request) -> Result<(OrderNumber, Reply)> {
-        self.invoke(encode(request)?).await
-    }
-
-    async fn invoke(&self, payload: Vec<u8>) -> Result<(OrderNumber, Reply)> {
+        let payload = encode(&request)?;
         let reply = self.client()?.invoke(payload).await?;
-        Ok((reply.order, Reply::decode(&reply.bytes).map_err(|_| Error::WrongApplication)?))
+        Ok((reply.order, decode(&reply)?))
     }
 
     /// Fails all requests, and frees the client id.
@@ -79,7 +75,12 @@ impl Transport {
     }
 }
 
-fn encode(request: Request) -> Result<Vec<u8>> {
+fn decode(reply: &client::Reply) -> Result<Reply> {
+    Reply::decode(&reply.bytes).map_err(|_| Error::WrongApplication)
+}
+
+/// Checks a request, and returns its bytes.
+pub(crate) fn encode(request: &Request) -> Result<Vec<u8>> {
     request.validate()?;
     let payload = request.encode();
     if payload.len() > MAX_MESSAGE_BYTES {

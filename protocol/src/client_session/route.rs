@@ -10,9 +10,9 @@ impl ClientSession {
     /// The `f + 1`-th highest term that servers named: `f` liars cannot raise it above what a
     /// correct server said.
     pub(super) fn agreed_term(&self) -> Term {
-        let mut terms = self.terms.clone();
-        terms.sort_unstable_by(|a, b| b.cmp(a));
-        terms[self.config.f]
+        let reached = |term: &Term| self.terms.iter().filter(|named| *named >= term).count();
+        let agreed = self.terms.iter().copied().filter(|term| reached(term) > self.config.f);
+        agreed.max().unwrap_or_default()
     }
 
     pub(super) fn follow_term(&mut self, out: &mut Vec<Output>) {
