@@ -13,7 +13,7 @@ from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import NamedTuple
 
-from processes import START_TIMEOUT_S
+from processes import START_TIMEOUT_S, run
 
 HOST = "127.0.0.1"
 MEMBERS = range(3)
@@ -31,7 +31,8 @@ class Cluster(NamedTuple):
 class Peer(NamedTuple):
     """A system that the driver measures."""
 
-    start: Callable[[Path], AbstractContextManager[Cluster]]
+    # Takes a folder for the data, and whether to pin each member to its share of the cores.
+    start: Callable[[Path, bool], AbstractContextManager[Cluster]]
     # Programs or files, with the Debian packages that have them.
     needs: dict[str, str]
     # It compiles while it runs. So it is warmed up once, and stays up for all rounds.
@@ -45,10 +46,20 @@ def free_ports(kinds: int, members: range = MEMBERS) -> list[list[int]]:
                  for _ in members] for _ in range(kinds)]
 
 
+def share_of_cores(member: int) -> str:
+    """The cores of a member, by the rule of `difato bench --pin`. The leader is member 0."""
+    cores = sorted(os.sched_getaffinity(0))
+    each = max(len(cores) // len(MEMBERS), 1)
+    return ",".join(map(str, cores[member * each % len(cores):][:each]))
+
+
 @contextmanager
 def running(protocol: str, folder: Path, commands: list[list[str]], ports: list[int],
-            role: Callable[[int], str]) -> Iterator[Cluster]:
+            role: Callable[[int], str], pin: bool) -> Iterator[Cluster]:
     """Runs the commands, and yields the leader when all others follow it."""
+    if pin:
+        # Pinned from the start, Go and the JVM choose the number of their threads accordingly.
+        commands = [["taskset", "--cpu-list", share_of_cores(i), *commands[i]] for i in MEMBERS]
     environment = {key: value for key, value in os.environ.items() if not key.startswith("ETCD_")}
     with ExitStack() as stack:
         log = stack.enter_context((folder / "log").open("w"))
@@ -73,6 +84,10 @@ def running(protocol: str, folder: Path, commands: list[list[str]], ports: list[
                 time.sleep(0.1)
 
         port = leader()
+        if pin:
+            for i, member in enumerate(members):
+                cores = share_of_cores((i - ports.index(port)) % len(MEMBERS))
+                run("taskset", "--all-tasks", "--pid", "--cpu-list", cores, member.pid)
         yield Cluster(protocol, f"{HOST}:{port}", [member.pid for member in members])
         if leader() != port:
             print(f"warning: {protocol} changed its leader while it was measured", file=sys.stderr)
@@ -91,7 +106,7 @@ def etcd_role(port: int) -> str:
         connection.close()
 
 
-def etcd(folder: Path) -> AbstractContextManager[Cluster]:
+def etcd(folder: Path, pin: bool) -> AbstractContextManager[Cluster]:
     """Runs etcd with default settings."""
     ports = free_ports(2)
     clients, peers = ([f"http://{HOST}:{port}" for port in kind] for kind in ports)
@@ -100,7 +115,7 @@ def etcd(folder: Path) -> AbstractContextManager[Cluster]:
                  "--listen-peer-urls", peers[i], "--initial-advertise-peer-urls", peers[i],
                  "--initial-cluster", ",".join(f"m{j}={peers[j]}" for j in MEMBERS)]
                 for i in MEMBERS]
-    return running("etcd", folder, commands, ports[0], etcd_role)
+    return running("etcd", folder, commands, ports[0], etcd_role, pin)
 
 
 def zookeeper_role(port: int) -> str:
@@ -113,7 +128,7 @@ def zookeeper_role(port: int) -> str:
         return ""
 
 
-def zookeeper(folder: Path) -> AbstractContextManager[Cluster]:
+def zookeeper(folder: Path, pin: bool) -> AbstractContextManager[Cluster]:
     """Runs ZooKeeper with Debian's time-outs, without admin server and connection limit."""
     clients, quorum, election = free_ports(3)
     commands = []
@@ -130,7 +145,7 @@ def zookeeper(folder: Path) -> AbstractContextManager[Cluster]:
                          "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
                          "-cp", f"{ZOOKEEPER_JAR}:/usr/share/java/slf4j-simple.jar",
                          "org.apache.zookeeper.server.quorum.QuorumPeerMain", f"./m{i}/zoo.cfg"])
-    return running("zookeeper", folder, commands, clients, zookeeper_role)
+    return running("zookeeper", folder, commands, clients, zookeeper_role, pin)
 
 
 @contextmanager

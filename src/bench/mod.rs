@@ -4,6 +4,7 @@
 //! | module | one job |
 //! |---|---|
 //! | [`own`] | a temporary cluster for one measurement |
+//! | [`pinning`] | keeps each of its servers on its own cores |
 //! | [`payload`] | request and reply sizes |
 //! | [`run`](mod@run) | a load on a cluster, measured |
 //! | [`cpu`] | CPU seconds by role |
@@ -44,6 +45,7 @@ mod hostile;
 pub(crate) mod own;
 mod path;
 pub(crate) mod payload;
+mod pinning;
 mod plot;
 pub(crate) mod run;
 mod scale;

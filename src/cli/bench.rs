@@ -107,12 +107,15 @@ pub(crate) struct ServiceBench {
           value_parser = clap::value_parser!(u16).range(1..=16_000),
           requires = "coordination", conflicts_with_all = broadcast_only())]
     pub(crate) waiters: u16,
+    /// Keep each server on its share of this machine's cores. Clients may use all of them.
+    #[arg(long, requires = "coordination", conflicts_with_all = broadcast_only())]
+    pub(crate) pin: bool,
     /// Instead of the workloads, compare clusters that store these numbers of entries: writes,
     /// reads by prefix, memory and a restart. For example 10000,1000000.
     #[arg(long, value_name = "N,...", value_delimiter = ',',
           value_parser = clap::value_parser!(u32).range(100..=10_000_000),
           requires = "coordination",
-          conflicts_with_all = broadcast_only().chain(["workloads", "waiters"]))]
+          conflicts_with_all = broadcast_only().chain(["workloads", "waiters", "pin"]))]
     pub(crate) entries: Vec<u32>,
 }
 
@@ -124,7 +127,7 @@ fn broadcast_only() -> impl Iterator<Item = &'static str> {
 
 /// Arguments that mean nothing with `--rivals`.
 fn not_for_rivals() -> impl Iterator<Item = &'static str> {
-    let service = ["coordination", "workloads", "time_ms", "waiters", "entries"];
+    let service = ["coordination", "workloads", "time_ms", "waiters", "pin", "entries"];
     broadcast_only().filter(|name| *name != "plot").chain(service).chain(["client_auth", "spin_us"])
 }
 

@@ -168,9 +168,9 @@ fn the_coordination_service_is_measured() {
     let temp = tempfile::tempdir().unwrap();
     let (tmp, file) = (temp.path().join("tmp"), temp.path().join("bench.json"));
     fs::create_dir(&tmp).unwrap();
-    let measure = |more: [&str; 2], workloads: &str| {
+    let measure = |more: &[&str], workloads: &str| {
         let args = ["bench", "--coordination", "--time-ms", "20", "--json", path(&file)];
-        let command = difato(args).args(["--durability", "process"]).args(more);
+        let command = difato(args).args(["--durability", "process"]).args(more.iter().copied());
         let table = command.env("TMPDIR", &tmp).measure().done();
         let rows = rows(&file);
         let names: Vec<&str> = rows.iter().map(|row| row["workload"].as_str().unwrap()).collect();
@@ -185,9 +185,9 @@ fn the_coordination_service_is_measured() {
     };
     let all =
         "write write-64 get get-64 transaction transaction-64 watch watch-64 lock lock-64 idle";
-    let idle = measure(["--waiters", "127"], all).pop().unwrap();
+    let idle = measure(&["--waiters", "127", "--pin"], all).pop().unwrap();
     assert!(idle["clients"] == 2.0 && idle["all_cpu_ms_per_s"].is_number(), "{idle}");
-    let rows = measure(["--entries", "250"], "random-write prefix random-write-64 memory restart");
+    let rows = measure(&["--entries", "250"], "random-write prefix random-write-64 memory restart");
     assert!(rows.iter().all(|row| row["entries"] == 250.0), "{rows:?}");
     assert!(rows[3]["guest_mib"].as_f64().unwrap() > 0.0, "{}", rows[3]);
 }

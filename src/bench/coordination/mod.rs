@@ -36,6 +36,9 @@ pub(super) async fn measure(args: &BenchArgs) -> Result<Vec<Report>> {
         let plan =
             Plan { workloads: wanted.workloads.clone(), time, waiters: wanted.waiters.into() };
         let own = TempCluster::start(&spec(plan.clients() as u32)).await?;
+        if wanted.pin {
+            super::pinning::pin_servers(&own)?;
+        }
         let reports = workloads::measure(&own, &plan).await?;
         own.close().map(|()| reports)
     };
