@@ -84,6 +84,13 @@ fn news_behind_a_delayed_frame_is_not_late() {
     }
 }
 
+/// The run ended while a server held the last news for its slow disk.
+#[test]
+fn news_is_not_due_after_the_run_has_stopped_the_guests() {
+    let overrides = Overrides { coordination: true, ..Overrides::default() };
+    passes(2_036_878_143, &Options { overrides, ..Options::default() });
+}
+
 /// A retired host was returning, and had a record that its writer then lost. The writer recovered
 /// without asking the retired host, and wrote another record in that place.
 #[test]

@@ -63,7 +63,7 @@ pub(super) fn check_announced(truth: &Truth, beliefs: &Beliefs) -> Result<(), St
         let client = process.client;
         for upto in truth.news_from(client, OrderNumber(1)) {
             let due = truth.order[&upto].everywhere.max(process.start).plus(ANNOUNCE_WITHIN);
-            if due < process.believed_at(upto).min(process.end) {
+            if due < process.believed_at(upto).min(process.end).min(truth.guests_stopped) {
                 return Err(format!("client {client} had not learned of {upto} at {due:?}"));
             }
         }

@@ -14,6 +14,7 @@ use shared_registers::ids::{ClientId, Micros, OrderNumber};
 
 use super::order::{self, Ordered};
 use crate::checkers::{Events, Facts, replay, surviving};
+use crate::history::Event;
 use crate::service::SIZES;
 use crate::service::workload::ticket_in;
 
@@ -45,6 +46,8 @@ pub(super) struct Truth {
     /// The end of the run, or the execution of the first request that was undone.
     pub(super) end: Micros,
     pub(super) undone: bool,
+    /// When the simulator stopped all guests to end the run. Only the hosts work after that.
+    pub(super) guests_stopped: Micros,
     pub(super) order: BTreeMap<OrderNumber, Ordered>,
     /// Every change of the space, oldest first.
     pub(super) changes: Vec<(OrderNumber, Change)>,
@@ -61,7 +64,9 @@ impl Truth {
         let survived = surviving::of(events);
         let (all, undone) = order::of(events, &survived, facts)?;
         let end = undone.or(events.last().map(|(at, _)| *at)).unwrap_or_default();
-        let mut truth = Truth { end, undone: undone.is_some(), ..Truth::default() };
+        let stop = events.iter().rfind(|(_, event)| matches!(event, Event::GuestStopped { .. }));
+        let guests_stopped = stop.map_or(end, |(at, _)| *at);
+        let mut truth = Truth { end, undone: undone.is_some(), guests_stopped, ..Truth::default() };
         let (mut service, mut replies) = (Service::with_sizes(SIZES), BTreeMap::new());
         for (order, request) in all {
             let Ordered { id, time, clock, ref payload, .. } = request;
