@@ -267,4 +267,19 @@ mod tests {
     fn the_arguments_are_consistent() {
         Cli::command().debug_assert();
     }
+
+    #[test]
+    fn every_command_and_flag_of_937869b_is_accepted() {
+        let mut root = Cli::command();
+        root.build();
+        let released = include_str!("../tests/released/flags-937869b.tsv");
+        for (words, flags) in released.lines().map(|line| line.split_once('\t').unwrap()) {
+            let command = words.split(' ').try_fold(&root, |at, word| at.find_subcommand(word));
+            let command = command.unwrap_or_else(|| panic!("`difato {words}` is gone"));
+            for flag in flags.split_whitespace() {
+                let mut known = command.get_arguments().filter_map(clap::Arg::get_long);
+                assert!(known.any(|long| long == &flag[2..]), "`difato {words} {flag}` is gone");
+            }
+        }
+    }
 }

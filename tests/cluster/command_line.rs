@@ -2,7 +2,6 @@
 //! own application.
 
 use std::fs;
-use std::path::{Path, PathBuf};
 
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
@@ -10,13 +9,7 @@ use testing::processes::command::{CommandLine, Running, children_of, runs};
 use testing::processes::permit::Permit;
 use testing::processes::{Builder, Folder, path, until};
 
-use crate::{DIFATO, difato};
-
-fn example(name: &str) -> PathBuf {
-    let program = Path::new(DIFATO).with_file_name("examples").join(name);
-    assert!(program.exists(), "build {name} first: `cargo build --examples`");
-    program
-}
+use crate::{DIFATO, difato, example};
 
 /// A command that gets the folder and client 1 from its environment.
 fn command(folder: &Folder, line: &str) -> CommandLine {

@@ -374,8 +374,7 @@ fn a_client_id_belongs_to_one_process() {
 }
 
 fn example(cluster: &Cluster, name: &str, args: &[&str]) -> Running {
-    let program = std::path::Path::new(DIFATO).with_file_name("examples").join(name);
-    assert!(program.exists(), "build {name} first: `cargo build --examples`");
+    let program = crate::example(name);
     CommandLine::new(path(&program), [path(&cluster.folder.dir)]).args(args.iter().copied()).spawn()
 }
 

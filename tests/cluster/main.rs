@@ -52,6 +52,8 @@ mod team_chat;
 mod trace;
 mod up;
 
+use std::path::{Path, PathBuf};
+
 use testing::processes::command::CommandLine;
 
 /// The program under test.
@@ -60,4 +62,13 @@ const DIFATO: &str = env!("CARGO_BIN_EXE_difato");
 /// The same with arguments.
 fn difato<'a>(args: impl IntoIterator<Item = &'a str>) -> CommandLine {
     CommandLine::new(DIFATO, args)
+}
+
+/// An example of this package. `.ci/released` sets the variable to test other builds of them.
+fn example(name: &str) -> PathBuf {
+    let built_here = || Path::new(DIFATO).with_file_name("examples");
+    let folder = std::env::var_os("DIFATO_EXAMPLES").map_or_else(built_here, PathBuf::from);
+    let program = folder.join(name);
+    assert!(program.exists(), "build {name} first: `cargo build --examples`");
+    program
 }

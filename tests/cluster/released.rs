@@ -1,18 +1,20 @@
-//! Tests compatibility with an earlier release. `tests/released` holds unchanged programs written
-//! for that release, and the folder of a cluster that it stopped.
+//! Tests compatibility with the releases e720b25 and 937869b. `tests/released` holds unchanged
+//! programs that were written for them, and the folders of clusters that they stopped.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use ring::digest::{SHA256, digest};
 use ruzstd::decoding::StreamingDecoder;
 use testing::processes::permit::Permit;
 use testing::processes::{Builder, Folder, Role, path};
 
 use crate::backup::{back_up, restore};
 use crate::up::{interrupt, up};
-use crate::{DIFATO, members};
+use crate::{DIFATO, difato, example, members};
 
 /// The block size for copying. A block of zeros stays a hole.
 const BLOCK: usize = 64 << 10;
@@ -21,24 +23,16 @@ fn released(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(name)
 }
 
-/// A program of `tests/released`: they are examples of this package.
-fn program(name: &str) -> PathBuf {
-    let tests = std::env::current_exe().unwrap();
-    let program = tests.ancestors().nth(2).unwrap().join("examples").join(name);
-    assert!(program.exists(), "build {name} first: `cargo build --examples`");
-    program
-}
-
 /// The counter that an earlier release's user wrote, as a guest.
 fn counter(dir: &Path, id: u16) -> Command {
     let mut command = Command::new(DIFATO);
     command.args(["guarded", "--guard", &std::process::id().to_string(), "--"]);
-    command.arg(program("released-application")).arg(dir).arg(id.to_string());
+    command.arg(example("released-application")).arg(dir).arg(id.to_string());
     command
 }
 
 fn run(name: &str, folder: &Folder, arguments: &[&str]) -> String {
-    let done = Command::new(program(name)).arg(&folder.dir).args(arguments).output().unwrap();
+    let done = Command::new(example(name)).arg(&folder.dir).args(arguments).output().unwrap();
     let errors = String::from_utf8_lossy(&done.stderr);
     assert!(done.status.success(), "{name} {arguments:?}: {}\n{errors}", done.status);
     String::from_utf8(done.stdout).unwrap()
@@ -61,10 +55,7 @@ fn programs_of_the_first_release_compile_and_give_the_same_results() {
 #[test]
 fn a_cluster_of_the_first_release_opens_whole_and_goes_on() {
     let _permit = Permit::wait();
-    let temp = tempfile::Builder::new().prefix("difato-test-").tempdir().unwrap();
-    unpack(&released("data-e720b25.tar.zst"), temp.path());
-    let folder = Folder::existing(DIFATO, temp, "c");
-    folder.move_to_own_addresses();
+    let folder = stored_cluster("data-e720b25.tar.zst");
     let (backup, _) = back_up(&folder, "backup");
     assert_whole_and_goes_on(&folder);
     restore(&folder, &[&backup]);
@@ -85,6 +76,54 @@ fn assert_whole_and_goes_on(folder: &Folder) {
     assert_eq!(folder.command("send", &["--client", &added, "new"]).done(), "3004\n");
     members::assert_refused(&before);
     interrupt(running);
+}
+
+#[test]
+fn a_coordination_cluster_of_937869b_and_its_backup_open_whole() {
+    let _permit = Permit::wait();
+    let folder = stored_cluster("data-937869b.tar.zst");
+    let mut read = read_coordination_state(&folder, "c");
+    restore(&folder, &[path(&folder.beside().join("monday.backup"))]);
+    folder.move_to_own_addresses();
+    read += &read_coordination_state(&folder, "restored");
+    assert_eq!(read, std::fs::read_to_string(released("expected-937869b.txt")).unwrap());
+}
+
+/// Starts the cluster, and returns its section of `expected-937869b.txt`.
+fn read_coordination_state(folder: &Folder, title: &str) -> String {
+    let running = up(folder);
+    let get = |line: &str| folder.command("get", &Vec::from_iter(line.split(' ')));
+    let registry = get("--client 8 --space etcd --prefix bytes:/registry/").done();
+    let mut lines = vec![
+        format!("== {title}"),
+        get("--client 2 --all").done().trim_end().to_owned(),
+        format!("{}  -", hex::encode(digest(&SHA256, registry.as_bytes()))),
+        format!("leased: {}", get("--client 1 --space etcd bytes:/leased").stdout.trim_end()),
+    ];
+    // A restored cluster has no history.
+    if title != "restored" {
+        let old = get("--client 1 --space etcd bytes:/registry/item/0007 --revision 6009").done();
+        lines.push(old[..12].to_owned());
+    }
+    let secret = get("--client 4 --space billing db-password").done();
+    lines.push(format!("secret: {}", secret.trim_end()));
+    let revoked = get("--client 6 greeting");
+    assert!(revoked.code == Some(2) && revoked.stderr.contains("revoked"), "{revoked}");
+    let chat = difato(["chat", "--client", "4", "--topic", "incident"]);
+    let log = chat.env("DIFATO_DIR", &folder.dir).stdin(b"/logs all\n").run().done();
+    let messages = log.lines().filter_map(|line| Some(line[line.find("rui: ")?..].to_owned()));
+    lines.extend(BTreeSet::from_iter(messages));
+    interrupt(running);
+    lines.join("\n") + "\n"
+}
+
+/// The stopped cluster in an archive of `tests/released`.
+fn stored_cluster(archive: &str) -> Folder {
+    let temp = tempfile::Builder::new().prefix("difato-test-").tempdir().unwrap();
+    unpack(&released(archive), temp.path());
+    let folder = Folder::existing(DIFATO, temp, "c");
+    folder.move_to_own_addresses();
+    folder
 }
 
 /// Unpacks an archive. Register files are mostly holes, and stay so.

@@ -1,0 +1,79 @@
+//! Compiles only while the public API of release 937869b is there. It names every public item and
+//! method, builds each struct by literal, matches each enum exhaustively, and implements traits
+//! with only their required methods. Never change the lists to make it compile.
+//!
+//! Left out are what 937869b does not allow (private fields, `non_exhaustive`), generic methods,
+//! and the contents of the modules `canary`, which are for the simulator and grow with each rule.
+
+/// `MODULE: ITEM...;`
+macro_rules! items {
+    ($($module:path: $($item:ident)*;)*) => {
+        $(#[allow(unused_imports)]
+        const _: () = {
+            use $module as module;
+            use module::{$($item as _),*};
+        };)*
+    };
+}
+
+/// `STRUCT: (FIELD...);`
+macro_rules! structs {
+    ($($name:path: ($($field:tt)*);)*) => {
+        $(#[allow(clippy::init_numbered_fields)]
+        const _: fn() = || {
+            use $name as Struct;
+            let _ = Struct { $($field: crate::any()),* };
+        };)*
+    };
+}
+
+/// `ENUM: VARIANT(FIELD...)...;`
+macro_rules! enums {
+    ($($name:path: $($variant:ident $(($($field:tt)*))?)*;)*) => {
+        $(const _: fn() = || {
+            use $name as Enum;
+            match crate::any() {
+                $(Enum::$variant { $($($field: _),*)? } => {})*
+            }
+        };)*
+    };
+}
+
+/// `TYPE: METHOD...;`
+macro_rules! methods {
+    ($($name:ty: $($method:ident)*;)*) => {
+        $(const _: fn() = || {
+            $(let _ = <$name>::$method;)*
+        };)*
+    };
+}
+
+mod chat_api;
+mod client_api;
+mod coordination_api;
+mod coordination_client_api;
+mod coordination_etcd_api;
+mod coordinator_api;
+mod guard_api;
+mod guest_replica_api;
+mod host_agent_api;
+mod local_web_api;
+mod protocol_api;
+mod rivals_api;
+mod shared_registers_api;
+mod traits;
+
+items! {
+    client::application: Application Bytes Delivered EchoSized KeyValue Log;
+    coordination_client::limits: MAX_FIELDS MAX_MESSAGE_BYTES MAX_REPLY_BYTES;
+}
+
+const _: fn() -> rivals::crypto::Signed<u8> =
+    || rivals::crypto::Signed { signer: any(), body: any(), signature: any() };
+
+/// Stands for a value of any type, in code that is only compiled.
+fn any<T>() -> T {
+    unreachable!("this code never runs")
+}
+
+fn main() {}
