@@ -11,11 +11,11 @@ use std::sync::{LazyLock, Mutex, PoisonError};
 
 use anyhow::{Context, Result};
 use guest_replica::log;
-use host_agent::lines::Lines;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::unistd::dup2_stdout;
 use serde_json::Value;
+use shared_registers::lines::Lines;
 
 use crate::exit::OutputClosed;
 

@@ -9,12 +9,12 @@ use std::process::ExitCode;
 use std::time::SystemTime;
 
 use guard::{Level, Options, become_guest, run};
-use host_agent::lines::Lines;
 use lexopt::{Arg, Error, Parser, ValueExt};
 use nix::unistd::dup2_stderr;
+use shared_registers::lines::Lines;
 
 // A deployed program must contain no canaries.
-const _: () = assert!(!host_agent::canary::BUILT_IN, "`canaries` is for the simulator alone");
+const _: () = assert!(!shared_registers::canary::BUILT_IN, "`canaries` is for the simulator alone");
 
 const USAGE: &str = "usage: guard --dir DIR --id I [--rejuvenate PERIOD] -- COMMAND   (for \
     details, see `difato guard --help`)";

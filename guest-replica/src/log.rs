@@ -4,8 +4,8 @@
 use std::io::{self, Write};
 use std::sync::{LazyLock, Mutex, PoisonError};
 
-use host_agent::lines::Lines;
 use nix::unistd::dup2_stderr;
+use shared_registers::lines::Lines;
 use tracing::level_filters::LevelFilter;
 
 /// Sets how much is logged: `error`, `warn`, `info`, `debug`, `trace` or `off`.

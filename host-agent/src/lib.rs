@@ -23,7 +23,6 @@
 //! | [`agent`] | the process: one thread, one epoll loop around [`Host`] |
 //! | `net` | its links on the trusted network |
 //! | `files` | creates, reopens or recovers the register files |
-//! | [`lines`] | non-blocking log output |
 //! | `limits` | the named bounds |
 //!
 //! Input from the guest or the network is untrusted. Bad input is counted and dropped. It never
@@ -38,7 +37,6 @@ mod clients;
 mod files;
 pub mod host;
 mod limits;
-pub mod lines;
 mod net;
 mod peers;
 mod recovery;
@@ -48,4 +46,4 @@ pub use agent::{AgentError, Options, run};
 pub use host::{Host, HostConfig, Input, Now, PeerFault, Turn};
 pub use limits::MAX_STRANGERS;
 pub use net::Level;
-pub use shared_registers::canary;
+pub use shared_registers::{canary, lines};

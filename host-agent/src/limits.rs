@@ -60,5 +60,3 @@ pub(crate) const SYNC_MS: u64 = 1_000;
 pub(crate) const WRITTEN_BYTES: usize = 16 << 10;
 /// Minimum interval between log lines about failed syncs.
 pub(crate) const SYNC_FAILURE_LOG_MS: u64 = 60_000;
-/// Log lines are truncated to this length, which a pipe writes atomically.
-pub(crate) const MAX_LINE_BYTES: usize = 4096;

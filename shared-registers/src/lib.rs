@@ -23,6 +23,7 @@
 //! | [`channel`], [`link`] | authenticated frames over a byte stream; the same over a socket |
 //! | [`bell`] | the doorbell's socket |
 //! | [`cluster`] | `cluster.toml`, key files, and their paths |
+//! | [`lines`] | non-blocking log output |
 //! | [`canary`] | rules broken on purpose, in the simulator alone |
 
 pub mod bell;
@@ -36,6 +37,7 @@ pub mod host_side;
 pub mod ids;
 pub mod layout;
 pub mod limits;
+pub mod lines;
 pub mod link;
 pub mod order;
 pub mod record;

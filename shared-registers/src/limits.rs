@@ -39,6 +39,8 @@ pub const MAX_FRAMES_PER_TURN: usize = 64;
 pub const LINK_SEND_BYTES: usize = 1 << 20;
 /// Bytes that a link takes from its socket before others get their turn.
 pub const LINK_READ_BYTES: usize = 1 << 20;
+/// Log lines are truncated to this length, which a pipe writes atomically.
+pub(crate) const MAX_LINE_BYTES: usize = 4096;
 
 /// The bounds that `cluster.toml` sets and that hosts and guests must agree on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
