@@ -1,67 +1,40 @@
 //! The applications that `cluster.toml` can name. The cluster's settings go in. The application's
 //! constructor comes out, or the reason why it cannot run.
 
+#[cfg(feature = "coordination")]
+mod coordination;
+
 use std::path::Path;
 
-use coordination::limits::MAX_MESSAGE_BYTES;
 use protocol::application::{self, Application};
-use shared_registers::cluster::{Cluster, ConfigError};
+use shared_registers::cluster::Cluster;
 
 use crate::error::GuestError;
 
+/// The name of the coordination service. It is reserved in builds without that feature too.
+const COORDINATION: &str = "coordination";
+
 type Constructor = fn() -> Box<dyn Application>;
 
-/// The constructor of the built-in application with this name.
-pub(crate) fn by_name(name: &str) -> Option<Constructor> {
-    match name {
-        coordination::NAME => Some(|| Box::new(coordination::Service::default())),
-        _ => application::by_name(name),
-    }
+/// Whether `cluster.toml` can select this application. Such an application may be started by
+/// mistake in place of a custom one.
+pub(crate) fn is_built_in(name: &str) -> bool {
+    name == COORDINATION || application::by_name(name).is_some()
 }
 
 /// The application of the cluster whose `cluster.toml` is at `path`, if the settings suit it.
 pub(crate) fn select(cluster: &Cluster, path: &Path) -> Result<Constructor, GuestError> {
     let name = &cluster.application;
-    if name == coordination::NAME {
-        check_coordination(cluster, path)?;
+    if name == COORDINATION {
+        #[cfg(feature = "coordination")]
+        return Ok(coordination::select(cluster, path)?);
+        #[cfg(not(feature = "coordination"))]
+        return Err(GuestError::Config(shared_registers::cluster::ConfigError(format!(
+            "{} sets application = {name:?}, but this guest was built without it; build the crate \
+             guest-replica with its feature `coordination`",
+            path.display()
+        ))));
     }
-    by_name(name).ok_or_else(|| GuestError::Application { name: name.clone(), path: path.into() })
-}
-
-fn check_coordination(cluster: &Cluster, path: &Path) -> Result<(), ConfigError> {
-    let (path, payload) = (path.display(), cluster.limits.max_payload_bytes);
-    if payload < MAX_MESSAGE_BYTES {
-        return Err(ConfigError(format!(
-            "the coordination service needs max_payload_bytes of at least {MAX_MESSAGE_BYTES}, but \
-             {path} has {payload}; make a cluster with `difato cluster init DIR --application \
-             coordination`"
-        )));
-    }
-    if !cluster.lease_clock {
-        return Err(ConfigError(format!(
-            "the coordination service needs the lease clock, but {path} does not switch it on; set \
-             `lease_clock = true` above the first [table], and restart the host agent too"
-        )));
-    }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use shared_registers::crypto::ClusterId;
-
-    use super::*;
-
-    #[test]
-    fn coordination_starts_only_with_the_settings_that_it_needs() {
-        let mut cluster = Cluster::new(ClusterId([1; 32]), 1, 4, coordination::NAME, Vec::new());
-        let path = Path::new("cluster.toml");
-        let refusal = |cluster: &Cluster| select(cluster, path).unwrap_err().to_string();
-        cluster.limits.max_payload_bytes = MAX_MESSAGE_BYTES - 1;
-        assert!(refusal(&cluster).contains("max_payload_bytes"));
-        cluster.limits.max_payload_bytes = MAX_MESSAGE_BYTES;
-        assert!(refusal(&cluster).contains("lease_clock = true"));
-        cluster.lease_clock = true;
-        assert_eq!(select(&cluster, path).unwrap()().application_name(), coordination::NAME);
-    }
+    let unknown = || GuestError::Application { name: name.clone(), path: path.into() };
+    application::by_name(name).ok_or_else(unknown)
 }

@@ -164,7 +164,7 @@ impl Store {
     /// owner was recorded, a built-in application may be running by mistake. Its name is then
     /// written only with its first snapshot.
     pub(crate) fn set_owner(&self, name: &str, fresh: bool) {
-        let at_once = fresh || !owner::is_built_in(name);
+        let at_once = fresh || !crate::built_in::is_built_in(name);
         self.shared.wanted().owner = Some((name.to_owned(), at_once));
         self.shared.work_ready.notify_one();
     }

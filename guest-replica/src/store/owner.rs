@@ -20,7 +20,7 @@ use super::files::Files;
 use super::folder::Folder;
 use super::{disk, snapshots};
 use crate::Factory;
-use crate::built_in::by_name;
+use crate::built_in::is_built_in;
 use crate::error::GuestError;
 use crate::limits::OWNER_BYTES;
 use crate::setup::Setup;
@@ -114,12 +114,6 @@ pub(super) fn read(store: &Path) -> io::Result<Option<String>> {
 /// Whether `started` may use the state of `found`. A custom application may adopt unnamed state.
 fn may_use_state(found: &str, started: &str) -> bool {
     found == started || (found == UNNAMED && !is_built_in(started))
-}
-
-/// Whether `cluster.toml` can select this application. Such an application may be started by
-/// mistake in place of a custom one.
-pub(super) fn is_built_in(name: &str) -> bool {
-    by_name(name).is_some()
 }
 
 /// Whether a fresh application can restore a stored snapshot. Also true if none is intact.
