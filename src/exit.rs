@@ -11,6 +11,7 @@ use std::process::ExitCode;
 
 use client::ClientError;
 use guard::GuardError;
+use guard::process::ParentError;
 use guest_replica::program::ProgramError;
 use host_agent::AgentError;
 use shared_registers::cluster::ConfigError;
@@ -108,6 +109,7 @@ fn code(error: &anyhow::Error) -> u8 {
     let bad_input = error.chain().any(|cause| {
         cause.is::<BadInput>()
             || cause.is::<ConfigError>()
+            || matches!(cause.downcast_ref(), Some(ParentError::Gone(_)))
             || cause.downcast_ref().is_some_and(is_bad_client_input)
             || cause.downcast_ref().is_some_and(is_bad_agent_input)
     });

@@ -7,11 +7,10 @@ use std::io;
 use std::os::fd::AsFd;
 
 use anyhow::{Context, Result};
+use guard::process::exit_with_parent;
 use guest_replica::{log, program};
 use host_agent::Level;
-use nix::sys::prctl;
 use nix::sys::signal::Signal;
-use nix::unistd::{Pid, getppid};
 
 use crate::cli::{GuardArgs, GuardedArgs, GuestArgs, RoleArgs};
 use crate::exit::bad_input;
@@ -41,7 +40,7 @@ pub(crate) fn run_guard(args: GuardArgs) -> Result<()> {
     let stderr = io::stderr().as_fd().try_clone_to_owned().context("cannot share stderr")?;
     log::never_wait();
     if let Some(parent) = args.supervised_by {
-        exit_with_parent(parent)?;
+        exit_with_parent(parent, Signal::SIGTERM)?;
     }
     let GuardArgs { dir, id, rejuvenate, command, .. } = args;
     let mut log = |level, line: &str| match level {
@@ -58,7 +57,7 @@ pub(crate) fn run_guarded(args: &GuardedArgs) -> Result<()> {
 
 fn prepare(supervised_by: Option<i32>) -> Result<()> {
     if let Some(parent) = supervised_by {
-        exit_with_parent(parent)?;
+        exit_with_parent(parent, Signal::SIGTERM)?;
     }
     log_to_stderr()
 }
@@ -66,14 +65,4 @@ fn prepare(supervised_by: Option<i32>) -> Result<()> {
 /// Sends the log to stderr. Lines that would block are dropped.
 fn log_to_stderr() -> Result<()> {
     log::start().map_err(|error| bad_input(error.to_string()))
-}
-
-/// Arranges for SIGTERM when the parent process exits, for any reason.
-pub(crate) fn exit_with_parent(parent: i32) -> Result<()> {
-    prctl::set_pdeathsig(Signal::SIGTERM).context("cannot tie this process to its parent")?;
-    // The parent may have exited before the call.
-    if getppid() != Pid::from_raw(parent) {
-        return Err(bad_input(format!("the parent process is not {parent}")));
-    }
-    Ok(())
 }

@@ -18,14 +18,13 @@ use std::fs::{DirBuilder, File};
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::process::{Command, ExitStatus, Stdio};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
+use guard::process::{Process, terminate};
 use nix::fcntl::{Flock, FlockArg};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::ServerId;
 
@@ -73,17 +72,17 @@ impl fmt::Display for Role {
 }
 
 /// A process that runs, or that was not yet found dead.
-pub(crate) struct Process {
+pub(crate) struct ServerProcess {
     /// Which process of its server.
     pub(crate) role: Role,
     /// Which server.
     pub(crate) id: ServerId,
-    child: Child,
+    child: Process,
     log: Log,
 }
 
-impl Process {
-    fn start(dir: &Path, program: &Program, role: Role, id: ServerId) -> Result<Process> {
+impl ServerProcess {
+    fn start(dir: &Path, program: &Program, role: Role, id: ServerId) -> Result<ServerProcess> {
         let path = role.log(&Paths::new(dir), id);
         let (log, [stdout, stderr], opened) = Log::open(&path);
         if let Err(error) = opened {
@@ -92,25 +91,16 @@ impl Process {
                 "cannot write {path}: {error}; the log of {role} {id} is discarded"
             ));
         }
-        let child = program
-            .command(dir, role, id)
-            .stdin(Stdio::null())
-            .stdout(stdout)
-            .stderr(stderr)
-            .process_group(0)
-            .spawn()
+        let mut command = program.command(dir, role, id);
+        command.stdin(Stdio::null()).stdout(stdout).stderr(stderr).process_group(0);
+        let child = Process::spawn(&mut command)
             .with_context(|| format!("cannot start {role} {id} ({})", program.path.display()))?;
-        Ok(Process { role, id, child, log })
+        Ok(ServerProcess { role, id, child, log })
     }
 
     /// Its process id.
     pub(crate) fn pid(&self) -> u32 {
-        self.child.id()
-    }
-
-    fn signal(&self, signal: Signal) {
-        // The child is not reaped yet, so its pid cannot be reused. It may be dead, which is fine.
-        let _ = kill(Pid::from_raw(self.pid() as i32), signal);
+        self.child.pid()
     }
 
     fn died(&self, status: ExitStatus) -> Death {
@@ -217,7 +207,8 @@ pub(crate) type Programs = BTreeMap<ServerId, Program>;
 
 /// All processes of a cluster on this machine. Dropping the supervisor kills them.
 pub(crate) struct Supervisor {
-    processes: Vec<Process>,
+    /// This field is first, so that the processes are killed before the lock is released.
+    processes: Vec<ServerProcess>,
     dir: PathBuf,
     /// This program itself.
     own: Program,
@@ -255,19 +246,19 @@ impl Supervisor {
             Role::HostAgent => &self.own,
             Role::GuestReplica => self.programs.get(&id).unwrap_or(&self.own),
         };
-        self.processes.push(Process::start(&self.dir, program, role, id)?);
+        self.processes.push(ServerProcess::start(&self.dir, program, role, id)?);
         Ok(())
     }
 
     /// The running processes.
-    pub(crate) fn processes(&self) -> &[Process] {
+    pub(crate) fn processes(&self) -> &[ServerProcess] {
         &self.processes
     }
 
     /// The pids of the running processes of one role, by server.
     pub(crate) fn pids(&self, role: Role) -> Vec<u32> {
         let of_role = self.processes.iter().filter(|process| process.role == role);
-        of_role.map(Process::pid).collect()
+        of_role.map(ServerProcess::pid).collect()
     }
 
     /// Whether this process of the server runs.
@@ -275,11 +266,11 @@ impl Supervisor {
         self.processes.iter().any(|process| (process.role, process.id) == (role, id))
     }
 
-    /// Sends SIGKILL without waiting. Call [`Self::kill`] before [`Self::deaths`], which would
-    /// otherwise report this exit as unexpected.
-    pub(crate) fn send_sigkill(&self, role: Role, id: ServerId) -> Result<()> {
-        self.processes[self.find(role, id)?].signal(Signal::SIGKILL);
-        Ok(())
+    /// Sends a signal without waiting. After SIGKILL, call [`Self::kill`] before [`Self::deaths`],
+    /// which would otherwise report this exit as unexpected.
+    pub(crate) fn signal(&self, role: Role, id: ServerId, signal: Signal) -> Result<()> {
+        let sent = self.processes[self.find(role, id)?].child.signal(signal);
+        sent.with_context(|| format!("cannot signal {role} {id}"))
     }
 
     fn find(&self, role: Role, id: ServerId) -> Result<usize> {
@@ -291,14 +282,13 @@ impl Supervisor {
     /// report this exit.
     pub(crate) fn kill(&mut self, role: Role, id: ServerId) -> Result<u32> {
         let mut process = self.processes.remove(self.find(role, id)?);
-        let killed = process.child.kill().and_then(|()| process.child.wait());
-        killed.with_context(|| format!("cannot kill {role} {id}"))?;
+        process.child.kill().with_context(|| format!("cannot kill {role} {id}"))?;
         Ok(process.pid())
     }
 
     /// The last log line of each running process, if it is a warning or an error.
     pub(crate) fn last_warnings(&self) -> Vec<String> {
-        let complaint = |process: &Process| {
+        let complaint = |process: &ServerProcess| {
             let line = process.log.last_line()?;
             let (_, what) = line.split_once(" ERROR ").or_else(|| line.split_once(" WARN "))?;
             Some(with_process_name(process.role, process.id, what.trim()))
@@ -314,13 +304,10 @@ impl Supervisor {
     /// The processes that exited since the last call.
     pub(crate) fn deaths(&mut self) -> Vec<Death> {
         let mut deaths = Vec::new();
-        self.processes.retain_mut(|process| match process.child.try_wait() {
-            Ok(Some(status)) => {
-                deaths.push(process.died(status));
-                false
-            }
-            // An error would mean that the process is not our child, which is impossible.
-            Ok(None) | Err(_) => true,
+        self.processes.retain_mut(|process| {
+            let ended = process.child.ended();
+            deaths.extend(ended.map(|status| process.died(status)));
+            ended.is_none()
         });
         deaths
     }
@@ -329,32 +316,17 @@ impl Supervisor {
     /// each process that did not stop cleanly.
     pub(crate) fn stop(mut self) -> Vec<String> {
         let mut unclean: Vec<String> = self.deaths().iter().map(Death::to_string).collect();
-        for process in &self.processes {
-            process.signal(Signal::SIGTERM);
-        }
-        let deadline = Instant::now() + Duration::from_millis(STOP_MS);
-        while !self.processes.is_empty() && Instant::now() < deadline {
-            thread::sleep(Duration::from_millis(10));
-            let told_to = |death: &Death| {
-                death.status.success() || death.status.signal() == Some(Signal::SIGTERM as i32)
-            };
-            let deaths = self.deaths();
-            unclean.extend(deaths.iter().filter(|d| !told_to(d)).map(Death::to_string));
-        }
+        let children = self.processes.iter_mut().map(|process| &mut process.child);
+        terminate(children.collect(), Duration::from_millis(STOP_MS));
+        let is_clean = |death: &Death| {
+            death.status.success() || death.status.signal() == Some(Signal::SIGTERM as i32)
+        };
+        unclean.extend(self.deaths().iter().filter(|death| !is_clean(death)).map(Death::to_string));
         for process in &self.processes {
             let (role, id) = (process.role, process.id);
             unclean.push(format!("{role} {id} did not stop within {STOP_MS} ms and was killed"));
         }
         unclean
-    }
-}
-
-impl Drop for Supervisor {
-    fn drop(&mut self) {
-        for process in &mut self.processes {
-            let _ = process.child.kill();
-            let _ = process.child.wait();
-        }
     }
 }
 

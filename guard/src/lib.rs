@@ -12,12 +12,14 @@
 //! | `watch` | finds active and convicted guests in the read file |
 //! | [`read_file`] | read-only access to that file |
 //! | `life` | starts and kills the guest's processes |
+//! | [`process`] | child processes that do not outlive their owner |
 //! | `error` | errors and exit codes |
 
 #![forbid(unsafe_code)]
 
 mod error;
 mod life;
+pub mod process;
 pub mod read_file;
 mod turns;
 mod watch;
@@ -36,7 +38,7 @@ use signal_hook::iterator::Signals;
 
 pub use error::GuardError;
 pub use life::become_guest;
-use life::{Ended, Process};
+use life::{Ended, GuestProcess};
 use turns::Turns;
 use watch::Watch;
 
@@ -108,7 +110,7 @@ struct Guard<'a> {
     turns: Option<Turns>,
     watch: Watch,
     /// The guest's process. `None` while the guard waits to restart it.
-    process: Option<Process>,
+    process: Option<GuestProcess>,
     /// When the next guest starts.
     due: Instant,
     /// The next restart delay.
@@ -128,7 +130,7 @@ impl Guard<'_> {
         while signals.pending().next().is_none() {
             self.watch.refresh(Instant::now());
             self.log_if_active();
-            let ended = self.process.as_mut().and_then(Process::ended);
+            let ended = self.process.as_mut().and_then(GuestProcess::ended);
             if let Some(term) = self.watch.convicted() {
                 self.replace(&format!("f + 1 servers report its invalid proposal in term {term}"))?;
             } else if let Some(ended) = ended {
@@ -190,7 +192,7 @@ impl Guard<'_> {
     }
 
     fn start_guest(&mut self) -> Result<(), GuardError> {
-        self.process = Some(Process::start(self.command, &self.stderr)?);
+        self.process = Some(GuestProcess::start(self.command, &self.stderr)?);
         self.back = Some(Instant::now());
         Ok(())
     }

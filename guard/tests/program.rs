@@ -3,10 +3,11 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use guard::process::Process;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tempfile::TempDir;
@@ -40,16 +41,6 @@ fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// Killed when it is dropped; its guest ends with it.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 fn runs(pid: i32) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     stat.rsplit_once(") ").is_some_and(|(_, state)| !state.starts_with(['Z', 'X']))
@@ -63,7 +54,7 @@ fn a_guest_is_started_again_when_it_ends_and_ends_with_its_guard() {
     let mut command = Command::new(GUARD);
     command.arg("--dir").arg(dir.path()).args(["--id=1", "--rejuvenate=30d", "--"]);
     command.args(["sh", "-c", guest]).arg(&lives).stdin(Stdio::null());
-    let mut guard = Running(command.stderr(log.reopen().unwrap()).spawn().unwrap());
+    let mut guard = Process::spawn(command.stderr(log.reopen().unwrap())).unwrap();
     let life = |count: usize| {
         until(&format!("life {count} of the guest"), || {
             let pids = fs::read_to_string(&lives).ok()?;
@@ -73,8 +64,8 @@ fn a_guest_is_started_again_when_it_ends_and_ends_with_its_guard() {
     kill(Pid::from_raw(life(1)), Signal::SIGKILL).unwrap();
     let second = life(2);
     assert!(runs(second));
-    kill(Pid::from_raw(guard.0.id() as i32), Signal::SIGTERM).unwrap();
-    let ended = until("the guard ends", || guard.0.try_wait().unwrap());
+    guard.signal(Signal::SIGTERM).unwrap();
+    let ended = until("the guard ends", || guard.ended());
     let said = fs::read_to_string(log.path()).unwrap();
     assert!(ended.success() && !runs(second), "{said}");
     let lines: Vec<_> = said.lines().collect();

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
 use client::Client;
+use nix::sys::signal::Signal;
 use protocol::guest::registers::Next;
 use shared_registers::cluster::Paths;
 use shared_registers::ids::{ServerId, Term};
@@ -274,7 +275,7 @@ async fn kill_once(own: &mut TempCluster, role: Role, pulse: &AnswerTimes) -> Re
     pulse.start_recording();
     let killed = SystemTime::now().duration_since(UNIX_EPOCH)?.as_micros() as u64;
     let killed_at = Instant::now();
-    own.supervisor.send_sigkill(role, sequencer)?;
+    own.supervisor.signal(role, sequencer, Signal::SIGKILL)?;
     let served = poll_until(|| async { (pulse.recorded() > ANSWERS).then_some(()) }).await;
     served.with_context(|| format!("no service after {role} {sequencer} was killed"))?;
     own.supervisor.kill(role, sequencer)?;

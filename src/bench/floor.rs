@@ -9,10 +9,11 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use guard::process::Process;
 
 use super::hops::HOPS;
 use super::payload::Shape;
@@ -79,7 +80,8 @@ fn read_rounds(starter: BufReader<ChildStdout>) -> Result<(Latencies, Duration)>
 
 /// The nodes and their shared memory folder. Dropping it kills the nodes and removes the folder.
 struct Ring {
-    nodes: Vec<Child>,
+    /// This field is first, so that the nodes are killed before their folder is removed.
+    nodes: Vec<Process>,
     folder: tempfile::TempDir,
 }
 
@@ -99,10 +101,9 @@ impl Ring {
         let program = std::env::current_exe().context("cannot find the path of this program")?;
         let mut outputs = Vec::new();
         for node in 0..HOPS {
-            let mut child = command(&program, self.folder.path(), shape, servers, node, rounds)
-                .spawn()
-                .context("cannot start a process")?;
-            outputs.push(BufReader::new(child.stdout.take().context("a pipe is missing")?));
+            let mut command = command(&program, self.folder.path(), shape, servers, node, rounds);
+            let mut child = Process::spawn(&mut command).context("cannot start a process")?;
+            outputs.push(BufReader::new(child.take_stdout().context("a pipe is missing")?));
             self.nodes.push(child);
         }
         let address = |output: &mut BufReader<ChildStdout>| {
@@ -113,7 +114,7 @@ impl Ring {
         };
         let addresses = outputs.iter_mut().map(address).collect::<Result<Vec<_>>>()?;
         for (i, node) in self.nodes.iter_mut().enumerate() {
-            let mut input = node.stdin.take().context("a pipe is missing")?;
+            let mut input = node.take_stdin().context("a pipe is missing")?;
             let next = addresses[(i + 1) % HOPS].as_bytes();
             input.write_all(next).context("cannot send the next port to a floor node")?;
         }
@@ -135,13 +136,4 @@ fn command(
     command.args(["--servers", &servers.to_string(), "--rounds", &rounds.to_string()]);
     command.arg("--folder").arg(folder).stdin(Stdio::piped()).stdout(Stdio::piped());
     command
-}
-
-impl Drop for Ring {
-    fn drop(&mut self) {
-        for node in &mut self.nodes {
-            let _ = node.kill();
-            let _ = node.wait();
-        }
-    }
 }

@@ -18,13 +18,14 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use guard::process::exit_with_parent;
+use nix::sys::signal::Signal;
 use shared_registers::bell;
 use shared_registers::words::{MappedReadOnly, MappedReadWrite, Words, WordsMut};
 
 use super::hops::{HOPS, Hop, Kind, hops};
 use crate::cli::FloorNodeArgs;
 use crate::exit::bad_input;
-use crate::role;
 
 /// Rounds before those that are measured.
 const WARMUP_ROUNDS: u64 = 200;
@@ -39,7 +40,7 @@ const WORD: usize = size_of::<u64>();
 
 /// Runs `difato floor-node`.
 pub(crate) fn run(args: FloorNodeArgs) -> Result<()> {
-    role::exit_with_parent(args.supervised_by)?;
+    exit_with_parent(args.supervised_by, Signal::SIGTERM)?;
     let hops = hops(args.shape, args.servers);
     let Some(out) = hops.get(args.node) else {
         return Err(bad_input(format!("--node {} is not below {HOPS}", args.node)));

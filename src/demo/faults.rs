@@ -6,8 +6,7 @@ use std::io::Write;
 use std::sync::atomic::Ordering;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 use shared_registers::bell;
 use shared_registers::cluster::Paths;
@@ -87,23 +86,15 @@ impl Faults {
             (Action::Kill, _) => self.own.supervisor.kill(GuestReplica, id).map(drop),
             (Action::Pause, _) => {
                 self.paused.insert(id);
-                self.signal(id, Signal::SIGSTOP)
+                self.own.supervisor.signal(GuestReplica, id, Signal::SIGSTOP)
             }
             (Action::Resume, _) => {
                 self.paused.remove(&id);
-                self.signal(id, Signal::SIGCONT)
+                self.own.supervisor.signal(GuestReplica, id, Signal::SIGCONT)
             }
             (Action::Noise, GuestState::Paused) => bail!("guest {id} is paused; resume it first"),
             (Action::Noise, GuestState::Running) => self.write_noise(id),
         }
-    }
-
-    fn signal(&self, id: ServerId, signal: Signal) -> Result<()> {
-        let mut processes = self.own.supervisor.processes().iter();
-        let guest = processes.find(|process| (process.role, process.id) == (GuestReplica, id));
-        // The child is not reaped yet, so its pid cannot be reused.
-        let pid = guest.with_context(|| format!("guest {id} has ended"))?.pid();
-        kill(Pid::from_raw(pid as i32), signal).with_context(|| format!("cannot signal guest {id}"))
     }
 
     /// Does what an intruder in the guest could: appends noise to the write file, and rings.

@@ -10,8 +10,9 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command};
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow};
 use coordination_client::boot_time;
+use guard::process::{ParentError, exit_with_parent};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::prctl;
@@ -84,8 +85,10 @@ fn follow_outsider(
 
 /// Runs `difato watched`, which turns into the command. The kernel kills it if the watchdog dies.
 pub(crate) fn become_command(args: &GuardedArgs) -> Result<()> {
-    prctl::set_pdeathsig(Signal::SIGKILL)?;
-    ensure!(getppid() == Pid::from_raw(args.guard), "the watchdog has exited");
+    exit_with_parent(args.guard, Signal::SIGKILL).map_err(|error| match error {
+        ParentError::Gone(_) => anyhow!("the watchdog has exited"),
+        other => other.into(),
+    })?;
     SigSet::empty().thread_set_mask()?;
     let (program, arguments) = args.command.split_first().expect("clap requires a command");
     let error = Command::new(program).args(arguments).exec();

@@ -5,12 +5,13 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use nix::unistd::geteuid;
 use shared_registers::ids::{ClientId, ServerId};
 use shared_registers::layout::{VERSION, read};
 use testing::processes::command::CommandOutput;
+use testing::processes::command::Process;
 use testing::processes::permit::Permit;
 use testing::processes::{Builder, Folder, path, until};
 
@@ -135,7 +136,7 @@ fn register_files_of_another_release_are_left_alone_and_nobody_is_told_to_remove
 struct Named {
     dir: PathBuf,
     hosts: PathBuf,
-    children: Vec<(&'static str, u16, Child)>,
+    children: Vec<(&'static str, u16, Process)>,
 }
 
 impl Named {
@@ -160,25 +161,18 @@ impl Named {
         let log = File::options().create(true).append(true).open(self.log(role, id)).unwrap();
         let script = "mount --bind \"$1/hosts\" /etc/hosts && mount --bind \"$1/nsswitch.conf\" \
                       /etc/nsswitch.conf && shift && exec \"$@\"";
-        let child = Command::new("unshare")
+        let mut command = Command::new("unshare");
+        command
             .args(["--mount", "sh", "-c", script, "sh", path(self.hosts.parent().unwrap()), DIFATO])
             .args([role, "--dir", path(&self.dir), "--id", &id.to_string()])
             .args(["--supervised-by", &std::process::id().to_string()])
             .stdin(Stdio::null())
             .stdout(log.try_clone().unwrap())
-            .stderr(log)
-            .spawn()
-            .unwrap();
-        self.children.push((role, id, child));
+            .stderr(log);
+        self.children.push((role, id, Process::spawn(&mut command)));
     }
 
     fn kill(&mut self, server: u16) {
-        for (_, id, child) in &mut self.children {
-            if *id == server {
-                child.kill().unwrap();
-                child.wait().unwrap();
-            }
-        }
         self.children.retain(|(_, id, _)| *id != server);
     }
 
@@ -188,12 +182,6 @@ impl Named {
 
     fn says(&self, role: &str, id: u16, words: &str) -> bool {
         fs::read_to_string(self.log(role, id)).unwrap().contains(words)
-    }
-}
-
-impl Drop for Named {
-    fn drop(&mut self) {
-        (0..3).for_each(|id| self.kill(id));
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, geteuid};
@@ -12,7 +12,7 @@ use shared_registers::cluster::{Cluster as Description, Paths};
 use shared_registers::ids::ServerId;
 use shared_registers::layout::{read, stream_word};
 use testing::processes::clients::{Caller, Traffic};
-use testing::processes::command::{CommandOutput, children_of, runs};
+use testing::processes::command::{CommandOutput, Process, children_of, runs};
 use testing::processes::permit::Permit;
 use testing::processes::{Builder, Folder, Role, path, until};
 
@@ -90,23 +90,11 @@ fn alone(dir: &std::path::Path, id: u16) -> std::path::PathBuf {
     own
 }
 
-/// Processes that are killed when this is dropped.
-struct Children(Vec<Child>);
-
-impl Drop for Children {
-    fn drop(&mut self) {
-        for child in &mut self.0 {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-    }
-}
-
 #[test]
 fn servers_that_cannot_reach_each_other_are_no_cluster_that_works() {
     let _permit = Permit::wait();
     let folder = Builder::new(DIFATO).init();
-    let mut children = Children(Vec::new());
+    let mut children = Vec::new();
     for id in 0..3 {
         let own = alone(&folder.dir, id);
         for role in ["host-agent", "guest-replica"] {
@@ -114,7 +102,7 @@ fn servers_that_cannot_reach_each_other_are_no_cluster_that_works() {
             command.args([role, "--dir", path(&own), "--id", &id.to_string()]);
             command.args(["--supervised-by", &std::process::id().to_string()]);
             command.stdout(Stdio::null()).stderr(Stdio::null());
-            children.0.push(command.spawn().unwrap());
+            children.push(Process::spawn(&mut command));
         }
     }
     until("all servers answer", || folder.query_status().iter().all(Result::is_ok));
@@ -277,13 +265,11 @@ fn a_client_whose_machine_vanished_does_not_keep_its_place() {
             .map(|server| server["counters"]["connections"].as_u64())
             .collect::<Option<Vec<_>>>()
     };
-    let up =
-        servers.command(DIFATO).args(["cluster", "up", path(&dir)]).stdout(Stdio::null()).spawn();
-    let mut all = Children(vec![up.unwrap()]);
+    let up = ["cluster", "up", path(&dir)];
+    let _up = Process::spawn(servers.command(DIFATO).args(up).stdout(Stdio::null()));
     until("all servers answer", || connections().is_some_and(|all| all == [1, 1, 1]));
     let listen = ["listen", "--client", "1", "--dir", path(&dir)];
-    let listening = client.command(DIFATO).args(listen).stdout(Stdio::piped()).spawn();
-    all.0.push(listening.unwrap());
+    let _listening = Process::spawn(client.command(DIFATO).args(listen).stdout(Stdio::piped()));
     until("the client is connected", || connections().is_some_and(|all| all == [2, 2, 2]));
     client.run(&["ip", "link", "set", "cable", "down"]);
     until("the servers have noticed", || connections().is_some_and(|all| all == [1, 1, 1]));
@@ -303,12 +289,12 @@ fn a_server_whose_machine_vanished_is_missed_and_found_again() {
     let (trusted, payload) = (addresses(7001), addresses(7011));
     let init = difato(["cluster", "init", path(&dir), "--trusted", &trusted]);
     init.args(["--payload", &payload]).run().done();
-    let mut all = Children(Vec::new());
+    let mut all = Vec::new();
     for (machine, id) in [(&two, "0"), (&two, "1"), (&one, "2")] {
         for role in ["host-agent", "guest-replica"] {
             let mut command = machine.command(DIFATO);
             command.args([role, "--dir", path(&dir), "--id", id]).stdout(Stdio::null());
-            all.0.push(command.spawn().unwrap());
+            all.push(Process::spawn(&mut command));
         }
     }
     let connected = || {

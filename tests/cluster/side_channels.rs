@@ -10,7 +10,7 @@ use nix::sys::stat::Mode;
 use nix::unistd::{Pid, mkfifo};
 use shared_registers::ids::ServerId;
 use testing::processes::clients::Caller;
-use testing::processes::command::{children_of, runs};
+use testing::processes::command::{Process, children_of, runs};
 use testing::processes::permit::Permit;
 use testing::processes::{Builder, Folder, path, until};
 
@@ -20,8 +20,8 @@ use crate::{DIFATO, difato};
 /// All processes of a cluster of three, started one by one, that log to what `stderr` gives each.
 /// They are killed when this is dropped.
 struct LoggingServers {
+    children: Vec<Process>,
     folder: Folder,
-    children: Vec<Child>,
     _permit: Permit,
 }
 
@@ -48,7 +48,7 @@ impl LoggingServers {
                     command.args(guest).arg(id.to_string());
                 }
                 command.env("DIFATO_LOG", level).stdin(Stdio::null()).stdout(Stdio::null());
-                children.push(command.stderr(stderr()).spawn().unwrap());
+                children.push(Process::spawn(command.stderr(stderr())));
             }
         }
         let this = LoggingServers { folder, children, _permit };
@@ -61,13 +61,11 @@ impl LoggingServers {
         let caller = Caller::new(&self.folder, 0);
         assert_eq!(caller.invoke_all("before", 5), [1, 2, 3, 4, 5]);
         for at in [5, 2] {
-            let mut dead = self.children.remove(at);
-            dead.kill().unwrap();
-            dead.wait().unwrap();
+            drop(self.children.remove(at));
         }
         assert_eq!(caller.invoke_all("after", 5), [6, 7, 8, 9, 10]);
         for child in &mut self.children {
-            let ended = child.try_wait().unwrap();
+            let ended = child.ended();
             assert!(ended.is_none(), "a process has died of its log: {ended:?}");
         }
     }
@@ -75,20 +73,10 @@ impl LoggingServers {
     /// Stops the processes and asserts exit code 0.
     fn stop(mut self) {
         for child in &self.children {
-            kill(Pid::from_raw(child.id() as i32), Signal::SIGTERM).unwrap();
+            child.signal(Signal::SIGTERM);
         }
         for mut child in std::mem::take(&mut self.children) {
-            until("a process stops", || child.try_wait().unwrap().is_some());
-            assert_eq!(child.wait().unwrap().code(), Some(0));
-        }
-    }
-}
-
-impl Drop for LoggingServers {
-    fn drop(&mut self) {
-        for child in &mut self.children {
-            let _ = child.kill();
-            let _ = child.wait();
+            assert_eq!(child.wait().code(), Some(0));
         }
     }
 }
@@ -139,8 +127,8 @@ fn servers_go_on_when_whoever_reads_their_logs_stands_still() {
     let mut host = servers.children.remove(1);
     let file = servers.folder.paths().read_file(ServerId(1));
     OpenOptions::new().write(true).open(file).unwrap().set_len(0).unwrap();
-    until("the host agent ends", || host.try_wait().unwrap().is_some());
-    assert_eq!(host.wait().unwrap().code(), Some(1));
+    until("the host agent ends", || host.ended().is_some());
+    assert_eq!(host.wait().code(), Some(1));
 }
 
 #[test]
@@ -151,7 +139,7 @@ fn guards_start_their_guests_again_when_whoever_reads_their_logs_stands_still() 
         readers.push(reader);
         writer
     });
-    let guard = servers.children[3].id() as i32;
+    let guard = servers.children[3].pid();
     let [(first, _)] = children_of(guard)[..] else { panic!("a guard has one child") };
     kill(Pid::from_raw(first), Signal::SIGKILL).unwrap();
     until("there is another guest", || children_of(guard).iter().any(|(pid, _)| *pid != first));

@@ -3,12 +3,13 @@
 use std::fs::{self, Permissions};
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::{PermissionsExt, symlink};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use guard::process::Process;
 use testing::processes::machines::{Machines, clean_image, intruder_image, run, try_run, until};
 
 /// Under TCG a machine needs several seconds to become active. This period gives each twenty.
@@ -23,7 +24,7 @@ const EVERY: Duration = Duration::from_millis(20);
 
 /// Requests of client 0, `load 0` and so on, without end: many may wait for an answer at a time.
 struct Load {
-    send: Child,
+    send: Process,
     stop: Arc<AtomicBool>,
     sends: JoinHandle<u64>,
     answers: JoinHandle<Answers>,
@@ -38,8 +39,8 @@ struct Answers {
 impl Load {
     fn start(cluster: &Machines) -> Load {
         let mut send = in_client(cluster, &["send", "--client", "0", "--lines"]);
-        let mut send = send.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let (mut to, from) = (send.stdin.take().unwrap(), send.stdout.take().unwrap());
+        let mut send = Process::spawn(send.stdin(Stdio::piped()).stdout(Stdio::piped())).unwrap();
+        let (mut to, from) = (send.take_stdin().unwrap(), send.take_stdout().unwrap());
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let sends = thread::spawn(move || {

@@ -7,12 +7,13 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use bytes::Bytes;
+use guard::process::Process;
 use shared_registers::ids::Micros;
 use tempfile::TempDir;
 
@@ -35,21 +36,13 @@ const POLL_INTERVAL: Micros = Micros::from_ms(20);
 const LEAD_TIME: Micros = Micros::from_ms(30);
 
 /// A running server. Dropping it kills it.
-struct Process {
+struct ServerProcess {
     id: u16,
-    child: Child,
+    child: Process,
     control: Link,
     port: Option<u16>,
     clients: Option<Link>,
     figures: Option<Figures>,
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // This fails only if the process has already exited.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 /// A client and its place in the network.
@@ -64,7 +57,7 @@ pub(crate) struct Caller {
 
 pub(crate) struct Cluster {
     /// This field is first, so that the processes are killed before their folder is removed.
-    processes: BTreeMap<u16, Process>,
+    processes: BTreeMap<u16, ServerProcess>,
     folder: TempDir,
     launcher: Launcher,
     settings: Settings,
@@ -142,13 +135,13 @@ impl Cluster {
         let (ours, theirs) = UnixStream::pair()?;
         let control = Link::unix(ours)?;
         // With a process group of its own, the server does not get the terminal's Ctrl-C.
-        let child = Command::new(&self.launcher.program)
-            .arg(self.launcher.subcommand)
-            .stdin(OwnedFd::from(theirs))
-            .stdout(Stdio::null())
-            .process_group(0)
-            .spawn()?;
-        let started = Process { id, child, control, port: None, clients: None, figures: None };
+        let mut command = Command::new(&self.launcher.program);
+        command.arg(self.launcher.subcommand).stdin(OwnedFd::from(theirs)).stdout(Stdio::null());
+        let child = Process::spawn(command.process_group(0))?;
+        // The command holds the server's end of the socket, which must close if the server exits.
+        drop(command);
+        let started =
+            ServerProcess { id, child, control, port: None, clients: None, figures: None };
         self.processes.insert(process, started);
         self.wait_for("a server to start", |this| this.processes[&process].port.is_some())
     }

@@ -9,6 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 use coordination::limits::TOTAL_BYTES;
 use coordination::{Batch, Key, Put, Range, SpaceOptions, Who, key};
 use coordination_client::{Coordination, Space};
+use nix::sys::signal::Signal;
 use shared_registers::ids::ServerId;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -137,7 +138,7 @@ impl Filled {
         let n = own.operator.cluster.n();
         let roles = [Role::HostAgent, Role::GuestReplica];
         let all = || roles.into_iter().flat_map(|role| ServerId::all(n).map(move |id| (role, id)));
-        all().try_for_each(|(role, id)| own.supervisor.send_sigkill(role, id))?;
+        all().try_for_each(|(role, id)| own.supervisor.signal(role, id, Signal::SIGKILL))?;
         all().try_for_each(|(role, id)| own.supervisor.kill(role, id).map(drop))?;
         let start = Instant::now();
         all().try_for_each(|(role, id)| own.supervisor.start_again(role, id))?;

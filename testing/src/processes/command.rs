@@ -6,11 +6,10 @@ use std::fs::{self, File};
 use std::io::{Read, Seek, Write};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
+use std::process::{ChildStdin, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::{SigSet, SigmaskHow, Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::{SigSet, SigmaskHow, Signal};
 
 use super::{PATIENCE, POLL_INTERVAL, poll, print_reproduction_on_failure};
 
@@ -120,7 +119,7 @@ impl CommandLine {
     /// Starts it with an input that is written while it runs.
     pub fn spawn_fed(self) -> (Running, ChildStdin) {
         let mut running = self.start(Stdio::piped());
-        let input = running.child.0.stdin.take().unwrap();
+        let input = running.child.0.take_stdin().unwrap();
         (running, input)
     }
 
@@ -169,7 +168,6 @@ impl Running {
     /// Kills it (SIGKILL).
     pub fn kill(&mut self) {
         self.child.0.kill().unwrap();
-        self.child.0.wait().unwrap();
     }
 
     /// Sends a signal and waits for the command to exit.
@@ -202,13 +200,13 @@ impl Running {
     }
 }
 
-/// A child process. It is killed on drop.
-pub struct Process(Child);
+/// A child process whose failures are panics. It is killed on drop.
+pub struct Process(guard::process::Process);
 
 impl Process {
     /// Starts a command.
     pub fn spawn(command: &mut Command) -> Process {
-        Process(command.spawn().unwrap())
+        Process(guard::process::Process::spawn(command).unwrap())
     }
 
     /// Starts a process of a cluster, and appends its output to `log`.
@@ -228,34 +226,27 @@ impl Process {
 
     /// Its process id.
     pub fn pid(&self) -> i32 {
-        self.0.id() as i32
+        self.0.pid() as i32
     }
 
     /// Sends a signal.
     pub fn signal(&self, signal: Signal) {
-        kill(Pid::from_raw(self.pid()), signal).unwrap();
+        self.0.signal(signal).unwrap();
     }
 
     /// Closes the pipe to its standard input.
     pub fn close_input(&mut self) {
-        self.0.stdin = None;
+        drop(self.0.take_stdin());
     }
 
     /// Its exit status, if it has exited.
     pub fn ended(&mut self) -> Option<ExitStatus> {
-        self.0.try_wait().unwrap()
+        self.0.ended()
     }
 
     /// Waits until it exits.
     pub fn wait(&mut self) -> ExitStatus {
         poll("a process ends", PATIENCE, POLL_INTERVAL, || self.ended())
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }
 

@@ -7,9 +7,8 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use nix::sys::prctl;
+use guard::process::exit_with_parent;
 use nix::sys::signal::Signal;
-use nix::unistd::{Pid, getppid};
 
 const KIND: &str = "TESTING_PROCESS";
 const DIR: &str = "TESTING_DIR";
@@ -49,10 +48,7 @@ impl TestProcess {
         let variable =
             |name: &str| std::env::var(name).unwrap_or_else(|_| panic!("{name} is not set"));
         let number = |name: &str| variable(name).parse().expect("a number");
-        prctl::set_pdeathsig(Signal::SIGKILL).expect("Linux has this");
-        if getppid() != Pid::from_raw(number(PARENT) as i32) {
-            return None; // It has ended before that took hold.
-        }
+        exit_with_parent(number(PARENT) as i32, Signal::SIGKILL).ok()?;
         Some(TestProcess { kind, dir: variable(DIR).into(), id: number(ID) })
     }
 }
