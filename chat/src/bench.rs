@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use clap::{Args, value_parser};
 use futures_util::future::{join_all, try_join_all};
+use protocol::percentile::percentile;
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
@@ -156,7 +157,7 @@ async fn delay(people: &mut [Person], time: Duration) -> Result<Row> {
         round += 1;
     }
     delays.sort_unstable();
-    let ms = |percent: usize| delays[delays.len() * percent / 100].as_micros() as f64 / 1e3;
+    let ms = |percent| percentile(&delays, percent).map_or(0, Duration::as_micros) as f64 / 1e3;
     let (median, p99, messages) = (ms(50), ms(99), round - 1);
     let line = format!(
         "{count} in a topic: from send to display {median:.1} ms (median), {p99:.1} ms (99 %), \

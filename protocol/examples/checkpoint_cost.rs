@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use protocol::application::KeyValue;
 use protocol::bodies::EncodeBody;
+use protocol::percentile::percentile;
 use protocol::replica::{Config, Input, Replica};
 use protocol::snapshot::Snapshot;
 use shared_registers::crypto::ClusterId;
@@ -102,7 +103,7 @@ fn main() {
             .collect();
         let mut sorted = times.clone();
         sorted.sort_by(f64::total_cmp);
-        let (median, worst) = (sorted[sorted.len() / 2], sorted[sorted.len() - 1]);
+        let [median, worst] = [50, 100].map(|at| percentile(&sorted, at).expect("it has run"));
         let start = Instant::now();
         let made = world.replica.claimable_snapshot();
         let manifest = start.elapsed().as_secs_f64();

@@ -31,6 +31,7 @@
 //! | [`roster`] | lists added, revoked and rotated clients | K1-K3 |
 //! | [`signing`] | signs and verifies requests | section 7 |
 //! | [`trace`] | defines timestamps for latency measurements | |
+//! | [`percentile`] | finds percentiles of measured times | |
 //! | [`canary`] | breaks rules on purpose, in the simulator alone | |
 //! | [`limits`] | names every fixed bound | |
 
@@ -49,6 +50,7 @@ pub mod listener;
 pub mod messages;
 pub mod news;
 pub mod oracle;
+pub mod percentile;
 pub mod pool;
 pub mod reader;
 pub mod replica;

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use protocol::application::EchoSized;
+use protocol::percentile::percentile;
 use serde::Serialize;
 use shared_registers::ids::Micros;
 
@@ -147,7 +148,7 @@ fn run_load(cluster: &mut Cluster, method: Method) -> Result<Option<LoadResult>,
     cluster.answers.sort_by_key(|(_, latency)| *latency);
     Ok(Some(LoadResult {
         requests: requests as u64,
-        p50_us: cluster.answers[requests / 2].1.as_micros() as f64,
+        p50_us: percentile(&cluster.answers, 50).map_or(0, |(_, time)| time.as_micros()) as f64,
         requests_per_s: requests as f64 / seconds,
         messages_per_request: sent as f64 / requests as f64,
         delta_us: has_epochs.then_some(config.delta.0),

@@ -19,6 +19,7 @@ use anyhow::{Context, Result, bail, ensure};
 use client::Client;
 use nix::sys::signal::Signal;
 use protocol::guest::registers::Next;
+use protocol::percentile::percentile;
 use shared_registers::cluster::Paths;
 use shared_registers::ids::{ServerId, Term};
 use shared_registers::record::Body;
@@ -244,8 +245,7 @@ fn verdict(role: Role, kills: &[Kill]) -> String {
 fn median_and_worst(kills: &[Kill]) -> (Duration, Duration) {
     let mut gaps: Vec<_> = kills.iter().map(|kill| kill.gap).collect();
     gaps.sort_unstable();
-    let middle = gaps.get(gaps.len().saturating_sub(1) / 2).copied().unwrap_or_default();
-    (middle, gaps.last().copied().unwrap_or_default())
+    [50, 100].map(|percent| percentile(&gaps, percent).copied().unwrap_or_default()).into()
 }
 
 fn ms(duration: Duration) -> String {

@@ -15,6 +15,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use protocol::percentile::percentile;
 use protocol::trace::{Moment, Point};
 use serde::Serialize;
 use shared_registers::crypto::Digest;
@@ -314,14 +315,10 @@ impl Times {
     /// Zeros if there are none.
     fn of(mut times_ns: Vec<u64>) -> Times {
         times_ns.sort_unstable();
-        let quantile = |q: f64| {
-            let last = times_ns.len().saturating_sub(1);
-            let at = (last as f64 * q).round() as usize;
-            times_ns.get(at).copied().unwrap_or(0) as f64 / 1000.0
-        };
+        let micros = |percent| *percentile(&times_ns, percent).unwrap_or(&0) as f64 / 1000.0;
         let sum: f64 = times_ns.iter().map(|ns| *ns as f64).sum();
         let mean_us = sum / times_ns.len().max(1) as f64 / 1000.0;
-        Times { mean_us, p50_us: quantile(0.5), p99_us: quantile(0.99) }
+        Times { mean_us, p50_us: micros(50), p99_us: micros(99) }
     }
 
     fn cells(&self) -> [String; 3] {

@@ -1,6 +1,7 @@
 //! One round of status reports, and what they say about the cluster although `f` may be lies.
 
 use protocol::messages::Status;
+use protocol::percentile::percentile;
 use shared_registers::ids::{ServerId, Term};
 
 use crate::health::{self, StatusReport, Trouble};
@@ -77,7 +78,7 @@ impl Snapshot {
         };
         let mut times: Vec<u64> = self.reports.iter().flatten().filter_map(measured).collect();
         times.sort_unstable();
-        times.get(times.len().checked_sub(1)? / 2).copied()
+        percentile(&times, 50).copied()
     }
 }
 

@@ -6,6 +6,8 @@
 #![forbid(unsafe_code)]
 
 mod etcd;
+#[path = "../../../protocol/src/percentile.rs"]
+mod percentile;
 #[path = "../../../src/bench/coordination/workloads/mod.rs"]
 mod workloads;
 mod zookeeper;

@@ -26,6 +26,7 @@ use crate::limits::{
     SIGNATURE_WORK_US, SIGNATURES_PER_BATCH, STARVED_TIMES, TURN_WITHIN, TURNS_PER_BATCH,
     WAITS_KEPT, WAITS_OF_EACH, WAITS_TOLERATED, heard_every, note_every,
 };
+use crate::percentile::percentile;
 
 /// What was delivered up to some point.
 #[derive(Clone, Copy, Default)]
@@ -356,7 +357,7 @@ impl Pace {
             return false;
         }
         let served = self.summarize_waits(now);
-        let median = served[(served.len() - 1) / 2].times;
+        let median = percentile(&served, 50).expect("there are enough samples").times;
         let least = STARVED_TIMES * median.max(1);
         let starved = |one: &WaitSummary| one.enough && one.mostly && one.times >= least;
         median >= WAITS_TOLERATED || served.iter().any(starved)

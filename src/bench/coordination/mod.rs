@@ -8,6 +8,8 @@ pub(crate) mod workloads;
 use std::time::Duration;
 
 use anyhow::Result;
+// For `workloads`.
+use protocol::percentile;
 use shared_registers::cluster::{ClientAuth, Durability};
 use tokio::task::LocalSet;
 

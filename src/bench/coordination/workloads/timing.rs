@@ -10,6 +10,8 @@ use serde::{Serialize, Serializer};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use super::super::percentile::percentile;
+
 /// The result of one workload. In JSON, it is one flat object.
 pub(crate) struct Report {
     /// The workload's name.
@@ -56,7 +58,7 @@ impl Samples {
         self.latencies.sort_unstable();
         let count = self.latencies.len();
         let micros = |time: Duration| time.as_nanos() as f64 / 1e3;
-        let quantile = |percent: usize| micros(self.latencies[(count * percent).div_ceil(100) - 1]);
+        let quantile = |percent| micros(*percentile(&self.latencies, percent).expect("one sample"));
         let figures = vec![
             ("operations", count as f64),
             ("p50_us", quantile(50)),
