@@ -55,6 +55,7 @@ mod session;
 mod shell;
 mod status;
 mod supervisor;
+mod table;
 mod team_chat;
 mod up;
 mod watchdog;

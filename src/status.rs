@@ -17,7 +17,6 @@ use shared_registers::cluster::Paths;
 use shared_registers::ids::ServerId;
 use shared_registers::layout::waits_in_words;
 
-use crate::bench::table::columns;
 use crate::cli::StatusArgs;
 use crate::exit::{CheckFailed, OutputClosed};
 use crate::health;
@@ -25,6 +24,7 @@ use crate::lost;
 use crate::output;
 use crate::retire;
 use crate::session::{self, Operator};
+use crate::table::columns;
 
 /// The time limit for a status query.
 pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(2);

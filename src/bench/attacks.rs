@@ -21,9 +21,10 @@ use super::failover::{AnswerTimes, under_load};
 use super::hostile::{Hostile, Misbehavior};
 use super::own::{Spec, TempCluster};
 use super::payload::Shape;
-use super::table::{Row, columns};
+use super::table::Row;
 use super::tally::{CLUSTER, Tally};
 use crate::supervisor::Program;
+use crate::table::columns;
 use crate::{output, session};
 
 /// The number of honest clients.

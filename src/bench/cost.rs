@@ -9,10 +9,10 @@ use super::cpu::{Meter, used_s};
 use super::own::{Spec, TempCluster};
 use super::payload::Shape;
 use super::run::{Group, Load};
-use super::table::columns;
 use super::tally::Tally;
 use crate::output;
 use crate::supervisor::Role;
+use crate::table::columns;
 
 /// Payload, clients, outstanding requests of each, and the multiplier of `--requests`.
 const LOADS: [(Shape, u32, usize, u64); 3] =

@@ -29,9 +29,10 @@ use tokio::time::sleep;
 use super::cpu::Meter;
 use super::own::{Spec, Statuses, TempCluster};
 use super::payload::Shape;
-use super::table::{Latencies, Row, columns};
+use super::table::{Latencies, Row};
 use super::tally::Tally;
 use crate::supervisor::Role;
+use crate::table::columns;
 use crate::{output, registers, session};
 
 /// Requests that the client has outstanding.

@@ -21,7 +21,7 @@ use serde::Serialize;
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{Micros, OrderId, OrderNumber, Seq, ServerId};
 
-use super::table::columns;
+use crate::table::columns;
 
 /// The hops, each from one point of a path to the next.
 pub(crate) const HOPS: [&str; 14] = [

@@ -10,9 +10,10 @@ use super::cpu::Meter;
 use super::own::{Spec, TempCluster};
 use super::payload::Shape;
 use super::run::{Group, Load};
-use super::table::{CPU_LEGEND, Row, columns, seconds};
+use super::table::{CPU_LEGEND, Row, seconds};
 use super::tally::Tally;
 use crate::output;
+use crate::table::columns;
 
 /// Faulty servers tolerated.
 const FAULTS: [usize; 3] = [1, 2, 3];

@@ -12,6 +12,7 @@ use serde::Serialize;
 use super::cpu::Cpu;
 use super::tally::{CLUSTER, tenths};
 use crate::exit::bad_input;
+use crate::table::columns;
 
 /// One row. The names are those of the JSON file.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -127,23 +128,6 @@ pub(crate) const CPU_LEGEND: &str = "\n(guests, hosts, load: CPU seconds per mil
 /// CPU seconds as a cell, if they are known.
 pub(crate) fn seconds(seconds: Option<f64>) -> String {
     seconds.map_or("-".into(), |s| format!("{s:.1}"))
-}
-
-/// Lines of cells as aligned columns: the first to the left, the others to the right.
-pub(crate) fn columns(lines: &[Vec<String>]) -> String {
-    let width_of = |column: usize| {
-        let cells = lines.iter().filter_map(|line| line.get(column));
-        cells.map(|cell| cell.chars().count()).max().unwrap_or(0)
-    };
-    let count = lines.iter().map(Vec::len).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..count).map(width_of).collect();
-    let render = |line: &Vec<String>| {
-        let cells = line.iter().zip(&widths).enumerate().map(|(i, (cell, &width))| {
-            if i == 0 { format!("{cell:<width$}") } else { format!("{cell:>width$}") }
-        });
-        cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
-    };
-    lines.iter().map(render).collect::<Vec<_>>().join("\n")
 }
 
 /// Opens a result file. Call it before measuring, so that a bad path fails early.

@@ -12,8 +12,9 @@ use super::campaign::{
 };
 use super::floor::FLOOR;
 use super::payload::Shape;
-use super::table::{Row, columns};
+use super::table::Row;
 use super::tally::CLUSTER;
+use crate::table::columns;
 
 /// What a value should be.
 #[derive(Clone, Copy)]

@@ -14,6 +14,7 @@ use super::keys;
 use crate::escape::escape;
 pub(super) use crate::output::json_line;
 use crate::output::{self, Output};
+use crate::table::left_aligned;
 
 /// Prints a result as JSON or as text.
 pub(super) fn result(as_json: bool, json: &Value, text: &str) -> Result<()> {
@@ -23,7 +24,7 @@ pub(super) fn result(as_json: bool, json: &Value, text: &str) -> Result<()> {
 /// Prints an object as JSON, or these of its members, one on each line.
 pub(super) fn members(as_json: bool, object: &Value, names: &[&str]) -> Result<()> {
     let rows = names.iter().map(|name| vec![(*name).to_owned(), cell(&object[name])]);
-    result(as_json, object, &aligned(rows.collect()))
+    result(as_json, object, &left_aligned(&Vec::from_iter(rows)))
 }
 
 /// Prints objects as JSON, or these of their members as a table.
@@ -33,7 +34,7 @@ pub(super) fn table(as_json: bool, objects: &[Value], names: &[&str]) -> Result<
     }
     let mut rows = vec![names.iter().map(|name| name.to_uppercase()).collect()];
     rows.extend(objects.iter().map(|one| names.iter().map(|name| cell(&one[name])).collect()));
-    output::print(&aligned(rows))
+    output::print(&left_aligned(&rows))
 }
 
 fn cell(value: &Value) -> String {
@@ -46,16 +47,6 @@ fn cell(value: &Value) -> String {
         }
         other => other.to_string(),
     }
-}
-
-fn aligned(rows: Vec<Vec<String>>) -> String {
-    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..rows[0].len() - 1).map(|column| width(column) + 2).collect();
-    let line = |row: &Vec<String>| {
-        let padded = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}"));
-        padded.chain(row.last().cloned()).collect::<String>()
-    };
-    Vec::from_iter(rows.iter().map(line)).join("\n")
 }
 
 /// An entry, with the value to print.

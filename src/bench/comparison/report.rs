@@ -8,6 +8,7 @@ use shared_registers::cluster::ClientAuth;
 
 use crate::bench::hops::HOPS;
 use crate::bench::plot::{Axis, Panel, Point, Series};
+use crate::table::markdown;
 
 const LEGEND: &str = "\
 (1) and (64) are the clients; each has one empty request under way. Messages are per request.
@@ -103,18 +104,6 @@ pub(super) fn render(rows: &[Comparison], method: Method) -> String {
     format!(
         "{design}\n\n{figures}\n\nAt least {time} ms a load, durability {durability}.\n{LEGEND}"
     )
-}
-
-fn markdown(lines: &[Vec<String>]) -> String {
-    let width = |column: usize| lines.iter().map(|line| line[column].chars().count()).max();
-    let widths: Vec<usize> = (0..lines[0].len()).filter_map(width).collect();
-    let mut lines = lines.to_vec();
-    lines.insert(1, widths.iter().map(|width| "-".repeat(*width)).collect());
-    let text = lines.iter().map(|line| {
-        let cells = line.iter().zip(&widths).map(|(cell, &width)| format!("{cell:width$}"));
-        format!("| {} |", cells.collect::<Vec<_>>().join(" | "))
-    });
-    text.collect::<Vec<_>>().join("\n")
 }
 
 pub(super) fn panels(rows: &[Comparison]) -> Vec<Panel> {

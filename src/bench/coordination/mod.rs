@@ -16,9 +16,9 @@ use tokio::task::LocalSet;
 use self::workloads::Plan;
 use self::workloads::timing::Report;
 use super::own::{Spec, TempCluster};
-use super::table::columns;
 use crate::cli::BenchArgs;
 use crate::output;
+use crate::table::columns;
 
 /// Runs the workloads, or compares the sizes of `--entries`.
 pub(super) async fn measure(args: &BenchArgs) -> Result<Vec<Report>> {
