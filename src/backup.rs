@@ -40,7 +40,7 @@ use self::limits::MAX_FILE_BYTES;
 use self::stores::Stores;
 use crate::cli::backup::BackupArgs;
 use crate::cluster_text::{self, ClusterText};
-use crate::exit::bad_input;
+use crate::error::bad_input;
 use crate::output;
 use crate::regular::{open_regular, sync};
 

@@ -10,7 +10,7 @@ use shared_registers::cluster::{Cluster, Paths, ServerAddresses, decode, names};
 use shared_registers::crypto::ClusterId;
 use toml::{Spanned, Value};
 
-use crate::exit::bad_input;
+use crate::error::bad_input;
 
 /// The text of a valid `cluster.toml`.
 pub(crate) struct ClusterText(String);

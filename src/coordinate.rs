@@ -31,7 +31,7 @@ use shared_registers::cluster::{Cluster, Paths};
 use tokio::time::timeout;
 
 use crate::cli::coordinate::{CoordinateCommand, InSpace, Target};
-use crate::exit::{bad_input, is_bad_client_input};
+use crate::error::{bad_input, is_bad_client_input};
 use crate::{outages, output, session};
 
 /// The exit code if the answer is no: an entry is missing, or a condition does not hold.

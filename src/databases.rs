@@ -26,7 +26,7 @@ use self::connection::Endpoint;
 use self::driver::{Driver, End};
 use self::replica::Replica;
 use crate::cli::coordinator::CoordinatorArgs;
-use crate::exit::{Exit, bad_input};
+use crate::error::{Exit, bad_input};
 use crate::session::{self, Interrupt};
 use crate::{outages, output};
 

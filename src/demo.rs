@@ -22,15 +22,14 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
 use crate::bench::cpu::Meter;
-use crate::bench::own::{self, Spec, TempCluster};
+use crate::bench::own::{Spec, TempCluster};
 use crate::bench::payload::Shape;
 use crate::bench::run::{Group, Load};
 use crate::bench::table::{Row, render};
 use crate::bench::tally::{CLUSTER, Tally};
-use crate::cli::DemoArgs;
-use crate::monitor::until_interrupted;
+use crate::cli::demo::DemoArgs;
 use crate::output;
-use crate::session::{self, Operator};
+use crate::session::{self, Operator, until_interrupted};
 use crate::supervisor::Role;
 
 /// The clients: one sends, two listen.
@@ -67,7 +66,7 @@ pub(crate) fn run(args: DemoArgs) -> Result<()> {
             }
         })?;
     } else {
-        let results = own::run(demo(&args, print))?;
+        let results = session::unless_interrupted(demo(&args, print))?;
         if args.output.json {
             output::print(&format!("{results:#}"))?;
         }

@@ -6,10 +6,8 @@
 //! Libraries describe their errors, and this module picks the exit code. The command marks the
 //! input errors that it finds itself as [`BadInput`].
 
-use std::fmt;
 use std::process::ExitCode;
 
-use client::ClientError;
 use guard::GuardError;
 use guard::process::ParentError;
 use guest_replica::program::ProgramError;
@@ -17,74 +15,7 @@ use host_agent::AgentError;
 use shared_registers::cluster::ConfigError;
 
 use crate::coordinate;
-
-/// Invalid input. The text says what is wrong, where, and what to do. Exit code 2.
-#[derive(Debug)]
-pub(crate) struct BadInput(pub(crate) String);
-
-impl fmt::Display for BadInput {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for BadInput {}
-
-/// The reader closed stdout, as in `difato listen | head`. This is not a failure.
-#[derive(Debug)]
-pub(crate) struct OutputClosed;
-
-impl fmt::Display for OutputClosed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("stdout was closed")
-    }
-}
-
-impl std::error::Error for OutputClosed {}
-
-/// A check had a negative result, which was already printed. Exit code 1.
-#[derive(Debug)]
-pub(crate) struct CheckFailed;
-
-impl fmt::Display for CheckFailed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the check failed")
-    }
-}
-
-impl std::error::Error for CheckFailed {}
-
-/// An end with a chosen exit code. An empty text is not printed.
-#[derive(Debug)]
-pub(crate) struct Exit {
-    code: u8,
-    text: String,
-}
-
-impl Exit {
-    /// Prints the text and exits with the code.
-    pub(crate) fn with(code: u8, text: String) -> anyhow::Error {
-        anyhow::Error::new(Exit { code, text })
-    }
-
-    /// Exits with the code.
-    pub(crate) fn silently(code: u8) -> anyhow::Result<()> {
-        if code == 0 { Ok(()) } else { Err(Exit::with(code, String::new())) }
-    }
-}
-
-impl fmt::Display for Exit {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
-    }
-}
-
-impl std::error::Error for Exit {}
-
-/// [`BadInput`] as the error that the command's functions return.
-pub(crate) fn bad_input(why: impl Into<String>) -> anyhow::Error {
-    anyhow::Error::new(BadInput(why.into()))
-}
+use crate::error::{BadInput, CheckFailed, Exit, OutputClosed, is_bad_client_input};
 
 /// Prints the error with `print`, and returns the exit code.
 pub(crate) fn report(error: &anyhow::Error, print: fn(&str)) -> ExitCode {
@@ -104,7 +35,7 @@ fn code(error: &anyhow::Error) -> u8 {
         guest
             .or_else(|| cause.downcast_ref().map(GuardError::exit_code))
             .or_else(|| cause.downcast_ref().map(coordinate::exit_code))
-            .or_else(|| cause.downcast_ref().map(|exit: &Exit| exit.code))
+            .or_else(|| cause.downcast_ref().map(Exit::code))
     });
     let bad_input = error.chain().any(|cause| {
         cause.is::<BadInput>()
@@ -114,12 +45,6 @@ fn code(error: &anyhow::Error) -> u8 {
             || cause.downcast_ref().is_some_and(is_bad_agent_input)
     });
     known.unwrap_or(if bad_input { 2 } else { 1 })
-}
-
-/// Whether the user has to correct a key file or an argument.
-pub(crate) fn is_bad_client_input(error: &ClientError) -> bool {
-    use ClientError::{Refused, TooLarge, TooOld, WrongKey};
-    matches!(error, WrongKey { .. } | Refused { .. } | TooLarge { .. } | TooOld { .. })
 }
 
 fn is_bad_agent_input(error: &AgentError) -> bool {
@@ -149,6 +74,7 @@ fn one_line(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::error::bad_input;
 
     #[test]
     fn what_a_cause_prints_over_several_lines_becomes_one() {

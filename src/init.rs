@@ -36,8 +36,8 @@ use shared_registers::crypto::{ClusterId, Secret};
 use shared_registers::ids::{ClientId, ServerId};
 use zeroize::Zeroizing;
 
-use crate::cli::{ApplicationName, InitArgs};
-use crate::exit::bad_input;
+use crate::cli::cluster::{ApplicationName, InitArgs};
+use crate::error::bad_input;
 use crate::output;
 use crate::regular::{sync, sync_all};
 use crate::shell::quote_path;
@@ -506,7 +506,7 @@ mod tests {
     #[test]
     fn a_coordination_cluster_is_valid_up_to_the_largest_f() {
         let temp = tempfile::tempdir().unwrap();
-        for f in [1, crate::cli::MAX_F as usize] {
+        for f in [1, crate::cli::cluster::MAX_F as usize] {
             let paths = Paths::new(temp.path().join(f.to_string()));
             let wanted = ClusterSettings { application: coordination::NAME, ..wanted(f) };
             create(paths.dir(), &wanted).unwrap();

@@ -8,9 +8,9 @@ use serde::Serialize;
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::OrderNumber;
 
-use crate::cli::{From, ListenArgs};
+use crate::cli::listen::{From, ListenArgs};
+use crate::error::bad_input;
 use crate::escape::escape;
-use crate::exit::bad_input;
 use crate::outages;
 use crate::output::{self, Output};
 use crate::session::{self, Interrupt};

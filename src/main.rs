@@ -34,6 +34,7 @@ mod cluster_text;
 mod coordinate;
 mod databases;
 mod demo;
+mod error;
 mod exit;
 mod health;
 mod init;

@@ -13,7 +13,7 @@ use guest_replica::VERSION;
 
 use crate::cli::Cli;
 use crate::cli::manual::{CompletionsArgs, ManArgs};
-use crate::exit::bad_input;
+use crate::error::bad_input;
 use crate::output::Output;
 
 /// Runs `difato completions`.

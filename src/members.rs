@@ -19,7 +19,7 @@ use shared_registers::ids::ClientId;
 use shared_registers::limits::MAX_CLIENTS;
 
 use crate::cli::members::{ChangeArgs, ClientCommand, FolderArgs};
-use crate::exit::bad_input;
+use crate::error::bad_input;
 use folder::Folder;
 use list::{ClientList, NewKeys};
 

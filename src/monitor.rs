@@ -27,7 +27,6 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use self::limits::{RELOAD_INTERVAL, ROUND_WAIT};
 use self::snapshot::Snapshot;
 use crate::health::{self, StatusReport, Verdicts};
-use crate::session::{self, Interrupt};
 use crate::status::STATUS_TIMEOUT;
 use crate::{output, retire};
 
@@ -141,15 +140,4 @@ pub(crate) fn announce(what: &str, url: &str, json: bool) {
     } else {
         format!("serving {what} until Ctrl-C on {url}")
     });
-}
-
-/// Runs a command whose normal end is SIGINT or SIGTERM. The signal drops `work`.
-pub(crate) fn until_interrupted(work: impl Future<Output = Result<()>>) -> Result<()> {
-    session::runtime()?.block_on(async {
-        let mut interrupt = Interrupt::new()?;
-        tokio::select! {
-            done = work => done,
-            () = interrupt.wait() => Ok(()),
-        }
-    })
 }

@@ -10,9 +10,8 @@ use std::time::Duration;
 use client::{Client, Reach};
 use tokio::time::{Instant, sleep};
 
-use crate::health;
-use crate::output;
 use crate::session::Operator;
+use crate::{health, output};
 
 /// How often to check that enough servers are connected.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -17,7 +17,7 @@ use nix::unistd::dup2_stdout;
 use serde_json::Value;
 use shared_registers::lines::Lines;
 
-use crate::exit::OutputClosed;
+use crate::error::OutputClosed;
 
 /// Buffered stdout that the caller flushes.
 pub(crate) struct Output(io::BufWriter<StdoutLock<'static>>);

@@ -21,11 +21,10 @@ use shared_registers::ids::ServerId;
 use shared_registers::layout::{self, LinkState, floor_from_word, floor_word, hint_word, read};
 use shared_registers::words::Words;
 
-use crate::cli::RetireArgs;
-use crate::exit::bad_input;
-use crate::output;
-use crate::registers;
+use crate::cli::retire::RetireArgs;
+use crate::error::bad_input;
 use crate::regular::sync;
+use crate::{output, registers};
 
 /// The maximum bytes read from the answer to the confirmation prompt.
 const LONGEST_ANSWER: u64 = 100;
@@ -208,7 +207,7 @@ mod tests {
     use nix::unistd::{geteuid, setfsuid};
 
     use super::*;
-    use crate::exit::BadInput;
+    use crate::error::BadInput;
 
     /// Users that own nothing and need not exist.
     const OWNER: (u32, u32) = (54_321, 54_322);

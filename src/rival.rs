@@ -2,22 +2,17 @@
 
 use anyhow::Result;
 use rivals::demo::{self, DemoOptions, Line};
-use rivals::processes::{self, Launcher, RunError};
+use rivals::processes::{self, Launcher, RunError, SERVER_SUBCOMMAND};
 
-use crate::exit::bad_input;
+use crate::error::bad_input;
 use crate::output;
-
-/// Starts the rivals' servers as `difato rival-server`.
-pub(crate) fn launcher() -> Result<Launcher> {
-    Ok(Launcher::new("rival-server")?)
-}
 
 /// Runs `difato rival`.
 pub(crate) fn run(options: &DemoOptions) -> Result<()> {
     let mut show = |line: Line| {
         output::print(&if options.json { output::json_line(&line.json) } else { line.text })
     };
-    demo::run(options, &launcher()?, &mut show).map_err(classify)
+    demo::run(options, &Launcher::new(SERVER_SUBCOMMAND)?, &mut show).map_err(classify)
 }
 
 /// Runs `difato rival-server`.

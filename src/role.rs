@@ -12,8 +12,8 @@ use guest_replica::{log, program};
 use host_agent::Level;
 use nix::sys::signal::Signal;
 
-use crate::cli::{GuardArgs, GuardedArgs, GuestArgs, RoleArgs};
-use crate::exit::bad_input;
+use crate::cli::role::{GuardArgs, GuardedArgs, GuestArgs, RoleArgs};
+use crate::error::bad_input;
 
 /// Runs `difato host-agent` until SIGTERM or SIGINT.
 pub(crate) fn run_host_agent(args: RoleArgs) -> Result<()> {

@@ -25,11 +25,10 @@ use tokio::time::timeout;
 
 use self::answers::{Answer, Answers};
 use self::rest::Rest;
-use crate::cli::{SendArgs, Unanswered};
-use crate::exit::bad_input;
-use crate::outages;
-use crate::output;
+use crate::cli::client::{SendArgs, Unanswered};
+use crate::error::bad_input;
 use crate::session::{self, Interrupt};
+use crate::{outages, output};
 
 /// The maximum number of messages in flight.
 const OUTSTANDING: u64 = 64;

@@ -6,7 +6,7 @@ use std::future::Future;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use client::{Client, ClientConfig, Ignored, StatusError, name_liars};
 use protocol::messages::Status;
 use protocol::trace::Points;
@@ -91,6 +91,29 @@ impl Interrupt {
             _ = self.term.recv() => {}
         }
     }
+}
+
+/// Runs a command whose normal end is SIGINT or SIGTERM. The signal drops `work`.
+pub(crate) fn until_interrupted(work: impl Future<Output = Result<()>>) -> Result<()> {
+    runtime()?.block_on(async {
+        let mut interrupt = Interrupt::new()?;
+        tokio::select! {
+            done = work => done,
+            () = interrupt.wait() => Ok(()),
+        }
+    })
+}
+
+/// Runs `work`. SIGINT or SIGTERM drops it, and is an error.
+pub(crate) fn unless_interrupted<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    runtime()?.block_on(async {
+        // First of all, so that no child is left behind by a hasty Ctrl-C.
+        let mut interrupt = Interrupt::new()?;
+        tokio::select! {
+            done = work => done,
+            () = interrupt.wait() => bail!("interrupted; all processes are stopped"),
+        }
+    })
 }
 
 /// Exits shortly after Ctrl-C, even if the process is blocked writing its output.

@@ -17,14 +17,11 @@ use shared_registers::cluster::Paths;
 use shared_registers::ids::ServerId;
 use shared_registers::layout::waits_in_words;
 
-use crate::cli::StatusArgs;
-use crate::exit::{CheckFailed, OutputClosed};
-use crate::health;
-use crate::lost;
-use crate::output;
-use crate::retire;
+use crate::cli::status::StatusArgs;
+use crate::error::{CheckFailed, OutputClosed};
 use crate::session::{self, Operator};
 use crate::table::columns;
+use crate::{health, lost, output, retire};
 
 /// The time limit for a status query.
 pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(2);

@@ -28,7 +28,7 @@ use nix::sys::signal::Signal;
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::ServerId;
 
-use crate::exit::bad_input;
+use crate::error::bad_input;
 use crate::output;
 use crate::shell::quote_path;
 use log::Log;

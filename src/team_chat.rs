@@ -9,8 +9,9 @@ use anyhow::Result;
 use shared_registers::cluster::Durability;
 use tokio::runtime::Builder;
 
-use crate::bench::own::{self, Spec, TempCluster};
-use crate::exit::{OutputClosed, bad_input};
+use crate::bench::own::{Spec, TempCluster};
+use crate::error::{OutputClosed, bad_input};
+use crate::session;
 
 /// Connections, key file, outbox and timer of one person in the benchmark, with some to spare.
 const FILES_PER_PERSON: u64 = 12;
@@ -23,7 +24,7 @@ pub(crate) fn run(args: &chat::Arguments) -> Result<()> {
     let spec = Spec { application, durability, ..Spec::new(1, plan.clients()) };
     guest_replica::raise_open_files(FILES_PER_PERSON * u64::from(plan.clients()));
     let workers = Builder::new_multi_thread().worker_threads(THREADS).enable_all().build()?;
-    own::run(async {
+    session::unless_interrupted(async {
         let cluster = TempCluster::start(&spec).await?;
         let dir = cluster.dir().to_owned();
         let mut measuring = pin!(plan.run(&dir, args.json));

@@ -16,15 +16,11 @@ use serde_json::json;
 use shared_registers::cluster::Paths;
 
 use self::events::Events;
-use crate::cli::UpArgs;
-use crate::exit::bad_input;
-use crate::health;
-use crate::lost;
-use crate::output;
-use crate::registers;
-use crate::retire;
+use crate::cli::up::UpArgs;
+use crate::error::bad_input;
 use crate::session::{self, Interrupt, Operator};
 use crate::supervisor::{Role, Supervisor};
+use crate::{health, lost, output, registers, retire};
 
 /// How often we look for dead processes.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -24,6 +24,9 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 pub use self::node::serve;
 use crate::client::SubmitError;
 
+/// The hidden subcommand of `difato` that calls [`serve`].
+pub const SERVER_SUBCOMMAND: &str = "rival-server";
+
 /// Why a run of real processes failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {

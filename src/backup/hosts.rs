@@ -28,7 +28,7 @@ use super::limits::{CLOCK_SKEW, POLL, QUIET, QUIET_HEARTBEATS};
 use super::now;
 use super::stores::Stores;
 use crate::cli::backup::BackupArgs;
-use crate::exit::bad_input;
+use crate::error::bad_input;
 use crate::regular::open_regular;
 use crate::{registers, retire};
 

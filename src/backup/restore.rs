@@ -25,7 +25,7 @@ use super::{
 };
 use crate::cli::backup::{Guests, RestoreArgs};
 use crate::cluster_text::ClusterText;
-use crate::exit::bad_input;
+use crate::error::bad_input;
 use crate::regular::sync_all;
 use crate::{output, shell};
 

@@ -10,20 +10,21 @@ use client::Client;
 use rivals::bench::{LoadResult, MANY_CLIENTS, Measurement, Method};
 use rivals::config::Protocol;
 use rivals::limits::MAX_F;
+use rivals::processes::{Launcher, SERVER_SUBCOMMAND};
 use shared_registers::cluster::{ClientAuth, Durability};
 use tokio::time::sleep;
 
 pub(super) use self::report::Comparison;
 use self::report::Profile;
 use super::failover::{AnswerTimes, under_load};
-use super::own::{self, Spec, TempCluster};
+use super::own::{Spec, TempCluster};
 use super::payload::Shape;
 use super::table::Latencies;
-use super::{plot, table};
-use crate::cli::BenchArgs;
-use crate::exit::bad_input;
+use super::{plot, result_file};
+use crate::cli::bench::BenchArgs;
+use crate::error::bad_input;
 use crate::supervisor::Role;
-use crate::{output, rival, session, up};
+use crate::{output, session, up};
 
 /// The counters of what DifATo sends over a network to order a request.
 const MESSAGES: [&str; 4] =
@@ -34,11 +35,11 @@ pub(super) fn measure(args: &BenchArgs, time_ms: u64) -> Result<Vec<Comparison>>
     if args.f.is_some_and(|f| f > MAX_F) {
         return Err(bad_input(format!("--rivals measures up to f = {MAX_F}; lower --f")));
     }
-    let drawing = args.figures.plot.as_deref().map(table::open).transpose()?;
+    let drawing = args.figures.plot.as_deref().map(result_file::open).transpose()?;
     let durability = args.durability.map_or(Durability::Process, Durability::from);
     let sync = matches!(durability, Durability::Disk);
     let method = Method { time: Duration::from_millis(time_ms), sync };
-    let (launcher, mut rows) = (rival::launcher()?, Vec::new());
+    let (launcher, mut rows) = (Launcher::new(SERVER_SUBCOMMAND)?, Vec::new());
     for f in args.f.map_or(1..=MAX_F, |f| f..=f) {
         let mut add = |profile: Profile, run: &dyn Fn() -> Result<Measurement>| -> Result<()> {
             output::eprint(&format!("measuring {} with f = {f}", profile.protocol));
@@ -47,7 +48,9 @@ pub(super) fn measure(args: &BenchArgs, time_ms: u64) -> Result<Vec<Comparison>>
         };
         for client_auth in [ClientAuth::Mac, ClientAuth::Signature] {
             let spec = Spec { durability, client_auth, ..Spec::new(f.into(), MANY_CLIENTS.into()) };
-            add(Profile::difato(client_auth), &|| own::run(measure_difato(&spec, method)))?;
+            add(Profile::difato(client_auth), &|| {
+                session::unless_interrupted(measure_difato(&spec, method))
+            })?;
         }
         for protocol in Protocol::ALL {
             let run = || Ok(rivals::bench::measure(&launcher, protocol, f, method)?);
@@ -57,7 +60,7 @@ pub(super) fn measure(args: &BenchArgs, time_ms: u64) -> Result<Vec<Comparison>>
     output::print(&report::render(&rows, method))?;
     if let Some(file) = drawing {
         let svg = plot::render(&report::panels(&rows))?;
-        table::replace(file, &svg).context("cannot write the plot")?;
+        result_file::replace(file, &svg).context("cannot write the plot")?;
     }
     Ok(rows)
 }

@@ -19,8 +19,8 @@ use super::payload::Shape;
 use super::run::{Group, Load};
 use super::table::Row;
 use super::tally::Tally;
-use crate::cli::FaultyServers;
-use crate::exit::bad_input;
+use crate::cli::bench::FaultyServers;
+use crate::error::bad_input;
 use crate::output;
 use crate::supervisor::Program;
 

@@ -9,10 +9,10 @@ use super::payload::Shape;
 use super::plot::{self, Axis, Panel, Point, Series};
 use super::run::{Group, Load};
 use super::scale::{self, OUTSTANDING, Scale, Scaled};
-use super::table::{self, Row, render};
+use super::table::{Row, render};
 use super::tally::{CLUSTER, Tally};
-use super::{failover, fairness, faulty};
-use crate::cli::{BenchArgs, Figures};
+use super::{failover, fairness, faulty, result_file};
+use crate::cli::bench::{BenchArgs, Figures};
 use crate::output;
 
 /// Axes that several panels share.
@@ -32,7 +32,7 @@ pub(crate) async fn measure(args: &BenchArgs) -> Result<Vec<Row>> {
     let Figures { failover, steady, fairness, faulty, faulty_servers, scale, plot, .. } =
         &args.figures;
     // Open the file first, so that a bad path fails before the measurement.
-    let drawing = plot.as_deref().map(table::open).transpose()?;
+    let drawing = plot.as_deref().map(result_file::open).transpose()?;
     let (mut rows, mut panels) = (Vec::new(), Vec::new());
     let faulty = faulty.as_deref().map(faulty::program).transpose()?;
     if let Some(kills) = failover {
@@ -75,7 +75,7 @@ pub(crate) async fn measure(args: &BenchArgs) -> Result<Vec<Row>> {
         rows.extend([faults, clients, payloads].into_iter().flatten().map(|scaled| scaled.row));
     }
     if let Some(file) = drawing {
-        table::replace(file, &plot::render(&panels)?).context("cannot write the figures")?;
+        result_file::replace(file, &plot::render(&panels)?).context("cannot write the figures")?;
         output::print(&format!("{} figures drawn", panels.len()))?;
     }
     Ok(rows)

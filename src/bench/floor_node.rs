@@ -18,14 +18,15 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use clap::Args;
 use guard::process::exit_with_parent;
 use nix::sys::signal::Signal;
 use shared_registers::bell;
 use shared_registers::words::{MappedReadOnly, MappedReadWrite, Words, WordsMut};
 
 use super::hops::{HOPS, Hop, Kind, hops};
-use crate::cli::FloorNodeArgs;
-use crate::exit::bad_input;
+use super::payload::Shape;
+use crate::error::bad_input;
 
 /// Rounds before those that are measured.
 const WARMUP_ROUNDS: u64 = 200;
@@ -37,6 +38,29 @@ const NUMBER: usize = 0;
 const TOKEN: usize = 8;
 /// Bytes of a word.
 const WORD: usize = size_of::<u64>();
+
+/// `difato floor-node`.
+#[derive(Args)]
+pub(crate) struct FloorNodeArgs {
+    /// The index of this process in the ring. Node 0 starts the rounds.
+    #[arg(long)]
+    pub(crate) node: usize,
+    /// The request and reply sizes to imitate.
+    #[arg(long)]
+    pub(crate) shape: Shape,
+    /// The number of servers to imitate.
+    #[arg(long)]
+    pub(crate) servers: usize,
+    /// The number of timed rounds.
+    #[arg(long)]
+    pub(crate) rounds: u64,
+    /// The folder of the shared memory files.
+    #[arg(long)]
+    pub(crate) folder: PathBuf,
+    /// Exit when this parent process exits.
+    #[arg(long, value_name = "PID")]
+    pub(crate) supervised_by: i32,
+}
 
 /// Runs `difato floor-node`.
 pub(crate) fn run(args: FloorNodeArgs) -> Result<()> {

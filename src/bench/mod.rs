@@ -47,6 +47,7 @@ mod path;
 pub(crate) mod payload;
 mod pinning;
 mod plot;
+mod result_file;
 pub(crate) mod run;
 mod scale;
 pub(crate) mod table;
@@ -72,10 +73,12 @@ use self::run::{Group, Load};
 use self::table::{Row, render};
 use self::tally::{CLUSTER, Tally};
 use self::trace::{MOST_TRACED, Tracer};
-use crate::cli::{ApplicationName, BenchArgs, environment};
-use crate::exit::bad_input;
+use crate::cli::bench::BenchArgs;
+use crate::cli::cluster::ApplicationName;
+use crate::cli::environment;
+use crate::error::bad_input;
 use crate::output;
-use crate::session::Operator;
+use crate::session::{self, Operator};
 
 /// Runs `difato bench`.
 pub(crate) fn run(mut args: BenchArgs) -> Result<()> {
@@ -87,18 +90,18 @@ pub(crate) fn run(mut args: BenchArgs) -> Result<()> {
         ));
     }
     // Open the file first, so that a bad path fails before the measurement.
-    let json = args.json.as_ref().and_then(Option::as_deref).map(table::open).transpose()?;
+    let json = args.json.as_ref().and_then(Option::as_deref).map(result_file::open).transpose()?;
     let stdout = (args.json == Some(None)).then(output::divert_to_stderr).transpose()?;
     let (elements, missed) = match args.rivals {
         Some(ms) => (comparison::measure(&args, ms)?.into_iter().map(Element::Rival).collect(), 0),
-        None if args.targets => own::run(against_targets(&args))?,
-        None => (own::run(measure(&args))?, 0),
+        None if args.targets => session::unless_interrupted(against_targets(&args))?,
+        None => (session::unless_interrupted(measure(&args))?, 0),
     };
     if let Some(stdout) = stdout {
         output::restore(stdout)?;
         output::print(&serde_json::to_string_pretty(&elements)?)?;
     }
-    json.map_or(Ok(()), |file| table::write(file, &elements))?;
+    json.map_or(Ok(()), |file| result_file::write(file, &elements))?;
     ensure!(missed == 0, "missed {missed} of the targets; the table marks them");
     Ok(())
 }

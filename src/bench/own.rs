@@ -1,13 +1,13 @@
 //! Takes a [`Spec`] and starts a temporary cluster of real processes for one measurement.
 //!
 //! However the measurement ends (success, failure, Ctrl-C), the processes are killed first and the
-//! folder is then removed. [`TempCluster`] does both when dropped, and [`run`] drops it on a
-//! signal.
+//! folder is then removed. [`TempCluster`] does both when dropped, and
+//! [`unless_interrupted`](crate::session::unless_interrupted) drops it on a signal.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use client::StatusError;
 use protocol::messages::Status;
 use shared_registers::cluster::{ClientAuth, Durability};
@@ -15,9 +15,9 @@ use shared_registers::ids::{ServerId, Term};
 use tempfile::TempDir;
 use tokio::time::sleep;
 
-use crate::cli::ApplicationName;
+use crate::cli::cluster::ApplicationName;
 use crate::init::{self, ClusterSettings};
-use crate::session::{self, Interrupt, Operator};
+use crate::session::Operator;
 use crate::supervisor::{Programs, Supervisor};
 use crate::up;
 
@@ -165,16 +165,4 @@ impl Statuses {
         let counters = self.servers().flat_map(|status| &status.counters);
         counters.filter(|(found, _)| found == name).map(|(_, count)| count).sum()
     }
-}
-
-/// Runs `work`. SIGINT (Ctrl-C) or SIGTERM cancels it, which removes its temporary clusters.
-pub(crate) fn run<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
-    session::runtime()?.block_on(async {
-        // First of all, so that no child is left behind by a hasty Ctrl-C.
-        let mut interrupt = Interrupt::new()?;
-        tokio::select! {
-            done = work => done,
-            () = interrupt.wait() => bail!("interrupted; all processes are stopped"),
-        }
-    })
 }

@@ -7,7 +7,7 @@ use anyhow::Result;
 use protocol::application::EchoSized;
 use shared_registers::cluster::Cluster;
 
-use crate::exit::bad_input;
+use crate::error::bad_input;
 
 /// Bytes of a request and of its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

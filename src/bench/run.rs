@@ -21,7 +21,7 @@ use super::cpu::Meter;
 use super::payload::Shape;
 use super::table::Latencies;
 use super::tally::Tally;
-use crate::exit::bad_input;
+use crate::error::bad_input;
 use crate::session;
 
 /// How many requests, and how.

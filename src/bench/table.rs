@@ -1,17 +1,12 @@
-//! Takes result rows and formats them as a text table or as JSON.
+//! The result of a load as a row, and rows as a text table.
 
-use std::fs::{File, OpenOptions};
-use std::io::Write;
-use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
 use super::cpu::Cpu;
 use super::tally::{CLUSTER, tenths};
-use crate::exit::bad_input;
 use crate::table::columns;
 
 /// One row. The names are those of the JSON file.
@@ -128,33 +123,6 @@ pub(crate) const CPU_LEGEND: &str = "\n(guests, hosts, load: CPU seconds per mil
 /// CPU seconds as a cell, if they are known.
 pub(crate) fn seconds(seconds: Option<f64>) -> String {
     seconds.map_or("-".into(), |s| format!("{s:.1}"))
-}
-
-/// Opens a result file. Call it before measuring, so that a bad path fails early.
-pub(crate) fn open(path: &Path) -> Result<File> {
-    // What is in it stays until there is something new.
-    OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .open(path)
-        .map_err(|error| bad_input(format!("cannot write {}: {error}", path.display())))
-}
-
-/// Replaces the file's contents with `rows` as JSON.
-pub(crate) fn write<T: Serialize>(file: File, rows: &[T]) -> Result<()> {
-    let mut json = serde_json::to_string_pretty(rows)?;
-    json.push('\n');
-    replace(file, &json).context("cannot write the JSON file")
-}
-
-/// Replaces the file's contents with `text`.
-pub(crate) fn replace(mut file: File, text: &str) -> Result<()> {
-    // A pipe or a terminal has no earlier contents.
-    if file.metadata()?.is_file() {
-        file.set_len(0)?;
-    }
-    Ok(file.write_all(text.as_bytes())?)
 }
 
 #[cfg(test)]

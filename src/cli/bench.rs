@@ -1,5 +1,4 @@
-//! The arguments of `difato bench`, including those that `difato demo` shares. The doc comments of
-//! the fields are the `--help` text.
+//! The arguments of `difato bench`. The doc comments of the fields are the `--help` text.
 
 use std::path::PathBuf;
 
@@ -9,7 +8,7 @@ use shared_registers::limits::MAX_CLIENTS;
 
 use super::cluster::{ClientAuthName, DurabilityName, MAX_F};
 use crate::bench::coordination::workloads;
-use crate::bench::payload::Shape;
+use crate::cli::load::Measure;
 
 /// `difato bench`.
 #[derive(Args)]
@@ -220,23 +219,8 @@ pub(crate) enum FaultyServers {
     All,
 }
 
-/// What `bench` and `demo` measure.
-#[derive(Args)]
-pub(crate) struct Measure {
-    /// Requests measured for each payload.
-    #[arg(long, value_name = "N", default_value_t = 10_000,
-          value_parser = clap::value_parser!(u64).range(1..))]
-    pub(crate) requests: u64,
-    /// Request and reply sizes in bytes.
-    #[arg(long, value_name = "REQUEST/REPLY,...", value_delimiter = ',',
-          default_value = DEFAULT_PAYLOADS)]
-    pub(crate) payloads: Vec<Shape>,
-}
-
 /// The largest `--outstanding`, which is a client's limit.
 const MAX_OUTSTANDING: usize = 256;
-
-const DEFAULT_PAYLOADS: &str = "0/0,0/4096,4096/4096";
 
 const PAYLOADS: &str = "\
 Each request has 8 extra bytes: `ECHO` and the size of the reply that it asks for.

@@ -1,22 +1,13 @@
-//! Arguments of `difato cluster`.
+//! Arguments of `difato cluster init`.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, ValueEnum};
 use shared_registers::cluster::{ClientAuth, Durability, MAX_SPIN_US, names};
 use shared_registers::limits::{MAX_CLIENTS, MAX_SERVERS};
 
 use super::environment;
-
-/// The subcommands of `difato cluster`.
-#[derive(Subcommand)]
-pub(crate) enum ClusterCommand {
-    /// Create the folder of a new cluster, with cluster.toml and all key files.
-    Init(InitArgs),
-    /// Run every process of a cluster until Ctrl-C; logs go to DIR/logs.
-    Up(UpArgs),
-}
 
 /// `difato cluster init`.
 #[derive(Args)]
@@ -123,18 +114,4 @@ impl ApplicationName {
             ApplicationName::Coordination => coordination::NAME,
         }
     }
-}
-
-/// `difato cluster up`.
-#[derive(Args)]
-pub(crate) struct UpArgs {
-    /// The cluster's folder.
-    #[arg(env = environment::DIR)]
-    pub(crate) dir: PathBuf,
-    /// Run your own application: start `PROGRAM DIR ID` as each guest (see docs/clients.md).
-    #[arg(long, value_name = "PROGRAM")]
-    pub(crate) guest: Option<PathBuf>,
-    /// Print one JSON object per event: serving, degraded, unavailable, exited or stopped.
-    #[arg(long)]
-    pub(crate) json: bool,
 }

@@ -1,4 +1,4 @@
-//! Arguments of `difato exporter`, `difato dashboard` and `difato demo --web`.
+//! Arguments of `difato exporter` and `difato dashboard`.
 
 use std::path::PathBuf;
 
@@ -36,20 +36,6 @@ pub(crate) struct DashboardArgs {
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:9480")]
     pub(crate) listen: String,
     /// Print the URL as JSON.
-    #[arg(long)]
-    pub(crate) json: bool,
-}
-
-/// How `difato demo` shows its cluster.
-#[derive(Args)]
-pub(crate) struct DemoOutput {
-    /// Run until Ctrl-C, and serve a page with buttons that kill, pause and corrupt guests.
-    #[arg(long, conflicts_with_all = ["requests", "payloads"])]
-    pub(crate) web: bool,
-    /// Where to serve the page, on loopback: HOST:PORT or PORT. Port 0 is any free port.
-    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:0", requires = "web")]
-    pub(crate) listen: String,
-    /// Print only the results as JSON; with --web, the URL.
     #[arg(long)]
     pub(crate) json: bool,
 }

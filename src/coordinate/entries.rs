@@ -16,7 +16,7 @@ use super::{NO, keys, leases, lock};
 use crate::cli::coordinate::{
     Conditions, DeleteArgs, ForgetArgs, GetArgs, InSpace, PutArgs, Selection,
 };
-use crate::exit::{Exit, bad_input};
+use crate::error::{Exit, bad_input};
 use crate::output::{self, Output};
 
 impl Selection {

@@ -11,7 +11,7 @@ use shared_registers::cluster::{Cluster, Paths};
 use tokio::time::sleep;
 
 use crate::cli::etcd::EtcdArgs;
-use crate::exit::bad_input;
+use crate::error::bad_input;
 use crate::session::Interrupt;
 use crate::{outages, output};
 

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::print;
 use crate::cli::spaces::{OptionFlags, SettingsArgs, SpaceArgs, SpaceCommand};
-use crate::exit::bad_input;
+use crate::error::bad_input;
 
 const COLUMNS: [&str; 5] = ["name", "revision", "entries", "used_bytes", "bytes"];
 const DETAILS: [&str; 8] =

@@ -18,7 +18,7 @@ use super::entries::entry_json;
 use super::print::Shown;
 use super::{NO, keys};
 use crate::cli::coordinate::TakeArgs;
-use crate::exit::{Exit, bad_input};
+use crate::error::{Exit, bad_input};
 use crate::output;
 use crate::watchdog::signals::{Signals, exit_code};
 

@@ -20,7 +20,7 @@ use tokio::task::JoinHandle;
 
 use super::log;
 use crate::cli::coordinator::CoordinatorArgs;
-use crate::exit::bad_input;
+use crate::error::bad_input;
 
 type Received = Result<FromReplica, BadLine>;
 

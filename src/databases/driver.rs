@@ -13,7 +13,7 @@ use super::replica::Replica;
 use super::{fence, log, renewal_sent};
 use crate::cli::coordinator::CoordinatorArgs;
 use crate::coordinate::keys;
-use crate::exit::bad_input;
+use crate::error::bad_input;
 
 /// After this time without a line from the replica, the coordinator logs a hint.
 const SILENCE: Duration = Duration::from_secs(5);

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::log;
 use crate::cli::coordinator::CoordinatorArgs;
-use crate::exit::bad_input;
+use crate::error::bad_input;
 
 /// The pause after a failed attempt.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);

@@ -15,7 +15,7 @@ use super::LOST;
 use super::connection::{Connection, Endpoint};
 use super::driver::End;
 use crate::cli::coordinator::CoordinatorArgs;
-use crate::exit::{Exit, bad_input};
+use crate::error::{Exit, bad_input};
 use crate::session::Interrupt;
 use crate::watchdog::{Ending, Instruction, KILL_MARGIN, Rules, Watchdog};
 

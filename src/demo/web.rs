@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use super::faults::{Action, Faults, GuestState};
 use super::traffic::{PAUSES_MS, Traffic};
 use crate::bench::own::{Spec, TempCluster};
-use crate::cli::DemoArgs;
+use crate::cli::demo::DemoArgs;
 use crate::monitor::announce;
 use crate::monitor::dashboard::{self, Dashboard};
 use crate::monitor::limits::DEMO_ACTIONS;

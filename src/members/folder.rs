@@ -24,7 +24,7 @@ use shared_registers::ids::{ClientId, ServerId};
 use zeroize::Zeroizing;
 
 use super::list::{ClientList, roster_in_host_file};
-use crate::exit::bad_input;
+use crate::error::bad_input;
 use crate::regular::{become_owner, sync, sync_all};
 
 const PRIVATE: u32 = 0o600;

@@ -18,7 +18,7 @@ use shared_registers::crypto::{Digest, MAC_BYTES, PublicKey, Secret};
 use shared_registers::ids::ServerId;
 use zeroize::Zeroizing;
 
-use crate::exit::bad_input;
+use crate::error::bad_input;
 use crate::init::secret;
 
 /// More than the file has with all clients and rotations.

@@ -13,7 +13,7 @@ use shared_registers::cluster::load_keys;
 use shared_registers::ids::ServerId;
 
 use super::folder::Folder;
-use crate::exit::bad_input;
+use crate::error::bad_input;
 use crate::{registers, session};
 
 /// How long a running host agent may take to use a new list.

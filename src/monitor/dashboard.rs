@@ -12,9 +12,10 @@ use tokio::time::Instant;
 
 use super::limits::DASHBOARD_INTERVAL;
 use super::view::View;
-use super::{Monitor, announce, until_interrupted};
+use super::{Monitor, announce};
 use crate::cli::monitor::DashboardArgs;
-use crate::exit::bad_input;
+use crate::error::bad_input;
+use crate::session::until_interrupted;
 
 const FILES: [(&str, &str); 7] = [
     ("/", include_str!("page/index.html")),

@@ -12,10 +12,11 @@ use tokio::sync::watch;
 
 use super::limits::EXPORTER_INTERVAL;
 use super::snapshot::Snapshot;
-use super::{Monitor, announce, metrics, until_interrupted};
+use super::{Monitor, announce, metrics};
 use crate::cli::monitor::ExporterArgs;
-use crate::exit::bad_input;
+use crate::error::bad_input;
 use crate::health;
+use crate::session::until_interrupted;
 
 const INDEX: &str = "<!doctype html><title>DifATo exporter</title><h1>DifATo exporter</h1>\
     <p><a href=metrics>metrics</a>, <a href=healthz>healthz</a>, <a href=readyz>readyz</a>\n";

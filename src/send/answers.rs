@@ -11,9 +11,9 @@ use client::{ClientError, OrderNumber, Outcome, Reply};
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::cli::SendArgs;
+use crate::cli::client::SendArgs;
+use crate::error::OutputClosed;
 use crate::escape::escape;
-use crate::exit::OutputClosed;
 use crate::output::{self, Output};
 
 /// The memory of the lines that may queue for stdout. No further message is sent beyond it.

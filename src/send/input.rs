@@ -8,8 +8,8 @@ use std::thread;
 use anyhow::{Context, Result};
 use tokio::sync::mpsc;
 
-use crate::cli::SendArgs;
-use crate::exit::bad_input;
+use crate::cli::client::SendArgs;
+use crate::error::bad_input;
 use crate::output;
 
 /// Lines of standard input that are read ahead.

@@ -6,7 +6,7 @@
 use client::{ClientError, Outcome};
 use shared_registers::ids::OrderId;
 
-use crate::cli::{SendArgs, Unanswered};
+use crate::cli::client::{SendArgs, Unanswered};
 
 /// The outcomes of one run's messages, counted from the first that was not skipped.
 #[derive(Debug, PartialEq, Eq)]

@@ -8,10 +8,9 @@ use humantime::{format_duration, format_rfc3339_seconds};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::{Check, render_servers};
-use crate::cli::StatusArgs;
-use crate::monitor::until_interrupted;
+use crate::cli::status::StatusArgs;
 use crate::output;
-use crate::session::{self, Operator};
+use crate::session::{self, Operator, until_interrupted};
 
 /// Moves the cursor to the top, and erases the screen.
 const CLEAR: &str = "\x1b[H\x1b[J";

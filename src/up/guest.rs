@@ -7,7 +7,7 @@ use anyhow::Result;
 use nix::unistd::{AccessFlags, access};
 use shared_registers::ids::ServerId;
 
-use crate::exit::bad_input;
+use crate::error::bad_input;
 use crate::shell::quote_path;
 use crate::supervisor::{Program, Programs};
 

@@ -7,7 +7,7 @@ use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 
 use super::tree::{POLL_INTERVAL, descendants, status};
-use crate::exit::bad_input;
+use crate::error::bad_input;
 
 /// Its start time tells it from a later process with the same id.
 #[derive(Clone, Copy, Serialize, Deserialize)]

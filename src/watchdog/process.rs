@@ -27,8 +27,8 @@ use super::outsider::Outsider;
 use super::signals::exit_code;
 use super::tree::Tree;
 use super::{Ending, Instruction, Rules, THIS_PROGRAM, write_line};
-use crate::cli::{GuardedArgs, WatchdogArgs};
-use crate::exit::Exit;
+use crate::cli::watchdog::{WatchdogArgs, WatchedArgs};
+use crate::error::Exit;
 
 /// How often the watchdog looks whether an [`Outsider`] has exited.
 const OUTSIDER_POLL: Duration = Duration::from_millis(50);
@@ -84,7 +84,7 @@ fn follow_outsider(
 }
 
 /// Runs `difato watched`, which turns into the command. The kernel kills it if the watchdog dies.
-pub(crate) fn become_command(args: &GuardedArgs) -> Result<()> {
+pub(crate) fn become_command(args: &WatchedArgs) -> Result<()> {
     exit_with_parent(args.guard, Signal::SIGKILL).map_err(|error| match error {
         ParentError::Gone(_) => anyhow!("the watchdog has exited"),
         other => other.into(),

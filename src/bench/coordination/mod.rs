@@ -16,7 +16,7 @@ use tokio::task::LocalSet;
 use self::workloads::Plan;
 use self::workloads::timing::Report;
 use super::own::{Spec, TempCluster};
-use crate::cli::BenchArgs;
+use crate::cli::bench::BenchArgs;
 use crate::output;
 use crate::table::columns;
 
