@@ -1,51 +1,30 @@
 //! The command line. `clap` parses the arguments into a [`Cli`]. The doc comments on the items
 //! below are the text of `--help`.
 
-pub(crate) mod backup;
-pub(crate) mod bench;
-pub(crate) mod client;
-pub(crate) mod cluster;
-pub(crate) mod coordinate;
-pub(crate) mod coordinator;
-pub(crate) mod demo;
-pub(crate) mod environment;
-pub(crate) mod etcd;
-pub(crate) mod listen;
-pub(crate) mod load;
-pub(crate) mod lock;
-pub(crate) mod manual;
-pub(crate) mod members;
-pub(crate) mod monitor;
-pub(crate) mod retire;
-pub(crate) mod role;
-pub(crate) mod server;
-pub(crate) mod spaces;
-pub(crate) mod status;
-pub(crate) mod up;
 pub(crate) mod usage;
-pub(crate) mod watchdog;
 
+use benchmarks::args::BenchArgs;
+use benchmarks::floor_node::FloorNodeArgs;
 use clap::{Parser, Subcommand};
+use cluster_tools::backup::args::{BackupArgs, RestoreArgs};
+use cluster_tools::demo::args::DemoArgs;
+use cluster_tools::environment;
+use cluster_tools::init::args::InitArgs;
+use cluster_tools::listen::args::ListenArgs;
+use cluster_tools::members::args::ClientCommand;
+use cluster_tools::monitor::args::{DashboardArgs, ExporterArgs};
+use cluster_tools::retire::args::RetireArgs;
+use cluster_tools::send::args::SendArgs;
+use cluster_tools::server::args::ServerCommand;
+use cluster_tools::status::args::StatusArgs;
+use cluster_tools::up::args::UpArgs;
+use coordinate_tools::args::CoordinateCommand;
+use coordinate_tools::databases::args::CoordinatorArgs;
+use coordinate_tools::watchdog::args::{WatchdogArgs, WatchedArgs};
 use guest_replica::VERSION;
 
-use crate::bench::floor_node::FloorNodeArgs;
-use crate::cli::backup::{BackupArgs, RestoreArgs};
-use crate::cli::bench::BenchArgs;
-use crate::cli::client::SendArgs;
-use crate::cli::cluster::InitArgs;
-use crate::cli::coordinate::CoordinateCommand;
-use crate::cli::coordinator::CoordinatorArgs;
-use crate::cli::demo::DemoArgs;
-use crate::cli::listen::ListenArgs;
-use crate::cli::manual::{CompletionsArgs, ManArgs};
-use crate::cli::members::ClientCommand;
-use crate::cli::monitor::{DashboardArgs, ExporterArgs};
-use crate::cli::retire::RetireArgs;
-use crate::cli::role::{GuardArgs, GuardedArgs, GuestArgs, RoleArgs};
-use crate::cli::server::ServerCommand;
-use crate::cli::status::StatusArgs;
-use crate::cli::up::UpArgs;
-use crate::cli::watchdog::{WatchdogArgs, WatchedArgs};
+use crate::manual::args::{CompletionsArgs, ManArgs};
+use crate::role::args::{GuardArgs, GuardedArgs, GuestArgs, RoleArgs};
 
 /// Puts clients' messages into one order on 2f+1 servers, even if f of them are compromised.
 #[derive(Parser)]

@@ -1,21 +1,19 @@
 //! Turns an error into one line on stderr and an exit code.
 //!
 //! The code is 0 for success, 1 for a failure at run time, and 2 for bad input (a flag, a file, a
-//! key, a port). The commands of the [coordination service](crate::coordinate) have further codes.
+//! key, a port). The commands of the [coordination service](coordinate_tools) have further codes.
 //!
 //! Libraries describe their errors, and this module picks the exit code. The command marks the
 //! input errors that it finds itself as [`BadInput`].
 
 use std::process::ExitCode;
 
+use cluster_tools::error::{BadInput, CheckFailed, Exit, OutputClosed, is_bad_client_input};
 use guard::GuardError;
 use guard::process::ParentError;
 use guest_replica::program::ProgramError;
 use host_agent::AgentError;
 use shared_registers::cluster::ConfigError;
-
-use crate::coordinate;
-use crate::error::{BadInput, CheckFailed, Exit, OutputClosed, is_bad_client_input};
 
 /// Prints the error with `print`, and returns the exit code.
 pub(crate) fn report(error: &anyhow::Error, print: fn(&str)) -> ExitCode {
@@ -34,7 +32,7 @@ fn code(error: &anyhow::Error) -> u8 {
         let guest = cause.downcast_ref().map(ProgramError::exit_code);
         guest
             .or_else(|| cause.downcast_ref().map(GuardError::exit_code))
-            .or_else(|| cause.downcast_ref().map(coordinate::exit_code))
+            .or_else(|| cause.downcast_ref().map(coordinate_tools::exit_code))
             .or_else(|| cause.downcast_ref().map(Exit::code))
     });
     let bad_input = error.chain().any(|cause| {
@@ -74,7 +72,7 @@ fn one_line(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::bad_input;
+    use cluster_tools::error::bad_input;
 
     #[test]
     fn what_a_cause_prints_over_several_lines_becomes_one() {

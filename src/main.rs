@@ -3,68 +3,33 @@
 //! Every process and tool is a subcommand. So the command starts child processes by running its own
 //! executable, and always finds them.
 //!
-//! | module | subcommand |
+//! | where | subcommands |
 //! |---|---|
-//! | [`init`], [`up`] | `cluster init`, `cluster up` |
-//! | [`role`] | `host-agent`, `guest-replica`, `guard`, and the hidden `guarded` |
-//! | [`send`], [`listen`], [`status`], [`retire`] | the subcommands of the same names |
-//! | [`coordinate`] | `lock`, `get`, `put` and the other commands of the coordination service |
-//! | [`team_chat`] | `chat` |
-//! | [`databases`] | `coordinator` |
-//! | [`watchdog`] | the hidden `watchdog` and `watched` |
-//! | [`mod@bench`] | `bench`, and the hidden `floor-node` |
-//! | [`monitor`] | `exporter`, `dashboard` |
-//! | [`backup`], [`server`] | `backup`, `restore`, `server move` |
-//! | [`members`] | `client` |
-//! | [`rival`] | `rival`, and the hidden `rival-server` |
-//! | [`demo`] | `demo` |
+//! | [`cluster_tools`] | `cluster`, `status`, `backup`, `demo`, and the others for a whole cluster |
+//! | [`coordinate_tools`] | `lock`, `get`, `put`, and the others of the coordination service |
+//! | `benchmarks` | `bench` |
+//! | [`role`] | `host-agent`, `guest-replica`, `guard` |
+//! | `team_chat`, `rival` | `chat`, `rival` |
 //! | [`manual`] | `completions`, `man` |
 //!
-//! Shared modules: [`cli`] (arguments), [`exit`] (exit codes), [`output`] (stdout and stderr),
-//! [`health`] (whether a cluster can order), [`outages`] and [`lost`] (warnings), [`escape`]
-//! (payloads as text), [`regular`] (opening and syncing files), [`registers`] (a host's read file),
-//! [`session`] (client set-up), [`shell`] (quoting) and [`supervisor`] (child processes).
+//! [`cli`] parses the command line, and [`exit`] picks the exit code.
 
 #![forbid(unsafe_code)]
 
-mod backup;
-mod bench;
 mod cli;
-mod cluster_text;
-mod coordinate;
-mod databases;
-mod demo;
-mod error;
 mod exit;
-mod health;
-mod init;
-mod listen;
-mod lost;
 mod manual;
-mod members;
-mod monitor;
-mod outages;
-mod output;
-mod registers;
-mod regular;
-mod retire;
 mod rival;
 mod role;
-mod send;
-mod server;
-mod session;
-mod shell;
-mod status;
-mod supervisor;
-mod table;
 mod team_chat;
-mod up;
-mod watchdog;
 
 use std::process::ExitCode;
 
 use anyhow::Result;
-use coordination_client::escape;
+use cluster_tools::{
+    backup, demo, init, listen, members, monitor, output, retire, send, server, status, up,
+};
+use coordinate_tools::{databases, watchdog};
 
 use crate::cli::{ClusterCommand, Command};
 
@@ -97,7 +62,7 @@ fn run(command: Command) -> Result<()> {
     match command {
         Command::Cluster(ClusterCommand::Init(args)) => init::run(args),
         Command::Cluster(ClusterCommand::Up(args)) => up::run(args),
-        Command::Coordinate(command) => coordinate::run(command),
+        Command::Coordinate(command) => coordinate_tools::run(command),
         Command::Chat(args) => team_chat::run(&args),
         Command::Coordinator(args) => databases::run(&args),
         Command::Watchdog(args) => watchdog::process::run(&args),
@@ -108,7 +73,7 @@ fn run(command: Command) -> Result<()> {
         Command::Guarded(args) => role::run_guarded(&args),
         Command::Send(args) => send::run(args),
         Command::Listen(args) => listen::run(args),
-        Command::Bench(args) => bench::run(args),
+        Command::Bench(args) => benchmarks::run(args),
         Command::Status(args) => status::run(args),
         Command::Exporter(args) => monitor::exporter::run(&args),
         Command::Dashboard(args) => monitor::dashboard::run(&args),
@@ -122,6 +87,6 @@ fn run(command: Command) -> Result<()> {
         Command::Man(args) => manual::write_man_pages(&args),
         Command::Rival(options) => rival::run(&options),
         Command::RivalServer => rival::serve(),
-        Command::FloorNode(args) => bench::floor_node::run(args),
+        Command::FloorNode(args) => benchmarks::floor_node::run(args),
     }
 }

@@ -1,6 +1,8 @@
 //! `difato completions` and `difato man`. The definition of the command line goes in, and a shell's
 //! completion script or the man pages come out.
 
+pub(crate) mod args;
+
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -9,12 +11,12 @@ use anyhow::Result;
 use clap::{Command, CommandFactory};
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, roman};
+use cluster_tools::error::bad_input;
+use cluster_tools::output::Output;
 use guest_replica::VERSION;
 
 use crate::cli::Cli;
-use crate::cli::manual::{CompletionsArgs, ManArgs};
-use crate::error::bad_input;
-use crate::output::Output;
+use crate::manual::args::{CompletionsArgs, ManArgs};
 
 /// Runs `difato completions`.
 pub(crate) fn print_completions(args: &CompletionsArgs) -> Result<()> {

@@ -1,11 +1,10 @@
 //! `difato rival`: connects the crate `rivals` to this command's output and exit codes.
 
 use anyhow::Result;
+use cluster_tools::error::bad_input;
+use cluster_tools::output;
 use rivals::demo::{self, DemoOptions, Line};
 use rivals::processes::{self, Launcher, RunError, SERVER_SUBCOMMAND};
-
-use crate::error::bad_input;
-use crate::output;
 
 /// Runs `difato rival`.
 pub(crate) fn run(options: &DemoOptions) -> Result<()> {

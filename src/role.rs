@@ -3,17 +3,19 @@
 //! This module sets up logging and passes the arguments to the crate of the same name. Each of
 //! those crates also builds a small standalone program.
 
+pub(crate) mod args;
+
 use std::io;
 use std::os::fd::AsFd;
 
 use anyhow::{Context, Result};
+use cluster_tools::error::bad_input;
 use guard::process::exit_with_parent;
 use guest_replica::{log, program};
 use host_agent::Level;
 use nix::sys::signal::Signal;
 
-use crate::cli::role::{GuardArgs, GuardedArgs, GuestArgs, RoleArgs};
-use crate::error::bad_input;
+use crate::role::args::{GuardArgs, GuardedArgs, GuestArgs, RoleArgs};
 
 /// Runs `difato host-agent` until SIGTERM or SIGINT.
 pub(crate) fn run_host_agent(args: RoleArgs) -> Result<()> {

@@ -6,12 +6,11 @@ use std::io;
 use std::pin::pin;
 
 use anyhow::Result;
+use cluster_tools::error::{OutputClosed, bad_input};
+use cluster_tools::session;
+use cluster_tools::temp_cluster::{Spec, TempCluster};
 use shared_registers::cluster::Durability;
 use tokio::runtime::Builder;
-
-use crate::bench::own::{Spec, TempCluster};
-use crate::error::{OutputClosed, bad_input};
-use crate::session;
 
 /// Connections, key file, outbox and timer of one person in the benchmark, with some to spare.
 const FILES_PER_PERSON: u64 = 12;

@@ -5,8 +5,18 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 const PUBLIC: [&str; 2] = ["protocol", "shared-registers"];
-const READERS: [&str; 7] =
-    ["client", "guard", "guest-replica", "host-agent", "protocol", "shared-registers", "."];
+const READERS: [&str; 10] = [
+    "bench",
+    "client",
+    "guard",
+    "guest-replica",
+    "host-agent",
+    "protocol",
+    "shared-registers",
+    "tools/cluster",
+    "tools/coordinate",
+    ".",
+];
 
 /// The source files under a folder, without those that hold nothing but tests.
 fn sources(folder: &Path) -> Vec<PathBuf> {

@@ -6,10 +6,10 @@ use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
 use clap::{Command, CommandFactory, FromArgMatches};
+use cluster_tools::{environment, output};
+use coordination_client::escape::escape;
 
-use super::{Cli, environment};
-use crate::escape::escape;
-use crate::output;
+use super::Cli;
 
 /// Parses this process's arguments. Otherwise prints the help or the mistake, and returns the exit
 /// code.

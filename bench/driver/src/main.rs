@@ -8,7 +8,7 @@
 mod etcd;
 #[path = "../../../protocol/src/percentile.rs"]
 mod percentile;
-#[path = "../../../src/bench/coordination/workloads/mod.rs"]
+#[path = "../../src/coordination/workloads/mod.rs"]
 mod workloads;
 mod zookeeper;
 

@@ -1,0 +1,76 @@
+//! `bench --faulty`: measures a cluster whose sequencer makes wrong proposals, for the paper's
+//! Figure 3b. Takes the faulty program and a load, and returns one row per payload.
+//!
+//! The faulty guest is this program, built with the feature `faulty-guest` in a separate target
+//! folder. One in ten of its batches is wrong and ends its term. If one of three servers is faulty,
+//! the next sequencer is correct and stays. If all are faulty, the role rotates for ever. The
+//! protocol promises nothing in that case, but this fault costs only the term.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::Result;
+use cluster_tools::error::bad_input;
+use cluster_tools::load::cpu::Meter;
+use cluster_tools::load::group::{Group, Load};
+use cluster_tools::load::payload::Shape;
+use cluster_tools::load::rows::Row;
+use cluster_tools::load::tally::Tally;
+use cluster_tools::output;
+use cluster_tools::supervisor::Program;
+use cluster_tools::temp_cluster::{Spec, TempCluster};
+use guest_replica::FAULTY_VERSION;
+use shared_registers::ids::ServerId;
+
+use crate::args::FaultyServers;
+
+/// Unmeasured requests, during which the hosts connect. Too few to trigger a wrong proposal.
+const WARMUP: u64 = 5;
+
+/// Checks that the program at `path` was built with `faulty-guest`.
+pub(crate) fn program(path: &Path) -> Result<Program> {
+    let at = path.display();
+    let said = Command::new(path).arg("--version").output();
+    let said = said.map_err(|error| bad_input(format!("--faulty {at} cannot be run: {error}")))?;
+    if String::from_utf8_lossy(&said.stdout).contains(FAULTY_VERSION) {
+        return Ok(Program { path: path.to_owned(), fault: None, standalone: false });
+    }
+    Err(bad_input(format!(
+        "--faulty {at} was built without the faulty guest; build it with `cargo build --release \
+         --locked --features faulty-guest --target-dir target/faulty`"
+    )))
+}
+
+/// Measures each payload on a new cluster from its first requests, so that the result includes the
+/// term of a single faulty server.
+pub(crate) async fn measure(
+    program: &Program,
+    servers: FaultyServers,
+    shapes: &[Shape],
+    load: Load,
+) -> Result<Vec<Row>> {
+    let mut spec = Spec::new(1, 1);
+    let n = 2 * spec.f + 1;
+    let faulty = match servers {
+        FaultyServers::One => 1,
+        FaultyServers::All => n,
+    };
+    spec.programs = ServerId::all(n).take(faulty).map(|id| (id, program.clone())).collect();
+    let scenario = format!("faulty sequencer, {faulty} of {n} servers");
+    let mut rows = Vec::new();
+    for shape in shapes {
+        let own = TempCluster::start(&spec).await?;
+        shape.check(&own.operator.cluster)?;
+        let group = Group::connect(own.dir(), &own.operator.cluster, (0, 1), Meter::of(&own))?;
+        let mut tally = Tally::new(*shape, 1, load.outstanding);
+        group.measure(*shape, Load { warmup: WARMUP, ..load }, &mut tally).await?;
+        let said = own.query_status().await;
+        let (terms, wrong) = (said.newest_term()?, said.sum("wrong_proposals"));
+        output::print(&format!(
+            "{scenario}, {shape}: {wrong} wrong proposals, {terms} terms left"
+        ))?;
+        rows.push(tally.row(&scenario));
+        own.close()?;
+    }
+    Ok(rows)
+}

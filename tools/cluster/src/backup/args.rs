@@ -1,0 +1,75 @@
+//! Arguments of `difato backup` and `difato restore`.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use serde::{Deserialize, Serialize};
+use shared_registers::cluster::names;
+
+/// `difato backup`.
+#[derive(Args)]
+#[command(after_help = BACKUP)]
+pub struct BackupArgs {
+    /// The file to create, or - for standard output.
+    pub(crate) file: PathBuf,
+    /// The cluster's folder on one of its hosts.
+    #[arg(long, env = "DIFATO_DIR")]
+    pub(crate) dir: PathBuf,
+    /// Leave out the key files.
+    #[arg(long)]
+    pub(crate) no_keys: bool,
+    /// Save what this machine has, even if other hosts may have newer requests.
+    #[arg(long)]
+    pub(crate) allow_stale: bool,
+    /// How long to wait for the other hosts, and for the guest to store its snapshot.
+    #[arg(long, value_name = "TIME", default_value = "15s",
+          value_parser = humantime::parse_duration)]
+    pub(crate) timeout: Duration,
+    /// Print the result as JSON.
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+const BACKUP: &str = "\
+The cluster may be running or stopped. The backup holds every request that was answered before the
+command began, cluster.toml, and the key files in DIR/keys. It is not encrypted.";
+
+/// `difato restore`.
+#[derive(Args)]
+#[command(after_help = RESTORE)]
+pub struct RestoreArgs {
+    /// The backup, or - for standard input.
+    pub(crate) file: PathBuf,
+    /// The folder to create. If it exists, it must be empty.
+    #[arg(long, env = "DIFATO_DIR")]
+    pub(crate) dir: PathBuf,
+    /// The address or name, with port, of each host agent, by server id [default: as before].
+    #[arg(long, value_name = "A:P,...", value_delimiter = ',', value_parser = names::from_text)]
+    pub(crate) trusted: Option<Vec<SocketAddr>>,
+    /// The address or name, with port, of each guest, by server id [default: as before].
+    #[arg(long, value_name = "A:P,...", value_delimiter = ',', value_parser = names::from_text)]
+    pub(crate) payload: Option<Vec<SocketAddr>>,
+    /// How the guests will run [default: as before].
+    #[arg(long, value_enum, ignore_case = true)]
+    pub(crate) guests: Option<Guests>,
+    /// Print the result as JSON.
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+const RESTORE: &str = "\
+Run this once, and copy each server's files to its machine: every run creates another cluster id.
+The restored cluster has no leases, and its revisions continue far above the old ones. Stop the old
+cluster first. The old key files stay valid, but every client needs the new cluster.toml.";
+
+/// `--guests`.
+#[derive(Clone, Copy, Serialize, Deserialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum Guests {
+    /// Plain processes, with snapshots in DIR/snapshots/ID.
+    Process,
+    /// Virtual machines, with snapshots in DIR/snapshots/ID.disk.
+    Vm,
+}

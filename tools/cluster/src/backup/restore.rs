@@ -1,0 +1,167 @@
+//! `difato restore`: a backup goes in, and the folder of a new cluster with its state comes out.
+//!
+//! The whole backup is verified first. The files are written to a hidden sibling folder, which is
+//! then renamed. The keys stay the same: every MAC and signature covers the cluster id, so nothing
+//! from the old cluster is valid in the new one.
+
+use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
+use std::io::{self, ErrorKind, Write};
+use std::net::SocketAddr;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::path::Path;
+
+use anyhow::{Result, anyhow};
+use guest_replica::offline;
+use serde_json::json;
+use shared_registers::cluster::{Cluster, Paths};
+use shared_registers::crypto::ClusterId;
+use shared_registers::ids::{Micros, ServerId};
+
+use super::archive::{Archive, DAMAGED};
+use super::limits::CLOCK_SKEW;
+use super::{
+    CLIENTS, cannot_create, date, exists, finish_despite_signals, now, parent_of, read_file,
+    stores, sync_parent,
+};
+use crate::backup::args::{Guests, RestoreArgs};
+use crate::cluster_text::ClusterText;
+use crate::error::bad_input;
+use crate::files::sync_all;
+use crate::{output, shell};
+
+/// Runs `difato restore`.
+pub fn run(args: &RestoreArgs) -> Result<()> {
+    let is_empty = fs::read_dir(&args.dir).is_ok_and(|mut entries| entries.next().is_none());
+    if args.dir.symlink_metadata().is_ok() && !is_empty {
+        return Err(exists(&args.dir));
+    }
+    let parent = parent_of(&args.dir)?;
+    let refused = |why: &str| bad_input(format!("cannot restore {}: {why}", args.file.display()));
+    let mut archive = read(&args.file).map_err(|error| refused(&error.to_string()))?;
+    let time = now();
+    if time.plus(CLOCK_SKEW).0 < archive.header.taken_us {
+        return Err(refused(&format!(
+            "it was taken after {}, the time on this machine; set the clock, because new fencing \
+             tokens are derived from it",
+            date(time.0)
+        )));
+    }
+    let cluster = reconfigure(&mut archive.config, args)?;
+    let restored = archive.snapshot.restored_as(&cluster.id(), time);
+    archive.snapshot = restored.map_err(|_| refused(DAMAGED))?;
+    archive.header.guests = args.guests.unwrap_or(archive.header.guests);
+    finish_despite_signals()?;
+    let create = || {
+        let private = Permissions::from_mode(0o700);
+        let mut builder = tempfile::Builder::new();
+        let folder = builder.prefix(".difato-restore-").permissions(private).tempdir_in(parent)?;
+        write_all(&Paths::new(folder.path()), &cluster, &archive, time)?;
+        // A rename can replace only an empty folder.
+        fs::rename(folder.path(), &args.dir)?;
+        let _ = folder.keep();
+        sync_parent(parent)
+    };
+    create().map_err(|error| match error.kind() {
+        ErrorKind::DirectoryNotEmpty | ErrorKind::NotADirectory => exists(&args.dir),
+        _ => cannot_create(&args.dir, &error),
+    })?;
+    output::print(&summary(args, &cluster, &archive))
+}
+
+fn read(file: &Path) -> Result<Archive> {
+    if file == Path::new("-") {
+        Archive::read(io::stdin())
+    } else {
+        Archive::read(File::open(file)?)
+    }
+}
+
+/// Sets a new cluster id and the given addresses.
+fn reconfigure(config: &mut ClusterText, args: &RestoreArgs) -> Result<Cluster> {
+    let mut servers = config.cluster()?.servers;
+    let n = servers.len();
+    let given = |flag: &str, list: &Option<Vec<SocketAddr>>, index: usize| match list {
+        Some(list) if list.len() != n => {
+            Err(bad_input(format!("--{flag} needs {n} addresses, not {}", list.len())))
+        }
+        _ => Ok(list.as_ref().map(|list| list[index])),
+    };
+    for (index, server) in servers.iter_mut().enumerate() {
+        server.trusted = given("trusted", &args.trusted, index)?.unwrap_or(server.trusted);
+        server.payload = given("payload", &args.payload, index)?.unwrap_or(server.payload);
+    }
+    config.set_addresses(&servers)?;
+    let mut id = [0; 32];
+    getrandom::fill(&mut id).map_err(|error| anyhow!("cannot get random bytes: {error}"))?;
+    config.set_id(ClusterId(id))?;
+    config.cluster()
+}
+
+fn write_all(paths: &Paths, cluster: &Cluster, archive: &Archive, time: Micros) -> io::Result<()> {
+    let Archive { header, config, key_contents, snapshot } = archive;
+    let folder = |path: &Path| DirBuilder::new().recursive(true).mode(0o700).create(path);
+    let file = |path: &Path| OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
+    fs::write(paths.cluster_toml(), config.as_bytes())?;
+    header.clients.iter().try_for_each(|text| fs::write(paths.dir().join(CLIENTS), text))?;
+    folder(&paths.keys())?;
+    for (name, contents) in header.keys.iter().zip(key_contents) {
+        file(&paths.keys().join(name))?.write_all(contents)?;
+    }
+    for server in ServerId::all(cluster.n()) {
+        folder(&paths.registers(server))?;
+        let registers = file(&paths.read_file(server))?;
+        read_file::write(&registers, cluster.geometry(server), snapshot.checkpoint(), time)?;
+        let store = paths.snapshots(server);
+        store.parent().map_or(Ok(()), folder)?;
+        match header.guests {
+            Guests::Process => offline::create_folder(&store, snapshot, header.owner.as_deref())?,
+            Guests::Vm => offline::create_disk(&stores::disk(paths, server), snapshot)?,
+        }
+    }
+    sync_all(paths.dir(), header.keys.len())
+}
+
+/// The key files of the servers and the operator that the backup did not have.
+fn missing_keys(paths: &Paths, n: usize) -> Vec<String> {
+    let files = ServerId::all(n).flat_map(|id| [paths.host_keys(id), paths.guest_keys(id)]);
+    let missing = files.chain([paths.operator_keys()]).filter(|file| !file.exists());
+    missing.filter_map(|file| Some(file.file_name()?.to_str()?.to_owned())).collect()
+}
+
+fn summary(args: &RestoreArgs, cluster: &Cluster, archive: &Archive) -> String {
+    let (header, order) = (&archive.header, archive.snapshot.delivered().0);
+    let (at, id, taken) = (args.dir.display(), hex::encode(cluster.id().0), date(header.taken_us));
+    let missing = missing_keys(&Paths::new(&args.dir), cluster.n());
+    if args.json {
+        let result = json!({
+            "dir": at.to_string(), "cluster_id": id, "order": order, "taken": taken,
+            "may_be_stale": header.may_be_stale, "guests": header.guests, "missing_keys": missing,
+        });
+        return result.to_string();
+    }
+    let mut text = format!(
+        "Restored all requests up to number {order} in {at}, from the backup of {taken}.\n\
+         The new cluster id is {id}.\n"
+    );
+    if header.may_be_stale {
+        text += "The backup was made with --allow-stale, and may lack earlier answered requests.\n";
+    }
+    text += "Next:\n  Stop the old cluster, and give every client the new cluster.toml.\n";
+    if !missing.is_empty() {
+        text += &format!(
+            "  Give each machine its old folder keys/. The backup lacks {}.\n",
+            missing.join(", ")
+        );
+    }
+    if header.clients.is_some() {
+        text += "  Run `difato client apply` on each host, with the newest keys/clients.key.\n";
+    }
+    let copy = "cluster.toml, registers/I and snapshots/I";
+    match header.guests {
+        Guests::Vm => format!("{text}  Copy {copy}.disk to each host I, and start it."),
+        Guests::Process => format!(
+            "{text}  Copy {copy} to each host I, or run all servers here:\n  difato cluster up {}",
+            shell::quote_path(&args.dir)
+        ),
+    }
+}

@@ -1,0 +1,117 @@
+//! Arguments of `difato cluster init`.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use clap::{Args, ValueEnum};
+use shared_registers::cluster::{ClientAuth, Durability, MAX_SPIN_US, names};
+use shared_registers::limits::{MAX_CLIENTS, MAX_SERVERS};
+
+use crate::environment;
+
+/// `difato cluster init`.
+#[derive(Args)]
+pub struct InitArgs {
+    /// The folder to create. If it exists, it must be empty.
+    #[arg(env = environment::DIR)]
+    pub(crate) dir: PathBuf,
+    /// How many faulty servers to tolerate. The cluster has 2F+1 servers.
+    #[arg(long, value_name = "F", default_value_t = 1,
+          value_parser = clap::value_parser!(u16).range(1..=MAX_F))]
+    pub(crate) f: u16,
+    /// How many clients get keys; their ids are 0 to N-1 [default: 4; 32 for `coordination`].
+    #[arg(long, value_name = "N",
+          value_parser = clap::value_parser!(u32).range(1..=MAX_CLIENTS as i64))]
+    pub(crate) clients: Option<u32>,
+    /// The application that the guests replicate.
+    #[arg(long, value_enum, ignore_case = true, default_value_t = ApplicationName::EchoSized)]
+    pub(crate) application: ApplicationName,
+    /// The address or name, with port, of each host agent, by server id [default: free ports
+    /// on 127.0.1.1, 127.0.1.2, ...].
+    #[arg(long, value_name = "A:P,...", value_delimiter = ',', value_parser = names::from_text)]
+    pub(crate) trusted: Option<Vec<SocketAddr>>,
+    /// The address or name, with port, of each guest, by server id [default: free ports
+    /// on 127.0.2.1, 127.0.2.2, ...].
+    #[arg(long, value_name = "A:P,...", value_delimiter = ',', value_parser = names::from_text)]
+    pub(crate) payload: Option<Vec<SocketAddr>>,
+    /// Which failures an answered request survives [default: process; disk for `coordination`].
+    #[arg(long, value_enum, ignore_case = true)]
+    pub(crate) durability: Option<DurabilityName>,
+    /// How clients authenticate their requests.
+    #[arg(long, value_enum, ignore_case = true, default_value_t = ClientAuthName::Mac)]
+    pub(crate) client_auth: ClientAuthName,
+    /// How long host agents and guests poll for work before they sleep, in microseconds. Use it
+    /// only if each process has its own core.
+    #[arg(long, value_name = "US", default_value_t = 0,
+          value_parser = clap::value_parser!(u64).range(0..=MAX_SPIN_US))]
+    pub(crate) spin_us: u64,
+    /// Describe the new cluster as a JSON object.
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+/// `--durability`.
+#[derive(Clone, Copy, ValueEnum)]
+pub enum DurabilityName {
+    /// Process crashes, and a power failure of up to f servers. If more lose power at once, about
+    /// the last second can be lost.
+    Process,
+    /// Also a power failure of all servers. Records are synced to disk before the client gets a
+    /// reply.
+    Disk,
+}
+
+impl From<DurabilityName> for Durability {
+    fn from(name: DurabilityName) -> Durability {
+        match name {
+            DurabilityName::Process => Durability::Process,
+            DurabilityName::Disk => Durability::Disk,
+        }
+    }
+}
+
+/// `--client-auth`.
+#[derive(Clone, Copy, ValueEnum)]
+pub enum ClientAuthName {
+    /// A MAC for every host. Clients sign only when a server asks for it.
+    Mac,
+    /// Always a signature. Slower, but a faulty client's request cannot cause a sequencer change.
+    Signature,
+}
+
+impl From<ClientAuthName> for ClientAuth {
+    fn from(name: ClientAuthName) -> ClientAuth {
+        match name {
+            ClientAuthName::Mac => ClientAuth::Mac,
+            ClientAuthName::Signature => ClientAuth::Signature,
+        }
+    }
+}
+
+/// The largest `--f`.
+pub const MAX_F: i64 = (MAX_SERVERS as i64 - 1) / 2;
+
+/// The applications that come with DifATo.
+#[derive(Clone, Copy, ValueEnum)]
+pub enum ApplicationName {
+    /// Replies of the size that the request asks for, for benchmarks.
+    EchoSized,
+    /// A key-value store.
+    Kv,
+    /// The reply is the message's order number.
+    Log,
+    /// Locks, elections, configuration and queues, for `difato lock`, `get`, `put` and `watch`.
+    Coordination,
+}
+
+impl ApplicationName {
+    /// Its name in `cluster.toml`.
+    pub fn name(self) -> &'static str {
+        match self {
+            ApplicationName::EchoSized => "echo-sized",
+            ApplicationName::Kv => "kv",
+            ApplicationName::Log => "log",
+            ApplicationName::Coordination => coordination::NAME,
+        }
+    }
+}

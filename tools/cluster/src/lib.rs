@@ -1,0 +1,53 @@
+//! The commands of `difato` that create, run and inspect a cluster, and what all commands share.
+//!
+//! A command's module has its `run` function. Its submodule `args` has the arguments, whose doc
+//! comments are the text of `--help`.
+//!
+//! | module | command |
+//! |---|---|
+//! | [`init`], [`up`] | `cluster init`, `cluster up` |
+//! | [`send`], [`listen`], [`status`], [`retire`], [`demo`] | the commands of the same names |
+//! | [`monitor`] | `exporter`, `dashboard` |
+//! | [`backup`], [`server`] | `backup`, `restore`, `server move` |
+//! | [`members`] | `client` |
+//!
+//! | module | shared job |
+//! |---|---|
+//! | [`environment`], [`units`] | variables; times, sizes and lists of clients as text |
+//! | [`output`], [`table`], `shell` | stdout and stderr, columns, quoting |
+//! | [`error`] | the errors that choose an exit code |
+//! | [`session`] | the runtime, connections and Ctrl-C |
+//! | `health`, [`outages`], `lost` | whether a cluster can order, and warnings about it |
+//! | `files`, `cluster_text`, [`registers`] | a cluster's files, its `cluster.toml`, a read file |
+//! | [`supervisor`], [`temp_cluster`] | the processes of a cluster; a temporary cluster |
+//! | [`load`] | measured loads |
+
+#![forbid(unsafe_code)]
+
+pub mod backup;
+mod cluster_text;
+pub mod demo;
+pub mod environment;
+pub mod error;
+mod files;
+mod health;
+pub mod init;
+pub mod listen;
+pub mod load;
+mod lost;
+pub mod members;
+pub mod monitor;
+pub mod outages;
+pub mod output;
+pub mod registers;
+pub mod retire;
+pub mod send;
+pub mod server;
+pub mod session;
+mod shell;
+pub mod status;
+pub mod supervisor;
+pub mod table;
+pub mod temp_cluster;
+pub mod units;
+pub mod up;

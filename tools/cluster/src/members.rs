@@ -1,0 +1,152 @@
+//! `difato client`: adds, revokes and rotates the clients of a cluster, running or not (K1).
+//!
+//! A change and client 0's key go in. A signed [list] comes out, and the [files](folder) that
+//! hosts and clients need. [`servers`] finds out which list the servers use.
+
+pub mod args;
+mod folder;
+mod list;
+mod report;
+mod servers;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use anyhow::Result;
+use protocol::limits::MAX_ROTATIONS;
+use protocol::signing::SigningKey;
+use shared_registers::cluster::{ClientKeys, load_keys};
+use shared_registers::ids::ClientId;
+use shared_registers::limits::MAX_CLIENTS;
+
+use crate::error::bad_input;
+use crate::members::args::{ChangeArgs, ClientCommand, FolderArgs};
+use folder::Folder;
+use list::{ClientList, NewKeys};
+
+/// A change of the list.
+enum Change {
+    Add(u32),
+    Revoke(BTreeSet<u32>),
+    Rotate { ids: BTreeSet<u32>, lose_secrets: bool },
+}
+
+/// Runs `difato client`.
+pub fn run(command: ClientCommand) -> Result<()> {
+    match command {
+        ClientCommand::Add { count, change } => make(&Change::Add(count), &change),
+        ClientCommand::Revoke(chosen) => make(&Change::Revoke(chosen.ids()), &chosen.change),
+        ClientCommand::Rotate { chosen, lose_secrets } => {
+            make(&Change::Rotate { ids: chosen.ids(), lose_secrets }, &chosen.change)
+        }
+        ClientCommand::Apply { file, force, folder } => apply(file.as_deref(), force, &folder),
+        ClientCommand::List(args) => report::list(&Folder::open(&args.dir)?, args.json),
+    }
+}
+
+fn make(change: &Change, args: &ChangeArgs) -> Result<()> {
+    let folder = Folder::open(&args.folder.dir)?;
+    let lock = folder.lock()?;
+    let (old, signer) = current_list(&folder)?;
+    let ids = chosen_ids(change, &old, folder.cluster.clients)?;
+    let mut changes = BTreeMap::new();
+    for id in ids.iter().filter(|id| !old.roster.is_revoked(**id)) {
+        let revoke = matches!(change, Change::Revoke(_));
+        changes.insert(*id, if revoke { None } else { Some(NewKeys::random()?) });
+    }
+    let new = if changes.is_empty() { old.clone() } else { old.changed(&changes, &signer) };
+    if !args.force {
+        servers::check_ready(&folder, &old.roster, &new.roster)?;
+    }
+    for (id, keys) in &changes {
+        let (client, Some(keys)) = (ClientId(*id), keys) else { continue };
+        match change {
+            Change::Rotate { lose_secrets, .. } => folder.keep_key(client, &old, *lose_secrets)?,
+            _ => folder.check_unused(client)?,
+        }
+        folder.stage(client, &keys.client_file(folder.cluster.n()))?;
+    }
+    folder.install(&new)?;
+    drop(lock);
+    // Print the new key files even if a host agent does not follow.
+    let followed = servers::await_local_hosts(&folder, new.roster.version);
+    report::changed(&folder, &new, &ids, args.folder.json)?;
+    followed
+}
+
+/// The folder's list and the key that may change it. Completes an interrupted command first.
+fn current_list(folder: &Folder) -> Result<(ClientList, SigningKey)> {
+    let stored = folder.list()?;
+    if let Some(list) = &stored {
+        folder.check(&list.roster, false)?;
+        folder.install(list)?;
+    }
+    let path = folder.paths.client_keys(ClientId(0));
+    let at = path.display();
+    if !path.try_exists().unwrap_or(true) {
+        return Err(bad_input(format!(
+            "client 0 must sign the change, but there is no {at}; run this command in the folder \
+             that has that key, then `difato client apply` here with its keys/clients.key"
+        )));
+    }
+    let signer = SigningKey::new(&load_keys::<ClientKeys>(&path)?.signing);
+    let list = stored.unwrap_or_else(|| ClientList::new(signer.public()));
+    folder.check(&list.roster, false)?;
+    if signer.public() != list.roster.signer() {
+        return Err(bad_input(format!(
+            "{at} is not the current key of client 0; use the file from its last rotation"
+        )));
+    }
+    Ok((list, signer))
+}
+
+/// The clients that a change concerns, if the change is possible.
+fn chosen_ids(change: &Change, list: &ClientList, initial: u32) -> Result<BTreeSet<u32>> {
+    let clients = list.roster.clients(initial);
+    let (ids, rotate) = match change {
+        Change::Add(count) if (clients + count) as usize > MAX_CLIENTS => {
+            return Err(bad_input(format!(
+                "cannot add {count} to {clients} client ids: the limit is {MAX_CLIENTS}, including \
+                 revoked ones; hand on an unused id with `difato client rotate`"
+            )));
+        }
+        Change::Add(count) => return Ok((clients..clients + count).collect()),
+        Change::Revoke(ids) => (ids, false),
+        Change::Rotate { ids, .. } => (ids, true),
+    };
+    for &id in ids {
+        let why = if id >= clients {
+            format!("unknown client {id}: the cluster has clients 0 to {}", clients - 1)
+        } else if id == 0 && !rotate {
+            "client 0 signs all changes and cannot be revoked; replace its keys with `difato \
+             client rotate 0`"
+                .to_owned()
+        } else if rotate && list.roster.is_revoked(id) {
+            format!("client {id} is revoked for good; make a new one with `difato client add`")
+        } else if rotate && list.sealing_keys(id).len() >= MAX_ROTATIONS {
+            format!("client {id} has reached the limit of {MAX_ROTATIONS} new keys; add a client")
+        } else {
+            continue;
+        };
+        return Err(bad_input(why));
+    }
+    Ok(ids.clone())
+}
+
+fn apply(file: Option<&Path>, force: bool, args: &FolderArgs) -> Result<()> {
+    let folder = Folder::open(&args.dir)?;
+    // The folder's owner may be unable to read this file, so read it before taking the lock.
+    let given = file.map(ClientList::read).transpose()?;
+    let lock = folder.lock()?;
+    let Some(list) = (if given.is_some() { given } else { folder.list()? }) else {
+        return Err(bad_input(format!(
+            "there is no {}; name a copy of that file from the folder where clients were changed",
+            folder.list_path().display()
+        )));
+    };
+    folder.check(&list.roster, force)?;
+    folder.install(&list)?;
+    drop(lock);
+    servers::await_local_hosts(&folder, list.roster.version)?;
+    report::applied(&folder, &list, args.json)
+}

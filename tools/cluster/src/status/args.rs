@@ -1,0 +1,55 @@
+//! Arguments of `difato status`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::units::time;
+
+/// `difato status`.
+#[derive(Args)]
+#[command(after_help = STATUS_KEYS)]
+pub struct StatusArgs {
+    /// The cluster's folder.
+    #[arg(long, env = "DIFATO_DIR")]
+    pub(crate) dir: PathBuf,
+    /// Print a JSON array instead of tables.
+    #[arg(long)]
+    pub(crate) json: bool,
+    /// Repeat until Ctrl-C, without the table of counters. With --json, print one array per line.
+    #[arg(long, short)]
+    pub(crate) watch: bool,
+    /// How often --watch asks, such as 5, 500ms or 1m.
+    #[arg(long, value_name = "TIME", default_value = "1s", requires = "watch")]
+    #[arg(value_parser = interval)]
+    pub(crate) interval: Duration,
+}
+
+fn interval(text: &str) -> Result<Duration, &'static str> {
+    let allowed = Duration::from_millis(100)..=Duration::from_secs(24 * 3600);
+    time(text).ok().filter(|time| allowed.contains(time)).ok_or("expected a time from 100ms to 24h")
+}
+
+const STATUS_KEYS: &str = "\
+The exit code is 0 if the cluster can order requests now, and 1 if not. The last line gives this
+result and names any problem. With --json, that line goes to stderr.
+
+--json prints one object per server, with these keys (see docs/status.md):
+  id           the server id
+  up           whether the guest answers and its host agent is running
+  why          the reason, if the server is not up; the keys below are then absent
+  term         the current term
+  sequencer    the sequencer of that term
+  committed    the last committed batch
+  delivered    the last delivered order number
+  behind       how many requests this server is behind the most advanced one
+  chain        the chain digest after the last delivered batch
+  stable       null, or the last stable checkpoint: term, batch and order (the last order number
+               in its snapshot; null if this server does not hold the snapshot)
+  window       used and limit: the weight of the requests proposed since that checkpoint
+  rings        used and bytes: the usage and size of each server's ring on this server
+  held         bytes held for history, snapshot and orders (requests)
+  catching_up  null, or the progress: stage (reading, looking or fetching); parts, all_parts,
+               bytes and all_bytes of the snapshot; from (the last server that sent data)
+  counters     the server's counters, by name";

@@ -1,0 +1,130 @@
+//! The log file of a child process.
+//!
+//! The child's stdout and stderr go in, and the supervisor reads back the last line. The child
+//! keeps running if the log cannot be written. Rotation keeps the log from filling the disk.
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, Read, Seek, SeekFrom};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+
+use nix::libc::O_NONBLOCK;
+
+use crate::files::open_regular;
+
+/// A longer log is rotated, which replaces the previous old log. A guest may write without limit.
+const MAX_BYTES: u64 = 16 << 20;
+/// How many bytes at the end of a log are searched for its last line.
+const TAIL_BYTES: u64 = 8 << 10;
+
+/// One run of one process, in its log.
+pub(super) struct Log {
+    path: PathBuf,
+    /// The file offset at which this run starts.
+    start: u64,
+}
+
+impl Log {
+    /// Opens the log, and returns stdout and stderr for the process. If the file cannot be written,
+    /// both discard their output, and the error gives the reason.
+    pub(super) fn open(path: &Path) -> (Log, [Stdio; 2], io::Result<()>) {
+        let open = || {
+            let mut options = OpenOptions::new();
+            options.create(true).append(true).mode(0o600);
+            // Do not block on a pipe without a reader.
+            let file = options.custom_flags(O_NONBLOCK).open(path)?;
+            let start = file.metadata()?.len();
+            Ok((start, [file.try_clone()?.into(), file.into()]))
+        };
+        let (start, streams, done) = match open() {
+            Ok((start, streams)) => (start, streams, Ok(())),
+            Err(error) => (0, [Stdio::null(), Stdio::null()], Err(error)),
+        };
+        (Log { path: path.to_owned(), start }, streams, done)
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Rotates the log if it is too long. The process appends, so it continues at the start of the
+    /// truncated file. Lines written during rotation may be lost.
+    pub(super) fn trim(&mut self) {
+        if !fs::metadata(&self.path).is_ok_and(|log| log.len() > MAX_BYTES) {
+            return;
+        }
+        let aside = self.path.with_extension("log.old");
+        if fs::copy(&self.path, &aside).is_err() {
+            // No room for both.
+            let _ = fs::remove_file(&aside);
+        }
+        let log = OpenOptions::new().write(true).open(&self.path);
+        if log.and_then(|log| log.set_len(0)).is_ok() {
+            self.start = 0;
+        }
+    }
+
+    /// The last line of this run, if there is any.
+    pub(super) fn last_line(&self) -> Option<String> {
+        last_line(&self.path, self.start).unwrap_or_default()
+    }
+}
+
+fn last_line(log: &Path, start: u64) -> io::Result<Option<String>> {
+    let mut file = open_regular(log)?;
+    let len = file.metadata()?.len();
+    file.seek(SeekFrom::Start(start.max(len.saturating_sub(TAIL_BYTES))))?;
+    let mut tail = Vec::new();
+    file.take(TAIL_BYTES).read_to_end(&mut tail)?;
+    let tail = String::from_utf8_lossy(&tail);
+    let last = tail.lines().rev().find(|line| !line.trim().is_empty());
+    // A guest's output is untrusted.
+    Ok(last.map(|line| line.chars().filter(|c| !c.is_control()).collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn the_last_line_of_this_run_is_found() {
+        let temp = tempfile::tempdir().unwrap();
+        let log = temp.path().join("log");
+        fs::write(&log, "earlier run\n").unwrap();
+        assert_eq!(last_line(&log, 12).unwrap(), None);
+        fs::write(&log, "earlier run\nfirst\nsec\x1bond\n\n").unwrap();
+        assert_eq!(last_line(&log, 12).unwrap().as_deref(), Some("second"));
+        fs::write(&log, "x".repeat(20_000)).unwrap();
+        assert_eq!(last_line(&log, 0).unwrap().unwrap().len(), TAIL_BYTES as usize);
+    }
+
+    #[test]
+    fn a_long_log_is_set_aside_and_whoever_writes_it_goes_on() {
+        let temp = tempfile::tempdir().unwrap();
+        let path = temp.path().join("host-1.log");
+        let mut file = OpenOptions::new().create(true).append(true).open(&path).unwrap();
+        file.write_all(&vec![b'x'; MAX_BYTES as usize]).unwrap();
+        let (mut log, [stdout, _], opened) = Log::open(&path);
+        opened.unwrap();
+        log.trim();
+        assert_eq!(fs::metadata(&path).unwrap().len(), MAX_BYTES, "it is not too long yet");
+        file.write_all(b"\n").unwrap();
+        log.trim();
+        assert_eq!(fs::metadata(temp.path().join("host-1.log.old")).unwrap().len(), MAX_BYTES + 1);
+        assert!(Command::new("echo").arg("next").stdout(stdout).status().unwrap().success());
+        assert_eq!(fs::read(&path).unwrap(), b"next\n");
+        assert_eq!(log.last_line().as_deref(), Some("next"));
+    }
+
+    #[test]
+    fn a_process_runs_without_a_log() {
+        let (log, [stdout, _], opened) = Log::open(Path::new("/no/such/folder/host-1.log"));
+        assert!(opened.is_err());
+        assert!(Command::new("echo").arg("lost").stdout(stdout).status().unwrap().success());
+        assert_eq!(log.last_line(), None);
+    }
+}

@@ -1,0 +1,82 @@
+//! Times, sizes and lists of clients as people write them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use coordination_client::Who;
+use coordination_client::limits::MAX_TTL_MS;
+use shared_registers::limits::MAX_CLIENTS;
+
+/// Reads seconds, as `flock` does, or a time with units.
+pub fn time(text: &str) -> Result<Duration, &'static str> {
+    let text = text.trim().to_ascii_lowercase();
+    let time = match text.parse() {
+        Ok(seconds) => Duration::try_from_secs_f64(seconds).ok(),
+        // humantime panics on a sum of exactly 2^64 seconds. No valid time needs so many digits.
+        Err(_) if text.bytes().filter(u8::is_ascii_digit).count() > 15 => None,
+        Err(_) => humantime::parse_duration(&text).ok(),
+    };
+    match time.ok_or("expected a time such as 5, 0.5, 500ms, 30s or 2m")? {
+        time if time > Duration::from_millis(MAX_TTL_MS) => Err("the longest time is 285 years"),
+        time => Ok(time),
+    }
+}
+
+/// Writes a time in seconds, to the millisecond.
+pub fn seconds(time: Duration) -> String {
+    format!("{}s", time.as_millis() as f64 / 1000.0)
+}
+
+/// Reads a number of bytes. The units are those of `dd`: `K` and `KiB` are 1024, `KB` is 1000.
+pub fn size(text: &str) -> Result<u64, &'static str> {
+    let wrong = "expected a whole number with an optional unit, such as 4096, 64KiB or 1GiB";
+    let text = text.trim().to_ascii_lowercase();
+    let (number, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
+    let unit: u64 = match unit.trim() {
+        "" | "b" => 1,
+        "k" | "kib" => 1 << 10,
+        "m" | "mib" => 1 << 20,
+        "g" | "gib" => 1 << 30,
+        "kb" => 1_000,
+        "mb" => 1_000_000,
+        "gb" => 1_000_000_000,
+        _ => return Err(wrong),
+    };
+    number.parse().ok().and_then(|number| unit.checked_mul(number)).ok_or(wrong)
+}
+
+/// Reads `all`, `none`, or client ids such as `1,4-6`.
+pub fn who(text: &str) -> Result<Who, String> {
+    let id = |text: &str| text.trim().parse::<u32>().ok().filter(|id| *id < MAX_CLIENTS as u32);
+    let add = |mut all: BTreeSet<u32>, part: &str| {
+        let (first, last) = part.split_once('-').unwrap_or((part, part));
+        all.extend(Some(id(first)?..=id(last)?).filter(|ids| !ids.is_empty())?);
+        Some(all)
+    };
+    match text.trim().to_ascii_lowercase().as_str() {
+        "all" => Ok(Who::All),
+        "none" => Ok(Who::NOBODY),
+        list => list.split(',').try_fold(BTreeSet::new(), add).map(Who::Only).ok_or_else(|| {
+            format!("expected `all`, `none`, or client ids below {MAX_CLIENTS} such as 1,4-6")
+        }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn usual_spellings_are_read_and_others_are_refused() {
+        assert!(time("18446744073709551615s 1000ms").is_err());
+        for text in ["90", "90.0", "90s", "90S\r", "1m 30s", "1.5M", "90000ms"] {
+            assert_eq!(time(text), Ok(Duration::from_secs(90)), "{text}");
+        }
+        assert_eq!(["2048", "2k", "2 KiB", "2kB"].map(size), [2048, 2048, 2048, 2000].map(Ok));
+        assert_eq!(who("1, 4-6"), Ok(Who::only([1, 4, 5, 6])));
+        assert_eq!(["ALL", "none"].map(who), [Who::All, Who::NOBODY].map(Ok));
+        for text in ["", "-1", "nan", "inf", "1e18", "é", "6-4", "1,", "99999999999g", "0-9999"] {
+            assert!(time(text).is_err() && size(text).is_err() && who(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,21 @@
+//! Arguments of `difato cluster up`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use crate::environment;
+
+/// `difato cluster up`.
+#[derive(Args)]
+pub struct UpArgs {
+    /// The cluster's folder.
+    #[arg(env = environment::DIR)]
+    pub(crate) dir: PathBuf,
+    /// Run your own application: start `PROGRAM DIR ID` as each guest (see docs/clients.md).
+    #[arg(long, value_name = "PROGRAM")]
+    pub(crate) guest: Option<PathBuf>,
+    /// Print one JSON object per event: serving, degraded, unavailable, exited or stopped.
+    #[arg(long)]
+    pub(crate) json: bool,
+}

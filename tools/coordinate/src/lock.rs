@@ -1,0 +1,293 @@
+//! `difato lock`: waits for a lock, and runs a command for as long as the lock is held.
+//!
+//! A name and a command go in, and an exit code comes out. Each renewal of the lease extends the
+//! deadline of the command's [`Watchdog`].
+
+pub mod args;
+
+use std::time::Duration;
+use std::{env, fs};
+
+use anyhow::Result;
+use cluster_tools::error::{Exit, bad_input};
+use cluster_tools::units::seconds;
+use cluster_tools::{environment, output};
+use coordination_client::escape::escape;
+use coordination_client::{
+    Compare, Entry, Error, Lock, LockBuilder, Loss, Range, Space, Subject, Test, boot_time,
+    lock_key,
+};
+use serde_json::json;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+
+use crate::lock::args::LockArgs;
+use crate::watchdog::signals::{Signals, exit_code};
+use crate::watchdog::{Ending, Instruction, KILL_MARGIN, Rules, Watchdog};
+use crate::{UNAVAILABLE, keys, leases, persist, print};
+
+/// The variable with the fencing token.
+const TOKEN_VARIABLE: &str = "DIFATO_TOKEN";
+/// The variable with the key of the lock's entry.
+const KEY_VARIABLE: &str = "DIFATO_LOCK";
+/// The variable with the name of the lock's space.
+const SPACE_VARIABLE: &str = "DIFATO_LOCK_SPACE";
+
+/// The longest time from SIGTERM to SIGKILL without `--grace`.
+const MAX_DEFAULT_GRACE: Duration = Duration::from_secs(10);
+/// A shorter wait is not reported.
+const REPORT_AFTER: Duration = Duration::from_millis(50);
+/// How many holders of a semaphore are named.
+const NAMED_HOLDERS: usize = 3;
+/// How many bytes of a holder's value are shown.
+const SHOWN_VALUE_BYTES: usize = 120;
+
+/// Runs `difato lock`.
+pub(super) async fn run(args: &LockArgs) -> Result<()> {
+    let mut signals = Signals::catch()?;
+    let work = async |space: &Space| {
+        let contender = Contender::new(space, args)?;
+        let lock = tokio::select! {
+            biased;
+            caught = signals.next() => return Ok(exit_code(caught.signal as i32)),
+            lock = contender.acquire() => lock?,
+            never = args.place.report_outages(space) => never,
+        };
+        contender.hold(&lock, &mut signals).await
+    };
+    let code = args.place.connected(work).await?;
+    signals.die_if_interrupted(code);
+    Exit::silently(code)
+}
+
+/// The test of `--fenced` for a write in this space, and the sentence for its failure.
+pub(super) fn fence(space: &str) -> Result<(Test, String)> {
+    let key = env::var(KEY_VARIABLE).ok().and_then(|key| keys::parse(&key).ok());
+    let token = env::var(TOKEN_VARIABLE).ok().and_then(|token| token.parse().ok());
+    let (Some(key), Some(token @ 1..), Ok(home)) = (key, token, env::var(SPACE_VARIABLE)) else {
+        return Err(bad_input("--fenced works only in a command that `difato lock` runs"));
+    };
+    if home != space {
+        return Err(bad_input(format!(
+            "--fenced cannot guard a write in space {space:?} with a lock in space {home:?}; give \
+             both commands the same --space"
+        )));
+    }
+    let why = format!("{} is not held with token {token} in this space", keys::to_text(&key));
+    Ok((Test::new(key, Compare::Equal, Subject::Created(token)), why))
+}
+
+struct Contender<'a> {
+    space: &'a Space,
+    args: &'a LockArgs,
+    request: LockBuilder,
+    /// Signalled when the cluster has answered, and the lock was not free.
+    queued: Notify,
+    ttl: Duration,
+    /// The time from SIGTERM to SIGKILL.
+    grace: Duration,
+}
+
+impl<'a> Contender<'a> {
+    fn new(space: &'a Space, args: &'a LockArgs) -> Result<Contender<'a>> {
+        let ttl = leases::raise(space, args.ttl.unwrap_or(space.coordination().default_lease()));
+        let grace = args.grace.unwrap_or(MAX_DEFAULT_GRACE.min(ttl / 10));
+        if grace > ttl / 4 {
+            let [grace, ttl, needed] = [grace, ttl, grace * 4].map(seconds);
+            return Err(bad_input(format!(
+                "--grace {grace} leaves too little time to renew a lease of {ttl}; give --ttl \
+                 {needed} or more"
+            )));
+        }
+        let value = args.value.clone().unwrap_or_else(|| {
+            let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+            format!("process {} on {}", std::process::id(), host.trim())
+        });
+        let request = space.lock(&args.name).ttl(ttl).value(value);
+        let request = if let Some(most) = args.shared { request.shared(most) } else { request };
+        Ok(Contender { space, args, request, queued: Notify::new(), ttl, grace })
+    }
+
+    async fn acquire(&self) -> Result<Lock> {
+        let limit = self.args.patience.limit();
+        if limit == Some(Duration::ZERO) {
+            return match self.request.clone().try_now().await? {
+                Some(lock) => Ok(self.with_time_left(lock).await?),
+                None => Err(self.conflict(&self.holders().await?, "")),
+            };
+        }
+        tokio::select! {
+            biased;
+            lock = persist(|| self.queue()) => Ok(lock?),
+            Some(error) = async { Some(self.give_up_after(limit?).await) } => Err(error),
+        }
+    }
+
+    /// Waits under a new lease. Closing the connection ends it.
+    async fn queue(&self) -> Result<Lock, Error> {
+        let lease = self.space.lease(self.ttl).await?;
+        let lock = tokio::select! {
+            biased;
+            lock = self.request.clone().lease(&lease) => lock?,
+            never = self.report_wait() => never,
+        };
+        self.with_time_left(lock).await
+    }
+
+    /// After an outage, a grant can come so late that the command would be stopped at once.
+    async fn with_time_left(&self, lock: Lock) -> Result<Lock, Error> {
+        let needed = boot_time() + self.grace + self.ttl / 4;
+        lock.lease().renewed_beyond(needed).await?;
+        Ok(lock)
+    }
+
+    async fn give_up_after(&self, limit: Duration) -> anyhow::Error {
+        let (began, service) = (Instant::now(), self.space.coordination());
+        let patience = limit.max(service.answer_time());
+        let answered = timeout(patience, self.queued.notified()).await.is_ok();
+        sleep_until(began + limit).await;
+        let failed = format!("did not get the lock {:?}", self.args.name);
+        if let Some(reach) = service.reach().await.ok().filter(|reach| !reach.is_enough()) {
+            return Exit::with(UNAVAILABLE, format!("{failed}: {reach}"));
+        }
+        let end = began + limit + service.answer_time();
+        if answered && let Ok(Ok(holders)) = timeout_at(end, self.holders()).await {
+            return self.conflict(&holders, &format!(" within {}", seconds(limit)));
+        }
+        let waited = if answered { service.answer_time() } else { patience };
+        anyhow::Error::new(Error::Unavailable(waited)).context(failed)
+    }
+
+    /// Says who holds the lock. Never returns. Its read follows the wait, so a command that
+    /// starts after the report is behind this one in the queue.
+    async fn report_wait<T>(&self) -> T {
+        sleep(REPORT_AFTER).await;
+        if let Ok(holders) = persist(|| self.holders()).await
+            && !self.args.quiet
+        {
+            let name = &self.args.name;
+            output::eprint(&format!("waiting for the lock {name:?}, which is held by {holders}"));
+        }
+        self.queued.notify_one();
+        std::future::pending().await
+    }
+
+    async fn holders(&self) -> Result<String, Error> {
+        let list = self.space.list(Range::Under(lock_key(&self.args.name)));
+        let entries = match list.limit(NAMED_HOLDERS as u64 + 1).await {
+            // Locking does not need the right to read.
+            Err(Error::Refused(_)) => Vec::new(),
+            listing => listing?.entries,
+        };
+        let named = Vec::from_iter(entries.iter().take(NAMED_HOLDERS).map(holder)).join(", ");
+        Ok(match entries.len() {
+            0 => "another client".into(),
+            1..=NAMED_HOLDERS => named,
+            _ => format!("{named} and others"),
+        })
+    }
+
+    fn conflict(&self, holders: &str, within: &str) -> anyhow::Error {
+        let LockArgs { name, conflict_exit_code: code, quiet, .. } = self.args;
+        let why = format!("did not get the lock {name:?}{within}: it is held by {holders}");
+        Exit::with(*code, if *quiet { String::new() } else { why })
+    }
+
+    /// Runs the command. When this returns, the lock may be released.
+    async fn hold(&self, lock: &Lock, signals: &mut Signals) -> Result<u8> {
+        let LockArgs { name, command, keep_children, lost_exit_code, .. } = self.args;
+        let (key, token, lease) = (keys::to_text(lock.key()), lock.token(), lock.lease().id());
+        if self.args.place.target.json {
+            let object = json!({ "key": key, "token": token, "lease": lease });
+            // A closed stdout must not look like the command's success.
+            output::print(&print::json_line(&object))
+                .map_err(|error| Exit::with(126, format!("did not run the command: {error:#}")))?;
+        }
+        let mut variables = vec![
+            (TOKEN_VARIABLE, token.to_string()),
+            (KEY_VARIABLE, key),
+            (SPACE_VARIABLE, self.space.name().into()),
+            ("DIFATO_LEASE", lease.to_string()),
+        ];
+        // This process occupies its client id, so the command has to take another.
+        let inherited = env::var(environment::CLIENT).ok().and_then(|id| id.parse::<u32>().ok());
+        if inherited == Some(self.space.coordination().client_id()) {
+            variables.push((environment::CLIENT, String::new()));
+        }
+        let until = lock.lease().valid_until().unwrap_or_default();
+        let deadline = until.saturating_sub(KILL_MARGIN);
+        let rules = Rules { deadline, grace: self.grace, keep_children: *keep_children };
+        let mut watchdog = Watchdog::start(command, &variables, rules)
+            .map_err(|error| Exit::with(126, format!("{error:#}")))?;
+        let (ending, why) = self.supervise(lock, until, &mut watchdog, signals).await;
+        let Ending { code, leftovers, survivors } = ending;
+        if leftovers > 0 && !self.args.quiet && code.is_some_and(|code| code <= 128) {
+            output::eprint(&format!(
+                "stopped the processes that the command left behind ({leftovers}); \
+                 --keep-children lets them run without the lock"
+            ));
+        }
+        if survivors > 0 {
+            output::eprint(&format!(
+                "processes of the command go on without the lock ({survivors}), because they \
+                 belong to another user; stop them, and run `difato lock` as that user"
+            ));
+        }
+        code.ok_or_else(|| {
+            let text = format!("lost the lock {name:?} and stopped the command: {why}");
+            Exit::with(*lost_exit_code, text)
+        })
+    }
+
+    /// Passes renewals and signals on. Also returns why the command was stopped, in case it was.
+    async fn supervise(
+        &self,
+        lock: &Lock,
+        mut until: Duration,
+        watchdog: &mut Watchdog,
+        signals: &mut Signals,
+    ) -> (Ending, String) {
+        let lost = loop {
+            tokio::select! {
+                biased;
+                caught = signals.next() => if !caught.typed {
+                    watchdog.tell(Instruction::Signal(caught.signal as i32));
+                },
+                ending = watchdog.ended() => return match ending {
+                    Some(ending) => (ending, cause(&Error::LeaseLost(Loss::NotRenewed))),
+                    None => (watchdog.kill(), "its watchdog process has died".into()),
+                },
+                lost = lock.lost() => break lost,
+                Ok(later) = lock.lease().renewed_beyond(until) => {
+                    until = later;
+                    watchdog.tell(Instruction::Extend(until.saturating_sub(KILL_MARGIN)));
+                }
+            }
+        };
+        watchdog.tell(Instruction::Stop);
+        let left = until.saturating_sub(boot_time()).min(self.grace + KILL_MARGIN);
+        let ending = timeout(left, watchdog.ended()).await.ok().flatten();
+        (ending.unwrap_or_else(|| watchdog.kill()), cause(&lost))
+    }
+}
+
+fn cause(lost: &Error) -> String {
+    match lost {
+        Error::LeaseLost(Loss::NotRenewed) => {
+            "the lease was not renewed in time; see `difato status`, or raise --ttl".into()
+        }
+        Error::LockLost(_) | Error::LeaseLost(Loss::Gone) => {
+            "a client deleted its entry or ended its lease, or wrote it without --keep-lease".into()
+        }
+        other => other.to_string(),
+    }
+}
+
+fn holder(entry: &Entry) -> String {
+    let Entry { owner, value, created, .. } = entry;
+    if value.is_empty() || entry.secret {
+        return format!("client {owner} (token {created})");
+    }
+    let value = escape(&value[..value.len().min(SHOWN_VALUE_BYTES)]);
+    format!("client {owner} ({value}, token {created})")
+}
