@@ -3,8 +3,6 @@
 
 pub(crate) mod usage;
 
-use benchmarks::args::BenchArgs;
-use benchmarks::floor_node::FloorNodeArgs;
 use clap::{Parser, Subcommand};
 use cluster_tools::backup::args::{BackupArgs, RestoreArgs};
 use cluster_tools::demo::args::DemoArgs;
@@ -47,6 +45,7 @@ pub(crate) enum Command {
     #[command(flatten)]
     Coordinate(CoordinateCommand),
     /// Chat with your team; the servers can neither read, forge nor reorder messages.
+    #[cfg(feature = "chat")]
     Chat(chat::Arguments),
     /// Tell one replica of a database whether it writes or copies.
     Coordinator(CoordinatorArgs),
@@ -65,7 +64,8 @@ pub(crate) enum Command {
     /// Print the ordered messages.
     Listen(ListenArgs),
     /// Measure latency and throughput.
-    Bench(BenchArgs),
+    #[cfg(feature = "bench")]
+    Bench(benchmarks::args::BenchArgs),
     /// Show the state of every server, and whether the cluster can order requests.
     Status(StatusArgs),
     /// Serve the status of all servers to Prometheus, with /healthz and /readyz.
@@ -89,9 +89,11 @@ pub(crate) enum Command {
     /// Start a temporary cluster, measure it, and kill its sequencer to show failover.
     Demo(DemoArgs),
     /// Run another protocol, Streamlet or BFT2F, as processes on this machine.
+    #[cfg(feature = "rivals")]
     Rival(rivals::demo::DemoOptions),
     /// One server of `difato rival` or `difato bench --rivals`.
     #[command(hide = true)]
+    #[cfg(feature = "rivals")]
     RivalServer,
     /// Print the completion script for a shell.
     Completions(CompletionsArgs),
@@ -99,7 +101,8 @@ pub(crate) enum Command {
     Man(ManArgs),
     /// One process of the ring that `bench --floor` measures.
     #[command(hide = true)]
-    FloorNode(FloorNodeArgs),
+    #[cfg(feature = "bench")]
+    FloorNode(benchmarks::floor_node::FloorNodeArgs),
 }
 
 /// The subcommands of `difato cluster`.

@@ -19,8 +19,10 @@
 mod cli;
 mod exit;
 mod manual;
+#[cfg(feature = "rivals")]
 mod rival;
 mod role;
+#[cfg(feature = "chat")]
 mod team_chat;
 
 use std::process::ExitCode;
@@ -63,6 +65,7 @@ fn run(command: Command) -> Result<()> {
         Command::Cluster(ClusterCommand::Init(args)) => init::run(args),
         Command::Cluster(ClusterCommand::Up(args)) => up::run(args),
         Command::Coordinate(command) => coordinate_tools::run(command),
+        #[cfg(feature = "chat")]
         Command::Chat(args) => team_chat::run(&args),
         Command::Coordinator(args) => databases::run(&args),
         Command::Watchdog(args) => watchdog::process::run(&args),
@@ -73,6 +76,7 @@ fn run(command: Command) -> Result<()> {
         Command::Guarded(args) => role::run_guarded(&args),
         Command::Send(args) => send::run(args),
         Command::Listen(args) => listen::run(args),
+        #[cfg(feature = "bench")]
         Command::Bench(args) => benchmarks::run(args),
         Command::Status(args) => status::run(args),
         Command::Exporter(args) => monitor::exporter::run(&args),
@@ -85,8 +89,11 @@ fn run(command: Command) -> Result<()> {
         Command::Demo(args) => demo::run(args),
         Command::Completions(args) => manual::print_completions(&args),
         Command::Man(args) => manual::write_man_pages(&args),
+        #[cfg(feature = "rivals")]
         Command::Rival(options) => rival::run(&options),
+        #[cfg(feature = "rivals")]
         Command::RivalServer => rival::serve(),
+        #[cfg(feature = "bench")]
         Command::FloorNode(args) => benchmarks::floor_node::run(args),
     }
 }
