@@ -1,4 +1,4 @@
-"""Checks the exporter's output and the files in monitoring/ with Prometheus's own tool."""
+"""Checks the exporter's output and packaging/monitoring/ with Prometheus's own tool."""
 
 import json
 import shutil
@@ -9,7 +9,7 @@ from urllib.request import urlopen
 
 from support import PATIENCE, CommandTest
 
-MONITORING = Path(__file__).resolve().parents[2] / "monitoring"
+MONITORING = Path(__file__).resolve().parents[2] / "packaging/monitoring"
 
 
 @unittest.skipUnless(shutil.which("promtool"), "promtool is missing")

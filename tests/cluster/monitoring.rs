@@ -1,4 +1,4 @@
-//! `difato exporter`, `dashboard` and `status --watch`, and the files in `monitoring/`.
+//! `difato exporter`, `dashboard` and `status --watch`, and the files in `packaging/monitoring/`.
 //! `tests/browser` tests the page and the demo's buttons.
 
 use std::collections::BTreeSet;
@@ -14,8 +14,8 @@ use testing::processes::{Builder, Folder, PATIENCE, Role, until};
 use crate::{DIFATO, difato};
 
 const NAMING_METRICS: [&str; 3] = [
-    include_str!("../../monitoring/alerts.yml"),
-    include_str!("../../monitoring/grafana.json"),
+    include_str!("../../packaging/monitoring/alerts.yml"),
+    include_str!("../../packaging/monitoring/grafana.json"),
     include_str!("../../docs/monitoring.md"),
 ];
 

@@ -62,7 +62,7 @@ fn the_corpus_breaks_nothing() {
         let files = corpus(target);
         assert!(!files.is_empty(), "{target} has no corpus");
         for (name, bytes) in files {
-            run(target, &format!("fuzz/corpus/{target}/{name}"), *body, &bytes);
+            run(target, &format!("tests/fuzz/corpus/{target}/{name}"), *body, &bytes);
         }
     }
 }

@@ -6,7 +6,7 @@
 //!
 //! `cargo fuzz` calls the functions with coverage-guided input. `cargo test` calls them with the
 //! committed corpus, mutated copies of it and random bytes. To turn a finding into a regression
-//! test, copy its file into `fuzz/corpus/`.
+//! test, copy its file into `tests/fuzz/corpus/`.
 //!
 //! | module | subject |
 //! |---|---|

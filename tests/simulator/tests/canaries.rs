@@ -137,7 +137,7 @@ fn main() -> ExitCode {
         outcomes.iter().filter(|(i, outcome)| outcome.seed != recorded_seed(canaries[**i])).count();
     if moved > 0 {
         println!(
-            "{moved} canaries were not caught by their seed in simulator/tests/canaries.txt; \
+            "{moved} canaries were not caught by their seed in tests/simulator/tests/canaries.txt; \
              update that file"
         );
     }

@@ -24,7 +24,7 @@ const FAULTY: &str = "DIFATO_FAULTY";
 /// The path of a build with the faulty guest. Building one takes minutes, so it is optional.
 /// Without one, prints that `what` is not checked.
 pub fn faulty(what: &str) -> Option<PathBuf> {
-    let usual = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/faulty/release/difato");
+    let usual = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/faulty/release/difato");
     let named = std::env::var_os(FAULTY).map(PathBuf::from);
     let found = named.or(Some(usual).filter(|usual| usual.exists()));
     if found.is_none() {

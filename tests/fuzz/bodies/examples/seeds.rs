@@ -1,8 +1,8 @@
 //! Writes the corpus seeds that a fuzzer would not find by itself: one valid encoding of everything
 //! that a decoder accepts. The fuzzer derived the rest of the corpus from these seeds. See
-//! `fuzz/README.md`.
+//! `tests/fuzz/README.md`.
 //!
-//! `cargo run -p fuzz-bodies --example seeds` writes them to `fuzz/corpus/<target>/seed-*`.
+//! `cargo run -p fuzz-bodies --example seeds` writes them to `tests/fuzz/corpus/<target>/seed-*`.
 
 use std::fs;
 use std::io;
