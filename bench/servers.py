@@ -47,7 +47,7 @@ def free_ports(kinds: int, members: range = MEMBERS) -> list[list[int]]:
 
 
 def share_of_cores(member: int) -> str:
-    """The cores of a member, by the rule of `difato bench --pin`. The leader is member 0."""
+    """The cores of a member, by the rule of `difato bench coordination --pin`. The leader is member 0."""
     cores = sorted(os.sched_getaffinity(0))
     each = max(len(cores) // len(MEMBERS), 1)
     return ",".join(map(str, cores[member * each % len(cores):][:each]))

@@ -4,7 +4,7 @@ import operator
 from statistics import median
 from typing import Any
 
-# A row of `difato bench --coordination --json`, with its `system`, `storage` and `round`.
+# A row of `difato bench coordination --json`, with its `system`, `storage` and `round`.
 Result = dict[str, Any]
 Goal = tuple[str, float]
 

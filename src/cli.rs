@@ -91,7 +91,7 @@ pub(crate) enum Command {
     /// Run another protocol, Streamlet or BFT2F, as processes on this machine.
     #[cfg(feature = "rivals")]
     Rival(rivals::demo::DemoOptions),
-    /// One server of `difato rival` or `difato bench --rivals`.
+    /// One server of `difato rival` or `difato bench rivals`.
     #[command(hide = true)]
     #[cfg(feature = "rivals")]
     RivalServer,
@@ -99,7 +99,7 @@ pub(crate) enum Command {
     Completions(CompletionsArgs),
     /// Write the man pages into a folder.
     Man(ManArgs),
-    /// One process of the ring that `bench --floor` measures.
+    /// One process of the ring that `bench load --floor` measures.
     #[command(hide = true)]
     #[cfg(feature = "bench")]
     FloorNode(benchmarks::floor_node::FloorNodeArgs),

@@ -1,4 +1,4 @@
-//! `difato bench --attacks`: measures honest clients under attack. Takes the faulty guest program
+//! `difato bench attacks`: measures honest clients under attack. Takes the faulty guest program
 //! and a duration, prints a table, and returns one [`Attack`] per attack.
 //!
 //! Each attacker gets its own cluster. It is either the first sequencer's guest (see

@@ -1,4 +1,4 @@
-//! Runs all loads of `bench --targets` on temporary clusters. Takes `f` and a request count, and
+//! Runs all loads of `bench targets` on temporary clusters. Takes `f` and a request count, and
 //! returns the rows in [`Measured`].
 //!
 //! The speed of a shared machine varies. So loads that are compared run in alternating slices, and

@@ -1,4 +1,4 @@
-//! `bench --rivals`: measures DifATo, Streamlet and BFT2F with one [`Method`], prints tables, and
+//! `bench rivals`: measures DifATo, Streamlet and BFT2F with one [`Method`], prints tables, and
 //! returns the rows. The crate `rivals` measures the rivals, and this module measures DifATo.
 
 mod report;
@@ -22,7 +22,7 @@ use tokio::time::sleep;
 
 pub(super) use self::report::Comparison;
 use self::report::Profile;
-use crate::args::BenchArgs;
+use crate::args::RivalsArgs;
 use crate::failover::{AnswerTimes, under_load};
 use crate::{plot, result_file};
 
@@ -30,15 +30,15 @@ use crate::{plot, result_file};
 const MESSAGES: [&str; 4] =
     ["orders_received", "forwards_sent", "host_record_frames_sent", "replies_sent"];
 
-/// Measures each load for `time_ms`. The protocols of one `f` run right after each other.
-pub(super) fn measure(args: &BenchArgs, time_ms: u64) -> Result<Vec<Comparison>> {
+/// The protocols of one `f` run right after each other.
+pub(super) fn measure(args: &RivalsArgs) -> Result<Vec<Comparison>> {
     if args.f.is_some_and(|f| f > MAX_F) {
-        return Err(bad_input(format!("--rivals measures up to f = {MAX_F}; lower --f")));
+        return Err(bad_input(format!("the rivals are measured up to f = {MAX_F}; lower --f")));
     }
-    let drawing = args.figures.plot.as_deref().map(result_file::open).transpose()?;
+    let drawing = args.plot.as_deref().map(result_file::open).transpose()?;
     let durability = args.durability.map_or(Durability::Process, Durability::from);
     let sync = matches!(durability, Durability::Disk);
-    let method = Method { time: Duration::from_millis(time_ms), sync };
+    let method = Method { time: Duration::from_millis(args.time_ms), sync };
     let (launcher, mut rows) = (Launcher::new(SERVER_SUBCOMMAND)?, Vec::new());
     for f in args.f.map_or(1..=MAX_F, |f| f..=f) {
         let mut add = |profile: Profile, run: &dyn Fn() -> Result<Measurement>| -> Result<()> {

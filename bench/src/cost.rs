@@ -1,4 +1,4 @@
-//! `difato bench --cost`: measures the CPU time that each process spends on a request, and
+//! `difato bench cost`: measures the CPU time that each process spends on a request, and
 //! calculates the rate that a core for each process would allow.
 
 use anyhow::{Result, ensure};

@@ -1,5 +1,5 @@
-//! `bench --failover` measures how long service pauses when the sequencer's guest or host is killed
-//! under load, and where that time goes. `bench --steady` checks that the sequencer does not change
+//! `bench failover` measures how long service pauses when the sequencer's guest or host is killed
+//! under load, and where that time goes. `bench steady` checks that the sequencer does not change
 //! without a failure. They take a kill count or a duration, print a report, and return rows.
 //!
 //! One client keeps [`OUTSTANDING`] requests outstanding. After each SIGKILL the benchmark only

@@ -1,4 +1,4 @@
-//! `bench --fairness`: measures how much a flooding client delays a quiet one. Takes a duration,
+//! `bench fairness`: measures how much a flooding client delays a quiet one. Takes a duration,
 //! prints a table with verdicts, and returns the rows.
 //!
 //! The quiet client sends one request at a time, with pauses. Its latency is measured in

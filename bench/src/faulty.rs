@@ -1,4 +1,4 @@
-//! `bench --faulty`: measures a cluster whose sequencer makes wrong proposals, for the paper's
+//! `bench faulty`: measures a cluster whose sequencer makes wrong proposals, for the paper's
 //! Figure 3b. Takes the faulty program and a load, and returns one row per payload.
 //!
 //! The faulty guest is this program, built with the feature `faulty-guest` in a separate target
@@ -31,12 +31,13 @@ const WARMUP: u64 = 5;
 pub(crate) fn program(path: &Path) -> Result<Program> {
     let at = path.display();
     let said = Command::new(path).arg("--version").output();
-    let said = said.map_err(|error| bad_input(format!("--faulty {at} cannot be run: {error}")))?;
+    let said =
+        said.map_err(|error| bad_input(format!("the program {at} cannot be run: {error}")))?;
     if String::from_utf8_lossy(&said.stdout).contains(FAULTY_VERSION) {
         return Ok(Program { path: path.to_owned(), fault: None, standalone: false });
     }
     Err(bad_input(format!(
-        "--faulty {at} was built without the faulty guest; build it with `cargo build --release \
+        "the program {at} was built without the faulty guest; build it with `cargo build --release \
          --locked --features faulty-guest --target-dir target/faulty`"
     )))
 }

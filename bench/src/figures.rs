@@ -1,5 +1,7 @@
-//! Runs the measurements that the [`Figures`] arguments select, on temporary clusters. Returns
-//! their rows and, with `--plot`, draws the paper's figures.
+//! `bench faulty` and `bench plot`: measure on temporary clusters, return the rows, and draw the
+//! paper's figures.
+
+use std::path::Path;
 
 use anyhow::{Context, Result};
 use cluster_tools::load::cpu::Meter;
@@ -10,51 +12,37 @@ use cluster_tools::load::tally::{CLUSTER, Tally};
 use cluster_tools::output;
 use cluster_tools::temp_cluster::{Spec, TempCluster};
 
-use crate::args::{BenchArgs, Figures};
+use crate::args::FigureOptions;
 use crate::plot::{self, Axis, Panel, Point, Series};
 use crate::scale::{self, OUTSTANDING, Scale, Scaled};
-use crate::{failover, fairness, faulty, result_file};
+use crate::{faulty, result_file};
 
 /// Axes that several panels share.
 const LATENCY: &str = "latency, median (µs)";
 const THROUGHPUT: &str = "throughput (requests/s)";
 const SHAPE: &str = "request / reply (bytes)";
 
-/// Whether the arguments select any of these measurements.
-pub(crate) fn wanted(figures: &Figures) -> bool {
-    let Figures { failover, steady, fairness, faulty, scale, plot, .. } = figures;
-    let clusters = failover.is_some() || steady.is_some() || fairness.is_some();
-    clusters || faulty.is_some() || *scale || plot.is_some()
-}
-
-/// Measures what is asked for, and draws it.
-pub(crate) async fn measure(args: &BenchArgs) -> Result<Vec<Row>> {
-    let Figures { failover, steady, fairness, faulty, faulty_servers, scale, plot, .. } =
-        &args.figures;
+/// Measures the payloads without faults, and with the program `faulty` if there is one. With a file
+/// to `plot` into, measures more loads and draws everything. `scale` adds `bench scale`.
+pub(crate) async fn measure(
+    plot: Option<&Path>,
+    faulty: Option<&Path>,
+    scale: bool,
+    args: &FigureOptions,
+) -> Result<Vec<Row>> {
     // Open the file first, so that a bad path fails before the measurement.
-    let drawing = plot.as_deref().map(result_file::open).transpose()?;
+    let drawing = plot.map(result_file::open).transpose()?;
     let (mut rows, mut panels) = (Vec::new(), Vec::new());
-    let faulty = faulty.as_deref().map(faulty::program).transpose()?;
-    if let Some(kills) = failover {
-        rows.extend(failover::measure(*kills).await?);
-    }
-    if let Some(seconds) = steady {
-        rows.push(failover::steady(*seconds).await?);
-    }
-    if let Some(seconds) = fairness {
-        rows.extend(fairness::measure(*seconds).await?);
-    }
+    let faulty = faulty.map(faulty::program).transpose()?;
     let shapes = &args.measure.payloads;
     let (requests, warmup) = (args.measure.requests, args.warmup);
-    if faulty.is_some() || plot.is_some() {
-        let plain = measure_plain(shapes, &[Load { requests, warmup, outstanding: 1 }]).await?;
-        output::print(&render(&plain))?;
-        panels.push(by_payload("Figure 3a: latency without faults", &plain));
-        rows.extend(plain);
-    }
+    let plain = measure_plain(shapes, &[Load { requests, warmup, outstanding: 1 }]).await?;
+    output::print(&render(&plain))?;
+    panels.push(by_payload("Figure 3a: latency without faults", &plain));
+    rows.extend(plain);
     if let Some(program) = &faulty {
         let load = Load { requests, warmup, outstanding: 1 };
-        let wrong = faulty::measure(program, *faulty_servers, shapes, load).await?;
+        let wrong = faulty::measure(program, args.faulty_servers, shapes, load).await?;
         output::print(&render(&wrong))?;
         let title = "Figure 3b: one proposal in ten of the sequencer is wrong";
         panels.push(by_payload(title, &wrong));
@@ -68,11 +56,10 @@ pub(crate) async fn measure(args: &BenchArgs) -> Result<Vec<Row>> {
         panels.push(against_throughput(shapes, &all));
         rows.extend(all);
     }
-    if *scale {
+    if scale {
         let scale = scale::measure(requests, warmup).await?;
         panels.extend(scale_panels(&scale));
-        let Scale { faults, clients, payloads } = scale;
-        rows.extend([faults, clients, payloads].into_iter().flatten().map(|scaled| scaled.row));
+        rows.extend(scale.into_rows());
     }
     if let Some(file) = drawing {
         result_file::replace(file, &plot::render(&panels)?).context("cannot write the figures")?;

@@ -1,4 +1,4 @@
-//! `bench --scale`: measures how cost grows with servers, clients, payloads and batches. Takes
+//! `bench scale`: measures how cost grows with servers, clients, payloads and batches. Takes
 //! request counts, prints tables, and returns a [`Scale`].
 //!
 //! Each dimension uses its own temporary clusters. The servers' counters add two figures to each
@@ -55,6 +55,13 @@ pub(crate) struct Scale {
     pub(crate) clients: Vec<Scaled>,
     /// By the payload's size.
     pub(crate) payloads: Vec<Scaled>,
+}
+
+impl Scale {
+    /// All rows.
+    pub(crate) fn into_rows(self) -> impl Iterator<Item = Row> {
+        [self.faults, self.clients, self.payloads].into_iter().flatten().map(|scaled| scaled.row)
+    }
 }
 
 /// What the servers of a cluster counted so far.

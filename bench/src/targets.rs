@@ -1,4 +1,4 @@
-//! `difato bench --targets`: takes the measured rows and returns a table that compares them with
+//! `difato bench targets`: takes the measured rows and returns a table that compares them with
 //! their targets.
 //!
 //! Each value is computed from the rows of one run (see [`campaign`](super::campaign)). Most are

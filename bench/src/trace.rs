@@ -1,4 +1,4 @@
-//! `difato bench --trace`: sends requests of one shape, one at a time, and returns a [`Trace`].
+//! `difato bench load --trace`: sends requests of one shape, one at a time, and returns a [`Trace`].
 //! Every guest records timestamps. They are fetched between requests, so only the recording affects
 //! latency.
 

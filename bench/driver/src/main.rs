@@ -1,4 +1,4 @@
-//! Runs the workloads of `difato bench --coordination` against a running cluster of another system.
+//! Runs the workloads of `difato bench coordination` against a running cluster of another system.
 //! `bench/peers` passes a [`Job`] as JSON in the only argument, and reads the rows from stdout.
 //!
 //! Another protocol needs a module that implements `System` and `Client`, and an arm in [`run`].

@@ -12,7 +12,7 @@
 //! | [`config`], [`message`], [`crypto`], [`limits`] | settings, encoding, signatures, bounds |
 //! | [`erratic`], [`canary`] | a faulty server, and rules that are broken on purpose |
 //! | [`processes`] | servers as processes over TCP |
-//! | [`demo`], [`mod@bench`] | `difato rival` and the rivals' part of `difato bench --rivals` |
+//! | [`demo`], [`mod@bench`] | `difato rival` and the rivals' part of `difato bench rivals` |
 
 #![forbid(unsafe_code)]
 

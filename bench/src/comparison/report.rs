@@ -1,4 +1,4 @@
-//! Takes the rows of `bench --rivals`, and returns tables and the panels of a plot. The tables are
+//! Takes the rows of `bench rivals`, and returns tables and the panels of a plot. The tables are
 //! aligned Markdown, so they suit a terminal and a page.
 
 use cluster_tools::table::markdown;

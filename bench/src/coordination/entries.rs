@@ -1,4 +1,4 @@
-//! `--entries`: what the number of stored entries costs. Each size gets a cluster of its own, and
+//! `bench entries`: what the number of stored entries costs. Each size gets a cluster of its own, and
 //! the clusters are measured in alternating slices.
 
 use std::fs;

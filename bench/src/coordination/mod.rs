@@ -1,5 +1,5 @@
-//! `difato bench --coordination`: measures the coordination service on temporary clusters. The
-//! command's arguments go in. Tables are printed, and their rows come out.
+//! `bench coordination` and `bench entries`: measure the coordination service on temporary
+//! clusters. The arguments go in. Tables are printed, and their rows come out.
 
 mod entries;
 mod native;
@@ -13,38 +13,46 @@ use cluster_tools::table::columns;
 use cluster_tools::temp_cluster::{Spec, TempCluster};
 // For `workloads`.
 use protocol::percentile;
-use shared_registers::cluster::{ClientAuth, Durability};
+use shared_registers::cluster::Durability;
 use tokio::task::LocalSet;
 
 use self::workloads::Plan;
 use self::workloads::timing::Report;
-use crate::args::BenchArgs;
+use crate::args::{ServiceOptions, Workloads};
 
-/// Runs the workloads, or compares the sizes of `--entries`.
-pub(super) async fn measure(args: &BenchArgs) -> Result<Vec<Report>> {
-    let wanted = &args.service;
-    let time = Duration::from_millis(wanted.time_ms);
-    let spec = |clients| Spec {
-        application: coordination::NAME,
-        durability: args.durability.map_or(Durability::Disk, Durability::from),
-        client_auth: args.client_auth.map_or(ClientAuth::Mac, ClientAuth::from),
-        spin_us: args.spin_us.unwrap_or(0),
-        ..Spec::new(usize::from(args.f.unwrap_or(1)), clients)
-    };
-    let run = async {
-        if !wanted.entries.is_empty() {
-            return entries::measure(&spec(entries::CLIENTS), &wanted.entries, time).await;
-        }
-        let plan =
-            Plan { workloads: wanted.workloads.clone(), time, waiters: wanted.waiters.into() };
-        let own = TempCluster::start(&spec(plan.clients() as u32)).await?;
+/// Runs the workloads on one cluster.
+pub(super) async fn measure_workloads(
+    wanted: &Workloads,
+    options: &ServiceOptions,
+) -> Result<Vec<Report>> {
+    let time = Duration::from_millis(options.time.time_ms);
+    let plan = Plan { workloads: wanted.names.clone(), time, waiters: wanted.waiters.into() };
+    run_and_print(async {
+        let own = TempCluster::start(&spec(options, plan.clients() as u32)).await?;
         if wanted.pin {
             super::pinning::pin_servers(&own)?;
         }
         let reports = workloads::measure(&own, &plan).await?;
         own.close().map(|()| reports)
-    };
-    let reports = LocalSet::new().run_until(run).await?;
+    })
+    .await
+}
+
+/// Compares clusters with these numbers of entries.
+pub(super) async fn measure_entries(
+    sizes: &[u32],
+    options: &ServiceOptions,
+) -> Result<Vec<Report>> {
+    let time = Duration::from_millis(options.time.time_ms);
+    run_and_print(entries::measure(&spec(options, entries::CLIENTS), sizes, time)).await
+}
+
+fn spec(options: &ServiceOptions, clients: u32) -> Spec {
+    Spec { application: coordination::NAME, ..options.cluster.spec(clients, Durability::Disk) }
+}
+
+async fn run_and_print(work: impl Future<Output = Result<Vec<Report>>>) -> Result<Vec<Report>> {
+    let reports = LocalSet::new().run_until(work).await?;
     output::print(&render(&reports))?;
     Ok(reports)
 }

@@ -70,14 +70,15 @@ fn every_command_reads_the_folder_and_the_client_from_the_environment() {
             _ => true,
         })
     };
-    // It reads them itself, because without flags it must start a temporary cluster.
-    assert_eq!(commands_without(reads_them), ["bench"]);
+    // They read them themselves, because without flags they must start a temporary cluster.
+    assert_eq!(commands_without(reads_them), ["bench", "bench load"]);
 }
 
 #[test]
 fn every_command_and_argument_is_explained() {
     let is_explained = |command: &Command| {
-        command.get_about().is_some() && command.get_arguments().all(|arg| arg.get_help().is_some())
+        let mut shown = command.get_arguments().filter(|arg| !arg.is_hide_set());
+        command.get_about().is_some() && shown.all(|arg| arg.get_help().is_some())
     };
     assert_eq!(commands_without(is_explained), [""; 0]);
 }

@@ -51,7 +51,7 @@ pub struct InitArgs {
 }
 
 /// `--durability`.
-#[derive(Clone, Copy, ValueEnum)]
+#[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum DurabilityName {
     /// Process crashes, and a power failure of up to f servers. If more lose power at once, about
     /// the last second can be lost.
@@ -71,7 +71,7 @@ impl From<DurabilityName> for Durability {
 }
 
 /// `--client-auth`.
-#[derive(Clone, Copy, ValueEnum)]
+#[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum ClientAuthName {
     /// A MAC for every host. Clients sign only when a server asks for it.
     Mac,

@@ -63,7 +63,7 @@ pub(super) const EVENTS: &[(&str, &str)] = &[
     ("news_sent", "News frames sent to clients"),
     ("news_dropped", "News frames for a connection that was full"),
     ("status_sent", "Status queries answered"),
-    ("traces_sent", "Trace queries answered (difato bench --trace)"),
+    ("traces_sent", "Trace queries answered (difato bench load --trace)"),
     ("connections_accepted", "Connections accepted"),
     ("handshake_timeouts", "Connections that did not authenticate in time"),
     ("forwards_sent", "Requests sent to another guest"),

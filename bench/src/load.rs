@@ -1,0 +1,148 @@
+//! `bench load`: measures each payload on a temporary or a running cluster, prints tables, and
+//! returns the rows and traces.
+
+use std::path::Path;
+
+use anyhow::Result;
+use cluster_tools::error::bad_input;
+use cluster_tools::init::args::ApplicationName;
+use cluster_tools::load::cpu::Meter;
+use cluster_tools::load::group::{Group, Load};
+use cluster_tools::load::rows::{Row, render};
+use cluster_tools::load::tally::{CLUSTER, Tally};
+use cluster_tools::session::Operator;
+use cluster_tools::temp_cluster::TempCluster;
+use cluster_tools::{environment, output};
+use shared_registers::cluster::{Cluster, Durability, Paths};
+
+use crate::Element;
+use crate::args::LoadArgs;
+use crate::floor::Floor;
+use crate::hops::HOPS;
+use crate::trace::{MOST_TRACED, Tracer};
+
+/// Variables alone never aim the load at a running cluster. That takes `--dir` or `--client`.
+fn complete_from_environment(args: &mut LoadArgs) -> Result<()> {
+    if args.dir.is_some() {
+        let inherited = || environment::value(environment::CLIENT)?.to_str()?.parse().ok();
+        args.client = args.client.or_else(inherited);
+    } else if args.client.is_some() {
+        let missing = || bad_input("--client needs a cluster; give --dir DIR, or set DIFATO_DIR");
+        args.dir = Some(environment::value(environment::DIR).ok_or_else(missing)?.into());
+    }
+    Ok(())
+}
+
+pub(crate) async fn measure(mut args: LoadArgs) -> Result<Vec<Element>> {
+    complete_from_environment(&mut args)?;
+    let args = &args;
+    let Some(dir) = &args.dir else {
+        let spec = args.cluster.spec(args.clients.into(), Durability::Process);
+        let own = TempCluster::start(&spec).await?;
+        let cluster = &own.operator.cluster;
+        let group = connect(args, own.dir(), cluster, 0, Meter::of(&own))?;
+        let traced = args.trace.then_some((&own.operator, own.dir(), 0));
+        let elements = with_trace(args, group, cluster.n(), traced).await?;
+        own.close()?;
+        return Ok(elements);
+    };
+    let Some(client) = args.client else {
+        return Err(bad_input(
+            "--dir needs --client C, the client id to send as (with --clients, the first id)",
+        ));
+    };
+    let paths = Paths::new(dir);
+    let cluster = Cluster::load(&paths)?;
+    if cluster.application != ApplicationName::EchoSized.name() {
+        return Err(bad_input(format!(
+            "{} sets application = \"{}\"; run the benchmark on a cluster with \"echo-sized\"",
+            paths.cluster_toml().display(),
+            cluster.application
+        )));
+    }
+    let operator = args.trace.then(|| Operator::load(dir)).transpose()?;
+    let group = connect(args, dir, &cluster, client, Meter::of_load())?;
+    let traced = operator.as_ref().map(|operator| (operator, dir.as_path(), client));
+    with_trace(args, group, cluster.n(), traced).await
+}
+
+/// Checks the payloads against the cluster's limits and connects the clients.
+fn connect(
+    args: &LoadArgs,
+    dir: &Path,
+    cluster: &Cluster,
+    first: u32,
+    meter: Meter,
+) -> Result<Group> {
+    for shape in &args.measure.payloads {
+        shape.check(cluster)?;
+    }
+    Group::connect(dir, cluster, (first, args.clients.into()), meter)
+}
+
+/// Measures, then traces if `traced` gives an operator, a cluster folder and a client id.
+async fn with_trace(
+    args: &LoadArgs,
+    group: Group,
+    servers: usize,
+    traced: Option<(&Operator, &Path, u32)>,
+) -> Result<Vec<Element>> {
+    let rows = with_floor(args, &group, servers).await?;
+    group.report_liars().await;
+    // A server that gets no requests replies on all of a client's connections. Keep only the traced
+    // one.
+    drop(group);
+    let mut elements: Vec<Element> = rows.into_iter().map(Element::Row).collect();
+    let Some((operator, dir, client)) = traced else { return Ok(elements) };
+    let mut tracer = Tracer::connect(operator, dir, client)?;
+    let count = args.measure.requests.min(MOST_TRACED);
+    for shape in &args.measure.payloads {
+        let trace = tracer.trace(*shape, args.warmup, count).await?;
+        output::print(&format!("\n{}", trace.render()))?;
+        elements.push(Element::Trace(trace));
+    }
+    Ok(elements)
+}
+
+async fn with_floor(args: &LoadArgs, group: &Group, servers: usize) -> Result<Vec<Row>> {
+    let shapes = args.measure.payloads.iter().filter(|_| args.floor);
+    let mut floors: Vec<Floor> = shapes.map(|shape| Floor::new(*shape, servers)).collect();
+    for floor in &mut floors {
+        floor.measure(args.measure.requests).await?;
+    }
+    let mut rows = measure_payloads(args, group).await?;
+    for floor in &mut floors {
+        floor.measure(args.measure.requests).await?;
+    }
+    let above = args.floor.then(|| compare(&rows, &floors));
+    rows.extend(floors.iter().map(Floor::row));
+    output::print(&render(&rows))?;
+    above.map_or(Ok(()), |above| output::print(&above))?;
+    Ok(rows)
+}
+
+async fn measure_payloads(args: &LoadArgs, group: &Group) -> Result<Vec<Row>> {
+    let outstanding = usize::from(args.outstanding);
+    let load = Load { requests: args.measure.requests, warmup: args.warmup, outstanding };
+    let mut rows = Vec::new();
+    for shape in &args.measure.payloads {
+        let mut tally = Tally::new(*shape, group.len(), outstanding);
+        group.measure(*shape, load, &mut tally).await?;
+        rows.push(tally.row(CLUSTER));
+    }
+    Ok(rows)
+}
+
+fn compare(rows: &[Row], floors: &[Floor]) -> String {
+    let each: Vec<String> = floors.iter().map(Floor::summary).collect();
+    let ratio = |(row, floor): (&Row, &Floor)| {
+        format!("{} {:.2}", row.payload, row.p50_us / floor.row().p50_us.max(0.1))
+    };
+    let ratios: Vec<String> = rows.iter().zip(floors).map(ratio).collect();
+    format!(
+        "floor (an unprocessed message through {HOPS} processes, with a request's channel types \
+         and sizes), p50 before and after: {}\np50 as a multiple of the floor's: {}",
+        each.join("; "),
+        ratios.join(", ")
+    )
+}
