@@ -1,15 +1,13 @@
 //! The guest's event loop.
 //!
-//! Each iteration, or *turn*, takes the epoll events, passes messages and records to the
-//! [core](protocol::guest), and executes the core's actions. Writes to the host and the doorbell
-//! come first, because other servers wait for them. Replies, forwards and deliveries follow.
+//! Each iteration takes the epoll events, passes the messages to the [core](protocol::guest), and
+//! runs its [turn](port::Port::turn).
 //!
 //! Before the guest sleeps, it sets its bell word and checks the registers again, so that it misses
 //! no ring.
 
 mod answers;
-mod carrying_out;
-mod looking_on;
+mod driver;
 mod report;
 mod waiting;
 
@@ -20,11 +18,11 @@ use std::time::Instant;
 
 use nix::errno::Errno;
 use nix::sys::epoll::EpollFlags;
-use protocol::guest::port::{self, Port};
+use protocol::guest::port;
 use protocol::guest::{self as core, Action, NotRestored};
 use protocol::limits::HINTS_EVERY;
 use protocol::messages::ToClient;
-use shared_registers::ids::{Micros, Seq, ServerId};
+use shared_registers::ids::Micros;
 use shared_registers::limits::MAX_CLIENTS;
 
 use crate::Factory;
@@ -44,7 +42,6 @@ use crate::registers::Registers;
 use crate::setup::Setup;
 use crate::store::{Store, owner};
 use crate::trace::Trace;
-use looking_on::RecordHooks;
 use report::Transfer;
 
 /// The core's monotonic clock. It starts at zero.
@@ -256,7 +253,7 @@ impl Guest<'_> {
         next.map_or(HINTS_EVERY, |at| at.since(now)).min(HINTS_EVERY)
     }
 
-    /// One turn. Returns whether there is more to do at once.
+    /// One iteration. Returns whether there is more to do at once.
     fn turn(&mut self, ready: &[(Token, EpollFlags)]) -> Result<bool, GuestError> {
         let now = self.clock.now();
         self.now = now;
@@ -287,17 +284,15 @@ impl Guest<'_> {
             self.core.step(now, core::Event::Clients(all), &mut self.out);
         }
         self.serve();
-        let unread = self.read()?;
-        self.act(rung);
-        self.execute_actions();
-        let more = self.deliver();
+        let more = self.run_core(rung)?;
+        self.peers.dial_and_send(self.now, &self.poll, &mut self.counters);
         self.trace.end_turn();
         self.connections.flush(&self.poll);
         if !self.registers.has_bell() {
             // Without its host the guest cannot propose. Save its clients the wait for `T_resend`.
             self.connections.hang_up();
         }
-        Ok(unread || more || self.connections.has_ready() || !self.out.is_empty())
+        Ok(more || self.connections.has_ready())
     }
 
     /// Handles expired deadlines, and checks that the store's thread is alive.
@@ -343,50 +338,36 @@ impl Guest<'_> {
         Ok(())
     }
 
-    /// Lets the core read new records. Returns whether there may be more.
-    fn read(&mut self) -> Result<bool, GuestError> {
-        for news in self.peers.take_events() {
-            self.core.step(self.now, news, &mut self.out);
+    /// Tells the core which snapshots are now stored, so that it can claim them.
+    fn on_stored(&mut self, now: Micros) {
+        for checkpoint in self.store.take_stored(&mut self.counters) {
+            self.core.step(now, core::Event::Stored(checkpoint), &mut self.out);
         }
-        let was_at_work = self.core.is_active();
-        let Guest { core, registers, out, connections, counters, trace, clock, now, .. } = self;
-        let mut looking_on = RecordHooks { connections, counters, trace, clock, now };
-        let read =
-            Port::new(*looking_on.now, core, &mut registers.files, out).read(&mut looking_on);
-        let read = match read {
-            Ok(read) => read,
-            Err(why) => {
-                // The pending actions log what led to the failure.
-                self.execute_actions();
-                return Err(match why {
-                    NotRestored::Application => owner::not_restored(self.setup, self.name),
-                    NotRestored::Snapshot => {
-                        GuestError::Snapshot { path: self.setup.paths.cluster_toml() }
-                    }
-                });
-            }
-        };
-        if let Some(writer) = read.damaged {
+    }
+
+    /// Runs the core's turn. Returns whether it has more to do at once.
+    fn run_core(&mut self, rung: bool) -> Result<bool, GuestError> {
+        for event in self.peers.take_events() {
+            self.core.step(self.now, event, &mut self.out);
+        }
+        let look = self.check_host(rung);
+        let (mut port, mut io) = self.split();
+        let turn = port.turn(look, &mut io).map_err(|why| match why {
+            NotRestored::Application => owner::not_restored(self.setup, self.name),
+            NotRestored::Snapshot => GuestError::Snapshot { path: self.setup.paths.cluster_toml() },
+        })?;
+        if let Some(writer) = turn.damaged {
             self.registers.on_damage(writer);
         }
-        if !was_at_work && self.core.is_active() && self.has_lost_its_records() {
+        if turn.records_lost {
             return Err(owner::records_lost(self.setup));
         }
-        Ok(read.more)
+        Ok(turn.more)
     }
 
-    /// Whether the registers are empty although snapshots exist. If the guest continued, its first
-    /// new snapshot would delete them.
-    fn has_lost_its_records(&self) -> bool {
-        let files = &self.registers.files;
-        let mut writers = ServerId::all(self.setup.cluster.n());
-        !self.core.reads_only()
-            && writers.all(|writer| files.copied(writer) == Seq(0))
-            && self.store.has_snapshots()
-    }
-
-    /// Lets the core act on what it knows now.
-    fn act(&mut self, rung: bool) {
+    /// Does the checks that follow a ring, and those that are periodic. Returns whether the core
+    /// should reread the host's hints.
+    fn check_host(&mut self, rung: bool) -> bool {
         let now = self.now;
         let due = now >= self.hints_at;
         if due {
@@ -397,7 +378,7 @@ impl Guest<'_> {
             self.hints_at = now.plus(HINTS_EVERY);
             self.registers.check_full();
         }
-        Port::new(now, &mut self.core, &mut self.registers.files, &mut self.out).act(rung || due);
+        rung || due
     }
 }
 

@@ -29,7 +29,6 @@
 //! | `registers` | the mapped files and the doorbell, across restarts of the host agent |
 //! | `bell` | the connection to the host agent's doorbell |
 //! | `connections` | incoming connections: limits, inboxes, routing of replies |
-//! | `subscriptions` | sends deliveries to subscribers |
 //! | `peers` | outgoing links to other guests, for forwards and snapshot queries |
 //! | `places` | resolves the addresses of guests |
 //! | `rate` | rate limits |
@@ -71,7 +70,6 @@ mod rate;
 mod registers;
 mod setup;
 mod store;
-mod subscriptions;
 mod trace;
 pub mod vm;
 

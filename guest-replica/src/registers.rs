@@ -27,8 +27,10 @@ use crate::counters::Counters;
 use crate::error::GuestError;
 use crate::net::Poll;
 
+/// The mapped read file.
+pub(crate) type ReadFile = Arc<MappedReadOnly>;
 /// The files as this guest maps them.
-pub(crate) type Files = GuestRegisters<Arc<MappedReadOnly>, MappedReadWrite>;
+pub(crate) type Files = GuestRegisters<ReadFile, MappedReadWrite>;
 
 /// The paths of the register files and the doorbell.
 #[derive(Clone)]
@@ -131,7 +133,7 @@ pub(crate) struct Registers {
     inodes: [Inode; 2],
     /// The host's state when this guest began to read (R6).
     host_state: HostState,
-    doorbell: Doorbell,
+    pub(crate) doorbell: Doorbell,
     /// The host no longer uses these files.
     over: bool,
     stuck_logged: bool,
@@ -259,13 +261,6 @@ impl Registers {
     pub(crate) fn drain_bell(&mut self, now: Micros, counters: &mut Counters) {
         if self.doorbell.drain(now, counters) {
             self.on_answer(now, counters);
-        }
-    }
-
-    /// Rings if the host must be rung to see what was written.
-    pub(crate) fn ring_if_needed(&mut self, now: Micros, counters: &mut Counters) {
-        if self.has_bell() && self.files.must_ring() {
-            self.doorbell.ring(now, counters);
         }
     }
 

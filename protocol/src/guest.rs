@@ -14,8 +14,8 @@
 //! | operator | | notes for the log |
 //!
 //! Production, simulator, fuzzer and tests each supply a *driver*, which owns the network, the
-//! clock and the snapshot store. They share the [`port`], which moves events and actions between
-//! the guest and its [`registers`]. No other module touches the registers.
+//! clock and the snapshot store. They share the [`port`], which runs the guest's turn and moves
+//! events and actions between the guest and its [`registers`]. No other module touches those.
 //!
 //! # Where each rule is
 //!
@@ -77,7 +77,7 @@ use crate::signing::Verifier;
 use crate::transfer::Progress;
 use catch_up::CatchUp;
 use claims::PendingClaims;
-pub use events::{Action, Command, Event, Note};
+pub use events::{Action, Command, Event, Note, Receipt};
 use frames::Frames;
 use held::HeldAnswers;
 use pulse::Pulse;
@@ -205,10 +205,19 @@ impl<'a> Guest<'a> {
     /// Handles an event and appends actions to `out`, in execution order. `out` must hold all
     /// pending actions, because this call removes those that became obsolete.
     pub fn step(&mut self, now: Micros, event: Event<'_>, out: &mut Vec<Action>) {
-        let from = out.len();
+        self.handle(now, event, out);
+    }
+
+    /// [`Self::step`], which also says what became of a request in the event.
+    fn handle(&mut self, now: Micros, event: Event<'_>, out: &mut Vec<Action>) -> Receipt {
+        let (from, mut receipt) = (out.len(), Receipt::Other);
         match event {
-            Event::Client(on, client, message) => self.on_client(now, (on, client), message, out),
-            Event::Guest(on, server, message) => self.on_guest(now, (on, server), message, out),
+            Event::Client(on, client, message) => {
+                receipt = self.on_client(now, (on, client), message, out);
+            }
+            Event::Guest(on, server, message) => {
+                receipt = self.on_guest(now, (on, server), message, out);
+            }
             Event::Closed(on) => self.subscriptions.remove(on),
             Event::Connected(client) => self.on_connected(client),
             Event::Disconnected(client) => self.on_disconnected(client),
@@ -254,13 +263,18 @@ impl<'a> Guest<'a> {
             // R9: these two produce only answers that need not wait for the disk.
             Event::Synced { counts, answers_wait } => {
                 self.held.on_synced(counts, answers_wait);
-                return self.held.release_synced(self.config.replica.me, self.core.replica(), out);
+                self.held.release_synced(self.config.replica.me, self.core.replica(), out);
+                return receipt;
             }
-            Event::Writable(on) => return self.on_writable(on, out),
+            Event::Writable(on) => {
+                self.on_writable(on, out);
+                return receipt;
+            }
         }
         if let Some(replica) = self.core.replica() {
             self.held.hold_unsynced(replica, out, from);
         }
+        receipt
     }
 
     /// The replica; `None` while the guest needs a snapshot.

@@ -213,7 +213,7 @@ impl Replica {
     /// Handles an input and appends the actions to `out`, in execution order.
     pub fn step(&mut self, now: Micros, input: Input<'_>, out: &mut Vec<Action>) {
         match input {
-            Input::Order(order) => self.on_order(now, order.into_inner(), out),
+            Input::Order(order) => _ = self.on_order(now, order, out),
             Input::FetchReply(id) => self.on_fetch_reply(id, out),
             Input::Sent(id, ago) => self.on_sent(now, id, ago),
             Input::Forward(server, order) => self.on_forward(now, server, order.into_inner(), out),

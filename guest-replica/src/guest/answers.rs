@@ -1,10 +1,8 @@
 //! Takes messages from the connections' inboxes and passes them to the core, within rate limits and
-//! per-turn budgets. Also answers status and trace queries, and sends deliveries to subscribers.
+//! per-turn budgets. Also answers status and trace queries.
 
-use protocol::guest::Event;
-use protocol::guest::port::Port;
+use protocol::guest::{Event, Receipt};
 use protocol::messages::{OrderMessage, Status, ToClient, ToGuest, ToServer};
-use protocol::replica::Replica;
 use protocol::trace::Moment;
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{ClientId, Micros, ServerId};
@@ -13,19 +11,17 @@ use super::Guest;
 use crate::connections::{Cost, Message};
 use crate::limits::{MESSAGES_PER_TURN, PIECES_PER_TURN, SIGNATURES_PER_TURN};
 use crate::net::Token;
-use crate::subscriptions::Counted;
 
 impl Guest<'_> {
     /// Handles a fair share of each connection's messages.
     pub(super) fn serve(&mut self) {
         while let Some(event) = self.connections.next_client_event() {
-            self.step(event);
+            self.receive(event);
         }
         // These budgets keep snapshot transfers and signature checks from delaying other requests.
         let mut left = [PIECES_PER_TURN, SIGNATURES_PER_TURN];
         for token in self.connections.take_ready() {
             let (before, mut passed_over, mut rests) = (left, false, None);
-            let forged = self.core.counters().orders_forged;
             for _ in 0..MESSAGES_PER_TURN {
                 if let Some(client) = self.connections.next_requester(token)
                     && let Err(until) = self.check_rate(client)
@@ -47,9 +43,8 @@ impl Guest<'_> {
                     self.counters.signatures_checked += u64::from(cost == Cost::Signature);
                 }
                 let Some(message) = self.connections.next_message(token) else { break };
-                self.handle(token, message);
-                if self.core.counters().orders_forged > forged {
-                    break; // One a turn is enough.
+                if self.handle(token, message) == Receipt::Forged {
+                    break; // A connection gets one forgery checked in each turn.
                 }
             }
             match rests {
@@ -71,10 +66,10 @@ impl Guest<'_> {
         self.forgeries.check(self.now, from.index()).is_ok()
     }
 
-    fn handle(&mut self, token: Token, message: Message) {
+    fn handle(&mut self, token: Token, message: Message) -> Receipt {
         #[cfg(feature = "faulty-guest")]
         if self.connections.faulty.ignores(&message) {
-            return;
+            return Receipt::Other;
         }
         match message {
             // The host is of an older release. The client will resend it with its own signature.
@@ -83,35 +78,36 @@ impl Guest<'_> {
                 if !order.path().is_empty() && !self.registers.files.takes_paths() => {}
             Message::Status => self.answer_status(token),
             Message::Trace(from) => self.answer_trace(token, from),
-            Message::Guest(from, message) => self.handle_guest(token, from, message),
-            Message::Client(client, message) => self.handle_client(token, client, message),
+            Message::Guest(from, message) => return self.handle_guest(token, from, message),
+            Message::Client(client, message) => return self.handle_client(token, client, message),
         }
+        Receipt::Other
     }
 
-    fn handle_guest(&mut self, token: Token, from: ServerId, message: ToGuest) {
+    fn handle_guest(&mut self, token: Token, from: ServerId, message: ToGuest) -> Receipt {
         match &message {
             // A correct guest checks signatures before it forwards, so ignore a source of
             // forgeries.
             ToGuest::Forward(order) if order.is_signed() && !self.may_forward(from) => {
                 self.counters.forwards_unheard += 1;
-                return;
+                return Receipt::Other;
             }
             ToGuest::Forward(_) => self.counters.forwards_received += 1,
             // The peer will ask again.
             ToGuest::Fetch { .. } if !self.connections.has_room(token) => {
                 self.counters.pieces_dropped += 1;
-                return;
+                return Receipt::Other;
             }
             _ => {}
         }
-        let forged = self.core.counters().orders_forged;
-        self.step(Event::Guest(token, from, message));
-        if self.core.counters().orders_forged > forged {
+        let receipt = self.receive(Event::Guest(token, from, message));
+        if receipt == Receipt::Forged {
             self.forgeries.take(self.now, from.index());
         }
+        receipt
     }
 
-    fn handle_client(&mut self, token: Token, client: ClientId, message: ToServer) {
+    fn handle_client(&mut self, token: Token, client: ClientId, message: ToServer) -> Receipt {
         match &message {
             ToServer::Order(order) => {
                 self.connections.route(client, token);
@@ -119,13 +115,6 @@ impl Guest<'_> {
                 let id = order.id;
                 self.trace.note(|| Moment::Received(id));
                 self.rate.take(self.now, client.index());
-                let taken = |guest: &Guest<'_>| guest.core.replica().map(Replica::orders_taken);
-                let before = taken(self);
-                self.step(Event::Client(token, client, message));
-                if self.core.is_active() && taken(self) == before {
-                    self.useless.take(self.now, client.index());
-                }
-                return;
             }
             ToServer::Sent { .. } => self.connections.route(client, token),
             ToServer::FetchReply { .. } | ToServer::FetchDelivery { .. } => {
@@ -135,7 +124,7 @@ impl Guest<'_> {
                 // Queue nothing more for a client that does not read its replies.
                 if !self.connections.has_room(token) {
                     self.counters.dropped_replies += 1;
-                    return;
+                    return Receipt::Other;
                 }
             }
             ToServer::Subscribe { from, messages, bytes } => {
@@ -143,21 +132,16 @@ impl Guest<'_> {
             }
             _ => {}
         }
-        self.step(Event::Client(token, client, message));
-    }
-
-    fn step(&mut self, event: Event<'_>) {
-        let before = self.out.len();
-        self.core.step(self.now, event, &mut self.out);
-        if self.out.len() > before {
-            self.execute_replies(before);
+        let receipt = self.receive(Event::Client(token, client, message));
+        if matches!(receipt, Receipt::Useless | Receipt::Forged) {
+            self.useless.take(self.now, client.index());
         }
+        receipt
     }
 
-    /// Sends pending deliveries to subscribers. Returns whether more can be sent at once.
-    pub(super) fn deliver(&mut self) -> bool {
-        Port::new(self.now, &mut self.core, &mut self.registers.files, &mut self.out)
-            .deliver(&mut Counted(&mut self.connections, &mut self.counters))
+    fn receive(&mut self, event: Event<'_>) -> Receipt {
+        let (mut port, mut io) = self.split();
+        port.receive(event, &mut io)
     }
 
     fn answer_trace(&mut self, token: Token, from: u64) {

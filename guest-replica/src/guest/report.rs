@@ -39,37 +39,37 @@ impl Guest<'_> {
         let Some((progress, source)) = self.core.transfer() else { return };
         transfer.log(now, "fetching a snapshot", progress, source);
     }
+}
 
-    /// Logs what the core noted.
-    pub(super) fn log(&mut self, now: Micros, note: &Note) {
-        match note {
-            Note::Active { delivered, .. } => tracing::info!(%delivered, "caught up; now active"),
-            Note::FellBehind { writer, delivered } => {
-                self.transfer = Some(Transfer { began: now, log_at: now.plus(TRANSFER_LOG_EVERY) });
-                tracing::warn!(
-                    %writer,
-                    %delivered,
-                    "fell behind: unread records were reclaimed; catching up from a snapshot"
-                );
+/// Logs what the core noted, and keeps track of the `transfer`.
+pub(super) fn log_note(now: Micros, note: &Note, servers: usize, transfer: &mut Option<Transfer>) {
+    match note {
+        Note::Active { delivered, .. } => tracing::info!(%delivered, "caught up; now active"),
+        Note::FellBehind { writer, delivered } => {
+            *transfer = Some(Transfer { began: now, log_at: now.plus(TRANSFER_LOG_EVERY) });
+            tracing::warn!(
+                %writer,
+                %delivered,
+                "fell behind: unread records were reclaimed; catching up from a snapshot"
+            );
+        }
+        Note::Wants(stable) => {
+            tracing::info!(term = %stable.term, batch = %stable.batch.0, "need a snapshot");
+        }
+        Note::Got(progress, source) => {
+            if let Some(transfer) = transfer.take() {
+                transfer.log(now, "got a snapshot", *progress, *source);
             }
-            Note::Wants(stable) => {
-                tracing::info!(term = %stable.term, batch = %stable.batch.0, "need a snapshot");
-            }
-            Note::Got(progress, source) => {
-                if let Some(transfer) = self.transfer.take() {
-                    transfer.log(now, "got a snapshot", *progress, *source);
-                }
-            }
-            Note::Restored { checkpoint, delivered } => {
-                tracing::info!(
-                    batch = %checkpoint.batch.0,
-                    %delivered,
-                    "restored from a snapshot; reading the records that follow it"
-                );
-            }
-            Note::Left(term, reason) => {
-                log_left(*term, term.sequencer(self.setup.cluster.n()), *reason);
-            }
+        }
+        Note::Restored { checkpoint, delivered } => {
+            tracing::info!(
+                batch = %checkpoint.batch.0,
+                %delivered,
+                "restored from a snapshot; reading the records that follow it"
+            );
+        }
+        Note::Left(term, reason) => {
+            log_left(*term, term.sequencer(servers), *reason);
         }
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber, ServerId};
 
-use super::{Action, Connection, Core, Guest};
+use super::{Action, Connection, Core, Guest, Receipt};
 use crate::messages::{OrderMessage, Refusal, ToClient, ToGuest, ToServer};
 use crate::replica::{Input, Lookup};
 use crate::roster::slots::Standing;
@@ -61,12 +61,13 @@ impl Guest<'_> {
         (on, client): (Connection, ClientId),
         message: ToServer,
         out: &mut Vec<Action>,
-    ) {
+    ) -> Receipt {
         let id = |session, count| OrderId { client, session, count };
         match message {
             // R6: a request that cannot be proposed is dropped. Its client resends it.
+            ToServer::Order(_) if self.reads_only && self.is_active() => return Receipt::Useless,
             ToServer::Order(_) if self.reads_only => {}
-            ToServer::Order(order) => self.on_order(now, on, order, out),
+            ToServer::Order(order) => return self.on_order(now, on, order, out),
             // The client asks for its last request, but the streams may still be incomplete.
             ToServer::FetchReply { session: 0, .. } if self.reads_only => {}
             ToServer::FetchReply { session, count } => {
@@ -92,6 +93,7 @@ impl Guest<'_> {
             // The driver answers these; see `status`.
             ToServer::Status | ToServer::Trace { .. } => {}
         }
+        Receipt::Other
     }
 
     fn on_order(
@@ -100,19 +102,23 @@ impl Guest<'_> {
         on: Connection,
         order: OrderMessage,
         out: &mut Vec<Action>,
-    ) {
+    ) -> Receipt {
         let Some(replica) = self.core.active_replica() else {
-            // Nor is its signature checked.
+            // The signature of a dropped request is not checked.
             self.counters.not_at_work += 1;
-            return;
+            return Receipt::Other;
         };
         let OrderId { session, count, .. } = order.id;
         match replica.check(&self.config.verifier, order) {
-            Ok(order) => replica.step(now, Input::Order(order), out),
+            Ok(order) => match replica.on_order(now, order, out) {
+                true => Receipt::Taken,
+                false => Receipt::Useless,
+            },
             Err(Forged) => {
                 self.counters.orders_forged += 1;
                 let reason = Refusal::BadSignature;
                 out.push(Action::Reply(on, ToClient::Refused { session, count, reason }));
+                Receipt::Forged
             }
         }
     }
@@ -146,7 +152,7 @@ impl Guest<'_> {
         (on, server): (Connection, ServerId),
         message: ToGuest,
         out: &mut Vec<Action>,
-    ) {
+    ) -> Receipt {
         match message {
             ToGuest::Forward(_) if self.reads_only => {}
             // Skip the signature check, so that repeated forwards stay cheap.
@@ -155,7 +161,10 @@ impl Guest<'_> {
             }
             ToGuest::Forward(order) => match self.config.verifier.check(order) {
                 Ok(order) => self.pass_message(now, Input::Forward(server, order), out),
-                Err(Forged) => self.counters.orders_forged += 1,
+                Err(Forged) => {
+                    self.counters.orders_forged += 1;
+                    return Receipt::Forged;
+                }
             },
             // Answer from memory, or else from the store, which holds all that this server may have
             // claimed.
@@ -169,5 +178,6 @@ impl Guest<'_> {
             // Answers belong on connections that this guest opened.
             ToGuest::Piece { .. } | ToGuest::Gone { .. } => {}
         }
+        Receipt::Other
     }
 }

@@ -89,6 +89,20 @@ pub enum Event<'a> {
     },
 }
 
+/// What became of the request in an event. A driver limits rates by it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Receipt {
+    /// The replica holds a client's request that it did not have.
+    Taken,
+    /// An active guest had no use for a client's request: it is known, or over a limit.
+    Useless,
+    /// A direct or forwarded request has an invalid signature.
+    Forged,
+    /// Any other event, or a request that the guest was not ready for.
+    Other,
+}
+
 /// An output of the guest, for the driver to carry out.
 #[derive(Debug)]
 pub enum Action {

@@ -1,15 +1,11 @@
 //! Moves events and actions between a [`Guest`] and its registers, for all drivers. The port has
-//! no state, and changes the guest only through [`Guest::step`].
+//! no state, and changes the guest only through events.
 //!
-//! In each turn, a driver
-//!
-//! 1. passes the events of its network and store to [`Guest::step`],
-//! 2. calls [`Port::read`] and [`Port::act`],
-//! 3. passes each [`Action::Write`] to [`Port::write`], and calls [`Port::write_waiting`],
-//! 4. rings if [`GuestRegisters::must_ring`] says so, and calls [`Port::rung`],
-//! 5. carries out the other actions, and calls [`Port::deliver`].
+//! A driver passes each message to [`Port::receive`], and then runs a [`Port::turn`]. The other
+//! methods are the steps of that turn.
 
 mod status;
+mod turn;
 
 use shared_registers::ids::{Micros, Seq, ServerId};
 use shared_registers::record::Record;
@@ -21,6 +17,7 @@ use crate::limits::{DELIVERIES_PER_TURN, RECORDS_PER_PASS};
 use crate::messages::ToClient;
 use crate::replica::Replica;
 pub use status::status;
+pub use turn::{Driver, Turn};
 
 /// The actions that an event caused, including the answers that wait for the disk.
 pub type Results<'r, 'a> = &'r mut dyn Iterator<Item = &'a Action>;
@@ -35,6 +32,9 @@ pub trait Watch {
         now
     }
 
+    /// Called when the guest's own votes have committed a batch (P8). [`Self::after`] follows.
+    fn on_own_votes(&mut self) {}
+
     /// Lets the driver carry out pending actions early, except for frame writes.
     fn flush_actions(&mut self, _: &mut Vec<Action>) {}
 }
@@ -44,9 +44,9 @@ impl Watch for () {}
 
 /// The connections that deliveries go to.
 pub trait Connections {
-    /// Whether there is such a connection still.
+    /// Whether the connection is still open.
     fn is_open(&self, to: Connection) -> bool;
-    /// Whether it can be sent something now.
+    /// Whether the connection can take a message now.
     fn has_room(&self, to: Connection) -> bool;
     /// Sends a delivery or `TOO_OLD`.
     fn send(&mut self, to: Connection, message: ToClient);
@@ -194,6 +194,7 @@ impl<'p, 'a, R: Words, W: WordsMut> Port<'p, 'a, R, W> {
         let (before, from) = (progress(self.guest), self.out.len());
         self.step(Event::Rung { votes_count: self.registers.votes_count_at_once() });
         if progress(self.guest) != before {
+            watch.on_own_votes();
             self.show(from, watch);
         }
     }

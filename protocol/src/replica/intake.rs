@@ -36,7 +36,14 @@ impl Replica {
         id.count > done.saturating_add(EARLY_ORDERS)
     }
 
-    pub(super) fn on_order(&mut self, now: Micros, order: OrderMessage, out: &mut Vec<Action>) {
+    /// Handles a request from its client. Returns whether the pool took it as a new one.
+    pub(crate) fn on_order(
+        &mut self,
+        now: Micros,
+        order: CheckedOrder,
+        out: &mut Vec<Action>,
+    ) -> bool {
+        let order = order.into_inner();
         let (id, client) = (order.id, order.id.client);
         match self.verdict(id) {
             Verdict::Delivered => {
@@ -50,25 +57,38 @@ impl Replica {
                 if backup && !order.is_signed() && self.probation.holds(client) {
                     out.push(Action::ToClient(client, ToClient::Sign));
                 }
-                self.hold_and_forward(now, order, out);
+                return self.hold_and_forward(now, order, out) == Offered::Taken;
             }
             Verdict::Unknown => {}
         }
+        false
     }
 
     /// Holds and forwards a request that its client sent directly or signed.
-    fn hold_and_forward(&mut self, now: Micros, order: OrderMessage, out: &mut Vec<Action>) {
+    fn hold_and_forward(
+        &mut self,
+        now: Micros,
+        order: OrderMessage,
+        out: &mut Vec<Action>,
+    ) -> Offered {
         let client = order.id.client;
         let source =
             if order.is_signed() { Source::Signed(client) } else { Source::Client(client) };
         // P3: it goes on to the sequencer at once.
         let backup = !self.is_sequencer() && !broken(Canary::P3Forward);
         let forward = backup.then(|| order.clone());
-        let taken = self.hold(now, source, order);
-        if let Some(order) = forward.filter(|_| taken) {
+        let offered = self.hold(now, source, order);
+        let is_due = match offered {
+            Offered::Taken => true,
+            // What was forwarded may have been lost, or its copy refused.
+            Offered::Known(last) => now.since(last) >= Micros(FORWARD_AGAIN_US),
+            Offered::Full => false,
+        };
+        if let Some(order) = forward.filter(|_| is_due) {
             self.counters.orders_forwarded += 1;
             out.push(Action::Forward(self.term.sequencer(self.config.n), order));
         }
+        offered
     }
 
     pub(super) fn on_forward(
@@ -89,16 +109,17 @@ impl Replica {
         }
     }
 
-    /// Holds a request, within its source's limits. Returns whether it is to be forwarded.
-    fn hold(&mut self, now: Micros, source: Source, order: OrderMessage) -> bool {
+    /// Holds a request, within its source's limits.
+    fn hold(&mut self, now: Micros, source: Source, order: OrderMessage) -> Offered {
         let id = order.id;
         let large = order.payload.len() > self.config.max_payload_bytes;
         if self.is_far(id) || large || !well_formed(&order, self.config.n) {
             self.counters.orders_over_limit += 1;
-            return false;
+            return Offered::Full;
         }
         let ledger = &self.ledger;
-        match self.pool.offer(source, order, now, |id| ledger.verdict(id)) {
+        let offered = self.pool.offer(source, order, now, |id| ledger.verdict(id));
+        match offered {
             Offered::Taken => {
                 self.counters.orders_taken += 1;
                 match source {
@@ -107,18 +128,11 @@ impl Replica {
                     }
                     Source::Server(_) => self.sequencing.recheck_forwarded(),
                 }
-                true
             }
-            Offered::Known(last) => {
-                self.counters.orders_known += 1;
-                // What was forwarded may have been lost, or its copy refused.
-                now.since(last) >= Micros(FORWARD_AGAIN_US)
-            }
-            Offered::Full => {
-                self.counters.orders_over_limit += 1;
-                false
-            }
+            Offered::Known(_) => self.counters.orders_known += 1,
+            Offered::Full => self.counters.orders_over_limit += 1,
         }
+        offered
     }
 
     /// P3: every request that its client sent directly goes to the new sequencer too.

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use protocol::application::{Application, Log};
-use protocol::guest::port::{self, Port, Watch};
+use protocol::guest::port::{self, Connections, Driver, Port, Watch};
 use protocol::guest::{Action, Config, Connection, Event, Guest};
 use protocol::limits::PIECE_BYTES;
 use protocol::messages::{self, OrderMessage, Status, ToClient, ToGuest, ToServer};
@@ -23,7 +23,7 @@ use shared_registers::record::{Body, Record};
 use crate::bodies::encoded;
 use crate::hosts::{Hosts, Shape, id};
 use crate::keys::{CLUSTER, verifier};
-use crate::memory::FaultyWords;
+use crate::memory::{FaultyWords, Memory};
 
 /// The initial `T_change`.
 pub const CHANGE_MS: u64 = 100;
@@ -103,12 +103,45 @@ pub struct Guests {
     seats: Vec<GuestSlot>,
 }
 
-/// Counts what is read.
-struct Count(usize);
+/// A driver that only collects. Its actions reach other guests when the port is done.
+#[derive(Default)]
+struct Collector {
+    actions: Vec<Action>,
+    /// Whether the guest has read or written a record.
+    used_registers: bool,
+}
 
-impl Watch for Count {
+impl Driver for Collector {
+    fn execute(&mut self, action: Action) -> Option<Event<'static>> {
+        self.actions.push(action);
+        None
+    }
+
+    /// These hosts never sleep.
+    fn ring(&mut self) {}
+
+    fn after_write(&mut self, _: Seq) {
+        self.used_registers = true;
+    }
+}
+
+impl Watch for Collector {
     fn before(&mut self, _: &Record<'_>) {
-        self.0 += 1;
+        self.used_registers = true;
+    }
+}
+
+impl Connections for Collector {
+    fn is_open(&self, _: Connection) -> bool {
+        true
+    }
+
+    fn has_room(&self, _: Connection) -> bool {
+        true
+    }
+
+    fn send(&mut self, to: Connection, message: ToClient) {
+        self.execute(Action::Reply(to, message));
     }
 }
 
@@ -261,35 +294,44 @@ impl Guests {
         }
     }
 
-    /// Lets a guest read and act. Returns whether it did anything.
+    /// Gives a guest a whole turn. Returns whether it did anything.
     pub fn turn(&mut self, i: usize) -> bool {
-        self.read(i) | self.act(i)
+        self.drive(i, |port, driver| {
+            let turn = port.turn(true, driver).expect("a claimed snapshot is valid");
+            assert_eq!(turn.damaged, None, "a host exposed a damaged record");
+            turn.more
+        })
     }
 
-    /// A guest reads, once. Returns whether there was anything.
+    /// A turn in which the guest reads but does not act. Returns whether there was anything.
     pub fn read(&mut self, i: usize) -> bool {
-        let (now, mut count, mut out) = (self.now(), Count(0), Vec::new());
-        let Some(guest) = &mut self.seats[i].guest else { return false };
-        let read = Port::new(now, guest, self.hosts.guest(i), &mut out).read(&mut count);
-        let read = read.expect("a claimed snapshot is valid");
-        assert_eq!(read.damaged, None, "a host exposed a damaged record");
-        self.apply_actions(i, out) | read.more | (count.0 > 0)
+        self.drive(i, |port, driver| {
+            let read = port.read(driver).expect("a claimed snapshot is valid");
+            assert_eq!(read.damaged, None, "a host exposed a damaged record");
+            port.finish_turn(driver) || read.more
+        })
     }
 
-    /// Lets a guest check its host's notices and act. Returns whether it did anything.
+    /// A turn in which the guest acts but does not read. Returns whether it did anything.
     pub fn act(&mut self, i: usize) -> bool {
-        let (now, mut out) = (self.now(), Vec::new());
+        self.drive(i, |port, driver| {
+            port.act(true);
+            port.finish_turn(driver)
+        })
+    }
+
+    /// Does `work` with a guest that is up, and applies its actions. Returns whether the guest did
+    /// anything, or `work` says that it has more to do.
+    fn drive(
+        &mut self,
+        i: usize,
+        work: impl FnOnce(&mut Port<'_, 'static, Memory, Memory>, &mut Collector) -> bool,
+    ) -> bool {
+        let (now, mut driver, mut out) = (self.now(), Collector::default(), Vec::new());
         let Some(guest) = &mut self.seats[i].guest else { return false };
-        Port::new(now, guest, self.hosts.guest(i), &mut out).act(true);
-        let any = self.apply_actions(i, out);
-        if let Some(guest) = &mut self.seats[i].guest {
-            let mut out = Vec::new();
-            let mut port = Port::new(now, guest, self.hosts.guest(i), &mut out);
-            port.write_waiting();
-            port.rung(&mut ());
-            self.apply_actions(i, out);
-        }
-        any
+        let more = work(&mut Port::new(now, guest, self.hosts.guest(i), &mut out), &mut driver);
+        assert!(out.is_empty(), "actions are left after the turn: {out:?}");
+        self.apply_actions(i, driver.actions) || driver.used_registers || more
     }
 
     /// Time passes, a millisecond at a time.
@@ -320,10 +362,10 @@ impl Guests {
 impl Guests {
     /// Passes an event to a guest, if it is up. Returns whether the guest produced actions.
     pub fn step(&mut self, i: usize, event: Event<'_>) -> bool {
-        let (now, mut out) = (self.now(), Vec::new());
-        let Some(guest) = &mut self.seats[i].guest else { return false };
-        guest.step(now, event, &mut out);
-        self.apply_actions(i, out)
+        self.drive(i, |port, driver| {
+            port.receive(event, driver);
+            port.finish_turn(driver)
+        })
     }
 
     /// Passes a client's message to a guest.
@@ -366,15 +408,9 @@ impl Guests {
     }
 
     fn apply_actions(&mut self, i: usize, out: Vec<Action>) -> bool {
-        let (now, any) = (self.now(), !out.is_empty());
+        let any = !out.is_empty();
         for action in out {
             match action {
-                Action::Write { seq, body } => {
-                    if let Some(guest) = &mut self.seats[i].guest {
-                        Port::new(now, guest, self.hosts.guest(i), &mut Vec::new())
-                            .write(seq, body);
-                    }
-                }
                 Action::ToClient(client, answer) => self.answer(i, client, answer),
                 Action::Reply(on, answer) => self.answer(i, ClientId(on as u32), answer),
                 Action::News(client, news) => {
@@ -409,7 +445,8 @@ impl Guests {
                     self.step(i, Event::Loaded(digest, found));
                 }
                 Action::Checked { whole, .. } => assert!(whole, "the disk altered a snapshot"),
-                Action::Note(_) | Action::Port(_) => {}
+                Action::Note(_) => {}
+                Action::Write { .. } | Action::Port(_) => unreachable!("the port executes these"),
             }
         }
         any

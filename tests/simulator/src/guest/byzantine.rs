@@ -236,8 +236,6 @@ impl Byzantine {
     /// Returns what the driver does in place of `action`. Frames wait for [`Self::write_frames`].
     pub(super) fn rewrite_action(&mut self, mut action: Action) -> Option<Action> {
         match action {
-            Action::Write { .. } if self.silent => self.resync = true,
-            Action::Write { ref body, .. } => self.rewrite(body),
             Action::ToClient(_, ref mut answer) | Action::Reply(_, ref mut answer) => {
                 self.corrupt_message(answer);
             }
@@ -251,7 +249,15 @@ impl Byzantine {
             }
             _ => {}
         }
-        (!matches!(action, Action::Write { .. } | Action::Note(_))).then_some(action)
+        (!matches!(action, Action::Note(_))).then_some(action)
+    }
+
+    /// Takes a frame of the core, and queues whatever the attacker writes in its place.
+    pub(super) fn take_frame(&mut self, body: &[u8]) {
+        match self.silent {
+            true => self.resync = true,
+            false => self.rewrite(body),
+        }
     }
 
     /// Writes the rewritten frames and those of the schemes.

@@ -7,6 +7,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `driver` | runs the core |
+//! | `outputs` | executes the core's actions |
 //! | `report` | events for the history |
 //! | [`strategies`] | attacks as data, and how a seed selects them |
 //! | `byzantine` | applies the strategies to inputs and actions |
@@ -25,6 +26,7 @@ mod driver;
 mod lies;
 mod network;
 mod openings;
+mod outputs;
 mod report;
 mod rewrite;
 mod schemes;

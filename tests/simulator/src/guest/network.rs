@@ -1,9 +1,7 @@
 //! The payload network as a guest's core sees it. There is one connection per client and per other
-//! guest. A connection is writable unless an attacker keeps the guest silent.
+//! guest.
 
-use protocol::guest::port::Connections;
-use protocol::guest::{Action, Connection};
-use protocol::messages::ToClient;
+use protocol::guest::Connection;
 use shared_registers::ids::{ClientId, ServerId};
 
 /// The connection id of a client.
@@ -19,24 +17,4 @@ pub(super) fn client_of(on: Connection) -> ClientId {
 /// The guest on this connection.
 pub(super) fn server_of(on: Connection) -> ServerId {
     ServerId(on as u16)
-}
-
-/// The network, for deliveries.
-pub(super) struct Network {
-    pub(super) full: bool,
-    pub(super) sent: Vec<Action>,
-}
-
-impl Connections for Network {
-    fn is_open(&self, _: Connection) -> bool {
-        true
-    }
-
-    fn has_room(&self, _: Connection) -> bool {
-        !self.full
-    }
-
-    fn send(&mut self, to: Connection, message: ToClient) {
-        self.sent.push(Action::Reply(to, message));
-    }
 }

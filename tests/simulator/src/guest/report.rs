@@ -1,12 +1,11 @@
 //! Observes a correct guest's core, and reports its progress and queue lengths to the history.
 
-use protocol::guest::port::{Results, Watch};
 use protocol::guest::{Guest, Note};
 use protocol::limits::{FRAMES_QUEUED, MAX_CREDIT_BYTES, MAX_CREDIT_MESSAGES};
 use protocol::messages::{Body, ToClient};
 use protocol::replica::{Lookup, Replica};
 use shared_registers::crypto::Digest;
-use shared_registers::ids::{Micros, OrderNumber, ServerId};
+use shared_registers::ids::{OrderNumber, ServerId};
 use shared_registers::record::Checkpoint;
 
 use super::{GuestConfig, GuestOutput};
@@ -28,16 +27,20 @@ pub(super) struct Reporter {
     /// The longest that each queue has been.
     longest: HighWaterMarks,
     noted: Reported,
-    /// The effects that the driver has not passed on yet.
-    pub(super) notes: Vec<GuestOutput>,
 }
 
-impl Watch for Reporter {
-    fn after(&mut self, now: Micros, replica: &Replica, _: Results<'_, '_>) -> Micros {
+impl Reporter {
+    pub(super) fn new(config: &GuestConfig) -> Reporter {
+        let (longest, noted) = Default::default();
+        Reporter { config: config.clone(), longest, noted }
+    }
+
+    /// Reports what the replica has delivered, committed and found stable since the last call.
+    pub(super) fn report_progress(&mut self, replica: &Replica, out: &mut Vec<GuestOutput>) {
         if !self.config.strategies.is_empty() {
-            return now;
+            return;
         }
-        let (server, noted, out) = (self.config.me, &mut self.noted, &mut self.notes);
+        let (server, noted) = (self.config.me, &mut self.noted);
         while noted.delivered < replica.last_delivered() {
             noted.delivered = noted.delivered.next();
             let Lookup::Found(ToClient::Delivery(delivery)) =
@@ -69,14 +72,6 @@ impl Watch for Reporter {
         {
             noted.settled = Some(stable.cut.clone());
         }
-        now
-    }
-}
-
-impl Reporter {
-    pub(super) fn new(config: &GuestConfig) -> Reporter {
-        let (longest, noted, notes) = Default::default();
-        Reporter { config: config.clone(), longest, noted, notes }
     }
 
     /// Reports the loss or restoration of the replica to the history.

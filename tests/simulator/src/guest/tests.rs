@@ -446,7 +446,7 @@ fn who_garbles_forwards_what_the_sequencers_host_refuses() {
 fn a_frame_is_rewritten_before_between_and_after_its_hosts_looks() {
     let mut stage = TestCluster::new(1, &[Attack::Abuse(Abuse::Rewrite)], &Script::default());
     let (read, write) = stage.hosts.files(1);
-    let guest = stage.guests[1].attacker.as_mut().expect("it is broken into");
+    let guest = stage.guests[1].io.attacker.as_mut().expect("it is broken into");
     let look = |word| write.load(word, Ordering::SeqCst);
     let [before, between, after] = [200, 201, 202];
     guest.rewrite_word(before, 0);

@@ -1,0 +1,195 @@
+//! The [`Driver`] of a real guest. The core's actions go in. Messages, store operations, rings of
+//! the doorbell, trace points and log lines come out.
+
+use protocol::guest::port::{self, Driver, Port, Results, Watch};
+use protocol::guest::{Action, Event, Note};
+use protocol::messages::{ServerFrame, ToClient, ToGuest};
+use protocol::replica::Replica;
+use protocol::trace::Moment;
+use protocol::transfer;
+use shared_registers::ids::{ClientId, Micros, Seq};
+use shared_registers::record::Record;
+use shared_registers::words::MappedReadWrite;
+
+use super::report::{Transfer, log_note};
+use super::{Clock, Guest};
+use crate::bell::Doorbell;
+use crate::connections::Connections;
+use crate::counters::Counters;
+use crate::net::Token;
+use crate::peers::Peers;
+use crate::registers::ReadFile;
+use crate::store::Store;
+use crate::trace::Trace;
+
+/// The parts of a [`Guest`] that do its I/O.
+pub(super) struct Io<'g> {
+    connections: &'g mut Connections,
+    peers: &'g mut Peers,
+    store: &'g mut Store,
+    doorbell: &'g mut Doorbell,
+    counters: &'g mut Counters,
+    trace: &'g mut Trace,
+    transfer: &'g mut Option<Transfer>,
+    clock: &'g Clock,
+    now: &'g mut Micros,
+    application: &'g str,
+    servers: usize,
+}
+
+impl<'a> Guest<'a> {
+    /// Borrows the core with its registers, and all the rest as its driver.
+    pub(super) fn split(&mut self) -> (Port<'_, 'a, ReadFile, MappedReadWrite>, Io<'_>) {
+        let port = Port::new(self.now, &mut self.core, &mut self.registers.files, &mut self.out);
+        let io = Io {
+            connections: &mut self.connections,
+            peers: &mut self.peers,
+            store: &mut self.store,
+            doorbell: &mut self.registers.doorbell,
+            counters: &mut self.counters,
+            trace: &mut self.trace,
+            transfer: &mut self.transfer,
+            clock: &self.clock,
+            now: &mut self.now,
+            application: self.name,
+            servers: self.setup.cluster.n(),
+        };
+        (port, io)
+    }
+}
+
+impl Driver for Io<'_> {
+    fn execute(&mut self, action: Action) -> Option<Event<'static>> {
+        match action {
+            Action::Write { .. } | Action::Port(_) => unreachable!("the port executes these"),
+            Action::ToClient(client, message) => self.reply_on_route(client, &message),
+            Action::Reply(token, message) => _ = self.reply(token, &message),
+            Action::News(client, news) => self.connections.send_news(client, news, self.counters),
+            Action::Private(token) => {
+                let sent = self.connections.send_frame(token, &ServerFrame::Private);
+                self.counters.dropped_replies += u64::from(sent.is_none());
+            }
+            Action::Forward(to, order) => self.peers.forward(to, order, self.counters),
+            Action::Ask(source, question) => self.peers.ask(source, &question),
+            Action::Piece(token, piece) => self.send_piece(token, &piece),
+            Action::StoredPiece(token, digest, from) => {
+                let piece = transfer::answer(digest, from, self.store.piece_of(&digest, from));
+                self.send_piece(token, &piece);
+            }
+            Action::Store(snapshot) => self.store.put(snapshot),
+            Action::Settle(at) => self.store.settle(at),
+            Action::Load { digest, size } => {
+                return Some(Event::Loaded(digest, self.store.load(&digest, size)));
+            }
+            Action::Checked { digest, bytes, whole } => {
+                self.store.on_checked(digest, whole);
+                match whole {
+                    true => self.counters.snapshot_bytes_loaded += bytes,
+                    false => self.counters.snapshot_files_damaged += 1,
+                }
+            }
+            Action::Note(note) => {
+                if let Note::Active { fresh, .. } = note {
+                    self.store.set_owner(self.application, fresh);
+                }
+                log_note(*self.now, &note, self.servers, self.transfer);
+            }
+        }
+        None
+    }
+
+    fn ring(&mut self) {
+        self.doorbell.ring(*self.now, self.counters);
+    }
+
+    fn has_doorbell(&self) -> bool {
+        self.doorbell.is_answered()
+    }
+
+    fn has_snapshots(&self) -> bool {
+        self.store.has_snapshots()
+    }
+
+    #[cfg(feature = "faulty-guest")]
+    fn before_write(&mut self, body: Vec<u8>) -> Option<Vec<u8>> {
+        self.connections.faulty.write(self.servers, body)
+    }
+
+    fn after_write(&mut self, seq: Seq) {
+        self.trace.note(|| Moment::Written(seq));
+    }
+}
+
+impl Watch for Io<'_> {
+    fn before(&mut self, record: &Record<'_>) {
+        self.trace.read(record);
+    }
+
+    fn after(&mut self, _: Micros, _: &Replica, results: Results<'_, '_>) -> Micros {
+        let mut results = results.peekable();
+        if results.peek().is_some() {
+            self.trace.delivered(results);
+            // The application ran, and may have taken any amount of time.
+            *self.now = self.clock.now();
+        }
+        *self.now
+    }
+}
+
+impl port::Connections for Io<'_> {
+    fn is_open(&self, to: Token) -> bool {
+        self.connections.is_open(to)
+    }
+
+    fn has_room(&self, to: Token) -> bool {
+        self.connections.has_room(to)
+    }
+
+    fn send(&mut self, to: Token, message: ToClient) {
+        match (self.connections.send(to, &message), message) {
+            (Some(bytes), ToClient::Delivery(_)) => {
+                self.counters.deliveries_sent += 1;
+                self.counters.delivery_bytes_sent += bytes;
+            }
+            (Some(_), _) => {}
+            (None, _) => self.counters.dropped_replies += 1,
+        }
+    }
+}
+
+impl Io<'_> {
+    /// Sends a reply on every connection of the client's route.
+    fn reply_on_route(&mut self, client: ClientId, message: &ToClient) {
+        let mut index = 0;
+        while let Some(token) = self.connections.route_of(client, index) {
+            if self.reply(token, message) {
+                self.trace.on_sealed(client, message);
+            }
+            index += 1;
+        }
+        self.counters.dropped_replies += u64::from(index == 0);
+    }
+
+    /// Returns whether the connection took the reply.
+    fn reply(&mut self, token: Token, message: &ToClient) -> bool {
+        let sent = self.connections.send(token, message);
+        match sent {
+            Some(bytes) => {
+                self.counters.replies_sent += 1;
+                self.counters.reply_bytes_sent += bytes;
+            }
+            None => self.counters.dropped_replies += 1,
+        }
+        sent.is_some()
+    }
+
+    fn send_piece(&mut self, token: Token, piece: &ToGuest) {
+        match self.connections.send_to_guest(token, piece) {
+            Some(bytes) => {
+                self.counters.pieces_sent += 1;
+                self.counters.piece_bytes_sent += bytes;
+            }
+            None => self.counters.pieces_dropped += 1,
+        }
+    }
+}

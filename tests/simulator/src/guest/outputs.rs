@@ -1,0 +1,114 @@
+//! The [`Driver`] of a simulated guest. The core's actions go in, and [`GuestOutput`]s come out. In
+//! a compromised guest, the attacker rewrites them first.
+
+use protocol::guest::port::{Connections, Driver, Results, Watch};
+use protocol::guest::{Action, Connection, Event, Note};
+use protocol::messages::ToClient;
+use protocol::replica::Replica;
+use protocol::transfer;
+use shared_registers::ids::{Micros, Seq, ServerId};
+
+use super::GuestOutput;
+use super::byzantine::Byzantine;
+use super::network::{client_of, server_of};
+use super::report::Reporter;
+use super::store::Store;
+use crate::history;
+
+/// Everything of a guest but its cores.
+pub(super) struct Outputs {
+    pub(super) me: ServerId,
+    pub(super) now: Micros,
+    pub(super) attacker: Option<Box<Byzantine>>,
+    pub(super) store: Option<Store>,
+    pub(super) reporter: Reporter,
+    /// The last record that was written, or waits for room.
+    pub(super) written: Seq,
+    /// The core's notes in this turn.
+    pub(super) notes: Vec<Note>,
+    /// What the engine gets at the end of the step.
+    pub(super) out: Vec<GuestOutput>,
+}
+
+impl Outputs {
+    /// The attacker of a compromised guest.
+    pub(super) fn attacker(&mut self) -> &mut Byzantine {
+        self.attacker.as_mut().expect("this guest is compromised")
+    }
+
+    fn disk(&mut self) -> &mut Store {
+        self.store.as_mut().expect("the core uses a store only if there is one")
+    }
+}
+
+impl Driver for Outputs {
+    fn execute(&mut self, action: Action) -> Option<Event<'static>> {
+        let action = match &mut self.attacker {
+            Some(attacker) => attacker.rewrite_action(action)?,
+            None => action,
+        };
+        let (now, out) = (self.now, &mut self.out);
+        match action {
+            Action::Write { .. } | Action::Port(_) => unreachable!("the port executes these"),
+            Action::ToClient(client, answer) => out.push(GuestOutput::ToClient(client, answer)),
+            Action::Reply(on, answer) => out.push(GuestOutput::ToClient(client_of(on), answer)),
+            Action::News(client, news) => out.push(GuestOutput::News(client, news)),
+            Action::Private(_) => unreachable!("no client listens to a private order"),
+            Action::Forward(to, order) => out.push(GuestOutput::ToGuest(to, order)),
+            Action::Ask(to, question) => out.push(GuestOutput::Transfer(to, question)),
+            Action::Piece(on, piece) => out.push(GuestOutput::Transfer(server_of(on), piece)),
+            Action::StoredPiece(on, digest, from) => {
+                let found = self.store.as_ref().and_then(|s| s.disk().piece_of(&digest, from));
+                let piece = transfer::answer(digest, from, found);
+                out.push(GuestOutput::Transfer(server_of(on), piece));
+            }
+            Action::Store(snapshot) => self.disk().put(now, snapshot),
+            Action::Settle(at) => self.store.iter_mut().for_each(|store| store.settle(at)),
+            Action::Load { digest, size } => self.disk().load(now, digest, size),
+            Action::Checked { whole, .. } => assert!(whole, "the disk altered a snapshot"),
+            Action::Note(note) => self.notes.push(note),
+        }
+        None
+    }
+
+    fn ring(&mut self) {
+        self.out.push(GuestOutput::RingHost);
+    }
+
+    fn before_write(&mut self, body: Vec<u8>) -> Option<Vec<u8>> {
+        let Some(attacker) = &mut self.attacker else { return Some(body) };
+        attacker.take_frame(&body);
+        None
+    }
+
+    fn after_write(&mut self, seq: Seq) {
+        self.written = seq;
+    }
+}
+
+impl Watch for Outputs {
+    fn after(&mut self, now: Micros, replica: &Replica, _: Results<'_, '_>) -> Micros {
+        self.reporter.report_progress(replica, &mut self.out);
+        now
+    }
+
+    fn on_own_votes(&mut self) {
+        let (server, upto) = (self.me, self.written);
+        self.out.push(GuestOutput::Note(history::Event::Foresaw { server, upto }));
+    }
+}
+
+/// A connection is writable unless an attacker keeps the guest silent.
+impl Connections for Outputs {
+    fn is_open(&self, _: Connection) -> bool {
+        true
+    }
+
+    fn has_room(&self, _: Connection) -> bool {
+        !self.attacker.as_ref().is_some_and(|attacker| attacker.silent)
+    }
+
+    fn send(&mut self, to: Connection, message: ToClient) {
+        self.execute(Action::Reply(to, message));
+    }
+}
