@@ -90,11 +90,11 @@ pub(crate) async fn measure(program: &Program, seconds: u64) -> Result<Vec<Attac
     let slice = Duration::from_secs(seconds) / rounds as u32;
     let calm = Honest::start(&Spec::new(1, CLIENTS)).await?;
     let mut done = Vec::new();
-    for (name, attacker) in attacks(&calm.own.operator.cluster.timing) {
+    for (name, attacker) in attacks(&calm.cluster.operator.cluster.timing) {
         output::print(&format!("{name} ..."))?;
         done.push(measure_attack(&calm, (name, attacker), program, (rounds, slice)).await?);
     }
-    calm.own.close()?;
+    calm.cluster.close()?;
     output::print(&render(&done))?;
     Ok(done)
 }
@@ -114,8 +114,8 @@ async fn measure_attack(
     let liar = match attacker {
         Attacker::Guest(_) => None,
         Attacker::Client(misbehavior) => Some(Hostile::start(
-            honest.own.dir(),
-            &honest.own.operator.cluster,
+            honest.cluster.dir(),
+            &honest.cluster.operator.cluster,
             CLIENTS,
             misbehavior,
         )?),
@@ -136,27 +136,27 @@ async fn measure_attack(
     let attack = Attack {
         attack: name.to_owned(),
         share: (share * 1000.0).round() / 1000.0,
-        terms: honest.own.ask_all().await?.newest_term()?.0,
+        terms: honest.cluster.ask_all().await?.newest_term()?.0,
         unanswered,
         ignored: honest.ignored().await?,
         attacked: Row { scenario: name.to_owned(), ..attacked },
         fault_free,
     };
-    honest.own.close()?;
+    honest.cluster.close()?;
     Ok(attack)
 }
 
 /// A cluster and its honest clients.
 struct Honest {
-    own: TempCluster,
+    cluster: TempCluster,
     clients: Vec<Client>,
 }
 
 impl Honest {
     async fn start(spec: &Spec) -> Result<Honest> {
-        let own = TempCluster::start(spec).await?;
-        let clients = (0..CLIENTS).map(|client| session::connect(own.dir(), client));
-        Ok(Honest { clients: clients.collect::<Result<_>>()?, own })
+        let cluster = TempCluster::start(spec).await?;
+        let clients = (0..CLIENTS).map(|client| session::connect(cluster.dir(), client));
+        Ok(Honest { clients: clients.collect::<Result<_>>()?, cluster })
     }
 
     /// Sends requests for one slice. Returns how many missed their deadline.

@@ -107,9 +107,9 @@ impl Plan {
     }
 
     /// Connects clients and warms up the cluster.
-    async fn clients(&self, own: &TempCluster, clients: (u32, u32)) -> Result<Group> {
-        let meter = Meter::of(own);
-        let group = Group::connect(own.dir(), &own.operator.cluster, clients, meter)?;
+    async fn clients(&self, cluster: &TempCluster, clients: (u32, u32)) -> Result<Group> {
+        let meter = Meter::of(cluster);
+        let group = Group::connect(cluster.dir(), &cluster.operator.cluster, clients, meter)?;
         let load = Load { requests: WARMUP.min(self.requests), warmup: 0, outstanding: 1 };
         for shape in SHAPES {
             group.measure(shape, load, &mut Tally::new(shape, group.len(), 1)).await?;
@@ -131,18 +131,18 @@ pub(crate) async fn measure(f: usize, requests: u64) -> Result<Measured> {
 
 /// A cluster while it is measured, and its term when that began.
 struct Watched<'a> {
-    own: &'a TempCluster,
+    cluster: &'a TempCluster,
     began: Term,
 }
 
 impl Watched<'_> {
-    async fn begin(own: &TempCluster) -> Result<Watched<'_>> {
-        Ok(Watched { own, began: own.newest_term().await? })
+    async fn begin(cluster: &TempCluster) -> Result<Watched<'_>> {
+        Ok(Watched { cluster, began: cluster.newest_term().await? })
     }
 
     /// The number of sequencer changes since the measurement began.
     async fn changes(&self) -> Result<u64> {
-        Ok(self.own.newest_term().await?.0 - self.began.0)
+        Ok(self.cluster.newest_term().await?.0 - self.began.0)
     }
 }
 
@@ -217,23 +217,23 @@ async fn latency(plan: &Plan) -> Result<Measured> {
 }
 
 /// Kills the guests and hosts of `f` servers, starting `first` places after the sequencer.
-async fn kill_f(own: &mut TempCluster, f: usize, first: usize) -> Result<Vec<ServerId>> {
-    let n = own.operator.cluster.n();
-    let term = own.newest_term().await?;
+async fn kill_f(cluster: &mut TempCluster, f: usize, first: usize) -> Result<Vec<ServerId>> {
+    let n = cluster.operator.cluster.n();
+    let term = cluster.newest_term().await?;
     let turns = (first..first + f).map(|turn| Term(term.0 + turn as u64).sequencer(n));
     let victims: Vec<ServerId> = turns.collect();
     for id in &victims {
         for role in [Role::GuestReplica, Role::HostAgent] {
-            own.supervisor.kill(role, *id)?;
+            cluster.supervisor.kill(role, *id)?;
         }
     }
     Ok(victims)
 }
 
 /// Fails if the current sequencer is one of the dead servers.
-async fn ensure_live_sequencer(own: &TempCluster, dead: &[ServerId]) -> Result<()> {
-    let term = own.newest_term().await?;
-    let sequencer = term.sequencer(own.operator.cluster.n());
+async fn ensure_live_sequencer(cluster: &TempCluster, dead: &[ServerId]) -> Result<()> {
+    let term = cluster.newest_term().await?;
+    let sequencer = term.sequencer(cluster.operator.cluster.n());
     ensure!(
         !dead.contains(&sequencer),
         "server {sequencer} is dead but is sequencer of term {term}"
@@ -243,10 +243,10 @@ async fn ensure_live_sequencer(own: &TempCluster, dead: &[ServerId]) -> Result<(
 
 async fn throughput(plan: &Plan) -> Result<Measured> {
     output::print("Throughput: alternating between 1, 16 and 64 clients ...")?;
-    let own = plan.start(1 + 16 + 64).await?;
+    let cluster = plan.start(1 + 16 + 64).await?;
     let mut groups = BTreeMap::new();
     for clients in [(0, 1), (1, 16), (17, 64)] {
-        let group = plan.clients(&own, clients).await?;
+        let group = plan.clients(&cluster, clients).await?;
         groups.insert(group.len(), group);
     }
     let series = |(shape, clients, outstanding)| {
@@ -254,7 +254,7 @@ async fn throughput(plan: &Plan) -> Result<Measured> {
         Series::new(shape, clients, load, CLUSTER)
     };
     let mut all = MANY.map(series);
-    let watched = Watched::begin(&own).await?;
+    let watched = Watched::begin(&cluster).await?;
     for round in 0..plan.rounds {
         for turn in turns(round, all.len()) {
             let (_, clients, _) = MANY[turn];
@@ -262,7 +262,7 @@ async fn throughput(plan: &Plan) -> Result<Measured> {
         }
     }
     let changes = vec![("throughput", watched.changes().await?)];
-    own.close()?;
+    cluster.close()?;
     Ok(Measured { rows: all.iter().map(Series::row).collect(), beside: Vec::new(), changes })
 }
 

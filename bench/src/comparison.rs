@@ -66,46 +66,46 @@ pub(super) fn measure(args: &RivalsArgs) -> Result<Vec<Comparison>> {
 }
 
 async fn measure_difato(spec: &Spec, method: Method) -> Result<Measurement> {
-    let mut own = TempCluster::start(spec).await?;
-    let mut clients = vec![session::connect(own.dir(), 0)?];
-    let one_client = run_load(&own, &clients, method).await?;
+    let mut cluster = TempCluster::start(spec).await?;
+    let mut clients = vec![session::connect(cluster.dir(), 0)?];
+    let one_client = run_load(&cluster, &clients, method).await?;
     for id in 1..spec.clients {
-        clients.push(session::connect(own.dir(), id)?);
+        clients.push(session::connect(cluster.dir(), id)?);
     }
-    let many_clients = run_load(&own, &clients, method).await?;
+    let many_clients = run_load(&cluster, &clients, method).await?;
     clients.truncate(1);
-    let (servers, mut paused) = (own.operator.cluster.n(), Duration::ZERO);
+    let (servers, mut paused) = (cluster.operator.cluster.n(), Duration::ZERO);
     for _ in 0..method.kills() {
         // Some load first lets the timeout shrink that the last change has doubled.
-        run_load(&own, &clients, Method { time: method.time / 5, ..method }).await?;
-        let sequencer = own.newest_term().await?.sequencer(servers);
+        run_load(&cluster, &clients, Method { time: method.time / 5, ..method }).await?;
+        let sequencer = cluster.newest_term().await?.sequencer(servers);
         let killed = Instant::now();
-        own.supervisor.kill(Role::GuestReplica, sequencer)?;
+        cluster.supervisor.kill(Role::GuestReplica, sequencer)?;
         clients[0].invoke(Shape::EMPTY.payload()).await?;
         paused += killed.elapsed();
-        own.supervisor.start_again(Role::GuestReplica, sequencer)?;
-        up::until_serving(&mut own.supervisor, &own.operator).await?;
+        cluster.supervisor.start_again(Role::GuestReplica, sequencer)?;
+        up::until_serving(&mut cluster.supervisor, &cluster.operator).await?;
     }
-    own.close()?;
+    cluster.close()?;
     let pause_ms = (paused / method.kills()).as_secs_f64() * 1e3;
     Ok(Measurement { servers: servers as u16, one_client, many_clients, pause_ms })
 }
 
 /// Each client keeps one request under way.
-async fn run_load(own: &TempCluster, clients: &[Client], method: Method) -> Result<LoadResult> {
+async fn run_load(cluster: &TempCluster, clients: &[Client], method: Method) -> Result<LoadResult> {
     for client in clients {
         client.invoke(Shape::EMPTY.payload()).await?;
     }
     let answers = AnswerTimes::new();
     let work = async {
         sleep(method.warm_up()).await;
-        let before = count_messages(own).await?;
+        let before = count_messages(cluster).await?;
         answers.latencies.replace(Latencies::new());
         let start = Instant::now();
         while answers.latencies.borrow().count() == 0 {
             sleep(method.time).await;
         }
-        let messages = count_messages(own).await?.saturating_sub(before);
+        let messages = count_messages(cluster).await?.saturating_sub(before);
         let seconds = start.elapsed().as_secs_f64();
         let latencies = answers.latencies.replace(Latencies::new());
         let requests = latencies.count();
@@ -120,7 +120,7 @@ async fn run_load(own: &TempCluster, clients: &[Client], method: Method) -> Resu
     under_load(clients, 1, &answers, work).await
 }
 
-async fn count_messages(own: &TempCluster) -> Result<u64> {
-    let statuses = own.ask_all().await?;
+async fn count_messages(cluster: &TempCluster) -> Result<u64> {
+    let statuses = cluster.ask_all().await?;
     Ok(MESSAGES.iter().map(|name| statuses.sum(name)).sum())
 }

@@ -43,16 +43,16 @@ pub(super) struct Cost {
 pub(super) async fn measure(f: Option<u16>, requests: u64) -> Result<Vec<Cost>> {
     let mut costs = Vec::new();
     for f in f.map_or(1..=3, |f| f..=f) {
-        let own = TempCluster::start(&Spec::new(f.into(), 64)).await?;
+        let cluster = TempCluster::start(&Spec::new(f.into(), 64)).await?;
         for (shape, clients, outstanding, times) in LOADS {
-            let cluster = &own.operator.cluster;
-            let group = Group::connect(own.dir(), cluster, (0, clients), Meter::of_load())?;
+            let config = &cluster.operator.cluster;
+            let group = Group::connect(cluster.dir(), config, (0, clients), Meter::of_load())?;
             let load = Load { requests: requests.saturating_mul(times), warmup: 0, outstanding };
             let warmup = Load { requests: load.requests / 2, ..load };
             group.measure(shape, warmup, &mut Tally::new(shape, group.len(), outstanding)).await?;
             let mut cost = None;
             for _ in 0..ATTEMPTS {
-                cost = measure_load(&own, &group, shape, load).await?;
+                cost = measure_load(&cluster, &group, shape, load).await?;
                 if cost.is_some() {
                     break;
                 }
@@ -60,7 +60,7 @@ pub(super) async fn measure(f: Option<u16>, requests: u64) -> Result<Vec<Cost>> 
             ensure!(cost.is_some(), "the sequencer keeps changing; measure on a quieter machine");
             costs.extend(cost);
         }
-        own.close()?;
+        cluster.close()?;
     }
     output::print(&render(&costs))?;
     Ok(costs)
@@ -68,14 +68,14 @@ pub(super) async fn measure(f: Option<u16>, requests: u64) -> Result<Vec<Cost>> 
 
 /// Returns `None` if the sequencer changed.
 async fn measure_load(
-    own: &TempCluster,
+    cluster: &TempCluster,
     group: &Group,
     shape: Shape,
     load: Load,
 ) -> Result<Option<Cost>> {
-    let (n, term) = (own.operator.cluster.n(), own.newest_term().await?);
+    let (n, term) = (cluster.operator.cluster.n(), cluster.newest_term().await?);
     let [guests, hosts] = [Role::GuestReplica, Role::HostAgent].map(|role| {
-        let mut pids = own.supervisor.pids(role);
+        let mut pids = cluster.supervisor.pids(role);
         pids.rotate_left(term.sequencer(n).index());
         pids
     });
@@ -86,7 +86,7 @@ async fn measure_load(
     let per_request = |(after, before): (f64, f64)| (after - before) * 1e6 / load.requests as f64;
     let micros: Vec<f64> = read()?.into_iter().zip(before).map(per_request).collect();
     let busiest = micros[..2 * n].iter().copied().fold(0.0, f64::max);
-    Ok((own.newest_term().await? == term).then(|| Cost {
+    Ok((cluster.newest_term().await? == term).then(|| Cost {
         f: n / 2,
         payload: shape.to_string(),
         clients: group.len(),

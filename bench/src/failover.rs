@@ -171,8 +171,8 @@ struct Change {
 /// Kills the sequencer's guest and the sequencer's host `kills` times each, and prints a table.
 /// Returns a row of each: the gaps.
 pub(crate) async fn measure(kills: u16) -> Result<Vec<Row>> {
-    let mut own = TempCluster::start(&Spec::new(1, 1)).await?;
-    let client = [session::connect(own.dir(), 0)?];
+    let mut cluster = TempCluster::start(&Spec::new(1, 1)).await?;
+    let client = [session::connect(cluster.dir(), 0)?];
     let pulse = AnswerTimes::new();
     let mut lines = vec![head()];
     let (mut verdicts, mut rows) = (Vec::new(), Vec::new());
@@ -181,14 +181,14 @@ pub(crate) async fn measure(kills: u16) -> Result<Vec<Row>> {
             &client,
             OUTSTANDING,
             &pulse,
-            kill_repeatedly(&mut own, role, kills, &pulse),
+            kill_repeatedly(&mut cluster, role, kills, &pulse),
         );
         let done = done.await?;
         lines.push(line(role, &done));
         verdicts.push(verdict(role, &done));
         rows.push(row(role, &done));
     }
-    let timing = own.operator.cluster.timing;
+    let timing = cluster.operator.cluster.timing;
     output::print(&format!(
         "Killed under load ({OUTSTANDING} outstanding requests; change_ms {}, host_down_ms {}, \
          resend_ms {}), in milliseconds:\n{}\n{}",
@@ -198,7 +198,7 @@ pub(crate) async fn measure(kills: u16) -> Result<Vec<Row>> {
         columns(&lines),
         verdicts.join("\n")
     ))?;
-    own.close()?;
+    cluster.close()?;
     Ok(rows)
 }
 
@@ -253,45 +253,45 @@ fn ms(duration: Duration) -> String {
 }
 
 async fn kill_repeatedly(
-    own: &mut TempCluster,
+    cluster: &mut TempCluster,
     role: Role,
     kills: u16,
     pulse: &AnswerTimes,
 ) -> Result<Vec<Kill>> {
     let mut done = Vec::new();
     for _ in 0..kills {
-        wait_until_all_serve(own).await?;
+        wait_until_all_serve(cluster).await?;
         sleep(BEFORE).await;
-        done.push(kill_once(own, role, pulse).await?);
+        done.push(kill_once(cluster, role, pulse).await?);
     }
-    wait_until_all_serve(own).await?;
+    wait_until_all_serve(cluster).await?;
     Ok(done)
 }
 
-async fn kill_once(own: &mut TempCluster, role: Role, pulse: &AnswerTimes) -> Result<Kill> {
-    let n = own.operator.cluster.n();
-    let term = own.newest_term().await?;
+async fn kill_once(cluster: &mut TempCluster, role: Role, pulse: &AnswerTimes) -> Result<Kill> {
+    let n = cluster.operator.cluster.n();
+    let term = cluster.newest_term().await?;
     let (sequencer, witness) = (term.sequencer(n), term.next().sequencer(n));
     pulse.start_recording();
     let killed = SystemTime::now().duration_since(UNIX_EPOCH)?.as_micros() as u64;
     let killed_at = Instant::now();
-    own.supervisor.signal(role, sequencer, Signal::SIGKILL)?;
+    cluster.supervisor.signal(role, sequencer, Signal::SIGKILL)?;
     let served = poll_until(|| async { (pulse.recorded() > ANSWERS).then_some(()) }).await;
     served.with_context(|| format!("no service after {role} {sequencer} was killed"))?;
-    own.supervisor.kill(role, sequencer)?;
+    cluster.supervisor.kill(role, sequencer)?;
     let next =
-        poll_until(|| async { own.newest_term().await.ok().filter(|now| *now > term) }).await;
+        poll_until(|| async { cluster.newest_term().await.ok().filter(|now| *now > term) }).await;
     let next = next.with_context(|| format!("no next term although {role} {sequencer} is dead"))?;
-    let change = read_change(own, witness, term, next)?;
+    let change = read_change(cluster, witness, term, next)?;
     let since = |at: u64| Duration::from_micros(at.saturating_sub(killed));
     let opened = since(change.opened);
     let gap = pulse.around(killed_at + opened);
     let (from, answered) = gap.context("no answer after the next term was opened")?;
     let left = |count: usize| change.left.get(count).map_or(Duration::ZERO, |at| since(*at));
-    let ends = [left(0), left(own.operator.cluster.f), opened, answered - killed_at];
+    let ends = [left(0), left(cluster.operator.cluster.f), opened, answered - killed_at];
     let mut before = Duration::ZERO;
     let phases = ends.map(|end| end.saturating_sub(std::mem::replace(&mut before, end)));
-    own.supervisor.start_again(role, sequencer)?;
+    cluster.supervisor.start_again(role, sequencer)?;
     Ok(Kill { gap: answered - from, terms: next.0 - term.0, phases })
 }
 
@@ -308,11 +308,11 @@ async fn poll_until<T, F: Future<Output = Option<T>>>(mut look: impl FnMut() -> 
 }
 
 /// Waits until all servers serve in the same term, and returns that term.
-async fn wait_until_all_serve(own: &TempCluster) -> Result<Term> {
-    let n = own.operator.cluster.n();
+async fn wait_until_all_serve(cluster: &TempCluster) -> Result<Term> {
+    let n = cluster.operator.cluster.n();
     let last = RefCell::new(Statuses::default());
     let looked = poll_until(|| async {
-        *last.borrow_mut() = own.query_status().await;
+        *last.borrow_mut() = cluster.query_status().await;
         let said = last.borrow();
         let mut work = said.servers().filter(|s| s.host_up && s.catching_up.is_none());
         let term = said.newest_term().ok()?;
@@ -324,15 +324,15 @@ async fn wait_until_all_serve(own: &TempCluster) -> Result<Term> {
 }
 
 /// Reads from a host's file when each server left `term`, and when `next` was opened.
-fn read_change(own: &TempCluster, host: ServerId, term: Term, next: Term) -> Result<Change> {
-    let cluster = &own.operator.cluster;
-    let path = Paths::new(own.dir()).read_file(host);
+fn read_change(cluster: &TempCluster, host: ServerId, term: Term, next: Term) -> Result<Change> {
+    let config = &cluster.operator.cluster;
+    let path = Paths::new(cluster.dir()).read_file(host);
     let cannot_read = || format!("cannot read {}", path.display());
     let file = File::open(&path).with_context(cannot_read)?;
     let read = Arc::new(MappedReadOnly::map(&file).with_context(cannot_read)?);
-    let mut streams = registers::attach(cluster.geometry(host), read).with_context(cannot_read)?;
+    let mut streams = registers::attach(config.geometry(host), read).with_context(cannot_read)?;
     let mut change = Change { left: Vec::new(), opened: u64::MAX };
-    for writer in ServerId::all(cluster.n()) {
+    for writer in ServerId::all(config.n()) {
         loop {
             match streams.next(writer) {
                 Next::Nothing => break,
@@ -340,7 +340,7 @@ fn read_change(own: &TempCluster, host: ServerId, term: Term, next: Term) -> Res
                 Next::Damaged => bail!("{} contains a damaged record", path.display()),
                 Next::Record(record) => {
                     let time = record.stamp.time.0;
-                    match Body::decode(record.body, cluster.n()) {
+                    match Body::decode(record.body, config.n()) {
                         Ok(Body::Change(left)) if left.term == term => change.left.push(time),
                         Ok(Body::Propose(propose)) if propose.term == next => {
                             change.opened = change.opened.min(time);
@@ -359,20 +359,20 @@ fn read_change(own: &TempCluster, host: ServerId, term: Term, next: Term) -> Res
 
 /// Runs a cluster at full load and returns the row. Fails if the sequencer changes.
 pub(crate) async fn steady(seconds: u64) -> Result<Row> {
-    let own = TempCluster::start(&Spec::new(1, STEADY_CLIENTS)).await?;
-    let clients = (0..STEADY_CLIENTS).map(|client| session::connect(own.dir(), client));
+    let cluster = TempCluster::start(&Spec::new(1, STEADY_CLIENTS)).await?;
+    let clients = (0..STEADY_CLIENTS).map(|client| session::connect(cluster.dir(), client));
     let clients = clients.collect::<Result<Vec<_>>>()?;
-    let (pulse, meter) = (AnswerTimes::new(), Meter::of(&own));
+    let (pulse, meter) = (AnswerTimes::new(), Meter::of(&cluster));
     let work = async {
-        let before = wait_until_all_serve(&own).await?;
+        let before = wait_until_all_serve(&cluster).await?;
         let (cpu, start) = (meter.read()?, Instant::now());
         pulse.reset();
         sleep(Duration::from_secs(seconds)).await;
         let (elapsed, longest) = (start.elapsed(), pulse.longest.get());
         let mut tally = Tally::new(Shape::EMPTY, clients.len(), STEADY_OUTSTANDING);
         tally.add(&pulse.latencies.borrow(), elapsed, Some(meter.read()? - cpu));
-        let after = wait_until_all_serve(&own).await?;
-        let slow = own.ask_all().await?.sum("changes_as_slow");
+        let after = wait_until_all_serve(&cluster).await?;
+        let slow = cluster.ask_all().await?.sum("changes_as_slow");
         Ok(((after.0 - before.0, slow), tally.row(STEADY), longest))
     };
     let ((changes, slow), row, longest) =
@@ -385,7 +385,7 @@ pub(crate) async fn steady(seconds: u64) -> Result<Row> {
         ms(longest)
     ))?;
     ensure!(changes == 0, "the sequencer changed {changes} times although nothing had failed");
-    own.close()?;
+    cluster.close()?;
     Ok(row)
 }
 

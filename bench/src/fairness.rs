@@ -116,9 +116,9 @@ async fn measure_scenarios(
     rounds: u64,
     slice: Duration,
 ) -> Result<([Tally; 5], [(u64, u64); 2])> {
-    let own = TempCluster::start(&spec).await?;
-    let quiet = session::connect(own.dir(), QUIET)?;
-    let others = Others::start(own.dir());
+    let cluster = TempCluster::start(&spec).await?;
+    let quiet = session::connect(cluster.dir(), QUIET)?;
+    let others = Others::start(cluster.dir());
     let mut tallies = SCENARIOS.map(|_| Tally::new(Shape::EMPTY, 1, 1));
     let mut rates = [(0, 0); 2];
     for _ in 0..rounds {
@@ -126,16 +126,16 @@ async fn measure_scenarios(
         for turn in 0..SCENARIOS.len() {
             sleep(BETWEEN).await;
             let latencies = match SCENARIOS[turn] {
-                Beside::Nothing => measure_quiet(&own, &quiet, slice).await?.0,
+                Beside::Nothing => measure_quiet(&cluster, &quiet, slice).await?.0,
                 Beside::Flood(kind) => {
                     let (latencies, rate) =
-                        measure_with_flood(&own, FLOODS[kind].0, (&quiet, slice)).await?;
+                        measure_with_flood(&cluster, FLOODS[kind].0, (&quiet, slice)).await?;
                     rates[kind].0 = rate;
                     latencies
                 }
                 Beside::Others(kind) => {
                     let (latencies, rate) =
-                        others.beside(rates[kind].0, &own, (&quiet, slice)).await?;
+                        others.beside(rates[kind].0, &cluster, (&quiet, slice)).await?;
                     rates[kind].1 = rate;
                     latencies
                 }
@@ -144,17 +144,17 @@ async fn measure_scenarios(
         }
     }
     others.end()?;
-    own.close()?;
+    cluster.close()?;
     Ok((tallies, rates))
 }
 
 /// Returns the quiet client's latencies for one slice, and the rate of all other ordered requests.
 async fn measure_quiet(
-    own: &TempCluster,
+    cluster: &TempCluster,
     quiet: &Client,
     slice: Duration,
 ) -> Result<(Latencies, u64)> {
-    let before = delivered(own).await?;
+    let before = delivered(cluster).await?;
     let (mut latencies, start) = (Latencies::new(), Instant::now());
     while start.elapsed() < slice {
         let sent = Instant::now();
@@ -162,27 +162,27 @@ async fn measure_quiet(
         latencies.add(sent.elapsed());
         sleep(PAUSE).await;
     }
-    let others = (delivered(own).await? - before).saturating_sub(latencies.count());
+    let others = (delivered(cluster).await? - before).saturating_sub(latencies.count());
     Ok((latencies, (others as f64 / start.elapsed().as_secs_f64()) as u64))
 }
 
 /// How many requests were delivered so far.
-async fn delivered(own: &TempCluster) -> Result<u64> {
-    let said = own.ask_all().await?;
+async fn delivered(cluster: &TempCluster) -> Result<u64> {
+    let said = cluster.ask_all().await?;
     Ok(said.servers().map(|status| status.delivered.0).max().unwrap_or(0))
 }
 
 /// The quiet client's requests beside a flooder.
 async fn measure_with_flood(
-    own: &TempCluster,
+    cluster: &TempCluster,
     misbehavior: Misbehavior,
     (quiet, slice): (&Client, Duration),
 ) -> Result<(Latencies, u64)> {
-    let flooder = Hostile::start(own.dir(), &own.operator.cluster, FLOODER, misbehavior)?;
+    let flooder = Hostile::start(cluster.dir(), &cluster.operator.cluster, FLOODER, misbehavior)?;
     flooder.set_active(true);
     // It has to connect first.
     sleep(BETWEEN).await;
-    let measured = measure_quiet(own, quiet, slice).await?;
+    let measured = measure_quiet(cluster, quiet, slice).await?;
     drop(flooder);
     // The flooder's backlog has drained once another request is answered.
     let _ = timeout(SLICE, quiet.invoke(Shape::EMPTY.payload())).await;
@@ -207,11 +207,11 @@ impl Others {
     async fn beside(
         &self,
         rate: u64,
-        own: &TempCluster,
+        cluster: &TempCluster,
         (quiet, slice): (&Client, Duration),
     ) -> Result<(Latencies, u64)> {
         self.rate.send(rate).context("the well-behaved clients have stopped")?;
-        let measured = measure_quiet(own, quiet, slice).await;
+        let measured = measure_quiet(cluster, quiet, slice).await;
         // What they have sent is answered soon.
         let _ = self.rate.send(0);
         measured

@@ -60,18 +60,19 @@ pub(crate) async fn measure(
     let scenario = format!("faulty sequencer, {faulty} of {n} servers");
     let mut rows = Vec::new();
     for shape in shapes {
-        let own = TempCluster::start(&spec).await?;
-        shape.check(&own.operator.cluster)?;
-        let group = Group::connect(own.dir(), &own.operator.cluster, (0, 1), Meter::of(&own))?;
+        let cluster = TempCluster::start(&spec).await?;
+        shape.check(&cluster.operator.cluster)?;
+        let group =
+            Group::connect(cluster.dir(), &cluster.operator.cluster, (0, 1), Meter::of(&cluster))?;
         let mut tally = Tally::new(*shape, 1, load.outstanding);
         group.measure(*shape, Load { warmup: WARMUP, ..load }, &mut tally).await?;
-        let said = own.query_status().await;
+        let said = cluster.query_status().await;
         let (terms, wrong) = (said.newest_term()?, said.sum("wrong_proposals"));
         output::print(&format!(
             "{scenario}, {shape}: {wrong} wrong proposals, {terms} terms left"
         ))?;
         rows.push(tally.row(&scenario));
-        own.close()?;
+        cluster.close()?;
     }
     Ok(rows)
 }

@@ -70,10 +70,10 @@ pub(crate) async fn measure(
 
 /// Measures each load with each payload on one default cluster.
 async fn measure_plain(shapes: &[Shape], loads: &[Load]) -> Result<Vec<Row>> {
-    let own = TempCluster::start(&Spec::new(1, 1)).await?;
-    let cluster = &own.operator.cluster;
-    shapes.iter().try_for_each(|shape| shape.check(cluster))?;
-    let group = Group::connect(own.dir(), cluster, (0, 1), Meter::of(&own))?;
+    let cluster = TempCluster::start(&Spec::new(1, 1)).await?;
+    let config = &cluster.operator.cluster;
+    shapes.iter().try_for_each(|shape| shape.check(config))?;
+    let group = Group::connect(cluster.dir(), config, (0, 1), Meter::of(&cluster))?;
     let mut rows = Vec::new();
     for shape in shapes {
         for load in loads {
@@ -84,7 +84,7 @@ async fn measure_plain(shapes: &[Shape], loads: &[Load]) -> Result<Vec<Row>> {
         }
     }
     drop(group);
-    own.close()?;
+    cluster.close()?;
     Ok(rows)
 }
 

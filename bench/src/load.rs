@@ -38,12 +38,12 @@ pub(crate) async fn measure(mut args: LoadArgs) -> Result<Vec<Element>> {
     let args = &args;
     let Some(dir) = &args.dir else {
         let spec = args.cluster.spec(args.clients.into(), Durability::Process);
-        let own = TempCluster::start(&spec).await?;
-        let cluster = &own.operator.cluster;
-        let group = connect(args, own.dir(), cluster, 0, Meter::of(&own))?;
-        let traced = args.trace.then_some((&own.operator, own.dir(), 0));
-        let elements = with_trace(args, group, cluster.n(), traced).await?;
-        own.close()?;
+        let cluster = TempCluster::start(&spec).await?;
+        let config = &cluster.operator.cluster;
+        let group = connect(args, cluster.dir(), config, 0, Meter::of(&cluster))?;
+        let traced = args.trace.then_some((&cluster.operator, cluster.dir(), 0));
+        let elements = with_trace(args, group, config.n(), traced).await?;
+        cluster.close()?;
         return Ok(elements);
     };
     let Some(client) = args.client else {

@@ -171,17 +171,17 @@ fn points(
     let s = of(sequencer)?;
     let received = s.received.get(&id)?;
     // A proposal alone commits nothing, so the replier's own vote followed it.
-    let own = vote.position == propose.position;
-    let (voter, voted) = if own { (decisive.server, Seq(0)) } else { vote.position };
+    let is_own_vote = vote.position == propose.position;
+    let (voter, voted) = if is_own_vote { (decisive.server, Seq(0)) } else { vote.position };
     let v = of(voter)?;
     let read = v.read.get(&propose.position)?;
-    let written = match own {
+    let written = match is_own_vote {
         true => {
             v.written.values().copied().filter(|at| (read.at_ns..=*delivered).contains(at)).max()
         }
         false => v.written.get(&voted).copied(),
     };
-    let [admitted, woke, at] = match own {
+    let [admitted, woke, at] = match is_own_vote {
         true => [Loose(0); 3],
         false => [stamp(vote), Loose(vote.woke_ns), Firm(vote.at_ns)],
     };

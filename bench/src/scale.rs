@@ -71,20 +71,25 @@ struct Counts {
     frames: u64,
 }
 
-async fn counts(own: &TempCluster) -> Result<Counts> {
-    let said = own.ask_all().await?;
+async fn counts(cluster: &TempCluster) -> Result<Counts> {
+    let said = cluster.ask_all().await?;
     let (batches, frames) = (said.sum("batches_proposed"), said.sum("host_record_frames_sent"));
     Ok(Counts { batches, frames })
 }
 
 /// Measures one load on a cluster, or more of it if that is too short.
-async fn measure_one(own: &TempCluster, group: &Group, shape: Shape, load: Load) -> Result<Scaled> {
+async fn measure_one(
+    cluster: &TempCluster,
+    group: &Group,
+    shape: Shape,
+    load: Load,
+) -> Result<Scaled> {
     let load = load.long_enough(group.len(), shape);
-    let before = counts(own).await?;
+    let before = counts(cluster).await?;
     let mut tally = Tally::new(shape, group.len(), load.outstanding);
     group.measure(shape, load, &mut tally).await?;
-    let after = counts(own).await?;
-    let n = own.operator.cluster.n();
+    let after = counts(cluster).await?;
+    let n = cluster.operator.cluster.n();
     let batches = (after.batches - before.batches).max(1) as f64;
     Ok(Scaled {
         row: tally.row(&format!("{n} servers")),
@@ -101,46 +106,46 @@ pub(crate) async fn measure(requests: u64, warmup: u64) -> Result<Scale> {
     let mut scale = Scale::default();
     let load = |outstanding| Load { requests, warmup, outstanding };
     for f in FAULTS {
-        let own = TempCluster::start(&Spec::new(f, 1)).await?;
-        let group = connect(&own, 1)?;
+        let cluster = TempCluster::start(&Spec::new(f, 1)).await?;
+        let group = connect(&cluster, 1)?;
         for outstanding in OUTSTANDING {
-            let scaled = measure_one(&own, &group, Shape::EMPTY, load(outstanding)).await?;
+            let scaled = measure_one(&cluster, &group, Shape::EMPTY, load(outstanding)).await?;
             scale.faults.push(scaled);
         }
         drop(group);
-        own.close()?;
+        cluster.close()?;
     }
     print("By servers and by outstanding requests", &scale.faults)?;
-    let own = TempCluster::start(&Spec::new(1, CLIENTS[CLIENTS.len() - 1])).await?;
+    let cluster = TempCluster::start(&Spec::new(1, CLIENTS[CLIENTS.len() - 1])).await?;
     for count in CLIENTS {
-        let group = connect(&own, count)?;
+        let group = connect(&cluster, count)?;
         for outstanding in EACH {
-            let scaled = measure_one(&own, &group, Shape::EMPTY, load(outstanding)).await?;
+            let scaled = measure_one(&cluster, &group, Shape::EMPTY, load(outstanding)).await?;
             scale.clients.push(scaled);
         }
     }
-    own.close()?;
+    cluster.close()?;
     print("By clients", &scale.clients)?;
     for request in PAYLOADS {
-        let own = TempCluster::start(&Spec::new(1, 1)).await?;
-        let group = connect(&own, 1)?;
+        let cluster = TempCluster::start(&Spec::new(1, 1)).await?;
+        let group = connect(&cluster, 1)?;
         let most = (PAYLOAD_BYTES / u64::from(request.max(1))).max(LEAST);
         for outstanding in PAYLOADS_OUTSTANDING {
             let Load { requests, warmup, outstanding } = load(outstanding);
             let (requests, warmup) = (requests.min(most), warmup.min(most / 10));
             let load = Load { requests, warmup, outstanding };
             let shape = Shape { request, reply: 0 };
-            scale.payloads.push(measure_one(&own, &group, shape, load).await?);
+            scale.payloads.push(measure_one(&cluster, &group, shape, load).await?);
         }
         drop(group);
-        own.close()?;
+        cluster.close()?;
     }
     print("By payload", &scale.payloads)?;
     Ok(scale)
 }
 
-fn connect(own: &TempCluster, clients: u32) -> Result<Group> {
-    Group::connect(own.dir(), &own.operator.cluster, (0, clients), Meter::of(own))
+fn connect(cluster: &TempCluster, clients: u32) -> Result<Group> {
+    Group::connect(cluster.dir(), &cluster.operator.cluster, (0, clients), Meter::of(cluster))
 }
 
 fn print(title: &str, rows: &[Scaled]) -> Result<()> {

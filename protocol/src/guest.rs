@@ -228,26 +228,26 @@ impl<'a> Guest<'a> {
                 }
             }
             Event::Answer(source, answer) => {
-                if let Core::CatchingUp(way) = &mut self.core {
-                    way.on_answer(now, source, answer, &mut self.counters);
+                if let Core::CatchingUp(catch_up) = &mut self.core {
+                    catch_up.on_answer(now, source, answer, &mut self.counters);
                 }
             }
             Event::SourceLost(source) => {
-                if let Core::CatchingUp(way) = &mut self.core {
-                    way.on_lost(now, source);
+                if let Core::CatchingUp(catch_up) = &mut self.core {
+                    catch_up.on_lost(now, source);
                 }
             }
             Event::Stored(checkpoint) => self.claims.on_stored(checkpoint),
             Event::Loaded(digest, bytes) => {
-                if let Core::CatchingUp(way) = &mut self.core {
-                    way.on_loaded(digest, bytes, out);
+                if let Core::CatchingUp(catch_up) = &mut self.core {
+                    catch_up.on_loaded(digest, bytes, out);
                 }
             }
             Event::Record(record) => self.on_record(now, record, out),
             Event::Reclaimed(writer) => self.on_reclaimed(writer, out),
             Event::Exhausted => {
-                if let Core::CatchingUp(way) = &mut self.core {
-                    way.wanted.count_lowest();
+                if let Core::CatchingUp(catch_up) = &mut self.core {
+                    catch_up.wanted.count_lowest();
                 }
             }
             Event::Read { read, drained } => self.on_read(read, drained, out),
@@ -282,7 +282,7 @@ impl<'a> Guest<'a> {
         self.core.replica()
     }
 
-    /// Whether it has read all that it must before it acts (P6).
+    /// Whether the guest has read all exposed records, and so may act (P6).
     pub fn is_active(&self) -> bool {
         matches!(self.core, Core::Replica { active: true, .. })
     }
@@ -295,7 +295,7 @@ impl<'a> Guest<'a> {
     /// The progress and last source of the snapshot transfer, if there is one.
     pub fn transfer(&self) -> Option<(Progress, Option<ServerId>)> {
         match &self.core {
-            Core::CatchingUp(way) => way.progress(),
+            Core::CatchingUp(catch_up) => catch_up.progress(),
             Core::Replica { .. } => None,
         }
     }
@@ -332,7 +332,7 @@ impl<'a> Guest<'a> {
                 [replica.next_deadline(), news, sync].into_iter().flatten().min()
             }
             Core::Replica { .. } => None,
-            Core::CatchingUp(way) => way.wanted.next_deadline(),
+            Core::CatchingUp(catch_up) => catch_up.wanted.next_deadline(),
         }
     }
 }

@@ -29,7 +29,7 @@ impl Protocol {
         }
     }
 
-    /// Whether it tolerates servers that lie. It then signs its messages.
+    /// Whether the protocol tolerates servers that lie. It then signs its messages.
     pub fn is_byzantine(self) -> bool {
         self != Self::StreamletCrash
     }

@@ -86,7 +86,7 @@ impl RequestBatch {
         Hash::of("batch", self)
     }
 
-    /// Whether it keeps the limits, and clients have signed all of it.
+    /// Whether the batch is within the limits, and clients have signed all its requests.
     pub(crate) fn is_valid(&self, keys: &Keys) -> bool {
         let bytes: usize = self.requests.iter().map(|request| request.body.payload.len()).sum();
         bytes <= MAX_BATCH_BYTES

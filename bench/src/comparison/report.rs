@@ -119,8 +119,8 @@ fn panel(rows: &[Comparison], title: &str, unit: &str, value: fn(&Measurement) -
     let mut names: Vec<String> = rows.iter().map(|row| row.f.to_string()).collect();
     names.dedup();
     let series = profiles(rows).into_iter().map(|profile| {
-        let own = rows.iter().filter(|row| row.profile.protocol == profile.protocol);
-        let values = own.map(|row| value(&row.measured)).enumerate();
+        let of_protocol = rows.iter().filter(|row| row.profile.protocol == profile.protocol);
+        let values = of_protocol.map(|row| value(&row.measured)).enumerate();
         let points = values.map(|(x, y)| Point { x: x as f64, y, note: String::new() }).collect();
         Series { name: profile.protocol.to_owned(), points }
     });

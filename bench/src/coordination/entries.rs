@@ -63,7 +63,7 @@ fn random_below(bound: u32) -> u32 {
 
 /// A cluster with entries, and what was measured on it so far.
 struct Filled {
-    own: TempCluster,
+    cluster: TempCluster,
     space: Space,
     entries: u32,
     single_writes: Samples,
@@ -73,10 +73,11 @@ struct Filled {
 
 impl Filled {
     async fn start(spec: &Spec, entries: u32) -> Result<Filled> {
-        let own = TempCluster::start(spec).await?;
+        let cluster = TempCluster::start(spec).await?;
         let (bytes, per_client) = (TOTAL_BYTES, Some(TOTAL_BYTES));
         let options = SpaceOptions { bytes, per_client, ..SpaceOptions::open_to(Who::All) };
-        let space = Coordination::connect(own.dir(), Some(0))?.create_space(SPACE, options).await?;
+        let space =
+            Coordination::connect(cluster.dir(), Some(0))?.create_space(SPACE, options).await?;
         let mut batches = JoinSet::new();
         for first in (0..entries).step_by(GROUP as usize) {
             let numbers = first..entries.min(first + GROUP);
@@ -90,9 +91,9 @@ impl Filled {
         for done in batches.join_all().await {
             done?;
         }
-        settle(&own.pids()).await?;
+        settle(&cluster.pids()).await?;
         let (single_writes, many_writes, reads) = Default::default();
-        Ok(Filled { own, space, entries, single_writes, many_writes, reads })
+        Ok(Filled { cluster, space, entries, single_writes, many_writes, reads })
     }
 
     async fn slice(&mut self, time: Duration) -> Result<()> {
@@ -115,10 +116,10 @@ impl Filled {
     }
 
     async fn finish(mut self) -> Result<[Report; 5]> {
-        let memory = memory(&self.own)?;
+        let memory = memory(&self.cluster)?;
         let restart = self.restart().await?;
         let weight = self.many_writes.latencies.len() * (REQUEST_WEIGHT + VALUE.len());
-        let interval = self.own.operator.cluster.limits.ring_bytes as f64 / 4.0;
+        let interval = self.cluster.operator.cluster.limits.ring_bytes as f64 / 4.0;
         let mut many = self.many_writes.report("random-write-64");
         many.figures.push(("checkpoints", (weight as f64 / interval).floor()));
         let (single, reads) = (self.single_writes.report("random-write"), self.reads);
@@ -126,35 +127,35 @@ impl Filled {
         for report in &mut reports {
             report.figures.insert(0, ("entries", self.entries.into()));
         }
-        self.own.close().map(|()| reports)
+        self.cluster.close().map(|()| reports)
     }
 
     /// Kills all processes. Measures from their start until all servers have caught up, and a new
     /// client has its first answer.
     async fn restart(&mut self) -> Result<Report> {
-        let own = &mut self.own;
+        let cluster = &mut self.cluster;
         self.space.coordination().close().await;
-        let delivered = own.ask_all().await?.servers().map(|status| status.delivered).max();
-        let n = own.operator.cluster.n();
+        let delivered = cluster.ask_all().await?.servers().map(|status| status.delivered).max();
+        let n = cluster.operator.cluster.n();
         let roles = [Role::HostAgent, Role::GuestReplica];
         let all = || roles.into_iter().flat_map(|role| ServerId::all(n).map(move |id| (role, id)));
-        all().try_for_each(|(role, id)| own.supervisor.signal(role, id, Signal::SIGKILL))?;
-        all().try_for_each(|(role, id)| own.supervisor.kill(role, id).map(drop))?;
+        all().try_for_each(|(role, id)| cluster.supervisor.signal(role, id, Signal::SIGKILL))?;
+        all().try_for_each(|(role, id)| cluster.supervisor.kill(role, id).map(drop))?;
         let start = Instant::now();
-        all().try_for_each(|(role, id)| own.supervisor.start_again(role, id))?;
+        all().try_for_each(|(role, id)| cluster.supervisor.start_again(role, id))?;
         loop {
-            let said = own.query_status().await;
+            let said = cluster.query_status().await;
             let acting = said.servers().filter(|s| s.host_up && s.catching_up.is_none());
             if acting.filter(|status| Some(status.delivered) >= delivered).count() == n {
                 break;
             }
-            if let Some(death) = own.supervisor.deaths().first() {
+            if let Some(death) = cluster.supervisor.deaths().first() {
                 bail!("after the restart, {death}");
             }
             ensure!(start.elapsed() < RESTART_TIMEOUT, "the restarted servers did not catch up");
             sleep(POLL_INTERVAL).await;
         }
-        let space = Coordination::connect(own.dir(), Some(1))?.space_unchecked(SPACE);
+        let space = Coordination::connect(cluster.dir(), Some(1))?.space_unchecked(SPACE);
         let (found, entries) = (space.info().await?.entries, u64::from(self.entries));
         let figures = vec![("ms", start.elapsed().as_secs_f64() * 1e3)];
         ensure!(found == entries, "{found} of {entries} entries are there after the restart");
@@ -163,9 +164,9 @@ impl Filled {
 }
 
 /// The memory of the largest guest and of the largest host agent.
-fn memory(own: &TempCluster) -> Result<Report> {
+fn memory(cluster: &TempCluster) -> Result<Report> {
     let largest = |role, field| {
-        let mut pids = own.supervisor.pids(role).into_iter();
+        let mut pids = cluster.supervisor.pids(role).into_iter();
         pids.try_fold(0.0, |most, pid| status_mib(pid, field).map(|mib| mib.max(most)))
     };
     let figures = vec![

@@ -28,12 +28,12 @@ pub(super) async fn measure_workloads(
     let time = Duration::from_millis(options.time.time_ms);
     let plan = Plan { workloads: wanted.names.clone(), time, waiters: wanted.waiters.into() };
     run_and_print(async {
-        let own = TempCluster::start(&spec(options, plan.clients() as u32)).await?;
+        let cluster = TempCluster::start(&spec(options, plan.clients() as u32)).await?;
         if wanted.pin {
-            super::pinning::pin_servers(&own)?;
+            super::pinning::pin_servers(&cluster)?;
         }
-        let reports = workloads::measure(&own, &plan).await?;
-        own.close().map(|()| reports)
+        let reports = workloads::measure(&cluster, &plan).await?;
+        cluster.close().map(|()| reports)
     })
     .await
 }

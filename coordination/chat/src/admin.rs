@@ -227,11 +227,13 @@ async fn copy(service: &Service, topic: &str, from: Topic, target: &Space) -> Re
 
 /// Creates a space for client 0 alone, unless it exists.
 async fn create(space: &Space) -> Result<()> {
-    let own = SpaceOptions::open_to(Who::only([0]));
+    let operator_only = SpaceOptions::open_to(Who::only([0]));
     let options = match space.name() {
-        LOG => SpaceOptions { take: Who::NOBODY, drop_oldest: true, ..own },
-        MOVED => SpaceOptions { bytes: MOVED_BYTES, per_client: Some(MOVED_BYTES), ..own },
-        _ => SpaceOptions { owner_only: true, ..own },
+        LOG => SpaceOptions { take: Who::NOBODY, drop_oldest: true, ..operator_only },
+        MOVED => {
+            SpaceOptions { bytes: MOVED_BYTES, per_client: Some(MOVED_BYTES), ..operator_only }
+        }
+        _ => SpaceOptions { owner_only: true, ..operator_only },
     };
     match space.coordination().create_space(space.name(), options.clone()).await {
         Err(Error::Refused(Refusal::Exists(_))) => {}

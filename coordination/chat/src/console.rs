@@ -127,7 +127,7 @@ struct Console {
     logs: Option<Logs>,
     /// A command that waits until the earlier input has had its effect.
     next: Option<Typed>,
-    /// Whether it goes on after the input has ended.
+    /// Whether the console keeps printing after the input has ended.
     stays: bool,
     /// With a page, a message that was printed may still be unread.
     has_page: bool,
@@ -204,7 +204,7 @@ impl Console {
         !self.display.is_terminal() && self.session.waiting() >= WAITING
     }
 
-    /// Whether all that was typed is in the log, and was shown.
+    /// Whether every typed message is in the log, and was shown.
     fn is_settled(&self) -> bool {
         let sent = || locked(&self.session.sent).get(&self.room.topic).copied();
         self.room.joined && self.session.waiting() == 0 && self.room.shown >= sent()

@@ -133,8 +133,8 @@ async fn settle_earlier_parts(session: &Session, topic: &str, at: Topic) -> Resu
     if unsure.is_empty() {
         return Ok(());
     }
-    let own = Query { sender: Some(session.service.me), ..Query::ALL };
-    let (arrived, _) = session.service.read(topic, at, own).await?;
+    let from_me = Query { sender: Some(session.service.me), ..Query::ALL };
+    let (arrived, _) = session.service.read(topic, at, from_me).await?;
     unsure.retain(|it| arrived.iter().any(|message| message.body.id == it.body.id));
     locked(&session.outbox).record(Record::Gone(unsure.iter().map(|it| it.number).collect()))
 }

@@ -41,7 +41,7 @@ impl Frames {
         self.queue.front()
     }
 
-    /// A frame was written: the oldest, if any waits.
+    /// Notes a written frame. If frames are queued, it was the oldest of them.
     pub(super) fn on_written(&mut self, seq: Seq, counters: &mut Counters) {
         self.bytes -= self.queue.pop_front().map_or(0, |(_, body)| body.len());
         self.written = Some(seq);
@@ -58,17 +58,17 @@ impl Frames {
         self.written.take()
     }
 
-    /// How many wait.
+    /// The number of queued frames.
     pub(super) fn len(&self) -> usize {
         self.queue.len()
     }
 
-    /// Whether none waits.
+    /// Whether no frame is queued or discarded.
     pub(super) fn is_empty(&self) -> bool {
         self.queue.is_empty() && self.lost.is_none()
     }
 
-    /// Forgets everything: the core writes it again.
+    /// Discards all frames. The replica writes them again.
     pub(super) fn clear(&mut self) {
         *self = Frames::default();
     }

@@ -74,9 +74,9 @@ impl HeldAnswers {
         let upto = match &self.counts[..] {
             synced if self.waits && broken(Canary::R9OwnVote) => {
                 let me = me.index();
-                let mut own = vec![0; synced.len()];
-                own[me] = synced[me];
-                reader.committed_upto(&own)
+                let mut own_stream_only = vec![0; synced.len()];
+                own_stream_only[me] = synced[me];
+                reader.committed_upto(&own_stream_only)
             }
             // If all counts are `SET`, the host has synced every record before exposing it.
             synced if self.waits && synced.iter().any(|records| *records != SET) => {

@@ -39,14 +39,14 @@ impl Guest<'_> {
     /// Whether the guest takes no record of this stream before the next
     /// [`Event::Exhausted`](super::Event::Exhausted).
     pub fn is_paused(&self, writer: ServerId) -> bool {
-        matches!(&self.core, Core::CatchingUp(way) if way.wanted.is_paused(writer))
+        matches!(&self.core, Core::CatchingUp(catch_up) if catch_up.wanted.is_paused(writer))
     }
 
     /// Whether the guest takes this record now (V0). If not, other streams must be read first.
     pub fn can_read(&self, stamp: &Stamp) -> bool {
         match &self.core {
             Core::Replica { replica, .. } => replica.can_read(stamp),
-            Core::CatchingUp(way) => !way.wanted.is_paused(stamp.writer),
+            Core::CatchingUp(catch_up) => !catch_up.wanted.is_paused(stamp.writer),
         }
     }
 
@@ -61,7 +61,7 @@ impl Guest<'_> {
                     out.truncate(len);
                 }
             }
-            Core::CatchingUp(way) => way.wanted.on_record(&record),
+            Core::CatchingUp(catch_up) => catch_up.wanted.on_record(&record),
         }
     }
 
@@ -70,7 +70,7 @@ impl Guest<'_> {
         // P6: whatever an earlier guest wrote is in the own stream, and has been read.
         let drained = drained || broken(Canary::P8Undrained);
         if !read.more && read.damaged.is_none() && (drained || self.reads_only) {
-            self.begin_work(out);
+            self.activate(out);
         }
     }
 
@@ -86,8 +86,8 @@ impl Guest<'_> {
         // The pending frames belong to the discarded replica.
         self.forget_frames(out);
         out.push(Action::Note(Note::FellBehind { writer, delivered }));
-        let way = CatchUp::new(&self.config, parts, stable, out);
-        self.core = Core::CatchingUp(Box::new(way));
+        let catch_up = CatchUp::new(&self.config, parts, stable, out);
+        self.core = Core::CatchingUp(Box::new(catch_up));
     }
 
     pub(super) fn on_scanned(
@@ -97,10 +97,10 @@ impl Guest<'_> {
         reclaimed: &[Seq],
         out: &mut Vec<Action>,
     ) {
-        let Core::CatchingUp(way) = &mut self.core else { return };
-        self.unread = way.on_scanned(now, more, reclaimed, out);
-        let Some(snapshot) = way.snapshot(reclaimed) else { return };
-        let got = way.progress().map(|(progress, source)| Note::Got(progress, source));
+        let Core::CatchingUp(catch_up) = &mut self.core else { return };
+        self.unread = catch_up.on_scanned(now, more, reclaimed, out);
+        let Some(snapshot) = catch_up.snapshot(reclaimed) else { return };
+        let got = catch_up.progress().map(|(progress, source)| Note::Got(progress, source));
         out.extend(got.map(Action::Note));
         if let Err(why) = self.start_from(snapshot, out) {
             out.push(Action::Port(Command::Stop(why)));
@@ -130,7 +130,7 @@ impl Guest<'_> {
     }
 
     /// P6: lets the guest act.
-    fn begin_work(&mut self, out: &mut Vec<Action>) {
+    fn activate(&mut self, out: &mut Vec<Action>) {
         if let Core::Replica { replica, active: active @ false } = &mut self.core {
             *active = true;
             self.connected.iter().for_each(|client| replica.on_connected(*client));

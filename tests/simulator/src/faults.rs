@@ -269,7 +269,7 @@ impl Sim {
             if entry.host.is_some() {
                 entry.loss = None;
                 self.start_guest(server);
-            } else if self.plan.processes.stay_down && !entry.felled {
+            } else if self.plan.processes.stay_down && !entry.crashed_with_all {
                 self.count("host stays down");
                 self.stop_guest(server);
             } else {

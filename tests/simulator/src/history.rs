@@ -124,7 +124,7 @@ pub enum Event {
     GuestStarted {
         /// The server.
         server: ServerId,
-        /// Whether it does what the protocol says.
+        /// Whether the process follows the protocol.
         correct: bool,
     },
     /// A guest is gone.

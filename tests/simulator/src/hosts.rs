@@ -80,7 +80,7 @@ impl Trusted {
         &mut self.links[a.min(b).index() * self.n + a.max(b).index()]
     }
 
-    fn way(&mut self, from: ServerId, to: ServerId) -> &mut Direction {
+    fn direction(&mut self, from: ServerId, to: ServerId) -> &mut Direction {
         &mut self.link(from, to).ways[usize::from(from > to)]
     }
 }
@@ -123,7 +123,7 @@ impl Sim {
         server.host = Some(process);
         server.attended = false;
         server.host_epoch += 1;
-        (server.dies_after, server.tick, server.felled) = (None, None, false);
+        (server.dies_after, server.tick, server.crashed_with_all) = (None, None, false);
         server.sync_at = Some(Micros(0));
         let epoch = server.host_epoch;
         let recovers = found.recovers;
@@ -209,7 +209,7 @@ impl Sim {
             return;
         }
         // Ignore notifications about a connection that was replaced.
-        let told = &mut self.trusted.way(peer, host).told;
+        let told = &mut self.trusted.direction(peer, host).told;
         match link {
             LinkChange::Up(generation) if generation > *told => {
                 *told = generation;
@@ -233,8 +233,9 @@ impl Sim {
             return;
         }
         self.history.trace((from, to, bytes));
-        let way = self.trusted.way(from, to);
-        (way.in_flight, way.bytes) = (way.in_flight - 1, way.bytes - bytes.len());
+        let direction = self.trusted.direction(from, to);
+        (direction.in_flight, direction.bytes) =
+            (direction.in_flight - 1, direction.bytes - bytes.len());
         self.step_host(to, Input::PeerFrame(from, bytes));
         self.pump_link(from, to);
     }
@@ -259,8 +260,8 @@ impl Sim {
         let generation = link.generation;
         for (host, peer) in [(a, b), (b, a)] {
             let at = now.plus(self.draw_duration(self.plan.trusted.delay));
-            let way = self.trusted.way(peer, host);
-            (way.in_flight, way.bytes, way.floor) = (0, 0, at);
+            let direction = self.trusted.direction(peer, host);
+            (direction.in_flight, direction.bytes, direction.floor) = (0, 0, at);
             let epoch = self.servers[host.index()].host_epoch;
             let link = LinkChange::Up(generation);
             self.at(at, Event::HostLink { host, peer, epoch, link });
@@ -281,7 +282,7 @@ impl Sim {
         let mut latest = Micros(0);
         for (host, peer) in [(a, b), (b, a)] {
             // Not before it learned that the link was up.
-            let floor = self.trusted.way(peer, host).floor.max(self.now);
+            let floor = self.trusted.direction(peer, host).floor.max(self.now);
             let at = floor.plus(self.draw_duration((Micros(1), Micros(30_000))));
             latest = latest.max(at);
             let epoch = self.servers[host.index()].host_epoch;
@@ -442,8 +443,8 @@ impl Sim {
         let link = self.trusted.link(from, to);
         let generation = link.generation;
         while self.trusted.link(from, to).up
-            && self.trusted.way(from, to).in_flight < self.plan.trusted.window
-            && self.trusted.way(from, to).bytes < LINK_SEND_BYTES
+            && self.trusted.direction(from, to).in_flight < self.plan.trusted.window
+            && self.trusted.direction(from, to).bytes < LINK_SEND_BYTES
         {
             let mut bytes = Vec::new();
             let Some(host) = &mut self.servers[from.index()].host else { return };
@@ -458,11 +459,12 @@ impl Sim {
                 bytes = forked_frame(bytes, self.plan.n);
             }
             let at = self.now.plus(self.draw_duration(self.plan.trusted.delay));
-            let way = self.trusted.way(from, to);
-            (way.in_flight, way.bytes) = (way.in_flight + 1, way.bytes + bytes.len());
-            let (frames, held) = (way.in_flight, way.bytes);
-            way.floor = at.max(way.floor.plus(Micros(1)));
-            let at = way.floor;
+            let direction = self.trusted.direction(from, to);
+            (direction.in_flight, direction.bytes) =
+                (direction.in_flight + 1, direction.bytes + bytes.len());
+            let (frames, held) = (direction.in_flight, direction.bytes);
+            direction.floor = at.max(direction.floor.plus(Micros(1)));
+            let at = direction.floor;
             self.at(at, Event::HostFrame { to, from, generation, bytes });
             // The last frame may exceed the link's capacity.
             let geometry = cluster::geometry(from, self.plan.n, &self.plan.rings);
@@ -673,8 +675,8 @@ mod tests {
         let trace = |byte| {
             let mut sim = Sim::calm(1);
             let (from, to) = (ServerId(0), ServerId(1));
-            let way = sim.trusted.way(from, to);
-            (way.in_flight, way.bytes) = (1, 1);
+            let direction = sim.trusted.direction(from, to);
+            (direction.in_flight, direction.bytes) = (1, 1);
             // Its link is not up: nobody looks at what comes.
             sim.host_frame(to, from, 0, &[byte]);
             sim.history().hash()

@@ -87,7 +87,7 @@ enum Fate {
 
 /// On a client's connection: to the guest, or to the client.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum Direction {
     Up,
     Down,
 }
@@ -154,9 +154,9 @@ impl Sim {
             self.break_connection(client, server);
             return;
         };
-        let (way, stream) = (Way::Up, streams_up(&message));
+        let (direction, stream) = (Direction::Up, streams_up(&message));
         let event = |generation| Event::ToServer { client, server, generation, message };
-        self.send(client, server, way, stream, event);
+        self.send(client, server, direction, stream, event);
     }
 
     pub(crate) fn send_to_client(&mut self, server: ServerId, client: ClientId, message: ToClient) {
@@ -166,9 +166,9 @@ impl Sim {
         if let Some(bytes) = self.alter(messages::encode(&message)) {
             let _ = messages::decode::<ToClient>(&bytes);
         }
-        let (way, stream) = (Way::Down, streams_down(&message));
+        let (direction, stream) = (Direction::Down, streams_down(&message));
         let event = |generation| Event::ToClient { server, client, generation, message };
-        self.send(client, server, way, stream, event);
+        self.send(client, server, direction, stream, event);
     }
 
     /// Sends news. A server repeats it only on a new connection, so it travels as a byte stream.
@@ -177,7 +177,7 @@ impl Sim {
             let _ = ServerFrame::decode(&bytes);
         }
         let event = |generation| Event::News { server, client, generation, news };
-        self.send(client, server, Way::Down, true, event);
+        self.send(client, server, Direction::Down, true, event);
     }
 
     /// Sends something on a connection, if it is up: `event` is its arrival, on the connection of
@@ -186,7 +186,7 @@ impl Sim {
         &mut self,
         client: ClientId,
         server: ServerId,
-        way: Way,
+        direction: Direction,
         stream: bool,
         event: impl FnOnce(u64) -> Event,
     ) {
@@ -196,7 +196,7 @@ impl Sim {
         }
         let generation = connection.generation;
         let (mut from, mut to) = (Node::Client(client), Node::Guest(server));
-        if way == Way::Down {
+        if direction == Direction::Down {
             (from, to) = (to, from);
         }
         let (first, second) = match self.fate(from, to, stream) {
@@ -209,7 +209,7 @@ impl Sim {
         };
         let mut at = self.now.plus(first);
         if stream {
-            let floor = &mut self.payload.connection(client, server).floors[way as usize];
+            let floor = &mut self.payload.connection(client, server).floors[direction as usize];
             *floor = at.max(floor.plus(Micros(1)));
             at = *floor;
         }

@@ -143,12 +143,12 @@ pub struct ClientPlan {
     pub every: Micros,
     /// Mean time between its crashes, if it crashes.
     pub crash_every: Option<Micros>,
-    /// Whether it stays down after a crash.
+    /// Whether the client stays down after a crash.
     pub stays_down: bool,
     /// Its clock may have gone back when it restarts.
     pub clock_back: bool,
-    /// Whether it crashes again right after renewing a stale session, with its clock set back
-    /// again.
+    /// Whether the client crashes again right after renewing a stale session, with its clock
+    /// set back again.
     pub relapses: bool,
 }
 

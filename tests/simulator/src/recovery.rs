@@ -333,7 +333,7 @@ impl Sim {
                     *loss = Some(power);
                 }
                 self.crash_host(server);
-                self.servers[server.index()].felled = true;
+                self.servers[server.index()].crashed_with_all = true;
                 self.after(back, Event::HostStart(server));
             }
             self.stop_guest(server);

@@ -53,7 +53,7 @@ pub(crate) struct Server {
     /// Names the boot of its machine.
     pub(crate) boot: u64,
     /// The host went down in a cluster-wide crash.
-    pub(crate) felled: bool,
+    pub(crate) crashed_with_all: bool,
     /// How often the host began to recover. `recovering` stays set across a crash.
     pub(crate) recoveries: u64,
     pub(crate) recovering: bool,
@@ -128,7 +128,7 @@ impl Server {
             dies_admitting: false,
             loss: None,
             boot: 0,
-            felled: false,
+            crashed_with_all: false,
             recoveries: 0,
             recovering: false,
             retired: false,

@@ -100,7 +100,7 @@ pub struct Guests {
     pub refused: Vec<(ClientId, ServerId)>,
     application: fn() -> Box<dyn Application>,
     config: Config,
-    seats: Vec<GuestSlot>,
+    slots: Vec<GuestSlot>,
 }
 
 /// A driver that only collects. Its actions reach other guests when the port is done.
@@ -164,9 +164,9 @@ impl Guests {
         application: fn() -> Box<dyn Application>,
     ) -> Guests {
         let hosts = Hosts::connected(shape);
-        let seats = (0..shape.n).map(|_| GuestSlot::default()).collect();
+        let slots = (0..shape.n).map(|_| GuestSlot::default()).collect();
         let (received, news, refused) = Default::default();
-        let mut this = Guests { hosts, received, news, refused, application, config, seats };
+        let mut this = Guests { hosts, received, news, refused, application, config, slots };
         (0..shape.n).for_each(|i| this.restart_guest(i));
         this.settle();
         this
@@ -174,7 +174,7 @@ impl Guests {
 
     /// The number of servers.
     pub fn n(&self) -> usize {
-        self.seats.len()
+        self.slots.len()
     }
 
     /// What time it is for all guests.
@@ -184,7 +184,7 @@ impl Guests {
 
     /// A guest that is up.
     pub fn guest(&self, i: usize) -> &Guest<'static> {
-        self.seats[i].guest.as_ref().expect("the guest is down")
+        self.slots[i].guest.as_ref().expect("the guest is down")
     }
 
     /// The replica of guest `i`.
@@ -194,7 +194,7 @@ impl Guests {
 
     /// The guests that are up.
     pub fn live(&self) -> impl Iterator<Item = usize> + '_ {
-        (0..self.n()).filter(|i| self.seats[*i].guest.is_some())
+        (0..self.n()).filter(|i| self.slots[*i].guest.is_some())
     }
 }
 
@@ -202,7 +202,7 @@ impl Guests {
 impl Guests {
     /// Stops a guest, to simulate a crash or a takeover by an attacker.
     pub fn kill_guest(&mut self, i: usize) {
-        self.seats[i].guest = None;
+        self.slots[i].guest = None;
     }
 
     /// Crashes a host and its guest.
@@ -219,7 +219,7 @@ impl Guests {
         let mut config = self.config.clone();
         config.replica.me = id(i);
         let guest = port::start(config, Box::new(self.application), self.hosts.guest(i));
-        (self.seats[i].guest, self.seats[i].storing) = (Some(guest), VecDeque::new());
+        (self.slots[i].guest, self.slots[i].storing) = (Some(guest), VecDeque::new());
         while self.read(i) {}
     }
 
@@ -284,7 +284,7 @@ impl Guests {
 
     /// Puts a guest to sleep after it has handled the records that it waits for.
     fn doze(&mut self, i: usize) {
-        while let Some(guest) = &self.seats[i].guest {
+        while let Some(guest) = &self.slots[i].guest {
             let (wanted, registers) = (guest.wanted(), &mut self.hosts.servers[i].guest);
             registers.doze(wanted);
             if !registers.has_news(wanted) {
@@ -328,7 +328,7 @@ impl Guests {
         work: impl FnOnce(&mut Port<'_, 'static, Memory, Memory>, &mut Collector) -> bool,
     ) -> bool {
         let (now, mut driver, mut out) = (self.now(), Collector::default(), Vec::new());
-        let Some(guest) = &mut self.seats[i].guest else { return false };
+        let Some(guest) = &mut self.slots[i].guest else { return false };
         let more = work(&mut Port::new(now, guest, self.hosts.guest(i), &mut out), &mut driver);
         assert!(out.is_empty(), "actions are left after the turn: {out:?}");
         self.apply_actions(i, driver.actions) || driver.used_registers || more
@@ -395,14 +395,14 @@ impl Guests {
 
     /// The snapshots that the guest waits to have stored, oldest first.
     pub fn storing(&self, i: usize) -> &VecDeque<Arc<Snapshot>> {
-        &self.seats[i].storing
+        &self.slots[i].storing
     }
 
     /// Stores the guest's oldest pending snapshot. Returns whether there was one.
     pub fn store(&mut self, i: usize) -> bool {
-        let Some(snapshot) = self.seats[i].storing.pop_front() else { return false };
+        let Some(snapshot) = self.slots[i].storing.pop_front() else { return false };
         let checkpoint = snapshot.checkpoint().clone();
-        self.seats[i].stored.push(snapshot);
+        self.slots[i].stored.push(snapshot);
         self.step(i, Event::Stored(checkpoint));
         true
     }
@@ -421,7 +421,7 @@ impl Guests {
                     assert_ne!(to, id(i), "forwarded to itself");
                     self.send_from_guest(i, to.index(), ToGuest::Forward(order));
                 }
-                Action::Ask(to, _) if self.seats[to.index()].guest.is_none() => {
+                Action::Ask(to, _) if self.slots[to.index()].guest.is_none() => {
                     self.step(i, Event::SourceLost(to));
                 }
                 Action::Ask(to, question) => self.send_from_guest(i, to.index(), question),
@@ -429,17 +429,17 @@ impl Guests {
                     self.step(on as usize, Event::Answer(id(i), piece));
                 }
                 Action::StoredPiece(on, digest, from) => {
-                    let mut disk = self.seats[i].stored.iter();
+                    let mut disk = self.slots[i].stored.iter();
                     let found = disk.find_map(|kept| kept.read_at(&digest, from, PIECE_BYTES));
                     let piece = transfer::answer(digest, from, found);
                     self.step(on as usize, Event::Answer(id(i), piece));
                 }
-                Action::Store(snapshot) => self.seats[i].storing.push_back(snapshot),
-                Action::Settle(at) => self.seats[i]
+                Action::Store(snapshot) => self.slots[i].storing.push_back(snapshot),
+                Action::Settle(at) => self.slots[i]
                     .stored
                     .retain(|kept| (kept.checkpoint().term, kept.checkpoint().batch) >= at),
                 Action::Load { digest, .. } => {
-                    let mut disk = self.seats[i].stored.iter();
+                    let mut disk = self.slots[i].stored.iter();
                     let found = disk.find_map(|kept| kept.read_at(&digest, 0, usize::MAX));
                     let found = found.map(|(_, bytes)| bytes.into());
                     self.step(i, Event::Loaded(digest, found));

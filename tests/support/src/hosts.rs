@@ -372,7 +372,7 @@ impl Hosts {
 
 /// Links, time, crashes and recovery.
 impl Hosts {
-    /// Whether they are connected.
+    /// Whether the two hosts are connected.
     pub fn is_linked(&self, a: usize, b: usize) -> bool {
         self.links.contains(&(a.min(b), a.max(b)))
     }

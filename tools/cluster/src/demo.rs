@@ -80,14 +80,14 @@ pub fn run(args: DemoArgs) -> Result<()> {
 
 /// Returns what `--json` prints.
 async fn demo(args: &DemoArgs, print: Print) -> Result<Value> {
-    let mut own =
+    let mut cluster =
         TempCluster::start(&Spec::new(usize::from(args.f), 1 + LISTENERS.len() as u32)).await?;
     for shape in &args.measure.payloads {
-        shape.check(&own.operator.cluster)?;
+        shape.check(&cluster.operator.cluster)?;
     }
-    print_processes(&own, print)?;
-    let cluster = &own.operator.cluster;
-    let group = Group::connect(own.dir(), cluster, (SENDER, 1), Meter::of_load())?;
+    print_processes(&cluster, print)?;
+    let config = &cluster.operator.cluster;
+    let group = Group::connect(cluster.dir(), config, (SENDER, 1), Meter::of_load())?;
 
     print(&format!(
         "\n{} requests of each size (bytes of request/reply), one at a time:",
@@ -100,28 +100,28 @@ async fn demo(args: &DemoArgs, print: Print) -> Result<Value> {
     }
     print(&render(&rows))?;
 
-    let failover = kill_the_sequencer(&mut own, group.first(), &mut last, print).await?;
+    let failover = kill_the_sequencer(&mut cluster, group.first(), &mut last, print).await?;
 
     let again = (args.measure.requests / 10).max(100);
     print(&format!("\n{again} more requests under the new sequencer:"))?;
     let after = [measure_load(&group, Shape::EMPTY, again, &mut last).await?];
     print(&render(&after))?;
 
-    compare_listeners(own.dir(), last, print).await?;
-    own.close()?;
+    compare_listeners(cluster.dir(), last, print).await?;
+    cluster.close()?;
     Ok(json!({"before": rows, "failover": failover, "after": after, "delivered": last.0}))
 }
 
-fn print_processes(own: &TempCluster, print: Print) -> Result<()> {
-    let cluster = &own.operator.cluster;
-    let (f, n) = (cluster.f, cluster.n());
+fn print_processes(cluster: &TempCluster, print: Print) -> Result<()> {
+    let config = &cluster.operator.cluster;
+    let (f, n) = (config.f, config.n());
     print(&format!(
         "A cluster of {n} servers, {f} of which may be compromised, is running in {}. Its \
          processes:",
-        own.dir().display()
+        cluster.dir().display()
     ))?;
-    for process in own.supervisor.processes() {
-        let server = cluster.servers[process.id.index()];
+    for process in cluster.supervisor.processes() {
+        let server = config.servers[process.id.index()];
         let address = match process.role {
             Role::HostAgent => format!("trusted network, {}", server.trusted),
             Role::GuestReplica => format!("payload network, {}", server.payload),
@@ -161,12 +161,12 @@ struct LightLoad {
 }
 
 async fn kill_the_sequencer(
-    own: &mut TempCluster,
+    cluster: &mut TempCluster,
     client: &Client,
     last: &mut OrderNumber,
     print: Print,
 ) -> Result<Value> {
-    let TempCluster { supervisor, operator, .. } = own;
+    let TempCluster { supervisor, operator, .. } = cluster;
     let n = operator.cluster.n();
     let before =
         most_advanced(&operator.query_status(STATUS_TIMEOUT).await).context("no server answers")?;

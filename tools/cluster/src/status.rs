@@ -385,14 +385,14 @@ mod tests {
             bytes: (1 << 20, 3 << 20),
             from: Some(ServerId(1)),
         };
-        let at_work = Status { stable, window: (1, 4), rings: vec![(64, 128)], ..status };
+        let active = Status { stable, window: (1, 4), rings: vec![(64, 128)], ..status };
         let behind = Status {
             host_up: true,
             catching_up: Some(fetching),
             counters: vec![("host_recovers".to_owned(), 1)],
             ..Status::default()
         };
-        Answer::all(vec![Err(StatusError::TimedOut), Ok(at_work), Ok(behind)])
+        Answer::all(vec![Err(StatusError::TimedOut), Ok(active), Ok(behind)])
     }
 
     #[test]

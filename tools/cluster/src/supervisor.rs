@@ -179,7 +179,7 @@ pub struct Program {
     pub path: PathBuf,
     /// The fault that a deliberately faulty guest should show.
     pub fault: Option<String>,
-    /// Whether it is a user's guest, which takes only the folder and the server id.
+    /// Whether the program is a user's guest, which takes only the folder and the server id.
     pub standalone: bool,
 }
 
@@ -210,8 +210,7 @@ pub struct Supervisor {
     /// This field is first, so that the processes are killed before the lock is released.
     processes: Vec<ServerProcess>,
     dir: PathBuf,
-    /// This program itself.
-    own: Program,
+    this_program: Program,
     programs: Programs,
     _lock: Flock<File>,
 }
@@ -221,7 +220,7 @@ impl Supervisor {
     /// a child ends with the *thread* that started it.
     pub fn start(dir: &Path, cluster: &Cluster, programs: &Programs) -> Result<Supervisor> {
         let path = std::env::current_exe().context("cannot find the path of this executable")?;
-        let own = Program { path, fault: None, standalone: false };
+        let this_program = Program { path, fault: None, standalone: false };
         let paths = Paths::new(dir);
         let lock = lock(&paths)?;
         let mut folder = DirBuilder::new();
@@ -229,7 +228,7 @@ impl Supervisor {
         // If this fails, opening each log fails too, and that is reported.
         let _ = folder.create(paths.logs());
         let (processes, dir, programs) = (Vec::new(), dir.to_owned(), programs.clone());
-        let mut this = Supervisor { processes, dir, own, programs, _lock: lock };
+        let mut this = Supervisor { processes, dir, this_program, programs, _lock: lock };
         for role in [Role::HostAgent, Role::GuestReplica] {
             for id in ServerId::all(cluster.n()) {
                 // On an error, dropping `this` kills the processes that already run.
@@ -243,8 +242,8 @@ impl Supervisor {
     /// [`Self::start`].
     pub fn start_again(&mut self, role: Role, id: ServerId) -> Result<()> {
         let program = match role {
-            Role::HostAgent => &self.own,
-            Role::GuestReplica => self.programs.get(&id).unwrap_or(&self.own),
+            Role::HostAgent => &self.this_program,
+            Role::GuestReplica => self.programs.get(&id).unwrap_or(&self.this_program),
         };
         self.processes.push(ServerProcess::start(&self.dir, program, role, id)?);
         Ok(())

@@ -1,6 +1,7 @@
-//! Takes a [`Spec`] and starts a temporary cluster of real processes for one measurement.
+//! Takes a [`Spec`] and starts a temporary cluster of real processes, for the demo or a
+//! benchmark.
 //!
-//! However the measurement ends (success, failure, Ctrl-C), the processes are killed first and the
+//! However its use ends (success, failure, Ctrl-C), the processes are killed first and the
 //! folder is then removed. [`TempCluster`] does both when dropped, and
 //! [`unless_interrupted`](crate::session::unless_interrupted) drops it on a signal.
 
@@ -25,7 +26,7 @@ use crate::up;
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for getting the status of all servers.
 const ALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long to wait before they are asked again.
+/// The pause before the servers are asked again.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The settings of a temporary cluster.
@@ -87,9 +88,9 @@ impl TempCluster {
         let cluster = init::create(&dir, &wanted)?;
         let operator = Operator::load(&dir)?;
         let supervisor = Supervisor::start(&dir, &cluster, &spec.programs)?;
-        let mut own = TempCluster { supervisor, operator, dir, folder };
-        up::until_serving(&mut own.supervisor, &own.operator).await?;
-        Ok(own)
+        let mut this = TempCluster { supervisor, operator, dir, folder };
+        up::until_serving(&mut this.supervisor, &this.operator).await?;
+        Ok(this)
     }
 
     /// The cluster's folder.
@@ -136,12 +137,12 @@ impl TempCluster {
 pub struct Statuses(Vec<Result<Status, StatusError>>);
 
 impl Statuses {
-    /// Those that answered.
+    /// The status of each server that answered.
     pub fn servers(&self) -> impl Iterator<Item = &Status> + Clone {
         self.0.iter().flatten()
     }
 
-    /// It is an error if one did not answer.
+    /// Fails if a server did not answer.
     fn all_answered(&self) -> Result<()> {
         let silent = ServerId::all(self.0.len()).zip(&self.0);
         let silent =
@@ -155,7 +156,7 @@ impl Statuses {
         Ok(())
     }
 
-    /// The newest term that any of them is in.
+    /// The newest term that any server is in.
     pub fn newest_term(&self) -> Result<Term> {
         self.servers().map(|status| status.term).max().context("no server answers")
     }

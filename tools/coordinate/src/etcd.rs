@@ -73,8 +73,8 @@ fn open_ports(args: &EtcdArgs) -> Result<Ports> {
     if args.client_cert_auth == Some(true) && trusted.is_none() {
         return Err(bad_input("--client-cert-auth needs an authority; give --trusted-ca-file"));
     }
-    let own = args.cert_file.clone().zip(args.key_file.clone());
-    let tls = own.map(|(certificate, key)| TlsFiles { certificate, key, trusted });
+    let identity = args.cert_file.clone().zip(args.key_file.clone());
+    let tls = identity.map(|(certificate, key)| TlsFiles { certificate, key, trusted });
     let ports = Ports::open(&args.listen, &args.advertise_client_urls, tls.as_ref());
     let ports = ports.map_err(|why| bad_input(why.to_string()))?;
     if ports.is_public() && args.trusted_ca_file.is_none() {

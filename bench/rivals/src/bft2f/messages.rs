@@ -195,13 +195,13 @@ impl NewView {
 pub struct Heartbeat {
     /// The sender's view.
     pub view: u64,
-    /// Whether it has that view's NEW-VIEW.
+    /// Whether the sender has that view's NEW-VIEW.
     pub active: bool,
     /// Its last committed number.
     pub committed: u64,
     /// The number of its stable checkpoint.
     pub stable: u64,
-    /// Whether it asks for whatever it lacks.
+    /// Whether the sender asks for the messages that it lacks.
     pub stalled: bool,
     /// Its version vector, and the versions that prove its last batch.
     pub versions: Vec<Signed<Version>>,

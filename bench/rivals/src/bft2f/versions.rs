@@ -33,7 +33,7 @@ impl ForkProof {
         self.0.signer
     }
 
-    /// Whether it proves the lie. Anybody with the public keys can check that.
+    /// Whether the proof is valid. Anybody with the public keys can check that.
     pub fn is_valid(&self, keys: &Keys) -> bool {
         let ForkProof(a, b) = self;
         (a.signer, a.body.view, a.body.number) == (b.signer, b.body.view, b.body.number)

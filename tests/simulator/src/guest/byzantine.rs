@@ -346,8 +346,8 @@ impl Byzantine {
             return None;
         }
         self.resync = false;
-        let own = DropNotice { drops: 0, seq: self.next, reason: None, orders: Vec::new() };
-        let mut notice = notice.unwrap_or(own);
+        let invented = DropNotice { drops: 0, seq: self.next, reason: None, orders: Vec::new() };
+        let mut notice = notice.unwrap_or(invented);
         // The dropped frame may not be the core's. All frames in flight are lost with it.
         if self.tampered {
             notice.orders.clear();

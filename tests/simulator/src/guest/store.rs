@@ -37,7 +37,7 @@ impl Disk {
         self.kept().clear();
     }
 
-    /// Whether it has a snapshot whose cut covers this many records of a stream.
+    /// Whether the disk has a snapshot whose cut covers this many records of a stream.
     pub fn covers(&self, writer: ServerId, upto: u64) -> bool {
         let cut = |snapshot: &Arc<Snapshot>| snapshot.checkpoint().cut[writer.index()];
         self.kept().iter().any(|snapshot| cut(snapshot) >= upto)

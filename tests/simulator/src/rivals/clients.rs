@@ -19,7 +19,7 @@ pub(super) struct Caller {
     pub(super) client: RivalClient,
     /// The side whose twins it hears.
     pub(super) side: bool,
-    /// Whether it has sent its one request after the faults.
+    /// Whether the client has sent its one request after the faults.
     finished: bool,
 }
 

@@ -176,7 +176,7 @@ impl Running {
         self.wait()
     }
 
-    /// Whether it has ended.
+    /// Whether the command has exited.
     pub fn has_ended(&mut self) -> bool {
         self.child.ended().is_some()
     }

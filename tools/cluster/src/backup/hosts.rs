@@ -107,7 +107,7 @@ fn local_hosts(paths: &Paths, cluster: &Cluster) -> Result<Vec<LocalHost>> {
 /// A host's read file.
 pub(super) struct LocalHost {
     pub(super) id: ServerId,
-    /// Whether its host agent runs.
+    /// Whether the host agent is running.
     pub(super) runs: bool,
     pub(super) streams: Streams,
     words: Arc<MappedReadOnly>,
@@ -145,8 +145,9 @@ impl LocalHost {
     /// heartbeats, because it would send missing records first (R5).
     fn await_peers(&mut self, cluster: &Cluster, patience: Duration) -> bool {
         let (began, me) = (Instant::now(), self.id);
-        let (own, surely_later) = (self.streams.copied(me), now().plus(CLOCK_SKEW));
-        let is_later = |stamp: Stamp| stamp.seen[me.index()] > own.0 || stamp.time > surely_later;
+        let (own_records, surely_later) = (self.streams.copied(me), now().plus(CLOCK_SKEW));
+        let is_later =
+            |stamp: Stamp| stamp.seen[me.index()] > own_records.0 || stamp.time > surely_later;
         let quiet = QUIET.max(Duration::from_millis(QUIET_HEARTBEATS * cluster.timing.exchange_ms));
         let peers = ServerId::all(cluster.n()).filter(|peer| *peer != me);
         // Each peer's record count, and how long it has been heard without a new record.

@@ -37,12 +37,13 @@ struct Shared {
 /// Serves until the future is dropped, which removes the cluster.
 pub(super) async fn serve(args: &DemoArgs) -> Result<()> {
     let site = dashboard::open(&args.output.listen).await?;
-    let own = TempCluster::start(&Spec::new(usize::from(args.f), PAUSES_MS.len() as u32)).await?;
-    let traffic = Traffic::start(own.dir())?;
+    let cluster =
+        TempCluster::start(&Spec::new(usize::from(args.f), PAUSES_MS.len() as u32)).await?;
+    let traffic = Traffic::start(cluster.dir())?;
     let measured = traffic.clone();
     let latency = Box::new(move || measured.take_slowest());
-    let mut dashboard = Dashboard::start(own.dir(), Some(latency)).await?;
-    let mut faults = Faults::new(own);
+    let mut dashboard = Dashboard::start(cluster.dir(), Some(latency)).await?;
+    let mut faults = Faults::new(cluster);
     let (publish, guests) = watch::channel(faults.states());
     let (presses, mut pressed) = mpsc::channel(DEMO_ACTIONS);
     let router = Router::new()

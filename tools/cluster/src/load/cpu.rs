@@ -27,7 +27,7 @@ pub struct Cpu {
 }
 
 impl Cpu {
-    /// What it would be for a million requests.
+    /// Scales the seconds of this many requests to a million.
     pub fn per_million(self, requests: u64) -> Cpu {
         let scale = |s: f64| (s * 1e6 / requests.max(1) as f64 * 100.0).round() / 100.0;
         Cpu {
@@ -68,12 +68,12 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// This process and those of a cluster of its own that run now.
-    pub fn of(own: &TempCluster) -> Meter {
+    /// Measures this process and the running processes of a temporary cluster.
+    pub fn of(cluster: &TempCluster) -> Meter {
         Meter {
             servers: Some((
-                own.supervisor.pids(Role::GuestReplica),
-                own.supervisor.pids(Role::HostAgent),
+                cluster.supervisor.pids(Role::GuestReplica),
+                cluster.supervisor.pids(Role::HostAgent),
             )),
         }
     }
@@ -83,7 +83,7 @@ impl Meter {
         Meter::default()
     }
 
-    /// What they have used since they started.
+    /// The CPU seconds that the processes have used since they started.
     pub fn read(&self) -> Result<Cpu> {
         let of = |pids: &Vec<u32>| -> Result<f64> { pids.iter().map(|pid| used_s(*pid)).sum() };
         let servers = self.servers.as_ref();

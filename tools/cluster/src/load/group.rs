@@ -24,7 +24,7 @@ use super::tally::Tally;
 use crate::error::bad_input;
 use crate::session;
 
-/// How many requests, and how.
+/// The size of a load.
 #[derive(Clone, Copy)]
 pub struct Load {
     /// Requests that are measured, of all clients together.
@@ -93,13 +93,13 @@ impl Group {
         Ok(Group { clients: clients.collect::<Result<_>>()?, meter })
     }
 
-    /// How many there are.
+    /// The number of clients.
     #[expect(clippy::len_without_is_empty, reason = "a group has at least one client")]
     pub fn len(&self) -> usize {
         self.clients.len()
     }
 
-    /// The first of them.
+    /// The first client.
     pub fn first(&self) -> &Client {
         &self.clients[0]
     }

@@ -16,7 +16,7 @@ pub struct Row {
     pub scenario: String,
     /// Request and reply size.
     pub payload: String,
-    /// How many were measured.
+    /// The number of measured requests.
     pub requests: u64,
     /// How many clients sent at a time.
     pub clients: usize,
@@ -68,7 +68,7 @@ impl Latencies {
         self.0.add(&more.0).expect("all have the same bounds");
     }
 
-    /// How many.
+    /// The number of latencies.
     pub fn count(&self) -> u64 {
         self.0.len()
     }

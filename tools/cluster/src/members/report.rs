@@ -33,7 +33,7 @@ struct ClientRow {
 struct HostRow {
     id: u16,
     version: u32,
-    /// Whether it uses this folder's list.
+    /// Whether the host uses this folder's list.
     current: bool,
 }
 
@@ -50,10 +50,13 @@ impl Report {
             let key_file = (active && path.exists()).then(|| path.display().to_string());
             ClientRow { id, state: if active { "active" } else { "revoked" }, key_file }
         };
-        let own = list.map(|list| Notice::of(&list.roster)).unwrap_or_default();
+        let expected = list.map(|list| Notice::of(&list.roster)).unwrap_or_default();
         let hosts = servers::notices(folder).into_iter();
-        let hosts =
-            hosts.map(|(id, its)| HostRow { id: id.0, version: its.version, current: its == own });
+        let hosts = hosts.map(|(id, its)| HostRow {
+            id: id.0,
+            version: its.version,
+            current: its == expected,
+        });
         let clients = ids.into_iter().map(client).collect();
         Report { version: directory.version, clients, hosts: hosts.collect() }
     }
