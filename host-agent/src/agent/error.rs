@@ -1,0 +1,135 @@
+//! Why a host agent cannot start or continue.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use shared_registers::cluster::ConfigError;
+use shared_registers::host_side::ReopenError;
+use shared_registers::ids::{Seq, ServerId};
+
+/// A caution for errors that advise removing files. All servers may print that advice at once.
+const REMOVE_FEW: &str =
+    "do this on at most f servers at a time, with all others serving, or messages are lost";
+
+/// Why a host agent cannot run. Each message says what happened, where, and what to do.
+#[derive(Debug, thiserror::Error)]
+pub enum AgentError {
+    /// `cluster.toml` or the key file is missing or wrong.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// The key file belongs to another cluster or server.
+    #[error(
+        "the key file {} does not match cluster.toml: {why}; use files from the same run of \
+         `difato cluster init`",
+        path.display()
+    )]
+    Keys {
+        /// The key file.
+        path: PathBuf,
+        /// What is missing.
+        why: String,
+    },
+    /// Another agent has locked the register files.
+    #[error(
+        "another host agent of server {id} is running on {}; stop it first",
+        folder.display()
+    )]
+    Running {
+        /// The server.
+        id: ServerId,
+        /// Where the registers are.
+        folder: PathBuf,
+    },
+    /// A file or folder cannot be used.
+    #[error("cannot use {}: {error}; fix the cause and start again", path.display())]
+    File {
+        /// The file or folder.
+        path: PathBuf,
+        /// The operating system's error.
+        error: io::Error,
+    },
+    /// A register file belongs to another server, cluster, version or configuration.
+    #[error(
+        "the register file {} {why}; it was not changed; start the release of DifATo that wrote \
+         it, with the original cluster.toml",
+        path.display()
+    )]
+    Registers {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong.
+        why: ReopenError,
+    },
+    /// The server was retired, or now runs with other files (R6).
+    #[error(
+        "server {id} was retired or now runs with other files, so the other hosts ignore the files \
+         in {}; to bring it back, remove that folder and start it again ({REMOVE_FEW})",
+        folder.display()
+    )]
+    Over {
+        /// The server.
+        id: ServerId,
+        /// Where its registers are.
+        folder: PathBuf,
+    },
+    /// The trusted address cannot be bound.
+    #[error(
+        "host agent {id} cannot listen on {address} (server {id}'s trusted address in {}): \
+         {error}; set another address in that file",
+        path.display()
+    )]
+    Listen {
+        /// The server.
+        id: ServerId,
+        /// The address.
+        address: SocketAddr,
+        /// `cluster.toml`.
+        path: PathBuf,
+        /// The operating system's error.
+        error: io::Error,
+    },
+    /// A peer holds more of this server's stream than this host. The read file was lost or
+    /// replaced.
+    #[error(
+        "host {peer} holds {theirs} records of server {id}, but {} holds only {ours}, so it is an \
+         outdated copy; remove its folder and start again to recover from the other hosts \
+         ({REMOVE_FEW})",
+        path.display()
+    )]
+    Rollback {
+        /// The peer that holds more records.
+        peer: ServerId,
+        /// The server that owns the stream.
+        id: ServerId,
+        /// The peer's record count.
+        theirs: Seq,
+        /// This host's record count.
+        ours: Seq,
+        /// The read file.
+        path: PathBuf,
+    },
+    /// A system call failed.
+    #[error("host agent cannot continue: {what} failed: {error}")]
+    System {
+        /// The operation.
+        what: &'static str,
+        /// The operating system's error.
+        error: io::Error,
+    },
+}
+
+impl AgentError {
+    pub(crate) fn file(path: &Path) -> impl FnOnce(io::Error) -> AgentError + use<> {
+        let path = path.to_owned();
+        |error| AgentError::File { path, error }
+    }
+
+    pub(crate) fn registers(path: &Path, why: ReopenError) -> AgentError {
+        AgentError::Registers { path: path.to_owned(), why }
+    }
+}
+
+pub(super) fn system<E: Into<io::Error>>(what: &'static str) -> impl FnOnce(E) -> AgentError {
+    move |error| AgentError::System { what, error: error.into() }
+}

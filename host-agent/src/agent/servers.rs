@@ -1,0 +1,62 @@
+//! Follows the operator's changes to the other servers: new addresses and retirements.
+
+use shared_registers::cluster::{Cluster, Retired, RetiredServer, names};
+use shared_registers::ids::{Micros, ServerId};
+
+use super::{Agent, AgentError};
+use crate::clients::has_changed;
+use crate::host::{Input, Now};
+use crate::limits::{MAX_INCARNATION, RETIRED_POLL_MS};
+use crate::net::{Level, Log};
+
+impl Agent {
+    pub(super) fn retired_error(&self) -> AgentError {
+        AgentError::Over { id: self.me, folder: self.paths.registers(self.me) }
+    }
+
+    /// Applies name lookups. Rereads the other hosts' addresses and `retired.toml` (R6), which an
+    /// operator may change at any time.
+    pub(super) fn refresh_servers(
+        &mut self,
+        now: Now,
+        log: &mut Log<'_>,
+    ) -> Result<(), AgentError> {
+        if now.mono < self.retired_at {
+            return Ok(());
+        }
+        let first = self.retired_at == Micros(0);
+        self.retired_at = now.mono.plus(Micros::from_ms(RETIRED_POLL_MS));
+        if has_changed(&self.paths.cluster_toml(), &mut self.cluster_stamp)
+            && let Ok(cluster) = Cluster::load(&self.paths)
+        {
+            let hosts = self.net.config.hosts.iter_mut().zip(cluster.servers);
+            hosts.filter(|(_, to)| to.id != self.me.0).for_each(|(host, to)| host.0 = to.trusted);
+            self.names = names::look_up(self.net.config.hosts.iter().map(|host| host.0).collect());
+        }
+        for (id, found) in self.names.try_iter() {
+            match found {
+                Ok(address) => self.net.config.hosts[id.index()].0 = address,
+                Err(why) => log(Level::Error, &why),
+            }
+        }
+        let list = match Retired::load(&self.paths) {
+            Ok(list) => list.retired,
+            Err(error) => {
+                log(Level::Error, &error.to_string());
+                return Ok(());
+            }
+        };
+        let n = self.host.registers().geometry().n;
+        for RetiredServer { id, below } in list.into_iter().filter(|r| usize::from(r.id) < n) {
+            let id = ServerId(id);
+            if below > MAX_INCARNATION || below <= self.host.registers().floor(id) {
+                continue;
+            }
+            self.host.step(now, Input::Floor(id, below)).map_err(|_| self.retired_error())?;
+            if first || self.host.registers().floor(id) >= below {
+                log(Level::Info, &format!("server {id} is retired; recovery does not wait for it"));
+            }
+        }
+        Ok(())
+    }
+}

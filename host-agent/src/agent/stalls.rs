@@ -1,0 +1,57 @@
+//! Logs why a server does not take part: its host is recovering, or a ring is full.
+
+use shared_registers::host_side::StreamFull;
+use shared_registers::ids::Micros;
+use shared_registers::layout::{read, waits_in_words};
+
+use super::Agent;
+use crate::host::Turn;
+use crate::limits::{FULL_LOG_MS, RECOVERY_LOG_MS};
+use crate::net::{Level, Log};
+
+/// The log line after a power failure of more than `f` machines (R6, durability `process`).
+const MAY_BE_GONE: &str = "more than f servers lost their unsynced records; requests that were \
+    answered in the last seconds before that failure may be missing";
+
+impl Agent {
+    /// R6: logs which hosts a recovery waits for, and when it is complete.
+    pub(super) fn log_recovery(&mut self, now: Micros, log: &mut Log<'_>) {
+        let (me, waits) = (self.me, self.host.waits_for());
+        let Some(hosts) = waits else {
+            if self.waits_logged.take().is_some() {
+                let held = self.host.registers().copied(me);
+                let line = format!("host agent {me} has recovered: its stream has {held} records");
+                log(Level::Info, &line);
+                let lost_at = self.host.registers().header(read::LOST_AT);
+                if std::mem::replace(&mut self.lost_at, lost_at) != lost_at {
+                    log(Level::Error, MAY_BE_GONE);
+                }
+            }
+            return;
+        };
+        let often = Micros::from_ms(RECOVERY_LOG_MS);
+        if self.waits_logged.is_some_and(|(said, at)| said == hosts && now.since(at) < often) {
+            return;
+        }
+        self.waits_logged = Some((hosts, now));
+        let whom = waits_in_words(hosts);
+        log(Level::Info, &format!("host agent {me} is recovering and waits for {whom}"));
+    }
+
+    /// R7: logs a full ring, since nothing else shows why the server stalls. It resumes by itself.
+    pub(super) fn log_full(&mut self, turn: Turn, log: &mut Log<'_>) {
+        let Some(full @ StreamFull(writer)) = turn.full else { return };
+        let (me, now) = (self.me, self.mono());
+        if self.full_logged.is_some_and(|at| now.since(at) < Micros::from_ms(FULL_LOG_MS)) {
+            return;
+        }
+        self.full_logged = Some(now);
+        let next = self.host.registers().copied(writer).next();
+        let what = if writer == me {
+            format!("the guest's writes wait from record {next} on")
+        } else {
+            format!("copying from server {writer} waits from record {next} on")
+        };
+        log(Level::Info, &format!("host agent {me}: {full}; {what}, until the next checkpoint"));
+    }
+}
