@@ -94,7 +94,7 @@ build_static() {
     . "$root/vm/static.sh"
     # One at a time, so that no program gets features and crates that only another one needs.
     for program; do
-        (cd "$root" && "${CARGO:-cargo}" build --release --locked --quiet -p "$program" --bin "$program" --target "$static_target" --target-dir "$folder") >&2 || return
+        (cd "$root" && "${CARGO:-cargo}" build --profile dist --locked --quiet -p "$program" --bin "$program" --target "$static_target" --target-dir "$folder") >&2 || return
     done
-    echo "$folder/$static_target/release"
+    echo "$folder/$static_target/dist"
 }

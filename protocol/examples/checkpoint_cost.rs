@@ -1,7 +1,7 @@
 //! Measures the cost of a checkpoint for a key-value table of the given size. A few thousand values
 //! change between checkpoints. Prints times and snapshot sizes.
 //!
-//! Run `cargo run --release -p protocol --example checkpoint_cost [MiB]`.
+//! Run `cargo run --profile dist -p protocol --example checkpoint_cost [MiB]`.
 
 use std::time::Instant;
 
