@@ -31,6 +31,7 @@ mod full_disk;
 mod guard;
 mod health;
 mod liars;
+mod limits;
 mod listening;
 mod lost_machines;
 mod members;

@@ -6,6 +6,7 @@ mod disks;
 mod hostile;
 mod laps;
 mod lease_clock;
+mod lines;
 mod power;
 mod processes;
 mod reclaiming;

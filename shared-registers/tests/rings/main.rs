@@ -9,11 +9,16 @@
 //! | `killed_writer` | two processes over a real mapped file, the writer killed again and again |
 //!
 //! Each check is shown to fail: one test beside it weakens what it relies on and must go red.
+//!
+//! `power`, `reclaiming` and `wiped_keys` need no model checker.
 
 mod backing;
 mod killed_writer;
+mod power;
+mod reclaiming;
 mod three_threads;
 mod weak_memory;
+mod wiped_keys;
 
 use shared_registers::crypto::ClusterId;
 use shared_registers::ids::{Micros, Seq, ServerId};

@@ -1,0 +1,7 @@
+//! Tests that run whole simulations. They are one program, which saves building five.
+
+mod command;
+mod pace;
+mod regressions;
+mod rivals;
+mod smoke;
