@@ -285,7 +285,6 @@ impl Guest<'_> {
         }
         self.serve();
         let more = self.run_core(rung)?;
-        self.peers.dial_and_send(self.now, &self.poll, &mut self.counters);
         self.trace.end_turn();
         self.connections.flush(&self.poll);
         if !self.registers.has_bell() {

@@ -16,7 +16,7 @@ use super::{Clock, Guest};
 use crate::bell::Doorbell;
 use crate::connections::Connections;
 use crate::counters::Counters;
-use crate::net::Token;
+use crate::net::{Poll, Token};
 use crate::peers::Peers;
 use crate::registers::ReadFile;
 use crate::store::Store;
@@ -26,6 +26,7 @@ use crate::trace::Trace;
 pub(super) struct Io<'g> {
     connections: &'g mut Connections,
     peers: &'g mut Peers,
+    poll: &'g Poll,
     store: &'g mut Store,
     doorbell: &'g mut Doorbell,
     counters: &'g mut Counters,
@@ -44,6 +45,7 @@ impl<'a> Guest<'a> {
         let io = Io {
             connections: &mut self.connections,
             peers: &mut self.peers,
+            poll: &self.poll,
             store: &mut self.store,
             doorbell: &mut self.registers.doorbell,
             counters: &mut self.counters,
@@ -117,6 +119,10 @@ impl Driver for Io<'_> {
 
     fn after_write(&mut self, seq: Seq) {
         self.trace.note(|| Moment::Written(seq));
+    }
+
+    fn before_deliveries(&mut self, _: &protocol::guest::Guest<'_>) {
+        self.peers.dial_and_send(*self.now, self.poll, self.counters);
     }
 }
 

@@ -35,7 +35,8 @@ pub trait Watch {
     /// Called when the guest's own votes have committed a batch (P8). [`Self::after`] follows.
     fn on_own_votes(&mut self) {}
 
-    /// Lets the driver carry out pending actions early, except for frame writes.
+    /// Lets the driver carry out pending actions early, except for frame writes. A
+    /// [turn](Port::turn) does that itself, and does not call this.
     fn flush_actions(&mut self, _: &mut Vec<Action>) {}
 }
 

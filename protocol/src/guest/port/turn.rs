@@ -1,19 +1,20 @@
 //! A guest's *turn*: read, act, write, ring, answer, deliver. Production, simulator, fuzzer and
-//! tests all run this one. A [`Driver`] supplies the network, the store and the doorbell.
+//! tests run this one for every correct guest. A [`Driver`] supplies the network, the store and the
+//! doorbell.
 
 use shared_registers::ids::{Micros, Seq, ServerId};
 use shared_registers::record::Record;
 use shared_registers::words::{Words, WordsMut};
 
 use super::{Connections, Port, Results, Watch};
-use crate::guest::{Action, Event, NotRestored, Receipt};
+use crate::guest::{Action, Event, Guest, NotRestored, Receipt};
 use crate::limits::ACTIONS_HELD;
 use crate::replica::Replica;
 
 /// Everything around a guest except its registers.
 pub trait Driver: Watch + Connections {
-    /// Executes an action other than [`Action::Write`] and [`Action::Port`]. Every reply leaves
-    /// here. Returns the event that answers the action, if it is ready at once.
+    /// Executes an action other than [`Action::Write`] and [`Action::Port`]. Every reply of the
+    /// core leaves here. Returns the event that answers the action, if it is ready at once.
     fn execute(&mut self, action: Action) -> Option<Event<'static>>;
 
     /// Rings the host's doorbell.
@@ -36,6 +37,9 @@ pub trait Driver: Watch + Connections {
 
     /// Called when the frame for this position is written, or waits for room.
     fn after_write(&mut self, _: Seq) {}
+
+    /// Called between the turn's actions and its deliveries, which may take long.
+    fn before_deliveries(&mut self, _: &Guest<'_>) {}
 }
 
 /// How a turn ended.
@@ -90,6 +94,7 @@ impl<R: Words, W: WordsMut> Port<'_, '_, R, W> {
         }
         self.rung(driver);
         self.execute_from(0, driver);
+        driver.before_deliveries(self.guest);
         self.deliver(driver) || !self.out.is_empty()
     }
 

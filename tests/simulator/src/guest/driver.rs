@@ -207,16 +207,13 @@ impl Guest {
         let turn = port.turn(look, io).expect("a snapshot with f + 1 claims is valid");
         assert_eq!(turn.damaged, None, "a host exposed a damaged record");
         let (core, registers) = &mut self.cores[0];
-        let Outputs { reporter, notes, out, .. } = &mut self.io;
-        notes.drain(..).for_each(|note| reporter.note(core, note, out));
-        reporter.measure(core, out);
         let wanted = core.wanted();
         registers.doze(wanted);
         !turn.more && !registers.has_news(wanted)
     }
 
     /// One turn of an attacker, who stands between the cores and the host. The cores read all that
-    /// it will read itself, and hear of the host what it tells them. Returns whether it sleeps.
+    /// it will read itself, and learn about the host only from it. Returns whether it sleeps.
     fn attacker_turn(&mut self) -> bool {
         let active = self.cores.iter().all(|(core, _)| core.is_active());
         if self.io.attacker().begin_turn(active) {

@@ -2,7 +2,7 @@
 //! a compromised guest, the attacker rewrites them first.
 
 use protocol::guest::port::{Connections, Driver, Results, Watch};
-use protocol::guest::{Action, Connection, Event, Note};
+use protocol::guest::{Action, Connection, Event, Guest, Note};
 use protocol::messages::ToClient;
 use protocol::replica::Replica;
 use protocol::transfer;
@@ -83,6 +83,13 @@ impl Driver for Outputs {
 
     fn after_write(&mut self, seq: Seq) {
         self.written = seq;
+    }
+
+    fn before_deliveries(&mut self, core: &Guest<'_>) {
+        if self.attacker.is_none() {
+            self.notes.drain(..).for_each(|note| self.reporter.note(core, note, &mut self.out));
+            self.reporter.measure(core, &mut self.out);
+        }
     }
 }
 
