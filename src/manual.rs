@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 
 use anyhow::Result;
-use clap::{Command, CommandFactory};
+use clap::{Arg, Command, CommandFactory};
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, roman};
 use cluster_tools::error::bad_input;
@@ -22,12 +22,24 @@ use crate::manual::args::{CompletionsArgs, ManArgs};
 pub(crate) fn print_completions(args: &CompletionsArgs) -> Result<()> {
     // The generator would offer hidden commands, and would panic on a closed stdout.
     let all = Cli::command();
-    let mut command = Command::new("difato").version(VERSION).subcommands(visible(&all).cloned());
+    let mut command =
+        Command::new("difato").version(VERSION).subcommands(visible(&all).map(without_old_flags));
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut command, "difato", &mut script);
     let mut output = Output::new();
     output.bytes(&script)?;
     output.flush()
+}
+
+/// A command with subcommands loses its hidden flags, which the subcommands have replaced.
+fn without_old_flags(command: &Command) -> Command {
+    if !command.has_subcommands() || !command.get_arguments().any(Arg::is_hide_set) {
+        return command.clone();
+    }
+    Command::new(command.get_name().to_owned())
+        .about(command.get_about().cloned().unwrap_or_default())
+        .args(command.get_arguments().filter(|arg| !arg.is_hide_set()).cloned())
+        .subcommands(visible(command).cloned())
 }
 
 /// Runs `difato man`.

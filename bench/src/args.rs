@@ -5,10 +5,13 @@ mod json_help;
 
 use std::path::PathBuf;
 
+use anyhow::Result;
 use clap::{Args, Subcommand, ValueEnum, value_parser};
+use cluster_tools::error::bad_input;
 use cluster_tools::init::args::{ClientAuthName, DurabilityName, MAX_F};
 use cluster_tools::load::args::Measure;
 use cluster_tools::temp_cluster::Spec;
+use cluster_tools::{environment, output};
 use shared_registers::cluster::{ClientAuth, Durability, MAX_SPIN_US};
 use shared_registers::limits::MAX_CLIENTS;
 
@@ -43,9 +46,34 @@ pub struct BenchArgs {
 
 impl BenchArgs {
     /// What to run, in this order.
-    pub(crate) fn into_benchmarks(self) -> anyhow::Result<Vec<Benchmark>> {
-        self.benchmark.map_or_else(|| self.flags.into_benchmarks(), |one| Ok(vec![one]))
+    pub(crate) fn into_benchmarks(self) -> Result<Vec<Benchmark>> {
+        if let (None, Some(Some(file))) = (&self.benchmark, &self.json)
+            && let Some(name) = file.to_str().filter(|name| Benchmark::has_subcommand(name))
+        {
+            output::eprint(&format!(
+                "`{name}` is taken as the file of --json; to run that benchmark, write `bench \
+                 {name} --json`"
+            ));
+        }
+        let mut all =
+            self.benchmark.map_or_else(|| self.flags.into_benchmarks(), |one| Ok(vec![one]))?;
+        if let [Benchmark::Load(load)] = &mut all[..] {
+            complete_from_environment(load)?;
+        }
+        Ok(all)
     }
+}
+
+/// Variables alone never aim the load at a running cluster. That takes `--dir` or `--client`.
+fn complete_from_environment(args: &mut LoadArgs) -> Result<()> {
+    if args.dir.is_some() {
+        let inherited = || environment::value(environment::CLIENT)?.to_str()?.parse().ok();
+        args.client = args.client.or_else(inherited);
+    } else if args.client.is_some() {
+        let missing = || bad_input("--client needs a cluster; give --dir DIR, or set DIFATO_DIR");
+        args.dir = Some(environment::value(environment::DIR).ok_or_else(missing)?.into());
+    }
+    Ok(())
 }
 
 /// The subcommands of `difato bench`.
@@ -96,8 +124,8 @@ pub(crate) enum Benchmark {
         #[command(flatten)]
         service: ServiceOptions,
     },
-    /// Compare coordination clusters by their number of entries: writes, reads by prefix, memory
-    /// and a restart.
+    /// Measure how the number of entries in the coordination service affects writes, reads by
+    /// prefix, memory and a restart.
     #[command(after_help = json_help::ENTRIES)]
     Entries {
         /// The number of entries of each cluster, such as 10000,1000000.

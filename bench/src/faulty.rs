@@ -37,8 +37,8 @@ pub(crate) fn program(path: &Path) -> Result<Program> {
         return Ok(Program { path: path.to_owned(), fault: None, standalone: false });
     }
     Err(bad_input(format!(
-        "the program {at} was built without the faulty guest; build it with `cargo build --release \
-         --locked --features faulty-guest --target-dir target/faulty`"
+        "the program {at} was built without the faulty guest; build it with the profile of this \
+         program, and with `--features faulty-guest --target-dir target/faulty`"
     )))
 }
 

@@ -97,7 +97,7 @@ enum Element {
 /// Runs one benchmark. Adds the targets that it has missed to `missed`.
 fn measure(benchmark: Benchmark, missed: &mut usize) -> Result<Vec<Element>> {
     match benchmark {
-        Benchmark::Load(args) => unless_interrupted(load::measure(args)),
+        Benchmark::Load(args) => unless_interrupted(load::measure(&args)),
         Benchmark::Targets { f, requests } => {
             let measured = unless_interrupted(campaign::measure(f.unwrap_or(1).into(), requests))?;
             output::print(&render(&measured.rows))?;

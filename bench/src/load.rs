@@ -10,9 +10,9 @@ use cluster_tools::load::cpu::Meter;
 use cluster_tools::load::group::{Group, Load};
 use cluster_tools::load::rows::{Row, render};
 use cluster_tools::load::tally::{CLUSTER, Tally};
+use cluster_tools::output;
 use cluster_tools::session::Operator;
 use cluster_tools::temp_cluster::TempCluster;
-use cluster_tools::{environment, output};
 use shared_registers::cluster::{Cluster, Durability, Paths};
 
 use crate::Element;
@@ -21,21 +21,7 @@ use crate::floor::Floor;
 use crate::hops::HOPS;
 use crate::trace::{MOST_TRACED, Tracer};
 
-/// Variables alone never aim the load at a running cluster. That takes `--dir` or `--client`.
-fn complete_from_environment(args: &mut LoadArgs) -> Result<()> {
-    if args.dir.is_some() {
-        let inherited = || environment::value(environment::CLIENT)?.to_str()?.parse().ok();
-        args.client = args.client.or_else(inherited);
-    } else if args.client.is_some() {
-        let missing = || bad_input("--client needs a cluster; give --dir DIR, or set DIFATO_DIR");
-        args.dir = Some(environment::value(environment::DIR).ok_or_else(missing)?.into());
-    }
-    Ok(())
-}
-
-pub(crate) async fn measure(mut args: LoadArgs) -> Result<Vec<Element>> {
-    complete_from_environment(&mut args)?;
-    let args = &args;
+pub(crate) async fn measure(args: &LoadArgs) -> Result<Vec<Element>> {
     let Some(dir) = &args.dir else {
         let spec = args.cluster.spec(args.clients.into(), Durability::Process);
         let cluster = TempCluster::start(&spec).await?;

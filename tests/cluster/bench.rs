@@ -83,7 +83,7 @@ fn a_cluster_of_its_own_is_measured_and_removed() {
     let temp = tempfile::tempdir().unwrap();
     let (tmp, file) = (temp.path().join("tmp"), temp.path().join("bench.json"));
     fs::create_dir(&tmp).unwrap();
-    let args = ["bench", "--requests", "2000", "--warmup", "20", "--payloads", "1000/64"];
+    let args = ["bench", "load", "--requests", "2000", "--warmup", "20", "--payloads", "1000/64"];
     let more = ["--f", "2", "--durability", "disk", "--clients", "2", "--outstanding", "16"];
     let said = difato(args).args(more).args(["--json", path(&file)]).env("TMPDIR", &tmp).measure();
     let table = said.done();
@@ -108,7 +108,7 @@ fn the_targets_are_all_measured_and_judged() {
     let temp = tempfile::tempdir().unwrap();
     let (tmp, file) = (temp.path().join("tmp"), temp.path().join("targets.json"));
     fs::create_dir(&tmp).unwrap();
-    let args = ["bench", "--targets", "--requests", "24", "--json", path(&file)];
+    let args = ["bench", "targets", "--requests", "24", "--json", path(&file)];
     let ended = difato(args).env("TMPDIR", &tmp).measure();
     let said = &ended.stdout;
     let missed = said.lines().filter(|line| line.ends_with(" missed")).count();
@@ -150,7 +150,7 @@ fn the_targets_are_all_measured_and_judged() {
 #[test]
 fn the_cost_of_each_process_is_measured() {
     let _permit = Permit::wait_for_all();
-    let said = difato(["bench", "--cost", "--f", "1", "--requests", "24", "--json"]).measure();
+    let said = difato(["bench", "cost", "--f", "1", "--requests", "24", "--json"]).measure();
     let costs: Vec<Value> = serde_json::from_str(&said.done()).unwrap();
     assert_eq!(costs.len(), 3);
     for cost in &costs {
@@ -221,6 +221,12 @@ fn interrupted(args: &[&str], processes: usize) {
     until("all processes are gone", || children.iter().all(|pid| !runs(*pid)));
     let left: Vec<_> = fs::read_dir(temp.path()).unwrap().flatten().collect();
     assert!(left.is_empty(), "{left:?}");
+}
+
+#[test]
+fn a_subcommand_in_the_place_of_the_json_file_is_pointed_out() {
+    let said = difato(["bench", "--json", "targets", "--client", "0"]).env("DIFATO_DIR", "").run();
+    assert!(said.stderr.contains("write `bench targets --json`"), "{said}");
 }
 
 #[test]

@@ -114,6 +114,7 @@ fn completions_and_man_pages_cover_the_visible_commands() {
     for shell in ["bash", "ZSH", "fish"] {
         let script = difato(["completions", shell]).run().done();
         assert!(script.contains("keep-children") && !script.contains("floor-node"), "{shell}");
+        assert!(script.contains("failover") && !script.contains("--failover"), "{shell}");
     }
     let temp = tempfile::tempdir().unwrap();
     difato(["man", "--out", path(temp.path())]).run().done();
