@@ -13,7 +13,7 @@ use shared_registers::ids::ServerId;
 use shared_registers::layout::{read, stream_word};
 use testing::processes::clients::Caller;
 use testing::processes::command::CommandOutput;
-use testing::processes::own::TestProcess;
+use testing::processes::test_process::TestProcess;
 use testing::processes::{Builder, Cluster, Folder, Role, path, until};
 
 use crate::up::{interrupt, up};

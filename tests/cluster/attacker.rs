@@ -15,8 +15,8 @@ use shared_registers::link::Party;
 use shared_registers::order::{OrderView, Proof};
 use shared_registers::record::{Accept, Body, Propose};
 use testing::bodies::encoded;
+use testing::processes::fake_guest::FakeGuest;
 use testing::processes::peer::Peer;
-use testing::processes::seat::FakeGuest;
 use testing::processes::{Cluster, PATIENCE, until};
 
 /// A request as stored in a record, with the MAC for the proposer's host.

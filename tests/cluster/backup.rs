@@ -9,7 +9,7 @@ use serde_json::Value;
 use shared_registers::ids::ServerId;
 use testing::processes::clients::{Caller, Traffic, heard};
 use testing::processes::command::{CommandLine, CommandOutput};
-use testing::processes::own::TestProcess;
+use testing::processes::test_process::TestProcess;
 use testing::processes::{Builder, Cluster, Folder, Role, path};
 
 use crate::DIFATO;

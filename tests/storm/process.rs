@@ -16,7 +16,7 @@ use rand_chacha::ChaCha8Rng;
 use shared_registers::ids::{ClientId, OrderNumber};
 use simulator::application::Tally;
 use testing::processes::clients::runtime;
-use testing::processes::own::TestProcess;
+use testing::processes::test_process::TestProcess;
 
 use crate::clients::Job;
 use crate::log::{LEAST_BYTES, Log, Submission};

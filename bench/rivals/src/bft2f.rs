@@ -142,22 +142,24 @@ impl Bft2f {
     /// Whether signing this could not become a proof against this server. It takes more than `f`
     /// faulty servers to commit a version that fails this.
     fn may_sign(&self, version: Version) -> bool {
-        let own = self.signed.get(&version.number);
-        own.is_none_or(|own| own.body.digest == version.digest || own.body.view < version.view)
+        let own_version = self.signed.get(&version.number);
+        own_version.is_none_or(|own_version| {
+            own_version.body.digest == version.digest || own_version.body.view < version.view
+        })
     }
 
     /// Signs a version, unless this server has signed its digest in that view or a later one.
     fn sign_version(&mut self, version: Version) -> Signed<Version> {
         assert!(self.may_sign(version), "a correct server does not contradict itself");
-        if let Some(own) = self.signed.get(&version.number)
-            && own.body.view >= version.view
+        if let Some(own_version) = self.signed.get(&version.number)
+            && own_version.body.view >= version.view
         {
-            return own.clone();
+            return own_version.clone();
         }
-        let own = self.replica.keys.sign(version);
-        self.replica.store(&Record::Signed(own.clone()));
-        self.versions.add_checked(&own);
-        self.signed.insert(version.number, own.clone());
-        own
+        let own_version = self.replica.keys.sign(version);
+        self.replica.store(&Record::Signed(own_version.clone()));
+        self.versions.add_checked(&own_version);
+        self.signed.insert(version.number, own_version.clone());
+        own_version
     }
 }

@@ -90,7 +90,8 @@ impl RivalClient {
         }
         let has_versions = self.keys.config().protocol == Protocol::Bft2f;
         if has_versions {
-            let version = reply.version.as_ref().filter(|own| own.signer == signed.signer)?;
+            let version =
+                reply.version.as_ref().filter(|version| version.signer == signed.signer)?;
             self.versions.add(version, &self.keys).then_some(())?;
         }
         pending.replies.insert(signed.signer, reply.clone());

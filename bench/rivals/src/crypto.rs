@@ -77,7 +77,7 @@ impl KeySeed {
 enum Scheme {
     Unsigned,
     Simulated,
-    Ed25519 { own: Arc<Ed25519KeyPair>, public: Vec<Bytes> },
+    Ed25519 { key_pair: Arc<Ed25519KeyPair>, public: Vec<Bytes> },
 }
 
 /// The identity of one server or client, and the public keys of all.
@@ -93,7 +93,7 @@ pub struct Keys {
 impl Keys {
     /// Real keys. `public` lists those of the servers, then those of the clients.
     pub fn ed25519(config: RivalConfig, id: u16, seed: &KeySeed, public: Vec<Bytes>) -> Keys {
-        Keys::new(config, id, Scheme::Ed25519 { own: Arc::new(seed.pair()), public })
+        Keys::new(config, id, Scheme::Ed25519 { key_pair: Arc::new(seed.pair()), public })
     }
 
     /// Fast keys for simulations. A signature is a plain hash, so an attacker must keep to the
@@ -123,7 +123,9 @@ impl Keys {
         let signature = match &self.scheme {
             Scheme::Unsigned => Bytes::new(),
             Scheme::Simulated => Bytes::copy_from_slice(&hash().0),
-            Scheme::Ed25519 { own, .. } => Bytes::copy_from_slice(own.sign(&hash().0).as_ref()),
+            Scheme::Ed25519 { key_pair, .. } => {
+                Bytes::copy_from_slice(key_pair.sign(&hash().0).as_ref())
+            }
         };
         Signed { signer: self.id, body, signature }
     }

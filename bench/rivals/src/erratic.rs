@@ -60,8 +60,9 @@ impl Erratic {
                 let prepare = self.keys.sign(Prepare { batch: batch.hash(), ..prepare.body });
                 Bft2fMessage::PrePrepare(PrePrepare { prepare, batch }).into()
             }
-            Message::Bft2f(Bft2fMessage::Commit(own)) => {
-                Bft2fMessage::Commit(self.keys.sign(Version { digest: wrong, ..own.body })).into()
+            Message::Bft2f(Bft2fMessage::Commit(commit)) => {
+                Bft2fMessage::Commit(self.keys.sign(Version { digest: wrong, ..commit.body }))
+                    .into()
             }
             Message::Bft2f(Bft2fMessage::ViewChange(mut change)) => {
                 change.body.prepared = None;

@@ -27,8 +27,8 @@ use shared_registers::link::Party;
 use testing::keys::{forward_key, reply_key};
 use testing::mailboxes::Mailboxes;
 use testing::processes::command::CommandLine;
-use testing::processes::own::TestProcess;
 use testing::processes::peer::{Peer, await_raw_closed, connect};
+use testing::processes::test_process::TestProcess;
 use testing::processes::{Cluster, Folder, Role, path};
 
 const N: usize = 3;

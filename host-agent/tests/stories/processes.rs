@@ -17,7 +17,7 @@ use shared_registers::ids::{Seq, ServerId};
 use shared_registers::layout::{LinkState, SET, read};
 use testing::bodies::accept;
 use testing::processes::command::{CommandLine, CommandOutput, Running};
-use testing::processes::seat::FakeGuest;
+use testing::processes::fake_guest::FakeGuest;
 use testing::processes::{Folder, PATIENCE, path, until};
 
 /// The program under test.

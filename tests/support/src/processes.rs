@@ -8,10 +8,10 @@
 //! | [`fake`] | scripted servers for tests of a client |
 //! | [`folder`] | a cluster's folder |
 //! | [`command`] | runs a command and captures its output |
-//! | [`own`] | runs the test executable as a child process |
+//! | [`test_process`] | runs the test executable as a child process |
 //! | [`clients`] | clients, through the library |
 //! | [`peer`] | a raw connection to a guest |
-//! | [`seat`] | direct access to a guest's registers and doorbell |
+//! | [`fake_guest`] | direct access to a guest's registers and doorbell |
 //! | [`resident`] | the memory use of a process |
 //! | [`permit`] | how many clusters run at a time |
 
@@ -19,13 +19,13 @@ pub mod clients;
 pub mod cluster;
 pub mod command;
 pub mod fake;
+pub mod fake_guest;
 pub mod folder;
 pub mod machines;
-pub mod own;
 pub mod peer;
 pub mod permit;
 pub mod resident;
-pub mod seat;
+pub mod test_process;
 
 use std::cell::RefCell;
 use std::path::Path;
@@ -35,6 +35,9 @@ use std::time::{Duration, Instant};
 
 pub use cluster::{Builder, Cluster, Program, Role, counter};
 pub use folder::Folder;
+// The names of release 937869b.
+#[doc(hidden)]
+pub use {fake_guest as seat, test_process as own};
 
 /// The timeout for every wait.
 pub const PATIENCE: Duration = Duration::from_secs(30);

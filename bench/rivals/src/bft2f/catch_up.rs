@@ -86,9 +86,9 @@ impl Bft2f {
             missed.push(Bft2fMessage::CatchUp(Box::new(history)));
         }
         if (theirs.view, theirs.active) < (self.view.number, true) {
-            let own = || self.view.changes.get(&self.id()).cloned().map(Box::new);
+            let own_view_change = || self.view.changes.get(&self.id()).cloned().map(Box::new);
             let opening = self.view.opening.clone().map(Bft2fMessage::NewView);
-            missed.extend(opening.or_else(|| own().map(Bft2fMessage::ViewChange)));
+            missed.extend(opening.or_else(|| own_view_change().map(Bft2fMessage::ViewChange)));
         }
         if theirs.view <= self.view.number {
             let open = self.slots.iter().filter(|(number, _)| **number > theirs.committed);

@@ -31,8 +31,8 @@ impl Checkpoints {
     /// The votes that server `id` repeats for one whose stable checkpoint is `theirs`.
     pub(super) fn votes_after(&self, theirs: u64, id: u16) -> Vec<Signed<CheckpointVote>> {
         let stable = self.stable.iter().flat_map(|stable| &stable.votes);
-        let own = self.open.values().filter_map(|(_, votes)| votes.of(id));
-        stable.chain(own).filter(|vote| vote.body.number > theirs).cloned().collect()
+        let own_vote = self.open.values().filter_map(|(_, votes)| votes.of(id));
+        stable.chain(own_vote).filter(|vote| vote.body.number > theirs).cloned().collect()
     }
 }
 
@@ -69,8 +69,8 @@ impl Bft2f {
         let (id, number) = (self.id(), vote.body.number);
         let (snapshot, votes) = self.checkpoints.open.entry(number).or_default();
         votes.add(vote);
-        if let (Some(snapshot), Some(own)) = (snapshot.clone(), votes.of(id))
-            && let Some(votes) = votes.certificate(&own.body, self.replica.config.quorum())
+        if let (Some(snapshot), Some(own_vote)) = (snapshot.clone(), votes.of(id))
+            && let Some(votes) = votes.certificate(&own_vote.body, self.replica.config.quorum())
         {
             self.replica.note(Note::Stable(number));
             self.truncate(StableState { snapshot, last: self.log[&number].clone(), votes });

@@ -43,9 +43,9 @@ impl Bft2f {
                     this.restore(&stable)?;
                     this.checkpoints.stable = Some(stable);
                 }
-                Record::Signed(own) => {
-                    this.versions.add_checked(&own);
-                    this.signed.insert(own.body.number, own);
+                Record::Signed(own_version) => {
+                    this.versions.add_checked(&own_version);
+                    this.signed.insert(own_version.body.number, own_version);
                 }
                 Record::Accepted(proposal) => this.accept(proposal),
                 Record::Prepared(prepared) => this.prepared = Some(prepared),

@@ -21,7 +21,9 @@ impl Slot {
     /// What server `id` has sent for this number.
     pub(super) fn sent_by(&self, id: u16) -> impl Iterator<Item = Bft2fMessage> {
         let first = match &self.proposal {
-            Some(own) if own.prepare.signer == id => Some(Bft2fMessage::PrePrepare(own.clone())),
+            Some(proposal) if proposal.prepare.signer == id => {
+                Some(Bft2fMessage::PrePrepare(proposal.clone()))
+            }
             _ => self.prepares.of(id).cloned().map(Bft2fMessage::Prepare),
         };
         first.into_iter().chain(self.commits.of(id).cloned().map(Bft2fMessage::Commit))
@@ -119,9 +121,9 @@ impl Bft2f {
             let prepared = Prepared { view, batch: batch.clone(), prepares };
             self.replica.store(&Record::Prepared(prepared.clone()));
             self.prepared = Some(prepared);
-            let own = self.sign_version(version);
-            self.replica.send(Recipient::Servers, Bft2fMessage::Commit(own.clone()));
-            self.slots.get_mut(&number)?.commits.add(own);
+            let own_version = self.sign_version(version);
+            self.replica.send(Recipient::Servers, Bft2fMessage::Commit(own_version.clone()));
+            self.slots.get_mut(&number)?.commits.add(own_version);
         }
         let slot = self.slots.get(&number)?;
         let commits = slot.commits.certificate(&version, quorum)?;

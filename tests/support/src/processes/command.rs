@@ -215,8 +215,9 @@ impl Process {
         // The log should end with the error, not with a backtrace.
         command.env_remove("RUST_BACKTRACE").stdout(log.try_clone().unwrap()).stderr(log);
         // A test executable inherits this mask, so that its main thread leaves SIGTERM to the server.
-        let own = std::env::current_exe().is_ok_and(|own| own == command.get_program());
-        let blocked: SigSet = own.then_some(Signal::SIGTERM).into_iter().collect();
+        let is_test_program =
+            std::env::current_exe().is_ok_and(|this| this == command.get_program());
+        let blocked: SigSet = is_test_program.then_some(Signal::SIGTERM).into_iter().collect();
         let before = blocked.thread_swap_mask(SigmaskHow::SIG_BLOCK).unwrap();
         // If the tests are killed, the orphaned group's SIGHUP wakes a stopped process.
         let process = Process::spawn(command.process_group(0));
@@ -252,10 +253,11 @@ impl Process {
 
 fn read_output(file: &File) -> String {
     // Reopen the file, because our handle shares its offset with the child's.
-    let mut own = File::open(format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(file)))
-        .expect("a temporary file of ours");
+    let mut reopened =
+        File::open(format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(file)))
+            .expect("a temporary file of ours");
     let mut bytes = Vec::new();
-    own.read_to_end(&mut bytes).unwrap();
+    reopened.read_to_end(&mut bytes).unwrap();
     String::from_utf8_lossy(&bytes).into_owned()
 }
 

@@ -160,8 +160,8 @@ impl Machines {
         until(&format!("guest {server} is active and has delivered {delivered}"), || {
             let status = self.status();
             let status = status.get(server)?;
-            let at_work = status["up"] == true && status["catching_up"].is_null();
-            (at_work && status["delivered"].as_u64() >= Some(delivered)).then_some(())
+            let active = status["up"] == true && status["catching_up"].is_null();
+            (active && status["delivered"].as_u64() >= Some(delivered)).then_some(())
         });
     }
 
