@@ -5,7 +5,7 @@
 //!
 //! | where | subcommands |
 //! |---|---|
-//! | [`cluster_tools`] | `cluster`, `status`, `backup`, `demo`, and the others for a whole cluster |
+//! | [`cluster_tools`] | `cluster`, `status`, `backup`, `demo`, and others for a whole cluster |
 //! | [`coordinate_tools`] | `lock`, `get`, `put`, and the others of the coordination service |
 //! | `benchmarks` | `bench` |
 //! | [`role`] | `host-agent`, `guest-replica`, `guard` |

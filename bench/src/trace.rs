@@ -1,6 +1,6 @@
-//! `difato bench load --trace`: sends requests of one shape, one at a time, and returns a [`Trace`].
-//! Every guest records timestamps. They are fetched between requests, so only the recording affects
-//! latency.
+//! `difato bench load --trace`: sends requests of one shape, one at a time, and returns a
+//! [`Trace`]. Every guest records timestamps. They are fetched between requests, so only the
+//! recording affects latency.
 
 use std::collections::BTreeMap;
 use std::path::Path;

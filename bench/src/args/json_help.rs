@@ -33,7 +33,8 @@ With --trace, one object per payload follows the rows:
 
 pub(super) const TARGETS: &str = "\
 The scenarios are `cluster` and `floor`; `f dead`, `f dead, the sequencer among them` and
-`f dead, the next in turn`; `disk` alternating with `process`; `signatures` alternating with `MACs`.";
+`f dead, the next in turn`; `disk` alternating with `process`; and `signatures` alternating with
+`MACs`.";
 
 pub(super) const SCALE: &str = "A scenario is, for example, `5 servers`.";
 

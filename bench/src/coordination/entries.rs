@@ -1,5 +1,5 @@
-//! `bench entries`: what the number of stored entries costs. Each size gets a cluster of its own, and
-//! the clusters are measured in alternating slices.
+//! `bench entries`: what the number of stored entries costs. Each size gets a cluster of its own,
+//! and the clusters are measured in alternating slices.
 
 use std::fs;
 use std::hash::{BuildHasher, RandomState};

@@ -360,8 +360,8 @@ impl Guests {
 
 /// The payload network, and the guests' disks.
 impl Guests {
-    /// Passes an event to a guest, if it is up, and finishes its turn. Returns whether the guest did
-    /// anything.
+    /// Passes an event to a guest, if it is up, and finishes its turn. Returns whether the guest
+    /// did anything.
     pub fn step(&mut self, i: usize, event: Event<'_>) -> bool {
         self.drive(i, |port, driver| {
             port.receive(event, driver);

@@ -1,6 +1,7 @@
 //! The errors with which a command chooses how `difato` ends.
 //!
-//! Any other error of a command is a failure at run time, unless its own type marks it as bad input.
+//! Any other error of a command is a failure at run time, unless its own type marks it as bad
+//! input.
 
 use std::fmt;
 

@@ -1,8 +1,8 @@
 //! Takes a [`Spec`] and starts a temporary cluster of real processes, for the demo or a
 //! benchmark.
 //!
-//! However its use ends (success, failure, Ctrl-C), the processes are killed first and the
-//! folder is then removed. [`TempCluster`] does both when dropped, and
+//! On success, failure or Ctrl-C, the processes are killed first and the folder is then removed.
+//! [`TempCluster`] does both when dropped, and
 //! [`unless_interrupted`](crate::session::unless_interrupted) drops it on a signal.
 
 use std::path::{Path, PathBuf};

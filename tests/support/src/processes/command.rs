@@ -214,7 +214,8 @@ impl Process {
         let log = File::options().create(true).append(true).open(log).unwrap();
         // The log should end with the error, not with a backtrace.
         command.env_remove("RUST_BACKTRACE").stdout(log.try_clone().unwrap()).stderr(log);
-        // A test executable inherits this mask, so that its main thread leaves SIGTERM to the server.
+        // A test executable inherits this mask, so that its main thread leaves SIGTERM to the
+        // server.
         let is_test_program =
             std::env::current_exe().is_ok_and(|this| this == command.get_program());
         let blocked: SigSet = is_test_program.then_some(Signal::SIGTERM).into_iter().collect();
