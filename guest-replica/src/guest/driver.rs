@@ -121,7 +121,7 @@ impl Driver for Io<'_> {
         self.trace.note(|| Moment::Written(seq));
     }
 
-    fn before_deliveries(&mut self, _: &protocol::guest::Guest<'_>) {
+    fn before_deliveries(&mut self) {
         self.peers.dial_and_send(*self.now, self.poll, self.counters);
     }
 }

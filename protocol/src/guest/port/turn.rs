@@ -38,8 +38,11 @@ pub trait Driver: Watch + Connections {
     /// Called when the frame for this position is written, or waits for room.
     fn after_write(&mut self, _: Seq) {}
 
+    /// Called when the turn's frames are written. The guest's queues are at their longest here.
+    fn before_ring(&mut self, _: &Guest<'_>) {}
+
     /// Called between the turn's actions and its deliveries, which may take long.
-    fn before_deliveries(&mut self, _: &Guest<'_>) {}
+    fn before_deliveries(&mut self) {}
 }
 
 /// How a turn ended.
@@ -89,12 +92,13 @@ impl<R: Words, W: WordsMut> Port<'_, '_, R, W> {
     /// more to do at once.
     pub fn finish_turn(&mut self, driver: &mut impl Driver) -> bool {
         self.write_frames(driver);
+        driver.before_ring(self.guest);
         if driver.has_doorbell() && self.registers.must_ring() {
             driver.ring();
         }
         self.rung(driver);
         self.execute_from(0, driver);
-        driver.before_deliveries(self.guest);
+        driver.before_deliveries();
         self.deliver(driver) || !self.out.is_empty()
     }
 

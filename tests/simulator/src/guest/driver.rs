@@ -207,6 +207,7 @@ impl Guest {
         let turn = port.turn(look, io).expect("a snapshot with f + 1 claims is valid");
         assert_eq!(turn.damaged, None, "a host exposed a damaged record");
         let (core, registers) = &mut self.cores[0];
+        self.io.report_notes(core);
         let wanted = core.wanted();
         registers.doze(wanted);
         !turn.more && !registers.has_news(wanted)

@@ -31,6 +31,15 @@ pub(super) struct Outputs {
 }
 
 impl Outputs {
+    /// Reports the notes of a correct guest's turn.
+    pub(super) fn report_notes(&mut self, core: &Guest<'_>) {
+        self.notes.drain(..).for_each(|note| self.reporter.note(core, note, &mut self.out));
+        // It may have restored a snapshot in this turn, and that note changes its bounds.
+        if !core.is_active() {
+            self.reporter.measure(core, &mut self.out);
+        }
+    }
+
     /// The attacker of a compromised guest.
     pub(super) fn attacker(&mut self) -> &mut Byzantine {
         self.attacker.as_mut().expect("this guest is compromised")
@@ -85,9 +94,8 @@ impl Driver for Outputs {
         self.written = seq;
     }
 
-    fn before_deliveries(&mut self, core: &Guest<'_>) {
-        if self.attacker.is_none() {
-            self.notes.drain(..).for_each(|note| self.reporter.note(core, note, &mut self.out));
+    fn before_ring(&mut self, core: &Guest<'_>) {
+        if self.attacker.is_none() && core.is_active() {
             self.reporter.measure(core, &mut self.out);
         }
     }
