@@ -2,7 +2,7 @@
 //!
 //! Each test has its own [`testing::processes::Cluster`], loopback addresses and folder. Every wait
 //! has a condition and a timeout. A failing test prints the end of each log and the command that
-//! reruns it. At most five clusters run at a time.
+//! reruns it. At most four clusters run at a time.
 
 mod application_state;
 mod attack;

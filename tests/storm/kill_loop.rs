@@ -43,6 +43,7 @@ fn a_host_that_is_killed_many_times_continues_its_stream() {
     let kills: usize = setting("STORM_KILLS", 15);
     let seed: u64 = setting("STORM_SEED", 1);
     reproduce_with(format!("STORM_KILLS={kills} STORM_SEED={seed} "));
+    let _permit = crate::TESTS.take(1);
     let cluster = Builder::new(DIFATO).set("retain_bytes", 64 << 20);
     let mut world = World::new(cluster, seed, &JOBS);
     world.calm();

@@ -34,5 +34,11 @@ mod tampered;
 mod watch;
 mod world;
 
+use testing::processes::permit::Permits;
+
+/// Each test here loads the machine fully, and must copy the records before hosts overwrite them.
+/// So only two run at a time.
+static TESTS: Permits = Permits::new(2);
+
 /// The program under test.
 const DIFATO: &str = env!("CARGO_BIN_EXE_difato");

@@ -85,16 +85,19 @@ fn pauses_of(role: Role) {
 
 #[test]
 fn a_guest_that_stands_still_stops_nobody_and_catches_up() {
+    let _permit = crate::TESTS.take(1);
     pauses_of(Role::Guest);
 }
 
 #[test]
 fn a_host_that_stands_still_stops_nobody_and_catches_up() {
+    let _permit = crate::TESTS.take(1);
     pauses_of(Role::Host);
 }
 
 #[test]
 fn a_listener_that_stands_still_stops_nobody_and_catches_up() {
+    let _permit = crate::TESTS.take(1);
     let time = seconds();
     // Retain enough that the listener's next message does not expire.
     let mut world = world(512 << 20);

@@ -31,6 +31,7 @@ const JOBS: [Job; 5] = [
 
 #[test]
 fn a_storm_from_a_seed() {
+    let _permit = crate::TESTS.take(1);
     let seed: u64 = setting("STORM_SEED", 1);
     let seconds = Duration::from_secs(setting("STORM_SECONDS", 0));
     let time = Duration::from_secs(setting("STORM_ROUND_SECONDS", 6));

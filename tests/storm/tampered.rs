@@ -17,6 +17,7 @@ const JOBS: [Job; 3] =
 const SOME: u64 = 200;
 
 fn recorded() -> Recorded {
+    let _permit = crate::TESTS.take(1);
     let mut world = World::new(Builder::new(DIFATO), 1, &JOBS);
     world.await_that("some messages", LIVENESS, |world| world.crew.last > SOME);
     world.calm();

@@ -3,39 +3,52 @@
 
 use std::sync::{Condvar, Mutex, PoisonError};
 
-const CLUSTERS: usize = 5;
+static CLUSTERS: Permits = Permits::new(4);
 
-static RUNNING: Mutex<usize> = Mutex::new(0);
-static ENDED: Condvar = Condvar::new();
+/// A fixed number of permits.
+pub struct Permits {
+    all: usize,
+    taken: Mutex<usize>,
+    returned: Condvar,
+}
 
-/// Permission to run a number of clusters.
-pub struct Permit(usize);
+impl Permits {
+    /// Creates `all` permits.
+    pub const fn new(all: usize) -> Permits {
+        Permits { all, taken: Mutex::new(0), returned: Condvar::new() }
+    }
+
+    /// Takes `count` permits atomically. Two tests that each held a part could deadlock.
+    pub fn take(&'static self, count: usize) -> Permit {
+        let taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
+        let taken = self.returned.wait_while(taken, |taken| *taken + count > self.all);
+        *taken.unwrap_or_else(PoisonError::into_inner) += count;
+        Permit { from: self, count }
+    }
+}
+
+/// Some permits. They are returned on drop.
+pub struct Permit {
+    from: &'static Permits,
+    count: usize,
+}
 
 impl Permit {
     /// Waits for permission to run one cluster.
     pub fn wait() -> Permit {
-        Permit::wait_for(1)
+        CLUSTERS.take(1)
     }
 
     /// Takes all permits, so that no other test runs a cluster meanwhile.
     pub fn wait_for_all() -> Permit {
-        Permit::wait_for(CLUSTERS)
-    }
-
-    /// Takes `count` permits atomically. Two tests that each held a part could deadlock.
-    fn wait_for(count: usize) -> Permit {
-        let running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
-        let full = |running: &mut usize| *running + count > CLUSTERS;
-        let running = ENDED.wait_while(running, full);
-        *running.unwrap_or_else(PoisonError::into_inner) += count;
-        Permit(count)
+        CLUSTERS.take(CLUSTERS.all)
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        *RUNNING.lock().unwrap_or_else(PoisonError::into_inner) -= self.0;
+        *self.from.taken.lock().unwrap_or_else(PoisonError::into_inner) -= self.count;
         // Wake all waiters, because they need different numbers of permits.
-        ENDED.notify_all();
+        self.from.returned.notify_all();
     }
 }
