@@ -97,7 +97,9 @@ pub fn print_reproduction_on_failure() {
             // The test harness names a test's thread after it, unless all run on the main one.
             let thread = thread::current();
             let settings = SETTINGS.with(|known| known.borrow().clone());
-            let release = if cfg!(debug_assertions) { "" } else { "--release " };
+            let is_dev =
+                std::env::current_exe().is_ok_and(|exe| exe.iter().any(|it| it == "debug"));
+            let release = if is_dev { "" } else { "--release " };
             let command = format!(
                 "{settings}cargo test {release}{} -- --exact --nocapture",
                 target().unwrap_or_default()
