@@ -26,8 +26,9 @@ const WARMUP: u64 = 500;
 const TEMPORARY_ONLY: [&str; 4] = ["f", "durability", "client_auth", "spin_us"];
 
 const WITHOUT_COMMAND: &str = "\
-Without a command, `load` runs. Each benchmark starts temporary clusters on this machine and removes
-them afterwards, except for `load --dir`. See docs/performance.md.";
+`difato bench COMMAND --help` shows a command's options. Without a command, `load` runs. Each
+benchmark starts temporary clusters on this machine and removes them afterwards, except for
+`load --dir`. See docs/performance.md.";
 
 /// `difato bench`.
 #[derive(Args)]
@@ -129,7 +130,7 @@ pub(crate) enum Benchmark {
     #[command(after_help = json_help::ENTRIES)]
     Entries {
         /// The number of entries of each cluster, such as 10000,1000000.
-        #[arg(value_name = "N,...", required = true, value_delimiter = ',',
+        #[arg(value_name = "N", required = true, value_delimiter = ',',
               value_parser = value_parser!(u32).range(100..=10_000_000))]
         sizes: Vec<u32>,
         #[command(flatten)]
@@ -171,6 +172,7 @@ pub(crate) enum Benchmark {
     },
     /// Plot latency by payload, and throughput against latency.
     #[command(after_help = json_help::rows(json_help::PLOT))]
+    #[command(mut_arg("faulty_servers", |arg| arg.requires("faulty")))]
     Plot {
         /// The picture to write.
         #[arg(value_name = "FILE.svg")]
@@ -232,7 +234,8 @@ pub(crate) struct ClusterOptions {
     /// Number of faulty servers that the temporary cluster tolerates [default: 1].
     #[arg(long, value_name = "F", value_parser = value_parser!(u16).range(1..=MAX_F))]
     f: Option<u16>,
-    /// Durability of the temporary cluster [default: process; disk for the coordination service].
+    /// Durability of the temporary cluster [default: disk for `coordination` and `entries`, else
+    /// process].
     #[arg(long, value_enum)]
     durability: Option<DurabilityName>,
     /// How clients of the temporary cluster authenticate requests [default: mac].

@@ -31,6 +31,15 @@ pub(crate) fn parse() -> Result<Cli, ExitCode> {
 /// Describes the mistake in the command line `words`.
 fn sentence(error: Error, words: &[String]) -> String {
     let command = innermost_command(words);
+    // `clap` takes any word that follows the old flags of `bench` for a subcommand.
+    if let (ErrorKind::ArgumentConflict, [word]) =
+        (error.kind(), context(&error, ContextKind::InvalidSubcommand))
+    {
+        return printable(&match command.get_name() == word {
+            true => format!("options come before the command '{word}'; put them after it"),
+            false => format!("unexpected argument '{word}' found; add --help to see the usage"),
+        });
+    }
     let advice = similar_name(&error, &command)
         .map(|name| format!("did you mean '{name}'?"))
         .or_else(|| about_variables(&error, &command, words))

@@ -234,7 +234,8 @@ fn what_does_not_fit_together_is_named() {
     let folder = Builder::new(DIFATO).init();
     let dir = path(&folder.dir);
     let nowhere = folder.beside().join("nowhere/bench.json");
-    let cases: [(&[&str], &[&str]); 26] = [
+    let cases: [(&[&str], &[&str]); 27] = [
+        (&["plot", "x.svg", "--faulty-servers", "all"], &["--faulty <PROGRAM>"]),
         (&["--entries", "100"], &["--coordination"]),
         (&["--coordination", "--floor"], &["--coordination", "--floor"]),
         (&["--dir", dir], &["--dir", "--client C"]),

@@ -19,7 +19,7 @@ The JSON is an array of rows with these keys:
   mean_us, p50_us, p99_us, max_us, requests_per_s
   payload_mb_per_s   request bytes per second, in units of 10^6
   cpu_s_per_million  CPU seconds per million requests, null for the floor: guests and
-                     host_agents (both null with --dir), and load (this process)";
+                     host_agents (both null with `load --dir`), and load (this process)";
 
 const TRACE: &str = "\
 With --trace, one object per payload follows the rows:

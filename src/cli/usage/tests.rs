@@ -19,6 +19,8 @@ fn a_typing_error_gets_a_suggestion() {
         ("cluster up --dir c", "give <DIR> without --dir"),
         ("--dir c status", "put --dir after 'status'"),
         ("put key -x", "put -- before a value that begins with -"),
+        ("bench --f 1 cost", "before the command 'cost'; put them after it"),
+        ("bench --rivals 20", "unexpected argument '20' found; add --help to see the usage"),
         ("zzzzzz", "add --help to see the usage"),
     ] {
         assert!(complaint(line).ends_with(end), "{line}: {}", complaint(line));
