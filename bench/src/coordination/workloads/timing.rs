@@ -10,7 +10,8 @@ use serde::{Serialize, Serializer};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::coordination::percentile::percentile;
+// A relative path, because bench/driver includes this module at another place.
+use super::super::percentile::percentile;
 
 /// The result of one workload. In JSON, it is one flat object.
 pub(crate) struct Report {
