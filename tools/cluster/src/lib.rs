@@ -23,6 +23,8 @@
 //! | [`load`] | measured loads |
 
 #![forbid(unsafe_code)]
+// Only `difato` uses this crate, so its documentation is read with `--document-private-items`.
+#![allow(rustdoc::private_intra_doc_links)]
 
 pub mod backup;
 mod cluster_text;

@@ -12,6 +12,8 @@
 //! | `print` | entries as text and JSON |
 
 #![forbid(unsafe_code)]
+// Only `difato` uses this crate, so its documentation is read with `--document-private-items`.
+#![allow(rustdoc::private_intra_doc_links)]
 
 pub mod args;
 pub mod databases;
