@@ -6,6 +6,7 @@
 mod bad_days;
 mod entries;
 mod errors;
+mod hidden;
 mod locks;
 
 use std::path::PathBuf;

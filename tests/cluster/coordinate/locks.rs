@@ -1,6 +1,7 @@
 //! `difato lock` on a healthy cluster: its flags, and what happens when its own processes die.
 
 use std::io::Write;
+use std::process::ChildStdin;
 
 use nix::sys::signal::Signal;
 use testing::processes::command::{CommandLine, Running, children_of, runs};
@@ -91,16 +92,44 @@ fn leftovers(shell: &Shell) {
     assert_eq!(running, [false, true]);
 }
 
-/// `script` gives the command a terminal.
+/// Runs a command under a lock, with a terminal. Also returns the keyboard.
+fn in_terminal(shell: &Shell, command: &str) -> (Running, ChildStdin) {
+    let line = format!("exec \"$DIFATO\" lock x --ttl 1h -- {command}");
+    let script =
+        ["--default-signal=INT,QUIT", "SHELL=/bin/sh", "script", "-qec", &line, "/dev/null"];
+    shell.with_variables(CommandLine::new("env", script)).spawn_fed()
+}
+
 fn terminal(shell: &Shell) {
-    let line = "exec \"$DIFATO\" lock x --ttl 1h -- \
-                sh -c 'read word </dev/tty; echo got $word; exec cat'";
-    let script = ["--default-signal=INT", "SHELL=/bin/sh", "script", "-qec", line, "/dev/null"];
-    let (running, mut keys) = shell.with_variables(CommandLine::new("env", script)).spawn_fed();
+    let command = "sh -c 'read word </dev/tty; echo got $word; exec cat'";
+    let (running, mut keys) = in_terminal(shell, command);
     keys.write_all(b"hello\n").unwrap();
     until("the command reads the terminal", || running.stdout().contains("got hello"));
     keys.write_all(b"\x03").unwrap();
     assert_ended(&running.wait(), 130, "");
+    shell.ok("lock x --no-wait -- true");
+}
+
+#[test]
+fn keys_reach_a_command_that_has_left_the_foreground() {
+    let scenarios = [
+        |shell: &Shell| {
+            key_ends(shell, b"\x03", "timeout 99 sh -c 'echo ready; exec sleep 99'", 130)
+        },
+        |shell: &Shell| key_ends(shell, b"\x03", "setsid sh -c 'echo ready; exec sleep 100'", 130),
+        |shell: &Shell| {
+            let command = "timeout 100 sh -c 'trap \"exit 7\" QUIT; sleep 100 & echo ready; wait'";
+            key_ends(shell, b"\x1c", command, 7);
+        },
+    ];
+    side_by_side(&builder().start(), &scenarios);
+}
+
+fn key_ends(shell: &Shell, key: &[u8], command: &str, code: i32) {
+    let (running, mut keys) = in_terminal(shell, command);
+    until("the command runs", || running.stdout().contains("ready"));
+    keys.write_all(key).unwrap();
+    assert_ended(&running.wait(), code, "");
     shell.ok("lock x --no-wait -- true");
 }
 

@@ -77,11 +77,15 @@ async fn coordinate(args: &CoordinatorArgs) -> Result<()> {
     if ending.survivors == 0 {
         let _ = timeout(END_LEASE, service.close()).await;
     } else {
-        log(args, "warning", "the replica may still run, so its lease is left to run out");
+        let which =
+            ending.first_survivor.map(|pid| format!(" (process {pid})")).unwrap_or_default();
+        let text = format!("the replica may still run{which}, so its lease is left to run out");
+        log(args, "warning", &text);
         // Dropping them would end the lease at once.
         std::mem::forget((lease, service));
     }
-    let stopped = format!("stopped the replica of {:?}", args.name);
+    let stopped = if ending.survivors == 0 { "stopped" } else { "disconnected" };
+    let stopped = format!("{stopped} the replica of {:?}", args.name);
     match end {
         End::Interrupted => Ok(()),
         End::Left => Exit::silently(ending.code.unwrap_or(0)),

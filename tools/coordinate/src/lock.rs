@@ -220,21 +220,23 @@ impl<'a> Contender<'a> {
         let mut watchdog = Watchdog::start(command, &variables, rules)
             .map_err(|error| Exit::with(126, format!("{error:#}")))?;
         let (ending, why) = self.supervise(lock, until, &mut watchdog, signals).await;
-        let Ending { code, leftovers, survivors } = ending;
+        let Ending { code, leftovers, survivors, first_survivor } = ending;
         if leftovers > 0 && !self.args.quiet && code.is_some_and(|code| code <= 128) {
             output::eprint(&format!(
                 "stopped the processes that the command left behind ({leftovers}); \
                  --keep-children lets them run without the lock"
             ));
         }
-        if survivors > 0 {
+        if let Some(first) = first_survivor {
             output::eprint(&format!(
                 "processes of the command go on without the lock ({survivors}), because they \
-                 belong to another user; stop them, and run `difato lock` as that user"
+                 belong to another user; stop process {first} and its descendants, and run \
+                 `difato lock` as that user"
             ));
         }
         code.ok_or_else(|| {
-            let text = format!("lost the lock {name:?} and stopped the command: {why}");
+            let stopped = if first_survivor.is_some() { "could not stop" } else { "stopped" };
+            let text = format!("lost the lock {name:?} and {stopped} the command: {why}");
             Exit::with(*lost_exit_code, text)
         })
     }
@@ -250,9 +252,10 @@ impl<'a> Contender<'a> {
         let lost = loop {
             tokio::select! {
                 biased;
-                caught = signals.next() => if !caught.typed {
-                    watchdog.tell(Instruction::Signal(caught.signal as i32));
-                },
+                caught = signals.next() => watchdog.tell(match caught.typed {
+                    true => Instruction::Typed(caught.signal as i32),
+                    false => Instruction::Signal(caught.signal as i32),
+                }),
                 ending = watchdog.ended() => return match ending {
                     Some(ending) => (ending, cause(&Error::LeaseLost(Loss::NotRenewed))),
                     None => (watchdog.kill(), "its watchdog process has died".into()),

@@ -15,12 +15,14 @@
 //! |---|---|
 //! | [`process`] | the watchdog process |
 //! | [`tree`] | finding and signalling descendants |
+//! | [`procfs`] | what `/proc` shows and hides |
 //! | [`outsider`] | a running process in the place of the command |
 //! | [`signals`] | the signals that the caller passes on |
 
 pub mod args;
 mod outsider;
 pub mod process;
+mod procfs;
 pub(crate) mod signals;
 mod tree;
 
@@ -66,6 +68,9 @@ pub(crate) enum Instruction {
     Extend(Duration),
     /// Sends this signal to the command.
     Signal(i32),
+    /// Sends this signal of the terminal to the command's process group, unless that is the
+    /// caller's and has it already.
+    Typed(i32),
     /// Stops the command and its descendants now.
     Stop,
 }
@@ -78,8 +83,17 @@ pub(crate) struct Ending {
     pub(crate) code: Option<u8>,
     /// How many descendants had to be stopped after it had exited.
     pub(crate) leftovers: usize,
-    /// How many processes go on, because this user may not signal them.
+    /// How many processes may go on, because this user cannot signal or find them.
     pub(crate) survivors: usize,
+    /// The id of the first of them, if it is known.
+    pub(crate) first_survivor: Option<i32>,
+}
+
+impl Ending {
+    fn with_survivors(self, survivors: &[Pid]) -> Ending {
+        let first_survivor = survivors.first().map(|pid| pid.as_raw());
+        Ending { survivors: survivors.len(), first_survivor, ..self }
+    }
 }
 
 /// A running command. Dropping it stops the command.
@@ -174,13 +188,15 @@ impl Watchdog {
     pub(crate) fn kill(&mut self) -> Ending {
         let outside = self.outsider.map_or(0, |outsider| outsider.kill(Pid::this()));
         self.tree.signal(&[Signal::SIGKILL]);
+        let _ = self.process.kill();
         let _ = self.process.wait();
         // The command may have ended in time while this process was suspended.
         let mut rest = [0; 256];
         let bytes = nix::unistd::read(&self.report, &mut rest).unwrap_or(0);
         self.received.extend(&rest[..bytes]);
-        let ending = serde_json::from_slice(&self.received).unwrap_or_default();
-        Ending { survivors: outside + self.tree.kill(), ..ending }
+        let reported: Ending = serde_json::from_slice(&self.received).unwrap_or_default();
+        let ending = reported.with_survivors(&self.tree.kill());
+        Ending { survivors: reported.survivors.max(outside + ending.survivors), ..ending }
     }
 }
 

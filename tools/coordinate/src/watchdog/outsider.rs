@@ -7,13 +7,14 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 
-use super::tree::{POLL_INTERVAL, descendants, status};
+use super::procfs::{descendants, runs, status};
+use super::tree::POLL_INTERVAL;
 
-/// Its start time tells it from a later process with the same id.
+/// Its start time tells it from a later process with the same id, unless `/proc` hides it.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Outsider {
     pid: i32,
-    started: u64,
+    started: Option<u64>,
 }
 
 impl Outsider {
@@ -30,12 +31,13 @@ impl Outsider {
     }
 
     fn running(pid: Pid) -> Option<Outsider> {
-        let status = status(pid).filter(|status| status.runs)?;
-        Some(Outsider { pid: pid.as_raw(), started: status.started })
+        let started = status(pid).map(|status| status.started);
+        runs(pid).then_some(Outsider { pid: pid.as_raw(), started })
     }
 
     pub(super) fn runs(&self) -> bool {
-        Outsider::running(Pid::from_raw(self.pid)).is_some_and(|now| now.started == self.started)
+        let Some(now) = Outsider::running(Pid::from_raw(self.pid)) else { return false };
+        now.started.zip(self.started).is_none_or(|(now, then)| now == then)
     }
 
     /// Returns whether the signal was sent.
@@ -44,16 +46,19 @@ impl Outsider {
     }
 
     /// Kills it with its descendants, and waits until they are gone. The watchdog and its `caller`
-    /// may be among them, and are spared. Returns how many may not be signalled.
+    /// may be among them, and are spared. Returns how many may still run: those that may not be
+    /// signalled, and one for each hidden process, whose children may be hidden too.
     pub(super) fn kill(&self, caller: Pid) -> usize {
         let mut all = vec![*self];
         if self.signal(Some(Signal::SIGSTOP)) {
             let others = descendants(Pid::from_raw(self.pid), &[caller, Pid::this()]);
             all.extend(others.into_iter().filter_map(Outsider::running));
         }
+        let is_hidden = |one: &&Outsider| status(Pid::from_raw(one.pid)).is_none() && one.runs();
+        let hidden = all.iter().filter(is_hidden).count();
         while all.iter().filter(|one| one.signal(Some(Signal::SIGKILL))).count() > 0 {
             std::thread::sleep(POLL_INTERVAL);
         }
-        all.iter().filter(|one| one.runs()).count()
+        hidden + all.iter().filter(|one| one.runs()).count()
     }
 }

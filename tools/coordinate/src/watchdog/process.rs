@@ -17,11 +17,11 @@ use guard::process::{ParentError, exit_with_parent};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::prctl;
-use nix::sys::signal::{SigSet, Signal, kill};
+use nix::sys::signal::{SigSet, Signal, kill, killpg};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid, waitpid};
-use nix::unistd::{Pid, close, getppid, setsid};
+use nix::unistd::{Pid, close, getpgid, getpgrp, getppid, setsid};
 use serde::de::DeserializeOwned;
 
 use super::outsider::Outsider;
@@ -57,7 +57,7 @@ pub fn run(args: &WatchdogArgs) -> Result<()> {
             .args(&args.command)
             .spawn()
             .context("cannot start the command")?;
-        let mut watch = Watch { command, rules, events };
+        let mut watch = Watch { command, callers_group: getpgrp(), rules, events };
         ending = watch.run(&tree).inspect_err(|_| _ = tree.kill())?;
     }
     // The caller may be gone.
@@ -77,7 +77,7 @@ fn follow_outsider(
             Some(Instruction::Extend(later)) => deadline = later,
             Some(Instruction::Signal(number)) => _ = outsider.signal(number.try_into().ok()),
             Some(Instruction::Stop) => break,
-            None => {}
+            Some(Instruction::Typed(_)) | None => {}
         }
     }
     Ok(!outsider.runs())
@@ -111,6 +111,7 @@ fn read_line<T: DeserializeOwned>(input: &mut BufReader<File>) -> Option<T> {
 
 struct Watch {
     command: Child,
+    callers_group: Pid,
     rules: Rules,
     events: Events,
 }
@@ -132,9 +133,7 @@ impl Watch {
         while self.reap()? && boot_time() < kill_at {
             self.events.sleep_until(kill_at)?;
         }
-        ending.survivors = tree.kill();
-        self.reap()?;
-        Ok(ending)
+        Ok(ending.with_survivors(&tree.kill()))
     }
 
     /// Returns the command's exit code, or `None` when it is time to stop the command.
@@ -152,9 +151,18 @@ impl Watch {
                 Some(Instruction::Extend(deadline)) => self.rules.deadline = deadline,
                 // A command that has changed its user may refuse the signal.
                 Some(Instruction::Signal(number)) => _ = kill(self.pid(), number.try_into().ok()),
+                Some(Instruction::Typed(number)) => self.pass_on_typed(number),
                 Some(Instruction::Stop) => return Ok(None),
                 None => {}
             }
+        }
+    }
+
+    /// The terminal has signalled only the caller's group. A command such as `timeout` makes its
+    /// own group, which would be in the foreground if a shell had started the command.
+    fn pass_on_typed(&self, number: i32) {
+        if let Some(group) = getpgid(Some(self.pid())).ok().filter(|of| *of != self.callers_group) {
+            let _ = killpg(group, number.try_into().ok());
         }
     }
 

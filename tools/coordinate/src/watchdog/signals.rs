@@ -15,7 +15,7 @@ const PASSED_ON: [Signal; 7] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUS
 #[derive(Clone, Copy)]
 pub(crate) struct Caught {
     pub(crate) signal: Signal,
-    /// A key such as Ctrl-C caused it, so the terminal has also sent it to the command.
+    /// A key such as Ctrl-C caused it, so the terminal has sent it to the whole process group.
     pub(crate) typed: bool,
 }
 

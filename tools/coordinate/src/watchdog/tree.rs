@@ -1,6 +1,8 @@
-//! The descendants of this process, by `/proc`. Unlike a process group, they cannot be left.
+//! The descendants of this process. Unlike a process group, they cannot be left.
+//!
+//! `/proc` finds most of them. The others become children of this process once their parents are
+//! killed, and `waitid` sees every child.
 
-use std::collections::HashMap;
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -9,11 +11,15 @@ use anyhow::{Context, Result, ensure};
 use nix::errno::Errno;
 use nix::sys::prctl;
 use nix::sys::signal::{Signal, kill};
-use nix::sys::wait::{Id, WaitPidFlag, waitid};
+use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid, waitpid};
 use nix::unistd::Pid;
+
+use super::procfs::{descendants, runs};
 
 /// The pause before we look again whether killed processes are gone.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// No process id of Linux is higher.
+const MAX_PID: i32 = 1 << 22;
 
 /// The processes that this one starts from now on, with their descendants.
 pub(super) struct Tree {
@@ -26,7 +32,7 @@ pub(super) struct Tree {
 pub(super) struct Signalled {
     pub(super) reached: usize,
     /// They belong to another user.
-    refused: usize,
+    refused: Vec<Pid>,
 }
 
 impl Tree {
@@ -43,11 +49,22 @@ impl Tree {
 
     /// Parents come first, so that a script is stopped before it sees its current step end.
     fn running(&self) -> Vec<Pid> {
-        let peek = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
-        if waitid(Id::All, peek) == Err(Errno::ECHILD) {
+        if peek(Id::All) == Err(Errno::ECHILD) {
             return Vec::new();
         }
-        descendants(Pid::this(), &self.strangers)
+        let mut running = descendants(Pid::this(), &self.strangers);
+        if running.is_empty() && peek(Id::All) == Ok(WaitStatus::StillAlive) {
+            running.extend(self.search_child());
+        }
+        running
+    }
+
+    /// Finds a running child without `/proc`. Ids are given out in rising order, and wrap around.
+    fn search_child(&self) -> Option<Pid> {
+        let this = Pid::this().as_raw();
+        let ids = (this..=MAX_PID).chain(1..this).map(Pid::from_raw);
+        let mut children = ids.filter(|pid| peek(Id::Pid(*pid)) != Err(Errno::ECHILD));
+        children.find(|pid| !self.strangers.contains(pid) && runs(*pid))
     }
 
     /// Sends these signals to each process.
@@ -55,7 +72,7 @@ impl Tree {
         let mut signalled = Signalled::default();
         for pid in self.running() {
             match signals.iter().try_for_each(|signal| kill(pid, *signal)) {
-                Err(Errno::EPERM) => signalled.refused += 1,
+                Err(Errno::EPERM) => signalled.refused.push(pid),
                 // One that has just exited counts too, because it may have left a child.
                 _ => signalled.reached += 1,
             }
@@ -63,57 +80,37 @@ impl Tree {
         signalled
     }
 
-    /// Kills all processes and waits until they are gone. Returns how many may not be signalled.
-    pub(super) fn kill(&self) -> usize {
+    /// Kills all processes, waits until they are gone, and reaps every child. Returns those that
+    /// may not be signalled.
+    pub(super) fn kill(&self) -> Vec<Pid> {
         // One pass can miss a process whose parent exits meanwhile.
         let mut was_empty = false;
         loop {
             let Signalled { reached, refused } = self.signal(&[Signal::SIGKILL]);
             if reached > 0 {
                 std::thread::sleep(POLL_INTERVAL);
-            } else if was_empty {
+            }
+            let is_empty = !reap() && reached == 0;
+            if is_empty && was_empty {
                 return refused;
             }
-            was_empty = reached == 0;
+            was_empty = is_empty;
         }
     }
 }
 
-/// The running descendants of `root`, parents first, without the `spared` ones and theirs.
-pub(super) fn descendants(root: Pid, spared: &[Pid]) -> Vec<Pid> {
-    let mut children: HashMap<Pid, Vec<(Pid, bool)>> = HashMap::new();
-    for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
-        let pid = entry.file_name().to_str().and_then(|name| name.parse().ok());
-        if let Some(pid) = pid.map(Pid::from_raw).filter(|pid| !spared.contains(pid))
-            && let Some(Status { parent, runs, .. }) = status(pid)
-        {
-            children.entry(parent).or_default().push((pid, runs));
-        }
-    }
-    let (mut running, mut open) = (Vec::new(), vec![(root, false)]);
-    while let Some((pid, runs)) = open.pop() {
-        running.extend(runs.then_some(pid));
-        open.extend(children.remove(&pid).unwrap_or_default());
-    }
-    running
+/// The state of one child or of any. It reaps none.
+fn peek(children: Id<'_>) -> nix::Result<WaitStatus> {
+    waitid(children, WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT)
 }
 
-/// What `/proc` says about a process.
-pub(super) struct Status {
-    parent: Pid,
-    pub(super) runs: bool,
-    /// In clock ticks since the boot.
-    pub(super) started: u64,
-}
-
-pub(super) fn status(pid: Pid) -> Option<Status> {
-    let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
-    let stat = String::from_utf8_lossy(&stat);
-    // The name before the last parenthesis may hold anything.
-    let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-    let (state, parent, threads) = (*fields.first()?, fields.get(1)?, *fields.get(17)?);
-    // A process whose first thread has exited looks like a zombie.
-    let runs = state != "Z" || threads != "1";
-    let started = fields.get(19)?.parse().ok()?;
-    Some(Status { parent: Pid::from_raw(parent.parse().ok()?), runs, started })
+/// Reaps the children that have exited. Returns whether there were any.
+fn reap() -> bool {
+    let reap_one = || waitpid(None, Some(WaitPidFlag::WNOHANG));
+    let mut reaped = false;
+    // `nix` returns another error for a child that a real-time signal has ended.
+    while !matches!(reap_one(), Ok(WaitStatus::StillAlive) | Err(Errno::ECHILD)) {
+        reaped = true;
+    }
+    reaped
 }
