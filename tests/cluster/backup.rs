@@ -10,7 +10,7 @@ use shared_registers::ids::ServerId;
 use testing::processes::clients::{Caller, Traffic, heard};
 use testing::processes::command::{CommandLine, CommandOutput};
 use testing::processes::test_process::TestProcess;
-use testing::processes::{Builder, Cluster, Folder, Role, path};
+use testing::processes::{Builder, Cluster, Folder, Role, path, until};
 
 use crate::DIFATO;
 
@@ -60,6 +60,12 @@ fn folder_of_host(all: &Folder, id: ServerId) -> Folder {
         std::os::unix::fs::symlink(from, to).unwrap();
     }
     own
+}
+
+/// The fencing token of a new lock.
+pub(crate) fn token(folder: &Folder) -> u64 {
+    let printed = folder.command("lock", &["job", "--", "printenv", "DIFATO_TOKEN"]).done();
+    printed.trim().parse().unwrap()
 }
 
 fn files_in(folder: PathBuf) -> Vec<PathBuf> {
@@ -117,10 +123,6 @@ fn a_backup_on_one_host_has_all_answered_requests_and_trusts_no_snapshot() {
 #[test]
 fn a_restored_service_has_its_secrets_no_leases_and_higher_tokens() {
     let mut cluster = Builder::new(DIFATO).application("coordination").start();
-    let token = |folder: &Folder| -> u64 {
-        let printed = folder.command("lock", &["job", "--", "printenv", "DIFATO_TOKEN"]).done();
-        printed.trim().parse().unwrap()
-    };
     let folder = &cluster.folder;
     folder.command("put", &["password", "sesame", "--secret", "--readers", "2"]).done();
     let lease = crate::difato(["lease", "grant", "1h", "--dir", path(&folder.dir)]).run().done();
@@ -139,8 +141,47 @@ fn a_restored_service_has_its_secrets_no_leases_and_higher_tokens() {
         assert_eq!(folder.command("get", &["member"]).code, Some(1));
         let next = token(folder);
         assert!(next > highest + 1000, "{next} after {highest}");
+        assert!(next < 10u64.pow(14), "Lua's JSON would round {next}");
         highest = next;
     }
+}
+
+#[test]
+fn a_restored_cluster_never_starts_without_its_state() {
+    let mut cluster = Builder::new(DIFATO).application("coordination").start();
+    cluster.folder.command("put", &["greeting", "hello"]).done();
+    let (file, _) = back_up(&cluster.folder, "backup");
+    cluster.kill_all();
+    let restore_without = |folder: &Folder, lost: &[&str]| {
+        restore(folder, &[&file]);
+        lost.iter().for_each(|name| fs::remove_dir_all(folder.dir.join(name)).unwrap());
+    };
+    let folder = &cluster.folder;
+    for lost in [&["registers", "snapshots"][..], &["registers"]] {
+        restore_without(folder, lost);
+        // The second start finds the empty files of the first.
+        for _ in 0..2 {
+            let said = crate::difato(["cluster", "up", path(&folder.dir)]).run();
+            assert_eq!(said.code, Some(2), "{said}");
+            assert!(said.stderr.contains("lacks its records"), "{said}");
+            assert_eq!(said.stderr.contains("lacks its snapshot"), lost.len() == 2, "{said}");
+        }
+    }
+
+    restore_without(folder, &["snapshots"]);
+    cluster.start_all(Role::Host);
+    cluster.start_all(Role::Guest);
+    let is_named =
+        || cluster.folder.log("guest-replica-0").contains("lacks the cluster's snapshot");
+    until("a guest names the missing snapshot", is_named);
+    cluster.kill_all();
+
+    let two_servers = ["registers/0", "snapshots/0", "registers/1", "snapshots/1"];
+    restore_without(&cluster.folder, &two_servers);
+    cluster.start_all(Role::Host);
+    cluster.start_all(Role::Guest);
+    assert_eq!(cluster.folder.command("get", &["greeting"]).done().trim(), "hello");
+    cluster.assert_all_run();
 }
 
 #[test]

@@ -12,7 +12,7 @@ use ruzstd::decoding::StreamingDecoder;
 use testing::processes::permit::Permit;
 use testing::processes::{Builder, Folder, Role, path};
 
-use crate::backup::{back_up, restore};
+use crate::backup::{back_up, restore, token};
 use crate::up::{interrupt, up};
 use crate::{DIFATO, difato, example, members};
 
@@ -87,6 +87,25 @@ fn a_coordination_cluster_of_937869b_and_its_backup_open_whole() {
     folder.move_to_own_addresses();
     read += &read_coordination_state(&folder, "restored");
     assert_eq!(read, std::fs::read_to_string(released("expected-937869b.txt")).unwrap());
+}
+
+/// That release may have restored its backup before, and the cluster may have run on since.
+#[test]
+fn tokens_after_a_backup_of_format_1_follow_the_microseconds_since_1970() {
+    let _permit = Permit::wait();
+    let folder = stored_cluster("data-937869b.tar.zst");
+    let mut backup = path(&folder.beside().join("monday.backup")).to_owned();
+    for format in [1, 2] {
+        let start = format!("difato backup {format}\n");
+        assert!(std::fs::read(&backup).unwrap().starts_with(start.as_bytes()));
+        let before = std::time::UNIX_EPOCH.elapsed().unwrap().as_micros();
+        restore(&folder, &[&backup]);
+        folder.move_to_own_addresses();
+        let running = up(&folder);
+        assert!(u128::from(token(&folder)) > before, "format {format}");
+        interrupt(running);
+        backup = back_up(&folder, &format!("after-{format}")).0;
+    }
 }
 
 /// Starts the cluster, and returns its section of `expected-937869b.txt`.

@@ -41,3 +41,14 @@ fn revisions_jump_in_old_and_new_spaces_and_never_fall() {
     s.service.on_cluster_restored(Micros(5));
     assert!(s.revision() > NOW + 1);
 }
+
+#[test]
+fn revisions_follow_the_short_clock_unless_they_have_followed_the_long_one() {
+    let (mut s, short) = (Server::new(), 3_277_440_000_000);
+    assert_eq!(s.service.restore_clock(Micros(NOW)), Micros(short));
+    assert_eq!(s.service.restore_clock(Micros(NOW / 2)), Micros(NOW / 2), "a time before 2026");
+    s.service.on_cluster_restored(Micros(short));
+    assert_eq!(s.service.restore_clock(Micros(NOW + 50)), Micros(short + 5));
+    s.service.on_cluster_restored(Micros(NOW));
+    assert_eq!(s.service.restore_clock(Micros(NOW + 50)), Micros(NOW + 50));
+}

@@ -36,7 +36,7 @@ use shared_registers::ids::Micros;
 use shared_registers::words::explain_bus_errors;
 use zeroize::Zeroizing;
 
-use self::archive::{Archive, Header};
+use self::archive::{Archive, Format, Header};
 use self::limits::MAX_FILE_BYTES;
 use self::stores::Stores;
 use crate::backup::args::BackupArgs;
@@ -103,6 +103,7 @@ fn collect(args: &BackupArgs) -> Result<Archive> {
     })?;
     let (guests, owner) = (stores.guests(), stores.owner());
     Ok(Archive {
+        format: Format::Two,
         header: Header { taken_us: began.0, may_be_stale, guests, owner, clients, keys },
         config,
         key_contents,

@@ -1,7 +1,7 @@
 //! The file of a backup. An [`Archive`] becomes bytes, and checked bytes become an [`Archive`].
 //!
 //! ```text
-//! file:    "difato backup 1\n" | header (JSON) | cluster.toml | key files | manifest | parts
+//! file:    "difato backup 2\n" | header (JSON) | cluster.toml | key files | manifest | parts
 //! section: length u64 | bytes | digest of the previous digest and these bytes
 //! ```
 //!
@@ -22,9 +22,33 @@ use crate::backup::args::Guests;
 use crate::cluster_text::ClusterText;
 
 const NAME: &[u8; 14] = b"difato backup ";
-/// A new layout gets a new number.
-const FORMAT: &[u8; 2] = b"1\n";
 pub(super) const DAMAGED: &str = "it is damaged; use another copy";
+
+/// A new layout or meaning gets a new number.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Format {
+    /// Its revisions continue at the microseconds since 1970.
+    One,
+    /// It has the same sections. No release that knows only that rule can have restored it.
+    Two,
+}
+
+impl Format {
+    fn line(self) -> [u8; 2] {
+        match self {
+            Format::One => *b"1\n",
+            Format::Two => *b"2\n",
+        }
+    }
+
+    /// The digest before the first section. It keeps damage from changing the format.
+    fn first_digest(self) -> Digest {
+        match self {
+            Format::One => Digest::default(),
+            Format::Two => Digest::of(&[&self.line()]),
+        }
+    }
+}
 
 /// What a backup says about itself.
 #[derive(Serialize, Deserialize)]
@@ -43,6 +67,7 @@ pub(super) struct Header {
 
 /// The contents of a backup.
 pub(super) struct Archive {
+    pub(super) format: Format,
     pub(super) header: Header,
     pub(super) config: ClusterText,
     /// One for each of [`Header::keys`].
@@ -58,9 +83,9 @@ pub(super) fn is_key_file(name: &str) -> bool {
 
 impl Archive {
     pub(super) fn write(&self, to: impl Write) -> io::Result<()> {
-        let mut to = Sections { stream: BufWriter::new(to), digest: Digest::default() };
+        let mut to = Sections { stream: BufWriter::new(to), digest: self.format.first_digest() };
         to.stream.write_all(NAME)?;
-        to.stream.write_all(FORMAT)?;
+        to.stream.write_all(&self.format.line())?;
         to.write(&serde_json::to_vec(&self.header)?)?;
         to.write(self.config.as_bytes())?;
         self.key_contents.iter().try_for_each(|file| to.write(file))?;
@@ -77,9 +102,12 @@ impl Archive {
         if !NAME.starts_with(&name) {
             bail!("it is not a file of `difato backup`; decompress or decrypt it if necessary");
         }
-        if from.array()? != *FORMAT {
+        let line = from.array()?;
+        let Some(format) = [Format::One, Format::Two].into_iter().find(|it| it.line() == line)
+        else {
             bail!("its format is unknown to this release; use the release that wrote it");
-        }
+        };
+        from.digest = format.first_digest();
         let header: Header =
             serde_json::from_slice(&from.read(MAX_FILE_BYTES)?).map_err(damaged)?;
         let config = ClusterText::new(&from.read(MAX_FILE_BYTES)?)?;
@@ -98,7 +126,7 @@ impl Archive {
         if from.stream.read(&mut [0])? != 0 || !header.keys.iter().all(|name| is_key_file(name)) {
             bail!(DAMAGED);
         }
-        Ok(Archive { header, config, key_contents, snapshot })
+        Ok(Archive { format, header, config, key_contents, snapshot })
     }
 }
 
@@ -159,6 +187,7 @@ mod tests {
         let config = std::fs::read(Folder::made(1, 1, |_| {}).paths().cluster_toml()).unwrap();
         let (guests, keys) = (Guests::Vm, vec![key_file.to_owned()]);
         let archive = Archive {
+            format: Format::Two,
             header: Header {
                 taken_us: 1,
                 may_be_stale: false,
@@ -187,6 +216,9 @@ mod tests {
             assert!(Archive::read(&bytes[..]).is_err(), "{at}");
             bytes[at] ^= 1;
         }
+        let mut relabelled = bytes.clone();
+        relabelled[NAME.len()] = b'1';
+        assert!(Archive::read(&relabelled[..]).is_err());
         bytes.push(0);
         assert!(Archive::read(&bytes[..]).is_err());
     }

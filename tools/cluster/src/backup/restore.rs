@@ -11,13 +11,15 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 use anyhow::{Result, anyhow};
+use coordination::Service;
 use guest_replica::offline;
+use protocol::snapshot::restore_application;
 use serde_json::json;
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::crypto::ClusterId;
 use shared_registers::ids::{Micros, ServerId};
 
-use super::archive::{Archive, DAMAGED};
+use super::archive::{Archive, DAMAGED, Format};
 use super::limits::CLOCK_SKEW;
 use super::{
     CLIENTS, cannot_create, date, exists, finish_despite_signals, now, parent_of, read_file,
@@ -47,7 +49,7 @@ pub fn run(args: &RestoreArgs) -> Result<()> {
         )));
     }
     let cluster = reconfigure(&mut archive.config, args)?;
-    let restored = archive.snapshot.restored_as(&cluster.id(), time);
+    let restored = archive.snapshot.restored_as(&cluster.id(), clock(&archive, &cluster, time));
     archive.snapshot = restored.map_err(|_| refused(DAMAGED))?;
     archive.header.guests = args.guests.unwrap_or(archive.header.guests);
     finish_despite_signals()?;
@@ -76,6 +78,20 @@ fn read(file: &Path) -> Result<Archive> {
     }
 }
 
+/// What the application gets as the time of the restore. The coordination service makes it its
+/// revision, and may get another clock than the microseconds since 1970.
+fn clock(archive: &Archive, cluster: &Cluster, now: Micros) -> Micros {
+    // A user's guest program ignores `application`.
+    let is_service = cluster.application == coordination::NAME
+        && archive.header.owner.as_ref().is_none_or(|owner| owner == coordination::NAME);
+    if archive.format == Format::One || !is_service {
+        return now;
+    }
+    let mut service = Service::default();
+    let loaded = restore_application(&mut service, archive.snapshot.parts());
+    loaded.map_or(now, |()| service.restore_clock(now))
+}
+
 /// Sets a new cluster id and the given addresses.
 fn reconfigure(config: &mut ClusterText, args: &RestoreArgs) -> Result<Cluster> {
     let mut servers = config.cluster()?.servers;
@@ -98,7 +114,7 @@ fn reconfigure(config: &mut ClusterText, args: &RestoreArgs) -> Result<Cluster> 
 }
 
 fn write_all(paths: &Paths, cluster: &Cluster, archive: &Archive, time: Micros) -> io::Result<()> {
-    let Archive { header, config, key_contents, snapshot } = archive;
+    let Archive { header, config, key_contents, snapshot, .. } = archive;
     let folder = |path: &Path| DirBuilder::new().recursive(true).mode(0o700).create(path);
     let file = |path: &Path| OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
     fs::write(paths.cluster_toml(), config.as_bytes())?;
