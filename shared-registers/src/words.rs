@@ -23,7 +23,8 @@ mod bus;
 
 pub use bus::{SigbusGuard, explain_bus_errors};
 
-/// Pages of a file that are made zero together begin and end at multiples of this.
+/// The size of a file's header, and the unit in which a file is zeroed. The machine's pages may be
+/// larger: `fallocate` takes any range, and `memmap2` aligns those of `madvise` and `msync`.
 const PAGE_BYTES: usize = 4096;
 
 /// Memory that can be loaded word by word.
@@ -539,7 +540,10 @@ mod tests {
             Ring { base: (PAGE_BYTES + 4 * POPULATED_BYTES) / 8, bytes: CHUNK / 2 },
         );
         let are = |written, read, what: &str| {
-            let found = (resident(&file, "rw"), resident(&file, "r-"));
+            // Pages above 4 KiB reach over both ends of a chunk.
+            let page = bus::page_bytes() as u64 >> 10;
+            let unit = if page == 4 { 1 } else { KIB / 2 };
+            let found = (resident(&file, "rw") / unit * unit, resident(&file, "r-") / unit * unit);
             assert_eq!(found, (written, read), "{what}");
         };
         are(0, 0, "nothing was used");

@@ -10,10 +10,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use nix::libc;
 use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction};
 
-use super::{MappedReadOnly, MappedReadWrite, Mapping, PAGE_BYTES};
+use super::{MappedReadOnly, MappedReadWrite, Mapping};
 
 /// Address and bytes of a guest's two mappings, as long as there is a [`SigbusGuard`].
 static GUARDED: [[AtomicUsize; 2]; 2] = [const { [const { AtomicUsize::new(0) }; 2] }; 2];
+/// How many bytes one fault replaces.
+static PAGE_BYTES: AtomicUsize = AtomicUsize::new(0);
 static FAULTED: AtomicBool = AtomicBool::new(false);
 
 /// While this value exists, a page of a guest's files that causes SIGBUS is replaced by a private
@@ -23,6 +25,16 @@ pub struct SigbusGuard(());
 impl SigbusGuard {
     /// Protects these mappings, which must outlive the result. An observer has no write file.
     pub fn new(read: &MappedReadOnly, write: Option<&MappedReadWrite>) -> SigbusGuard {
+        SigbusGuard::with_page_bytes(read, write, page_bytes())
+    }
+
+    /// `page_bytes` must be a multiple of the machine's page size.
+    fn with_page_bytes(
+        read: &MappedReadOnly,
+        write: Option<&MappedReadWrite>,
+        page_bytes: usize,
+    ) -> SigbusGuard {
+        PAGE_BYTES.store(page_bytes, Ordering::Relaxed);
         FAULTED.store(false, Ordering::Relaxed);
         let mappings = [Some(&read.0), write.map(|write| &write.0)].into_iter().flatten();
         for ([start, bytes], Mapping { words, map, .. }) in GUARDED.iter().zip(mappings) {
@@ -44,20 +56,33 @@ impl Drop for SigbusGuard {
     }
 }
 
+/// The machine's page size. Some ARM and POWER kernels use 16 or 64 KiB.
+pub(super) fn page_bytes() -> usize {
+    // SAFETY: `sysconf` has no preconditions.
+    let bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
+    bytes.try_into().expect("Linux has a page size")
+}
+
+/// The address and size of the page at `at`, if it is part of this mapping.
+fn page_of(at: usize, [start, bytes]: &[AtomicUsize; 2]) -> Option<(usize, usize)> {
+    let (start, bytes) = (start.load(Ordering::Relaxed), bytes.load(Ordering::Relaxed));
+    let page = PAGE_BYTES.load(Ordering::Relaxed);
+    let offset = at.checked_sub(start).filter(|offset| *offset < bytes)?;
+    let first = offset - offset.checked_rem(page)?;
+    Some((start + first, page.min(bytes - first)))
+}
+
 extern "C" fn on_bus_error(_: libc::c_int, info: *mut libc::siginfo_t, _: *mut libc::c_void) {
     // SAFETY: the kernel passes a valid `siginfo_t` to a handler with SA_SIGINFO.
     let at = unsafe { (*info).si_addr() } as usize;
-    let holds = |[start, bytes]: &[AtomicUsize; 2]| {
-        at.wrapping_sub(start.load(Ordering::Relaxed)) < bytes.load(Ordering::Relaxed)
-    };
-    if GUARDED.iter().any(holds) {
+    if let Some((page, bytes)) = GUARDED.iter().find_map(|mapping| page_of(at, mapping)) {
         FAULTED.store(true, Ordering::Relaxed);
-        let page = ptr::with_exposed_provenance_mut(at & !(PAGE_BYTES - 1));
+        let page = ptr::with_exposed_provenance_mut(page);
         let access = libc::PROT_READ | libc::PROT_WRITE;
         let how = libc::MAP_FIXED | libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
         // SAFETY: a plain system call. The page is one of a live mapping that is reached as atomics
         // alone, whatever they hold.
-        if unsafe { libc::mmap(page, PAGE_BYTES, access, how, -1, 0) } == page {
+        if unsafe { libc::mmap(page, bytes, access, how, -1, 0) } == page {
             return;
         }
     }
@@ -85,26 +110,43 @@ mod tests {
     use super::super::{Words, WordsMut};
     use super::*;
 
+    /// One test for all sizes, because a process has only one guard.
     #[test]
-    fn who_is_spared_reads_zeros_where_a_file_was_cut_short_and_is_told() {
+    fn a_cut_file_reads_as_zeros_with_pages_of_4_16_and_64_kib() {
         explain_bus_errors().unwrap();
-        let [read, write] = [(); 2].map(|()| tempfile::tempfile().unwrap());
-        for file in [&read, &write] {
-            file.set_len(4 * PAGE_BYTES as u64).unwrap();
+        for page in [4 << 10, 16 << 10, 64 << 10].into_iter().filter(|page| *page >= page_bytes()) {
+            cut_files_short(page);
         }
-        let all = MappedReadWrite::map(&read).unwrap();
-        (0..all.len()).for_each(|word| all.store(word, 7, Ordering::Relaxed));
+    }
+
+    fn cut_files_short(page: usize) {
+        let [read, write] = [(); 2].map(|()| tempfile::tempfile().unwrap());
+        let fill = || {
+            read.set_len(4 * page as u64).unwrap();
+            let all = MappedReadWrite::map(&read).unwrap();
+            (0..all.len()).for_each(|word| all.store(word, 7, Ordering::Relaxed));
+        };
+        fill();
+        // This mapping ends inside a page.
+        write.set_len(page as u64 + 8).unwrap();
         let reads = MappedReadOnly::map(&read).unwrap();
         let writes = MappedReadWrite::map(&write).unwrap();
-        let sigbus = SigbusGuard::new(&reads, Some(&writes));
-        read.set_len(PAGE_BYTES as u64).unwrap();
-        let word = |page: usize| reads.load(page * PAGE_BYTES / 8, Ordering::Relaxed);
-        assert_eq!((word(0), sigbus.faulted()), (7, false));
-        assert_eq!((word(1), word(3), word(0), sigbus.faulted()), (0, 0, 7, true));
+        let sigbus = SigbusGuard::with_page_bytes(&reads, Some(&writes), page);
+        read.set_len(page as u64).unwrap();
+        let word = |at: usize| reads.load(at / 8, Ordering::Relaxed);
+        assert_eq!((word(page - 8), sigbus.faulted()), (7, false));
+        assert_eq!((word(2 * page + page / 2), sigbus.faulted()), (0, true));
+        // The whole page was replaced, and nothing else.
+        fill();
+        let edges = [2 * page - 8, 2 * page, 3 * page - 8, 3 * page];
+        assert_eq!(edges.map(word), [7, 0, 0, 7], "pages of {page} bytes");
         write.set_len(0).unwrap();
-        writes.store(5, 42, Ordering::Relaxed);
+        writes.store(page / 8, 42, Ordering::Relaxed);
+        let last = writes.0.words.as_ptr() as usize + page;
+        assert_eq!(page_of(last, &GUARDED[1]), Some((last, 8)));
         drop(sigbus);
         let sigbus = SigbusGuard::new(&reads, Some(&writes));
         assert!(!sigbus.faulted(), "that was said");
+        assert_eq!(PAGE_BYTES.load(Ordering::Relaxed), page_bytes());
     }
 }
