@@ -12,7 +12,7 @@
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::thread;
@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, Flock, FlockArg, fallocate};
+use nix::sys::statvfs::fstatvfs;
 use shared_registers::cluster::{Durability, Paths};
 use shared_registers::crypto::Digest;
 use shared_registers::host_side::HostRegisters;
@@ -28,11 +29,14 @@ use shared_registers::layout::{Geometry, HEADER_BYTES, LayoutError, SET, SYNC_FA
 use shared_registers::words::{MappedReadOnly, MappedReadWrite, Words};
 
 use crate::agent::AgentError;
-use crate::limits::{LOCK_RETRY_MS, LOCK_TRIES, LOCK_TRIES_AT_END, WRITTEN_BYTES};
+use crate::limits::{
+    LOCK_RETRY_MS, LOCK_TRIES, LOCK_TRIES_AT_END, RESERVE_STEP_BYTES, WRITTEN_BYTES,
+};
 use crate::net::{Level, Log};
+use crate::timed::TimedFile;
 
 /// The registers as a process maps them.
-pub(crate) type MappedRegisters = HostRegisters<MappedReadWrite, MappedReadOnly>;
+pub(crate) type MappedRegisters = HostRegisters<TimedFile, MappedReadOnly>;
 
 /// An exclusive lock on a server's register folder, held until it is dropped.
 pub(crate) struct Lock(#[expect(dead_code, reason = "held, not used")] Flock<File>);
@@ -158,7 +162,11 @@ fn open_write_file(path: &Path, geometry: Geometry) -> io::Result<File> {
 /// Reserves disk space for the used part of a file, if the file system supports it. A store into a
 /// mapped file on a full disk kills the process, so it is better to fail at startup.
 fn reserve(file: &File, bytes: u64) -> io::Result<()> {
-    match fallocate(file, FallocateFlags::empty(), 0, bytes as i64) {
+    let reserved = match fallocate(file, FallocateFlags::empty(), 0, bytes as i64) {
+        Err(Errno::ENOSPC | Errno::EDQUOT) => reserve_rest(file, bytes, file.metadata()?.blocks()),
+        reserved => reserved,
+    };
+    match reserved {
         Err(Errno::EOPNOTSUPP) | Ok(()) => Ok(()),
         Err(error) => {
             let (error, mib) = (io::Error::from(error), bytes.div_ceil(1 << 20));
@@ -168,9 +176,26 @@ fn reserve(file: &File, bytes: u64) -> io::Result<()> {
     }
 }
 
+/// XFS refuses a range that is larger than its free space, even if the file has all those blocks
+/// already. This asks in small steps, and accepts a full disk if no block is missing.
+fn reserve_rest(file: &File, bytes: u64, blocks: u64) -> nix::Result<()> {
+    let (missing, disk) = (bytes.saturating_sub(512 * blocks), fstatvfs(file)?);
+    if missing.div_ceil(disk.fragment_size().max(1)) > disk.blocks_available() {
+        return Err(Errno::ENOSPC);
+    }
+    let step = |at: u64| {
+        let step = RESERVE_STEP_BYTES.min(bytes - at);
+        fallocate(file, FallocateFlags::empty(), at as i64, step as i64)
+    };
+    match (0..bytes).step_by(RESERVE_STEP_BYTES as usize).try_for_each(step) {
+        Err(Errno::ENOSPC | Errno::EDQUOT) if missing == 0 => Ok(()),
+        reserved => reserved,
+    }
+}
+
 /// Maps the read file.
-fn map(file: &File, durable: bool) -> io::Result<MappedReadWrite> {
-    MappedReadWrite::map_synced(file, if durable { 0 } else { WRITTEN_BYTES })
+fn map(file: &File, durable: bool) -> io::Result<TimedFile> {
+    MappedReadWrite::map_synced(file, if durable { 0 } else { WRITTEN_BYTES }).map(TimedFile)
 }
 
 /// Creates the read file under a temporary name and renames it, so it never exists half-made.

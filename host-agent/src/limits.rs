@@ -41,6 +41,8 @@ pub(crate) const LOCK_TRIES: u32 = 30;
 pub(crate) const LOCK_TRIES_AT_END: u32 = 600;
 /// The wait between two attempts to lock.
 pub(crate) const LOCK_RETRY_MS: u64 = 100;
+/// Bytes that one call reserves on a disk that is nearly full.
+pub(crate) const RESERVE_STEP_BYTES: u64 = 1 << 20;
 /// The wait between two attempts to listen on the trusted address.
 pub(crate) const LISTEN_RETRY_MS: u64 = 500;
 /// Retries while another program holds the port.
@@ -58,5 +60,7 @@ pub(crate) const SYNC_MS: u64 = 1_000;
 /// With durability `process`, records of this size enter the read file through a system call.
 /// Smaller ones often share a page between two syncs. With `disk`, all records enter that way.
 pub(crate) const WRITTEN_BYTES: usize = 16 << 10;
+/// Minimum interval between log lines about slow syncs.
+pub(crate) const SLOW_SYNC_LOG_MS: u64 = 30_000;
 /// Minimum interval between log lines about failed syncs.
 pub(crate) const SYNC_FAILURE_LOG_MS: u64 = 60_000;

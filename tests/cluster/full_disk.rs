@@ -1,18 +1,23 @@
-//! Tests a guest with a full disk. It logs the problem and keeps serving, but claims no checkpoint
-//! until there is space again (section 6).
+//! Tests full disks. A guest logs the problem and keeps serving, but claims no checkpoint until there
+//! is space again (section 6). A host agent needs no more than the space that it has reserved.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::Signal;
+use nix::unistd::geteuid;
 use shared_registers::cluster::Paths;
 use shared_registers::ids::ServerId;
 use testing::processes::clients::Traffic;
+use testing::processes::command::CommandLine;
 use testing::processes::{Builder, Cluster, Role, counter, path, until};
 
 use crate::DIFATO;
+use crate::disk::done;
 
 const RING_BYTES: u64 = 2 << 20;
 const BYTES: usize = 8 << 10;
@@ -100,4 +105,46 @@ fn a_guest_whose_disk_is_full_says_so_goes_on_and_recovers_when_there_is_room() 
     let answers = traffic.finish();
     cluster.ids().for_each(|id| cluster.await_delivered(id, answers.last()));
     cluster.assert_all_run();
+}
+
+/// Mounts the image `$1` as the folder `$2`, runs `$3` in it, and starts host agent 0 of `$4`.
+const ON_IMAGE: &str = r#"
+    mount -o loop "$1" "$2"
+    leave_kib() {
+        rm -f filling
+        fallocate -l $(($(df -k --output=avail . | tail -1) - $1))K filling
+    }
+    (cd "$2"; eval "$3")
+    exec "$0" host-agent --dir "$4" --id 0"#;
+
+#[test]
+fn a_host_agent_restarts_on_xfs_with_little_free_space() {
+    let folder = Builder::new(DIFATO).set("ring_bytes", 64 << 20).init();
+    let (image, registers) = (folder.beside().join("image"), folder.paths().registers(ServerId(0)));
+    fs::File::create(&image).unwrap().set_len(400 << 20).unwrap();
+    let mut mount = Command::new("unshare");
+    mount.args(["--mount", "mount", "-o", "loop", path(&image), path(&registers)]);
+    if !(geteuid().is_root() && done(Command::new("mkfs.xfs").arg(&image)) && done(&mut mount)) {
+        eprintln!("SKIPPED: an XFS disk needs root, mkfs.xfs and loop devices");
+        return;
+    }
+    let start = |prepare: &str| {
+        let script = ["--mount", "sh", "-ec", ON_IMAGE, DIFATO];
+        let args = [path(&image), path(&registers), prepare, path(&folder.dir)];
+        CommandLine::new("unshare", script).args(args).spawn()
+    };
+    let hole = "fallocate --punch-hole -o 10M -l 20M read";
+    let refilled = format!("{hole}; leave_kib 102400");
+    for prepare in ["touch fresh", "leave_kib 102400", "leave_kib 512", &refilled] {
+        let mut agent = start(prepare);
+        until("the host agent starts", || {
+            assert!(!agent.has_ended(), "after {prepare}: {}", agent.stderr());
+            agent.stderr().contains("host agent 0 started")
+        });
+        let read = format!("/proc/{}/root{}/read", agent.pid(), path(&registers));
+        assert!(fs::metadata(read).unwrap().blocks() * 512 > 192 << 20, "after {prepare}");
+        agent.stop(Signal::SIGTERM).done();
+    }
+    let said = start(&format!("{hole}; leave_kib 10240")).wait();
+    assert!(said.code == Some(2) && said.stderr.contains("cannot reserve 193 MiB"), "{said}");
 }
