@@ -27,7 +27,8 @@ pub fn load(paths: &Paths) -> Result<Directory, ConfigError> {
         bytes => bytes.map_err(|error| error.to_string()),
     };
     bytes.and_then(|bytes| parse_keys(&decode(&bytes)?)).map_err(|why| {
-        ConfigError(format!("cannot read {}: {why}; put back a copy from any host", path.display()))
+        let help = "correct it, or put back a copy from any host";
+        ConfigError(format!("cannot read {}: {why}; {help}", path.display()))
     })
 }
 
@@ -67,7 +68,7 @@ pub fn former_keys_path(paths: &Paths, client: ClientId) -> PathBuf {
 ///
 /// # Errors
 ///
-/// The file is unreadable, damaged, or readable by others.
+/// The file is unreadable, damaged, or open to other users.
 pub fn former_keys(paths: &Paths, client: ClientId) -> Result<FormerKeys, ConfigError> {
     let path = former_keys_path(paths, client);
     if path.exists() { load_keys(&path) } else { Ok(FormerKeys::default()) }

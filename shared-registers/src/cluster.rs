@@ -16,16 +16,16 @@
 //! DIR/logs/                   one file per process
 //! ```
 
+mod key_file;
 pub mod names;
 mod text;
 
 use std::fs;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use serde::de::{DeserializeOwned, IntoDeserializer};
+use serde::de::IntoDeserializer;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::crypto::{ClusterId, PublicKey, Secret};
@@ -33,6 +33,7 @@ use crate::ids::{ClientId, ServerId};
 use crate::layout::{Geometry, is_retired};
 use crate::limits::{MAX_CLIENTS, MAX_PAYLOAD_BYTES, MAX_SERVERS, RegisterLimits};
 
+pub use key_file::{load_keys, parse_keys};
 pub use text::decode;
 
 /// A client waits at most 16 times `resend_ms` before it resends a request. A server treats a
@@ -281,7 +282,8 @@ impl Cluster {
     pub fn load(paths: &Paths) -> Result<Cluster, ConfigError> {
         let path = paths.cluster_toml();
         let text = text::read(&path).map_err(|error| {
-            let in_use = fs::read_dir(paths.dir()).is_ok_and(|mut files| files.next().is_some());
+            let mut files = fs::read_dir(paths.dir()).into_iter().flatten().flatten();
+            let in_use = files.any(|file| file.file_name() != "lost+found");
             let help = match error.kind() {
                 ErrorKind::NotFound if in_use => {
                     "; put back a copy from any server or client of this cluster"
@@ -393,9 +395,9 @@ fn describe(text: &str, error: &toml::de::Error) -> String {
     let number = before.matches('\n').count() + 1;
     let line = text.lines().nth(number - 1).unwrap_or_default();
     match line.split_once('=') {
+        // What is missing outside of a table has no line.
+        _ if what.starts_with("missing field") && before.is_empty() => what.to_owned(),
         Some((key, _)) => format!("line {number}, {}: {what}", key.trim()),
-        // What is missing has no line of its own.
-        None if what.starts_with("missing") => what.to_owned(),
         None => format!("line {number}: {what}"),
     }
 }
@@ -531,37 +533,6 @@ impl Paths {
     }
 }
 
-/// Reads a key file, which must exist and be readable by its owner alone.
-pub fn load_keys<K: DeserializeOwned>(path: &Path) -> Result<K, ConfigError> {
-    let at = path.display();
-    let cannot = |error| ConfigError(format!("cannot read the key file {at}: {error}"));
-    let mode = fs::metadata(path).map_err(cannot)?.permissions().mode() & 0o777;
-    if mode & 0o077 != 0 {
-        let plain = at.to_string().chars().all(|c| c.is_alphanumeric() || "/._-".contains(c));
-        let (quote, word) = (if plain { "" } else { "'" }, at.to_string().replace('\'', "'\\''"));
-        return Err(ConfigError(format!(
-            "the key file {at} can be read by others (mode {mode:o}): run `chmod 600 \
-             {quote}{word}{quote}`, and make new keys if others may have read it"
-        )));
-    }
-    let help = "put back the one that `difato cluster init` made with this cluster";
-    parse_keys(&text::read(path).map_err(cannot)?).map_err(|why| {
-        ConfigError(format!("the key file {at} is damaged or of an earlier version: {why}; {help}"))
-    })
-}
-
-/// Parses a key file. An error never quotes a key.
-pub fn parse_keys<K: DeserializeOwned>(text: &str) -> Result<K, String> {
-    // A parse error would quote the line, and the line holds a key.
-    toml::from_str(text).map_err(|error: toml::de::Error| hide_keys(error.message()))
-}
-
-/// Removes long words from a message, because they may be keys from a damaged file.
-fn hide_keys(message: &str) -> String {
-    let words = message.split_inclusive(|c: char| !c.is_ascii_alphanumeric());
-    words.map(|word| if word.len() > 15 { "..." } else { word }).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -613,6 +584,8 @@ mod tests {
         let paths = Paths::new(folder.path());
         let load = || Cluster::load(&paths).unwrap_err().0;
         assert!(load().contains("cluster init"));
+        fs::create_dir(folder.path().join("lost+found")).unwrap();
+        assert!(load().contains("cluster init"), "a new volume");
         fs::create_dir(paths.keys()).unwrap();
         assert!(!load().contains("init") && load().contains("put back"), "{}", load());
         fs::write(paths.cluster_toml(), b"f = \"\xff\"").unwrap();
@@ -634,6 +607,7 @@ mod tests {
             ("window = 4", "window = 0", "window = 0"),
             ("window = 4", "windo = 64", ", windo: unknown field `windo`"),
             ("f = 1\n", "", "missing field `f`"),
+            ("id = 0\n", "", ": missing field `id`"),
             ("host_down_ms = 50", "host_down_ms = 0", "host_down_ms = 0"),
             ("ring_bytes = 67108864", "ring_bytes = 1000000", "ring_bytes = 1000000"),
             ("id = 2", "id = 1", "[0, 1, 1]"),
@@ -647,27 +621,6 @@ mod tests {
             assert_ne!(text, sample(), "{from} is not in the sample");
             let error = Cluster::parse(&text).unwrap_err();
             assert!(error.contains(named), "{to}: {error}");
-        }
-    }
-
-    #[test]
-    fn key_files_must_be_private_and_whole() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("k");
-        let load = || load_keys::<OperatorKeys>(&path).map(|_| ()).unwrap_err().0;
-        assert!(load().contains("cannot read"));
-        fs::write(&path, "replies = [\"abcd\"]").unwrap();
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
-        assert!(load().contains("read by others"));
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
-        let error = load();
-        assert!(error.contains("damaged") && !error.contains("abcd"), "{error}");
-        // Damaged so that a key stands where a list or a name should be.
-        let key = "ab".repeat(32);
-        for text in [format!("replies = \"{key}\""), format!("{key} = 1")] {
-            fs::write(&path, text).unwrap();
-            let error = load();
-            assert!(error.contains("damaged") && !error.contains("abab"), "{error}");
         }
     }
 }

@@ -9,7 +9,7 @@ use client::directory::Directory;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::stat::{major, minor};
-use shared_registers::cluster::{ConfigError, Paths};
+use shared_registers::cluster::{ClientKeys, ConfigError, Paths, load_keys};
 use shared_registers::ids::ClientId;
 use shared_registers::limits::MAX_CLIENTS;
 
@@ -21,8 +21,11 @@ pub(crate) type KeyLock = Flock<File>;
 pub(crate) fn claim(paths: &Paths, client: ClientId) -> Result<KeyLock> {
     let key_file = paths.client_keys(client);
     let at = key_file.display();
-    let file = File::open(&key_file)
-        .map_err(|error| ConfigError(format!("cannot read the key file {at}: {error}")))?;
+    let file = File::open(&key_file).map_err(|error| {
+        // `load_keys` also explains whose file it is.
+        let explained = load_keys::<ClientKeys>(&key_file).err();
+        explained.unwrap_or_else(|| ConfigError(format!("cannot read the key file {at}: {error}")))
+    })?;
     match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
         Ok(lock) => Ok(lock),
         Err((file, Errno::EWOULDBLOCK)) => {
