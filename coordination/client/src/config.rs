@@ -4,7 +4,7 @@ use std::io::ErrorKind::{NotADirectory, NotFound};
 use std::path::Path;
 use std::time::Duration;
 
-use client::{ClientConfig, directory};
+use client::{ClientConfig, application, directory};
 use coordination::session::shortest_lease;
 use shared_registers::cluster::{ClientKeys, Cluster, ConfigError, Paths, load_keys};
 use shared_registers::crypto::ClusterId;
@@ -49,11 +49,7 @@ impl Config {
         }
         let mut cluster = Cluster::load(&paths)?;
         if !cluster.application.eq_ignore_ascii_case(coordination::NAME) {
-            let (dir, application) = (dir.as_ref().display(), &cluster.application);
-            Err(ConfigError(format!(
-                "the cluster in {dir} runs {application:?}, not the coordination service; create \
-                 one with `difato cluster init DIR --application coordination`"
-            )))?;
+            Err(other_application(&paths, &cluster))?;
         }
         let changes = directory::load(&paths)?;
         let find = |id| directory::find(&paths, &cluster, &changes, id);
@@ -100,6 +96,20 @@ impl Config {
         self.transport.deadline = deadline;
         self
     }
+}
+
+/// Advises a new cluster only if this one was clearly made for another application.
+fn other_application(paths: &Paths, cluster: &Cluster) -> ConfigError {
+    let (dir, file, name) = (paths.dir().display(), paths.cluster_toml(), &cluster.application);
+    let file = file.display();
+    let help = if !cluster.sealing_keys.is_empty() {
+        format!("it was made for that service, so set application = \"coordination\" in {file}")
+    } else if application::by_name(name).is_some() {
+        "create one with `difato cluster init DIR --application coordination`".to_owned()
+    } else {
+        format!("check the spelling of `application` in {file}, or name another cluster's folder")
+    };
+    ConfigError(format!("the cluster in {dir} runs {name:?}, not the coordination service; {help}"))
 }
 
 /// The id that secrets are bound to. A restored cluster keeps it.

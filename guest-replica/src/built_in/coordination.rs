@@ -13,8 +13,8 @@ pub(super) fn select(cluster: &Cluster, path: &Path) -> Result<Constructor, Conf
     if payload < MAX_MESSAGE_BYTES {
         return Err(ConfigError(format!(
             "the coordination service needs max_payload_bytes of at least {MAX_MESSAGE_BYTES}, but \
-             {path} has {payload}; make a cluster with `difato cluster init DIR --application \
-             coordination`"
+             {path} has {payload}; correct that value, or `application` if the cluster was made \
+             for another one"
         )));
     }
     if !cluster.lease_clock {
