@@ -268,3 +268,60 @@ fn init_takes_names_and_says_what_is_none() {
     assert!(twice.stderr.contains("alpha:1 is given twice"), "{twice}");
     assert!(!folder.beside().join("twice").exists());
 }
+
+#[test]
+fn addresses_that_other_machines_cannot_reach_get_a_warning() {
+    let temp = tempfile::tempdir().unwrap();
+    let init = |name: &str, flags: &str| {
+        let dir = temp.path().join(name);
+        let said = difato(["cluster", "init", path(&dir)]).args(flags.split(' ')).run();
+        assert_eq!(said.code, Some(0), "{said}");
+        said
+    };
+    let three = "192.0.2.1:7000,192.0.2.2:7000,gamma.example:7000";
+    for (given, missing) in [("--payload", "--trusted"), ("--trusted", "--payload")] {
+        let said = init(given, &format!("{given} {three}"));
+        assert!(said.stderr.contains("works only on one machine"), "{said}");
+        assert!(said.stderr.contains(missing) && !said.stderr.contains(given), "{said}");
+    }
+    let both = init("both", &format!("--payload {three} --trusted a:1,b:1,c:1"));
+    assert!(both.stderr.is_empty() && !both.stdout.contains("cluster up"), "{both}");
+    let one = init("one", "--payload 192.0.2.1:1,192.0.2.1:2,192.0.2.1:3");
+    assert!(one.stderr.is_empty() && one.stdout.contains("cluster up"), "{one}");
+    let moving = difato("server move --id 0 --trusted 127.0.0.1:1".split(' '));
+    let moved = moving.env("DIFATO_DIR", temp.path().join("both")).run();
+    assert!(moved.stderr.contains("the trusted address 127.0.0.1:1"), "{moved}");
+}
+
+#[test]
+fn a_typo_in_application_is_not_answered_with_a_new_cluster() {
+    for (made, typed, advice) in [
+        ("coordination", "cordination", "set application = \"coordination\" in"),
+        ("coordination", "kv", "set application = \"coordination\" in"),
+        ("kv", "vk", "check the spelling of `application` in"),
+    ] {
+        let folder = Builder::new(DIFATO).application(made).init();
+        folder.set("application", &format!("{typed:?}"));
+        let said = folder.command("get", &["k"]);
+        assert_eq!(said.code, Some(2), "{said}");
+        assert!(said.stderr.contains(advice) && !said.stderr.contains("cluster init"), "{said}");
+    }
+}
+
+#[test]
+fn errors_in_clients_toml_name_their_line() {
+    let folder = Builder::new(DIFATO).application("coordination").init();
+    crate::members::change(&folder.dir, "add");
+    let file = folder.dir.join("clients.toml");
+    let whole = fs::read_to_string(&file).unwrap();
+    for (from, to, named) in [
+        ("\nrevoked = []", "\nrevoked = [x]", "line 4, revoked: "),
+        ("\nclients =", "\ncleints =", "line 3, cleints: unknown field"),
+        ("\nclient = 4", "", "line 6: missing field `client`"),
+        ("\nclients = 5", "", "clients.toml: missing field `clients`"),
+    ] {
+        fs::write(&file, whole.replace(from, to)).unwrap();
+        let said = folder.command("get", &["k"]);
+        assert!(said.code == Some(2) && said.stderr.contains(named), "{named}: {said}");
+    }
+}

@@ -4,6 +4,7 @@
 //! has a condition and a timeout. A failing test prints the end of each log and the command that
 //! reruns it. At most four clusters run at a time.
 
+mod alarms;
 mod application_state;
 mod attack;
 mod attacker;
@@ -14,6 +15,7 @@ mod blackouts;
 mod command_line;
 mod commands;
 mod config_files;
+mod containers;
 mod coordinate;
 mod coordination_library;
 mod counters;
@@ -47,11 +49,13 @@ mod rival;
 mod server_move;
 mod side_channels;
 mod signatures;
+mod slow_disks;
 mod soak;
 mod starting;
 mod team_chat;
 mod trace;
 mod up;
+mod warnings;
 
 use std::path::{Path, PathBuf};
 

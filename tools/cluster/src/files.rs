@@ -3,10 +3,11 @@
 //! Opening needs care, because `difato retire` runs as root on files that another user owns.
 
 use std::fs::{self, File, Metadata};
-use std::io;
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use anyhow::anyhow;
 pub(crate) use guard::read_file::open_regular;
 use nix::unistd::{Uid, setgid, setgroups, setuid, syncfs};
 
@@ -36,6 +37,22 @@ fn sync_each(folder: &Path) -> io::Result<()> {
         }
     }
     sync(folder)
+}
+
+/// The error for a file that cannot be created or replaced. It names a mount that is in the way.
+pub(crate) fn cannot_replace(path: &Path, error: io::Error) -> anyhow::Error {
+    let at = path.display();
+    match error.kind() {
+        ErrorKind::ReadOnlyFilesystem => anyhow!(
+            "cannot write {at}: it is on a read-only mount; run this command on the original of \
+             the cluster's folder"
+        ),
+        ErrorKind::ResourceBusy => anyhow!(
+            "cannot write {at}: a file that is mounted by itself cannot be replaced; mount its \
+             folder instead"
+        ),
+        _ => anyhow::Error::new(error).context(format!("cannot write {at}")),
+    }
 }
 
 /// If this process runs as root, it goes on as the owner of `file`.

@@ -3,9 +3,8 @@
 //! [`ClusterSettings`] goes in. `cluster.toml`, all key files and a marker for each new server come
 //! out.
 //!
-//! The files are written to a hidden sibling folder, which is then renamed. So creation is atomic,
-//! and an existing cluster is never changed. All files are synced, because they are written only
-//! once. These parties share keys (section 1 of the protocol):
+//! An existing cluster is never changed. All files are synced, because they are written only once.
+//! These parties share keys (section 1 of the protocol):
 //!
 //! | key | held by | and by |
 //! |---|---|---|
@@ -20,10 +19,10 @@
 pub mod args;
 
 use std::collections::BTreeSet;
-use std::fs::{self, DirBuilder, OpenOptions, Permissions};
-use std::io::{ErrorKind, Write};
+use std::fs::{self, DirBuilder, OpenOptions};
+use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow};
@@ -39,10 +38,10 @@ use shared_registers::ids::{ClientId, ServerId};
 use zeroize::Zeroizing;
 
 use crate::error::bad_input;
-use crate::files::{sync, sync_all};
+use crate::files::sync_all;
 use crate::init::args::{ApplicationName, InitArgs};
-use crate::output;
 use crate::shell::quote_path;
+use crate::{addresses, new_folder, output};
 
 /// The comment at the top of a new `cluster.toml`.
 const EXPLANATION: &str = "\
@@ -152,6 +151,7 @@ pub fn run(args: InitArgs) -> Result<()> {
              twice and repeat its token",
         );
     }
+    addresses::warnings(&cluster.servers).iter().for_each(|warning| output::eprint(warning));
     if args.json {
         return output::print(&output::json_line(&to_json(&args.dir, &cluster)));
     }
@@ -182,6 +182,15 @@ fn summary(dir: &Path, cluster: &Cluster) -> String {
         );
     }
     let (at, commands) = (quote_path(dir), first_commands(dir, cluster));
+    if addresses::span_machines(&cluster.servers) {
+        return format!(
+            "{text}Next, copy cluster.toml, keys/host-I.key, keys/guest-I.key and registers/I to \
+             the machine of\neach server I, and run there:\n\
+             \x20 difato host-agent --dir {at} --id I\n\
+             \x20 difato guest-replica --dir {at} --id I\n\
+             and then, with cluster.toml and a client's key file,\n{commands}"
+        );
+    }
     format!("{text}Next:\n  difato cluster up {at}\nand, in other terminals,\n{commands}")
 }
 
@@ -202,70 +211,19 @@ pub(crate) fn first_commands(dir: &Path, cluster: &Cluster) -> String {
     )
 }
 
-/// Atomically creates the folder `dir` with a new cluster in it.
+/// Creates the folder `dir` with a new cluster in it.
 pub(crate) fn create(dir: &Path, wanted: &ClusterSettings) -> Result<Cluster> {
-    refuse_to_overwrite(dir)?;
-    let parent = match (dir.file_name(), dir.parent()) {
-        (Some(_), Some(parent)) if parent.as_os_str().is_empty() => Path::new("."),
-        (Some(_), Some(parent)) => parent,
-        _ => {
-            return Err(bad_input(format!("{} does not name a new folder", dir.display())));
-        }
-    };
-    if !parent.is_dir() {
-        let at = parent.display();
-        return Err(bad_input(format!("there is no folder {at}; create it first")));
-    }
     let mut cluster = build_config(wanted)?;
     let signing = secret_table(1, cluster.clients as usize)?.remove(0);
     if cluster.application == coordination::NAME {
         configure_coordination(&mut cluster, &signing);
     }
-    // The temporary folder is removed if a later step fails.
-    let half_made = tempfile::Builder::new()
-        .prefix(".difato-init-")
-        .permissions(Permissions::from_mode(0o700))
-        .tempdir_in(parent)
-        .map_err(|error| {
-            bad_input(format!("cannot create a folder in {}: {error}", parent.display()))
-        })?;
-    write_all(&Paths::new(half_made.path()), &cluster, &signing)?;
-    sync_all(half_made.path(), cluster.clients as usize)
-        .context("cannot sync the new cluster to its disk")?;
-    // A rename can replace only an empty folder.
-    match fs::rename(half_made.path(), dir) {
-        Ok(()) => {
-            let _ = half_made.keep();
-            match sync(parent) {
-                // An unreadable parent folder cannot be synced. The kernel writes it soon anyway.
-                Err(error) if error.kind() != ErrorKind::PermissionDenied => {
-                    Err(error).with_context(|| format!("cannot sync {}", parent.display()))
-                }
-                _ => Ok(cluster),
-            }
-        }
-        Err(error) => match error.kind() {
-            ErrorKind::DirectoryNotEmpty | ErrorKind::NotADirectory => Err(exists(dir)),
-            _ => Err(bad_input(format!("cannot create {}: {error}", dir.display()))),
-        },
-    }
-}
-
-fn refuse_to_overwrite(dir: &Path) -> Result<()> {
-    let empty = |dir| fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_none());
-    match fs::symlink_metadata(dir) {
-        Ok(meta) if meta.is_dir() && empty(dir) => Ok(()),
-        Ok(_) => Err(exists(dir)),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(bad_input(format!("cannot create {}: {error}", dir.display()))),
-    }
-}
-
-fn exists(dir: &Path) -> anyhow::Error {
-    bad_input(format!(
-        "{} exists already and was not changed; choose a new or empty folder",
-        dir.display()
-    ))
+    new_folder::create(dir, |paths| {
+        write_all(paths, &cluster, &signing)?;
+        sync_all(paths.dir(), cluster.clients as usize)
+            .context("cannot sync the new cluster to its disk")
+    })?;
+    Ok(cluster)
 }
 
 fn build_config(wanted: &ClusterSettings) -> Result<Cluster> {
@@ -423,6 +381,8 @@ fn write_keys(path: &Path, keys: &impl Serialize) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use shared_registers::cluster::load_keys;
 
     use super::*;

@@ -18,7 +18,9 @@
 //! | [`error`] | the errors that choose an exit code |
 //! | [`session`] | the runtime, connections and Ctrl-C |
 //! | `health`, [`outages`], `lost` | whether a cluster can order, and warnings about it |
+//! | `usage`, `warnings` | how full the spaces are; what needs attention before it fails |
 //! | `files`, `cluster_text`, [`registers`] | a cluster's files, its `cluster.toml`, a read file |
+//! | `new_folder`, `addresses` | creates a cluster's folder; warns of unreachable addresses |
 //! | [`supervisor`], [`temp_cluster`] | the processes of a cluster; a temporary cluster |
 //! | [`load`] | measured loads |
 
@@ -26,6 +28,7 @@
 // Only `difato` uses this crate, so its documentation is read with `--document-private-items`.
 #![allow(rustdoc::private_intra_doc_links)]
 
+mod addresses;
 pub mod backup;
 mod cluster_text;
 pub mod demo;
@@ -39,6 +42,7 @@ pub mod load;
 mod lost;
 pub mod members;
 pub mod monitor;
+mod new_folder;
 pub mod outages;
 pub mod output;
 pub mod registers;
@@ -53,3 +57,5 @@ pub mod table;
 pub mod temp_cluster;
 pub mod units;
 pub mod up;
+mod usage;
+mod warnings;

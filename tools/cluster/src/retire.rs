@@ -9,9 +9,9 @@
 
 pub mod args;
 
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::io::{self, BufRead, ErrorKind, IsTerminal, Read, Write};
-use std::os::unix::fs::{MetadataExt, fchown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::sync::atomic::Ordering;
 
 use anyhow::{Context, Result};
@@ -24,7 +24,7 @@ use shared_registers::layout::{self, LinkState, floor_from_word, floor_word, hin
 use shared_registers::words::Words;
 
 use crate::error::bad_input;
-use crate::files::sync;
+use crate::files::{cannot_replace, sync};
 use crate::retire::args::RetireArgs;
 use crate::{output, registers};
 
@@ -164,34 +164,32 @@ fn floors(paths: &Paths, cluster: &Cluster, list: &Retired) -> Vec<u32> {
     floors
 }
 
-/// Replaces `retired.toml` atomically. Only the folder's owner can read it, because the host agents
-/// run as that user.
+/// Replaces `retired.toml` atomically. It holds no secrets, and everyone may read it: on a volume,
+/// the host agents often run as a user that does not own the folder.
 fn write(paths: &Paths, list: &Retired) -> Result<()> {
     let text = toml::to_string(list).context("cannot write retired.toml")?;
     let text = format!("# Written by `difato retire`.\n{text}");
-    let cannot = || format!("cannot write {}", paths.retired().display());
-    let owner = std::fs::metadata(paths.dir()).with_context(cannot)?;
-    let file = tempfile::Builder::new().prefix(".retired-").tempfile_in(paths.dir());
-    let owned = file.and_then(|mut file| {
+    let owner = std::fs::metadata(paths.dir()).context("cannot open the cluster's folder")?;
+    let replace = || {
+        let new = tempfile::Builder::new().prefix(".retired-").tempfile_in(paths.dir())?;
+        let mut file = new.as_file();
         file.write_all(text.as_bytes())?;
-        // The owner may not be in the folder's group, and the group needs no access.
-        if file.as_file().metadata()?.uid() != owner.uid() {
-            fchown(file.as_file(), Some(owner.uid()), Some(owner.gid()))?;
-        }
-        file.as_file().sync_all()?;
-        Ok(file)
-    });
-    let file = owned.map_err(|error| match error.kind() {
+        file.set_permissions(Permissions::from_mode(0o644))?;
+        // Only root can give a file away.
+        let _ = fchown(file, Some(owner.uid()), Some(owner.gid()));
+        file.sync_all()?;
+        new.persist(paths.retired())?;
+        sync(paths.dir())
+    };
+    replace().map_err(|error| match error.kind() {
         ErrorKind::PermissionDenied => bad_input(format!(
-            "no permission to write {} for the host agents, which run as {}: run `difato retire` \
-             as that user or as root",
+            "no permission to write {} in a folder of {}: run `difato retire` as that user or as \
+             root",
             paths.retired().display(),
             user_name(owner.uid())
         )),
-        _ => anyhow::Error::new(error).context(cannot()),
-    })?;
-    file.persist(paths.retired()).with_context(cannot)?;
-    sync(paths.dir()).with_context(cannot)
+        _ => cannot_replace(&paths.retired(), error),
+    })
 }
 
 /// The name of a user, or the uid if the user has no name.
@@ -202,8 +200,8 @@ fn user_name(uid: u32) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::fs::{self, Permissions};
-    use std::os::unix::fs::{PermissionsExt, chown};
+    use std::fs;
+    use std::os::unix::fs::chown;
     use std::thread;
 
     use nix::unistd::{geteuid, setfsuid};
@@ -220,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn it_belongs_to_the_folders_owner_alone_whoever_writes_it() {
+    fn it_belongs_to_the_folders_owner_whoever_writes_it() {
         let folder = tempfile::tempdir().unwrap();
         // Only root can give the folder to another user.
         if geteuid().is_root() {
@@ -232,13 +230,13 @@ mod tests {
             write(&paths, &list()).unwrap();
             let data = fs::metadata(paths.retired()).unwrap();
             let is = (data.uid(), data.gid(), data.mode() & 0o777);
-            assert_eq!(is, (owner.uid(), owner.gid(), 0o600));
+            assert_eq!(is, (owner.uid(), owner.gid(), 0o644));
         }
         assert_eq!(Retired::load(&paths).unwrap().retired[0].id, 1);
     }
 
     #[test]
-    fn who_cannot_give_it_to_the_folders_owner_is_told_so_and_changes_nothing() {
+    fn who_cannot_write_the_folder_is_told_so_and_changes_nothing() {
         if !geteuid().is_root() {
             eprintln!("not run: switching users needs root");
             return;
@@ -246,19 +244,15 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         chown(folder.path(), Some(OWNER.0), Some(OWNER.1)).unwrap();
         let paths = Paths::new(folder.path());
-        // Whether or not others may write to the folder.
-        for mode in [0o755, 0o777] {
-            fs::set_permissions(folder.path(), Permissions::from_mode(mode)).unwrap();
-            let paths = paths.clone();
-            // This affects only this thread, and drops root's file privileges.
-            let refused = thread::spawn(move || {
-                setfsuid(Uid::from_raw(STRANGER));
-                write(&paths, &list()).unwrap_err()
-            });
-            let refused = refused.join().unwrap();
-            assert!(refused.is::<BadInput>(), "{refused:?}");
-            assert!(refused.to_string().contains("as user 54321: run"), "{refused}");
-            assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
-        }
+        fs::set_permissions(folder.path(), Permissions::from_mode(0o755)).unwrap();
+        // This affects only this thread, and drops root's file privileges.
+        let refused = thread::spawn(move || {
+            setfsuid(Uid::from_raw(STRANGER));
+            write(&paths, &list()).unwrap_err()
+        });
+        let refused = refused.join().unwrap();
+        assert!(refused.is::<BadInput>(), "{refused:?}");
+        assert!(refused.to_string().contains("of user 54321: run"), "{refused}");
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
     }
 }

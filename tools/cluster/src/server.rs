@@ -16,9 +16,9 @@ use serde_json::json;
 use shared_registers::cluster::{Cluster, Paths, ServerAddresses, names};
 
 use crate::cluster_text::{self, ClusterText};
-use crate::files::{become_owner, sync};
-use crate::output;
+use crate::files::{become_owner, cannot_replace, sync};
 use crate::server::args::{MoveArgs, ServerCommand};
+use crate::{addresses, output};
 
 /// Runs `difato server`.
 pub fn run(command: &ServerCommand) -> Result<()> {
@@ -58,7 +58,8 @@ fn set_addresses(args: &MoveArgs) -> Result<(ServerAddresses, ServerAddresses)> 
     let new = ServerAddresses { trusted, payload: args.payload.unwrap_or(old.payload), ..old };
     cluster.servers[id.index()] = new;
     text.set_addresses(&cluster.servers)?;
-    replace(&path, text.as_bytes()).with_context(cannot)?;
+    replace(&path, text.as_bytes()).map_err(|error| cannot_replace(&path, error))?;
+    addresses::warnings(&cluster.servers).iter().for_each(|warning| output::eprint(warning));
     Ok((old, new))
 }
 
@@ -75,8 +76,12 @@ fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = new.as_file();
     file.write_all(bytes)?;
     // The owner may not be a member of the file's group.
-    fchown(file, Some(old.uid()), Some(old.gid()))
-        .or_else(|_| fchown(file, Some(old.uid()), None))?;
+    let owned = fchown(file, Some(old.uid()), Some(old.gid()))
+        .or_else(|_| fchown(file, Some(old.uid()), None));
+    // On a shared volume, a file that everyone can read may change its owner.
+    if old.mode() & 0o004 == 0 {
+        owned?;
+    }
     file.set_permissions(old.permissions())?;
     file.sync_all()?;
     new.persist(&path)?;

@@ -73,7 +73,7 @@ impl TempCluster {
         let folder = tempfile::Builder::new()
             .prefix("difato-")
             .tempdir()
-            .context("cannot make a temporary folder")?;
+            .context("cannot make a temporary folder in TMPDIR, by default /tmp")?;
         let dir = folder.path().join("cluster");
         let wanted = ClusterSettings {
             f: spec.f,

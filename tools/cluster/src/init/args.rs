@@ -12,7 +12,7 @@ use crate::environment;
 /// `difato cluster init`.
 #[derive(Args)]
 pub struct InitArgs {
-    /// The folder to create. If it exists, it must be empty.
+    /// The folder to create. If it exists, it must be empty, as a new volume is.
     #[arg(env = environment::DIR)]
     pub(crate) dir: PathBuf,
     /// How many faulty servers to tolerate. The cluster has 2F+1 servers.
@@ -27,11 +27,11 @@ pub struct InitArgs {
     #[arg(long, value_enum, ignore_case = true, default_value_t = ApplicationName::EchoSized)]
     pub(crate) application: ApplicationName,
     /// The address or name, with port, of each host agent, by server id [default: free ports
-    /// on 127.0.1.1, 127.0.1.2, ...].
+    /// on 127.0.1.1, 127.0.1.2, ..., which work on one machine only].
     #[arg(long, value_name = "A:P,...", value_delimiter = ',', value_parser = names::from_text)]
     pub(crate) trusted: Option<Vec<SocketAddr>>,
     /// The address or name, with port, of each guest, by server id [default: free ports
-    /// on 127.0.2.1, 127.0.2.2, ...].
+    /// on 127.0.2.1, 127.0.2.2, ..., which work on one machine only].
     #[arg(long, value_name = "A:P,...", value_delimiter = ',', value_parser = names::from_text)]
     pub(crate) payload: Option<Vec<SocketAddr>>,
     /// Which failures an answered request survives [default: process; disk for `coordination`].

@@ -10,7 +10,7 @@
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
@@ -25,10 +25,7 @@ use zeroize::Zeroizing;
 
 use super::list::{ClientList, roster_in_host_file};
 use crate::error::bad_input;
-use crate::files::{become_owner, sync, sync_all};
-
-const PRIVATE: u32 = 0o600;
-const PUBLIC: u32 = 0o644;
+use crate::files::{become_owner, cannot_replace, sync, sync_all};
 
 /// A cluster's folder.
 pub(super) struct Folder {
@@ -175,17 +172,19 @@ impl Folder {
                 path.display()
             )));
         }
-        replace(&path, Zeroizing::new(toml::to_string(&former)?).as_bytes(), PRIVATE)
+        let text = Zeroizing::new(toml::to_string(&former)?);
+        replace(&path, text.as_bytes(), Readers::Like(&self.paths.client_keys(client)))
     }
 
     /// Step 1.
     pub(super) fn stage(&self, client: ClientId, keys: &ClientKeys) -> Result<()> {
         let (folder, text) = (self.staging(), Zeroizing::new(toml::to_string(keys)?));
+        let (new, old) = (folder.join(client.to_string()), self.paths.client_keys(client));
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(&folder)
-            .and_then(|()| create(&folder.join(client.to_string()), text.as_bytes(), PRIVATE))
+            .and_then(|()| create(&new, text.as_bytes(), Readers::Like(&old)))
             .map(drop)
             .map_err(cannot_write(&self.paths.keys()))
     }
@@ -197,7 +196,7 @@ impl Folder {
         if let Some(files) = staged {
             sync_all(&staging, files).and_then(|()| sync(&keys)).map_err(cannot_write(&keys))?;
         }
-        replace(&self.list_path(), list.text()?.as_bytes(), PRIVATE)?;
+        replace(&self.list_path(), list.text()?.as_bytes(), Readers::Like(&self.list_path()))?;
         let unfinished = "the change is stored, but needs `difato client apply` to take effect";
         if staged.is_some() {
             self.move_staged(&list.roster).map_err(cannot_write(&keys)).context(unfinished)?;
@@ -223,31 +222,60 @@ impl Folder {
 
     fn write_derived(&self, list: &ClientList) -> Result<()> {
         for host in self.hosts() {
-            let initial = load_keys(&self.paths.host_keys(host))?;
-            replace(&self.host_file(host), &list.host_file(host, &initial), PRIVATE)?;
+            let keys = self.paths.host_keys(host);
+            let bytes = list.host_file(host, &load_keys(&keys)?);
+            replace(&self.host_file(host), &bytes, Readers::Like(&keys))?;
         }
         let text = toml::to_string(&list.directory(&self.cluster))?;
         let text = format!("# Written by `difato client`. It holds no secrets.\n{text}");
-        replace(&directory::path(&self.paths), text.as_bytes(), PUBLIC)
+        replace(&directory::path(&self.paths), text.as_bytes(), Readers::Everyone)
     }
 }
 
-fn create(path: &Path, bytes: &[u8], mode: u32) -> io::Result<File> {
+/// Who may read a new file.
+#[derive(Clone, Copy)]
+enum Readers<'a> {
+    Everyone,
+    /// The owner of this key file, and its group if that can read it. They run the program that
+    /// needs the new file. Without the key file, only this user.
+    Like(&'a Path),
+}
+
+impl Readers<'_> {
+    fn mode(self) -> u32 {
+        match self {
+            Readers::Everyone => 0o644,
+            Readers::Like(key) => 0o600 | key.metadata().map_or(0, |key| key.mode() & 0o040),
+        }
+    }
+}
+
+fn create(path: &Path, bytes: &[u8], readers: Readers<'_>) -> io::Result<File> {
     // An interrupted command may have left the file. If it stays, `open` reports that.
     let _ = fs::remove_file(path);
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    let mut mode = readers.mode();
+    if let Readers::Like(key) = readers
+        && let Ok(key) = key.metadata()
+    {
+        if fchown(&file, None, Some(key.gid())).is_err() {
+            mode = 0o600;
+        }
+        // Only root can give a file away.
+        let _ = fchown(&file, Some(key.uid()), None);
+    }
     file.set_permissions(Permissions::from_mode(mode))?;
     file.write_all(bytes).map(|()| file)
 }
 
 /// Replaces a file atomically and durably, unless it is as wanted.
-fn replace(path: &Path, bytes: &[u8], mode: u32) -> Result<()> {
+fn replace(path: &Path, bytes: &[u8], readers: Readers<'_>) -> Result<()> {
     let same = fs::read(path).is_ok_and(|found| *Zeroizing::new(found) == bytes);
-    if same && path.metadata().is_ok_and(|file| file.mode() & 0o777 == mode) {
+    if same && path.metadata().is_ok_and(|file| file.mode() & 0o077 == readers.mode() & 0o077) {
         return Ok(());
     }
     let new = path.with_file_name(".clients-new");
-    create(&new, bytes, mode)
+    create(&new, bytes, readers)
         .and_then(|file| file.sync_all())
         .and_then(|()| fs::rename(&new, path))
         .and_then(|()| sync(&path.with_file_name(".")))
@@ -261,6 +289,6 @@ fn cannot_write(path: &Path) -> impl FnOnce(io::Error) -> anyhow::Error {
              who must also own keys/",
             path.display()
         )),
-        _ => anyhow::Error::new(error).context(format!("cannot write {}", path.display())),
+        _ => cannot_replace(path, error),
     }
 }

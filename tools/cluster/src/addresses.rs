@@ -1,0 +1,77 @@
+//! Finds addresses that other machines cannot use. The servers' addresses go in, and warnings come
+//! out. They are no errors, because one machine can have all the addresses.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use shared_registers::cluster::{ServerAddresses, names};
+
+/// Whether the addresses of one network name more than one machine.
+pub(crate) fn span_machines(servers: &[ServerAddresses]) -> bool {
+    let machines = |list: Vec<SocketAddr>| {
+        BTreeSet::from_iter(list.iter().filter(|address| !is_local(address)).map(SocketAddr::ip))
+    };
+    networks(servers).into_iter().any(|(_, _, list)| machines(list).len() > 1)
+}
+
+/// One sentence for each network that cannot work across machines, although it seems meant to.
+pub(crate) fn warnings(servers: &[ServerAddresses]) -> Vec<String> {
+    let warning = |(network, who, list): (&str, &str, Vec<SocketAddr>)| {
+        let local = names::to_text(list.iter().find(|address| is_local(address))?);
+        let outward = |address: &SocketAddr| !is_local(address) || address.ip().is_unspecified();
+        (span_machines(servers) || list.iter().any(outward)).then(|| {
+            format!(
+                "{who} on other machines cannot connect to the {network} address {local}, so this \
+                 cluster works only on one machine; for several machines, give each server an \
+                 address that the others can reach, with --{network} or in cluster.toml"
+            )
+        })
+    };
+    networks(servers).into_iter().filter_map(warning).collect()
+}
+
+/// Each network's name, who connects there, and its addresses.
+fn networks(servers: &[ServerAddresses]) -> [(&'static str, &'static str, Vec<SocketAddr>); 2] {
+    [
+        ("trusted", "host agents", servers.iter().map(|server| server.trusted).collect()),
+        ("payload", "guests and clients", servers.iter().map(|server| server.payload).collect()),
+    ]
+}
+
+/// Whether every machine takes the address for its own.
+fn is_local(address: &SocketAddr) -> bool {
+    let ip = address.ip().to_canonical();
+    let name = names::name_of(address).unwrap_or_default();
+    ip.is_loopback() || ip.is_unspecified() || format!(".{name}").contains(".localhost:")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn local_addresses_are_named_only_where_other_machines_need_them() {
+        let (local, one, three) =
+            ("127.0.1.1 localhost [::1]", "alpha alpha alpha", "a b 10.0.0.3");
+        let cases: [(&str, &str, &[&str]); 9] = [
+            (local, local, &[]),
+            (local, one, &[]),
+            (one, local, &[]),
+            (three, three, &[]),
+            (local, three, &["trusted address 127.0.1.1:7"]),
+            (three, local, &["payload address 127.0.1.1:7"]),
+            ("a a LocalHost", one, &["trusted address localhost:7"]),
+            (local, "0.0.0.0 0.0.0.0 [::]", &["payload address 0.0.0.0:7"]),
+            (local, "a b [::ffff:127.0.0.1]", &["trusted address", "payload address"]),
+        ];
+        for (trusted, payload, expected) in cases {
+            let address = |host| names::from_text(&format!("{host}:7")).unwrap();
+            let pairs = trusted.split(' ').map(address).zip(payload.split(' ').map(address));
+            let servers =
+                pairs.map(|(trusted, payload)| ServerAddresses { id: 0, trusted, payload });
+            let found = warnings(&Vec::from_iter(servers));
+            let all_named = found.iter().zip(expected).all(|(line, words)| line.contains(words));
+            assert!(found.len() == expected.len() && all_named, "{trusted}, {payload}: {found:?}");
+        }
+    }
+}

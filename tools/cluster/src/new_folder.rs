@@ -1,0 +1,105 @@
+//! Creates the folder of a cluster. A path and a function that writes the files go in.
+//!
+//! The files are written to a hidden folder first. Usually that is a sibling, which is then renamed,
+//! so the folder appears whole or not at all. A volume cannot be replaced like that. There the
+//! hidden folder is inside, and its entries move up, with `cluster.toml` last.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use nix::fcntl::{Flock, FlockArg};
+use shared_registers::cluster::Paths;
+use tempfile::TempDir;
+
+use crate::error::bad_input;
+use crate::files::sync;
+
+/// The start of the hidden folder's name.
+const HIDDEN: &str = ".difato-init-";
+
+/// Fails unless `dir` is missing or empty. What a new volume or an interrupted command leaves there
+/// does not count.
+pub(crate) fn check_unused(dir: &Path) -> Result<()> {
+    match fs::symlink_metadata(dir) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        Err(error) => return Err(cannot_create(dir, &error)),
+        Ok(_) if !dir.is_dir() => return Err(exists(dir)),
+        Ok(_) => {}
+    }
+    let is_leftover = |path: &PathBuf| {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        name == "lost+found" || name.starts_with(HIDDEN)
+    };
+    let entries = entries(dir).map_err(|error| cannot_create(dir, &error))?;
+    if entries.iter().all(is_leftover) { Ok(()) } else { Err(exists(dir)) }
+}
+
+/// Creates `dir` with the files that `write` makes and syncs. Never changes an existing cluster.
+pub(crate) fn create(dir: &Path, write: impl FnOnce(&Paths) -> Result<()>) -> Result<()> {
+    check_unused(dir)?;
+    let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
+    let parent = parent.unwrap_or(Path::new("."));
+    if !parent.is_dir() {
+        return Err(bad_input(format!("there is no folder {}; create it first", parent.display())));
+    }
+    // A rename cannot replace a mount point, a link, the current folder, or a folder with entries.
+    let can_replace = || hidden_in(parent).and_then(|empty| fs::rename(empty.path(), dir)).is_ok();
+    if dir.exists() && !can_replace() {
+        return fill(dir, write);
+    }
+    let hidden = hidden_in(parent).map_err(|error| {
+        bad_input(format!("cannot create a folder in {}: {error}", parent.display()))
+    })?;
+    write(&Paths::new(hidden.path()))?;
+    fs::rename(hidden.path(), dir).map_err(|error| match error.kind() {
+        ErrorKind::DirectoryNotEmpty | ErrorKind::NotADirectory => exists(dir),
+        _ => cannot_create(dir, &error),
+    })?;
+    let _ = hidden.keep();
+    match sync(parent) {
+        // An unreadable parent folder cannot be synced. The kernel writes it soon anyway.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
+        synced => synced.with_context(|| format!("cannot sync {}", parent.display())),
+    }
+}
+
+/// Puts the files into a folder that stays, with its owner and its mode.
+fn fill(dir: &Path, write: impl FnOnce(&Paths) -> Result<()>) -> Result<()> {
+    let cannot = |error| cannot_create(dir, &error);
+    // Several containers may start with the same volume at once.
+    let lock = Flock::lock(File::open(dir).map_err(cannot)?, FlockArg::LockExclusive);
+    let _lock = lock.map_err(|(_, error)| cannot(error.into()))?;
+    check_unused(dir)?;
+    let hidden = hidden_in(dir).map_err(cannot)?;
+    let paths = Paths::new(hidden.path());
+    write(&paths)?;
+    let mut entries = entries(hidden.path()).map_err(cannot)?;
+    entries.sort_by_key(|path| *path == paths.cluster_toml());
+    for path in entries {
+        let moved = fs::rename(&path, dir.join(path.file_name().unwrap_or_default()));
+        moved.and_then(|()| sync(dir)).map_err(cannot)?;
+    }
+    Ok(())
+}
+
+fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect()
+}
+
+/// A private folder, which is removed when it is dropped.
+fn hidden_in(folder: &Path) -> io::Result<TempDir> {
+    let private = Permissions::from_mode(0o700);
+    tempfile::Builder::new().prefix(HIDDEN).permissions(private).tempdir_in(folder)
+}
+
+fn exists(dir: &Path) -> anyhow::Error {
+    let at = dir.display();
+    bad_input(format!("{at} exists already and was not changed; choose a new or empty folder"))
+}
+
+fn cannot_create(dir: &Path, error: &io::Error) -> anyhow::Error {
+    bad_input(format!("cannot create a cluster in {}: {error}", dir.display()))
+}
