@@ -1,13 +1,14 @@
 //! Tests `difato cluster up`. It runs all processes in the foreground, reports their deaths, stops
 //! on Ctrl-C, and resumes from the stored state.
 
-use std::fs;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use shared_registers::ids::ServerId;
 use testing::processes::clients::Caller;
-use testing::processes::command::{Running, children_of, runs};
+use testing::processes::command::{CommandLine, Running, children_of, runs};
 use testing::processes::permit::Permit;
 use testing::processes::{Builder, Folder, Role, path, until};
 
@@ -90,6 +91,46 @@ fn a_cluster_that_was_at_work_goes_on_without_a_server_whose_key_is_lost() {
     });
     assert_eq!(folder.command("send", &["--client", "0", "two"]).done(), "2\n");
     interrupt(up);
+}
+
+#[test]
+fn up_does_not_take_the_answers_of_other_processes_for_its_own() {
+    let cluster = Builder::new(DIFATO).start();
+    let (dir, copy) = (&cluster.folder.dir, cluster.folder.beside().join("copy"));
+    CommandLine::new("cp", ["-a", path(dir), path(&copy)]).run().done();
+    for up in [dir, &copy].map(|dir| difato(["cluster", "up", path(dir)]).spawn()) {
+        let said = up.wait();
+        assert_eq!((said.code, said.stdout.as_str()), (Some(2), ""), "{said}");
+        let causes = ["in use", "another host agent"];
+        assert!(causes.iter().any(|cause| said.stderr.contains(cause)), "{said}");
+    }
+}
+
+/// Runs `cluster up` on a new cluster whose guest 1 runs this shell command instead.
+fn up_with_guest_1(folder: &Folder, instead: &str) -> Running {
+    let guest = folder.beside().join("guest");
+    let script = format!(
+        "#!/bin/sh\n[ $2 != 1 ] || {instead}\nexec '{DIFATO}' guest-replica --dir \"$1\" --id $2\n"
+    );
+    // A child of another test could inherit this process's open file, and make it unrunnable.
+    CommandLine::new("tee", [path(&guest)]).stdin(script.as_bytes()).run().done();
+    fs::set_permissions(&guest, Permissions::from_mode(0o700)).unwrap();
+    difato(["cluster", "up", path(&folder.dir), "--guest", path(&guest)]).spawn()
+}
+
+#[test]
+fn a_new_cluster_that_cannot_start_ends_with_an_error() {
+    let cases = [
+        ("exit 1", "cannot start, because a process of server 1 has exited"),
+        ("exec sleep 60", "the new cluster did not start within 20 s"),
+    ];
+    let folders = cases.map(|_| Builder::new(DIFATO).init());
+    let ups = [0, 1].map(|i| up_with_guest_1(&folders[i], cases[i].0));
+    for (up, (_, words)) in ups.into_iter().zip(cases) {
+        let said = up.wait();
+        assert_eq!((said.code, said.stdout.as_str()), (Some(1), ""), "{said}");
+        assert!(said.stderr.contains(words), "{said}");
+    }
 }
 
 #[test]

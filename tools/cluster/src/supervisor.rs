@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use guard::process::{Process, terminate};
+use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::Signal;
 use shared_registers::cluster::{Cluster, Paths};
@@ -129,6 +130,11 @@ impl Death {
     /// The server that the process belonged to.
     pub fn id(&self) -> ServerId {
         self.id
+    }
+
+    /// Whether the process gave up by itself, and was not killed.
+    pub(crate) fn has_exit_code(&self) -> bool {
+        self.status.code().is_some()
     }
 
     /// The event of `cluster up --json`.
@@ -334,9 +340,14 @@ impl Supervisor {
 fn lock(paths: &Paths) -> Result<Flock<File>> {
     let path = paths.cluster_toml();
     let file = File::open(&path).with_context(|| format!("cannot open {}", path.display()))?;
-    Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|(_, _)| {
-        let dir = quote_path(paths.dir());
-        bad_input(format!("another `difato cluster up {dir}` is running; stop it first"))
+    Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|(_, error)| {
+        let (dir, at) = (quote_path(paths.dir()), path.display());
+        bad_input(match error {
+            Errno::EWOULDBLOCK => {
+                format!("another `difato cluster up {dir}` is running; stop it first")
+            }
+            _ => format!("cannot lock {at}: {error}; keep it on a local file system"),
+        })
     })
 }
 

@@ -6,22 +6,26 @@
 pub mod args;
 mod events;
 mod guest;
+mod start;
+mod started;
 
-use std::collections::BTreeSet;
 use std::fmt;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use guest_replica::log;
 use serde_json::json;
+use shared_registers::advice::unset_durability;
 use shared_registers::cluster::Paths;
 
 use self::events::Events;
+use self::start::Start;
 use crate::error::bad_input;
+use crate::health::StatusReport;
 use crate::session::{self, Interrupt, Operator};
 use crate::supervisor::{Role, Supervisor};
 use crate::up::args::UpArgs;
-use crate::{health, lost, output, registers, retire};
+use crate::{health, lost, output, retire};
 
 /// How often we look for dead processes.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -31,7 +35,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_millis(400);
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 /// A problem is reported after it has lasted this long.
 const REPORT_AFTER: Duration = Duration::from_secs(5);
-/// The time limit of [`until_serving`].
+/// The time in which a new cluster must start.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs `difato cluster up`.
@@ -39,15 +43,18 @@ pub fn run(args: UpArgs) -> Result<()> {
     log::never_wait();
     let (paths, operator) = (Paths::new(&args.dir), Operator::load(&args.dir)?);
     let guests = guest::programs(args.guest.as_deref(), operator.cluster.n())?;
+    if let Some(warning) = unset_durability(&paths, &operator.cluster) {
+        output::eprint_nonblocking(&warning);
+    }
     let events = Events { json: args.json };
     let runtime = session::runtime()?;
     runtime.block_on(async {
         // Catch signals first, so that an early Ctrl-C leaves no child behind.
         let mut interrupt = Interrupt::new()?;
-        let began = SystemTime::now();
+        let start = Start::new(&paths, &operator.cluster);
         let mut supervisor = Supervisor::start(&args.dir, &operator.cluster, &guests)?;
         let done = tokio::select! {
-            done = watch(&mut supervisor, &paths, &operator, began, events) => done,
+            done = watch(&mut supervisor, &paths, &operator, start, events) => done,
             () = interrupt.wait() => Ok(()),
         };
         let unclean = supervisor.stop();
@@ -63,17 +70,16 @@ pub fn run(args: UpArgs) -> Result<()> {
     })
 }
 
-/// Reports health changes and process exits. Returns only if all processes have died, or if servers
-/// fail to start: more than `f` of them, or one that has never taken part in ordering.
+/// Reports health changes and process exits. Returns only if all processes have died, or if the
+/// cluster [cannot start](Start).
 async fn watch(
     supervisor: &mut Supervisor,
     paths: &Paths,
     operator: &Operator,
-    began: SystemTime,
+    mut start: Start,
     events: Events,
 ) -> Result<()> {
-    let cluster = &operator.cluster;
-    let (mut unstarted, mut has_served) = (BTreeSet::new(), false);
+    let (cluster, mut has_served) = (&operator.cluster, false);
     let mut reported = Reported { last: None, since: Instant::now() };
     let mut ask_at = Instant::now();
     loop {
@@ -86,13 +92,9 @@ async fn watch(
                         supervisor.kill(Role::GuestReplica, death.id())?;
                     }
                 }
-                Some(why) if !has_served => {
-                    unstarted.insert(death.id());
-                    let too_many = unstarted.len() > cluster.f;
-                    if too_many || !registers::has_written_records(paths, cluster, death.id()) {
-                        return Err(bad_input(why));
-                    }
-                    events.problem(&death.to_json(), &why);
+                why if !has_served => {
+                    start.on_death(&death, paths, cluster)?;
+                    events.problem(&death.to_json(), &why.unwrap_or_else(|| death.to_string()));
                 }
                 _ => events.problem(&death.to_json(), &death.to_string()),
             }
@@ -103,9 +105,13 @@ async fn watch(
         if !has_served && supervisor.pids(Role::GuestReplica).is_empty() {
             bail!("every guest ended before it served; see the logs in {}", paths.logs().display());
         }
-        if Instant::now() >= ask_at {
+        if start.may_continue()? && Instant::now() >= ask_at {
             supervisor.trim_logs();
-            match reported.observe(Instant::now(), query_state(supervisor, operator).await) {
+            let state = state_of(supervisor, cluster.f, &start.query_own(operator).await);
+            if !has_served {
+                start.check_deadline(&state, supervisor)?;
+            }
+            match reported.observe(Instant::now(), state) {
                 Some(State::Healthy) => {
                     events.serving(supervisor.processes().len(), cluster.n());
                     if !has_served {
@@ -113,7 +119,7 @@ async fn watch(
                     }
                     if !has_served
                         && let Some(lost) =
-                            lost::warning_since(began, &operator.query_status(STATUS_TIMEOUT).await)
+                            lost::warning_since(start.began, &start.query_own(operator).await)
                     {
                         output::eprint_nonblocking(&lost);
                     }
@@ -187,14 +193,13 @@ impl Reported {
     }
 }
 
-async fn query_state(supervisor: &Supervisor, operator: &Operator) -> State {
-    let reports = operator.query_status(STATUS_TIMEOUT).await;
-    if let Err(trouble) = health::can_order(operator.cluster.f, &reports) {
+fn state_of(supervisor: &Supervisor, f: usize, reports: &[StatusReport]) -> State {
+    if let Err(trouble) = health::can_order(f, reports) {
         return State::Unavailable(trouble.to_string());
     }
     // Dead processes were already reported.
     let runs = |id| supervisor.runs(Role::GuestReplica, id) && supervisor.runs(Role::HostAgent, id);
-    let missed = health::not_serving(&reports).into_iter().filter(|(id, _)| runs(*id));
+    let missed = health::not_serving(reports).into_iter().filter(|(id, _)| runs(*id));
     let missed: Vec<String> = missed.map(|(_, why)| why).collect();
     if missed.is_empty() { State::Healthy } else { State::Degraded(missed.join("; ")) }
 }
@@ -206,7 +211,8 @@ pub async fn until_serving(supervisor: &mut Supervisor, operator: &Operator) -> 
         if let Some(death) = supervisor.deaths().into_iter().next() {
             return Err(death.bad_input().map_or_else(|| anyhow::anyhow!("{death}"), bad_input));
         }
-        let state = query_state(supervisor, operator).await;
+        let reports = operator.query_status(STATUS_TIMEOUT).await;
+        let state = state_of(supervisor, operator.cluster.f, &reports);
         if state == State::Healthy {
             return Ok(());
         }

@@ -5,11 +5,13 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use nix::libc::O_NONBLOCK;
+use nix::sys::memfd::{MFdFlags, memfd_create};
 
 use crate::files::open_regular;
 
@@ -21,15 +23,17 @@ const TAIL_BYTES: u64 = 8 << 10;
 /// One run of one process, in its log.
 pub(super) struct Log {
     path: PathBuf,
+    /// Replaces a file that cannot be written, so that the reason for an exit is still known.
+    memory: Option<OwnedFd>,
     /// The file offset at which this run starts.
     start: u64,
 }
 
 impl Log {
     /// Opens the log, and returns stdout and stderr for the process. If the file cannot be written,
-    /// both discard their output, and the error gives the reason.
+    /// the output stays in memory, and the error gives the reason.
     pub(super) fn open(path: &Path) -> (Log, [Stdio; 2], io::Result<()>) {
-        let open = || {
+        let open = |path: &Path| {
             let mut options = OpenOptions::new();
             options.create(true).append(true).mode(0o600);
             // Do not block on a pipe without a reader.
@@ -37,11 +41,21 @@ impl Log {
             let start = file.metadata()?.len();
             Ok((start, [file.try_clone()?.into(), file.into()]))
         };
-        let (start, streams, done) = match open() {
-            Ok((start, streams)) => (start, streams, Ok(())),
-            Err(error) => (0, [Stdio::null(), Stdio::null()], Err(error)),
-        };
-        (Log { path: path.to_owned(), start }, streams, done)
+        let mut log = Log { path: path.to_owned(), memory: None, start: 0 };
+        match open(path) {
+            Ok((start, streams)) => (Log { start, ..log }, streams, Ok(())),
+            Err(error) => {
+                log.memory = memfd_create("log", MFdFlags::MFD_CLOEXEC).ok();
+                let streams = open(&log.file()).map(|(_, streams)| streams);
+                (log, streams.unwrap_or_else(|_| [Stdio::null(), Stdio::null()]), Err(error))
+            }
+        }
+    }
+
+    /// Where the output really is.
+    fn file(&self) -> PathBuf {
+        let in_memory = |file: &OwnedFd| format!("/proc/self/fd/{}", file.as_raw_fd()).into();
+        self.memory.as_ref().map_or_else(|| self.path.clone(), in_memory)
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -51,15 +65,16 @@ impl Log {
     /// Rotates the log if it is too long. The process appends, so it continues at the start of the
     /// truncated file. Lines written during rotation may be lost.
     pub(super) fn trim(&mut self) {
-        if !fs::metadata(&self.path).is_ok_and(|log| log.len() > MAX_BYTES) {
+        let file = self.file();
+        if !fs::metadata(&file).is_ok_and(|log| log.len() > MAX_BYTES) {
             return;
         }
         let aside = self.path.with_extension("log.old");
-        if fs::copy(&self.path, &aside).is_err() {
+        if self.memory.is_none() && fs::copy(&file, &aside).is_err() {
             // No room for both.
             let _ = fs::remove_file(&aside);
         }
-        let log = OpenOptions::new().write(true).open(&self.path);
+        let log = OpenOptions::new().write(true).open(&file);
         if log.and_then(|log| log.set_len(0)).is_ok() {
             self.start = 0;
         }
@@ -67,7 +82,7 @@ impl Log {
 
     /// The last line of this run, if there is any.
     pub(super) fn last_line(&self) -> Option<String> {
-        last_line(&self.path, self.start).unwrap_or_default()
+        last_line(&self.file(), self.start).unwrap_or_default()
     }
 }
 
@@ -121,10 +136,10 @@ mod tests {
     }
 
     #[test]
-    fn a_process_runs_without_a_log() {
+    fn a_process_runs_without_a_log_file_and_its_last_line_is_known() {
         let (log, [stdout, _], opened) = Log::open(Path::new("/no/such/folder/host-1.log"));
         assert!(opened.is_err());
-        assert!(Command::new("echo").arg("lost").stdout(stdout).status().unwrap().success());
-        assert_eq!(log.last_line(), None);
+        assert!(Command::new("echo").arg("why").stdout(stdout).status().unwrap().success());
+        assert_eq!(log.last_line().as_deref(), Some("why"));
     }
 }
