@@ -13,6 +13,7 @@
 
 mod doorbell;
 mod error;
+mod leftovers;
 mod servers;
 mod stalls;
 mod startup;
@@ -27,6 +28,7 @@ use nix::errno::Errno;
 use nix::sys::epoll::{EpollEvent, EpollFlags, EpollTimeout};
 use nix::sys::signalfd::SignalFd;
 use nix::time::ClockId;
+use shared_registers::advice::unset_durability;
 use shared_registers::cluster::{Cluster, Paths, names};
 use shared_registers::ids::{Micros, ServerId};
 use shared_registers::layout::read;
@@ -35,6 +37,7 @@ use shared_registers::words::explain_bus_errors;
 use self::doorbell::Bell;
 pub use self::error::AgentError;
 use self::error::system;
+use self::leftovers::Leftovers;
 use self::startup::{block_signals, listen, load_host_keys, net_config};
 use crate::clients::{self, ClientFile, Stamp, has_changed};
 use crate::files;
@@ -80,6 +83,10 @@ pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), Ag
     let bell = Bell::listen(&paths.bell(me), &net.epoll)?;
     let event = EpollEvent::new(EpollFlags::EPOLLIN, SIGNALS);
     net.epoll.add(&signals, event).map_err(system("epoll"))?;
+    if let Some(warning) = unset_durability(&paths, &cluster) {
+        log(Level::Error, &warning);
+    }
+    let leftovers = Leftovers::find(&paths, cluster.geometry(me));
     let opened = files::open(&paths, cluster.geometry(me), cluster.limits.durability)?;
     let (start, exchange) = (Instant::now(), Micros::from_ms(cluster.timing.exchange_ms));
     let config = HostConfig { order_keys, exchange, lease_clock: cluster.lease_clock };
@@ -123,6 +130,7 @@ pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), Ag
         clients_at: Micros(0),
         cluster_stamp,
         syncs,
+        leftovers,
     };
     agent.serve(&opened.read, log)?;
     agent.close(&opened.read)?;
@@ -173,6 +181,8 @@ struct Agent {
     /// `cluster.toml` when its addresses were last read.
     cluster_stamp: Stamp,
     syncs: Syncs,
+    /// Present until the frames from before the start are consumed.
+    leftovers: Option<Leftovers>,
 }
 
 impl Agent {
@@ -185,6 +195,7 @@ impl Agent {
             self.admit_frames(log);
             // L1: a PROPOSE is copied in one step and admitted in the next.
             self.admit_frames(log);
+            self.leftovers.take_if(|leftovers| !leftovers.excuse(&self.host));
             let now = now(self.start);
             self.syncs.poll(now, &mut self.host, log);
             // A guest waits for its own records only if one of them completes a quorum.

@@ -23,6 +23,7 @@
 //! | [`agent`] | the process: one thread, one epoll loop around [`Host`] |
 //! | `net` | its links on the trusted network |
 //! | `files` | creates, reopens or recovers the register files |
+//! | `syncs`, `timed` | syncs the read file in the background; reports slow syncs |
 //! | `limits` | the named bounds |
 //!
 //! Input from the guest or the network is untrusted. Bad input is counted and dropped. It never
@@ -41,6 +42,7 @@ mod net;
 mod peers;
 mod recovery;
 mod syncs;
+mod timed;
 
 pub use agent::{AgentError, Options, run};
 pub use host::{Host, HostConfig, Input, Now, PeerFault, Turn};

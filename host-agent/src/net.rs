@@ -18,7 +18,7 @@ use shared_registers::crypto::{ClusterId, MacKey};
 use shared_registers::host_side::Counter;
 use shared_registers::ids::{Micros, ServerId};
 use shared_registers::link::{Link, LinkError, Party};
-use shared_registers::words::{MappedReadOnly, MappedReadWrite};
+use shared_registers::words::MappedReadOnly;
 
 use crate::host::{Host, Input, Now, PeerFault, Turn};
 use crate::limits::{
@@ -26,9 +26,10 @@ use crate::limits::{
     REFUSAL_LOG_MS,
 };
 use crate::peers::NOTICE;
+use crate::timed::TimedFile;
 
 /// The host over mapped files.
-pub(crate) type MappedHost = Host<MappedReadWrite, MappedReadOnly>;
+pub(crate) type MappedHost = Host<TimedFile, MappedReadOnly>;
 /// The severity of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
@@ -134,6 +135,14 @@ impl Net {
         let deadlines = self.conns.values().map(|conn| conn.deadline);
         let dials = self.undialed().map(|to| self.remotes[to.index()].redial_at);
         deadlines.chain(dials).min().unwrap_or(Micros(u64::MAX))
+    }
+
+    /// The hosts that have a link, one bit each.
+    pub(crate) fn linked(&self) -> u64 {
+        self.remotes
+            .iter()
+            .rev()
+            .fold(0, |hosts, remote| hosts << 1 | u64::from(remote.up.is_some()))
     }
 
     /// The hosts that this one must dial and has no connection to.
@@ -318,14 +327,11 @@ impl Net {
         more
     }
 
-    /// Closes what is past its deadline.
+    /// Closes what is past its deadline. An unfinished handshake is no refusal: a pause of either
+    /// host or a lost packet causes one too.
     pub(crate) fn expire(&mut self, now: Now, host: &mut MappedHost, log: &mut Log<'_>) {
         let due = |(token, conn): (&u64, &Conn)| (conn.deadline <= now.mono).then_some(*token);
         for token in self.conns.iter().filter_map(due).collect::<Vec<_>>() {
-            if self.conns[&token].is_stranger() {
-                host.registers().count(Counter::LinkRefused, 1);
-                self.log_refusal(token, "the handshake timed out", now, log);
-            }
             self.close(token, "timed out waiting for data", now, host, log);
         }
     }

@@ -1,9 +1,11 @@
 //! Syncs the read file on a background thread, and reports each completed sync to the host. A power
 //! failure of all machines then loses only the last seconds, not a whole stream (R6). With
 //! durability `disk`, the guest asks for syncs and holds back its replies until they finish (R9).
+//! Also logs slow syncs, of this thread and of the main one.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::thread;
 
@@ -11,12 +13,15 @@ use nix::sys::epoll::{Epoll, EpollEvent, EpollFlags};
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use shared_registers::host_side::Sync;
 use shared_registers::ids::Micros;
-use shared_registers::words::MappedReadWrite;
+use shared_registers::layout::read::{SLOW_SYNC, SYNCING};
+use shared_registers::limits::HUNG_SYNC_MS;
+use shared_registers::words::{MappedReadWrite, Words};
 
 use crate::files::open_file;
 use crate::host::{Input, Now};
-use crate::limits::{SYNC_FAILURE_LOG_MS, SYNC_MS};
+use crate::limits::{SLOW_SYNC_LOG_MS, SYNC_FAILURE_LOG_MS, SYNC_MS};
 use crate::net::{Level, Log, MappedHost};
+use crate::timed::timed;
 
 /// The sync thread and its channels.
 pub(crate) struct Syncs {
@@ -24,35 +29,51 @@ pub(crate) struct Syncs {
     done: Receiver<io::Result<()>>,
     /// The host's state at the start of the running sync.
     under_way: Option<Sync>,
-    next_at: Micros,
+    /// When the last background sync began.
+    began: Option<Micros>,
     failure_logged: Option<Micros>,
+    path: PathBuf,
+    /// The last value of [`SLOW_SYNC`] that was seen.
+    slow: u64,
+    slow_logged: Option<Micros>,
 }
 
 impl Syncs {
     /// Starts a thread that syncs the first `bytes` of the read file, until this value is dropped.
     /// Each completed sync raises the epoll event `token`.
-    pub(crate) fn start(read: &Path, bytes: u64, epoll: &Epoll, token: u64) -> io::Result<Syncs> {
+    pub(crate) fn start(path: &Path, bytes: u64, epoll: &Epoll, token: u64) -> io::Result<Syncs> {
         // Linux reports a write error once to each open file. The thread opens its own, so that it
         // cannot hide an error from a sync of the main thread.
         let (read, (ask, asked), (tell, done)) =
-            (MappedReadWrite::map(&open_file(read)?)?, sync_channel(1), sync_channel(1));
+            (MappedReadWrite::map(&open_file(path)?)?, sync_channel(1), sync_channel(1));
+        let (path, slow) = (path.to_owned(), read.load(SLOW_SYNC, Ordering::Relaxed));
         let wake = EventFd::from_flags(EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC)?;
         // Each write is an event, read or not.
         epoll.add(&wake, EpollEvent::new(EpollFlags::EPOLLIN | EpollFlags::EPOLLET, token))?;
         let work = move || {
-            while asked.recv().is_ok_and(|from| tell.send(read.sync_range(from, bytes)).is_ok()) {
+            let sync = |from| timed(&read, SYNCING[1], || read.sync_range(from, bytes));
+            while asked.recv().is_ok_and(|from| tell.send(sync(from)).is_ok()) {
                 let _ = wake.write(1);
             }
         };
         thread::Builder::new().name("sync".to_owned()).spawn(work)?;
-        Ok(Syncs { ask, done, under_way: None, next_at: Micros(0), failure_logged: None })
+        let (under_way, began, failure_logged, slow_logged) = Default::default();
+        Ok(Syncs { ask, done, under_way, began, failure_logged, path, slow, slow_logged })
     }
 
     /// Tells the host when a sync is done, and begins the next if it is time to.
     pub(crate) fn poll(&mut self, now: Now, host: &mut MappedHost, log: &mut Log<'_>) {
+        let slow = host.registers().header(SLOW_SYNC);
+        if std::mem::replace(&mut self.slow, slow) != slow {
+            self.log_slow(now.mono, "took", Micros(slow), log);
+        }
+        let since = self.began.map_or(Micros(u64::MAX), |began| now.mono.since(began));
         if self.under_way.is_some() {
             let result = match self.done.try_recv() {
-                Err(TryRecvError::Empty) => return,
+                Err(TryRecvError::Empty) if since < Micros::from_ms(HUNG_SYNC_MS) => return,
+                Err(TryRecvError::Empty) => {
+                    return self.log_slow(now.mono, "has not ended after", since, log);
+                }
                 Err(TryRecvError::Disconnected) => Err(io::Error::other("sync thread ended")),
                 Ok(result) => result,
             };
@@ -67,8 +88,8 @@ impl Syncs {
         if host.registers().syncs_first() {
             return;
         }
-        if now.mono >= self.next_at || host.registers().wants_sync() {
-            self.next_at = now.mono.plus(Micros::from_ms(SYNC_MS));
+        if since >= Micros::from_ms(SYNC_MS) || host.registers().wants_sync() {
+            self.began = Some(now.mono);
             let sync = self.under_way.insert(host.begin_sync());
             // There is room for one, and none is under way.
             let _ = self.ask.try_send(sync.from);
@@ -78,6 +99,15 @@ impl Syncs {
     /// Whether [`Self::poll`] would begin a sync that the guest or a full ring waits for.
     pub(crate) fn is_wanted(&self, host: &MappedHost) -> bool {
         self.under_way.is_none() && host.registers().wants_sync()
+    }
+
+    fn log_slow(&mut self, now: Micros, how: &str, time: Micros, log: &mut Log<'_>) {
+        if self.slow_logged.is_none_or(|at| now.since(at) >= Micros::from_ms(SLOW_SYNC_LOG_MS)) {
+            self.slow_logged = Some(now);
+            let (path, ms) = (self.path.display(), time.0 / 1_000);
+            let what = format!("the disk is slow: a sync of {path} {how} {ms} ms");
+            log(Level::Error, &format!("{what}; check the disk, and what else writes to it"));
+        }
     }
 
     fn log_failure(&mut self, now: Micros, error: &io::Error, log: &mut Log<'_>) {

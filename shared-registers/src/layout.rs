@@ -79,6 +79,11 @@ pub mod read {
     pub const DROP_REASON: usize = 26;
     /// The notice: one bit per request of the frame that failed; 16 words.
     pub const DROP_ORDERS: usize = 28;
+    /// Two words: for syncs that the host waits for, and for those in the background. Each is odd
+    /// while a sync runs, and new for each sync. An older release leaves them as they are.
+    pub const SYNCING: [usize; 2] = [48, 49];
+    /// How many microseconds the last [slow](crate::limits::SLOW_SYNC_MS) sync took.
+    pub const SLOW_SYNC: usize = 50;
     /// The host's counters: see [`crate::host_side::Counter`].
     pub const COUNTERS: usize = 64;
     /// Room for this many counters.

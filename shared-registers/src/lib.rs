@@ -23,9 +23,11 @@
 //! | [`channel`], [`link`] | authenticated frames over a byte stream; the same over a socket |
 //! | [`bell`] | the doorbell's socket |
 //! | [`cluster`] | `cluster.toml`, key files, and their paths |
+//! | [`advice`] | what logs and `difato status` both tell the operator |
 //! | [`lines`] | non-blocking log output |
 //! | [`canary`] | rules broken on purpose, in the simulator alone |
 
+pub mod advice;
 pub mod bell;
 pub mod canary;
 pub mod channel;

@@ -27,6 +27,11 @@ pub const RECLAIM_AHEAD: u64 = 16;
 /// Otherwise, a background sync begins when only `1 / SYNC_AHEAD` of a ring may still be
 /// overwritten. When it finishes, twice as much may be.
 pub const SYNC_AHEAD: u64 = 8;
+/// A sync of the read file is reported as slow from this time on. It is just below the default
+/// `change_ms`, after which the servers replace a sequencer that waits for its disk.
+pub const SLOW_SYNC_MS: u64 = 500;
+/// A sync that has run for this long is reported before it ends.
+pub const HUNG_SYNC_MS: u64 = 5_000;
 /// Checkpoint claims of one writer that are counted at a time: the newest (section 6).
 pub const CLAIMS_HELD: usize = 16;
 /// The pages of a mapped file are populated in chunks of this size, on first use. So a process maps

@@ -1,5 +1,6 @@
 //! Logs why a server does not take part: its host is recovering, or a ring is full.
 
+use shared_registers::advice::start_or_retire;
 use shared_registers::host_side::StreamFull;
 use shared_registers::ids::Micros;
 use shared_registers::layout::{read, waits_in_words};
@@ -34,7 +35,7 @@ impl Agent {
             return;
         }
         self.waits_logged = Some((hosts, now));
-        let whom = waits_in_words(hosts);
+        let whom = waits_in_words(hosts) + &start_or_retire(hosts & !self.net.linked());
         log(Level::Info, &format!("host agent {me} is recovering and waits for {whom}"));
     }
 
