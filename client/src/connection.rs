@@ -16,7 +16,7 @@ use protocol::ignored::Ignored;
 use protocol::messages::{self, ServerFrame, ToClient, ToServer};
 use protocol::news::News;
 use shared_registers::channel::{Channel, ChannelError, Event, NONCE_BYTES, Party};
-use shared_registers::crypto::{ClusterId, MacKey};
+use shared_registers::crypto::{ClusterId, MAC_BYTES, MacKey};
 use shared_registers::limits::LINK_SEND_BYTES;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -239,7 +239,13 @@ impl Connection {
                 }
                 Stage::Handshaking { wire, .. } => match ready!(wire.poll_event(cx, scratch)) {
                     Ok(_) => return Poll::Ready(self.opened(now)),
-                    Err(error) => return self.disconnect(now, handshake_failed(error)),
+                    Err(error) => {
+                        if matches!(error, WireError::Channel(ChannelError::BadMac)) {
+                            // A wrong proof lets the server tell a wrong key from a time-out.
+                            let _ = wire.stream.try_write(&[0; MAC_BYTES]);
+                        }
+                        return self.disconnect(now, handshake_failed(error));
+                    }
                 },
                 Stage::Open { wire, .. }
                     if wire.broken.is_none() && self.flood_limiter.is_paused(now) =>

@@ -172,10 +172,15 @@ pub enum Capacity {
 
 fn full(what: &Capacity, most: &u64, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     let (before, after) = match what {
-        Capacity::Space => ("the space is full at", "bytes; delete entries or enlarge the space"),
+        Capacity::Space => (
+            "the space is full at",
+            "bytes; delete entries or enlarge the space with `difato space change NAME --client 0 \
+             --bytes SIZE`",
+        ),
         Capacity::Share => (
             "the client's share of the space is full at",
-            "bytes; delete entries or raise the share",
+            "bytes; delete entries or raise the share with `difato space change NAME --client 0 \
+             --per-client SIZE`",
         ),
         Capacity::Service => ("the service is full at", "bytes; delete entries or spaces"),
         Capacity::Spaces => ("the cluster already has", "spaces; delete one first"),

@@ -10,6 +10,7 @@
 //! | `reply`, `error` | what the service answers |
 //! | `codec`, `validation` | their bytes, and the checks that need no state |
 //! | `service` | the state machine that servers run |
+//! | [`usage`] | how full the spaces are, for the operator |
 //! | [`session`] | the state machine that clients run: renewals, news, ticks |
 
 #![forbid(unsafe_code)]
@@ -25,6 +26,7 @@ mod reply;
 mod request;
 mod service;
 pub mod session;
+pub mod usage;
 mod validation;
 
 pub use batch::{Batch, Compare, Content, Delete, Get, LeaseChange, Operation, Put, Subject, Test};

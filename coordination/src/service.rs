@@ -50,6 +50,7 @@ use self::watches::Watch;
 use crate::limits::{
     DEFAULT_ENTRY_BYTES, HISTORY_CHANGES, MAX_REPLY_BYTES, READ_BYTES, SEGMENT_BYTES, TOTAL_BYTES,
 };
+use crate::usage::STORED_BYTES;
 use crate::{
     Action, Answer, DEFAULT_SPACE, ETCD_SPACE, Error, LeaseId, NAME, Position, Preview, Reply,
     Request, Revision, Settings, SpaceOptions, SpaceRequest, Who,
@@ -316,6 +317,11 @@ impl Application for Service {
 
     fn on_cluster_restored(&mut self, time: Micros) {
         self.begin_restored(time);
+    }
+
+    fn gauges(&self) -> Vec<(String, u64)> {
+        let stored = (STORED_BYTES.to_owned(), self.store.bytes());
+        std::iter::once(stored).chain(self.spaces.gauges()).collect()
     }
 
     fn order_is_public(&self) -> bool {

@@ -46,7 +46,7 @@ fn no_longer(actual: usize, most: usize, what: Measure) -> Checked {
 }
 
 /// Only ASCII: which other characters are letters depends on the compiler's version.
-fn name(name: &str) -> Checked {
+pub(crate) fn name(name: &str) -> Checked {
     let plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte));
     require(plain && (1..=MAX_NAME_BYTES).contains(&name.len()), Mistake::Name)
 }

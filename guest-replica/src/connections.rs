@@ -214,7 +214,7 @@ impl Connections {
         counters.connections_accepted += 1;
         while self.unproven.len() >= self.bounds.unproven {
             let Some((oldest, _)) = self.unproven.front().copied() else { break };
-            self.refuse(oldest, counters);
+            self.evict(oldest, counters);
         }
         let socket = Socket::new(stream)?;
         let Identity { me, cluster, max_frame, .. } = self.identity;
@@ -282,7 +282,7 @@ impl Connections {
                 return;
             }
             counters.handshake_timeouts += 1;
-            self.refuse(token, counters);
+            self.close(token);
         }
     }
 
@@ -321,9 +321,16 @@ impl Connections {
         let newcomer = party.filter(|_| connection.party.is_none());
         connection.party = party;
         connection.over = bad || result.is_err();
-        if bad || matches!(result, Err(LinkError::Channel(_)) if party.is_some()) {
-            counters.bad_frames += 1;
-            tracing::debug!(?party, "closed a connection that sent a bad frame");
+        let wrong = bad || matches!(result, Err(LinkError::Channel(_)));
+        match (party, wrong) {
+            (Some(_), true) => {
+                counters.bad_frames += 1;
+                tracing::debug!(?party, "closed a connection that sent a bad frame");
+            }
+            (None, true) => counters.refused_connections += 1,
+            // Whoever waited for this guest while it was paused has hung up by now.
+            (None, false) => counters.handshakes_abandoned += u64::from(result.is_err()),
+            (Some(_), false) => {}
         }
         if let Some(party) = newcomer {
             self.unproven.retain(|(t, _)| *t != token);
@@ -331,7 +338,6 @@ impl Connections {
         }
         match self.table.get(&token) {
             Some(c) if !c.inbox.is_empty() => self.ready.push_back(token),
-            Some(c) if c.over && c.party.is_none() => self.refuse(token, counters),
             Some(c) if c.over => self.close(token),
             _ => {}
         }
@@ -342,7 +348,7 @@ impl Connections {
     fn admit(&mut self, token: Token, party: Party, counters: &mut Counters) {
         if let Party::Client(client) = party {
             if token < self.routes[client.index()].first_valid {
-                return self.refuse(token, counters);
+                return self.evict(token, counters);
             }
             self.routes[client.index()].all.push(token);
             self.came_or_left.insert(client);
@@ -351,7 +357,7 @@ impl Connections {
         let bound = if client { self.bounds.per_client } else { self.bounds.per_peer };
         if self.of(party).count() > bound {
             let oldest = self.of(party).find(|t| *t != token);
-            self.refuse(oldest.unwrap_or(token), counters);
+            self.evict(oldest.unwrap_or(token), counters);
         }
         if !client {
             return;
@@ -366,7 +372,7 @@ impl Connections {
             // The client with the most connections loses one, so it cannot lock others out.
             let most = counts.into_iter().max_by_key(|(_, count)| *count).filter(|(_, c)| *c > 1);
             let victim = most.and_then(|(c, _)| self.of(Party::Client(c)).find(|t| *t != token));
-            self.refuse(victim.unwrap_or(token), counters);
+            self.evict(victim.unwrap_or(token), counters);
         }
     }
 
@@ -374,8 +380,8 @@ impl Connections {
         self.table.iter().filter(move |(_, c)| c.party == Some(party)).map(|(token, _)| *token)
     }
 
-    fn refuse(&mut self, token: Token, counters: &mut Counters) {
-        counters.refused_connections += 1;
+    fn evict(&mut self, token: Token, counters: &mut Counters) {
+        counters.connections_dropped += 1;
         self.close(token);
     }
 

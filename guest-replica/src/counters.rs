@@ -71,10 +71,14 @@ counters! {
     traces_sent,
     /// Connections accepted.
     connections_accepted,
-    /// Connections closed because the other end did not authenticate or a bound was reached.
+    /// Connections closed because their handshake was wrong. No ordinary fault counts here.
     refused_connections,
-    /// Of these, the ones that did not authenticate in time.
+    /// Connections that did not authenticate in time.
     handshake_timeouts,
+    /// Connections that the other end gave up before it had authenticated.
+    handshakes_abandoned,
+    /// Connections closed at a bound, for lack of resources, or because their key was just changed.
+    connections_dropped,
     /// Authenticated connections closed because of an invalid frame.
     bad_frames,
     /// Times that the host agent was rung.

@@ -7,8 +7,10 @@
 //! no ring.
 
 mod answers;
+mod disks;
 mod driver;
 mod report;
+mod voters;
 mod waiting;
 
 use std::io::ErrorKind;
@@ -22,6 +24,7 @@ use protocol::guest::port;
 use protocol::guest::{self as core, Action, NotRestored};
 use protocol::limits::HINTS_EVERY;
 use protocol::messages::ToClient;
+use shared_registers::advice::unset_durability;
 use shared_registers::ids::Micros;
 use shared_registers::limits::MAX_CLIENTS;
 
@@ -40,9 +43,9 @@ use crate::places;
 use crate::rate::Rate;
 use crate::registers::Registers;
 use crate::setup::Setup;
-use crate::store::{Store, owner};
+use crate::store::{Store, missing, owner};
 use crate::trace::Trace;
-use report::Transfer;
+use report::{Observations, Transfer};
 
 /// The core's monotonic clock. It starts at zero.
 struct Clock(Instant);
@@ -74,12 +77,17 @@ pub(crate) fn run(
     crate::faulty::Faulty::chosen()?;
     // Check this before changing any of the server's files.
     let name = owner::check(&setup, &mut application)?;
+    let unset = unset_durability(&setup.paths, &setup.cluster);
+    if let Some(warning) = &unset {
+        tracing::warn!("{warning}");
+    }
     if !places::find(&setup.place(setup.me), &stop)? {
         return Ok(());
     }
     let Some(listener) = waiting::listen(&setup, &stop)? else { return Ok(()) };
     loop {
-        match run_once(&setup, &mut application, &name, &stop, &listener)? {
+        let observed = Observations::new(&setup, unset.is_some());
+        match run_once(&setup, &mut application, &name, &stop, &listener, observed)? {
             End::Stopped => return Ok(()),
             End::Stale => {
                 tracing::warn!("register files were replaced or recovered; rereading all streams");
@@ -105,6 +113,7 @@ fn run_once(
     name: &str,
     stop: impl AsFd,
     listener: &TcpListener,
+    observed: Observations,
 ) -> Result<End, GuestError> {
     let store = setup.store()?;
     let mut poll = Poll::new().map_err(GuestError::system("create an epoll instance"))?;
@@ -114,6 +123,7 @@ fn run_once(
     let Some(registers) = waiting::for_host(setup, &mut poll, &clock, &mut counters)? else {
         return Ok(End::Stopped);
     };
+    missing::check_restored(setup, &registers, &store)?;
     let listener = listener.try_clone().map_err(GuestError::system("share the listener"))?;
     poll.watch(&listener, LISTENER, EpollFlags::EPOLLIN)
         .map_err(GuestError::system("watch the payload address"))?;
@@ -135,6 +145,7 @@ fn run_once(
         peers: setup.peers(),
         store,
         counters,
+        observed,
         trace: Trace::default(),
         listener,
         accept_after: None,
@@ -173,6 +184,7 @@ struct Guest<'a> {
     peers: Peers,
     store: Store,
     counters: Counters,
+    observed: Observations,
     trace: Trace,
     listener: TcpListener,
     /// Nothing is accepted before this; the listener is not watched meanwhile.
@@ -320,18 +332,18 @@ impl Guest<'_> {
                     let opened = self.connections.open(stream, now, &self.poll, &mut self.counters);
                     if let Err(error) = opened {
                         tracing::debug!(%error, "cannot set up an accepted connection");
-                        self.counters.refused_connections += 1;
+                        self.counters.connections_dropped += 1;
                     }
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
                 Err(error) if out_of_descriptors(&error) => {
                     tracing::debug!(%error, "cannot accept a connection");
-                    self.counters.refused_connections += 1;
+                    self.counters.connections_dropped += 1;
                     self.accept_after = Some(now.plus(ACCEPT_PAUSE));
                     return self.watch_listener(EpollFlags::empty());
                 }
                 // The other end went away before it was accepted.
-                Err(_) => self.counters.refused_connections += 1,
+                Err(_) => self.counters.handshakes_abandoned += 1,
             }
         }
         Ok(())
@@ -374,6 +386,7 @@ impl Guest<'_> {
             self.registers.drain_bell(now, &mut self.counters);
         }
         if rung || due {
+            self.observe(now);
             self.hints_at = now.plus(HINTS_EVERY);
             self.registers.check_full();
         }

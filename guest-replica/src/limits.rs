@@ -76,10 +76,26 @@ pub(crate) const OWNER_BYTES: usize = 200;
 pub(crate) const STORE_RETRY_MS: u64 = 1_000;
 /// One in this many consecutive failures is logged.
 pub(crate) const STORE_LOG_EVERY: u64 = 30;
+/// A write to the store is reported as slow from this time on. It may consist of several syncs.
+pub const SLOW_WRITE_MS: u64 = 1_000;
+/// A status shows a disk's longest operation for at least this long, and at most twice as long. It
+/// is a usual interval between two scrapes of Prometheus.
+pub(crate) const DISK_MEMORY: Micros = Micros::from_ms(15_000);
+/// The minimum interval between log lines about one slow disk.
+pub(crate) const DISK_LOG_EVERY: Micros = Micros::from_ms(30_000);
+/// A server counts as not voting once its vote has been missing for this long.
+pub(crate) const VOTE_MISSING: Micros = Micros::from_ms(2_000);
+/// The most that counts of the time between two looks at disks and votes. A pause of this guest
+/// thus accuses nobody.
+pub(crate) const LOOK_GAP: Micros = Micros::from_ms(100);
+/// The application's gauges may take this much of a status, besides `max_payload_bytes`.
+pub(crate) const GAUGE_BYTES: usize = 4 << 10;
 /// The time-out for a snapshot piece. A guest that misses it is not asked again for the same time.
 pub(crate) const SOURCE_SILENCE: Micros = Micros::from_ms(1_000);
 /// The interval between progress logs of a snapshot transfer.
 pub(crate) const TRANSFER_LOG_EVERY: Micros = Micros::from_ms(1_000);
+/// A guest warns when it gets nothing of its snapshot for this long, from its store or a peer.
+pub(crate) const SNAPSHOT_MISSING_AFTER: Micros = Micros::from_ms(3_000);
 /// The first pause before another guest is dialed again.
 pub(crate) const REDIAL_MIN: Micros = Micros::from_ms(50);
 /// The pause doubles up to this.

@@ -13,18 +13,22 @@
 //! |---|---|
 //! | `snapshots` | decides which snapshots to keep, and writes and deletes their files |
 //! | `owner` | records which application owns the state |
+//! | `missing` | names the files that a cluster cannot start without |
 //! | `files` | the interface of both storage backends |
 //! | `folder` | the backend for a folder |
 //! | `uncached` | writes its files past the page cache |
 //! | `disk` | the backend for the raw disk of a virtual machine |
+//! | `timed` | shows the event loop when the writer waits for the disk |
 //! | `offline` | access from the host, for backups |
 
 mod disk;
 mod files;
 mod folder;
+pub(crate) mod missing;
 pub mod offline;
 pub(crate) mod owner;
 mod snapshots;
+mod timed;
 mod uncached;
 
 use std::collections::BTreeSet;
@@ -52,6 +56,7 @@ use files::Files;
 use folder::Folder;
 use owner::Owner;
 use snapshots::{Snapshots, VerifiedParts};
+use timed::{Operations, TimedFiles};
 
 /// Work for the writer thread. In each field, a newer value replaces the older one.
 #[derive(Default)]
@@ -87,6 +92,7 @@ struct Shared {
     /// The last try failed.
     fails: AtomicBool,
     verified_parts: VerifiedParts,
+    operations: Operations,
 }
 
 impl Shared {
@@ -122,7 +128,9 @@ impl Store {
             let folder = Folder::new(&path);
             (Arc::new(folder.clone()), Some(Owner::of(folder)))
         };
-        let snapshots = Snapshots::open(files.clone(), owner, n).map_err(failed)?;
+        let operations = Operations::default();
+        let timed = Arc::new(TimedFiles(files.clone(), operations.clone()));
+        let snapshots = Snapshots::open(timed, owner, n).map_err(failed)?;
         let wake = EventFd::from_value_and_flags(0, EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC)
             .map_err(|error| GuestError::system("create an eventfd")(error.into()))?;
         let shared = Arc::new(Shared {
@@ -135,6 +143,7 @@ impl Store {
             failures: AtomicU64::new(0),
             fails: AtomicBool::new(false),
             verified_parts: Mutex::new(BTreeSet::new()),
+            operations,
         });
         let thread = thread::Builder::new().name("store".to_owned()).spawn({
             let (shared, path, files) = (shared.clone(), path.clone(), files.clone());
@@ -195,6 +204,11 @@ impl Store {
             Some(thread) if !thread.is_finished() => Ok(()),
             _ => Err(GuestError::StoreThread { path: self.path.clone() }),
         }
+    }
+
+    /// Odd while the writer thread waits for the disk, and new for each operation.
+    pub(crate) fn operation(&self) -> u64 {
+        self.shared.operations.number()
     }
 
     /// Copies the writer thread's counts into `counters`.
@@ -284,7 +298,7 @@ fn write_pending(
     shared: &Shared,
 ) -> io::Result<()> {
     let own = |(name, at_once): &(String, bool)| snapshots.set_owner(name, *at_once);
-    let owned = wanted.owner.as_ref().map_or(Ok(()), own);
+    let owned = shared.operations.run(|| wanted.owner.as_ref().map_or(Ok(()), own));
     let put = |snapshot: &Arc<Snapshot>| {
         let bytes = snapshots.put(snapshot, &shared.verified_parts, || shared.stopped())?;
         if let Some(bytes) = bytes {

@@ -27,6 +27,9 @@ pub struct Delivered<'a> {
 /// The default [application name](Application::application_name).
 pub const UNNAMED: &str = "an application of your own";
 
+/// What a status puts before the name of a [gauge](Application::gauges).
+pub const GAUGE_PREFIX: &str = "application_";
+
 /// The largest [preview](Application::news_preview).
 pub const MAX_PREVIEW_BYTES: usize = 8 << 10;
 
@@ -97,6 +100,13 @@ pub trait Application: Send {
     /// counters past every value that it may have used.
     fn on_cluster_restored(&mut self, time: Micros) {
         let _ = time;
+    }
+
+    /// Figures about the state, each with a name. Only the operator gets them, as the counters
+    /// `application_NAME` of a status. `difato status` prints those whose name has only `a-z`,
+    /// `0-9` and `_`. A guest asks for each query of the operator, so the call must be cheap.
+    fn gauges(&self) -> Vec<(String, u64)> {
+        Vec::new()
     }
 
     /// Whether every client may read all requests. If not, servers refuse subscriptions (N3). A

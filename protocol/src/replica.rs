@@ -411,6 +411,11 @@ impl Replica {
         self.counters.orders_taken
     }
 
+    /// See [`Application::gauges`].
+    pub fn gauges(&self) -> Vec<(String, u64)> {
+        self.application.gauges()
+    }
+
     /// The replica's status report.
     pub fn status(&self) -> Status {
         let c = &self.counters;

@@ -111,6 +111,11 @@ impl Entries {
         owner.map_or(self.used, |owner| self.used_by.get(&owner).copied().unwrap_or(0))
     }
 
+    /// The most that the entries of one owner cost.
+    pub(super) fn largest_share(&self) -> u64 {
+        self.used_by.values().copied().max().unwrap_or(0)
+    }
+
     /// Builds or drops the index that [`Self::oldest`] needs.
     pub(super) fn track_age(&mut self, store: &Store, wanted: bool) {
         if wanted == self.by_age.is_some() {

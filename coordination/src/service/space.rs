@@ -14,6 +14,7 @@ use super::store::{ItemId, Store};
 use super::tickets::Handle;
 use super::waits::QueueId;
 use crate::limits::HISTORY_BYTES;
+use crate::usage::{Fill, Usage};
 use crate::{Error, Key, Position, Revision, SpaceInfo, SpaceOptions};
 
 /// Stands for a space's name in items. It is never used again.
@@ -91,6 +92,14 @@ impl Space {
             oldest: self.head.oldest,
             entries: self.entries.len() as u64,
             used_bytes: self.entries.used(None),
+        }
+    }
+
+    pub(super) fn usage(&self) -> Usage {
+        Usage {
+            space: Fill { used: self.entries.used(None), limit: self.options.bytes },
+            share: Fill { used: self.entries.largest_share(), limit: self.options.share() },
+            drops_oldest: self.options.drop_oldest,
         }
     }
 

@@ -1,6 +1,7 @@
 //! The table of spaces, and the requests that create, change, list and delete them.
 
 use std::borrow::Cow;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 
@@ -8,7 +9,7 @@ use super::Service;
 use super::items::Item;
 use super::rights::require;
 use super::space::{Space, SpaceHead, SpaceId};
-use crate::limits::MAX_SPACES;
+use crate::limits::{MAX_SPACES, REPORTED_SPACES};
 use crate::{
     Action, Answer, Capacity, Error, LeaseId, Position, Revision, SpaceOptions, Taken, Who, codec,
 };
@@ -39,6 +40,14 @@ impl Spaces {
     pub(super) fn insert(&mut self, name: &str, space: Space) {
         self.ids.insert(name.to_owned(), space.head.id);
         self.by_id.insert(space.head.id, space);
+    }
+
+    /// The gauges of the fullest spaces.
+    pub(super) fn gauges(&self) -> impl Iterator<Item = (String, u64)> {
+        let mut all =
+            Vec::from_iter(self.ids.iter().map(|(name, id)| (name, self.get(*id).usage())));
+        all.sort_by_key(|(_, usage)| Reverse(usage.urgency()));
+        all.into_iter().take(REPORTED_SPACES).flat_map(|(name, usage)| usage.to_gauges(name))
     }
 
     pub(super) fn heads(&self) -> Vec<SpaceHead> {

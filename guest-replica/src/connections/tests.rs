@@ -49,9 +49,9 @@ impl Bench {
         let channel = Channel::dial(ends, &key(client), CLUSTER, [7; 16], 1000, &mut hello);
         let mut link = Link::new(socket, channel, hello);
         let before = self.connections.of(me).count();
-        let refused = self.counters.refused_connections;
+        let dropped = self.counters.connections_dropped;
         while self.connections.of(me).count() == before
-            && self.counters.refused_connections == refused
+            && self.counters.connections_dropped == dropped
         {
             let _ = link.flush();
             self.turn();
@@ -86,7 +86,7 @@ fn when_clients_have_all_connections_who_has_most_gives_one() {
     // Now nobody has more than a newcomer would.
     links.push(bench.connect(3));
     assert_eq!((bench.connections.len(), bench.count(3)), (3, 0));
-    assert_eq!(bench.counters.refused_connections, 3);
+    assert_eq!((bench.counters.connections_dropped, bench.counters.refused_connections), (3, 0));
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn who_does_not_prove_itself_in_time_is_refused() {
     assert_eq!(bench.connections.len(), 2);
     bench.connections.expire(until, &mut bench.counters);
     assert_eq!((bench.connections.len(), bench.count(1)), (1, 1));
-    assert_eq!(bench.counters.handshake_timeouts, 1);
+    assert_eq!((bench.counters.handshake_timeouts, bench.counters.refused_connections), (1, 0));
     assert_eq!(bench.connections.next_deadline(), None);
 }
 

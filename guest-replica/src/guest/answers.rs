@@ -160,10 +160,15 @@ impl Guest<'_> {
     fn answer_status(&mut self, token: Token) {
         let made = self.status.take();
         let answer = made.unwrap_or_else(|| ToClient::Status(Box::new(self.make_status())));
-        let private = !self.core.order_is_public() && !self.connections.is_operator(token);
         let sent = match &answer {
+            // The gauges may name what a client has no right to see.
+            ToClient::Status(status) if self.connections.is_operator(token) => {
+                let mut status = status.clone();
+                status.counters.extend(self.gauges());
+                self.connections.send(token, &ToClient::Status(status))
+            }
             // N3: with the chain value, a client could test guesses of other clients' requests.
-            ToClient::Status(status) if private => {
+            ToClient::Status(status) if !self.core.order_is_public() => {
                 let status = Status { chain: Digest::default(), ..Status::clone(status) };
                 self.connections.send(token, &ToClient::Status(Box::new(status)))
             }

@@ -1,18 +1,57 @@
-//! Turns the core's notes into log lines, and its state and the counters into status replies.
+//! Turns the core's notes into log lines, and its state and the counters into status replies. Also
+//! keeps an eye on the disks and the votes.
 
+use std::sync::atomic::Ordering;
+
+use protocol::application::GAUGE_PREFIX;
 use protocol::guest::{Note, port};
 use protocol::messages::Status;
+use protocol::replica::Replica;
 use protocol::transfer::Progress;
 use shared_registers::ids::{Micros, ServerId, Term};
+use shared_registers::layout::read;
+use shared_registers::limits::SLOW_SYNC_MS;
 use shared_registers::record::Reason;
+use shared_registers::words::Words;
 
 use super::Guest;
-use crate::limits::TRANSFER_LOG_EVERY;
+use super::disks::DiskWatch;
+use super::voters::{Voters, has_left};
+use crate::limits::{
+    GAUGE_BYTES, LOOK_GAP, SLOW_WRITE_MS, SNAPSHOT_MISSING_AFTER, TRANSFER_LOG_EVERY,
+};
+use crate::setup::Setup;
+use crate::store::missing;
+
+/// What this guest observes for the operator. The protocol uses none of it.
+pub(super) struct Observations {
+    looked: Micros,
+    host_disk: DiskWatch<2>,
+    own_disk: DiskWatch<1>,
+    voters: Voters,
+    /// `cluster.toml` had no `durability` line at the start, and the application needs one.
+    durability_unset: bool,
+}
+
+impl Observations {
+    pub(super) fn new(setup: &Setup, durability_unset: bool) -> Observations {
+        let write = format!("a write to {}", setup.paths.snapshots(setup.me).display());
+        Observations {
+            looked: Micros(0),
+            host_disk: DiskWatch::new(format!("a sync of host agent {}", setup.me), SLOW_SYNC_MS),
+            own_disk: DiskWatch::new(write, SLOW_WRITE_MS),
+            voters: Voters::new(setup.cluster.n()),
+            durability_unset,
+        }
+    }
+}
 
 /// A snapshot transfer in progress.
 pub(super) struct Transfer {
     began: Micros,
     log_at: Micros,
+    /// The last logged progress, and since when it is the same.
+    progress: (Progress, Micros),
 }
 
 impl Guest<'_> {
@@ -24,9 +63,45 @@ impl Guest<'_> {
         counters.list(&mut status.counters);
         status.counters.push(("connections".to_owned(), self.connections.len() as u64));
         status.counters.push(("client_list".to_owned(), self.clients.version().into()));
+        let Observations { host_disk, own_disk, voters, durability_unset, .. } = &self.observed;
+        let left = self.core.replica().is_some_and(|own| has_left(own.reader(), self.setup.me));
+        let observed = [
+            ("host_sync_ms", host_disk.longest_ms()),
+            ("host_sync_hangs", host_disk.hangs().into()),
+            ("snapshot_write_ms", own_disk.longest_ms()),
+            ("snapshot_write_hangs", own_disk.hangs().into()),
+            ("answers_wait_for_disk", self.registers.files.answers_wait().into()),
+            ("durability_unset", (*durability_unset).into()),
+            ("not_voting", voters.not_voting()),
+            ("term_left", left.into()),
+        ];
+        status.counters.extend(observed.map(|(name, value)| (name.to_owned(), value)));
         #[cfg(feature = "faulty-guest")]
         status.counters.push(("wrong_proposals".to_owned(), self.connections.faulty.wrong()));
         status
+    }
+
+    /// The application's gauges as counters, as many as fit into a frame beside the status.
+    pub(super) fn gauges(&self) -> impl Iterator<Item = (String, u64)> + use<> {
+        let mut room = self.setup.cluster.limits.max_payload_bytes + GAUGE_BYTES;
+        let all = self.core.replica().map(Replica::gauges).unwrap_or_default();
+        all.into_iter().map_while(move |(name, value)| {
+            let name = format!("{GAUGE_PREFIX}{name}");
+            // The name's length and the value take a word each.
+            room = room.checked_sub(name.len() + 2 * size_of::<u64>())?;
+            Some((name, value))
+        })
+    }
+
+    /// Samples the disks and the votes.
+    pub(super) fn observe(&mut self, now: Micros) {
+        let Observations { looked, host_disk, own_disk, voters, .. } = &mut self.observed;
+        let passed = now.since(std::mem::replace(looked, now)).min(LOOK_GAP);
+        let syncs = read::SYNCING.map(|word| self.registers.header.load(word, Ordering::Relaxed));
+        host_disk.look(now, passed, self.registers.has_bell().then_some(syncs));
+        own_disk.look(now, passed, Some([self.store.operation()]));
+        let replica = self.core.replica().filter(|_| self.core.is_active());
+        voters.look(passed, replica.map(Replica::reader));
     }
 
     /// Periodically logs the progress of a transfer.
@@ -38,6 +113,12 @@ impl Guest<'_> {
         transfer.log_at = now.plus(TRANSFER_LOG_EVERY);
         let Some((progress, source)) = self.core.transfer() else { return };
         transfer.log(now, "fetching a snapshot", progress, source);
+        if transfer.progress.0 != progress {
+            transfer.progress = (progress, now);
+        }
+        if source.is_none() && now.since(transfer.progress.1) >= SNAPSHOT_MISSING_AFTER {
+            tracing::warn!("{}", missing::snapshot(self.setup));
+        }
     }
 }
 
@@ -46,7 +127,8 @@ pub(super) fn log_note(now: Micros, note: &Note, servers: usize, transfer: &mut 
     match note {
         Note::Active { delivered, .. } => tracing::info!(%delivered, "caught up; now active"),
         Note::FellBehind { writer, delivered } => {
-            *transfer = Some(Transfer { began: now, log_at: now.plus(TRANSFER_LOG_EVERY) });
+            let (log_at, progress) = (now.plus(TRANSFER_LOG_EVERY), (Progress::default(), now));
+            *transfer = Some(Transfer { began: now, log_at, progress });
             tracing::warn!(
                 %writer,
                 %delivered,

@@ -13,6 +13,7 @@ use std::time::Instant;
 
 use nix::sys::epoll::EpollFlags;
 use shared_registers::ids::Micros;
+use shared_registers::limits::HUNG_SYNC_MS;
 
 use super::Clock;
 use crate::bell::Doorbell;
@@ -179,7 +180,10 @@ fn log_wait(
             (text, true)
         }
         _ if doorbell.is_connected() && !doorbell.is_answered() => {
-            (format!("waiting for host agent {me} to check its register files in {folder}"), false)
+            let text =
+                format!("waiting for host agent {me} to check its register files in {folder}");
+            let lasts = now >= Micros::from_ms(HUNG_SYNC_MS);
+            (text + if lasts { "; if this goes on, check that disk" } else { "" }, false)
         }
         Some(Unready::Incomplete(path)) => {
             let path = path.display();

@@ -1,0 +1,78 @@
+//! How full the spaces are, for the operator. A server turns each space's [`Usage`] into gauges of
+//! its status. The operator's tools turn them back, and trust none of them.
+
+use std::collections::BTreeMap;
+
+use crate::limits::REPORTED_SPACES;
+use crate::validation::name;
+
+/// The gauge with the bytes that count against [`TOTAL_BYTES`](crate::limits::TOTAL_BYTES).
+pub const STORED_BYTES: &str = "stored_bytes";
+
+/// The gauges of a space are named `space:FIGURE:NAME`.
+const FIGURES: [&str; 5] = ["used", "limit", "share_used", "share_limit", "drops_oldest"];
+
+/// Bytes in use, and their limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Fill {
+    /// The bytes in use.
+    pub used: u64,
+    /// The limit.
+    pub limit: u64,
+}
+
+impl Fill {
+    /// The use in percent of the limit, rounded down. It exceeds 100 after a limit was lowered.
+    pub fn percent(self) -> u64 {
+        self.used.saturating_mul(100) / self.limit.max(1)
+    }
+}
+
+/// How full one space is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// The entries of all clients.
+    pub space: Fill,
+    /// The entries of the client that stores most.
+    pub share: Fill,
+    /// Whether the space makes room by itself.
+    pub drops_oldest: bool,
+}
+
+impl Usage {
+    /// The percentage of the nearer limit, or 0 if the space makes room by itself.
+    pub fn urgency(&self) -> u64 {
+        if self.drops_oldest { 0 } else { self.space.percent().max(self.share.percent()) }
+    }
+
+    /// The gauges of the space with this name.
+    pub fn to_gauges(self, name: &str) -> impl Iterator<Item = (String, u64)> {
+        let Usage { space, share, drops_oldest } = self;
+        let values = [space.used, space.limit, share.used, share.limit, drops_oldest.into()];
+        FIGURES.into_iter().map(move |figure| format!("space:{figure}:{name}")).zip(values)
+    }
+
+    /// The spaces in one server's gauges, by name. Skips invalid names and incomplete spaces, and
+    /// returns at most [`REPORTED_SPACES`].
+    pub fn from_gauges<'a>(
+        gauges: impl Iterator<Item = (&'a str, u64)>,
+    ) -> BTreeMap<&'a str, Usage> {
+        let parse = |(gauge, value): (&'a str, u64)| {
+            let (figure, space) = gauge.strip_prefix("space:")?.split_once(':')?;
+            name(space).ok()?;
+            Some((space, FIGURES.iter().position(|known| *known == figure)?, value))
+        };
+        let mut spaces = BTreeMap::<_, [Option<u64>; 5]>::new();
+        for (space, figure, value) in gauges.filter_map(parse).take(REPORTED_SPACES * FIGURES.len())
+        {
+            spaces.entry(space).or_default()[figure] = Some(value);
+        }
+        let whole =
+            |(name, [used, limit, share_used, share_limit, drops]): (_, [Option<u64>; 5])| {
+                let space = Fill { used: used?, limit: limit? };
+                let share = Fill { used: share_used?, limit: share_limit? };
+                Some((name, Usage { space, share, drops_oldest: drops? != 0 }))
+            };
+        spaces.into_iter().filter_map(whole).collect()
+    }
+}
