@@ -32,6 +32,43 @@ tests:
           - {labels: '{alertname="DifatoCannotOrder"}', value: 1}
           - {labels: '{alertname="DifatoFrequentSequencerChanges"}', value: 1}
 
+  - name: one slow sync and a space that drops its oldest entries wake nobody
+    interval: 1m
+    input_series:
+      - {series: 'up{job="difato"}', values: 1x20}
+      - {series: 'difato_host_sync_seconds', values: 0x18 2 0}
+      - {series: 'difato_space_used_bytes{space="chat"}', values: 100x20}
+      - {series: 'difato_space_limit_bytes{space="chat"}', values: 100x20}
+      - {series: 'difato_space_drops_oldest{space="chat"}', values: 1x20}
+      - {series: 'difato_space_used_bytes{space="jobs"}', values: 79x20}
+      - {series: 'difato_space_limit_bytes{space="jobs"}', values: 100x20}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples: []
+
+  - name: slow disks and full spaces
+    interval: 1m
+    input_series:
+      - {series: 'up{job="difato"}', values: 1x20}
+      - {series: 'difato_host_sync_seconds{server="0"}', values: 1.5x20}
+      - {series: 'difato_guest_snapshot_write_seconds{server="1"}', values: 1.5x20}
+      - {series: 'difato_space_used_bytes{space="jobs"}', values: 80x20}
+      - {series: 'difato_space_limit_bytes{space="jobs"}', values: 100x20}
+      - {series: 'difato_space_share_used_bytes{space="jobs"}', values: 40x20}
+      - {series: 'difato_space_share_limit_bytes{space="jobs"}', values: 50x20}
+      - {series: 'difato_space_drops_oldest{space="jobs"}', values: 0x20}
+      - {series: 'difato_service_used_bytes', values: 80x20}
+      - {series: 'difato_service_limit_bytes', values: 100x20}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="DifatoDiskSlow"}', value: 2}
+          - {labels: '{alertname="DifatoSpaceNearlyFull"}', value: 1}
+          - {labels: '{alertname="DifatoShareNearlyFull"}', value: 1}
+          - {labels: '{alertname="DifatoServiceNearlyFull"}', value: 1}
+
   - name: no exporter
     interval: 1m
     input_series:

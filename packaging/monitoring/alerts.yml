@@ -29,7 +29,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Server {{ $labels.server }} is not healthy.
-          description: It is down, cut off or keeps failing. `difato status` gives the reason.
+          description: It is down, cut off or does not vote. `difato status` gives the reason.
 
       - alert: DifatoNoSpareServer
         expr: >-
@@ -38,7 +38,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: One more fault stops the cluster.
+          summary: One more fault may stop the cluster.
           description: Repair the servers that `difato status` names.
 
       - alert: DifatoFrequentSequencerChanges
@@ -72,6 +72,48 @@ groups:
         annotations:
           summary: Server {{ $labels.server }} cannot store snapshots.
           description: Its disk is full or broken. See the guest's log.
+
+      - alert: DifatoDiskSlow
+        expr: >-
+          max_over_time(difato_host_sync_seconds[1m]) >= 0.5
+          or max_over_time(difato_guest_snapshot_write_seconds[1m]) >= 1
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: The disk of server {{ $labels.server }} is slow or does not respond.
+          description: Requests may time out. Check the disk, and what else writes to it.
+
+      - alert: DifatoSpaceNearlyFull
+        expr: >-
+          difato_space_used_bytes / difato_space_limit_bytes >= 0.8
+          unless difato_space_drops_oldest == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The space {{ $labels.space }} is {{ $value | humanizePercentage }} full.
+          description: >-
+            Writes fail once it is full. Delete entries, or run
+            `difato space change {{ $labels.space }} --client 0 --bytes SIZE`.
+
+      - alert: DifatoShareNearlyFull
+        expr: >-
+          difato_space_share_used_bytes / difato_space_share_limit_bytes >= 0.8
+          unless difato_space_drops_oldest == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: A client has nearly used its share of the space {{ $labels.space }}.
+          description: >-
+            Its writes fail once the share is full. Delete entries, or run
+            `difato space change {{ $labels.space }} --client 0 --per-client SIZE`.
+
+      - alert: DifatoServiceNearlyFull
+        expr: difato_service_used_bytes / difato_service_limit_bytes >= 0.8
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The coordination service is {{ $value | humanizePercentage }} full.
+          description: Its limit is fixed. Delete entries or spaces.
 
       - alert: DifatoStateDiffers
         expr: increase(difato_guest_checkpoints_differing_total[1h]) > 0

@@ -109,7 +109,7 @@ class CommandTest(unittest.TestCase):
         self.difato("cluster", "init", folder, *init_flags)
         self.start("cluster", "up", folder)
         status = self.start("status", "--dir", folder, "--watch", "--interval", "100ms")
-        status.wait_for("this cluster orders requests\n")
+        status.wait_for("this cluster orders requests(?!, but not all)[,\n]")
         status.stop()
         return folder
 

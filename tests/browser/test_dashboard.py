@@ -81,6 +81,16 @@ class Dashboard(BrowserTest):
         self.find("button").click()
         self.wait_for_text("body", "other websites cannot use this page")
 
+    def test_what_needs_attention_is_shown_with_its_remedy(self) -> None:
+        cluster = self.cluster("--application", "coordination")
+        self.browser.get(self.start("dashboard", "--dir", cluster, "--listen", "0").url())
+        as_admin = ["--dir", cluster, "--client", "0"]
+        self.difato("space", "create", "jobs", *as_admin, "--bytes", "1000", "--per-client", "1M")
+        self.difato("put", "a", "v" * 850, *as_admin, "--space", "jobs")
+        self.wait_for_text("#problems", "`difato space change jobs --client 0 --bytes SIZE`")
+        self.assertTrue(self.find("#attention").is_displayed())
+        self.screenshot("attention")
+
     def test_a_real_cluster_is_shown_without_buttons(self) -> None:
         cluster = self.cluster("--f", "2")
         self.browser.get(self.start("dashboard", "--dir", cluster, "--listen", "0").url())

@@ -21,7 +21,8 @@ class Prometheus(CommandTest):
         self.assertEqual(done.returncode, 0, (done.stdout + done.stderr).decode())
 
     def test_the_metrics_follow_the_conventions(self) -> None:
-        exporter = self.start("exporter", "--dir", self.cluster(), "--listen", "0")
+        cluster = self.cluster("--application", "coordination")
+        exporter = self.start("exporter", "--dir", cluster, "--listen", "0")
         with urlopen(f"{exporter.url()}/metrics", timeout=PATIENCE) as response:
             metrics = response.read()
         self.assertIn(b"# TYPE difato_host_refusals_total counter", metrics)

@@ -14,13 +14,28 @@ use shared_registers::layout::{read, stream_word};
 use testing::processes::clients::{Caller, Traffic};
 use testing::processes::command::{CommandOutput, Process, children_of, runs};
 use testing::processes::permit::Permit;
-use testing::processes::{Builder, Folder, Role, path, until};
+use testing::processes::{Builder, Folder, Role, counter, path, until};
 
+use crate::monitoring::Web;
 use crate::up::{interrupt, up};
 use crate::{DIFATO, difato};
 
 fn status(folder: &Folder, args: &[&str]) -> CommandOutput {
     folder.command("status", args)
+}
+
+/// Waits until the last line of `difato status` has these words, and returns the whole output.
+pub(crate) fn await_verdict(folder: &Folder, words: &str) -> CommandOutput {
+    let mut said = None;
+    until(&format!("the verdict says `{words}`"), || {
+        said.insert(status(folder, &[])).lines().last().is_some_and(|last| last.contains(words))
+    });
+    said.unwrap()
+}
+
+/// Waits until the log of a process has these words.
+pub(crate) fn await_log(folder: &Folder, process: &str, words: &str) {
+    until(&format!("{process} logs `{words}`"), || folder.log(process).contains(words));
 }
 
 /// The exit code and the last line say the same, with and without `--json`.
@@ -70,6 +85,64 @@ fn status_says_whether_the_cluster_can_order() {
     until("two servers answer", || cluster.query_status().iter().flatten().count() == 2);
     let waits = ["the host of server 1 is recovering and waiting for host", "does not answer"];
     assert_orders_nothing(&cluster.folder, &waits);
+}
+
+#[test]
+fn a_host_that_must_wait_names_the_absent_host_and_the_command() {
+    let mut cluster = Builder::new(DIFATO).start();
+    Caller::new(&cluster.folder, 0).invoke("one");
+    for (role, id) in [(Role::Host, 2), (Role::Guest, 2), (Role::Host, 1)] {
+        cluster.kill(role, id);
+    }
+    fs::remove_file(cluster.folder.paths().read_file(ServerId(1))).unwrap();
+    cluster.start(Role::Host, 1);
+    let folder = &cluster.folder;
+    let words = "host 2 (start host 2; only if it is gone for good, run `difato retire --dir DIR \
+                 --id 2`)";
+    await_log(folder, "host-agent-1", &format!("waits for {words}"));
+    let words = format!("server 1 is recovering and waiting for {words}");
+    assert_eq!(await_verdict(folder, &words).code, Some(1));
+    Web::start(folder, "dashboard").await_answer("/state.json", 200, &words);
+    folder.command("retire", &["--id", "2"]).done();
+    await_verdict(folder, "this cluster orders requests");
+}
+
+#[test]
+fn a_guest_that_no_longer_votes_is_not_healthy() {
+    let mut cluster = Builder::new(DIFATO).start();
+    let caller = Caller::new(&cluster.folder, 0);
+    // Only one guest sees that the sequencer is away. On a busy machine, a second one may leave the
+    // term too, and then all vote again.
+    let mut alone = 0;
+    until("one guest has left its term alone", || {
+        caller.invoke("before");
+        let [sequencer, next, third] = [0, 1, 2].map(|steps| cluster.after_sequencer(steps));
+        alone = next;
+        [third, sequencer].into_iter().for_each(|id| cluster.kill(Role::Guest, id));
+        cluster.await_counter(alone, "term_left", 1);
+        cluster.restart(Role::Guest, sequencer);
+        cluster.await_status(alone, "sees it", |s| counter(s, "host_connected_to") != 0);
+        cluster.restart(Role::Guest, third);
+        cluster.await_delivered(alone, caller.invoke("after").order.0);
+        cluster.counter(alone, "term_left") == 1
+    });
+    await_verdict(&cluster.folder, &format!("server {alone} does not vote (it has left its term"));
+    let exporter = Web::start(&cluster.folder, "exporter");
+    let healthy = format!("difato_server_healthy{{server=\"{alone}\"}}");
+    exporter.await_metric(&healthy, |value| value == 0.0);
+    let sequencer = cluster.sequencer();
+    cluster.kill(Role::Guest, sequencer);
+    caller.invoke("under the next sequencer");
+    exporter.await_metric(&healthy, |value| value == 1.0);
+
+    // The others miss the votes of a guest that says nothing about it.
+    for id in cluster.ids().filter(|id| *id != sequencer) {
+        cluster.await_status(id, "misses one vote", |s| counter(s, "not_voting") == 1 << sequencer);
+    }
+    cluster.restart(Role::Guest, sequencer);
+    for id in cluster.ids() {
+        cluster.await_status(id, "misses no vote", |s| counter(s, "not_voting") == 0);
+    }
 }
 
 /// Gives a server its own folder, as on a separate machine, with wrong addresses for the other

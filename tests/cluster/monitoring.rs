@@ -26,13 +26,13 @@ fn start(folder: &Folder, args: &[&str]) -> Running {
 }
 
 /// A command that serves HTTP.
-struct Web {
+pub(crate) struct Web {
     running: Running,
     address: String,
 }
 
 impl Web {
-    fn start(folder: &Folder, command: &str) -> Web {
+    pub(crate) fn start(folder: &Folder, command: &str) -> Web {
         let running = start(folder, &[command, "--listen", "127.0.0.1:0", "--json"]);
         let printed: Value = serde_json::from_str(&running.stdout()).unwrap();
         Web { running, address: printed["url"].as_str().unwrap().replace("http://", "") }
@@ -48,14 +48,23 @@ impl Web {
         (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
     }
 
-    fn get(&self, path: &str) -> (u16, String) {
+    pub(crate) fn get(&self, path: &str) -> (u16, String) {
         self.ask(&format!("GET {path}"), &self.address)
     }
 
-    fn await_answer(&self, path: &str, code: u16, words: &str) {
+    pub(crate) fn await_answer(&self, path: &str, code: u16, words: &str) {
         until(&format!("{path} answers {code} with `{words}`"), || {
             let answer = self.get(path);
             answer.0 == code && answer.1.contains(words)
+        });
+    }
+
+    /// Waits until the series `name`, with its labels, has a value that is `wanted`.
+    pub(crate) fn await_metric(&self, name: &str, wanted: impl Fn(f64) -> bool) {
+        until(&format!("{name} has the right value"), || {
+            let (_, metrics) = self.get("/metrics");
+            let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+            value.is_some_and(|value| wanted(value.parse().unwrap()))
         });
     }
 }
@@ -63,6 +72,18 @@ impl Web {
 fn metric_names(text: &str) -> BTreeSet<&str> {
     let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
     words.filter(|word| word.starts_with("difato_") && !word.ends_with('_')).collect()
+}
+
+#[test]
+fn all_metrics_that_are_named_anywhere_are_served() {
+    let cluster = Builder::new(DIFATO).application("coordination").start();
+    let exporter = Web::start(&cluster.folder, "exporter");
+    exporter.await_answer("/metrics", 200, "\ndifato_space_used_bytes");
+    let (_, metrics) = exporter.get("/metrics");
+    for named in NAMING_METRICS.map(metric_names) {
+        let missing = &named - &metric_names(&metrics);
+        assert!(named.len() > 5 && missing.is_empty(), "not served: {missing:?}");
+    }
 }
 
 #[test]
@@ -78,11 +99,6 @@ fn the_watchers_follow_a_cluster_through_an_outage() {
 
     exporter.await_answer("/metrics", 200, "\ndifato_cluster_order_number 5");
     dashboard.await_answer("/state.json", 200, r#""healthy":3,"delivered":5,"#);
-    let (_, metrics) = exporter.get("/metrics");
-    for named in NAMING_METRICS.map(metric_names) {
-        let missing = &named - &metric_names(&metrics);
-        assert!(named.len() > 5 && missing.is_empty(), "not served: {missing:?}");
-    }
     assert_eq!(dashboard.ask("GET /state.json", "other.example").0, 403);
     assert_eq!(dashboard.ask("POST /api/guests/0/kill", "localhost").0, 403);
 

@@ -15,11 +15,13 @@ use std::time::{Duration, Instant};
 
 use client::StatusError;
 use protocol::messages::Status;
+use shared_registers::advice::start_or_retire;
 use shared_registers::ids::{ServerId, Term};
 use shared_registers::layout::waits_in_words;
 use tokio::time::sleep;
 
 use crate::session::Operator;
+use crate::warnings::Warning;
 
 /// The status of one server, or why it is unknown.
 pub(crate) type StatusReport = Result<Status, StatusError>;
@@ -29,6 +31,8 @@ pub(crate) type StatusReport = Result<Status, StatusError>;
 const TRANSIENT_WAIT: Duration = Duration::from_secs(2);
 /// Ordering has stalled if requests wait this long while nothing is delivered.
 const STALLED_MS: u64 = 2_000;
+/// A sync of this length may stall ordering, since a request can wait for several in a row.
+const SUSPECT_SYNC_MS: u64 = 100;
 /// Describes a host agent that exists but shows its guest nothing new.
 pub(crate) const HOST_STALLED: &str =
     "is stalled (the process is suspended, or its disk is not responding)";
@@ -95,11 +99,10 @@ impl Verdicts {
 /// Whether the cluster can order now. `reports` is indexed by server id.
 pub(crate) fn can_order(f: usize, reports: &[StatusReport]) -> Result<(), Trouble> {
     let (n, needed) = (reports.len(), f + 1);
-    let away: Vec<String> =
-        ServerId::all(n).zip(reports).filter_map(|(id, report)| why_inactive(id, report)).collect();
+    let away: Vec<String> = ServerId::all(n).filter_map(|id| why_inactive(id, reports)).collect();
     let active: Vec<(ServerId, &Status)> = ServerId::all(n)
         .zip(reports)
-        .filter(|(id, report)| why_inactive(*id, report).is_none())
+        .filter(|(id, _)| why_inactive(*id, reports).is_none())
         .filter_map(|(id, report)| Some((id, report.as_ref().ok()?)))
         .collect();
     if active.len() < needed {
@@ -133,33 +136,70 @@ pub(crate) fn can_order(f: usize, reports: &[StatusReport]) -> Result<(), Troubl
         counter(status, "stalled_ms").is_some_and(|ms| ms >= STALLED_MS)
     };
     if active.iter().filter(stalled).count() >= needed {
-        let why = "requests are waiting and none is being ordered, although enough servers are \
-                   active; check the guests' logs";
-        return Err(Trouble { why: why.to_owned(), transient: true });
+        let syncs = active.iter().map(|(id, status)| (counter(status, "host_sync_ms"), id));
+        let check = match syncs.max() {
+            Some((Some(ms @ SUSPECT_SYNC_MS..), id)) => {
+                format!("the disk of server {id}, where a sync has taken {ms} ms")
+            }
+            _ => "the guests' logs".to_owned(),
+        };
+        let why = format!(
+            "requests are waiting and none is being ordered, although enough servers are active; \
+             check {check}"
+        );
+        return Err(Trouble { why, transient: true });
     }
     Ok(())
 }
 
-/// One sentence on whether the cluster can order, which names the [`problems`].
-pub(crate) fn verdict(orders: &Result<(), Trouble>, problems: &[(ServerId, String)]) -> String {
+/// One sentence on whether the cluster can order, which names the [`problems`] and the warnings.
+pub(crate) fn verdict(
+    orders: &Result<(), Trouble>,
+    problems: &[(ServerId, String)],
+    warnings: &[Warning],
+) -> String {
     let missed: Vec<&str> = problems.iter().map(|(_, why)| why.as_str()).collect();
-    match orders {
-        Ok(()) if missed.is_empty() => "this cluster orders requests".to_owned(),
-        Ok(()) => degraded_message(&missed.join("; ")),
-        Err(trouble) => format!("this cluster cannot order requests: {trouble}"),
-    }
+    let (verdict, joint) = match orders {
+        Ok(()) if missed.is_empty() => ("this cluster orders requests".to_owned(), ", but "),
+        Ok(()) => (degraded_message(&missed.join("; ")), "; "),
+        Err(trouble) => (format!("this cluster cannot order requests: {trouble}"), "; "),
+    };
+    let warnings: Vec<&str> = warnings.iter().map(|warning| warning.what.as_str()).collect();
+    if warnings.is_empty() { verdict } else { verdict + joint + &warnings.join("; ") }
 }
 
-/// Like [`not_serving`], but gives retirement as the reason where it applies.
+/// The servers that are not healthy: those [`not_serving`], and those that do not vote. Gives
+/// retirement as the reason where it applies.
 pub(crate) fn problems(
     reports: &[StatusReport],
     is_retired: impl Fn(ServerId) -> bool,
 ) -> Vec<(ServerId, String)> {
     let mut missed = not_serving(reports);
+    for id in ServerId::all(reports.len()) {
+        if let Err(place) = missed.binary_search_by_key(&id, |(id, _)| *id)
+            && let Some(why) = why_not_voting(id, reports)
+        {
+            missed.insert(place, (id, why));
+        }
+    }
     for (id, why) in missed.iter_mut().filter(|(id, _)| is_retired(*id)) {
         *why = format!("server {id} was retired (to bring it back, see `difato retire --help`)");
     }
     missed
+}
+
+/// Why an active server does not vote, if it says so itself or `f + 1` servers do.
+fn why_not_voting(id: ServerId, reports: &[StatusReport]) -> Option<String> {
+    let misses = |status: &&Status| counter(status, "not_voting").is_some_and(|all| has(all, id));
+    let own = status_of(reports, id);
+    if !misses(&own) && reports.iter().flatten().filter(misses).count() <= reports.len() / 2 {
+        return None;
+    }
+    let why = match counter(own, "term_left") {
+        Some(1) => "it has left its term alone, and votes again under the next sequencer",
+        _ => "see its guest's log",
+    };
+    Some(format!("server {id} does not vote ({why})"))
 }
 
 /// The message for a cluster that works without the servers in `missed`.
@@ -171,9 +211,9 @@ pub(crate) fn degraded_message(missed: &str) -> String {
 /// reduces the number of further faults that the cluster tolerates.
 pub(crate) fn not_serving(reports: &[StatusReport]) -> Vec<(ServerId, String)> {
     let all = || ServerId::all(reports.len()).zip(reports);
-    let active = |id: ServerId| why_inactive(id, &reports[id.index()]).is_none();
+    let active = |id: ServerId| why_inactive(id, reports).is_none();
     let why = |(id, answer): (ServerId, &StatusReport)| {
-        let away = why_inactive(id, answer).or_else(|| {
+        let away = why_inactive(id, reports).or_else(|| {
             let status = answer.as_ref().ok()?;
             let mut others =
                 all().map(|(other, _)| other).filter(|other| *other != id && active(*other));
@@ -184,6 +224,8 @@ pub(crate) fn not_serving(reports: &[StatusReport]) -> Vec<(ServerId, String)> {
                 Some(format!("the host agent of server {id} {why}"))
             } else if counter(status, "snapshots_fail") == Some(1) {
                 Some(format!("server {id} cannot store snapshots (see its guest's log)"))
+            } else if is_set(status, "host_sync_hangs") || is_set(status, "snapshot_write_hangs") {
+                Some(disk_hangs(id))
             } else {
                 None
             }
@@ -201,9 +243,14 @@ pub(crate) fn counter(status: &Status, name: &str) -> Option<u64> {
     status.counters.iter().find(|(found, _)| found == name).map(|(_, value)| *value)
 }
 
+/// Whether a server reports this flag.
+pub(crate) fn is_set(status: &Status, name: &str) -> bool {
+    counter(status, name) == Some(1)
+}
+
 /// Why a server takes no part in ordering, if it does not.
-fn why_inactive(id: ServerId, report: &StatusReport) -> Option<String> {
-    let status = match report {
+fn why_inactive(id: ServerId, reports: &[StatusReport]) -> Option<String> {
+    let status = match &reports[id.index()] {
         Ok(status) => status,
         Err(error) => return Some(format!("server {id} does not answer: {error}")),
     };
@@ -211,8 +258,10 @@ fn why_inactive(id: ServerId, report: &StatusReport) -> Option<String> {
         Some(format!("the host agent of server {id} is not running"))
     } else if counter(status, "host_still_ms").is_some_and(|ms| ms > 0) {
         Some(format!("the host agent of server {id} {HOST_STALLED}"))
+    } else if is_set(status, "host_sync_hangs") && is_set(status, "answers_wait_for_disk") {
+        Some(disk_hangs(id))
     } else if counter(status, "host_recovers") == Some(1) {
-        let whom = waits_in_words(counter(status, "host_waits_for").unwrap_or(0));
+        let whom = awaited(status, reports);
         Some(format!("the host of server {id} is recovering and waiting for {whom}"))
     } else if status.catching_up.is_some() {
         Some(format!("server {id} is catching up"))
@@ -221,9 +270,29 @@ fn why_inactive(id: ServerId, report: &StatusReport) -> Option<String> {
     }
 }
 
+fn disk_hangs(id: ServerId) -> String {
+    format!("the disk of server {id} does not respond")
+}
+
+/// Whether a bit mask of servers includes this one.
+fn has(servers: u64, id: ServerId) -> bool {
+    servers >> id.0 & 1 == 1
+}
+
+/// The hosts that a recovering one waits for, and what to do about those that are away. A liar
+/// cannot make this advise the retirement of a server that runs.
+fn awaited(status: &Status, reports: &[StatusReport]) -> String {
+    let hosts = counter(status, "host_waits_for").unwrap_or(0) & ((1 << reports.len()) - 1);
+    let runs =
+        |status: &Status| status.host_up && counter(status, "host_still_ms").unwrap_or(0) == 0;
+    let away = |report: &StatusReport| u64::from(!report.as_ref().is_ok_and(runs));
+    let away = reports.iter().rev().fold(0, |all, report| all << 1 | away(report));
+    waits_in_words(hosts) + &start_or_retire(hosts & away)
+}
+
 /// Whether a server reports that its host is connected to the host of `other`.
 pub(crate) fn reaches(status: &Status, other: ServerId) -> bool {
-    counter(status, "host_connected_to").is_none_or(|hosts| hosts >> other.0 & 1 == 1)
+    counter(status, "host_connected_to").is_none_or(|hosts| has(hosts, other))
 }
 
 fn describe_links(id: ServerId, status: &Status, n: usize) -> String {
@@ -318,6 +387,38 @@ mod tests {
     }
 
     #[test]
+    fn retiring_is_advised_only_for_an_awaited_host_that_is_away() {
+        let mut liar = server(0);
+        set(&mut liar, "host_recovers", 1);
+        set(&mut liar, "host_waits_for", !1);
+        let reports = [Ok(liar), Ok(server(1)), Err(StatusError::TimedOut)];
+        let why = why_inactive(ServerId(0), &reports).unwrap();
+        assert!(why.contains("hosts 1, 2 (") && why.contains("retire --dir DIR --id 2`"), "{why}");
+        assert_eq!(why.matches("retire").count(), 1, "{why}");
+    }
+
+    #[test]
+    fn it_takes_a_majority_or_the_server_itself_to_miss_its_vote() {
+        let named = |masks: [u64; 3]| {
+            let mut reports = all();
+            reports.iter_mut().zip(masks).for_each(|(status, all)| set(status, "not_voting", all));
+            Vec::from_iter(problems(&reports.map(Ok), |_| false).iter().map(|(id, _)| id.0))
+        };
+        assert_eq!(named([0, 0, u64::MAX]), [2]);
+        assert_eq!(named([0b010, 0, 0b010]), [1]);
+    }
+
+    #[test]
+    fn a_disk_that_hangs_stops_the_answers_that_wait_for_it() {
+        let mut reports = all();
+        reports.iter_mut().for_each(|status| set(status, "host_sync_hangs", 1));
+        assert_eq!(judge(reports.clone()), Ok(()));
+        assert_eq!(not_serving(&reports.clone().map(Ok)).len(), 3);
+        reports.iter_mut().for_each(|status| set(status, "answers_wait_for_disk", 1));
+        assert_says(reports, false, &["the disk of server 2 does not respond"]);
+    }
+
+    #[test]
     fn a_host_agent_may_stand_still() {
         let mut reports = all();
         set(&mut reports[1], "host_still_ms", 3_210);
@@ -333,7 +434,9 @@ mod tests {
         set(&mut reports[1], "stalled_ms", STALLED_MS - 1);
         assert_eq!(judge(reports.clone()), Ok(()), "one server alone can say anything");
         set(&mut reports[1], "stalled_ms", STALLED_MS);
-        assert_says(reports, true, &["requests are waiting"]);
+        assert_says(reports.clone(), true, &["requests are waiting", "logs"]);
+        set(&mut reports[1], "host_sync_ms", 300);
+        assert_says(reports, true, &["the disk of server 1, where a sync has taken 300 ms"]);
     }
 
     #[test]

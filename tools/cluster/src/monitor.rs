@@ -20,6 +20,7 @@ use std::time::Duration;
 use anyhow::Result;
 use client::StatusError;
 use serde_json::json;
+use shared_registers::advice::unset_durability;
 use shared_registers::cluster::{Cluster, OperatorKeys, Paths, load_keys};
 use shared_registers::ids::ServerId;
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -37,6 +38,7 @@ struct Settings {
     keys: OperatorKeys,
     /// By server id.
     retired: Vec<bool>,
+    durability_unset: bool,
 }
 
 impl Settings {
@@ -46,7 +48,8 @@ impl Settings {
         let keys = load_keys(&paths.operator_keys())?;
         let is_retired = |id| retire::is_retired(&paths, &cluster, id);
         let retired = ServerId::all(cluster.n()).map(is_retired).collect();
-        Ok(Settings { cluster, keys, retired })
+        let durability_unset = unset_durability(&paths, &cluster).is_some();
+        Ok(Settings { cluster, keys, retired, durability_unset })
     }
 }
 
@@ -123,7 +126,8 @@ impl Monitor {
     fn snapshot(&mut self) -> Snapshot {
         let now = health::can_order(self.settings.cluster.f, &self.reports);
         let orders = self.verdicts.settle(self.round_began.into_std(), now);
-        Snapshot::new(self.reports.clone(), orders, self.settings.retired.clone())
+        let Settings { retired, durability_unset, .. } = &*self.settings;
+        Snapshot::new(self.reports.clone(), orders, retired.clone(), *durability_unset)
     }
 }
 

@@ -4,6 +4,7 @@
 //! it.
 
 pub mod args;
+mod spaces;
 mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +15,7 @@ use anyhow::{Context, Result};
 use client::StatusError;
 use protocol::messages::{CatchingUp, Held, StableAt, Stage, Status};
 use serde::Serialize;
+use shared_registers::advice::unset_durability;
 use shared_registers::cluster::Paths;
 use shared_registers::ids::ServerId;
 use shared_registers::layout::waits_in_words;
@@ -22,7 +24,7 @@ use crate::error::{CheckFailed, OutputClosed};
 use crate::session::{self, Operator};
 use crate::status::args::StatusArgs;
 use crate::table::columns;
-use crate::{health, lost, output, retire};
+use crate::{health, lost, output, retire, usage, warnings};
 
 /// The time limit for a status query.
 pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -58,6 +60,8 @@ struct Up {
     held: HeldBytes,
     catching_up: Option<Progress>,
     counters: BTreeMap<String, u64>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    spaces: Vec<spaces::Space>,
 }
 
 #[derive(Serialize)]
@@ -140,6 +144,7 @@ impl Up {
         };
         let Held { history, snapshot, orders } = reported.held;
         let (used, limit) = reported.window;
+        let spaces = usage::reported_by(&reported).into_iter().map(spaces::Space::new).collect();
         Up {
             id: id.0,
             up: true,
@@ -160,6 +165,7 @@ impl Up {
             held: HeldBytes { history, snapshot, orders },
             catching_up: reported.catching_up.map(Progress::new),
             counters: reported.counters.into_iter().filter(is_shown).take(COUNTERS).collect(),
+            spaces,
         }
     }
 }
@@ -175,6 +181,8 @@ fn is_shown((name, _): &(String, u64)) -> bool {
 struct Check {
     answers: Vec<Answer>,
     orders: Result<(), health::Trouble>,
+    /// The table of the spaces. It is empty for other applications.
+    spaces: String,
     /// The last lines of the output.
     verdict: String,
 }
@@ -182,13 +190,18 @@ struct Check {
 impl Check {
     async fn run(dir: &Path, operator: &Operator) -> Check {
         let (reported, orders) = health::check(operator, STATUS_TIMEOUT).await;
-        let retired = |id| retire::is_retired(&Paths::new(dir), &operator.cluster, id);
-        let verdict = health::verdict(&orders, &health::problems(&reported, retired));
+        let paths = Paths::new(dir);
+        let retired = |id| retire::is_retired(&paths, &operator.cluster, id);
+        let unset = unset_durability(&paths, &operator.cluster).is_some();
+        let warnings = warnings::find(&reported, unset);
+        let verdict = health::verdict(&orders, &health::problems(&reported, retired), &warnings);
         let lost = SystemTime::now()
             .checked_sub(LOSS_SHOWN_FOR)
             .and_then(|then| lost::warning_since(then, &reported));
-        let verdict = lost.into_iter().chain([verdict]).collect::<Vec<_>>().join("\n");
-        Check { answers: Answer::all(reported), orders, verdict }
+        let lines = lost.into_iter().chain(warnings.iter().map(ToString::to_string));
+        let verdict = lines.chain([verdict]).collect::<Vec<_>>().join("\n");
+        let spaces = spaces::render(&usage::spaces(&reported));
+        Check { answers: Answer::all(reported), orders, spaces, verdict }
     }
 }
 
@@ -198,13 +211,13 @@ pub fn run(args: StatusArgs) -> Result<()> {
     if args.watch {
         return watch::run(&args, operator);
     }
-    let Check { answers, orders, verdict } =
+    let Check { answers, orders, spaces, verdict } =
         session::runtime()?.block_on(Check::run(&args.dir, &operator));
     let printed = if args.json {
         output::eprint(&verdict);
         output::print(&serde_json::to_string_pretty(&answers).context("cannot write JSON")?)
     } else {
-        output::print(&format!("{}\n\n{verdict}", render(&answers)))
+        output::print(&format!("{}\n\n{verdict}", append_table(render(&answers), &spaces)))
     };
     match orders {
         // The exit code must be right even if the reader closed stdout early.

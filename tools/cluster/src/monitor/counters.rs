@@ -3,26 +3,30 @@
 //! A guest chooses the names in its report. Only the names listed here are looked up, so a guest
 //! can add neither a time series nor a word to the page.
 
-/// Input that a host or a guest refused.
+/// Input that points to an attack or a wrong key. No crash, pause or overload causes it.
 pub(super) const REFUSALS: &[(&str, &str)] = &[
     ("host_dropped_framing", "The register file held noise instead of a record"),
     ("host_bad_heads", "The register file had an impossible write position"),
     ("host_dropped_malformed", "A record was malformed"),
-    ("host_dropped_number", "A record did not continue the stream"),
     ("host_dropped_too_large", "A proposed request was too large"),
-    ("host_dropped_unknown_client", "A proposed request named an unknown client"),
-    ("host_dropped_order_mac", "A proposed request did not prove who sent it"),
+    ("host_dropped_order_mac", "A proposed request did not match its client's current key"),
     ("host_dropped_change", "A call for a new sequencer broke the rules"),
-    ("host_dropped_unacknowledged", "A record followed one that was refused"),
-    ("host_dropped_stale", "A record was written twice"),
     ("host_links_refused", "A peer on the trusted network had a wrong key or sent noise"),
-    ("refused_connections", "A connection did not prove its key, or was one too many"),
+    ("refused_connections", "A connection had a wrong key or sent noise"),
     ("bad_frames", "An authenticated connection sent invalid data"),
-    ("orders_forged", "A request had a forged signature"),
-    ("orders_over_limit", "A request was malformed or over a limit"),
+    ("orders_forged", "A request's signature did not match its client's current key"),
     ("subscriptions_refused", "A client asked to read private requests"),
     ("forwards_unheard", "A request came from a guest that had forwarded forgeries"),
-    ("snapshot_lies", "Another guest sent wrong snapshot data"),
+];
+
+/// Input that was refused too, but that ordinary faults also cause.
+pub(super) const DROPS: &[(&str, &str)] = &[
+    ("host_dropped_number", "A record did not continue the stream, as after a lost write"),
+    ("host_dropped_unknown_client", "A proposed request named an unknown or revoked client"),
+    ("host_dropped_unacknowledged", "A record followed one that was dropped"),
+    ("host_dropped_stale", "A record came twice, as after a restart of the host agent"),
+    ("orders_over_limit", "A request was malformed, too far ahead, or found no room"),
+    ("snapshot_lies", "Another guest sent wrong snapshot data; its disk may be damaged"),
 ];
 
 /// The records of a server's stream: counter and kind.
@@ -66,6 +70,8 @@ pub(super) const EVENTS: &[(&str, &str)] = &[
     ("traces_sent", "Trace queries answered (difato bench load --trace)"),
     ("connections_accepted", "Connections accepted"),
     ("handshake_timeouts", "Connections that did not authenticate in time"),
+    ("handshakes_abandoned", "Connections that the other end gave up before authenticating"),
+    ("connections_dropped", "Connections closed at a limit, or during a change of their key"),
     ("forwards_sent", "Requests sent to another guest"),
     ("forwards_dropped", "Requests dropped while they waited to be sent to another guest"),
     ("forwards_received", "Requests received from other guests"),
@@ -110,6 +116,12 @@ pub(super) const LEVELS: &[(&str, &str)] = &[
     ("clients_on_probation", "Clients that this server asks to sign"),
     ("connections", "Open incoming connections"),
     ("snapshots_fail", "1 while the guest cannot store snapshots"),
+    ("snapshot_write_ms", "The longest recent write to the guest's disk"),
+    ("snapshot_write_hangs", "1 while a write to the guest's disk does not end"),
+    ("term_left", "1 while the guest has left its term, and does not vote"),
+    ("durability_unset", "1 if the coordination service runs without a durability line"),
+    ("host_sync_ms", "The longest recent sync to the host's disk"),
+    ("host_sync_hangs", "1 while a sync to the host's disk does not end"),
     ("host_recovers", "1 while the host recovers"),
     ("host_stream_full", "1 while this server's own ring is full"),
     ("host_still_ms", "How long the host agent has been unresponsive"),

@@ -48,7 +48,7 @@ async fn scrape(latest: Latest) -> impl IntoResponse {
 }
 
 async fn readiness(latest: Latest) -> (StatusCode, String) {
-    let Snapshot { orders, problems, .. } = &*latest.borrow();
+    let Snapshot { orders, problems, warnings, .. } = &*latest.borrow();
     let code = if orders.is_ok() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    (code, health::verdict(orders, problems) + "\n")
+    (code, health::verdict(orders, problems, warnings) + "\n")
 }

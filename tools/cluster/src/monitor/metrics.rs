@@ -1,8 +1,10 @@
-//! Turns a [`Snapshot`] into Prometheus's text format. No name or label comes from a guest.
+//! Turns a [`Snapshot`] into Prometheus's text format. No name comes from a guest. The only label
+//! that does is the name of a space, which `f + 1` guests must report.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
+use coordination::usage::Usage;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, prometheus_text};
 use prometheus_client::metrics::MetricType;
@@ -11,9 +13,10 @@ use prometheus_client::registry::Registry;
 use protocol::messages::{Held, Status};
 use shared_registers::ids::ServerId;
 
-use super::counters::{self, EVENTS, LEVELS, RECORDS, REFUSALS};
+use super::counters::{self, DROPS, EVENTS, LEVELS, RECORDS, REFUSALS};
 use super::snapshot::Snapshot;
 use crate::health::counter;
+use crate::usage;
 
 type Labels = Vec<(&'static str, String)>;
 
@@ -83,6 +86,7 @@ pub(super) fn render(snapshot: &Snapshot) -> String {
     let mut metrics = Metrics::default();
     let mut all = Scope { metrics: &mut metrics, labels: Vec::new() };
     add_cluster(&mut all, snapshot);
+    add_spaces(&mut all, snapshot);
     for (id, status) in snapshot.servers() {
         let mut server = all.with("server", id);
         add_server(&mut server, snapshot, id);
@@ -107,6 +111,21 @@ fn add_cluster(to: &mut Scope, of: &Snapshot) {
     to.number("cluster_healthy_servers", of.healthy() as u64, "Servers that are healthy");
     to.number("cluster_term", of.term(), "The term that f+1 servers have reached");
     to.number("cluster_order_number", of.delivered(), "Requests that f+1 servers have delivered");
+}
+
+fn add_spaces(to: &mut Scope, of: &Snapshot) {
+    if let Some(fill) = usage::service(&of.reports) {
+        to.number("service_used_bytes", fill.used, "All that the coordination service stores");
+        to.number("service_limit_bytes", fill.limit, "The most that it can store");
+    }
+    for (name, Usage { space, share, drops_oldest }) in usage::spaces(&of.reports) {
+        let mut to = to.with("space", name);
+        to.number("space_used_bytes", space.used, "What the entries of a space take");
+        to.number("space_limit_bytes", space.limit, "The most that they may take");
+        to.number("space_share_used_bytes", share.used, "The most that one client's entries take");
+        to.number("space_share_limit_bytes", share.limit, "The most that one client may store");
+        to.flag("space_drops_oldest", drops_oldest, "1 if the space makes room by itself");
+    }
 }
 
 fn add_server(to: &mut Scope, of: &Snapshot, id: ServerId) {
@@ -145,7 +164,7 @@ fn add_status(to: &mut Scope, of: &Snapshot, id: ServerId, status: &Status) {
 }
 
 fn add_counters(to: &mut Scope, status: &Status) {
-    for (name, _) in REFUSALS {
+    for (name, _) in REFUSALS.iter().chain(DROPS) {
         let (by, reason) = counters::split(name);
         let (metric, count) = (format!("{by}_refusals_total"), counter(status, name));
         to.with("reason", reason).number(&metric, count, "Input that was refused");

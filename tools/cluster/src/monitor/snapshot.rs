@@ -5,6 +5,8 @@ use protocol::percentile::percentile;
 use shared_registers::ids::{ServerId, Term};
 
 use crate::health::{self, StatusReport, Trouble};
+use crate::usage;
+use crate::warnings::{self, Warning};
 
 /// The state of a cluster at one time.
 #[derive(Debug)]
@@ -15,6 +17,7 @@ pub(super) struct Snapshot {
     pub(super) orders: Result<(), Trouble>,
     /// The servers that are not healthy, each with the reason.
     pub(super) problems: Vec<(ServerId, String)>,
+    pub(super) warnings: Vec<Warning>,
     /// By server id.
     pub(super) retired: Vec<bool>,
 }
@@ -24,9 +27,11 @@ impl Snapshot {
         reports: Vec<StatusReport>,
         orders: Result<(), Trouble>,
         retired: Vec<bool>,
+        durability_unset: bool,
     ) -> Snapshot {
         let problems = health::problems(&reports, |id| retired[id.index()]);
-        Snapshot { reports, orders, problems, retired }
+        let warnings = warnings::find(&reports, durability_unset);
+        Snapshot { reports, orders, problems, warnings, retired }
     }
 
     /// How many faulty servers the cluster tolerates.
@@ -52,9 +57,7 @@ impl Snapshot {
     /// lies between the values of two correct ones.
     fn reached(&self, value: fn(&Status) -> u64) -> Option<u64> {
         let current = self.reports.iter().flatten().filter(|status| status.catching_up.is_none());
-        let mut values: Vec<u64> = current.map(value).collect();
-        values.sort_unstable();
-        values.into_iter().nth_back(self.f())
+        usage::reached(self.f(), current.map(value))
     }
 
     pub(super) fn delivered(&self) -> Option<u64> {
@@ -95,7 +98,7 @@ pub(super) mod tests {
         let correct = Status { host_up: true, term: Term(4), delivered, ..Status::default() };
         let reports = vec![Ok(correct.clone()), Ok(correct), third];
         let orders = health::can_order(1, &reports);
-        Snapshot::new(reports, orders, vec![false; 3])
+        Snapshot::new(reports, orders, vec![false; 3], false)
     }
 
     /// A report with `value` everywhere, repeated and invented counters, and too many rings.
@@ -128,7 +131,7 @@ pub(super) mod tests {
     fn one_server_alone_is_not_believed() {
         let reports = vec![Err(StatusError::Ended), Err(StatusError::Ended), Ok(lie(7))];
         let orders = health::can_order(1, &reports);
-        let snapshot = Snapshot::new(reports, orders, vec![false; 3]);
+        let snapshot = Snapshot::new(reports, orders, vec![false; 3], false);
         assert!(snapshot.orders.is_err());
         assert_eq!((snapshot.delivered(), snapshot.term()), (None, None));
     }

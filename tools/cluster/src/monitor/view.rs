@@ -1,6 +1,7 @@
 //! What the page shows. Snapshots go in, and the JSON of `/state.json` comes out.
 //!
-//! Only numbers come from guests. Every text is made here or in [`crate::health`].
+//! Only numbers and the checked names of spaces come from guests. Every text is made here, in
+//! [`crate::health`] or in [`crate::warnings`].
 
 use std::collections::VecDeque;
 use std::time::{Duration, SystemTime};
@@ -11,7 +12,7 @@ use serde::Serialize;
 use shared_registers::cluster::Cluster;
 use shared_registers::ids::ServerId;
 
-use super::counters::{self, RECORDS, REFUSALS};
+use super::counters::{self, DROPS, RECORDS, REFUSALS};
 use super::limits::{CHART_POINTS, EVENTS, RATE_POINTS};
 use super::snapshot::Snapshot;
 use crate::health::{counter, reaches};
@@ -29,6 +30,8 @@ pub(super) struct View {
     term: Option<u64>,
     sequencer: Option<u16>,
     servers: Vec<Server>,
+    /// What needs attention, besides the servers' problems.
+    warnings: Vec<String>,
     /// By server id: on the payload network and on the trusted network.
     addresses: Vec<(String, String)>,
     /// Oldest first, at most [`CHART_POINTS`].
@@ -59,6 +62,8 @@ struct Report {
     records: [u64; 3],
     stream_bytes: u64,
     refusals: Vec<Refusal>,
+    /// Refusals that are no sign of an attack.
+    drops: Vec<Refusal>,
 }
 
 #[derive(Clone, Serialize)]
@@ -94,12 +99,15 @@ impl Report {
             (_, _, 1) => "recovering",
             _ => "running",
         };
-        let refusals = REFUSALS.iter().map(|&(counter, why)| Refusal {
-            by: counters::split(counter).0,
-            counter,
-            why,
-            count: count(counter),
-        });
+        let counted = |table: &[(&'static str, &'static str)]| {
+            let all = table.iter().map(|&(counter, why)| Refusal {
+                by: counters::split(counter).0,
+                counter,
+                why,
+                count: count(counter),
+            });
+            all.filter(|refusal| refusal.count > 0).collect()
+        };
         let links = ServerId::all(n).filter(|peer| *peer != id && reaches(status, *peer));
         Report {
             host,
@@ -109,7 +117,8 @@ impl Report {
             links: links.map(|peer| peer.0).collect(),
             records: RECORDS.map(|(name, _)| count(name)),
             stream_bytes: count("host_admitted_bytes"),
-            refusals: refusals.filter(|refusal| refusal.count > 0).collect(),
+            refusals: counted(REFUSALS),
+            drops: counted(DROPS),
         }
     }
 }
@@ -134,6 +143,7 @@ impl View {
         self.add_point(at.as_secs_f64(), now.delivered(), latency);
         self.ready = now.orders.is_ok();
         self.trouble = now.orders.as_ref().err().map(ToString::to_string);
+        self.warnings = now.warnings.iter().map(ToString::to_string).collect();
         (self.needed, self.healthy) = (now.f() + 1, now.healthy());
         self.delivered = now.delivered().or(self.delivered);
         (self.term, self.sequencer) = (now.term(), now.sequencer().map(|id| id.0));

@@ -33,7 +33,7 @@ fn interval(text: &str) -> Result<Duration, &'static str> {
 
 const STATUS_KEYS: &str = "\
 The exit code is 0 if the cluster can order requests now, and 1 if not. The last line gives this
-result and names any problem. With --json, that line goes to stderr.
+result and names any problem. Warnings precede it. With --json, these lines go to stderr.
 
 --json prints one object per server, with these keys (see docs/status.md):
   id           the server id
@@ -52,4 +52,6 @@ result and names any problem. With --json, that line goes to stderr.
   held         bytes held for history, snapshot and orders (requests)
   catching_up  null, or the progress: stage (reading, looking or fetching); parts, all_parts,
                bytes and all_bytes of the snapshot; from (the last server that sent data)
-  counters     the server's counters, by name";
+  counters     the server's counters, by name
+  spaces       only for the coordination service: name, used_bytes, bytes (the limit),
+               largest_share_bytes, per_client (its limit) and drop_oldest of each space";

@@ -7,7 +7,7 @@ use anyhow::Result;
 use humantime::{format_duration, format_rfc3339_seconds};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::{Check, render_servers};
+use super::{Check, append_table, render_servers};
 use crate::output;
 use crate::session::{self, Operator, until_interrupted};
 use crate::status::args::StatusArgs;
@@ -34,15 +34,15 @@ async fn repeat(args: &StatusArgs, mut operator: Operator) -> Result<()> {
     let mut last_verdict = String::new();
     loop {
         ticks.tick().await;
-        let Check { answers, verdict, .. } = Check::run(&args.dir, &operator).await;
+        let Check { answers, spaces, verdict, .. } = Check::run(&args.dir, &operator).await;
         if args.json {
             if verdict != last_verdict {
                 output::eprint(&verdict);
             }
             output::print(&serde_json::to_string(&answers)?)?;
         } else {
-            let (now, tables) =
-                (format_rfc3339_seconds(SystemTime::now()), render_servers(&answers));
+            let now = format_rfc3339_seconds(SystemTime::now());
+            let tables = append_table(render_servers(&answers), &spaces);
             let head = format!("{clear}{now}, every {every} until Ctrl-C");
             output::print(&format!("{head}\n\n{tables}\n\n{verdict}\n"))?;
         }

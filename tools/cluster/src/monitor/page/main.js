@@ -21,16 +21,23 @@ function setVerdict(tone, headline, detail) {
   document.title = `${headline} · DifATo`;
 }
 
-function showVerdict({ ready, trouble, healthy, needed, servers }) {
+function showVerdict({ ready, trouble, healthy, needed, servers, warnings }) {
   const count = `${healthy} of ${servers.length} servers ${healthy === 1 ? "is" : "are"} healthy`;
   if (ready) {
-    const tone = healthy === servers.length ? "good" : "warn";
+    const tone = healthy === servers.length && warnings.length === 0 ? "good" : "warn";
     setVerdict(tone, "The cluster orders requests", `${count}, and ${needed} are enough.`);
   } else {
     const few = `${count}, but ${needed} must agree. It waits rather than risk a wrong order.`;
     const why = healthy < needed ? few : sentence(trouble);
     setVerdict("bad", "The cluster cannot order requests", why);
   }
+}
+
+/** The demo shows its faults at the buttons, which must not move. */
+function showProblems({ servers, warnings }, demo) {
+  const all = [...servers.flatMap(({ problem }) => problem ?? []), ...warnings];
+  find("#attention").hidden = all.length === 0 || !!demo;
+  setList("#problems", all, (text) => element("li", "", sentence(text)));
 }
 
 function describeLeader({ sequencer, term, servers }) {
@@ -43,6 +50,7 @@ function show(state, demo) {
   document.body.dataset.mode = demo ? "demo" : "real";
   find("main").hidden = false;
   showVerdict(state);
+  showProblems(state, demo);
   setText("#tolerated", `${state.needed - 1} of the ${state.servers.length}`);
   setText("#quorum", `${state.needed} of ${state.servers.length}`);
   setText("#delivered", number(demo?.answered.at(-1)?.order ?? state.delivered));

@@ -56,11 +56,14 @@ export function showServers({ servers, addresses, sequencer }, demo) {
 }
 
 export function showRefusals({ servers }) {
-  const all = servers.flatMap(({ report }, id) =>
-    (report?.refusals ?? []).map((refusal) => ({ id, ...refusal })));
+  const gather = (kind) => servers.flatMap(({ report }, id) =>
+    (report?.[kind] ?? []).map((refusal) => ({ id, ...refusal })));
+  const all = gather("refusals");
   find("#nothing-refused").hidden = all.length > 0;
   setList("#refusals", all, ({ id, by, why, count, counter }) => {
     const who = element("p", "note", `Refused by ${by} ${id} · `, element("code", "", counter));
     return element("li", "", element("b", "some", `${number(count)}×`), ` ${why}.`, who);
   });
+  setList("#drops", gather("drops"), ({ id, by, why, count }) =>
+    element("li", "", `No alarm: ${by} ${id} dropped input ${number(count)}×. ${why}.`));
 }

@@ -1,0 +1,110 @@
+//! Tests that logs, `difato status` and the metrics name a disk that is slow or does not respond.
+//! `slow_disks.c` delays the syncs of the servers' processes.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use testing::processes::clients::{Caller, Traffic};
+use testing::processes::{Builder, Cluster, Role, path};
+
+use crate::DIFATO;
+use crate::health::{await_log, await_verdict};
+use crate::monitoring::Web;
+
+const HOST: &str = "host-agent";
+const GUEST: &str = "guest-replica";
+/// The call with which a host syncs in the background.
+const BACKGROUND: &str = "msync";
+/// The call with which a host syncs while it waits, and a guest syncs a snapshot.
+const INLINE: &str = "fdatasync";
+const SLOW_MS: u32 = 1_500;
+/// Longer than any test.
+const HANG_MS: u32 = 600_000;
+
+fn process(role: &str, dir: &Path, id: u16) -> Command {
+    let mut command = Command::new(DIFATO);
+    command.args([role, "--dir", path(dir), "--id", &id.to_string()]);
+    command.args(["--supervised-by", &std::process::id().to_string()]);
+    command.env("LD_PRELOAD", dir.with_file_name("slow.so"));
+    command.env("SLOW_DISK", dir.with_file_name(format!("{role}-")));
+    command
+}
+
+fn start(builder: Builder) -> Cluster {
+    let folder = builder.init();
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/slow_disks.c");
+    let mut compile = Command::new("cc");
+    compile.args(["-shared", "-fPIC", source, "-o"]).arg(folder.beside().join("slow.so"));
+    assert!(compile.status().unwrap().success());
+    Cluster::idle(folder, |dir, id| process(HOST, dir, id), |dir, id| process(GUEST, dir, id))
+        .serving()
+}
+
+/// Delays one call of one role, on all servers.
+fn delay(cluster: &Cluster, role: &str, call: &str, ms: u32) {
+    let [new, file] =
+        ["new", call].map(|name| cluster.folder.beside().join(format!("{role}-{name}")));
+    fs::write(&new, ms.to_string()).unwrap();
+    fs::rename(new, file).unwrap();
+}
+
+#[test]
+fn slow_syncs_and_syncs_that_hang_name_the_disk() {
+    let cluster = start(Builder::new(DIFATO).set("durability", "\"disk\""));
+    let (folder, exporter) = (&cluster.folder, Web::start(&cluster.folder, "exporter"));
+    let delay_all = |ms| [BACKGROUND, INLINE].map(|call| delay(&cluster, HOST, call, ms));
+    let _traffic = Traffic::start(&cluster, 0, 1);
+    delay_all(SLOW_MS);
+    for id in cluster.ids() {
+        let file = folder.paths().dir().join(format!("registers/{id}/read"));
+        let line = format!("the disk is slow: a sync of {} took ", file.display());
+        await_log(folder, &format!("{HOST}-{id}"), &line);
+        let said = await_verdict(folder, &format!("the disk of server {id} is slow"));
+        assert!(said.stdout.contains("is slow: a sync of its host has taken "), "{said}");
+        exporter.await_metric(&format!("difato_host_sync_seconds{{server=\"{id}\"}}"), |s| s > 1.0);
+    }
+    Web::start(folder, "dashboard").await_answer("/state.json", 200, "disk of server 0 is slow");
+
+    delay_all(HANG_MS);
+    cluster.await_counter(0, "host_sync_hangs", 1);
+    let said = await_verdict(folder, "cannot order requests");
+    assert!(said.code == Some(1) && said.stdout.contains("the disk of server 0"), "{said}");
+    delay_all(0);
+    await_verdict(folder, "this cluster orders requests");
+}
+
+#[test]
+fn a_sync_that_stops_the_host_agent_is_named_by_its_guest() {
+    let mut cluster = start(Builder::new(DIFATO));
+    cluster.kill(Role::Host, 2);
+    cluster.kill(Role::Guest, 2);
+    delay(&cluster, HOST, INLINE, HANG_MS);
+    // A host syncs a retirement before it goes on.
+    cluster.folder.command("retire", &["--id", "2"]).done();
+    let line = "the disk is slow: a sync of host agent 0 has not ended after";
+    await_log(&cluster.folder, "guest-replica-0", line);
+    await_verdict(&cluster.folder, "the disk of server 0 is slow");
+    delay(&cluster, HOST, INLINE, 0);
+    await_log(&cluster.folder, "host-agent-0", "registers/0/read took ");
+}
+
+#[test]
+fn a_snapshot_that_waits_for_the_disk_is_named() {
+    let small = Builder::new(DIFATO).set("max_payload_bytes", 8 << 10).set("ring_bytes", 2 << 20);
+    let cluster = start(small);
+    delay(&cluster, GUEST, INLINE, HANG_MS);
+    // Enough for one checkpoint.
+    Caller::new(&cluster.folder, 0).invoke_many((0..80).map(|_| vec![0; 8_000]));
+    let line = format!("the disk is slow: a write to {}/snapshots/1", cluster.folder.dir.display());
+    await_log(&cluster.folder, "guest-replica-1", &line);
+    let said = await_verdict(&cluster.folder, "the disk of server 1 does not respond");
+    assert!(
+        said.code == Some(0) && said.stdout.contains("its guest's snapshots has taken"),
+        "{said}"
+    );
+    let exporter = Web::start(&cluster.folder, "exporter");
+    exporter.await_metric("difato_guest_snapshot_write_seconds{server=\"1\"}", |s| s >= 5.0);
+    delay(&cluster, GUEST, INLINE, 0);
+    cluster.await_counter(1, "snapshots_stored", 1);
+}

@@ -1,0 +1,95 @@
+//! Tests the warnings about a coordination cluster: full spaces, and a missing `durability` line.
+
+use std::fs;
+
+use protocol::messages::{ToClient, ToServer};
+use serde_json::{Value, json};
+use testing::processes::command::CommandOutput;
+use testing::processes::permit::Permit;
+use testing::processes::{Builder, Folder};
+
+use crate::health::await_verdict;
+use crate::monitoring::Web;
+use crate::up::{interrupt, up};
+use crate::{DIFATO, difato};
+
+fn run(folder: &Folder, line: &str) -> CommandOutput {
+    let command = difato(line.split(' ')).env("DIFATO_DIR", &folder.dir);
+    command.stdin(&[b'v'; 8_500]).run()
+}
+
+/// The command that a message names, after `difato`.
+#[track_caller]
+fn named_command(text: &str) -> &str {
+    let (_, rest) = text.split_once("`difato ").unwrap_or_else(|| panic!("no command: {text}"));
+    rest.split_once('`').unwrap().0
+}
+
+#[test]
+fn a_full_space_is_shown_with_the_command_that_enlarges_it() {
+    let cluster = Builder::new(DIFATO).application("coordination").start();
+    let folder = &cluster.folder;
+    for (name, options) in [
+        ("payroll", "--bytes 10000 --per-client 1M --users 0"),
+        ("shared", "--bytes 80000"),
+        ("ring", "--bytes 10000 --per-client 10000 --drop-oldest"),
+    ] {
+        run(folder, &format!("space create {name} --client 0 {options}")).done();
+        run(folder, &format!("put a --client 0 --space {name}")).done();
+    }
+    let said = await_verdict(folder, "one client's share of the space \"shared\" is 85% full");
+    assert!(said.code == Some(0) && !said.stdout.contains("\"ring\" is"), "{said}");
+    let is_row = |line: &&str| line.starts_with("payroll ") && line.contains(" 85% ");
+    assert!(said.lines().iter().any(is_row), "{said}");
+    let servers: Value = serde_json::from_str(&run(folder, "status --json").done()).unwrap();
+    let payroll = &servers[0]["spaces"][2];
+    assert_eq!((&payroll["name"], &payroll["bytes"]), (&json!("payroll"), &json!(10_000)));
+    let exporter = Web::start(folder, "exporter");
+    let used = payroll["used_bytes"].as_f64().unwrap();
+    exporter.await_metric("difato_space_used_bytes{space=\"payroll\"}", |bytes| bytes == used);
+    exporter.await_metric("difato_space_limit_bytes{space=\"payroll\"}", |bytes| bytes == 1e4);
+
+    // Client 1 has no right in the space, and learns nothing of it.
+    let mut client = cluster.client(1, 0);
+    client.send(&ToServer::Status);
+    let counters = client.await_message("a status", |message| match message {
+        ToClient::Status(status) => Some(status.counters.clone()),
+        _ => None,
+    });
+    assert!(!counters.iter().any(|(name, _)| name.contains("payroll")), "{counters:?}");
+
+    for name in ["payroll", "shared"] {
+        let put = format!("put b --client 0 --space {name}");
+        let command = named_command(&run(folder, &put).stderr).replace("NAME", name);
+        assert!(said.stdout.contains(&format!("`difato {command}`")), "{command}: {said}");
+        run(folder, &command.replace("SIZE", "40000")).done();
+        run(folder, &put).done();
+    }
+    let said = run(folder, "status").done();
+    assert!(!said.contains("% full"), "{said}");
+}
+
+#[test]
+fn a_coordination_cluster_without_its_durability_line_warns() {
+    let _permit = Permit::wait();
+    let folder = Builder::new(DIFATO).application("coordination").init();
+    let file = folder.paths().cluster_toml();
+    let text = fs::read_to_string(&file).unwrap();
+    fs::write(&file, text.replace("\ndurability = ", "\n# durability = ")).unwrap();
+    let warns = |text: &str| text.contains("no `durability` line") && text.contains("lock twice");
+    let running = up(&folder);
+    let status = await_verdict(&folder, "cluster.toml has no `durability` line").done();
+    for said in [running.stderr(), folder.log("host-0"), folder.log("guest-0"), status] {
+        assert!(warns(&said), "{said}");
+    }
+
+    // The servers still run with the old file.
+    fs::write(&file, text).unwrap();
+    folder.set("durability", "\"process\"");
+    await_verdict(&folder, "servers 0, 1, 2 were started without a `durability` line");
+    interrupt(running);
+    let running = up(&folder);
+    let said = running.stderr() + &run(&folder, "status").done();
+    assert!(!said.contains("`durability`"), "{said}");
+    interrupt(running);
+}

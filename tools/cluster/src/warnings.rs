@@ -1,0 +1,94 @@
+//! Finds what needs the operator's attention although every server may take part: slow disks, full
+//! spaces, and a durability that nobody has chosen. Status reports go in. [`Warning`]s come out.
+
+use std::fmt;
+
+use coordination::usage::Usage;
+use guest_replica::SLOW_WRITE_MS;
+use protocol::messages::Status;
+use shared_registers::advice::SET_DURABILITY;
+use shared_registers::limits::SLOW_SYNC_MS;
+
+use crate::health::{StatusReport, counter, is_set};
+use crate::usage;
+
+/// A space is reported from this percentage on. `packaging/monitoring/alerts.yml` has the same.
+const NEARLY_FULL: u64 = 80;
+/// How many spaces get a warning: the fullest.
+const SPACES_NAMED: usize = 8;
+
+/// Something that needs attention.
+#[derive(Debug)]
+pub(crate) struct Warning {
+    /// A clause for the verdict.
+    pub(crate) what: String,
+    /// The details, and what to do.
+    advice: String,
+}
+
+impl fmt::Display for Warning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.what, self.advice)
+    }
+}
+
+/// All warnings. `durability_unset` is about the local `cluster.toml`; each server reports its own.
+pub(crate) fn find(reports: &[StatusReport], durability_unset: bool) -> Vec<Warning> {
+    let answers =
+        || reports.iter().enumerate().filter_map(|(id, got)| Some((id, got.as_ref().ok()?)));
+    let mut all = Vec::from_iter(answers().filter_map(|(id, status)| slow_disk(id, status)));
+    let spaces = usage::spaces(reports);
+    all.extend(spaces.iter().filter_map(|(name, usage)| full(name, usage)).take(SPACES_NAMED));
+    if let Some(fill) = usage::service(reports).filter(|fill| fill.percent() >= NEARLY_FULL) {
+        let what = format!("the coordination service is {}% full", fill.percent());
+        let advice = "its limit is fixed; delete entries or spaces".to_owned();
+        all.push(Warning { what, advice });
+    }
+    let unset = answers().filter(|(_, status)| is_set(status, "durability_unset"));
+    let what = match &Vec::from_iter(unset.map(|(id, _)| id.to_string()))[..] {
+        _ if durability_unset => "cluster.toml has no `durability` line".to_owned(),
+        [] => return all,
+        [id] => format!("server {id} was started without a `durability` line"),
+        ids => format!("servers {} were started without a `durability` line", ids.join(", ")),
+    };
+    all.push(Warning { what, advice: SET_DURABILITY.to_owned() });
+    all
+}
+
+fn slow_disk(id: usize, status: &Status) -> Option<Warning> {
+    let operations = [
+        ("host_sync_ms", SLOW_SYNC_MS, "a sync of its host"),
+        ("snapshot_write_ms", SLOW_WRITE_MS, "a write of its guest's snapshots"),
+    ];
+    let slow = operations.into_iter().filter_map(|(name, slow, what)| {
+        let ms = counter(status, name).filter(|ms| *ms >= slow)?;
+        Some(format!("{what} has taken {ms} ms"))
+    });
+    let slow = Vec::from_iter(slow);
+    (!slow.is_empty()).then(|| Warning {
+        what: format!("the disk of server {id} is slow"),
+        advice: format!("{}; check the disk, and what else writes to it", slow.join(", and ")),
+    })
+}
+
+fn full(name: &str, usage: &Usage) -> Option<Warning> {
+    let percent = Some(usage.urgency()).filter(|percent| *percent >= NEARLY_FULL)?;
+    let (what, fill, flag) = if usage.space.percent() == percent {
+        ("the space", usage.space, "--bytes")
+    } else {
+        ("one client's share of the space", usage.share, "--per-client")
+    };
+    // A valid name needs no quotes, but may look like a flag.
+    let command = if name.starts_with('-') {
+        format!("difato space change --client 0 {flag} SIZE -- {name}")
+    } else {
+        format!("difato space change {name} --client 0 {flag} SIZE")
+    };
+    Some(Warning {
+        what: format!("{what} {name:?} is {percent}% full"),
+        advice: format!(
+            "it holds {} of {} bytes; delete entries, or enlarge it with `{command}`",
+            fill.used, fill.limit
+        ),
+    })
+}
