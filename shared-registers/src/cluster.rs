@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! DIR/cluster.toml            the same for everyone, no secrets
+//! DIR/server.toml             the settings of this machine's server, if there are any
 //! DIR/keys/host-0.key ...     link keys and request keys of a host, clients' public keys
 //! DIR/keys/guest-0.key ...    reply keys and forwarding keys of a guest, clients' public keys
 //! DIR/keys/client-0.key ...   request keys, reply keys and signing key of a client
@@ -10,6 +11,7 @@
 //! DIR/keys/operator.key       for `difato status`
 //! DIR/registers/0/read|write  the two register files of server 0
 //! DIR/registers/0/fresh       marks a server that has never started
+//! DIR/registers/0/tags        the key of its record tags
 //! DIR/retired.toml            servers that are gone for good, if there are any
 //! DIR/snapshots/0/            the snapshots of guest 0
 //! DIR/run/bell-0              its doorbell socket
@@ -18,6 +20,7 @@
 
 mod key_file;
 pub mod names;
+mod server;
 mod text;
 
 use std::fs;
@@ -34,6 +37,7 @@ use crate::layout::{Geometry, is_retired};
 use crate::limits::{MAX_CLIENTS, MAX_PAYLOAD_BYTES, MAX_SERVERS, RegisterLimits};
 
 pub use key_file::{load_keys, parse_keys};
+pub use server::ServerSettings;
 pub use text::decode;
 
 /// A client waits at most 16 times `resend_ms` before it resends a request. A server treats a
@@ -500,6 +504,16 @@ impl Paths {
     /// both missing, the files were lost.
     pub fn fresh(&self, id: ServerId) -> PathBuf {
         self.registers(id).join("fresh")
+    }
+
+    /// The key of a host's record tags (T2).
+    pub fn tags(&self, id: ServerId) -> PathBuf {
+        self.registers(id).join("tags")
+    }
+
+    /// The settings that concern one server alone.
+    pub fn server_toml(&self) -> PathBuf {
+        self.0.join("server.toml")
     }
 
     /// The list of retired servers.

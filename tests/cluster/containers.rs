@@ -109,6 +109,10 @@ fn a_user_without_a_name_creates_runs_and_changes_a_cluster_on_a_volume() {
     container(&folder, "chown 0 v/cluster.toml").run().done();
     command("server move --dir v --id 2 --payload localhost:7000").run().done();
     command("retire --dir v --id 2").run().done();
+
+    let again = "mv v/backup .; rm -r v; volume; exec $user restore backup --dir v";
+    container(&folder, again).run().done();
+    assert!(folder.beside().join("v/server.toml").exists());
 }
 
 #[test]

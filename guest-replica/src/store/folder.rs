@@ -123,7 +123,12 @@ impl Files for Folder {
 
     fn sync(&self) -> io::Result<()> {
         // Sync the ancestors too, because both this folder and its parent may be new.
-        self.path.ancestors().take(3).try_for_each(sync_folder)
+        sync_folder(&self.path)?;
+        self.path.ancestors().skip(1).take(2).try_for_each(|above| match sync_folder(above) {
+            // If this user cannot read it, this guest did not create it.
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
+            synced => synced,
+        })
     }
 
     fn remedy(&self) -> &'static str {

@@ -40,6 +40,7 @@ use zeroize::Zeroizing;
 use crate::error::bad_input;
 use crate::files::sync_all;
 use crate::init::args::{ApplicationName, InitArgs};
+use crate::server_settings;
 use crate::shell::quote_path;
 use crate::{addresses, new_folder, output};
 
@@ -86,7 +87,6 @@ const EXPLANATION: &str = "\
 #                     If more lose power at once, about the last second can be lost.
 #                     `disk`: also a power failure of all servers. Records are synced before the
 #                     client gets a reply, which adds the latency of the disk.
-#                     In both modes, a host that lost power recovers from all other hosts.
 # client_rate         Requests per second that a guest reads from one client. Further requests
 #                     wait in the connection. 0 means no limit.
 #
@@ -170,6 +170,7 @@ fn summary(dir: &Path, cluster: &Cluster) -> String {
     let mut text = format!(
         "Made a cluster of {n} servers (f = {}) for {clients} clients, application {}:\n\
          \x20 {at}/cluster.toml  addresses, time-outs and limits, explained there\n\
+         \x20 {at}/server.toml   what each server may set for itself\n\
          \x20 {at}/keys/         a file for each host, guest and client, and the operator's\n",
         cluster.f, cluster.application
     );
@@ -184,8 +185,8 @@ fn summary(dir: &Path, cluster: &Cluster) -> String {
     let (at, commands) = (quote_path(dir), first_commands(dir, cluster));
     if addresses::span_machines(&cluster.servers) {
         return format!(
-            "{text}Next, copy cluster.toml, keys/host-I.key, keys/guest-I.key and registers/I to \
-             the machine of\neach server I, and run there:\n\
+            "{text}Next, copy cluster.toml, server.toml, keys/host-I.key, keys/guest-I.key and \
+             registers/I to the machine of\neach server I, and run there:\n\
              \x20 difato host-agent --dir {at} --id I\n\
              \x20 difato guest-replica --dir {at} --id I\n\
              and then, with cluster.toml and a client's key file,\n{commands}"
@@ -297,6 +298,7 @@ fn write_all(paths: &Paths, cluster: &Cluster, signing: &[Secret]) -> Result<()>
         if cluster.application == coordination::NAME { COORDINATION_EXPLANATION } else { "" };
     fs::write(&path, format!("{EXPLANATION}{more}{description}"))
         .with_context(|| format!("cannot write {}", path.display()))?;
+    server_settings::write_new(paths).context("cannot write server.toml")?;
     DirBuilder::new().mode(0o700).create(paths.keys()).context("cannot create the keys folder")?;
     let (n, clients) = (cluster.n(), cluster.clients as usize);
     let orders = secret_table(n, clients)?;

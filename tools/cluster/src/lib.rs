@@ -49,6 +49,7 @@ pub mod registers;
 pub mod retire;
 pub mod send;
 pub mod server;
+mod server_settings;
 pub mod session;
 mod shell;
 pub mod status;

@@ -1,13 +1,12 @@
 //! `difato restore`: a backup goes in, and the folder of a new cluster with its state comes out.
 //!
-//! The whole backup is verified first. The files are written to a hidden sibling folder, which is
-//! then renamed. The keys stay the same: every MAC and signature covers the cluster id, so nothing
-//! from the old cluster is valid in the new one.
+//! The whole backup is verified first. The keys stay the same: every MAC and signature covers the
+//! cluster id, so nothing from the old cluster is valid in the new one.
 
-use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
-use std::io::{self, ErrorKind, Write};
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, Write};
 use std::net::SocketAddr;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
 use anyhow::{Result, anyhow};
@@ -21,23 +20,16 @@ use shared_registers::ids::{Micros, ServerId};
 
 use super::archive::{Archive, DAMAGED, Format};
 use super::limits::CLOCK_SKEW;
-use super::{
-    CLIENTS, cannot_create, date, exists, finish_despite_signals, now, parent_of, read_file,
-    stores, sync_parent,
-};
+use super::{CLIENTS, cannot_create, date, finish_despite_signals, now, read_file, stores};
 use crate::backup::args::{Guests, RestoreArgs};
 use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
 use crate::files::sync_all;
-use crate::{output, shell};
+use crate::{addresses, new_folder, output, server_settings, shell};
 
 /// Runs `difato restore`.
 pub fn run(args: &RestoreArgs) -> Result<()> {
-    let is_empty = fs::read_dir(&args.dir).is_ok_and(|mut entries| entries.next().is_none());
-    if args.dir.symlink_metadata().is_ok() && !is_empty {
-        return Err(exists(&args.dir));
-    }
-    let parent = parent_of(&args.dir)?;
+    new_folder::check_unused(&args.dir)?;
     let refused = |why: &str| bad_input(format!("cannot restore {}: {why}", args.file.display()));
     let mut archive = read(&args.file).map_err(|error| refused(&error.to_string()))?;
     let time = now();
@@ -53,20 +45,10 @@ pub fn run(args: &RestoreArgs) -> Result<()> {
     archive.snapshot = restored.map_err(|_| refused(DAMAGED))?;
     archive.header.guests = args.guests.unwrap_or(archive.header.guests);
     finish_despite_signals()?;
-    let create = || {
-        let private = Permissions::from_mode(0o700);
-        let mut builder = tempfile::Builder::new();
-        let folder = builder.prefix(".difato-restore-").permissions(private).tempdir_in(parent)?;
-        write_all(&Paths::new(folder.path()), &cluster, &archive, time)?;
-        // A rename can replace only an empty folder.
-        fs::rename(folder.path(), &args.dir)?;
-        let _ = folder.keep();
-        sync_parent(parent)
-    };
-    create().map_err(|error| match error.kind() {
-        ErrorKind::DirectoryNotEmpty | ErrorKind::NotADirectory => exists(&args.dir),
-        _ => cannot_create(&args.dir, &error),
+    new_folder::create(&args.dir, |paths| {
+        write_all(paths, &cluster, &archive, time).map_err(|error| cannot_create(&args.dir, &error))
     })?;
+    addresses::warnings(&cluster.servers).iter().for_each(|warning| output::eprint(warning));
     output::print(&summary(args, &cluster, &archive))
 }
 
@@ -118,6 +100,7 @@ fn write_all(paths: &Paths, cluster: &Cluster, archive: &Archive, time: Micros) 
     let folder = |path: &Path| DirBuilder::new().recursive(true).mode(0o700).create(path);
     let file = |path: &Path| OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
     fs::write(paths.cluster_toml(), config.as_bytes())?;
+    server_settings::write_new(paths)?;
     header.clients.iter().try_for_each(|text| fs::write(paths.dir().join(CLIENTS), text))?;
     folder(&paths.keys())?;
     for (name, contents) in header.keys.iter().zip(key_contents) {
@@ -172,7 +155,7 @@ fn summary(args: &RestoreArgs, cluster: &Cluster, archive: &Archive) -> String {
     if header.clients.is_some() {
         text += "  Run `difato client apply` on each host, with the newest keys/clients.key.\n";
     }
-    let copy = "cluster.toml, registers/I and snapshots/I";
+    let copy = "cluster.toml, server.toml, registers/I and snapshots/I";
     match header.guests {
         Guests::Vm => format!("{text}  Copy {copy}.disk to each host I, and start it."),
         Guests::Process => format!(

@@ -1,0 +1,22 @@
+//! Writes the `server.toml` of a new or restored cluster.
+
+use std::{fs, io};
+
+use shared_registers::cluster::Paths;
+
+const NEW: &str = "\
+# Settings of the DifATo server on this machine. Copy this file to each host. Hosts may differ.
+# After a change, restart the host agent. See docs/configuration.md.
+
+# Follow each stored record with a tag, so that a start notices any damage from a power failure.
+record_tags = true
+
+# With durability `disk`: sync each record before it counts, not only while another server is away.
+# The cluster then also continues if all servers lose power and up to f never return. Each request
+# waits for two syncs instead of one.
+always_sync_first = false
+";
+
+pub(crate) fn write_new(paths: &Paths) -> io::Result<()> {
+    fs::write(paths.server_toml(), NEW)
+}
