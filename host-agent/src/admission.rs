@@ -11,7 +11,7 @@ use shared_registers::host_side::{Counter, Frame};
 use shared_registers::ids::{Micros, Seq, ServerId, Term};
 use shared_registers::layout::{DropReason, Geometry};
 use shared_registers::limits::MAX_PATH;
-use shared_registers::order::{self, OrderKey, OrderView, Proof};
+use shared_registers::order::{self, OrderKey, OrderView, Proof, TICK};
 use shared_registers::record::{Body, Record, Stamp};
 
 /// The host's state when it checks a frame.
@@ -167,6 +167,11 @@ impl Admission {
     }
 
     fn check_order(&self, order: &OrderView<'_>, root: &Digest, known: bool) -> Checked {
+        // L3: a tick says nothing in any client's name.
+        if order.payload.is_empty() && (order.id == TICK || broken(Canary::L3AnyEmpty)) {
+            let named = order.digest == order::digest(&self.cluster, order.id, &[]);
+            return if named { Ok(()) } else { Err(DropReason::OrderMac) };
+        }
         let key = self.keys.get(order.id.client.index()).and_then(Option::as_ref);
         let key = key.ok_or(DropReason::UnknownClient)?;
         if order.payload.len() > self.max_payload_bytes {

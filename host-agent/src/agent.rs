@@ -29,7 +29,7 @@ use nix::sys::epoll::{EpollEvent, EpollFlags, EpollTimeout};
 use nix::sys::signalfd::SignalFd;
 use nix::time::ClockId;
 use shared_registers::advice::unset_durability;
-use shared_registers::cluster::{Cluster, Paths, names};
+use shared_registers::cluster::{Cluster, Paths, ServerSettings, names};
 use shared_registers::ids::{Micros, ServerId};
 use shared_registers::layout::read;
 use shared_registers::words::explain_bus_errors;
@@ -38,7 +38,7 @@ use self::doorbell::Bell;
 pub use self::error::AgentError;
 use self::error::system;
 use self::leftovers::Leftovers;
-use self::startup::{block_signals, listen, load_host_keys, net_config};
+use self::startup::{apply_settings, block_signals, listen, load_host_keys, net_config};
 use crate::clients::{self, ClientFile, Stamp, has_changed};
 use crate::files;
 use crate::host::{Host, HostConfig, Input, Now, PeerFault};
@@ -67,6 +67,7 @@ pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), Ag
     has_changed(&paths.cluster_toml(), &mut cluster_stamp);
     let mut cluster = Cluster::load(&paths)?;
     let (me, addresses) = cluster.server(options.id)?;
+    let settings = ServerSettings::load(&paths)?;
     let (order_keys, links) = load_host_keys(&paths.host_keys(me), &cluster, me)?;
     let (path, key) = (paths.host_keys(me).with_extension("clients"), order_keys[0].shared.clone());
     let mut clients = ClientFile { path, key, stamp: None, version: 0 };
@@ -87,7 +88,8 @@ pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), Ag
         log(Level::Error, &warning);
     }
     let leftovers = Leftovers::find(&paths, cluster.geometry(me));
-    let opened = files::open(&paths, cluster.geometry(me), cluster.limits.durability)?;
+    let durability = cluster.limits.durability;
+    let opened = files::open(&paths, cluster.geometry(me), durability, settings.record_tags)?;
     let (start, exchange) = (Instant::now(), Micros::from_ms(cluster.timing.exchange_ms));
     let config = HostConfig { order_keys, exchange, lease_clock: cluster.lease_clock };
     let mut host = Host::new(config, opened.registers, now(start));
@@ -97,6 +99,7 @@ pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), Ag
     let (held, lost_at) = (host.registers().copied(me), host.registers().header(read::LOST_AT));
     let started = format!("host agent {me} started: listens on {address}, holds {held} records");
     log(Level::Info, &format!("{started} of its own stream"));
+    apply_settings(settings, &mut host, &paths, log);
     if let Some(wrong) = opened.wrong {
         let path = paths.read_file(me);
         log(

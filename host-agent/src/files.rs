@@ -23,7 +23,7 @@ use nix::fcntl::{FallocateFlags, Flock, FlockArg, fallocate};
 use nix::sys::statvfs::fstatvfs;
 use shared_registers::cluster::{Durability, Paths};
 use shared_registers::crypto::Digest;
-use shared_registers::host_side::HostRegisters;
+use shared_registers::host_side::{HostRegisters, Tags};
 use shared_registers::ids::ServerId;
 use shared_registers::layout::{Geometry, HEADER_BYTES, LayoutError, SET, SYNC_FAILED, read};
 use shared_registers::words::{MappedReadOnly, MappedReadWrite, Words};
@@ -33,6 +33,7 @@ use crate::limits::{
     LOCK_RETRY_MS, LOCK_TRIES, LOCK_TRIES_AT_END, RESERVE_STEP_BYTES, WRITTEN_BYTES,
 };
 use crate::net::{Level, Log};
+use crate::tags;
 use crate::timed::TimedFile;
 
 /// The registers as a process maps them.
@@ -72,6 +73,7 @@ pub(crate) fn close(registers: &MappedRegisters, read: &File) -> io::Result<()> 
     read.sync_all().inspect_err(|error| registers.fail(error))?;
     // The next agent may be of an older release.
     registers.set_header(read::TAKES_PATHS, 0);
+    registers.set_header(read::TAKES_TICKS, 0);
     registers.set_header(read::CLEAN, SET);
     read.sync_all()
 }
@@ -90,6 +92,7 @@ pub(crate) fn open(
     paths: &Paths,
     geometry: Geometry,
     durability: Durability,
+    record_tags: bool,
 ) -> Result<Opened, AgentError> {
     let durable = durability == Durability::Disk;
     let path = paths.write_file(geometry.server);
@@ -102,14 +105,16 @@ pub(crate) fn open(
     let boot = boot_id().map_err(AgentError::file(Path::new(BOOT_ID)))?;
     let (read, fresh) = (paths.read_file(geometry.server), paths.fresh(geometry.server));
     let exists = |path: &Path| path.try_exists().map_err(AgentError::file(path));
+    let tags_file = paths.tags(geometry.server);
+    let tags = tags::load(&tags_file, geometry.n).map_err(AgentError::file(&tags_file))?;
     let opened = match (exists(&read)?, exists(&fresh)?) {
-        (true, _) => reopen(&read, geometry, write, (boot, durable))?,
+        (true, _) => reopen(&read, geometry, write, (boot, durable), tags.clone())?,
         (false, true) => Ok(create(&read, geometry, write()?, (boot, durable))?),
         (false, false) => Err("is missing".to_owned()),
     };
     let mut opened = match opened {
         Ok(opened) => opened,
-        Err(wrong) => recover(&read, geometry, write()?, (boot, durable), wrong)?,
+        Err(wrong) => recover(&read, geometry, write()?, (boot, durable), tags, wrong)?,
     };
     // What was found counts as synced from here on, and discarded records must not reappear. Linux
     // reports a write error only once, so the next start must learn of it from the file.
@@ -118,6 +123,8 @@ pub(crate) fn open(
         opened.registers.set_header(read::RECOVERING, SYNC_FAILED);
     }
     synced.map_err(AgentError::file(&read))?;
+    tags::switch(&tags_file, record_tags, &mut opened.registers, &opened.read)
+        .map_err(AgentError::file(&tags_file))?;
     // Set the mark after the file's contents and before anything new is exposed. The next start
     // after a reboot relies on this mark and on the file's directory entry.
     opened.registers = opened.registers.durable(durable);
@@ -227,6 +234,7 @@ fn reopen(
     geometry: Geometry,
     write: impl FnOnce() -> Result<MappedReadOnly, AgentError>,
     (boot, durable): (u64, bool),
+    tags: Option<Tags>,
 ) -> Result<Result<Opened, String>, AgentError> {
     let read = open_file(path).map_err(AgentError::file(path))?;
     let actual = read.metadata().map_err(AgentError::file(path))?.len();
@@ -244,7 +252,7 @@ fn reopen(
     }
     reserve(&read, geometry.read_bytes()).map_err(AgentError::file(path))?;
     let words = map(&read, durable).map_err(AgentError::file(path))?;
-    let registers = match HostRegisters::reopen(geometry, words, write()?) {
+    let mut registers = match HostRegisters::reopen_tagged(geometry, words, write()?, tags) {
         Ok(registers) => registers,
         Err(why) => return Ok(Err(why.to_string())),
     };
@@ -254,8 +262,7 @@ fn reopen(
         let why = "was in use when the machine went down, so its last records may be lost";
         return Ok(Err(why.to_owned()));
     }
-    registers.set_header(read::CLEAN, 0);
-    registers.set_header(read::BOOT, boot);
+    registers.begin_use(boot);
     Ok(Ok(Opened { registers, read, wrong: None }))
 }
 
@@ -264,6 +271,7 @@ fn recover(
     geometry: Geometry,
     write: MappedReadOnly,
     (boot, durable): (u64, bool),
+    tags: Option<Tags>,
     wrong: String,
 ) -> Result<Opened, AgentError> {
     let open = || {
@@ -284,9 +292,9 @@ fn recover(
             the disk, then remove the folder that the file is in";
         return Err(AgentError::file(path)(io::Error::other(why)));
     }
-    let registers = HostRegisters::recover(geometry, words, write)
+    let mut registers = HostRegisters::recover_tagged(geometry, words, write, tags)
         .map_err(|why| AgentError::registers(path, why.into()))?;
-    registers.set_header(read::BOOT, boot);
+    registers.begin_use(boot);
     Ok(Opened { registers, read, wrong: Some(wrong) })
 }
 

@@ -6,6 +6,8 @@
 //! each peer's outgoing frames from [`Host::next_frame`], one at a time, while the link has room.
 //! The registers are the only queue of records.
 
+mod syncing;
+
 use shared_registers::canary::{Canary, broken};
 use shared_registers::codec::Malformed;
 use shared_registers::host_side::{Counter, Frame, HostRegisters, StreamFull, Sync, Taken};
@@ -21,6 +23,7 @@ use crate::checkpoints::Checkpoints;
 use crate::limits::MAX_BYTES_PER_TURN;
 use crate::peers::{Jump, Lengths, Owed, OwnLengths, PeerFrame, Peers, RECORD};
 use crate::recovery::{Recovery, Step};
+use crate::sync_first::SyncFirst;
 
 /// The current time on each clock.
 #[derive(Clone, Copy, Debug, Default)]
@@ -123,6 +126,9 @@ pub struct Host<R: WordsMut, W: Words> {
     synced: Option<Checkpoint>,
     /// The checkpoint that was stable when the running sync began.
     syncing: Option<Checkpoint>,
+    /// Whether a background sync is running.
+    sync_runs: bool,
+    sync_first: SyncFirst,
     /// The guest's frames waited for a checkpoint, and it is stable.
     resumed: bool,
     /// What was published that a sleeping guest may act on.
@@ -150,10 +156,13 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             full: vec![false; n],
             synced: None,
             syncing: None,
+            sync_runs: false,
+            sync_first: SyncFirst::new(),
             resumed: false,
             news: News::ALL,
         };
         this.registers.set_stream_full(false);
+        this.registers.set_header(read::TAKES_TICKS, 1);
         // What is here was exposed and counted before, or could have been.
         this.registers.expose();
         this.checkpoints.scan(&this.registers);
@@ -180,20 +189,12 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             }
             Input::PeerFrame(peer, bytes) => return self.on_peer_frame(now, peer, bytes),
             Input::AtDoorbell(here) => self.peers.set_guest_absent(!here),
-            Input::Tick => {
-                self.check_sync_mode();
-                self.peers.announce();
-            }
+            Input::Tick => self.peers.announce(),
             Input::Greet => {
                 self.registers.reset_sync_mode();
                 self.reclaim();
             }
-            Input::Synced(sync) => {
-                self.registers.end_sync(&sync);
-                self.release(self.syncing.clone());
-                self.news |= News::ELSE;
-                self.resume_full_streams();
-            }
+            Input::Synced(sync) => self.end_sync(now, &sync),
             Input::Floor(server, floor) => {
                 match &mut self.recovery {
                     None => self.raise_floor(server, floor)?,
@@ -205,6 +206,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
                 self.advance_recovery();
             }
         }
+        self.check_sync_mode(now);
         self.publish_hints(now);
         Ok(self.take_resumed())
     }
@@ -273,35 +275,11 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         !self.guest_must_wait() && (self.deferred.is_some() || self.registers.has_frames())
     }
 
-    /// R9: exposes the records that waited for a sync, once the guest has agreed to hold back its
-    /// own replies until they are synced.
-    fn check_sync_mode(&mut self) {
-        if self.registers.poll_opt_in() {
-            self.expose();
-        }
-    }
-
-    /// R6, durability `disk`: syncs all pending records at once, before any is exposed or sent.
-    fn commit(&mut self) {
-        if self.registers.commit() {
-            self.expose();
-            self.advance_recovery();
-        }
-    }
-
-    /// Begins a background sync of the read file. Call it periodically, and at once when the host
-    /// [wants one](HostRegisters::wants_sync). Do not call it if the host [syncs
-    /// first](HostRegisters::syncs_first).
-    pub fn begin_sync(&mut self) -> Sync {
-        self.syncing = self.checkpoints.stable().cloned();
-        self.registers.begin_sync()
-    }
-
     /// Whether guest frames must wait, because the ring is full until the next stable checkpoint
-    /// (R7) or because the end of the stream is unknown (R6).
+    /// (R7) or because the end of the stream is unknown (R6, R10).
     fn guest_must_wait(&self) -> bool {
         let recovers = self.recovery.is_some() && !broken(Canary::R6Early);
-        self.full[self.me.index()] || recovers
+        self.full[self.me.index()] || recovers || self.is_unconfirmed()
     }
 
     /// R6: during recovery, a bit mask of the hosts that this one waits for.
@@ -337,7 +315,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         if self.guest_must_wait() {
             return Turn::default();
         }
-        self.check_sync_mode();
+        self.check_sync_mode(now);
         let mut bytes = 0;
         for _ in 0..MAX_FRAMES_PER_TURN {
             if bytes > MAX_BYTES_PER_TURN {
@@ -413,6 +391,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
                 record.body = again.as_deref().unwrap_or(record.body);
                 self.bytes.clear();
                 Record::encode(&record.stamp, record.body, &mut self.bytes);
+                self.registers.check_room_with_tags(self.bytes.len())?;
                 self.registers.append(&record, &self.bytes)?;
                 if timed || record.change().is_some() {
                     self.proposed_at = timed.then_some(now.raw);
@@ -466,6 +445,11 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         let (theirs, ours) = (Seq(said.counts[self.me.index()]), self.registers.copied(self.me));
         let floor = self.registers.floor(peer);
         let lives = self.peers.note_incarnation(peer, said, floor);
+        // A retired host that comes back with its old files may hold what this one lost since.
+        let lacks_records = theirs > ours && said.floors[peer.index()] >= floor;
+        if lacks_records && self.is_unconfirmed() {
+            self.recover_after_all();
+        }
         match &mut self.recovery {
             Some(recovery) => {
                 let before = recovery.knows_floors();
@@ -474,10 +458,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
                     self.peers.announce();
                 }
             }
-            // A retired host that comes back with its old files may hold what this one lost since.
-            None if theirs > ours && said.floors[peer.index()] >= floor => {
-                return Err(PeerFault::Rollback { theirs, ours });
-            }
+            None if lacks_records => return Err(PeerFault::Rollback { theirs, ours }),
             None => {}
         }
         self.apply_retirements()?;
@@ -491,6 +472,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             }
         }
         self.advance_recovery();
+        self.confirm_stream();
+        self.check_sync_mode(now);
         Ok(self.take_resumed())
     }
 
@@ -506,14 +489,18 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         }
         // What was appended and not synced yet counts first.
         self.commit();
-        // R6: an answer counts exposed records only. No other lost record may be accepted later.
-        for writer in self.registers.forget_unexposed() {
-            self.peers.refuse(writer);
-        }
+        self.forget_unexposed();
         // The floor is synced before it is announced. That sync also covers the forgotten records.
         self.registers.set_floor(server, floor);
         self.peers.announce();
         Ok(())
+    }
+
+    /// R6: an answer counts exposed records only. No other lost record may be accepted later.
+    fn forget_unexposed(&mut self) {
+        for writer in self.registers.forget_unexposed() {
+            self.peers.refuse(writer);
+        }
     }
 
     /// R6: applies the operator's retirements, once the host can tell whether they are current.

@@ -20,10 +20,12 @@
 //! | `clients` | K2: follows changes of the clients' keys |
 //! | `peers` | R5 and R8: what each peer has, and what it is owed |
 //! | `recovery` | R6: finds the end of the host's stream after data loss |
+//! | `sync_first` | R10: when each record is synced before it counts |
 //! | [`agent`] | the process: one thread, one epoll loop around [`Host`] |
 //! | `net` | its links on the trusted network |
 //! | `files` | creates, reopens or recovers the register files |
 //! | `syncs`, `timed` | syncs the read file in the background; reports slow syncs |
+//! | `tags` | T2: the file with the key of the record tags |
 //! | `limits` | the named bounds |
 //!
 //! Input from the guest or the network is untrusted. Bad input is counted and dropped. It never
@@ -41,7 +43,9 @@ mod limits;
 mod net;
 mod peers;
 mod recovery;
+mod sync_first;
 mod syncs;
+mod tags;
 mod timed;
 
 pub use agent::{AgentError, Options, run};

@@ -51,6 +51,12 @@ pub(crate) const PORT_TRIES: u32 = 6;
 pub(crate) const TRIES_PER_LINE: u32 = 10;
 /// Interval at which a recovering host logs the hosts that it waits for.
 pub(crate) const RECOVERY_LOG_MS: u64 = 5_000;
+/// R10: a peer that is silent for this long, and for [`SILENT_EXCHANGES`], may be dead.
+pub(crate) const SILENT_MS: u64 = 200;
+/// See [`SILENT_MS`].
+pub(crate) const SILENT_EXCHANGES: u64 = 4;
+/// R10: a host syncs first for this long after a peer's failure has ended.
+pub(crate) const SYNC_FIRST_MS: u64 = 10_000;
 /// Interval between two looks at `keys/host-I.clients`.
 pub(crate) const CLIENTS_POLL_MS: u64 = 100;
 /// Interval between two reads of `retired.toml`.

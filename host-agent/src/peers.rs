@@ -40,7 +40,7 @@ use shared_registers::layout::LinkState;
 use shared_registers::limits::MAX_RECORDS;
 use shared_registers::record::Checkpoint;
 
-use crate::limits::MAX_INCARNATION;
+use crate::limits::{MAX_INCARNATION, SILENT_EXCHANGES, SILENT_MS};
 
 const LENGTHS: u8 = 1;
 /// First byte of a RECORD frame.
@@ -168,6 +168,15 @@ pub(crate) enum Owed {
     Jump,
 }
 
+/// R10: whether a peer could answer a recovery of this host.
+pub(crate) enum Presence {
+    Ready,
+    /// It has sent no LENGTHS since this host started.
+    NotHeardYet,
+    /// It has no link, is silent, or is recovering.
+    Failed,
+}
+
 /// A connection on which the peer's LENGTHS came.
 struct Session {
     /// Per stream, the records that the peer has or was sent on this connection. Only grows,
@@ -197,6 +206,8 @@ struct Peer {
     refused: u32,
     /// R6: the peer's incarnation on this connection, once it is known.
     incarnation: Option<u32>,
+    /// What its last LENGTHS said, on any connection.
+    recovering: Option<bool>,
     session: Option<Session>,
 }
 
@@ -218,6 +229,7 @@ impl Peers {
             owes_lengths: false,
             refused: 0,
             incarnation: None,
+            recovering: None,
             session: None,
         };
         Peers { me, exchange, deserted: false, peers: (0..n).map(peer).collect() }
@@ -298,6 +310,23 @@ impl Peers {
         (state, now.since(peer.heard))
     }
 
+    /// R10. Unlike the hints, this does not depend on any guest.
+    pub(crate) fn presence(&self, peer: ServerId, now: Micros) -> Presence {
+        let peer = &self.peers[peer.index()];
+        let patience = Micros::from_ms(SILENT_MS).max(Micros(SILENT_EXCHANGES * self.exchange.0));
+        let answers = peer.session.is_some() && now.since(peer.heard) < patience;
+        match peer.recovering {
+            None => Presence::NotHeardYet,
+            Some(false) if answers => Presence::Ready,
+            Some(_) => Presence::Failed,
+        }
+    }
+
+    /// How many peers have sent LENGTHS since this host started.
+    pub(crate) fn heard_from(&self) -> usize {
+        self.peers.iter().filter(|peer| peer.recovering.is_some()).count()
+    }
+
     /// Handles a peer's LENGTHS. `held` holds this host's record counts.
     pub(crate) fn lengths(
         &mut self,
@@ -308,6 +337,7 @@ impl Peers {
     ) {
         let (me, exchange) = (self.me.index(), self.exchange);
         self.peers[peer.index()].deserted = lengths.linked >> peer.index() & 1 == 1;
+        self.peers[peer.index()].recovering = Some(lengths.recovering);
         let session = self.peers[peer.index()].session.get_or_insert_with(|| Session {
             has: lengths.counts.clone(),
             upto: held.iter().map(|_| 0).collect(),

@@ -167,6 +167,34 @@ canaries! {
     OldLeaseReply,
     /// Coordination: a client collects once, whichever number the reply covers.
     CollectWithoutCover,
+    T1CrcOnly in host,
+    T1Unkeyed in host,
+    T1HeaderOnly in host,
+    T1StoredDigest in host,
+    T2Optional in host,
+    T3Room in host,
+    T4Reclaimed in host,
+    T4Unchecked in host,
+    T4OnlyNew in host,
+    T4StoredLast in host,
+    R10MarkEarly in host,
+    R10MarkUnsynced in host,
+    R10LeavesEarly in host,
+    R10CountsUnsynced in host,
+    R10EndsRecovery in host,
+    R10FullRing in host,
+    R10Restart in host,
+    L3AnyEmpty in host,
+    /// L3: a tick is a proposal without requests.
+    L3Empty,
+    /// L3: a tick takes an order number.
+    L3Numbered,
+    /// L3: a tick moves the lease clock by its period, and not by what the host has measured.
+    L3Period,
+    /// R10: a guest reads the synced counts before the records that it answers for.
+    R10CountsFirst,
+    /// R10: hosts retire a peer that does not answer. The simulator implements this one.
+    R10TimeOut,
 }
 
 #[cfg(not(feature = "canaries"))]

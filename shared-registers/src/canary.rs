@@ -59,6 +59,42 @@ pub enum Canary {
     ClockAcrossRestart,
     /// L1: a PROPOSE is stamped with a time that was read before its frame was copied.
     ClockBeforeFrame,
+    /// T1: a stored record is checked by its CRC alone.
+    T1CrcOnly,
+    /// T1: anybody can compute a tag.
+    T1Unkeyed,
+    /// T1: a tag covers only the header, and so the rest by its CRC.
+    T1HeaderOnly,
+    /// T1: a host that starts believes the digest beside a large payload.
+    T1StoredDigest,
+    /// T2: a record without a trailer passes.
+    T2Optional,
+    /// T3: a host without tags admits as much as its own ring holds.
+    T3Room,
+    /// T4: a host believes the count of reclaimed records.
+    T4Reclaimed,
+    /// T4: a host believes how much of the write file it has consumed.
+    T4Unchecked,
+    /// T4: the header has only the CRC of the new value of `CONSUMED`.
+    T4OnlyNew,
+    /// T4: the CRCs are stored after `CONSUMED`.
+    T4StoredLast,
+    /// R10: the mark is set before the first sync.
+    R10MarkEarly,
+    /// R10: the mark is not synced.
+    R10MarkUnsynced,
+    /// R10: records are exposed before the cleared mark is synced.
+    R10LeavesEarly,
+    /// R10: a marked host exposes and sends a record before it syncs.
+    R10CountsUnsynced,
+    /// R10: the mark ends a recovery that has begun.
+    R10EndsRecovery,
+    /// R10: a full ring is left waiting after the switch.
+    R10FullRing,
+    /// R10: a host that starts clears the mark although a peer is down.
+    R10Restart,
+    /// L3: a host takes every request without a payload for a tick.
+    L3AnyEmpty,
 }
 
 #[cfg(feature = "canaries")]

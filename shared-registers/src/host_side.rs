@@ -4,6 +4,7 @@
 
 mod streams;
 mod syncing;
+mod tags;
 
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
@@ -18,6 +19,7 @@ use crate::limits::MAX_ORDERS_PER_BATCH;
 use crate::words::{Doorbell, News, Words, WordsMut, padded};
 use streams::Stream;
 pub use syncing::Sync;
+pub use tags::{TRAILER_BYTES, Tags, Trailer};
 
 /// A host's counters. Each is a word of the read file, so that the guest can report it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -160,6 +162,7 @@ pub struct HostRegisters<R: WordsMut, W: Words> {
     begun: u64,
     /// R6: the start of a stream may have moved since the last background sync began.
     header_changed: bool,
+    tags: Option<Tags>,
 }
 
 impl<R: WordsMut, W: Words> HostRegisters<R, W> {
@@ -168,23 +171,42 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         geometry.format_read(&read);
         geometry.check_read(&read)?;
         geometry.check_write(&write)?;
-        Ok(Self::empty(geometry, read, write))
+        let mut this = Self::empty(geometry, read, write, None);
+        this.set_consumed(0);
+        Ok(this)
     }
 
     /// Reopens the read file of an earlier run in the same boot. Checks every record and ignores
     /// unpublished data. The caller restores the stable cut with [`Self::set_stable`].
     pub fn reopen(geometry: Geometry, read: R, write: W) -> Result<Self, ReopenError> {
+        Self::reopen_tagged(geometry, read, write, None)
+    }
+
+    /// Like [`Self::reopen`], and also checks the records against the `tags` of that run (T2).
+    pub fn reopen_tagged(
+        geometry: Geometry,
+        read: R,
+        write: W,
+        tags: Option<Tags>,
+    ) -> Result<Self, ReopenError> {
         geometry.check_read(&read)?;
         geometry.check_write(&write)?;
-        let mut this = Self::empty(geometry, read, write);
+        let mut this = Self::empty(geometry, read, write, tags);
         this.durable = this.header(read::DURABLE) == SET;
-        this.consumed = this.read.load(read::CONSUMED, Ordering::Relaxed) & !7;
-        // The guest reads this word too.
-        this.read.store(read::CONSUMED, this.consumed, Ordering::Relaxed);
         this.drops = this.read.load(read::DROPS, Ordering::Relaxed);
+        if this.durable && broken(Canary::R10EndsRecovery) {
+            this.set_header(read::RECOVERING, 0);
+        }
         if this.recovering() {
             return Err(ReopenError::Recovering);
         }
+        let (crc, crcs) = (crc_of(this.consumed), this.header(read::CONSUMED_CRCS));
+        let fits = crc == crcs >> 32 || crc == crcs & 0xffff_ffff || broken(Canary::T4Unchecked);
+        if this.kept_checks() && !fits {
+            return Err(ReopenError::Header);
+        }
+        // The guest reads this word too.
+        this.set_consumed(this.consumed & !7);
         let floors = ServerId::all(geometry.n).map(|server| this.valid_floor(server));
         let floors = floors.collect::<Option<Vec<u32>>>().ok_or(ReopenError::Header)?;
         if u64::from(floors[geometry.server.index()]) != this.header(read::INCARNATION) {
@@ -202,6 +224,16 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// ignore its records. Skips the frames in the write file, because they were written for a
     /// stream that may be lost. Both files must have the sizes given by `geometry`.
     pub fn recover(geometry: Geometry, read: R, write: W) -> Result<Self, LayoutError> {
+        Self::recover_tagged(geometry, read, write, None)
+    }
+
+    /// Like [`Self::recover`]. A record is intact only if it also fits the `tags` (T2).
+    pub fn recover_tagged(
+        geometry: Geometry,
+        read: R,
+        write: W,
+        tags: Option<Tags>,
+    ) -> Result<Self, LayoutError> {
         let floor = read.load(floor_word(geometry.server), Ordering::Relaxed);
         let retired = floor_from_word(floor).is_some_and(is_retired);
         if geometry.check_read(&read).is_err() || retired {
@@ -214,18 +246,9 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         }
         geometry.check_read(&read)?;
         geometry.check_write(&write)?;
-        let mut this = Self::empty(geometry, read, write);
-        // Set the flags before any other change. They warn the guest, and they restart the recovery
-        // if this process is killed.
+        let mut this = Self::empty(geometry, read, write, tags);
         this.durable = this.header(read::DURABLE) == SET;
-        this.read.store(read::CLEAN, 0, Ordering::Relaxed);
-        this.read.store(read::RECOVERING, SET, Ordering::Relaxed);
-        let others = ((1 << geometry.n) - 1) ^ (1 << geometry.server.0);
-        this.set_waits(others);
-        this.read.fence();
-        let head = this.write.load(write::HEAD, Ordering::Acquire) & !7;
-        this.consumed = head;
-        this.read.store(read::CONSUMED, head, Ordering::Relaxed);
+        this.begin_recovery();
         this.drops = this.read.load(read::DROPS, Ordering::Relaxed);
         for server in ServerId::all(geometry.n) {
             // A damaged floor is learned again from the other hosts.
@@ -236,6 +259,49 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         this.expose();
         this.forget_unexposed();
         Ok(this)
+    }
+
+    /// Marks the file as recovering, and skips the guest's frames. Do this before any other change:
+    /// the mark warns the guest, and it restarts the recovery if this process is killed.
+    pub fn begin_recovery(&mut self) {
+        self.read.store(read::CLEAN, 0, Ordering::Relaxed);
+        self.read.store(read::RECOVERING, SET, Ordering::Relaxed);
+        self.read.store(read::UNCONFIRMED, 0, Ordering::Relaxed);
+        self.set_waits(((1 << self.geometry.n) - 1) ^ (1 << self.geometry.server.0));
+        self.read.fence();
+        self.skip_frames();
+    }
+
+    /// Notes that the file is in use in this `boot` of the machine.
+    pub fn begin_use(&mut self, boot: u64) {
+        if self.header(read::BOOT) != boot && self.durable && !self.recovering() {
+            self.set_header(read::UNCONFIRMED, SET);
+            // The write file is never synced, so its frames may be torn.
+            self.skip_frames();
+        }
+        self.set_header(read::CLEAN, 0);
+        self.set_header(read::BOOT, boot);
+    }
+
+    fn skip_frames(&mut self) {
+        self.set_consumed(self.write.load(write::HEAD, Ordering::Acquire) & !7);
+    }
+
+    /// T4: stores the CRCs of both values first, so that a kill does not look like damage.
+    fn set_consumed(&mut self, consumed: u64) {
+        let old = std::mem::replace(&mut self.consumed, consumed);
+        let old = if broken(Canary::T4OnlyNew) { consumed } else { old };
+        if broken(Canary::T4StoredLast) {
+            self.read.store(read::CONSUMED, consumed, Ordering::Release);
+        }
+        let crcs = crc_of(old) << 32 | crc_of(consumed);
+        self.read.store(read::CONSUMED_CRCS, crcs, Ordering::Relaxed);
+        self.read.store(read::CONSUMED, consumed, Ordering::Release);
+    }
+
+    /// Whether the last host that used the file kept tags and CRCs, as far as it was told to.
+    fn kept_checks(&self) -> bool {
+        self.header(read::CHECKS_KEPT) >= self.header(read::SAYS_SYNCED).max(1)
     }
 
     /// Whether this host is recovering (R6).
@@ -295,14 +361,15 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         }
     }
 
-    fn empty(geometry: Geometry, read: R, write: W) -> Self {
+    fn empty(geometry: Geometry, read: R, write: W, tags: Option<Tags>) -> Self {
         let bell = Doorbell::resume(&read, read::HOST_NAP);
-        HostRegisters {
+        let consumed = read.load(read::CONSUMED, Ordering::Relaxed);
+        let this = HostRegisters {
             streams: (0..geometry.n).map(|_| Stream::empty(0, 0, None)).collect(),
             geometry,
             read,
             write,
-            consumed: 0,
+            consumed,
             taking: 0,
             bad_head: None,
             drops: 0,
@@ -315,7 +382,9 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             starved: false,
             begun: 0,
             header_changed: false,
-        }
+            tags: None,
+        };
+        HostRegisters { tags: tags.filter(|_| this.kept_checks()), ..this }
     }
 
     /// The owner and the sizes of the files.
@@ -345,8 +414,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         let max = FRAME_HEADER_BYTES - 8 + self.geometry.limits.max_body_bytes();
         let fits = (FRAME_HEADER_BYTES - 8..=max).contains(&len) && 8 + padded(len) <= waiting;
         if first >> 32 != FRAME_MAGIC >> 32 || !fits {
-            self.consumed = head;
-            self.read.store(read::CONSUMED, self.consumed, Ordering::Release);
+            self.set_consumed(head);
             return Taken::Garbage;
         }
         // Read the frame once and use only the copy, because the guest can change the file.
@@ -376,8 +444,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
 
     /// Removes the frame that [`Self::take`] returned from the write file.
     pub fn consume(&mut self) {
-        self.consumed = self.consumed.wrapping_add(std::mem::take(&mut self.taking));
-        self.read.store(read::CONSUMED, self.consumed, Ordering::Release);
+        let taken = std::mem::take(&mut self.taking);
+        self.set_consumed(self.consumed.wrapping_add(taken));
     }
 
     /// Notifies the guest that its frame for record `seq` was dropped. `orders` holds the indexes
@@ -421,9 +489,10 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
 
     /// Stores one of the header words that the agent manages.
     pub fn set_header(&self, which: usize, value: u64) {
-        use read::{BOOT, CLEAN, CLIENT_SLOTS, DURABLE, RECOVERING, TAKES_PATHS};
-        let open = [BOOT, CLEAN, DURABLE, RECOVERING, CLIENT_SLOTS, TAKES_PATHS];
-        assert!(open.contains(&which), "callers may not set this header word");
+        let marks = [read::BOOT, read::CLEAN, read::DURABLE, read::RECOVERING, read::UNCONFIRMED];
+        let offers = [read::CLIENT_SLOTS, read::TAKES_PATHS, read::TAKES_TICKS];
+        let open = marks.contains(&which) || offers.contains(&which);
+        assert!(open, "callers may not set this header word");
         self.read.store(which, value, Ordering::Release);
     }
 
@@ -471,6 +540,10 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     pub fn must_ring(&mut self, news: News) -> bool {
         self.bell.must_ring(&self.write, write::GUEST_NAP, news)
     }
+}
+
+fn crc_of(word: u64) -> u64 {
+    crc32fast::hash(&word.to_le_bytes()).into()
 }
 
 #[cfg(test)]

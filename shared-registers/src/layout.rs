@@ -50,8 +50,7 @@ pub mod read {
     pub const RECOVERING: usize = 11;
     /// One bit per host that the recovery waits for.
     pub const WAITS: usize = 12;
-    /// [`super::SET`] while records count only once they are synced (R6). With durability `disk`,
-    /// it is set until the guest opts in to holding its replies instead (R9).
+    /// [`super::SET`] while records count only once they are synced (R10).
     pub const DURABLE: usize = 13;
     /// Nonzero if the host publishes [synced counts](super::Geometry::synced_word) (R9). The value
     /// changes with each guest connection, and is odd with durability `disk`. A guest that
@@ -71,12 +70,21 @@ pub mod read {
     pub const CLIENT_SLOTS: usize = 19;
     /// 1 if the host admits requests that share a signature (section 7).
     pub const TAKES_PATHS: usize = 20;
+    /// 1 if the host admits ticks (L3).
+    pub const TAKES_TICKS: usize = 21;
+    /// T4: the CRCs of the previous and the present value of [`CONSUMED`], in one sector with it.
+    pub const CONSUMED_CRCS: usize = 22;
+    /// A copy of [`SAYS_SYNCED`]. It is lower if an earlier release has used the file since, which
+    /// keeps neither tags nor [`CONSUMED_CRCS`].
+    pub const CHECKS_KEPT: usize = 23;
     /// The number of drops so far that the guest must acknowledge. Each overwrites the last notice.
     pub const DROPS: usize = 24;
     /// The notice: which frame (the stream position that it would have had).
     pub const DROP_SEQ: usize = 25;
     /// The notice: a [`super::DropReason`].
     pub const DROP_REASON: usize = 26;
+    /// R10: [`super::SET`] from a reboot with [`DURABLE`] until `f` peers have confirmed the stream.
+    pub const UNCONFIRMED: usize = 27;
     /// The notice: one bit per request of the frame that failed; 16 words.
     pub const DROP_ORDERS: usize = 28;
     /// Two words: for syncs that the host waits for, and for those in the background. Each is odd
@@ -102,7 +110,8 @@ pub mod read {
     pub const SILENCE: usize = 1;
     /// Hint: how many records of its stream the last stable checkpoint covers (section 6).
     pub const STABLE_SEQ: usize = 2;
-    /// Hint: the offset after those records. Later records count against the window (R7).
+    /// Hint: the offset after those records. Later records count against the window (R7). For
+    /// the own stream it is lower by the trailers that those lack (T3).
     pub const STABLE_AT: usize = 3;
     /// Per stream: its state.
     pub const STREAMS: usize = 256;

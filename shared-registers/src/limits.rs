@@ -32,6 +32,8 @@ pub const SYNC_AHEAD: u64 = 8;
 pub const SLOW_SYNC_MS: u64 = 500;
 /// A sync that has run for this long is reported before it ends.
 pub const HUNG_SYNC_MS: u64 = 5_000;
+/// A tag covers the digest of a payload of this size or more, and the bytes of a shorter one (T1).
+pub(crate) const DIGESTED_BYTES: usize = 1 << 10;
 /// Checkpoint claims of one writer that are counted at a time: the newest (section 6).
 pub const CLAIMS_HELD: usize = 16;
 /// The pages of a mapped file are populated in chunks of this size, on first use. So a process maps

@@ -29,6 +29,9 @@ pub fn weight(payload_bytes: usize) -> u64 {
     ORDER_WEIGHT + payload_bytes as u64
 }
 
+/// L3: the id of the request in a tick. No client has it, so it needs no proof and C2 skips it.
+pub const TICK: OrderId = OrderId { client: ClientId(u32::MAX), session: 0, count: 0 };
+
 /// The domain separator of request MACs.
 const ORDER_MAC: &[u8] = b"difato order mac\0";
 

@@ -86,7 +86,7 @@ pub enum Reason {
     Dead,
     /// The sequencer's host is down (R8).
     HostDown,
-    /// `f + 1` others are done with the term already (P4).
+    /// `f + 1` others are done with the term already (P4), or its idle sequencer is (L3).
     Follow,
     /// The sequencer keeps requests waiting (P7).
     Slow,

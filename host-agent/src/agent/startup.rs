@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
-use shared_registers::cluster::{Cluster, HostKeys, Paths, load_keys, names};
+use shared_registers::cluster::{Cluster, HostKeys, Paths, ServerSettings, load_keys, names};
 use shared_registers::crypto::MacKey;
 use shared_registers::ids::{Micros, ServerId};
 use shared_registers::order::OrderKey;
@@ -17,7 +17,7 @@ use super::error::{AgentError, system};
 use crate::limits::{
     LINK_DEAD_HEARTBEATS, LINK_DEAD_MS, LISTEN_RETRY_MS, PORT_TRIES, TRIES_PER_LINE,
 };
-use crate::net::{Level, Log, NetConfig};
+use crate::net::{Level, Log, MappedHost, NetConfig};
 
 type Links = Vec<Option<MacKey>>;
 
@@ -101,6 +101,30 @@ pub(super) fn net_config(cluster: &Cluster, me: ServerId, links: Links) -> NetCo
         max_frame: 1 + cluster.geometry(me).max_record_bytes(),
         dead: Micros::from_ms(dead),
         hosts: cluster.servers.iter().map(|server| server.trusted).zip(links).collect(),
+    }
+}
+
+/// Applies `server.toml`, and says what follows from it and from a reboot.
+pub(super) fn apply_settings(
+    settings: ServerSettings,
+    host: &mut MappedHost,
+    paths: &Paths,
+    log: &mut Log<'_>,
+) {
+    let (file, f) = (paths.server_toml(), host.registers().geometry().n / 2);
+    let mut say = |what: &str| log(Level::Info, &format!("{}: {what}", file.display()));
+    if !settings.record_tags {
+        say("without `record_tags = true`, a power failure can alter a client's value unnoticed");
+    }
+    if settings.always_sync_first {
+        host.always_sync_first();
+        if !host.registers().answers_wait() {
+            say("`always_sync_first` has no effect, because the durability is not `disk`");
+        }
+    }
+    if host.is_unconfirmed() {
+        let line = format!("all records were synced before the reboot; continuing with {f} of the");
+        log(Level::Info, &format!("{line} other hosts, as soon as they answer"));
     }
 }
 

@@ -98,8 +98,13 @@ fn a_record_does_not_lengthen_a_file_that_was_cut_short() {
     guest.write(&accept(1));
     guest.await_records(0, 1);
     let file = OpenOptions::new().write(true).open(folder.paths().read_file(ServerId(0))).unwrap();
+    // The header stays. The record must lie beyond its page, which may have 64 KiB.
+    for upto in 2..=600 {
+        guest.write(&accept(upto));
+    }
+    guest.await_records(0, 600);
     file.set_len(HEADER_BYTES).unwrap();
-    guest.write(&accept(2));
+    guest.write(&accept(601));
     let said = agent.wait();
     assert!(said.stderr.contains("cannot access a mapped register file (SIGBUS)"), "{said}");
     assert_eq!(file.metadata().unwrap().len(), HEADER_BYTES);

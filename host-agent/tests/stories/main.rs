@@ -12,6 +12,7 @@ mod processes;
 mod reclaiming;
 mod recovery;
 mod spreading;
+mod sync_first;
 mod synced;
 
 use shared_registers::ids::ClientId;

@@ -9,7 +9,7 @@ use testing::bodies::accept;
 use testing::hosts::{Hosts, Shape, id};
 
 /// Connected hosts whose guests heed.
-fn heeded() -> Hosts {
+pub(crate) fn heeded() -> Hosts {
     let mut world = Hosts::connected(Shape { durable: true, ..Shape::small(3) });
     for i in 0..3 {
         assert_eq!(synced(&mut world, i), [SET; 3], "all that it is shown is synced first");

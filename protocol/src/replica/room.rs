@@ -9,6 +9,7 @@
 //! claims and one vote per term. That is enough for the checkpoint at a new term's base, which
 //! frees space.
 
+use shared_registers::host_side::TRAILER_BYTES;
 use shared_registers::ids::Term;
 use shared_registers::limits::{MAX_ORDERS_PER_BATCH, RegisterLimits};
 use shared_registers::order::ORDER_HEADER_BYTES;
@@ -29,7 +30,7 @@ pub(super) struct Room {
 impl Config {
     /// What a record takes besides its body, at most.
     fn stamp_bytes(&self) -> u64 {
-        (HEADER_BYTES + 8 * self.n + 8) as u64
+        (HEADER_BYTES + 8 * self.n + 8) as u64 + TRAILER_BYTES
     }
 
     /// The ring space needed by the largest batch that this replica may propose.

@@ -9,8 +9,8 @@
 //!
 //! **The host may be killed between any two stores.** A record count and its offset are separate
 //! stores. After a restart the count is authoritative, and the offset is recomputed. The scan
-//! starts at the stored offset of the first record. That record may already be reclaimed, which its
-//! own number shows. A jump takes effect with the one store that raises the reclaimed count above
+//! starts at the stored offset of the first record. That record's own number says how many are
+//! reclaimed. A jump takes effect with the one store that raises the reclaimed count above
 //! the copied count. A restart completes such a jump.
 //!
 //! **The header on disk must never refer to overwritten bytes** (R6). Otherwise a power failure
@@ -29,7 +29,7 @@
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 
-use super::{HostRegisters, ReopenError, StreamFull};
+use super::{HostRegisters, ReopenError, StreamFull, TRAILER_BYTES};
 use crate::canary::{Canary, broken};
 use crate::ids::{Seq, ServerId, Term};
 use crate::layout::{hint_word, read, stream_word};
@@ -39,7 +39,8 @@ use crate::words::{News, Words, WordsMut, padded};
 
 /// The host's index of one stream. The size of the ring bounds all its collections.
 pub(super) struct Stream {
-    /// The offset of each stored record, followed by the end offset of the last one.
+    /// The offset of each stored record, followed by the end offset of the last one. A record's
+    /// trailer (T1) counts as a part of it.
     pub(super) places: VecDeque<u64>,
     first: u64,
     copied: u64,
@@ -84,6 +85,11 @@ impl Stream {
 
     pub(super) fn end(&self) -> u64 {
         self.places[self.places.len() - 1]
+    }
+
+    /// How many records begin before offset `at`, including reclaimed ones.
+    pub(super) fn records_before(&self, at: u64) -> u64 {
+        self.copied.min(self.first + self.places.partition_point(|place| *place < at) as u64)
     }
 
     /// The highest CHANGE term among the first `upto` records, whether stored or reclaimed.
@@ -185,12 +191,14 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     }
 
     /// Zeroes the word after the last record, so that recovery stops there. The bytes there may
-    /// look like a record: one that a kill left uncounted, or a payload of the previous lap.
-    pub(super) fn mark_end(&self, writer: ServerId) {
+    /// look like a record: one that a kill left uncounted, or a payload of the previous lap. The
+    /// last record's `trailer` goes into the same write.
+    pub(super) fn mark_end(&self, writer: ServerId, trailer: &[u8]) {
         let (stream, ring) = (&self.streams[writer.index()], self.geometry.stream_ring(writer));
-        if self.lasts && stream.end() - stream.safe < ring.bytes {
-            ring.put(&self.read, stream.end(), &[0; 8]);
-        }
+        let mark = if self.lasts && stream.end() - stream.safe < ring.bytes { 8 } else { 0 };
+        let mut bytes = [0; TRAILER_BYTES as usize + 8];
+        bytes[..trailer.len()].copy_from_slice(trailer);
+        ring.put(&self.read, stream.end() - trailer.len() as u64, &bytes[..trailer.len() + mark]);
     }
 
     /// Whether a reopened stream continues beyond its count. The header may then be the disk's old
@@ -254,17 +262,26 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
                 }
             };
             stream.push(&record, behind);
-            if seq > exposed.max(reclaimed) {
+            if seq > exposed {
                 stream.waiting.push_back(record.stamp.seen);
             }
         }
         if stream.copied < reclaimed {
             return torn();
         }
-        while stream.first < reclaimed {
+        // T4: the count may be damaged. What is still intact is kept, except for the records up to a
+        // CHANGE that `changed`, with its checksum, has as reclaimed.
+        let is_reclaimed = |stream: &Stream| {
+            let change = stream.changes.front().map(|(_, term)| *term);
+            change.is_some() && change == changed || broken(Canary::T4Reclaimed)
+        };
+        while stream.first < reclaimed && is_reclaimed(&stream) {
+            if stream.first >= exposed {
+                stream.waiting.pop_front();
+            }
             stream.pop();
         }
-        stream.stable = reclaimed;
+        stream.stable = stream.first;
         stream.counted = stream.copied;
         (stream, damaged)
     }
@@ -300,7 +317,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         bytes.clear();
         ring.get(&self.read, at, len, bytes);
         let record = Record::decode(bytes, self.geometry.n).ok()?;
-        (record.stamp.writer == writer).then_some((record, at + padded(len)))
+        let behind = self.end_of_trailer(writer, at, bytes)?;
+        (record.stamp.writer == writer && behind <= end).then_some((record, behind))
     }
 
     /// Checks that the causal past of this server's last record is stored or reclaimed. It must be,
@@ -341,6 +359,9 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             let (seq, end) = (stream.counted, stream.end());
             self.store(writer, read::COPIED_AT, end);
             self.store(writer, read::COPIED_SEQ, seq);
+            if writer == self.geometry.server && self.missing_trailers() > 0 {
+                self.publish_stable(writer);
+            }
         }
     }
 
@@ -377,7 +398,9 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         let ring = self.geometry.stream_ring(writer);
         let stream = &self.streams[writer.index()];
         assert_eq!(record.stamp.seq.0, stream.copied + 1, "record out of sequence");
-        let (at, len) = (stream.end(), padded(bytes.len()));
+        let (at, trailer) = (stream.end(), self.new_trailer(stream.end(), bytes));
+        let trailer = trailer.as_ref().map_or(&[][..], |trailer| trailer);
+        let len = padded(bytes.len() + trailer.len());
         if !self.make_room(writer, len) {
             return Err(StreamFull(writer));
         }
@@ -385,8 +408,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         let stream = &mut self.streams[writer.index()];
         stream.push(record, at + len);
         stream.waiting.push_back(record.stamp.seen.clone());
-        self.mark_end(writer);
-        match self.durable {
+        self.mark_end(writer, trailer);
+        match self.durable && !broken(Canary::R10CountsUnsynced) {
             true => self.unsynced.set(true),
             false => self.count_appended(writer),
         }
@@ -476,7 +499,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
 
     fn publish_stable(&self, writer: ServerId) {
         let stream = &self.streams[writer.index()];
-        let (seq, at) = (stream.stable, stream.place(stream.stable + 1));
+        let missing = if writer == self.geometry.server { self.missing_trailers() } else { 0 };
+        let (seq, at) = (stream.stable, stream.place(stream.stable + 1).wrapping_sub(missing));
         self.read.store(hint_word(writer, read::STABLE_SEQ), seq, Ordering::Relaxed);
         self.read.store(hint_word(writer, read::STABLE_AT), at, Ordering::Relaxed);
     }

@@ -7,7 +7,8 @@
 //! * The guest [opts in](HostRegisters::poll_opt_in) to tracking what is synced. Records then count
 //!   at once. The guest requests a sync and holds its replies until the sync completes.
 //! * In sync-first mode a record counts only after it is synced ([`HostRegisters::commit`]). This
-//!   mode applies to guests of older releases, which do not opt in, and during recovery.
+//!   mode applies at the start, during recovery, while a peer is away, and to guests of older
+//!   releases, which do not opt in (R10).
 //!
 //! The mode is negotiated again with each new guest ([`HostRegisters::reset_sync_mode`]).
 
@@ -38,7 +39,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     pub fn durable(self, durable: bool) -> Self {
         let mut this = HostRegisters { durable, disk: durable, lasts: true, ..self };
         this.set_header(read::DURABLE, if durable { SET } else { 0 });
-        ServerId::all(this.geometry.n).for_each(|writer| this.mark_end(writer));
+        ServerId::all(this.geometry.n).for_each(|writer| this.mark_end(writer, &[]));
         this.mark_exposed_synced();
         this.reset_sync_mode();
         this
@@ -48,17 +49,36 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// it opts in (R9).
     pub fn reset_sync_mode(&mut self) {
         if self.disk {
-            if !self.durable {
-                self.must_sync();
-                self.durable = true;
-                self.set_header(read::DURABLE, SET);
-            }
-            let all = ServerId::all(self.geometry.n);
-            all.for_each(|writer| self.publish_synced(writer, SET));
+            self.sync_first();
         }
         let greeting =
             (self.header(read::SAYS_SYNCED) | 1).wrapping_add(if self.disk { 2 } else { 1 });
+        self.read.store(read::CHECKS_KEPT, greeting, Ordering::Relaxed);
         self.read.store(read::SAYS_SYNCED, greeting, Ordering::Release);
+    }
+
+    /// R10: enters sync-first mode, and tells the guest that all is synced. Only for durability
+    /// `disk`.
+    pub fn sync_first(&mut self) {
+        if !self.durable {
+            if broken(Canary::R10MarkEarly) {
+                self.set_header(read::DURABLE, SET);
+            }
+            // The mark must not reach the disk before the records.
+            self.must_sync();
+            self.durable = true;
+            self.set_header(read::DURABLE, SET);
+            // An idle host would never sync it.
+            if !broken(Canary::R10MarkUnsynced) {
+                self.must_sync();
+            }
+        }
+        ServerId::all(self.geometry.n).for_each(|writer| self.publish_synced(writer, SET));
+    }
+
+    /// Whether the durability is `disk`.
+    pub fn answers_wait(&self) -> bool {
+        self.disk
     }
 
     /// Leaves sync-first mode if the guest has opted in (R9). Returns whether the mode changed, in
@@ -71,7 +91,9 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         }
         // Without this mark, a file that was in use when the machine went down is recovered.
         self.set_header(read::DURABLE, 0);
-        self.unsynced.set(true);
+        if !broken(Canary::R10LeavesEarly) {
+            self.unsynced.set(true);
+        }
         self.commit();
         self.mark_exposed_synced();
         self.durable = false;

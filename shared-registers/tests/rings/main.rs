@@ -16,6 +16,7 @@ mod backing;
 mod killed_writer;
 mod power;
 mod reclaiming;
+mod tags;
 mod three_threads;
 mod weak_memory;
 mod wiped_keys;

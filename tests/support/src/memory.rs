@@ -1,7 +1,8 @@
 //! Register files in memory, with fault injection for loads, stores and syncs.
 //!
 //! * A killed process completes only some of its stores. [`FaultyWords::kill_after`] lets a given
-//!   number of stores through and drops the rest. Call [`FaultyWords::revive`] before a new process
+//!   number of stores through and drops the rest, and all later syncs.
+//!   Call [`FaultyWords::revive`] before a new process
 //!   uses the memory.
 //! * A hostile process can change a shared word between two loads. [`FaultyWords::alter_after`]
 //!   simulates this.
@@ -47,6 +48,9 @@ pub struct FaultyWords {
     words: VecWords,
     /// How many more stores take effect; `u64::MAX` for all.
     stores_left: AtomicU64,
+    /// The word whose next store starts a countdown, and that countdown.
+    fatal_word: AtomicUsize,
+    fatal_steps: AtomicU64,
     /// Whether a store was dropped.
     lost: AtomicBool,
     /// By word: after how many more loads it changes, and into what.
@@ -63,7 +67,9 @@ impl FaultyWords {
         let words = VecWords::new((bytes / 8) as usize);
         let (stores_left, lost) = (AtomicU64::new(u64::MAX), AtomicBool::new(false));
         let (traps, set) = (Mutex::default(), AtomicUsize::new(0));
-        FaultyWords { words, stores_left, lost, traps, set, altered: AtomicU64::new(0), disk: None }
+        let (fatal_word, fatal_steps) = (AtomicUsize::new(usize::MAX), AtomicU64::new(0));
+        let (altered, disk) = (AtomicU64::new(0), None);
+        FaultyWords { words, stores_left, fatal_word, fatal_steps, lost, traps, set, altered, disk }
     }
 
     /// Like [`Self::new`], with a simulated disk for power failures.
@@ -157,6 +163,17 @@ impl FaultyWords {
         self.stores_left.store(stores, Ordering::Relaxed);
     }
 
+    /// From the next store to word `index` on, only this many stores take effect.
+    pub fn kill_at_word(&self, index: usize, stores: u64) {
+        self.fatal_word.store(index, Ordering::Relaxed);
+        self.fatal_steps.store(stores, Ordering::Relaxed);
+    }
+
+    /// Whether a countdown of stores is running or has run out.
+    pub fn is_killed(&self) -> bool {
+        self.stores_left.load(Ordering::Relaxed) != u64::MAX
+    }
+
     /// Whether the killed writer wanted to store more.
     pub fn has_lost(&self) -> bool {
         self.lost.load(Ordering::Relaxed)
@@ -165,6 +182,7 @@ impl FaultyWords {
     /// All stores take effect again.
     pub fn revive(&self) {
         self.stores_left.store(u64::MAX, Ordering::Relaxed);
+        self.fatal_word.store(usize::MAX, Ordering::Relaxed);
         self.lost.store(false, Ordering::Relaxed);
     }
 }
@@ -183,6 +201,9 @@ impl Words for FaultyWords {
 
 impl WordsMut for FaultyWords {
     fn store(&self, index: usize, value: u64, order: Ordering) {
+        if index == self.fatal_word.load(Ordering::Relaxed) && !self.is_killed() {
+            self.kill_after(self.fatal_steps.load(Ordering::Relaxed));
+        }
         match self.stores_left.load(Ordering::Relaxed) {
             u64::MAX => {}
             0 => return self.lost.store(true, Ordering::Relaxed),
@@ -196,6 +217,10 @@ impl WordsMut for FaultyWords {
     }
 
     fn sync(&self) -> io::Result<()> {
+        if self.stores_left.load(Ordering::Relaxed) == 0 {
+            self.lost.store(true, Ordering::Relaxed);
+            return Ok(());
+        }
         self.sync_from(0)
     }
 }

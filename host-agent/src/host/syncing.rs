@@ -1,0 +1,98 @@
+//! When a host's records reach its disk: in the background (R9), or before they count (R10). Time
+//! and the state of the peers go in. Syncs and changes of the mode come out.
+
+use shared_registers::canary::{Canary, broken};
+use shared_registers::host_side::Sync;
+use shared_registers::ids::{Micros, ServerId};
+use shared_registers::layout::{is_retired, read};
+use shared_registers::words::{News, Words, WordsMut};
+
+use super::{Host, Now};
+use crate::recovery::Recovery;
+
+impl<R: WordsMut, W: Words> Host<R, W> {
+    /// R10: with durability `disk`, the host never leaves sync-first mode.
+    pub fn always_sync_first(&mut self) {
+        self.sync_first.always = true;
+    }
+
+    /// R10: how long the host goes on syncing first after a peer's failure has ended.
+    pub fn keep_syncing_first_for(&mut self, time: Micros) {
+        self.sync_first.linger = time;
+    }
+
+    /// R10: whether the machine has rebooted, and fewer than `f` peers have been heard since.
+    pub fn is_unconfirmed(&self) -> bool {
+        self.registers.header(read::UNCONFIRMED) != 0
+    }
+
+    /// R10: enters or leaves sync-first mode.
+    pub(super) fn check_sync_mode(&mut self, now: Now) {
+        if !self.registers.answers_wait() {
+            return;
+        }
+        let counts = |peer: &ServerId| *peer != self.me && !is_retired(self.registers.floor(*peer));
+        let peers = ServerId::all(self.n).filter(counts);
+        let peers = peers.map(|peer| self.peers.presence(peer, now.mono));
+        if !self.sync_first.is_needed(now.mono, peers) {
+            if self.registers.poll_opt_in() {
+                self.expose();
+            }
+        } else if !self.registers.syncs_first() && !self.sync_runs {
+            // A sync behind the running one could take so long that this host falls silent.
+            self.registers.sync_first();
+            self.news |= News::ELSE;
+            if !broken(Canary::R10FullRing) {
+                // No background sync will come to do this.
+                self.reclaim();
+                self.resume_full_streams();
+            }
+        }
+    }
+
+    /// R10: lets the guest write again once `f` peers have found nothing missing in its stream.
+    pub(super) fn confirm_stream(&mut self) {
+        if self.is_unconfirmed() && self.peers.heard_from() >= self.n / 2 {
+            self.registers.set_header(read::UNCONFIRMED, 0);
+            self.resumed = true;
+        }
+    }
+
+    /// R10: the disk has dropped writes that it reported as synced. Nothing was admitted since the
+    /// reboot, so a recovery can still repair that.
+    pub(super) fn recover_after_all(&mut self) {
+        self.commit();
+        self.registers.begin_recovery();
+        self.forget_unexposed();
+        self.recovery = Some(Recovery::new(self.me, self.n, true));
+        self.news |= News::ELSE;
+    }
+
+    /// R6, durability `disk`: syncs all pending records at once, before any is exposed or sent.
+    pub(super) fn commit(&mut self) {
+        if self.registers.commit() {
+            self.expose();
+            self.advance_recovery();
+        }
+    }
+
+    /// Begins a background sync of the read file. Call it periodically, and at once when the host
+    /// [wants one](HostRegisters::wants_sync). Do not call it if the host [syncs
+    /// first](HostRegisters::syncs_first).
+    pub fn begin_sync(&mut self) -> Sync {
+        self.sync_runs = true;
+        self.syncing = self.checkpoints.stable().cloned();
+        self.registers.begin_sync()
+    }
+
+    pub(super) fn end_sync(&mut self, now: Now, sync: &Sync) {
+        self.sync_runs = false;
+        self.registers.end_sync(sync);
+        self.release(self.syncing.clone());
+        self.news |= News::ELSE;
+        self.check_sync_mode(now);
+        if !(broken(Canary::R10FullRing) && self.registers.syncs_first()) {
+            self.resume_full_streams();
+        }
+    }
+}

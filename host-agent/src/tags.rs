@@ -1,0 +1,44 @@
+//! Reads and writes `registers/I/tags`, which holds the key of a host's record tags (T2).
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
+use std::path::Path;
+
+use shared_registers::crypto::Secret;
+use shared_registers::host_side::Tags;
+
+use crate::files::{MappedRegisters, open_file};
+
+/// The tags of an earlier run. Without them, stored records are checked by their CRCs alone.
+pub(crate) fn load(path: &Path, n: usize) -> io::Result<Option<Tags>> {
+    match fs::read(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        bytes => Ok(Tags::decode(&bytes?, n)),
+    }
+}
+
+/// Switches tags on or off, and brings the file at `path` up to date. `read` must be synced.
+pub(crate) fn switch(
+    path: &Path,
+    on: bool,
+    registers: &mut MappedRegisters,
+    read: &File,
+) -> io::Result<()> {
+    let mut key = [0; 32];
+    getrandom::fill(&mut key).map_err(io::Error::other)?;
+    let bytes = registers.tag_records(on.then(|| Secret::new(key))).map(Tags::encode);
+    match bytes {
+        Some(bytes) if fs::read(path).is_ok_and(|stored| stored == *bytes) => {}
+        Some(bytes) => {
+            // Discarded records without tags must not reappear after the first tagged offset.
+            read.sync_all().inspect_err(|error| registers.fail(error))?;
+            let new = path.with_extension("new");
+            let mut file = open_file(&new)?;
+            file.write_all(&bytes).and_then(|()| file.sync_all())?;
+            fs::rename(new, path)?;
+        }
+        None if path.exists() => fs::remove_file(path)?,
+        None => {}
+    }
+    File::open(path.with_file_name("."))?.sync_all()
+}
