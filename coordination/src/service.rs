@@ -288,6 +288,10 @@ impl Application for Service {
         self.head.clock_us = self.head.clock_us.saturating_add(micros);
     }
 
+    fn waits_for_lease_clock(&self) -> bool {
+        self.leases.last_end_us() > Some(self.head.clock_us)
+    }
+
     fn execute(&mut self, message: &Delivered<'_>) -> Vec<u8> {
         self.order = message.order.0;
         self.expire_leases();

@@ -150,8 +150,8 @@ impl Guard<'_> {
     }
 
     /// Replaces the guest in its turn, if enough other guests are active. A silent guest counts as
-    /// inactive. Otherwise an idle cluster could lose the in-memory state of one guest after
-    /// another. The check is repeated throughout the first half of the turn.
+    /// inactive, so an idle cluster ticks (L3). Otherwise it could lose the in-memory state of one
+    /// guest after another. The check is repeated throughout the first half of the turn.
     fn take_turn(&mut self) -> Result<(), GuardError> {
         let Some(turns) = &mut self.turns else { return Ok(()) };
         let since = Instant::now().checked_sub(turns.since_all_are_back(wall()));
@@ -192,7 +192,8 @@ impl Guard<'_> {
     }
 
     fn start_guest(&mut self) -> Result<(), GuardError> {
-        self.process = Some(GuestProcess::start(self.command, &self.stderr)?);
+        let tick = self.turns.as_ref().map(Turns::tick);
+        self.process = Some(GuestProcess::start(self.command, tick, &self.stderr)?);
         self.back = Some(Instant::now());
         Ok(())
     }

@@ -9,6 +9,7 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
+use protocol::limits::TICK_VARIABLE;
 
 use crate::error::{CANNOT_RUN, GuardError};
 use crate::process::{ParentError, Process, exit_with_parent, terminate};
@@ -58,12 +59,17 @@ impl fmt::Display for Ended {
 
 impl GuestProcess {
     /// Starts the command. Call this on the main thread, because the child dies with the *thread*
-    /// that started it.
-    pub(crate) fn start(command: &[OsString], stderr: &OwnedFd) -> Result<Self, GuardError> {
+    /// that started it. An idle guest is to write a record once per `tick`.
+    pub(crate) fn start(
+        command: &[OsString],
+        tick: Option<Duration>,
+        stderr: &OwnedFd,
+    ) -> Result<Self, GuardError> {
         let stderr = stderr.try_clone().map_err(GuardError::system("share stderr"))?;
         // This path names the running program, even if its file has been replaced.
         let mut guarded = Command::new("/proc/self/exe");
         guarded.args(["guarded", "--guard", &std::process::id().to_string(), "--"]).args(command);
+        guarded.envs(tick.map(|tick| (TICK_VARIABLE, tick.as_millis().to_string())));
         let group = Process::spawn_group(guarded.stdin(Stdio::null()).stderr(stderr))
             .map_err(GuardError::system("start the guest"))?;
         Ok(GuestProcess { group, began: Instant::now() })

@@ -49,6 +49,11 @@ impl Turns {
         self.elapsed_in_turn(wall) + self.turn / 2
     }
 
+    /// How often every guest must write, so that each turn begins with all known to be active.
+    pub(crate) fn tick(&self) -> Duration {
+        self.turn / 2
+    }
+
     /// The time since the current turn began.
     fn elapsed_in_turn(&self, wall: Duration) -> Duration {
         let nanos = wall.as_nanos() % self.turn.as_nanos().max(1);

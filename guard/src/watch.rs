@@ -328,7 +328,7 @@ mod tests {
             watch.wrote = wrote.map(Some).to_vec();
             watch.away(since).0
         };
-        assert_eq!(away([then; 3]), [], "nobody writes in an idle cluster");
+        assert_eq!(away([then; 3]), [], "nobody writes between two ticks");
         assert_eq!(away([then, later, later]), [ServerId(0)]);
         assert_eq!(away([later, later, then]), [ServerId(2)]);
         assert_eq!(away([then, later, then]), [], "the guarded one has no say alone, ...");

@@ -15,6 +15,7 @@ mod waiting;
 
 use std::io::ErrorKind;
 use std::net::TcpListener;
+use std::num::NonZeroU64;
 use std::os::fd::AsFd;
 use std::time::Instant;
 
@@ -23,6 +24,7 @@ use nix::sys::epoll::EpollFlags;
 use protocol::guest::port;
 use protocol::guest::{self as core, Action, NotRestored};
 use protocol::limits::HINTS_EVERY;
+use protocol::limits::TICK_VARIABLE;
 use protocol::messages::ToClient;
 use shared_registers::advice::unset_durability;
 use shared_registers::ids::Micros;
@@ -129,9 +131,12 @@ fn run_once(
         .map_err(GuestError::system("watch the payload address"))?;
     poll.watch(store.event(), STORE, EpollFlags::EPOLLIN)
         .map_err(GuestError::system("watch the store"))?;
+    let mut core = port::start(setup.config(), Box::new(application), &registers.files);
+    let tick_ms = std::env::var(TICK_VARIABLE).ok().and_then(|ms| ms.parse().ok());
+    core.tick_every(tick_ms.map(|ms: NonZeroU64| Micros(ms.get().saturating_mul(1000))));
     let guest = Guest {
         clock,
-        core: port::start(setup.config(), Box::new(application), &registers.files),
+        core,
         spin: Micros(setup.cluster.timing.spin_us),
         now: Micros(0),
         name,

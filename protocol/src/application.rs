@@ -71,6 +71,13 @@ pub trait Application: Send {
         let _ = micros;
     }
 
+    /// Whether the state has a deadline on the lease clock that is still ahead. An idle cluster then
+    /// calls [`Self::advance`] every few seconds (L3). Otherwise a restart or a sequencer change
+    /// loses all time since the last request.
+    fn waits_for_lease_clock(&self) -> bool {
+        false
+    }
+
     /// Returns the clients whose [number](Self::news) has changed since the last call. Called after
     /// each committed batch. The list is not part of the state.
     fn take_clients_with_news(&mut self) -> Vec<ClientId> {

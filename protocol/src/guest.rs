@@ -41,6 +41,7 @@
 //! | P7 | detect a slow sequencer | `replica/pace` |
 //! | P8 | count the own vote early | `guest/acting`, `replica/frames` |
 //! | L2 | advance the lease clock | `replica/reading` |
+//! | L3 | tick while idle | `replica/ticks` |
 //! | N1 | send news | `replica/news`, `guest/answers` |
 //! | N3 | keep the order private | `guest/answers` |
 //! | section 6 | checkpoints | `replica/checkpoints`, `guest/claims`, `reader/start`, `snapshot` |
@@ -72,7 +73,7 @@ use shared_registers::limits::RegisterLimits;
 use shared_registers::words::News;
 
 use crate::application::Application;
-use crate::replica::{self, Replica};
+use crate::replica::{self, Replica, TickSettings};
 use crate::signing::Verifier;
 use crate::transfer::Progress;
 use catch_up::CatchUp;
@@ -161,6 +162,7 @@ pub struct Guest<'a> {
     /// The clients that have a connection. A replica learns of them when it may act.
     connected: BTreeSet<ClientId>,
     pulse: Pulse,
+    ticks: TickSettings,
     counters: Counters,
     /// The checkpoint of the last [`Action::Settle`].
     settled: Option<(Term, Batch)>,
@@ -196,10 +198,16 @@ impl<'a> Guest<'a> {
             order_is_public,
             connected: BTreeSet::new(),
             pulse: Pulse::default(),
+            ticks: TickSettings::default(),
             counters: Counters::default(),
             settled: None,
             settling: None,
         }
+    }
+
+    /// L3: lets an idle cluster write records this often, so that guards see which guests work.
+    pub fn tick_every(&mut self, period: Option<Micros>) {
+        self.ticks.for_guard = period;
     }
 
     /// Handles an event and appends actions to `out`, in execution order. `out` must hold all

@@ -19,6 +19,7 @@ use shared_registers::codec::{Malformed, Put, Reader};
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber};
 use shared_registers::limits::MAX_CLIENTS;
+use shared_registers::order::TICK;
 
 use crate::canary::{Canary, broken};
 use crate::limits::{
@@ -227,7 +228,7 @@ impl Ledger {
         };
         if !wanted {
             self.skipped += 1;
-            if broken(Canary::C2Skipped) {
+            if broken(Canary::C2Skipped) || broken(Canary::L3Numbered) && id == TICK {
                 self.delivered = self.delivered.next();
             }
             return None;

@@ -249,3 +249,12 @@ pub const ECHO_REPLY_BYTES: usize = 16 << 20;
 pub const NEWS_PAUSE: Micros = Micros::from_ms(50);
 /// N2: the NEWS frames that a client keeps of each server, to compare servers that are out of step.
 pub const NEWS_KEPT: usize = 4;
+
+/// L3: the time between ticks while the application waits for the lease clock.
+pub const LEASE_TICK: Micros = Micros::from_ms(2_000);
+/// L3: how often a backup repeats its vote while no proposal comes. That covers a whole period of
+/// the guards' schedule. These records have no weight, so no checkpoint would ever reclaim them.
+pub(crate) const VOTES_REPEATED: u64 = 2 * shared_registers::limits::MAX_SERVERS as u64 + 2;
+/// L3: the environment variable in which a guard tells its guest how often it wants a tick, in
+/// milliseconds.
+pub const TICK_VARIABLE: &str = "DIFATO_TICK_MS";

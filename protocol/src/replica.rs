@@ -20,6 +20,7 @@
 //! | `room` | reserves space in the own ring | R7 |
 //! | `suspicion` | decides when to write a CHANGE | P3, P4 |
 //! | `pace` | detects a slow sequencer | P7 |
+//! | `ticks` | proposes ticks while nothing else happens | L3 |
 //! | `queues` | reports the sizes of collections | |
 
 mod answers;
@@ -35,6 +36,7 @@ mod reading;
 mod room;
 mod sequencing;
 mod suspicion;
+mod ticks;
 
 use std::sync::Arc;
 
@@ -62,6 +64,7 @@ pub use queues::Queue;
 use room::Room;
 use sequencing::Sequencing;
 use suspicion::Suspicion;
+pub(crate) use ticks::TickSettings;
 
 /// The settings of the replica.
 #[derive(Clone, Debug)]
@@ -172,6 +175,7 @@ pub struct Replica {
     suspicion: Suspicion,
     probation: Probation,
     pace: Pace,
+    ticks: ticks::Ticks,
     news: news::NewsSchedule,
     unasked: answers::UnaskedBudget,
     checkpoints: Checkpoints,
@@ -199,6 +203,7 @@ impl Replica {
             suspicion: Suspicion::new(&config),
             probation: Probation::new(&config),
             pace: Pace::new(&config),
+            ticks: ticks::Ticks::default(),
             news: news::NewsSchedule::default(),
             unasked: answers::UnaskedBudget::new(config.clients),
             checkpoints: Checkpoints::default(),
@@ -252,13 +257,15 @@ impl Replica {
         }
         if let Some(reason) = self.suspects(now) {
             self.write_change(self.term, reason, out);
-            self.ask_to_sign(out);
-        } else if self.is_sequencer() {
+            return self.ask_to_sign(out);
+        }
+        if self.is_sequencer() {
             self.propose(out);
         } else {
             self.forward_signed_again(now, out);
             self.vote(out);
         }
+        self.tick_if_due(now, out);
     }
 
     /// The first segment that the own stream does not close yet, counting frames in flight.
@@ -371,7 +378,8 @@ impl Replica {
         let sequencer = self.term.sequencer(self.config.n);
         let holding = self.pool.holding().next().is_some();
         let suspicion = self.suspicion.next_deadline(sequencer, holding);
-        [hold, suspicion, self.forward_again_deadline()].into_iter().flatten().min()
+        let tick = self.tick_deadline().filter(|_| hold.is_none());
+        [hold, suspicion, self.forward_again_deadline(), tick].into_iter().flatten().min()
     }
 
     /// Whether this server sends the payloads to subscribers (section 3). The sequencer does,

@@ -53,9 +53,8 @@ Retired servers are not counted. A server is active if all of this is true:
   - It was not silent for 10 s while f+1 others wrote.
   - Its host is connected.
 
-An idle cluster writes no records, so no guest is replaced, whatever PERIOD is. One request from
-any client in each half turn, PERIOD / (4f+2), is enough. If a guest is down but its host is up,
-the guard notices only at the next request. See docs/virtual-machines.md.
+The guests of an idle cluster write a record every half turn. COMMAND gets this time in the variable
+DIFATO_TICK_MS, and must pass it on to the guest. See docs/virtual-machines.md.
 
 A guest is replaced at once if f+1 servers report that it made an invalid proposal as sequencer.
 A guest that exits is restarted.";

@@ -61,6 +61,10 @@ impl Leases {
         leases.map(|((_, number), (_, lease))| (*number, *lease))
     }
 
+    pub(super) fn last_end_us(&self) -> Option<u64> {
+        self.by_end.last().map(|(ends_us, ..)| *ends_us)
+    }
+
     pub(super) fn next_end_us(&self) -> Option<u64> {
         self.by_end.first().map(|(ends_us, ..)| *ends_us)
     }

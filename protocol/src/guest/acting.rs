@@ -42,6 +42,7 @@ impl Guest<'_> {
         }
         if let Core::Replica { replica, .. } = &mut self.core {
             self.claims.release(replica, &self.held);
+            replica.set_ticks(self.ticks);
         }
         if !self.reads_only {
             self.pass_host_input(now, Input::Idle, out);

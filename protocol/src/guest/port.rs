@@ -13,6 +13,7 @@ use shared_registers::words::{Words, WordsMut};
 
 use super::registers::{GuestRegisters, Next};
 use super::{Action, Applications, Command, Config, Connection, Event, Guest, NotRestored, Read};
+use crate::canary::{Canary, broken};
 use crate::limits::{DELIVERIES_PER_TURN, RECORDS_PER_PASS};
 use crate::messages::ToClient;
 use crate::replica::Replica;
@@ -87,7 +88,9 @@ impl<'p, 'a, R: Words, W: WordsMut> Port<'p, 'a, R, W> {
     ///
     /// [`NotRestored`]: this guest cannot go on.
     pub fn read(&mut self, watch: &mut impl Watch) -> Result<Read, NotRestored> {
-        self.read_synced();
+        if !broken(Canary::R10CountsFirst) {
+            self.read_synced();
+        }
         let drained = !self.guest.is_active() && self.registers.drained();
         let scans = self.guest.replica().is_none();
         let read = self.read_records(watch);
@@ -100,12 +103,20 @@ impl<'p, 'a, R: Words, W: WordsMut> Port<'p, 'a, R, W> {
         if let Some(why) = self.run_commands() {
             return Err(why);
         }
+        if broken(Canary::R10CountsFirst) {
+            self.pass_synced();
+        }
+        // R10: only counts that are read after the records say that those are synced.
         self.read_synced();
         Ok(Read { more: self.guest.unread, ..read })
     }
 
     fn read_synced(&mut self) {
         self.registers.refresh_synced();
+        self.pass_synced();
+    }
+
+    fn pass_synced(&mut self) {
         let (counts, answers_wait) = (self.registers.synced(), self.registers.answers_wait());
         self.guest.step(self.now, Event::Synced { counts, answers_wait }, self.out);
     }
@@ -165,6 +176,7 @@ impl<'p, 'a, R: Words, W: WordsMut> Port<'p, 'a, R, W> {
             let hints: Vec<_> = self.registers.hints().collect();
             self.step(Event::Hints(&hints));
         }
+        self.guest.ticks.admitted = self.registers.takes_ticks();
         self.step(Event::Idle);
         self.step(Event::MaySync);
         self.run_commands();

@@ -402,6 +402,11 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
         self.read.load(read::TAKES_PATHS, Ordering::Relaxed) != 0
     }
 
+    /// Whether the host admits ticks (L3). Older releases do not.
+    pub fn takes_ticks(&self) -> bool {
+        self.read.load(read::TAKES_TICKS, Ordering::Relaxed) != 0
+    }
+
     /// The host's counters, in the order of [`shared_registers::host_side::Counter`].
     pub fn counters(&self) -> Vec<u64> {
         (0..read::COUNTERS_LEN)

@@ -3,11 +3,14 @@
 
 use shared_registers::crypto::Digest;
 use shared_registers::ids::Micros;
+use shared_registers::order::TICK;
 use shared_registers::record::{Body, Change, Reason, Record};
 
 use super::{Action, Replica};
 use crate::application::Delivered;
+use crate::canary::{Canary, broken};
 use crate::history::Kept;
+use crate::limits::LEASE_TICK;
 use crate::reader::{CommittedBatch, ReadOrder, RecordEffect};
 
 impl Replica {
@@ -29,8 +32,10 @@ impl Replica {
                 self.term = self.reader.entered();
                 self.suspicion.on_term(now);
                 self.pace.on_term(now);
+                self.ticks.restart(now);
             }
             RecordEffect::Proposed(term) if term == self.term => {
+                self.ticks.restart(now);
                 if let Some(last) = self.reader.term(term).map(|state| state.last()) {
                     self.suspicion.on_proposal(now, last);
                     if !self.is_sequencer() {
@@ -59,7 +64,8 @@ impl Replica {
     }
 
     fn deliver(&mut self, now: Micros, batch: &CommittedBatch, out: &mut Vec<Action>) {
-        self.application.advance(batch.elapsed.into()); // L2
+        let assumed = broken(Canary::L3Period) && batch.orders.iter().any(|o| o.id == TICK);
+        self.application.advance(if assumed { LEASE_TICK.0 } else { batch.elapsed.into() }); // L2
         let before = self.last_delivered();
         for order in batch.orders.iter() {
             self.deliver_order(now, order, batch, out);

@@ -171,7 +171,7 @@ impl Replica {
 
     /// The number of the next batch, if another may be in flight. `None` while the opening is in
     /// flight, because its base is certain only after it is read back.
-    fn next_batch_number(&self) -> Option<Batch> {
+    pub(super) fn next_batch_number(&self) -> Option<Batch> {
         let state = self.reader.term(self.term).filter(|state| state.is_open())?;
         let in_flight = self.frames.proposals(self.term).count() as u64;
         let next = Batch(state.last().0 + in_flight + 1);

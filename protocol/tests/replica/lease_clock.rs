@@ -20,7 +20,7 @@ pub(crate) fn tight() -> Guests {
 }
 
 /// The lease clock at request `count`, in milliseconds. All live servers must agree on it.
-fn clock_at(cluster: &mut Guests, count: u64) -> u64 {
+pub(crate) fn clock_at(cluster: &mut Guests, count: u64) -> u64 {
     let mut clocks = Vec::new();
     for i in Vec::from_iter(cluster.live()) {
         cluster.received.clear();

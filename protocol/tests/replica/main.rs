@@ -10,4 +10,6 @@ mod oracle;
 mod port;
 mod probation;
 mod stories;
+mod syncs;
 mod tally;
+mod ticks;

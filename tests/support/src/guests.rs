@@ -187,6 +187,11 @@ impl Guests {
         self.slots[i].guest.as_ref().expect("the guest is down")
     }
 
+    /// Like [`Self::guest`], to change its settings.
+    pub fn guest_mut(&mut self, i: usize) -> &mut Guest<'static> {
+        self.slots[i].guest.as_mut().expect("the guest is down")
+    }
+
     /// The replica of guest `i`.
     pub fn replica(&self, i: usize) -> &Replica {
         self.guest(i).replica().expect("the guest is still catching up")

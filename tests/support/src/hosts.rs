@@ -123,6 +123,8 @@ pub struct Hosts {
     /// By host, how many records of each stream were exposed when its file was last synced in the
     /// background (R6).
     pub synced: Vec<Vec<u64>>,
+    /// The host whose background syncs do not happen by themselves.
+    pub slow_disk: Option<usize>,
 }
 
 impl Hosts {
@@ -135,7 +137,7 @@ impl Hosts {
         };
         let (servers, links, synced) =
             (Vec::new(), BTreeSet::new(), vec![vec![0; shape.n]; shape.n]);
-        let mut this = Hosts { shape, now, servers, links, synced };
+        let mut this = Hosts { shape, now, servers, links, synced, slow_disk: None };
         this.servers = (0..shape.n).map(|i| this.server(i)).collect();
         this
     }
@@ -295,6 +297,9 @@ impl Hosts {
 
     /// Completes the background sync that a host asks for. Returns whether it asked for one.
     pub fn sync(&mut self, i: usize) -> bool {
+        if self.slow_disk == Some(i) {
+            return false;
+        }
         let wanted = self.registers(i).wants_sync();
         // Reclaiming takes two syncs: one for the claims, one for the new start of the stream.
         for _ in 0..2 {

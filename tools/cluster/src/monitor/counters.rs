@@ -42,7 +42,7 @@ pub(super) const EVENTS: &[(&str, &str)] = &[
     ("orders_known", "Requests that were already in the pool"),
     ("orders_forwarded", "Requests passed on to the sequencer, including repeats"),
     ("orders_refused", "Requests in this guest's proposals that its host refused"),
-    ("orders_skipped", "Committed requests skipped as duplicates or out of sequence"),
+    ("orders_skipped", "Committed requests skipped as duplicates or out of sequence, and ticks"),
     ("replies_repeated", "Stored replies sent again for a repeated request"),
     ("replies_too_large", "Replies over max_payload_bytes, replaced by empty ones"),
     ("previews_too_large", "Previews over 8 KiB, left out of their news"),
