@@ -162,6 +162,8 @@ pub type FaultCounts = BTreeMap<Cow<'static, str>, u64>;
 pub struct Sim {
     pub(crate) plan: Plan,
     pub(crate) rng: ChaCha8Rng,
+    /// For `tampering` and `sync_first`.
+    pub(crate) disk_rng: ChaCha8Rng,
     pub(crate) now: Micros,
     heap: BinaryHeap<Scheduled>,
     tie: u64,
@@ -200,6 +202,7 @@ impl Sim {
             retired: Vec::new(),
             healed: false,
             strikes: false,
+            disk_rng: ChaCha8Rng::seed_from_u64(plan.hosts.seed),
             plan,
             rng,
         };

@@ -41,6 +41,8 @@ pub(crate) enum Fault {
     Stall,
     /// A host agent restarts at once.
     Restart,
+    /// One host loses its power, with durability `disk` (R10).
+    Power,
 }
 
 /// A pending timer, and whether it is early or late.
@@ -53,7 +55,7 @@ pub(crate) struct Timer {
 /// A host dies within this many stores of a step, at most.
 const STORES_BEFORE_DEATH: u64 = 120;
 /// About as many stores as it takes to admit a small frame.
-const STORES_OF_ADMISSION: u64 = 40;
+const STORES_OF_ADMISSION: u64 = 48;
 
 impl Sim {
     /// The mean interval and the maximum duration of a fault.
@@ -75,6 +77,7 @@ impl Sim {
             Fault::ClientCrash(client) => no_time(self.plan.clients[client.index()].crash_every),
             Fault::Slew => no_time(self.plan.service?.slew_every),
             Fault::Stall => self.plan.service?.stall_every,
+            Fault::Power => self.plan.hosts.power_every,
             Fault::Restart => no_time(self.plan.service?.restart_every),
         }
     }
@@ -95,6 +98,7 @@ impl Sim {
             Fault::Slew,
             Fault::Stall,
             Fault::Restart,
+            Fault::Power,
         ];
         faults.extend(self.crowd.ids().map(Fault::ClientCrash));
         for fault in faults {
@@ -170,6 +174,7 @@ impl Sim {
             Fault::Slew => self.slew_clocks(server),
             Fault::Stall => self.stall_host(server, time),
             Fault::Restart => self.restart_host(server),
+            Fault::Power => self.cut_power(server, time),
         }
         self.plan_fault(fault);
     }
@@ -266,6 +271,7 @@ impl Sim {
             self.return_retired(server);
             let entry = &mut self.servers[server.index()];
             entry.dies_after = None;
+            entry.read.revive();
             if entry.host.is_some() {
                 entry.loss = None;
                 self.start_guest(server);

@@ -174,6 +174,11 @@ pub enum Event {
         /// The guest's server.
         server: ServerId,
     },
+    /// A correct guest sent a reply before its disk had the records for it.
+    AnsweredEarly {
+        /// The guest's server.
+        server: ServerId,
+    },
     /// A host agent starts.
     HostStarted {
         /// The host.

@@ -5,20 +5,22 @@
 //! flight are lost, and each end notices at a different time. A link holds a limited number of
 //! frames, so a crashing host may have sent its newest records to only some peers.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use host_agent::{Host, HostConfig, Input, Now, PeerFault};
 use protocol::canary::{Canary, broken};
 use protocol::limits::LAST_PART;
-use shared_registers::crypto::Digest;
-use shared_registers::host_side::{HostRegisters, Sync};
+use rand::RngExt;
+use shared_registers::crypto::{Digest, Secret};
+use shared_registers::host_side::{HostRegisters, Sync, TRAILER_BYTES};
 use shared_registers::ids::{Batch, Micros, Seq, ServerId};
 use shared_registers::layout::{hint_word, read, stream_word};
 use shared_registers::limits::{LINK_SEND_BYTES, MAX_FRAMES_PER_TURN};
 use shared_registers::record::Record;
 use shared_registers::words::{Words, WordsMut, padded};
+use testing::memory::Memory;
 
 use crate::cluster::{self, CLUSTER};
 use crate::engine::{Event, Sim};
@@ -104,7 +106,10 @@ impl Sim {
         if self.servers[host.index()].retired {
             self.announce_retirements();
         }
-        let found = if again { self.reopen_files(host) } else { self.make_files(host) };
+        let mut found = if again { self.reopen_files(host) } else { self.make_files(host) };
+        let has = |hosts: u32| hosts >> host.0 & 1 == 1;
+        let key = has(self.plan.hosts.tagged).then(|| Secret::new(self.disk_rng.random()));
+        self.servers[host.index()].tags = found.registers.tag_records(key).cloned();
         let registers = found.registers.durable(self.plan.hosts.durable);
         self.servers[host.index()].read.sync().expect("memory");
         // Capture the state of the file before the host's first step changes it.
@@ -116,12 +121,16 @@ impl Sim {
         if found.recovers {
             server.reset_observed_counts(&registers);
         }
-        let process = Host::new(config, registers, now);
+        let mut process = Host::new(config, registers, now);
+        process.keep_syncing_first_for(self.plan.hosts.linger);
+        if has(self.plan.hosts.always_first) {
+            process.always_sync_first();
+        }
         if found.lags {
             exposed = process.registers().exposed_all().into_vec();
         }
         server.host = Some(process);
-        server.attended = false;
+        (server.attended, server.was_marked) = (false, true);
         server.host_epoch += 1;
         (server.dies_after, server.tick, server.crashed_with_all) = (None, None, false);
         server.sync_at = Some(Micros(0));
@@ -195,6 +204,7 @@ impl Sim {
             }
             self.at(timer.at, Event::HostTick(host, epoch));
             self.step_host(host, Input::Tick);
+            self.retire_by_time_out(host);
         }
     }
 
@@ -325,23 +335,18 @@ impl Sim {
             Input::PeerFrame(..) if !server.dies_admitting => server.dies_after.take(),
             _ => None,
         };
-        if let Some(stores) = dies {
-            server.read.kill_after(stores);
-            // The step runs on after the kill, and may trip over its own lost stores. A real
-            // process does not get that far.
-            let step = catch_unwind(AssertUnwindSafe(|| drop(process.step(now, input))));
-            let torn = server.read.has_lost();
-            assert!(torn || step.is_ok(), "host {host} panicked before it was killed");
-            self.count(if torn { "host crash in mid-step" } else { "host crash" });
-            let time = self.plan.processes.host_crash_every.map_or(Micros(0), |(_, most)| most);
-            let back = self.draw_duration((Micros(100), time));
-            self.after(back, Event::HostStart(host));
-            self.crash_host(host);
-            // The step may have discarded unexposed records before it was cut off.
-            self.note_forgotten(host);
-            return self.restart_guest_after_loss(host, back);
+        dies.into_iter().for_each(|stores| server.read.kill_after(stores));
+        let is_full = |file: &Memory| file.load(read::STREAM_FULL, Ordering::Relaxed) != 0;
+        let was_full = is_full(&server.read) && !matches!(input, Input::Greet);
+        // The step runs on after a kill, and may trip over its own lost stores. A real process does
+        // not get that far.
+        let step = catch_unwind(AssertUnwindSafe(|| process.step(now, input)));
+        server.ring_waits = was_full && is_full(&server.read);
+        if server.read.is_killed() {
+            assert!(server.read.has_lost() || step.is_ok(), "host {host} panicked before its kill");
+            return self.crash_in_step(host, dies.is_none());
         }
-        match process.step(now, input) {
+        match step.unwrap_or_else(|panic| resume_unwind(panic)) {
             Ok(turn) if turn.more => self.after(Micros(20), Event::HostPoll(host)),
             Ok(_) => {}
             Err(PeerFault::Over { .. }) if self.servers[host.index()].retired => {
@@ -360,7 +365,29 @@ impl Sim {
             self.measure(host, ("records admitted in one turn", admitted, MAX_FRAMES_PER_TURN));
         }
         self.observe(host);
+        self.check_mark(host);
         self.after_host_step(host);
+    }
+
+    /// Ends a host that was killed, or `lost_power`, during its last step.
+    fn crash_in_step(&mut self, host: ServerId, lost_power: bool) {
+        let torn = self.servers[host.index()].read.has_lost();
+        self.count(match (lost_power, torn) {
+            (true, _) => "power failure during a change of the sync mode",
+            (false, true) => "host crash in mid-step",
+            (false, false) => "host crash",
+        });
+        let time = self.plan.processes.host_crash_every.map_or(Micros(0), |(_, most)| most);
+        let back = self.draw_duration((Micros(100), time));
+        self.after(back, Event::HostStart(host));
+        if lost_power {
+            self.lose_power(host);
+        }
+        self.crash_host(host);
+        self.check_mark(host);
+        // The step may have discarded unexposed records before it was cut off.
+        self.note_forgotten(host);
+        self.restart_guest_after_loss(host, back);
     }
 
     /// The length of a running host's own stream.
@@ -507,9 +534,6 @@ impl Sim {
                 self.history.push(self.now, Happened::Copied { host, record });
             }
         }
-        let server = &mut self.servers[host.index()];
-        let place = server.read.load(stream_word(host, read::COPIED_AT), Ordering::Relaxed);
-        server.own_place = place;
         self.note_marks(host);
     }
 
@@ -533,23 +557,27 @@ impl Sim {
         }
     }
 
-    /// R7: a correct guest proposes requests only while the largest batch would leave the last part
-    /// of its ring free. `bytes` is a record that its host has admitted.
-    fn measure_ring(&mut self, host: ServerId, bytes: &[u8], proposes: bool) {
-        let limits = cluster::geometry(host, self.plan.n, &self.plan.rings).limits;
-        let server = &mut self.servers[host.index()];
-        let at = server.own_place;
-        server.own_place += padded(bytes.len());
-        let stable = server.read.load(hint_word(host, read::STABLE_AT), Ordering::Relaxed);
+    /// Measures a host's own ring, as if all records had trailers, after it has admitted record
+    /// `seq`. The records must fit (T3). A correct guest proposes requests only while the largest
+    /// batch would leave the last part of its ring free (R7).
+    fn measure_ring(&mut self, host: ServerId, seq: Seq, proposes: bool) {
+        let server = &self.servers[host.index()];
+        // A recovering host finds records admitted earlier, and its file has lost the stable cut.
+        if server.host.as_ref().is_none_or(|process| process.registers().recovering()) {
+            return;
+        }
+        let limits = server.config.geometry.limits;
+        let stable = server.read.load(hint_word(host, read::STABLE_SEQ), Ordering::Relaxed);
+        let size = |record: &Vec<u8>| (padded(record.len()) + TRAILER_BYTES) as usize;
+        let stream = self.trusted.streams[host.index()].iter().take(seq.0 as usize);
+        let (used, last) = (stream.clone().skip(stable as usize).map(size).sum(), stream.last());
         let kept_free =
             limits.ring_bytes / LAST_PART + server.config.core.replica.largest_batch(&limits);
-        let (used, most) = (at.saturating_sub(stable), limits.ring_bytes.saturating_sub(kept_free));
-        // A recovering host finds records admitted earlier, and its file has lost the stable
-        // position.
-        let recovers = server.host.as_ref().is_none_or(|process| process.registers().recovering());
-        if proposes && !recovers && !self.is_byzantine(host) {
-            let used = ("bytes of its ring before a proposal", used as usize, most as usize);
-            self.measure(host, used);
+        let before = usize::saturating_sub(used, last.map_or(0, size));
+        self.measure(host, ("bytes of its ring, with all tags", used, limits.ring_bytes as usize));
+        if proposes && !self.is_byzantine(host) {
+            let most = limits.ring_bytes.saturating_sub(kept_free) as usize;
+            self.measure(host, ("bytes of its ring before a proposal", before, most));
         }
     }
 
@@ -558,7 +586,7 @@ impl Sim {
         let (seen, says) = (record.seen.clone(), records::statement(bytes, n, &CLUSTER));
         let proposes = matches!(says, Statement::Propose { batch, .. } if batch != Batch(0));
         self.history.push(now, Happened::Admitted { host, seq, seen, says });
-        self.measure_ring(host, bytes, proposes);
+        self.measure_ring(host, seq, proposes);
         if let Some(claim) = records::claim(bytes, n) {
             let seen = record.seen.clone();
             self.history.push(now, Happened::Claimed { host, seq, seen, claim });

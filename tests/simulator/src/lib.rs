@@ -14,6 +14,7 @@
 //! | [`engine`] | the event queue and virtual time |
 //! | `hosts`, `servers`, `network`, `crowd` | hosts and links, guests, payload network, clients |
 //! | `faults`, `recovery`, [`phases`] | fault injection and the phases of a run |
+//! | `tampering`, `sync_first` | damage that a CRC misses; power failures of single hosts |
 //! | [`guest`] | correct and Byzantine guests |
 //! | [`service`] | clients and faults for the coordination service |
 //! | [`history`], [`checkers`] | the events of a run and their verification |
@@ -45,6 +46,8 @@ mod recovery;
 pub mod rivals;
 mod servers;
 pub mod service;
+mod sync_first;
+mod tampering;
 
 pub use protocol::canary;
 

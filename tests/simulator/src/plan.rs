@@ -88,6 +88,16 @@ pub struct HostPlan {
     pub all_every: Option<(Micros, Micros)>,
     /// Whether every cluster-wide crash is a power failure.
     pub blackouts: bool,
+    /// The hosts that tag their records (T1), one bit each.
+    pub tagged: u32,
+    /// The hosts that always sync first (R10), one bit each.
+    pub always_first: u32,
+    /// How long the others go on syncing first after a peer has returned.
+    pub linger: Micros,
+    /// Mean time between power failures of single hosts, and the maximum downtime (R10).
+    pub power_every: Option<(Micros, Micros)>,
+    /// The seed of these faults, and of damage that a CRC misses.
+    pub seed: u64,
 }
 
 /// Ring sizes and load. `K` of section 6 is a quarter of a ring.
@@ -126,6 +136,8 @@ pub struct Timing {
     pub signatures: bool,
     /// The approximate interval between a client's wait reports (P7). Disabled with large rings.
     pub note_every: Micros,
+    /// How often guards want a tick (L3).
+    pub tick_every: Option<Micros>,
 }
 
 /// The behaviour of a client.
@@ -248,11 +260,28 @@ pub(crate) fn interval_and_duration(
 impl Plan {
     /// Draws everything.
     pub fn draw(rng: &mut ChaCha8Rng, overrides: &Overrides) -> Plan {
+        let mut disks = rng.clone();
+        disks.set_stream(5);
         let mut plan = Plan::draw_cluster(rng, overrides);
         if overrides.coordination {
             service::plan::add_service(&mut plan, rng, overrides);
         }
+        if !overrides.calm && !overrides.large_rings {
+            plan.draw_disks_and_ticks(&mut disks);
+        }
         plan
+    }
+
+    fn draw_disks_and_ticks(&mut self, rng: &mut ChaCha8Rng) {
+        let hosts = &mut self.hosts;
+        hosts.seed = rng.random();
+        // All hosts, some as during an upgrade, or none.
+        hosts.tagged = [u32::MAX, u32::MAX, rng.random(), 0][rng.random_range(0..4)];
+        hosts.always_first = if rng.random_bool(0.1) { rng.random() } else { 0 };
+        hosts.linger = ms(rng, 0, 200);
+        let power_every = interval_and_duration(rng, (200, 2_000), 300);
+        hosts.power_every = power_every.filter(|_| hosts.durable && hosts.store.is_some());
+        self.timing.tick_every = rng.random_bool(0.25).then(|| ms(rng, 100, 400));
     }
 
     /// The least offset of a clock. Clocks that are slewed need one.
@@ -376,6 +405,7 @@ impl Timing {
             window: rng.random_range(4..=32),
             signatures: false,
             note_every: Micros(u64::MAX),
+            tick_every: None,
         }
     }
 }
@@ -445,7 +475,7 @@ impl HostPlan {
             store: Some(ms(rng, 0, 60)),
             wipe_every: interval_and_duration(rng, (300, 4_000), 1_000),
             all_every: interval_and_duration(rng, (1_000, 6_000), 800),
-            blackouts: false,
+            ..HostPlan::default()
         }
     }
 }

@@ -65,6 +65,7 @@ impl Recorded {
             liveness_bound,
             complaint: None,
             coordination: false,
+            guarded: false,
         };
         match self.into_events() {
             Ok(events) => checkers::check(&events, &facts),

@@ -21,6 +21,7 @@ use crate::cluster;
 use crate::engine::{Event, Sim};
 use crate::history::Event as Happened;
 use crate::servers::{Server, memory};
+use crate::tampering::Tampered;
 use testing::memory::Memory;
 
 /// The interval between reads of the list of retired servers.
@@ -52,7 +53,7 @@ impl Loss {
         !matches!(self, Loss::CutShort | Loss::Damaged)
     }
 
-    fn is_power(self) -> bool {
+    pub(crate) fn is_power(self) -> bool {
         matches!(self, Loss::Power | Loss::PowerLate | Loss::PowerEarly)
     }
 
@@ -83,15 +84,16 @@ impl Server {
         let geometry = self.config.geometry;
         let files = || (self.read.clone(), self.write.clone());
         let (read, write) = files();
-        let whole = (!too_short).then(|| HostRegisters::reopen(geometry, read, write).ok());
+        let reopen = || HostRegisters::reopen_tagged(geometry, read, write, self.tags.clone()).ok();
+        let whole = (!too_short).then(reopen);
         let whole = whole.flatten().filter(|registers| !registers.may_lack_records(self.boot));
         let recovers = whole.is_none();
-        let registers = whole.unwrap_or_else(|| {
+        let mut registers = whole.unwrap_or_else(|| {
             let (read, write) = files();
-            HostRegisters::recover(geometry, read, write).expect("files of their size")
+            HostRegisters::recover_tagged(geometry, read, write, self.tags.clone())
+                .expect("files of their size")
         });
-        registers.set_header(read::CLEAN, 0);
-        registers.set_header(read::BOOT, self.boot);
+        registers.begin_use(self.boot);
         self.read.sync().expect("memory");
         (registers, recovers)
     }
@@ -142,8 +144,15 @@ impl Sim {
             self.count(loss.name());
             self.apply_loss(host, loss);
         }
+        let tampered = self.tamper(host, loss);
         let server = &mut self.servers[host.index()];
+        let is_whole = tampered.is_none() && server.needs_no_recovery(loss);
         let (registers, recovers) = server.open(loss == Some(Loss::CutShort));
+        let needless = (is_whole && recovers).then(|| "recovers without need (T4, R10)".to_owned());
+        if let Some(fault) = needless.or_else(|| tampered?.unnoticed(&registers)) {
+            self.blame(host, fault);
+        }
+        let server = &mut self.servers[host.index()];
         if recovers {
             server.recoveries += 1;
             server.recovering = true;
@@ -157,12 +166,24 @@ impl Sim {
         OpenedFiles { registers, recovers, lags }
     }
 
+    /// Often adds damage that a CRC misses to a loss that counts as one of the `f` faults.
+    fn tamper(&mut self, host: ServerId, loss: Option<Loss>) -> Option<Tampered> {
+        let tampered = match (loss?, self.disk_rng.random_range(0..3)) {
+            (Loss::Damaged, 0) => self.damage_header(host),
+            (Loss::Damaged, _) => self.tear_record(host),
+            (Loss::PowerLate, _) => self.forge_record(host),
+            _ => None,
+        };
+        tampered.inspect(|_| self.count("host file: damage that no CRC shows"))
+    }
+
     fn apply_loss(&mut self, host: ServerId, loss: Loss) {
         let geometry = cluster::geometry(host, self.plan.n, &self.plan.rings);
         let server = &mut self.servers[host.index()];
         match loss {
             Loss::Gone => {
                 server.read = memory(geometry.read_file_bytes(), &self.plan);
+                server.tags = None;
                 server.write = memory(geometry.write_file_bytes(), &self.plan);
             }
             Loss::CutShort => {

@@ -7,6 +7,7 @@ use host_agent::Host;
 use protocol::{guest, replica};
 use rand::{Rng, RngExt};
 use rand_chacha::ChaCha8Rng;
+use shared_registers::host_side::Tags;
 use shared_registers::ids::{Batch, ClientId, Micros, OrderNumber, ServerId};
 use shared_registers::layout::{read, write};
 use shared_registers::words::Words;
@@ -52,7 +53,7 @@ pub(crate) struct Server {
     pub(crate) loss: Option<Loss>,
     /// Names the boot of its machine.
     pub(crate) boot: u64,
-    /// The host went down in a cluster-wide crash.
+    /// The host went down in a cluster-wide crash, or in a power failure that is no fault of the `f`.
     pub(crate) crashed_with_all: bool,
     /// How often the host began to recover. `recovering` stays set across a crash.
     pub(crate) recoveries: u64,
@@ -72,8 +73,12 @@ pub(crate) struct Server {
     /// What the history knows of its registers: records copied and exposed, per stream.
     pub(crate) copied: Vec<u64>,
     pub(crate) exposed: Vec<u64>,
-    /// Where its own stream ends in its ring, as far as the history knows.
-    pub(crate) own_place: u64,
+    /// The file `tags`, if the host tags its records (T2).
+    pub(crate) tags: Option<Tags>,
+    /// R10: whether the read file had the mark after the host's previous step.
+    pub(crate) was_marked: bool,
+    /// R10: whether the own ring was full before and after the present step.
+    pub(crate) ring_waits: bool,
     /// Per stream: the reclaimed records that the history knows of.
     pub(crate) first: Vec<u64>,
     pub(crate) guest: Option<Guest>,
@@ -109,6 +114,7 @@ impl Server {
             geometry,
             core: core_config(me, plan),
             coordination: plan.service.is_some(),
+            tick_every: plan.timing.tick_every,
             strategies: plan.guests[me.index()].clone().unwrap_or_default(),
             seed: rng.next_u64(),
             lying: lying.collect(),
@@ -138,7 +144,9 @@ impl Server {
             inherited: None,
             copied: vec![0; plan.n],
             exposed: vec![0; plan.n],
-            own_place: 0,
+            tags: None,
+            was_marked: false,
+            ring_waits: false,
             first: vec![0; plan.n],
             guest: None,
             attended: false,

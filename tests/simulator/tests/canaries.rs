@@ -46,8 +46,16 @@ impl Outcome {
             Some(seed) => (seed.to_string(), seen),
             None => ("none".to_owned(), format!("SURVIVED {SEEDS} seeds")),
         };
-        let rule = Some(&name[..2]).filter(|rule| rule.ends_with(char::is_numeric)).unwrap_or("-");
-        format!("{name:<20} {rule:<5} {seed:>5}  {seen}")
+        format!("{name:<20} {:<5} {seed:>5}  {seen}", rule(canary))
+    }
+}
+
+/// The number of the rule with which the canary's name begins, or `-`.
+fn rule(canary: Canary) -> String {
+    let name = format!("{canary:?}");
+    match name[1..].chars().take_while(char::is_ascii_digit).count() {
+        0 => "-".to_owned(),
+        digits => name[..=digits].to_owned(),
     }
 }
 
@@ -65,12 +73,13 @@ fn options(canary: Canary) -> Options {
     let blackouts = match canary {
         Canary::P5Lost | Canary::R6Unexposed => Some(Durability::Process),
         Canary::R6Unsynced => Some(Durability::Disk),
-        _ => format!("{canary:?}").starts_with("R9").then_some(Durability::Disk),
+        _ => matches!(rule(canary).as_str(), "R9" | "R10").then_some(Durability::Disk),
     };
     let coordination = matches!(
         canary,
         Canary::ClockAcrossRestart
             | Canary::ClockBeforeFrame
+            | Canary::L3Period
             | Canary::NewsFromOne
             | Canary::WaitWithoutLease
             | Canary::OldLeaseReply

@@ -1,9 +1,10 @@
 //! Checks the behaviour of guests that were never Byzantine.
 //!
 //! * A guest proposes only in its own terms, with consecutive batch numbers (V2).
-//! * Its votes increase and belong to its current term (V3, P4).
+//! * Its votes increase and belong to its current term (V3, P4). Only L3 repeats one.
 //! * It writes nothing in a term that it has left.
 //! * It leaves its predecessor's frames in the write file for the host (P8).
+//! * With durability `disk`, it answers for no batch that is not synced (R9).
 //! * It forwards client requests to the sequencer (P3).
 //!
 //! This also detects a host that admits a frame twice or out of sequence (R1, R3).
@@ -24,10 +25,10 @@ struct Writer {
 }
 
 impl Writer {
-    fn write(&mut self, me: ServerId, says: &Statement, n: usize) -> Result<(), String> {
+    fn write(&mut self, me: ServerId, says: &Statement, facts: &Facts) -> Result<(), String> {
         match says {
             Statement::Propose { term, batch, opens, .. } => {
-                if *term != self.segment || term.sequencer(n) != me {
+                if *term != self.segment || term.sequencer(facts.n) != me {
                     return Err(format!("PROPOSE in term {term}"));
                 }
                 let last = self.proposed.get(term).copied();
@@ -47,7 +48,7 @@ impl Writer {
                     return Err(format!("vote in term {term} while in term {}", self.segment));
                 }
                 let last = self.voted.insert(*term, *upto);
-                if last.is_some_and(|last| last >= *upto) {
+                if last > Some(*upto) || last == Some(*upto) && !facts.guarded {
                     return Err(format!("vote for {upto} of term {term} after {last:?}"));
                 }
             }
@@ -75,6 +76,9 @@ pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
         if let Event::WroteEarly { server } = event {
             return Err(format!("server {server} wrote before its write file was drained (P8)"));
         }
+        if let Event::AnsweredEarly { server } = event {
+            return Err(format!("server {server} answered before its disk had the votes (R9)"));
+        }
         if let Event::KeptBack { server, id } = event {
             return Err(format!("server {server} did not forward request {id} (P3)"));
         }
@@ -82,7 +86,7 @@ pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
             && !broken_in.contains(host)
         {
             let writer = writers.entry(*host).or_default();
-            let wrote = writer.write(*host, says, facts.n);
+            let wrote = writer.write(*host, says, facts);
             wrote.map_err(|what| {
                 format!("correct server {host} wrote invalid record {seq}: {what}")
             })?;
@@ -127,6 +131,7 @@ mod tests {
         rejected(check, &[Event::KeptBack { server: ServerId(1), id }], "did not forward");
         rejected(check, &[Event::Emptied { server: ServerId(1) }], "threw away");
         rejected(check, &[Event::WroteEarly { server: ServerId(1) }], "was drained");
+        rejected(check, &[Event::AnsweredEarly { server: ServerId(1) }], "before its disk");
         // A Byzantine guest may write anything.
         let mut broken = wrote(1, &[vote(0, 1), vote(0, 1)]);
         let started = Event::GuestStarted { server: ServerId(1), correct: false };

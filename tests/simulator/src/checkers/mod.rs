@@ -68,6 +68,8 @@ pub struct Facts {
     pub complaint: Option<String>,
     /// Whether the application is the coordination service.
     pub coordination: bool,
+    /// Whether guards want ticks, so that a backup may repeat its vote (L3).
+    pub guarded: bool,
 }
 
 impl Facts {
@@ -77,7 +79,8 @@ impl Facts {
         let (cluster, liveness_bound) = (CLUSTER, LIVENESS_BOUND);
         let coordination = plan.service.is_some();
         let (n, f, held_up) = (plan.n, plan.f, plan.payload.held_up);
-        Facts { cluster, n, f, lying, liveness_bound, held_up, complaint, coordination }
+        let guarded = plan.timing.tick_every.is_some();
+        Facts { cluster, n, f, lying, liveness_bound, held_up, complaint, coordination, guarded }
     }
 
     /// Whether a client follows the protocol.
@@ -138,7 +141,17 @@ mod made_up {
         let lying = vec![false, true];
         let (cluster, liveness_bound) = (CLUSTER, LIVENESS_BOUND);
         let (held_up, complaint, coordination) = (Micros(0), None, false);
-        Facts { cluster, n: 3, f: 1, lying, liveness_bound, held_up, complaint, coordination }
+        Facts {
+            cluster,
+            n: 3,
+            f: 1,
+            lying,
+            liveness_bound,
+            held_up,
+            complaint,
+            coordination,
+            guarded: false,
+        }
     }
 
     /// Runs a checker on these events, spaced one millisecond apart.

@@ -65,6 +65,8 @@ pub struct GuestConfig {
     pub core: protocol::guest::Config,
     /// Whether the application is the coordination service.
     pub coordination: bool,
+    /// How often its guard wants a tick (L3).
+    pub tick_every: Option<Micros>,
     /// The guest's attacks. Empty for a correct guest.
     pub strategies: Vec<Strategy>,
     /// The seed of its random choices.

@@ -120,6 +120,9 @@ impl Byzantine {
         match forgery {
             Forgery::WrongMac => {
                 forged.id.count += 1;
+                if forged.id.count % 2 == 0 {
+                    forged.payload.clear(); // Like a tick (L3).
+                }
                 forged.proof = OwnedProof::Mac(self.rng.random());
                 forged.path.clear();
                 self.view.set_digest(&mut forged);

@@ -70,6 +70,7 @@ impl TestCluster {
             (core.replica.change_cap, core.replica.host_down) =
                 (Micros::from_ms(8 * CHANGE_MS), Micros::from_ms(30));
             let config = GuestConfig {
+                tick_every: None,
                 coordination: false,
                 me: id(i),
                 n: shape.n,

@@ -58,7 +58,8 @@ fn hosts_recover_after_a_power_failure_that_destroys_a_disk() {
 }
 
 /// R9: a checkpoint of the next term became stable during a sync, and the guests pruned the votes
-/// that this sync covered. Replies and news then waited for the periodic sync, a second later.
+/// that this sync covered. Replies and news then waited for the periodic sync, a second later. The
+/// direct test is in `protocol/tests/replica/syncs.rs`.
 #[test]
 fn answers_leave_promptly_after_their_votes_are_pruned() {
     let overrides = Overrides { f: Some(1), coordination: true, ..Overrides::default() };
@@ -92,7 +93,8 @@ fn news_is_not_due_after_the_run_has_stopped_the_guests() {
 }
 
 /// A retired host was returning, and had a record that its writer then lost. The writer recovered
-/// without asking the retired host, and wrote another record in that place.
+/// without asking the retired host, and wrote another record in that place. The direct test is
+/// `a_retired_host_takes_no_record_before_f_hosts_know_of_its_return`.
 #[test]
 fn a_returning_host_keeps_no_record_that_a_recovery_gave_up() {
     passes(2_026_593, &Options::default());

@@ -1,0 +1,124 @@
+//! Damages a stopped host's read file in ways that no record's CRC shows (T1, T2, T4), and checks
+//! that the host notices when it starts.
+
+use std::sync::atomic::Ordering;
+
+use rand::RngExt;
+use shared_registers::host_side::{HostRegisters, TRAILER_BYTES, Tags};
+use shared_registers::ids::{Seq, ServerId};
+use shared_registers::layout::{read, stream_word};
+use shared_registers::record::{HEADER_BYTES, Record};
+use shared_registers::words::{Words, WordsMut, padded};
+use testing::memory::Memory;
+
+use crate::engine::Sim;
+
+/// A word that leaves a CRC as it is, wherever it replaces zeros or is XORed in: the CRC-32
+/// polynomial. A client can fill a payload with it, and a page of that may then miss the disk.
+const SAME_CRC: u64 = 0x1_db71_0641;
+
+/// What was done to a file.
+pub(crate) enum Tampered {
+    /// It holds these bytes as this record, which nobody wrote.
+    Record(ServerId, Seq, Vec<u8>),
+    /// The count of this stream's reclaimed records was raised from this one.
+    Reclaimed(ServerId, Seq),
+    /// The position in the write file was changed.
+    Consumed,
+}
+
+impl Tampered {
+    /// What the host that has opened the file has failed to notice.
+    pub(crate) fn unnoticed(&self, found: &HostRegisters<Memory, Memory>) -> Option<String> {
+        let mut held = Vec::new();
+        match self {
+            Tampered::Record(writer, seq, bytes) => (found.record(*writer, *seq, &mut held)
+                && held == *bytes)
+                .then(|| format!("keeps a record {seq} of stream {writer} that nobody wrote (T2)")),
+            Tampered::Reclaimed(writer, before) => (found.first(*writer) > *before)
+                .then(|| format!("gives up intact records of stream {writer} (T4)")),
+            Tampered::Consumed => {
+                (!found.recovering()).then(|| "believes a damaged `CONSUMED` (T4)".to_owned())
+            }
+        }
+    }
+}
+
+impl Sim {
+    /// Flips a bit in one of the two header words that no record confirms.
+    pub(crate) fn damage_header(&mut self, host: ServerId) -> Option<Tampered> {
+        let writer = ServerId(self.disk_rng.random_range(0..self.plan.n as u16));
+        let file = &self.servers[host.index()].read;
+        let load = |word| file.load(word, Ordering::Relaxed);
+        if self.disk_rng.random_bool(0.5) {
+            let bit = 1 << self.disk_rng.random_range(0..64);
+            file.store(read::CONSUMED, load(read::CONSUMED) ^ bit, Ordering::Relaxed);
+            return Some(Tampered::Consumed);
+        }
+        let word = stream_word(writer, read::FIRST_SEQ);
+        let (before, raised) = (load(word), load(word) | (load(word) + 1));
+        (raised < load(stream_word(writer, read::EXPOSED_SEQ))).then(|| {
+            file.store(word, raised, Ordering::Relaxed);
+            Tampered::Reclaimed(writer, Seq(before))
+        })
+    }
+
+    /// Changes the middle of a stream's longest record, and leaves its CRC right.
+    pub(crate) fn tear_record(&mut self, host: ServerId) -> Option<Tampered> {
+        let (writer, records) = self.stored_records(host);
+        let (at, mut bytes) = records.into_iter().max_by_key(|(_, bytes)| bytes.len())?;
+        let word = (HEADER_BYTES / 8 + self.plan.n + bytes.len() / 8) / 2;
+        let torn = &mut bytes.as_chunks_mut::<8>().0[word];
+        *torn = (u64::from_le_bytes(*torn) ^ SAME_CRC).to_le_bytes();
+        let seq = Record::decode(&bytes, self.plan.n).expect("its CRC is still right").stamp.seq;
+        let server = &self.servers[host.index()];
+        server.config.geometry.stream_ring(writer).put(&server.read, at, &bytes);
+        Some(Tampered::Record(writer, seq, bytes))
+    }
+
+    /// Puts bytes behind a stream that look like its next record, as an old payload can. Half of
+    /// the time they come with the best trailer that somebody without the key can make.
+    pub(crate) fn forge_record(&mut self, host: ServerId) -> Option<Tampered> {
+        let (writer, records) = self.stored_records(host);
+        let ((first_at, _), (last_at, last)) = (records.first()?, records.last()?);
+        let Record { mut stamp, body } = Record::decode(last, self.plan.n).ok()?;
+        (stamp.seen[writer.index()], stamp.seq) = (stamp.seq.0, stamp.seq.next());
+        let mut bytes = Vec::new();
+        Record::encode(&stamp, body, &mut bytes);
+        let server = &self.servers[host.index()];
+        let geometry = server.config.geometry;
+        let (ring, size) = (geometry.stream_ring(writer), padded(bytes.len()));
+        let at = last_at + size + TRAILER_BYTES;
+        if at + size + TRAILER_BYTES > first_at + ring.bytes {
+            return None;
+        }
+        ring.put(&server.read, at, &bytes);
+        if self.disk_rng.random_bool(0.5) {
+            let guessed = Tags::decode(&vec![0; 32 + 8 * self.plan.n], self.plan.n)?;
+            ring.put(&server.read, at + size, &guessed.trailer(&geometry, at, &bytes));
+        }
+        Some(Tampered::Record(writer, stamp.seq, bytes))
+    }
+
+    /// Draws a stream. Returns its intact records with their offsets, if all of them have tags.
+    fn stored_records(&mut self, host: ServerId) -> (ServerId, Vec<(u64, Vec<u8>)>) {
+        let writer = ServerId(self.disk_rng.random_range(0..self.plan.n as u16));
+        let server = &self.servers[host.index()];
+        let (geometry, mut records) = (server.config.geometry, Vec::new());
+        let ring = geometry.stream_ring(writer);
+        let mut at = server.read.load(stream_word(writer, read::FIRST_AT), Ordering::Relaxed);
+        while let Some(tags) = &server.tags {
+            let len = ring.get_word(&server.read, at) as u32 as usize;
+            let (mut bytes, mut trailer) = (Vec::new(), Vec::new());
+            ring.get(&server.read, at, len.min(geometry.max_record_bytes()), &mut bytes);
+            ring.get(&server.read, at + padded(len), TRAILER_BYTES as usize, &mut trailer);
+            let is_record = Record::decode(&bytes, geometry.n).is_ok();
+            if !is_record || trailer != tags.trailer(&geometry, at, &bytes) {
+                break;
+            }
+            records.push((at, bytes));
+            at += padded(len) + TRAILER_BYTES;
+        }
+        (writer, records)
+    }
+}
