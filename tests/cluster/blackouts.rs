@@ -1,5 +1,6 @@
 //! Tests a power failure of all servers under load, while the clients keep running. With durability
 //! `disk` every answered request survives. With `process` only the last seconds may be lost.
+//! That also holds while one server stays down.
 //!
 //! `DIFATO_BLACKOUTS` sets the number of power failures in each mode (default 2).
 
@@ -148,15 +149,21 @@ impl Follower {
 
 /// Starts all processes as after a reboot.
 pub(crate) fn up(dir: &Path, boot: &Path, number: u32) -> Running {
+    after_reboot(boot, number, &[DIFATO, "cluster", "up", path(dir)])
+}
+
+/// Like [`up`], without server 2.
+fn two_up(dir: &Path, boot: &Path, number: u32) -> Running {
+    let script = "for id in 0 1; do for role in host-agent guest-replica; do \
+        \"$0\" $role --dir \"$1\" --id $id --supervised-by $$ & done; done; wait";
+    after_reboot(boot, number, &["sh", "-c", script, DIFATO, path(dir)])
+}
+
+fn after_reboot(boot: &Path, number: u32, program: &[&str]) -> Running {
     fs::write(boot, format!("{number:032x}\n")).unwrap();
     let script = "mount --bind \"$0\" /proc/sys/kernel/random/boot_id && exec \"$@\"";
     let mut command = Command::new("unshare");
-    command.args(["--mount", "sh", "-c", script]).arg(boot).args([
-        DIFATO,
-        "cluster",
-        "up",
-        path(dir),
-    ]);
+    command.args(["--mount", "sh", "-c", script]).arg(boot).args(program);
     CommandLine::from(command).spawn()
 }
 
@@ -193,7 +200,8 @@ fn missing(mut answers: Vec<Answer>, heard: &[(u64, Vec<u8>)]) -> Vec<Answer> {
     left
 }
 
-fn blackouts(durability: &str, port: u16) {
+fn blackouts(durability: &str, one_down: bool, port: u16) {
+    let up = if one_down { two_up } else { up };
     let Some(mut disk) = Disk::new() else { return };
     let _permit = Permit::wait();
     let rounds = std::env::var("DIFATO_BLACKOUTS").map_or(2, |rounds| rounds.parse().unwrap());
@@ -203,6 +211,10 @@ fn blackouts(durability: &str, port: u16) {
     let dir = |disk: &Disk| -> PathBuf { disk.cluster() };
     init(&dir(&disk), durability, port);
     small_rings(&dir(&disk));
+    if one_down && durability == "process" {
+        // In this mode a recovery waits for every server that is not retired.
+        difato(["retire", "--dir", path(&dir(&disk)), "--id", "2"]).run().done();
+    }
     let mut running = up(&dir(&disk), &boot, 0);
     let senders = SENDERS.map(|id| Sender::start(&dir(&disk), id));
     let follower = Follower::start(&dir(&disk));
@@ -260,10 +272,20 @@ fn blackouts(durability: &str, port: u16) {
 
 #[test]
 fn with_durability_disk_a_power_failure_of_all_machines_costs_no_answered_request() {
-    blackouts("disk", 9008);
+    blackouts("disk", false, 9008);
 }
 
 #[test]
 fn with_durability_process_it_costs_the_last_seconds_and_the_clients_go_on() {
-    blackouts("process", 9010);
+    blackouts("process", false, 9010);
+}
+
+#[test]
+fn with_durability_disk_and_one_server_down_the_others_go_on_by_themselves_and_lose_nothing() {
+    blackouts("disk", true, 9040);
+}
+
+#[test]
+fn with_durability_process_and_one_server_retired_it_costs_the_last_seconds() {
+    blackouts("process", true, 9042);
 }

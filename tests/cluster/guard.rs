@@ -20,8 +20,6 @@ use testing::processes::command::{children_of, runs};
 use testing::processes::{Builder, Cluster, Role, path, until};
 
 const PERIOD: &str = "6s";
-/// Of three servers.
-const HALF_TURN: Duration = Duration::from_secs(1);
 /// The longest allowed wait for an answer during replacements: two timeouts, plus a margin for a
 /// busy machine.
 const PAUSE: Duration = Duration::from_secs(5);
@@ -81,33 +79,17 @@ fn every_guest_is_replaced_twice_under_load_and_no_request_is_lost() {
     cluster.assert_all_run();
 }
 
-/// A guard recognises active guests by their records, but an idle cluster writes none.
+/// A guard recognises active guests by their records, so an idle cluster ticks (L3).
 #[test]
-fn guests_of_an_idle_cluster_are_not_replaced_until_there_is_one_request_each_half_turn() {
+fn guests_of_an_idle_cluster_are_replaced_without_any_request() {
     // A guest that suspects the sequencer alone writes no more until the others follow.
-    let patient = Builder::new(DIFATO).set("change_ms", 15_000).set("host_down_ms", 15_000);
+    let patient = Builder::new(DIFATO).set("change_ms", 1_000).set("host_down_ms", 1_000);
     let cluster = patient.guest(rejuvenated).start();
     let replaced = |id| count(&cluster, id, "is replaced by a clean one: it is its turn");
-    let missed = |id| count(&cluster, id, "was not replaced in its turn");
-    let seen = || cluster.ids().map(|id| (replaced(id), missed(id))).collect::<Vec<_>>();
-    let mut before = seen();
-    until("a whole period passes in which none is replaced", || {
-        let now = seen();
-        let one_was = now.iter().zip(&before).any(|(now, before)| now.0 > before.0);
-        let all_missed = now.iter().zip(&before).all(|(now, before)| now.1 > before.1);
-        if one_was {
-            before = now;
-        }
-        all_missed && !one_was
+    until("all are replaced, and back", || {
+        cluster.ids().all(|id| replaced(id) > 0 && count(&cluster, id, "is active again") > 1)
     });
-    let caller = Caller::new(&cluster.folder, 0);
-    let mut orders = Vec::new();
-    until("all are replaced", || {
-        orders.push(caller.invoke("still here").order.0);
-        std::thread::sleep(HALF_TURN.mul_f64(0.9));
-        cluster.ids().all(|id| replaced(id) > 0 && count(&cluster, id, "is active again") > 0)
-    });
-    assert!(orders.iter().copied().eq(1..=orders.len() as u64), "{orders:?}");
+    assert_eq!(Caller::new(&cluster.folder, 0).invoke("the first").order.0, 1);
 }
 
 /// Long enough that a guest can be away for a while and still have written lately.

@@ -21,20 +21,20 @@ use testing::processes::{Builder, Cluster, Role, path, until};
 
 use crate::up::{interrupt, up};
 
-fn log(cluster: &Cluster, id: u16) -> String {
+pub(crate) fn log(cluster: &Cluster, id: u16) -> String {
     let logs = cluster.folder.paths().logs();
     fs::read_to_string(logs.join(format!("host-agent-{id}.log"))).unwrap_or_default()
 }
 
-fn await_log(cluster: &Cluster, id: u16, what: &str) {
+pub(crate) fn await_log(cluster: &Cluster, id: u16, what: &str) {
     until(&format!("host agent {id} says: {what}"), || log(cluster, id).contains(what));
 }
 
-fn read_file(cluster: &Cluster, id: u16) -> PathBuf {
+pub(crate) fn read_file(cluster: &Cluster, id: u16) -> PathBuf {
     cluster.folder.paths().read_file(ServerId(id))
 }
 
-fn word(file: &File, index: usize) -> u64 {
+pub(crate) fn word(file: &File, index: usize) -> u64 {
     let mut bytes = [0; 8];
     file.read_exact_at(&mut bytes, 8 * index as u64).unwrap();
     u64::from_le_bytes(bytes)
@@ -126,10 +126,20 @@ fn with_durability_disk_a_machine_that_went_down_asks_the_others_too() {
     let mut cluster = Builder::new(DIFATO).set("durability", "\"disk\"").start();
     let caller = Caller::new(&cluster.folder, 0);
     caller.invoke_all("before", 20);
-    cluster.kill(Role::Host, 1);
-    let file = OpenOptions::new().read(true).write(true).open(read_file(&cluster, 1)).unwrap();
-    assert_eq!(word(&file, read::DURABLE), 0, "it showed records before they were synced");
-    file.write_all_at(&[0x55; 8], 8 * read::BOOT as u64).unwrap();
+    let file = File::open(read_file(&cluster, 1)).unwrap();
+    // A stall of the machine can make it sync first for a while (R10).
+    until("it is killed while it shows records before they are synced", || {
+        if word(&file, read::DURABLE) != 0 {
+            return false;
+        }
+        cluster.kill(Role::Host, 1);
+        let unmarked = word(&file, read::DURABLE) == 0;
+        if !unmarked {
+            cluster.start(Role::Host, 1);
+        }
+        unmarked
+    });
+    crate::power::reboot(&cluster, 1);
     cluster.start(Role::Host, 1);
     let orders = caller.invoke_all("after", 20);
     assert_eq!(orders, (21..=40).collect::<Vec<_>>());

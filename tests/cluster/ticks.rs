@@ -1,0 +1,36 @@
+//! Tests that idle time counts for leases across a restart of all servers (L3).
+
+use testing::processes::{Builder, Cluster, until};
+
+use crate::DIFATO;
+
+/// Gives an entry a lease of 8 s, and returns when it has run out on an idle cluster.
+pub(crate) fn let_a_lease_run_out(cluster: &Cluster) {
+    let before = cluster.counter(0, "orders_skipped");
+    cluster.folder.command("put", &["--client", "1", "--ttl", "8s", "leased", "here"]).done();
+    let delivered = cluster.status(0).delivered;
+    // Each tick comes at least 2 s after the previous batch.
+    until("four ticks are committed", || cluster.counter(0, "orders_skipped") >= before + 4);
+    assert_eq!(cluster.status(0).delivered, delivered, "a tick takes no order number");
+}
+
+pub(crate) fn assert_the_entry_is_gone(cluster: &Cluster) {
+    let said = cluster.folder.command("get", &["--client", "1", "leased"]);
+    assert!(said.code == Some(1) && said.stdout.is_empty(), "{said}");
+}
+
+/// A coordination cluster in which a stall of the machine does not cost the sequencer its term.
+pub(crate) fn patient() -> Builder {
+    Builder::new(DIFATO)
+        .application("coordination")
+        .set("change_ms", 600)
+        .set("host_down_ms", 5_000)
+}
+
+#[test]
+fn a_lease_that_ran_out_in_an_idle_cluster_has_not_begun_again_after_a_restart() {
+    let mut cluster = patient().start();
+    let_a_lease_run_out(&cluster);
+    cluster.kill_all();
+    assert_the_entry_is_gone(&cluster.serving());
+}
