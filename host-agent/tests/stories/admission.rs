@@ -289,12 +289,12 @@ fn a_killed_host_goes_on_where_it_was_and_admits_no_frame_twice() {
 #[test]
 fn a_drop_outlives_its_host() {
     let mut world = Hosts::new(3);
-    let consumed = world.peek(0, read::CONSUMED);
+    let consumed = [read::CONSUMED, read::CONSUMED_CRCS].map(|word| (word, world.peek(0, word)));
     world.write_only(0, b"bad");
     world.write_only(0, &accept(1));
     world.poll_write_file(0);
     world.crash(0);
-    world.poke(0, read::CONSUMED, |_| consumed);
+    consumed.into_iter().for_each(|(word, before)| world.poke(0, word, |_| before));
     world.restart(0);
     world.poll_write_file(0);
     assert_eq!((world.copied(0, 0), world.host(0).registers().drops()), (0, 1));

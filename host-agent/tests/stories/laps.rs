@@ -19,9 +19,9 @@ const N: usize = 3;
 /// Some seventeen small records.
 const RING: u64 = 1 << 11;
 /// A correct guest whose window has less room than this writes nothing more but checkpoints, ...
-const RESERVE: u64 = 1000;
+const RESERVE: u64 = 1040;
 /// ... and none with less than this, until all is well again.
-const LAST: u64 = 320;
+const LAST: u64 = 400;
 
 #[derive(Clone, Debug)]
 enum Act {

@@ -273,6 +273,7 @@ fn without_host_2() -> Hosts {
     let mut shape = Shape::small(N);
     shape.limits.ring_bytes = 1 << 13;
     let mut world = Hosts::apart(shape);
+    (0..N).for_each(|i| world.tag_records(i));
     world.connect(0, 1);
     world.settle();
     world

@@ -154,8 +154,7 @@ fn r10_hosts_that_always_sync_first_go_on_after_a_blackout_that_one_does_not_sur
 #[test]
 fn t3_a_host_without_tags_admits_no_more_than_one_with_tags_can_hold() {
     let mut world = Hosts::new(3);
-    let key = shared_registers::crypto::Secret::new([7; 32]);
-    world.host(1).registers_mut().tag_records(Some(key));
+    world.tag_records(1);
     while !world.guest(0).stream_full() {
         world.write(0, &accept(1));
         world.settle();

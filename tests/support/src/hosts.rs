@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 
 use host_agent::{Host, HostConfig, Input, Now, Turn};
 use protocol::guest::registers::{GuestRegisters, Next};
+use shared_registers::crypto::Secret;
 use shared_registers::host_side::{Counter, HostRegisters};
 use shared_registers::ids::{Micros, Seq, ServerId};
 use shared_registers::layout::{DropReason, Geometry};
@@ -172,6 +173,11 @@ impl Hosts {
     /// A host that is up.
     pub fn host(&mut self, i: usize) -> &mut TestHost {
         self.servers[i].host.as_mut().expect("the host is down")
+    }
+
+    /// Lets host `i` tag its records until it restarts (T1).
+    pub fn tag_records(&mut self, i: usize) {
+        self.host(i).registers_mut().tag_records(Some(Secret::new([7; 32])));
     }
 
     /// The registers of host `i`.
