@@ -35,6 +35,17 @@ pub(super) struct Signalled {
     refused: Vec<Pid>,
 }
 
+impl Signalled {
+    fn send(&mut self, pid: Pid, signals: &[Signal]) {
+        match signals.iter().try_for_each(|signal| kill(pid, *signal)) {
+            Err(Errno::EPERM) if self.refused.contains(&pid) => {}
+            Err(Errno::EPERM) => self.refused.push(pid),
+            // One that has just exited counts too, because it may have left a child.
+            _ => self.reached += 1,
+        }
+    }
+}
+
 impl Tree {
     /// Makes this process the parent of every descendant whose own parent exits.
     pub(super) fn adopt_orphans() -> Result<Tree> {
@@ -54,29 +65,24 @@ impl Tree {
         }
         let mut running = descendants(Pid::this(), &self.strangers);
         if running.is_empty() && peek(Id::All) == Ok(WaitStatus::StillAlive) {
-            running.extend(self.search_child());
+            running.extend(self.search_children().next());
         }
         running
     }
 
-    /// Finds a running child without `/proc`. Ids are given out in rising order, and wrap around.
-    fn search_child(&self) -> Option<Pid> {
+    /// Finds the running children without `/proc`. Ids are given out in rising order, and wrap
+    /// around. Trying all of them takes seconds.
+    fn search_children(&self) -> impl Iterator<Item = Pid> {
         let this = Pid::this().as_raw();
         let ids = (this..=MAX_PID).chain(1..this).map(Pid::from_raw);
-        let mut children = ids.filter(|pid| peek(Id::Pid(*pid)) != Err(Errno::ECHILD));
-        children.find(|pid| !self.strangers.contains(pid) && runs(*pid))
+        let children = ids.filter(|pid| peek(Id::Pid(*pid)) != Err(Errno::ECHILD));
+        children.filter(|pid| !self.strangers.contains(pid) && runs(*pid))
     }
 
     /// Sends these signals to each process.
     pub(super) fn signal(&self, signals: &[Signal]) -> Signalled {
         let mut signalled = Signalled::default();
-        for pid in self.running() {
-            match signals.iter().try_for_each(|signal| kill(pid, *signal)) {
-                Err(Errno::EPERM) => signalled.refused.push(pid),
-                // One that has just exited counts too, because it may have left a child.
-                _ => signalled.reached += 1,
-            }
-        }
+        self.running().into_iter().for_each(|pid| signalled.send(pid, signals));
         signalled
     }
 
@@ -86,7 +92,13 @@ impl Tree {
         // One pass can miss a process whose parent exits meanwhile.
         let mut was_empty = false;
         loop {
-            let Signalled { reached, refused } = self.signal(&[Signal::SIGKILL]);
+            let mut signalled = self.signal(&[Signal::SIGKILL]);
+            // With a survivor, `waitid` no longer tells whether there are hidden children too.
+            let lists_children = || Path::new("/proc/thread-self/children").exists();
+            if was_empty && !signalled.refused.is_empty() && !lists_children() {
+                self.search_children().for_each(|pid| signalled.send(pid, &[Signal::SIGKILL]));
+            }
+            let Signalled { reached, refused } = signalled;
             if reached > 0 {
                 std::thread::sleep(POLL_INTERVAL);
             }
