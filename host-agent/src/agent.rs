@@ -30,7 +30,7 @@ use nix::sys::signalfd::SignalFd;
 use nix::time::ClockId;
 use shared_registers::advice::unset_durability;
 use shared_registers::cluster::{Cluster, Paths, ServerSettings, names};
-use shared_registers::ids::{Micros, ServerId};
+use shared_registers::ids::{Micros, Seq, ServerId};
 use shared_registers::layout::read;
 use shared_registers::words::explain_bus_errors;
 
@@ -45,6 +45,7 @@ use crate::host::{Host, HostConfig, Input, Now, PeerFault};
 use crate::limits::{CLIENTS_POLL_MS, EVENTS_PER_TURN};
 use crate::net::{FIRST_TOKEN, Level, Log, MappedHost, Net};
 use crate::syncs::Syncs;
+use crate::tags;
 
 /// Which host agent to run.
 #[derive(Clone, Debug)]
@@ -88,6 +89,7 @@ pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), Ag
         log(Level::Error, &warning);
     }
     let leftovers = Leftovers::find(&paths, cluster.geometry(me));
+    let had_no_tags = matches!(tags::load(&paths.tags(me), cluster.n()), Ok(None));
     let durability = cluster.limits.durability;
     let opened = files::open(&paths, cluster.geometry(me), durability, settings.record_tags)?;
     let (start, exchange) = (Instant::now(), Micros::from_ms(cluster.timing.exchange_ms));
@@ -99,6 +101,10 @@ pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), Ag
     let (held, lost_at) = (host.registers().copied(me), host.registers().header(read::LOST_AT));
     let started = format!("host agent {me} started: listens on {address}, holds {held} records");
     log(Level::Info, &format!("{started} of its own stream"));
+    if settings.record_tags && had_no_tags && held > Seq(0) {
+        let (file, what) = (paths.tags(me), "the records so far were checked by CRC alone");
+        log(Level::Info, &format!("there was no usable {}, so {what}", file.display()));
+    }
     apply_settings(settings, &mut host, &paths, log);
     if let Some(wrong) = opened.wrong {
         let path = paths.read_file(me);
@@ -127,6 +133,7 @@ pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), Ag
         tick_at: Micros(0),
         full_logged: None,
         waits_logged: None,
+        missed_a_peer: false,
         lost_at,
         retired_at: Micros(0),
         clients,
@@ -174,6 +181,8 @@ struct Agent {
     full_logged: Option<Micros>,
     /// During recovery: the awaited hosts that were last logged, and when.
     waits_logged: Option<(u64, Micros)>,
+    /// What was logged last about R10.
+    missed_a_peer: bool,
     /// The last value of [`read::LOST_AT`] that was logged.
     lost_at: u64,
     /// When to look for retired servers.
@@ -236,6 +245,7 @@ impl Agent {
             // client` reports a list that does not appear.
             let _ = clients::publish(&mut self.net, &self.host, read_file);
             self.log_recovery(now.mono, log);
+            self.log_sync_mode(now.mono, log);
             if now.mono >= self.tick_at {
                 self.tick_at = now.mono.plus(self.exchange);
                 self.bell.drain();

@@ -157,7 +157,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             synced: None,
             syncing: None,
             sync_runs: false,
-            sync_first: SyncFirst::new(),
+            sync_first: SyncFirst::new(config.exchange, now.mono),
             resumed: false,
             news: News::ALL,
         };

@@ -40,7 +40,7 @@ use shared_registers::layout::LinkState;
 use shared_registers::limits::MAX_RECORDS;
 use shared_registers::record::Checkpoint;
 
-use crate::limits::{MAX_INCARNATION, SILENT_EXCHANGES, SILENT_MS};
+use crate::limits::MAX_INCARNATION;
 
 const LENGTHS: u8 = 1;
 /// First byte of a RECORD frame.
@@ -311,9 +311,8 @@ impl Peers {
     }
 
     /// R10. Unlike the hints, this does not depend on any guest.
-    pub(crate) fn presence(&self, peer: ServerId, now: Micros) -> Presence {
+    pub(crate) fn presence(&self, peer: ServerId, now: Micros, patience: Micros) -> Presence {
         let peer = &self.peers[peer.index()];
-        let patience = Micros::from_ms(SILENT_MS).max(Micros(SILENT_EXCHANGES * self.exchange.0));
         let answers = peer.session.is_some() && now.since(peer.heard) < patience;
         match peer.recovering {
             None => Presence::NotHeardYet,

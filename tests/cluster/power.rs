@@ -85,8 +85,10 @@ fn with_one_server_down_the_cluster_goes_on_after_another_has_lost_power() {
     orders.extend(caller.invoke_all("after the power failure", 10));
     assert_eq!(orders, Vec::from_iter(1..=30));
     assert!(!log(&cluster, 1).contains("is recovering"), "{}", log(&cluster, 1));
+    await_log(&cluster, 0, "another host is away, so each record is synced before");
     start_server(&mut cluster, 2);
-    await_mark(&cluster, 1, false);
+    await_mark(&cluster, 0, false);
+    await_log(&cluster, 0, "all other hosts are back");
 }
 
 #[test]
@@ -124,6 +126,7 @@ fn tags_go_off_and_on_while_the_cluster_serves_and_a_mistake_in_server_toml_is_n
     }
     assert_eq!(orders, Vec::from_iter(1..=100));
     assert!(cluster.ids().all(|id| !log(&cluster, id).contains("is recovering")));
+    await_log(&cluster, 0, "tags, so the records so far were checked by CRC alone");
     await_log(&cluster, 0, "server.toml: without `record_tags = true`");
     for (settings, cause) in [
         ("\nrecord_tag = true", "server.toml: line 2, record_tag: unknown field"),

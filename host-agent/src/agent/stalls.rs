@@ -1,4 +1,5 @@
-//! Logs why a server does not take part: its host is recovering, or a ring is full.
+//! Logs why a server does not take part or is slow: its host is recovering or syncs first, or a
+//! ring is full.
 
 use shared_registers::advice::start_or_retire;
 use shared_registers::host_side::StreamFull;
@@ -37,6 +38,18 @@ impl Agent {
         self.waits_logged = Some((hosts, now));
         let whom = waits_in_words(hosts) + &start_or_retire(hosts & !self.net.linked());
         log(Level::Info, &format!("host agent {me} is recovering and waits for {whom}"));
+    }
+
+    /// R10: logs why requests take longer than usual.
+    pub(super) fn log_sync_mode(&mut self, now: Micros, log: &mut Log<'_>) {
+        let (me, misses) = (self.me, self.host.misses_a_peer(now));
+        if std::mem::replace(&mut self.missed_a_peer, misses) != misses {
+            let what = match misses {
+                true => "another host is away, so each record is synced before it is passed on",
+                false => "all other hosts are back or retired",
+            };
+            log(Level::Info, &format!("host agent {me}: {what}"));
+        }
     }
 
     /// R7: logs a full ring, since nothing else shows why the server stalls. It resumes by itself.

@@ -26,14 +26,20 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         self.registers.header(read::UNCONFIRMED) != 0
     }
 
+    /// R10: whether the host syncs first because a peer is away, or has been lately.
+    pub(crate) fn misses_a_peer(&self, now: Micros) -> bool {
+        self.sync_first.lingers(now)
+    }
+
     /// R10: enters or leaves sync-first mode.
     pub(super) fn check_sync_mode(&mut self, now: Now) {
         if !self.registers.answers_wait() {
             return;
         }
+        let patience = self.sync_first.patience(now.mono);
         let counts = |peer: &ServerId| *peer != self.me && !is_retired(self.registers.floor(*peer));
         let peers = ServerId::all(self.n).filter(counts);
-        let peers = peers.map(|peer| self.peers.presence(peer, now.mono));
+        let peers = peers.map(|peer| self.peers.presence(peer, now.mono, patience));
         if !self.sync_first.is_needed(now.mono, peers) {
             if self.registers.poll_opt_in() {
                 self.expose();

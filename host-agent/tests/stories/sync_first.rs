@@ -78,6 +78,19 @@ fn r10_a_silent_or_recovering_peer_counts_as_away_for_ten_more_seconds() {
 }
 
 #[test]
+fn r10_hosts_that_stall_for_their_own_disks_do_not_take_each_other_for_dead() {
+    let mut world = heeded();
+    world.pass(Micros::from_ms(300));
+    world.settle();
+    // Now only the peers stall, for two such syncs.
+    (0..24).for_each(|_| world.tick());
+    assert!(!marked(&world, 0));
+    world.exchanges(800);
+    (0..8).for_each(|_| world.tick());
+    assert!(marked(&world, 0), "the stall is forgotten");
+}
+
+#[test]
 fn r10_a_guest_that_leaves_its_doorbell_and_a_retired_host_are_no_reason() {
     let mut world = heeded();
     world.step(2, Input::AtDoorbell(false));
