@@ -302,12 +302,15 @@ impl Sim {
             return self.start_guest(server);
         }
         let Some(guest) = &mut entry.guest else { return };
-        let mut out = Vec::new();
+        let (mut out, before) = (Vec::new(), guest.progress());
         guest.step(entry.guest_clock.show(self.now), input, &mut out);
         entry.inherited.take_if(|end| entry.read.load(read::CONSUMED, Ordering::Relaxed) == *end);
         let wrote = |end: &mut u64| entry.write.load(write::HEAD, Ordering::Relaxed) != *end;
         if entry.inherited.take_if(wrote).is_some() {
             self.history.push(self.now, Happened::WroteEarly { server });
+        }
+        if before.is_some_and(|before| self.answers_early(server, before, &out)) {
+            self.history.push(self.now, Happened::AnsweredEarly { server });
         }
         let mut rings = false;
         for output in out {

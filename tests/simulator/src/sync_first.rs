@@ -1,17 +1,20 @@
-//! Cuts the power of single hosts with durability `disk`, and checks the `DURABLE` mark after each
-//! step of a host (R10).
+//! Cuts the power of single hosts with durability `disk`, and checks after each step that the
+//! `DURABLE` mark and the guests' answers keep their promises (R9, R10).
 //!
 //! The power fails whatever else is faulty, and often in the middle of a change of the mode.
 
 use std::sync::atomic::Ordering;
 
 use protocol::canary::{Canary, broken};
+use protocol::messages::ToClient;
 use rand::RngExt;
-use shared_registers::ids::{Micros, ServerId};
+use shared_registers::ids::{Batch, Micros, OrderNumber, ServerId};
 use shared_registers::layout::{LinkState, SET, hint_word, is_retired, read, stream_word};
+use shared_registers::record::{Body, HEADER_BYTES};
 use shared_registers::words::Words;
 
 use crate::engine::{Event, Sim};
+use crate::guest::GuestOutput;
 use crate::history::Event as Happened;
 use crate::recovery::Loss;
 use crate::servers::Server;
@@ -100,6 +103,36 @@ impl Sim {
             return;
         };
         self.blame(host, fault);
+    }
+
+    /// R9, R10: whether a guest's step answers a request that it has just delivered, although its
+    /// disk has no `f + 1` votes for any batch after those that it had `taken` before.
+    pub(crate) fn answers_early(
+        &self,
+        me: ServerId,
+        (taken, delivered): (Batch, OrderNumber),
+        out: &[GuestOutput],
+    ) -> bool {
+        let (server, n) = (&self.servers[me.index()], self.plan.n);
+        let is_new = |output: &GuestOutput| match output {
+            GuestOutput::ToClient(_, ToClient::Reply(reply)) => reply.order > delivered,
+            _ => false,
+        };
+        let may_be_a_vote =
+            |record: &Vec<u8>| match Body::decode(&record[HEADER_BYTES + 8 * n..], n) {
+                Ok(Body::Propose(propose)) => propose.batch > taken || propose.batch == Batch(0),
+                Ok(Body::Accept(accept)) => accept.vote.is_some_and(|vote| vote.upto > taken),
+                _ => false,
+            };
+        let has_voted = |writer: &ServerId| {
+            let word = server.config.geometry.synced_word(*writer);
+            let synced = server.read.load(word, Ordering::Relaxed) as usize;
+            self.trusted.streams[writer.index()].iter().take(synced).rev().any(may_be_a_vote)
+        };
+        // The streams here lack what a host has exposed in the step in which it died.
+        let is_known = server.host.is_some() && !server.has_forgotten();
+        let answers = self.plan.hosts.durable && is_known && out.iter().any(is_new);
+        answers && ServerId::all(n).filter(has_voted).count() <= self.plan.f
     }
 
     /// Only for [`Canary::R10TimeOut`]: a recovering host gives up on the peers that are down.

@@ -11,7 +11,6 @@ use protocol::guest::{self as core, Action, Event, Receipt};
 use protocol::messages::{ToClient, ToGuest, ToServer};
 use protocol::replica::Replica;
 use shared_registers::ids::{Batch, ClientId, Micros, OrderNumber, Seq, ServerId};
-use shared_registers::layout::SET;
 use testing::memory::{FaultyWords, Memory};
 
 use super::byzantine::Byzantine;
@@ -112,6 +111,12 @@ impl Guest {
         self.cores[0].0.replica().filter(|_| self.io.attacker.is_none())
     }
 
+    /// The last batch and the last delivery of a correct guest that is active.
+    pub(crate) fn progress(&self) -> Option<(Batch, OrderNumber)> {
+        let replica = self.replica().filter(|_| self.cores[0].0.is_active())?;
+        Some((replica.reader().taken().0, replica.last_delivered()))
+    }
+
     /// The current term of a correct guest, if it has a replica.
     pub(crate) fn term(&self) -> Option<shared_registers::ids::Term> {
         self.replica().map(|replica| replica.status().term)
@@ -207,35 +212,14 @@ impl Guest {
         if look {
             self.hints_at = now.plus(HINTS_EVERY);
         }
-        let progress = |replica: &Replica| (replica.reader().taken().0, replica.last_delivered());
-        let before = self.replica().filter(|_| self.cores[0].0.is_active()).map(progress);
         let (mut port, io) = self.split(0);
         let turn = port.turn(look, io).expect("a snapshot with f + 1 claims is valid");
-        if before.is_some_and(|before| self.has_answered_early(before)) {
-            let server = self.io.me;
-            self.io.out.push(GuestOutput::Note(history::Event::AnsweredEarly { server }));
-        }
         assert_eq!(turn.damaged, None, "a host exposed a damaged record");
         let (core, registers) = &mut self.cores[0];
         self.io.report_notes(core);
         let wanted = core.wanted();
         registers.doze(wanted);
         !turn.more && !registers.has_news(wanted)
-    }
-
-    /// R9, R10: whether this turn has answered a new delivery although no new batch is synced.
-    fn has_answered_early(&self, (taken, delivered): (Batch, OrderNumber)) -> bool {
-        let registers = &self.cores[0].1;
-        let is_new = |output: &GuestOutput| match output {
-            GuestOutput::ToClient(_, ToClient::Reply(reply)) => reply.order > delivered,
-            _ => false,
-        };
-        let is_unsynced =
-            |replica: &Replica| replica.reader().committed_upto(registers.synced()) <= taken;
-        registers.answers_wait()
-            && !registers.synced().contains(&SET)
-            && self.io.out.iter().any(is_new)
-            && self.replica().is_some_and(is_unsynced)
     }
 
     /// One turn of an attacker, who stands between the cores and the host. The cores read all that
