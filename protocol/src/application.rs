@@ -71,9 +71,9 @@ pub trait Application: Send {
         let _ = micros;
     }
 
-    /// Whether the state has a deadline on the lease clock that is still ahead. An idle cluster then
-    /// calls [`Self::advance`] every few seconds (L3). Otherwise a restart or a sequencer change
-    /// loses all time since the last request.
+    /// Whether the state has a deadline on the lease clock that is still ahead. An idle cluster
+    /// then calls [`Self::advance`] every few seconds (L3). Otherwise a restart or a sequencer
+    /// change loses all time since the last request.
     fn waits_for_lease_clock(&self) -> bool {
         false
     }
@@ -101,7 +101,8 @@ pub trait Application: Send {
 
     /// Called when the cluster was created by `difato restore`: after the last request of the
     /// backup, and before the first new one. `time` is the time of the restore, in microseconds
-    /// since 1970. It is the same at every replica.
+    /// since 1970. It is the same at every replica. Only the built-in coordination service gets
+    /// another clock.
     ///
     /// The old cluster may have run on after the backup. End here what it has granted, and move
     /// counters past every value that it may have used.

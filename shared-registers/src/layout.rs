@@ -83,7 +83,7 @@ pub mod read {
     pub const DROP_SEQ: usize = 25;
     /// The notice: a [`super::DropReason`].
     pub const DROP_REASON: usize = 26;
-    /// R10: [`super::SET`] from a reboot with [`DURABLE`] until `f` peers have confirmed the stream.
+    /// R10: [`super::SET`] from a reboot with [`DURABLE`] until `f` peers have been heard.
     pub const UNCONFIRMED: usize = 27;
     /// The notice: one bit per request of the frame that failed; 16 words.
     pub const DROP_ORDERS: usize = 28;

@@ -116,6 +116,13 @@ fn a_user_without_a_name_creates_runs_and_changes_a_cluster_on_a_volume() {
 }
 
 #[test]
+fn an_interrupted_init_on_a_volume_is_named() {
+    let temp = tempfile::tempdir().unwrap();
+    [".difato-init-1", "keys"].iter().for_each(|it| fs::create_dir(temp.path().join(it)).unwrap());
+    assert_says(&difato(["cluster", "init", path(temp.path())]).run(), 2, "was interrupted");
+}
+
+#[test]
 fn init_fills_the_current_folder_and_the_target_of_a_link() {
     let temp = tempfile::tempdir().unwrap();
     let script = "cd \"$1\"; mkdir a b; ln -s b link; \"$0\" cluster init link; \

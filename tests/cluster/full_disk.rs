@@ -1,5 +1,5 @@
-//! Tests full disks. A guest logs the problem and keeps serving, but claims no checkpoint until there
-//! is space again (section 6). A host agent needs no more than the space that it has reserved.
+//! Tests full disks. A guest logs the problem and keeps serving, but claims no checkpoint until
+//! there is space again (section 6). A host agent needs no more space than it has reserved.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;

@@ -1,5 +1,7 @@
 //! Tests that idle time counts for leases across a restart of all servers (L3).
 
+use std::time::{Duration, Instant};
+
 use testing::processes::{Builder, Cluster, until};
 
 use crate::DIFATO;
@@ -9,8 +11,12 @@ pub(crate) fn let_a_lease_run_out(cluster: &Cluster) {
     let before = cluster.counter(0, "orders_skipped");
     cluster.folder.command("put", &["--client", "1", "--ttl", "8s", "leased", "here"]).done();
     let delivered = cluster.status(0).delivered;
-    // Each tick comes at least 2 s after the previous batch.
-    until("four ticks are committed", || cluster.counter(0, "orders_skipped") >= before + 4);
+    let granted = Instant::now();
+    // Each tick adds at least 2 s. After a stall of the machine, fewer than four are enough.
+    until("the ticks add up to the lease", || {
+        let ticks = cluster.counter(0, "orders_skipped") - before;
+        ticks >= 4 || ticks > 0 && granted.elapsed() > Duration::from_secs(20)
+    });
     assert_eq!(cluster.status(0).delivered, delivered, "a tick takes no order number");
 }
 

@@ -269,8 +269,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         if stream.copied < reclaimed {
             return torn();
         }
-        // T4: the count may be damaged. What is still intact is kept, except for the records up to a
-        // CHANGE that `changed`, with its checksum, has as reclaimed.
+        // T4: the count may be damaged. What is still intact is kept, except for the records up to
+        // a CHANGE that `changed`, with its checksum, has as reclaimed.
         let is_reclaimed = |stream: &Stream| {
             let change = stream.changes.front().map(|(_, term)| *term);
             change.is_some() && change == changed || broken(Canary::T4Reclaimed)

@@ -53,7 +53,7 @@ pub(crate) struct Server {
     pub(crate) loss: Option<Loss>,
     /// Names the boot of its machine.
     pub(crate) boot: u64,
-    /// The host went down in a cluster-wide crash, or in a power failure that is no fault of the `f`.
+    /// The host went down in a cluster-wide crash, or in a power failure beyond the `f` faults.
     pub(crate) crashed_with_all: bool,
     /// How often the host began to recover. `recovering` stays set across a crash.
     pub(crate) recoveries: u64,

@@ -1,8 +1,8 @@
 //! Creates the folder of a cluster. A path and a function that writes the files go in.
 //!
-//! The files are written to a hidden folder first. Usually that is a sibling, which is then renamed,
-//! so the folder appears whole or not at all. A volume cannot be replaced like that. There the
-//! hidden folder is inside, and its entries move up, with `cluster.toml` last.
+//! The files are written to a hidden folder first. Usually that is a sibling, which is then
+//! renamed, so the folder appears whole or not at all. A volume cannot be replaced like that. There
+//! the hidden folder is inside, and its entries move up, with `cluster.toml` last.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind};
@@ -20,8 +20,8 @@ use crate::files::sync;
 /// The start of the hidden folder's name.
 const HIDDEN: &str = ".difato-init-";
 
-/// Fails unless `dir` is missing or empty. What a new volume or an interrupted command leaves there
-/// does not count.
+/// Fails unless `dir` is missing or empty. A new volume's `lost+found` and an interrupted command's
+/// hidden folder do not count.
 pub(crate) fn check_unused(dir: &Path) -> Result<()> {
     match fs::symlink_metadata(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
@@ -34,7 +34,17 @@ pub(crate) fn check_unused(dir: &Path) -> Result<()> {
         name == "lost+found" || name.starts_with(HIDDEN)
     };
     let entries = entries(dir).map_err(|error| cannot_create(dir, &error))?;
-    if entries.iter().all(is_leftover) { Ok(()) } else { Err(exists(dir)) }
+    let is_hidden = |path: &PathBuf| is_leftover(path) && !path.ends_with("lost+found");
+    if entries.iter().all(is_leftover) {
+        Ok(())
+    } else if entries.iter().any(is_hidden) && !Paths::new(dir).cluster_toml().exists() {
+        let at = dir.display();
+        Err(bad_input(format!(
+            "the creation of {at} was interrupted or still runs; empty the folder"
+        )))
+    } else {
+        Err(exists(dir))
+    }
 }
 
 /// Creates `dir` with the files that `write` makes and syncs. Never changes an existing cluster.
