@@ -31,9 +31,9 @@ impl SyncFirst {
         SyncFirst { always: false, linger, until, exchange, looked: now, stall }
     }
 
-    /// How long a peer may be silent. A host neither reads nor sends while it syncs, and a change of
-    /// the mode takes two syncs. So hosts with slow disks allow each other twice their own stalls.
-    /// Otherwise they would keep each other in this mode for ever.
+    /// How long a peer may be silent. A host neither reads nor sends while it syncs, and a change
+    /// of the mode takes two syncs. So hosts with slow disks allow each other twice their own
+    /// stalls. Otherwise they would keep each other in this mode for ever.
     pub(crate) fn patience(&mut self, now: Micros) -> Micros {
         let stall = now.since(std::mem::replace(&mut self.looked, now)).since(self.exchange);
         if stall >= self.stall.0 || now >= self.stall.1 {

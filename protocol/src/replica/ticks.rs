@@ -48,12 +48,14 @@ impl Replica {
     pub(super) fn tick_deadline(&self) -> Option<Micros> {
         let TickSettings { admitted, for_guard } = self.ticks.settings;
         let last = self.ticks.last?;
-        let for_leases = self.application.waits_for_lease_clock().then_some(LEASE_TICK);
+        let follows = !self.is_sequencer() && self.sequencer_has_left();
+        let for_leases =
+            (follows || self.application.waits_for_lease_clock()).then_some(LEASE_TICK);
         let every = for_leases.into_iter().chain(for_guard).min()?;
         if self.is_sequencer() {
             return admitted.then(|| last.plus(every));
         }
-        if self.sequencer_has_left() {
+        if follows {
             return Some(last.plus(every));
         }
         // Half a period after each tick that was due.

@@ -100,6 +100,13 @@ fn l3_backups_follow_an_idle_sequencer_that_has_left_its_term() {
 }
 
 #[test]
+fn l3_they_follow_it_without_a_lease_too() {
+    let mut cluster = cluster();
+    cluster.forge_at(0, Seq(1), &change(0));
+    cluster.pass_until(TICK_MS + 100, |cluster| cluster.status(0).0 == Term(1));
+}
+
+#[test]
 fn l3_guarded_guests_keep_writing_even_if_the_sequencer_is_silent_but_not_for_ever() {
     let mut cluster = cluster();
     (0..3).for_each(|i| cluster.guest_mut(i).tick_every(Some(Micros::from_ms(20))));
