@@ -36,7 +36,9 @@ impl Agent {
             return;
         }
         self.waits_logged = Some((hosts, now));
-        let whom = waits_in_words(hosts) + &start_or_retire(hosts & !self.net.linked());
+        // Right after the start, no link is up yet.
+        let absent = if now < often { 0 } else { hosts & !self.net.linked() };
+        let whom = waits_in_words(hosts) + &start_or_retire(absent);
         log(Level::Info, &format!("host agent {me} is recovering and waits for {whom}"));
     }
 

@@ -7,6 +7,8 @@ use serde::Deserialize;
 
 use super::{ConfigError, Paths, describe, text};
 
+const HINT: &str = " (each setting here is `true` or `false`; all others are in cluster.toml)";
+
 /// `server.toml`. Without the file, or without a key, the setting is off.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -23,7 +25,7 @@ impl ServerSettings {
     pub fn load(paths: &Paths) -> Result<ServerSettings, ConfigError> {
         let path = paths.server_toml();
         let settings = match text::read(&path) {
-            Ok(text) => toml::from_str(&text).map_err(|error| describe(&text, &error)),
+            Ok(text) => toml::from_str(&text).map_err(|error| describe(&text, &error) + HINT),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(ServerSettings::default()),
             Err(error) => Err(error.to_string()),
         };

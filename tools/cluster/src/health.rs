@@ -196,7 +196,9 @@ fn why_not_voting(id: ServerId, reports: &[StatusReport]) -> Option<String> {
         return None;
     }
     let why = match counter(own, "term_left") {
-        Some(1) => "it has left its term alone, and votes again under the next sequencer",
+        Some(1) => {
+            "it has left its term without the others, and votes again under the next sequencer"
+        }
         _ => "see its guest's log",
     };
     Some(format!("server {id} does not vote ({why})"))

@@ -289,6 +289,9 @@ impl Progress {
             "looking" => {
                 format!("\nserver {id}: needed records are reclaimed; looking for a snapshot")
             }
+            _ if self.all_parts == 0 => {
+                format!("\nserver {id}: no server has offered the snapshot that it needs yet")
+            }
             _ => {
                 let from = self.from.map_or_else(String::new, |s| format!(" from server {s}"));
                 let Progress { parts, all_parts, .. } = self;

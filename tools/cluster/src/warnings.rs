@@ -74,7 +74,8 @@ fn slow_disk(id: usize, status: &Status) -> Option<Warning> {
 fn full(name: &str, usage: &Usage) -> Option<Warning> {
     let percent = Some(usage.urgency()).filter(|percent| *percent >= NEARLY_FULL)?;
     let (what, fill, flag) = if usage.space.percent() == percent {
-        ("the space", usage.space, "--bytes")
+        let both = usage.share.percent() >= NEARLY_FULL;
+        ("the space", usage.space, if both { "--per-client SIZE --bytes" } else { "--bytes" })
     } else {
         ("one client's share of the space", usage.share, "--per-client")
     };

@@ -38,4 +38,5 @@ export function copies(selector, template, count) {
 export const number = (value) => value?.toLocaleString("en") ?? "–";
 export const rounded = (value) => value.toLocaleString("en", { maximumSignificantDigits: 3 });
 export const sum = (values) => values.reduce((total, value) => total + value, 0);
-export const sentence = (text) => `${text.charAt(0).toUpperCase()}${text.slice(1).trim()}.`;
+export const sentence = (text) =>
+  `${text.replace(/^(?!\w+\.\w)./, (first) => first.toUpperCase()).trim()}.`; // Not a file name.
