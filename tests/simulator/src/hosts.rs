@@ -335,14 +335,21 @@ impl Sim {
             Input::PeerFrame(..) if !server.dies_admitting => server.dies_after.take(),
             _ => None,
         };
-        dies.into_iter().for_each(|stores| server.read.kill_after(stores));
+        match (dies, self.now.0 % 4) {
+            // Often just before or within the consuming of an admitted frame (R3, T4).
+            (Some(_), stores @ 0..2) if matches!(input, Input::Guest) => {
+                server.read.kill_at_word(read::CONSUMED_CRCS, stores);
+            }
+            (Some(stores), _) => server.read.kill_after(stores),
+            (None, _) => {}
+        }
         let is_full = |file: &Memory| file.load(read::STREAM_FULL, Ordering::Relaxed) != 0;
         let was_full = is_full(&server.read) && !matches!(input, Input::Greet);
         // The step runs on after a kill, and may trip over its own lost stores. A real process does
         // not get that far.
         let step = catch_unwind(AssertUnwindSafe(|| process.step(now, input)));
         server.ring_waits = was_full && is_full(&server.read);
-        if server.read.is_killed() {
+        if dies.is_some() || server.read.is_killed() {
             assert!(server.read.has_lost() || step.is_ok(), "host {host} panicked before its kill");
             return self.crash_in_step(host, dies.is_none());
         }
