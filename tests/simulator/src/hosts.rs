@@ -576,8 +576,9 @@ impl Sim {
         let limits = server.config.geometry.limits;
         let stable = server.read.load(hint_word(host, read::STABLE_SEQ), Ordering::Relaxed);
         let size = |record: &Vec<u8>| (padded(record.len()) + TRAILER_BYTES) as usize;
-        let stream = self.trusted.streams[host.index()].iter().take(seq.0 as usize);
-        let (used, last) = (stream.clone().skip(stable as usize).map(size).sum(), stream.last());
+        let mut stream = self.trusted.streams[host.index()].iter().take(seq.0 as usize);
+        let (used, last) =
+            (stream.clone().skip(stable as usize).map(size).sum(), stream.next_back());
         let kept_free =
             limits.ring_bytes / LAST_PART + server.config.core.replica.largest_batch(&limits);
         let before = usize::saturating_sub(used, last.map_or(0, size));
