@@ -82,9 +82,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         }
     }
 
-    /// Begins a background sync of the read file. Call it periodically, and at once when the host
-    /// [wants one](HostRegisters::wants_sync). Do not call it if the host [syncs
-    /// first](HostRegisters::syncs_first).
+    /// Begins a background sync of the read file. Call it periodically, and at once when the
+    /// registers say `wants_sync`. Do not call it while they say `syncs_first`.
     pub fn begin_sync(&mut self) -> Sync {
         self.sync_runs = true;
         self.syncing = self.checkpoints.stable().cloned();
