@@ -111,7 +111,7 @@ fn a_guest_whose_disk_is_full_says_so_goes_on_and_recovers_when_there_is_room() 
 const ON_IMAGE: &str = r#"
     mount -o loop "$1" "$2"
     leave_kib() {
-        rm -f filling
+        : >filling # XFS frees a removed file only later.
         fallocate -l $(($(df -k --output=avail . | tail -1) - $1))K filling
     }
     (cd "$2"; eval "$3")
