@@ -53,7 +53,7 @@ pub(crate) struct Timer {
 }
 
 /// A host dies within this many stores of a step, at most.
-const STORES_BEFORE_DEATH: u64 = 120;
+pub(crate) const STORES_BEFORE_DEATH: u64 = 120;
 /// About as many stores as it takes to admit a small frame.
 const STORES_OF_ADMISSION: u64 = 48;
 

@@ -24,6 +24,7 @@ use testing::memory::Memory;
 
 use crate::cluster::{self, CLUSTER};
 use crate::engine::{Event, Sim};
+use crate::faults::STORES_BEFORE_DEATH;
 use crate::history::{Event as Happened, RecordSeen, Statement};
 use crate::plan::MAX_LINK_FRAMES;
 use crate::records;
@@ -337,7 +338,7 @@ impl Sim {
         };
         match (dies, self.now.0 % 4) {
             // Often just before or within the consuming of an admitted frame (R3, T4).
-            (Some(_), stores @ 0..2) if matches!(input, Input::Guest) => {
+            (Some(0..STORES_BEFORE_DEATH), stores @ 0..2) if matches!(input, Input::Guest) => {
                 server.read.kill_at_word(read::CONSUMED_CRCS, stores);
             }
             (Some(stores), _) => server.read.kill_after(stores),
