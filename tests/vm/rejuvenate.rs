@@ -88,17 +88,26 @@ fn in_client(cluster: &Machines, args: &[&str]) -> Command {
     command
 }
 
+/// How often a machine was replaced in its turn.
+fn replaced(cluster: &Machines, server: u16) -> usize {
+    let said = cluster.log(&format!("run-guest-{server}.log"));
+    let count = |what: &str| said.matches(what).count();
+    count("is replaced by a clean one: it is its turn").min(count("is active again"))
+}
+
+#[test]
+#[ignore = "takes minutes: see tests/vm/main.rs"]
+fn a_machine_of_an_idle_cluster_is_replaced() {
+    let cluster = Machines::up(&["--rejuvenate", PERIOD]);
+    until("one is replaced", || (0..3).find(|server| replaced(&cluster, *server) > 0));
+}
+
 #[test]
 #[ignore = "takes minutes: see tests/vm/main.rs"]
 fn every_machine_is_replaced_twice_under_load_and_no_request_is_lost() {
     let cluster = Machines::up(&["--rejuvenate", PERIOD]);
     let (started, load) = (Instant::now(), Load::start(&cluster));
-    let replaced = |server: u16| {
-        let said = cluster.log(&format!("run-guest-{server}.log"));
-        let count = |what: &str| said.matches(what).count();
-        count("is replaced by a clean one: it is its turn").min(count("is active again"))
-    };
-    while (0..3).any(|server| replaced(server) < 2) {
+    while (0..3).any(|server| replaced(&cluster, server) < 2) {
         assert!(load.is_running(), "the client has ended");
         assert!(started.elapsed() < LONGEST, "not all were replaced twice in {LONGEST:?}");
         thread::sleep(Duration::from_millis(100));
