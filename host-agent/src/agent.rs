@@ -45,7 +45,6 @@ use crate::host::{Host, HostConfig, Input, Now, PeerFault};
 use crate::limits::{CLIENTS_POLL_MS, EVENTS_PER_TURN};
 use crate::net::{FIRST_TOKEN, Level, Log, MappedHost, Net};
 use crate::syncs::Syncs;
-use crate::tags;
 
 /// Which host agent to run.
 #[derive(Clone, Debug)]
@@ -89,7 +88,6 @@ pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), Ag
         log(Level::Error, &warning);
     }
     let leftovers = Leftovers::find(&paths, cluster.geometry(me));
-    let had_no_tags = matches!(tags::load(&paths.tags(me), cluster.n()), Ok(None));
     let durability = cluster.limits.durability;
     let opened = files::open(&paths, cluster.geometry(me), durability, settings.record_tags)?;
     let (start, exchange) = (Instant::now(), Micros::from_ms(cluster.timing.exchange_ms));
@@ -101,7 +99,7 @@ pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), Ag
     let (held, lost_at) = (host.registers().copied(me), host.registers().header(read::LOST_AT));
     let started = format!("host agent {me} started: listens on {address}, holds {held} records");
     log(Level::Info, &format!("{started} of its own stream"));
-    if settings.record_tags && had_no_tags && held > Seq(0) {
+    if settings.record_tags && !opened.had_tags && held > Seq(0) {
         let (file, what) = (paths.tags(me), "the records so far were checked by CRC alone");
         log(Level::Info, &format!("there was no usable {}, so {what}", file.display()));
     }

@@ -85,6 +85,8 @@ pub(crate) struct Opened {
     pub(crate) read: File,
     /// What is wrong with it, if the host has to recover.
     pub(crate) wrong: Option<String>,
+    /// Whether there was a usable file `tags`.
+    pub(crate) had_tags: bool,
 }
 
 /// Makes or opens the two files of `geometry`'s server.
@@ -226,7 +228,7 @@ fn create(
         .map_err(|why| AgentError::registers(path, why.into()))?;
     registers.set_header(read::BOOT, boot);
     read.sync_all().and_then(|()| fs::rename(&new, path)).map_err(AgentError::file(path))?;
-    Ok(Opened { registers, read, wrong: None })
+    Ok(Opened { registers, read, wrong: None, had_tags: false })
 }
 
 fn reopen(
@@ -252,6 +254,7 @@ fn reopen(
     }
     reserve(&read, geometry.read_bytes()).map_err(AgentError::file(path))?;
     let words = map(&read, durable).map_err(AgentError::file(path))?;
+    let had_tags = tags.is_some();
     let mut registers = match HostRegisters::reopen_tagged(geometry, words, write()?, tags) {
         Ok(registers) => registers,
         Err(why) => return Ok(Err(why.to_string())),
@@ -263,7 +266,7 @@ fn reopen(
         return Ok(Err(why.to_owned()));
     }
     registers.begin_use(boot);
-    Ok(Ok(Opened { registers, read, wrong: None }))
+    Ok(Ok(Opened { registers, read, wrong: None, had_tags }))
 }
 
 fn recover(
@@ -292,10 +295,11 @@ fn recover(
             the disk, then remove the folder that the file is in";
         return Err(AgentError::file(path)(io::Error::other(why)));
     }
+    let had_tags = tags.is_some();
     let mut registers = HostRegisters::recover_tagged(geometry, words, write, tags)
         .map_err(|why| AgentError::registers(path, why.into()))?;
     registers.begin_use(boot);
-    Ok(Opened { registers, read, wrong: Some(wrong) })
+    Ok(Opened { registers, read, wrong: Some(wrong), had_tags })
 }
 
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
