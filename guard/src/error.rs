@@ -6,7 +6,7 @@ use std::time::Duration;
 use humantime::format_duration;
 use shared_registers::cluster::ConfigError;
 
-use crate::MIN_TURN;
+use crate::limits::MIN_TURN;
 
 /// The exit code that shells use for a command that cannot be run.
 pub(crate) const CANNOT_RUN: u8 = 127;
@@ -57,6 +57,10 @@ pub enum GuardError {
 }
 
 impl GuardError {
+    pub(crate) fn config(why: String) -> GuardError {
+        GuardError::Config(ConfigError(why))
+    }
+
     pub(crate) fn system<E: Into<io::Error>>(what: &'static str) -> impl FnOnce(E) -> GuardError {
         move |error| GuardError::System { what, source: error.into() }
     }

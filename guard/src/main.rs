@@ -1,48 +1,63 @@
-//! The standalone program `guard --dir DIR --id I -- COMMAND`. It parses the arguments, runs the
-//! guard and logs to standard error. The unit `difato-guest` starts it. `difato guard` does the
-//! same job.
+//! The standalone program `guard`. It parses the arguments, runs the guard and logs to standard
+//! error.
+//!
+//! * `guard server` is `difato server run`, with the programs `host-agent` and `guest-replica` from
+//!   its own folder. The unit `difato-server` starts it.
+//! * `guard -- COMMAND` is `difato guard`. The unit `difato-guest` starts it.
 
 use std::ffi::OsString;
 use std::io::{self, Write};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::process::ExitCode;
-use std::time::SystemTime;
 
-use guard::{Level, Options, become_guest, run};
+use guard::launch::Tie;
+use guard::{GuardError, Log, Options, ServerOptions, become_command, log_line, units};
 use lexopt::{Arg, Error, Parser, ValueExt};
 use nix::unistd::dup2_stderr;
+use shared_registers::cluster::{ConfigError, Wall};
 use shared_registers::lines::Lines;
 
 // A deployed program must contain no canaries.
 const _: () = assert!(!shared_registers::canary::BUILT_IN, "`canaries` is for the simulator alone");
 
-const USAGE: &str = "usage: guard --dir DIR --id I [--rejuvenate PERIOD] -- COMMAND   (for \
-    details, see `difato guard --help`)";
+const USAGE: &str = "usage: guard --dir DIR --id I [--rejuvenate PERIOD] -- COMMAND, or guard \
+    server --dir DIR [OPTIONS]   (for details, see `difato guard --help` and `difato server run \
+    --help`)";
 
 enum Mode {
     Help,
     Guard(Options),
-    /// The guard's child process (see `life.rs`).
-    Guest {
-        guard: i32,
-        command: Vec<OsString>,
-    },
+    Server(ServerOptions),
+    /// The guard's child process (see `launch.rs`).
+    Child(i32, Tie, Vec<OsString>),
 }
 
 fn parse(mut args: Parser) -> Result<Mode, Error> {
-    let guarded = args.raw_args()?.next_if(|word| word == "guarded").is_some();
-    let (mut dir, mut id, mut rejuvenate, mut guard) = (None, None, None, None);
-    let mut command: Vec<OsString> = Vec::new();
+    let [guarded, server] =
+        ["guarded", "server"].map(|mode| args.try_raw_args()?.next_if(|word| word == mode));
+    let (guarded, server) = (guarded.is_some(), server.is_some());
+    let (mut dir, mut guard, mut tie) = (None, None, Tie::Guest);
+    let (mut options, mut command) = (ServerOptions::default(), Vec::new());
+    let settings = &mut options.settings;
     while let Some(arg) = args.next()? {
         match arg {
             Arg::Long("guard") if guarded => guard = Some(args.value()?.parse()?),
+            Arg::Long("tie") if guarded => tie = args.value()?.parse()?,
             Arg::Long("dir") => dir = Some(args.value()?.into()),
-            Arg::Long("id") => id = Some(args.value()?.parse()?),
+            Arg::Long("id") => options.id = Some(args.value()?.parse()?),
             Arg::Long("rejuvenate") => {
-                rejuvenate = Some(args.value()?.parse_with(humantime::parse_duration)?);
+                settings.rejuvenate = Some(args.value()?.parse_with(units::period)?);
+            }
+            Arg::Long("no-sandbox") if server => settings.wall = Some(Wall::None),
+            Arg::Long("guest") if server => options.guest = Some(args.value()?.into()),
+            Arg::Long("memory") if server => {
+                settings.memory = Some(args.value()?.parse_with(units::size)?);
+            }
+            Arg::Long("disk") if server => {
+                settings.disk = Some(args.value()?.parse_with(units::size)?);
             }
             Arg::Long("help") | Arg::Short('h') => return Ok(Mode::Help),
-            Arg::Value(program) => {
+            Arg::Value(program) if !server => {
                 command.push(program);
                 command.extend(args.raw_args()?);
             }
@@ -50,44 +65,56 @@ fn parse(mut args: Parser) -> Result<Mode, Error> {
         }
     }
     let missing = |what: &str| Error::from(format!("{what} is missing"));
-    if command.is_empty() {
+    if command.is_empty() && !server {
         return Err(missing("COMMAND"));
     }
     if guarded {
-        return Ok(Mode::Guest { guard: guard.ok_or_else(|| missing("--guard"))?, command });
+        return Ok(Mode::Child(guard.ok_or_else(|| missing("--guard"))?, tie, command));
     }
-    let dir = dir.ok_or_else(|| missing("--dir"))?;
-    let id = id.ok_or_else(|| missing("--id"))?;
-    Ok(Mode::Guard(Options { dir, id, rejuvenate, command }))
+    options.dir = dir.ok_or_else(|| missing("--dir"))?;
+    if server {
+        return Ok(Mode::Server(options));
+    }
+    let (id, rejuvenate) = (options.id.ok_or_else(|| missing("--id"))?, settings.rejuvenate);
+    Ok(Mode::Guard(Options { dir: options.dir, id, rejuvenate, command }))
+}
+
+fn run_server(
+    options: &ServerOptions,
+    stderr: OwnedFd,
+    log: &mut Log<'_>,
+) -> Result<(), GuardError> {
+    let this = std::env::current_exe()
+        .map_err(|source| GuardError::System { what: "find this program", source })?;
+    let programs =
+        ["host-agent", "guest-replica"].map(|name| vec![this.with_file_name(name).into()]);
+    guard::run_server(options, programs, stderr, log)
 }
 
 fn main() -> ExitCode {
+    let mode = parse(Parser::from_env());
+    if let Ok(Mode::Child(guard, tie, command)) = &mode {
+        let error = become_command(*guard, *tie, command);
+        let _ = writeln!(io::stderr(), "guard: {error}");
+        return ExitCode::from(error.exit_code());
+    }
     let stderr = io::stderr();
     // The guest gets the original stderr, because it may rely on blocking writes.
     let (Ok(for_guest), Ok(mut lines)) = (stderr.as_fd().try_clone_to_owned(), Lines::new(&stderr))
     else {
         return ExitCode::FAILURE;
     };
-    let ended = match parse(Parser::from_env()) {
-        Err(error) => {
-            lines.write(&format!("guard: {error}; {USAGE}"));
-            return ExitCode::from(2);
-        }
-        Ok(Mode::Help) => {
+    // Panics and system messages take the same path as log lines.
+    let _ = dup2_stderr(&lines.to);
+    let mut log = |level, line: &str| lines.write(&log_line(level, line));
+    let ended = match mode {
+        Ok(Mode::Guard(options)) => guard::run(&options, for_guest, &mut log),
+        Ok(Mode::Server(options)) => run_server(&options, for_guest, &mut log),
+        Ok(_) => {
             let _ = writeln!(io::stdout(), "{USAGE}");
-            return ExitCode::SUCCESS;
+            Ok(())
         }
-        Ok(Mode::Guest { guard, command }) => Err(become_guest(guard, &command)),
-        Ok(Mode::Guard(options)) => {
-            // Panics and system messages take the same path as log lines.
-            let _ = dup2_stderr(&lines.to);
-            run(&options, for_guest, &mut |level, line| {
-                let now = humantime::format_rfc3339_micros(SystemTime::now());
-                // The same labels as in `difato guard`, because scripts may match them.
-                let level = if level == Level::Warn { "WARN" } else { "INFO" };
-                lines.write(&format!("{now}  {level} {line}"));
-            })
-        }
+        Err(error) => Err(ConfigError(format!("{error}; {USAGE}")).into()),
     };
     match ended {
         Ok(()) => ExitCode::SUCCESS,

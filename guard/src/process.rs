@@ -39,6 +39,11 @@ impl Process {
         Ok(Process { child, signals_group: true, status: None })
     }
 
+    /// As [`Self::spawn_group`], for a command that starts a session, and so a group, by itself.
+    pub(crate) fn spawn_session(command: &mut Command) -> io::Result<Process> {
+        Ok(Process { child: command.spawn()?, signals_group: true, status: None })
+    }
+
     /// The process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
@@ -59,7 +64,9 @@ impl Process {
         let pid = Pid::from_raw(self.pid() as i32);
         match (self.signals_group, self.status) {
             // A group exists until its leader is reaped and all other members have exited.
-            (true, _) => killpg(pid, signal),
+            (true, Some(_)) => killpg(pid, signal),
+            // The child may not have started its session yet.
+            (true, None) => killpg(pid, signal).or_else(|_| kill(pid, signal)),
             (false, None) => kill(pid, signal),
             (false, Some(_)) => Err(Errno::ESRCH),
         }
@@ -75,6 +82,12 @@ impl Process {
     /// Waits until the process has exited.
     pub fn wait(&mut self) -> io::Result<ExitStatus> {
         Ok(*self.status.insert(self.child.wait()?))
+    }
+
+    /// Waits until the process has exited. Kills it after `patience`.
+    pub(crate) fn end_within(&mut self, patience: Duration) {
+        wait_for_all(&mut [self], patience);
+        let _ = self.kill();
     }
 
     /// Sends SIGKILL, and waits until the process has exited.
@@ -94,6 +107,10 @@ impl Drop for Process {
 /// Sends SIGTERM to all processes, and waits until they have exited or `patience` has passed.
 pub fn terminate(mut processes: Vec<&mut Process>, patience: Duration) {
     processes.iter().for_each(|process| _ = process.signal(Signal::SIGTERM));
+    wait_for_all(&mut processes, patience);
+}
+
+fn wait_for_all(processes: &mut [&mut Process], patience: Duration) {
     let start = Instant::now();
     while processes.iter_mut().any(|process| process.ended().is_none())
         && start.elapsed() < patience

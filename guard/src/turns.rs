@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use shared_registers::ids::ServerId;
 
-use crate::MIN_TURN;
+use crate::limits::MIN_TURN;
 
 /// The turns of one server.
 pub(crate) struct Turns {

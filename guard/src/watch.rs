@@ -119,7 +119,7 @@ impl Watch {
             }
             let inode = std::fs::metadata(&self.path).map(|data| data.ino()).ok();
             if self.open.as_ref().map(|open| open.inode) != inode {
-                // A process can have only one `SigbusGuard` at a time.
+                // A process has only one `SigbusGuard` for each server.
                 self.open = None;
                 self.open = self.open();
                 // These records are of unknown age, so they do not count as activity.

@@ -10,24 +10,29 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Read, Write};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::AsFd;
 use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
+use guard::opener::Request;
 use nix::libc::O_NONBLOCK;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::epoll::EpollFlags;
-use shared_registers::bell;
 use shared_registers::ids::Micros;
 
 use crate::counters::Counters;
 use crate::error::GuestError;
 use crate::limits::{BELL_RETRY, RING_READS, RINGS_READ, RINGS_UNREAD};
 use crate::net::{BELL, Poll};
+use crate::setup::Setup;
+use crate::supply::Supply;
 
 /// A doorbell connection that survives restarts of the host agent.
 pub(crate) struct Doorbell {
-    path: PathBuf,
+    supply: Rc<Supply>,
+    /// The path of the port, in a virtual machine.
+    port: Option<PathBuf>,
     bell: Option<Bell>,
     /// The host agent has opened its files.
     answered: bool,
@@ -35,8 +40,19 @@ pub(crate) struct Doorbell {
 }
 
 impl Doorbell {
-    pub(crate) fn new(path: &Path) -> Doorbell {
-        Doorbell { path: path.to_owned(), bell: None, answered: false, retry_at: Micros(0) }
+    pub(crate) fn new(setup: &Setup) -> Doorbell {
+        let is_port = |path: &PathBuf| {
+            !setup.is_sandboxed()
+                && fs::metadata(path).is_ok_and(|it| it.file_type().is_char_device())
+        };
+        let port = Some(setup.paths.bell(setup.me)).filter(is_port);
+        Doorbell {
+            supply: setup.supply.clone(),
+            port,
+            bell: None,
+            answered: false,
+            retry_at: Micros(0),
+        }
     }
 
     /// Whether the host agent is there and has opened its files.
@@ -60,7 +76,7 @@ impl Doorbell {
             return Ok(false);
         }
         self.retry_at = now.plus(BELL_RETRY);
-        let Ok(bell) = Bell::connect(&self.path) else { return Ok(false) };
+        let Ok(bell) = Bell::connect(&self.supply, self.port.as_deref()) else { return Ok(false) };
         poll.watch(&bell.stream, BELL, bell.flags())
             .map_err(GuestError::system("watch the host agent's doorbell"))?;
         self.answered = bell.port;
@@ -139,14 +155,9 @@ struct Bell {
 }
 
 impl Bell {
-    /// Connects to the doorbell at `path`.
-    fn connect(path: &Path) -> io::Result<Bell> {
-        let port = fs::metadata(path)?.file_type().is_char_device();
-        let stream = match port {
-            true => open_port(path)?,
-            false => File::from(OwnedFd::from(bell::connect(path)?)),
-        };
-        Ok(Bell { stream, port, rings: 0 })
+    fn connect(supply: &Supply, port: Option<&Path>) -> io::Result<Bell> {
+        let stream = port.map_or_else(|| supply.descriptor(Request::Doorbell), open_port)?;
+        Ok(Bell { stream, port: port.is_some(), rings: 0 })
     }
 
     /// The epoll events to watch for.

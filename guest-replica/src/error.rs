@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use shared_registers::cluster::ConfigError;
+use shared_registers::cluster::{ConfigError, names};
 use shared_registers::ids::ServerId;
 use shared_registers::layout::LayoutError;
 
@@ -40,8 +40,9 @@ pub enum GuestError {
     },
     /// The payload address cannot be listened on.
     #[error(
-        "cannot listen on {address}, server {server}'s payload address in {path}: {source}; free \
-         the address or change it there"
+        "cannot listen on {}, server {server}'s payload address in {path}: {source}; free the \
+         address or change it there",
+        names::to_text(address)
     )]
     Bind {
         /// The address.

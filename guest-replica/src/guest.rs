@@ -12,10 +12,10 @@ mod driver;
 mod report;
 mod voters;
 mod waiting;
+mod wall;
 
 use std::io::ErrorKind;
 use std::net::TcpListener;
-use std::num::NonZeroU64;
 use std::os::fd::AsFd;
 use std::time::Instant;
 
@@ -24,9 +24,7 @@ use nix::sys::epoll::EpollFlags;
 use protocol::guest::port;
 use protocol::guest::{self as core, Action, NotRestored};
 use protocol::limits::HINTS_EVERY;
-use protocol::limits::TICK_VARIABLE;
 use protocol::messages::ToClient;
-use shared_registers::advice::unset_durability;
 use shared_registers::ids::Micros;
 use shared_registers::limits::MAX_CLIENTS;
 
@@ -36,16 +34,15 @@ use crate::connections::{Bounds, Connections};
 use crate::counters::Counters;
 use crate::error::GuestError;
 use crate::limits::{
-    ACCEPT_PAUSE, ACCEPTS_PER_TURN, FORGERIES_BURST, FORGERIES_RATE, RATE_BURST, USELESS_BURST,
-    USELESS_RATE,
+    ACCEPT_PAUSE, ACCEPTS_PER_TURN, FILE_RETRY, FORGERIES_BURST, FORGERIES_RATE, RATE_BURST,
+    USELESS_BURST, USELESS_RATE,
 };
 use crate::net::{BELL, FIRST_CONNECTION, LISTENER, Poll, STOP, STORE, Token, token_peer};
 use crate::peers::Peers;
-use crate::places;
 use crate::rate::Rate;
 use crate::registers::Registers;
-use crate::setup::Setup;
-use crate::store::{Store, missing, owner};
+use crate::setup::{Setup, allow_connections};
+use crate::store::{Store, Writer, missing, owner};
 use crate::trace::Trace;
 use report::{Observations, Transfer};
 
@@ -68,6 +65,19 @@ enum End {
     FileFailed,
 }
 
+/// What one run of the event loop needs, and a locked process cannot make (W2).
+pub(crate) struct Resources {
+    poll: Poll,
+    writer: Writer,
+}
+
+impl Resources {
+    pub(crate) fn new() -> Result<Resources, GuestError> {
+        let poll = Poll::new().map_err(GuestError::system("create an epoll instance"))?;
+        Ok(Resources { poll, writer: Writer::start()? })
+    }
+}
+
 /// Runs a guest until `stop` is readable. Builds the state from the registers (P6), and rebuilds it
 /// whenever the host has recovered.
 pub(crate) fn run(
@@ -75,36 +85,57 @@ pub(crate) fn run(
     mut application: Factory,
     stop: impl AsFd,
 ) -> Result<(), GuestError> {
-    #[cfg(feature = "faulty-guest")]
-    crate::faulty::Faulty::chosen()?;
     // Check this before changing any of the server's files.
     let name = owner::check(&setup, &mut application)?;
-    let unset = unset_durability(&setup.paths, &setup.cluster);
-    if let Some(warning) = &unset {
+    allow_connections();
+    let Some(listener) = begin(&setup, &stop)? else { return Ok(()) };
+    loop {
+        let end = run_once(&setup, &mut application, &name, &stop, &listener, Resources::new()?)?;
+        if !starts_over(&setup, end, &stop)? {
+            return Ok(());
+        }
+    }
+}
+
+/// As [`run`], in a locked process, which cannot start over. Returns whether a new one must (W5).
+pub(crate) fn run_locked(
+    setup: &Setup,
+    mut application: Factory,
+    stop: impl AsFd,
+    resources: Resources,
+) -> Result<bool, GuestError> {
+    let name = owner::name_of(&mut application);
+    let Some(listener) = begin(setup, &stop)? else { return Ok(false) };
+    let end = run_once(setup, &mut application, &name, &stop, &listener, resources)?;
+    starts_over(setup, end, &stop)
+}
+
+/// Returns `None` if stopped before it has its address.
+fn begin(setup: &Setup, stop: impl AsFd) -> Result<Option<TcpListener>, GuestError> {
+    #[cfg(feature = "faulty-guest")]
+    crate::faulty::Faulty::chosen()?;
+    if let Some(warning) = &setup.unset_durability {
         tracing::warn!("{warning}");
     }
-    if !places::find(&setup.place(setup.me), &stop)? {
-        return Ok(());
-    }
-    let Some(listener) = waiting::listen(&setup, &stop)? else { return Ok(()) };
-    loop {
-        let observed = Observations::new(&setup, unset.is_some());
-        match run_once(&setup, &mut application, &name, &stop, &listener, observed)? {
-            End::Stopped => return Ok(()),
-            End::Stale => {
-                tracing::warn!("register files were replaced or recovered; rereading all streams");
-            }
-            End::FileFailed => {
-                tracing::error!(
-                    "a register file in {} was cut short, or its disk is full or broken; this \
-                     guest continues after host agent {} has restarted and repaired the file",
-                    setup.paths.registers(setup.me).display(),
-                    setup.me
-                );
-                if waiting::pause(&stop)? {
-                    return Ok(());
-                }
-            }
+    waiting::listen(setup, stop)
+}
+
+/// Logs why the event loop has ended, and returns whether it is to run again.
+fn starts_over(setup: &Setup, end: End, stop: impl AsFd) -> Result<bool, GuestError> {
+    match end {
+        End::Stopped => Ok(false),
+        End::Stale => {
+            tracing::warn!("register files were replaced or recovered; rereading all streams");
+            Ok(true)
+        }
+        End::FileFailed => {
+            tracing::error!(
+                "a register file in {} was cut short, or its disk is full or broken; this guest \
+                 continues after host agent {} has restarted and repaired the file",
+                setup.paths.registers(setup.me).display(),
+                setup.me
+            );
+            Ok(!waiting::pause(stop, FILE_RETRY)?)
         }
     }
 }
@@ -115,10 +146,9 @@ fn run_once(
     name: &str,
     stop: impl AsFd,
     listener: &TcpListener,
-    observed: Observations,
+    Resources { mut poll, writer }: Resources,
 ) -> Result<End, GuestError> {
-    let store = setup.store()?;
-    let mut poll = Poll::new().map_err(GuestError::system("create an epoll instance"))?;
+    let (store, observed) = (setup.store(writer)?, Observations::new(setup));
     poll.watch(&stop, STOP, EpollFlags::EPOLLIN)
         .map_err(GuestError::system("watch for the stop signal"))?;
     let (clock, mut counters) = (Clock(Instant::now()), Counters::default());
@@ -132,8 +162,7 @@ fn run_once(
     poll.watch(store.event(), STORE, EpollFlags::EPOLLIN)
         .map_err(GuestError::system("watch the store"))?;
     let mut core = port::start(setup.config(), Box::new(application), &registers.files);
-    let tick_ms = std::env::var(TICK_VARIABLE).ok().and_then(|ms| ms.parse().ok());
-    core.tick_every(tick_ms.map(|ms: NonZeroU64| Micros(ms.get().saturating_mul(1000))));
+    core.tick_every(setup.tick);
     let guest = Guest {
         clock,
         core,

@@ -1,6 +1,6 @@
 //! The guest process of a DifATo server.
 //!
-//! A guest runs in a virtual machine on its host. Up to `f` guests may be compromised and behave
+//! A guest runs behind a wall on its host. Up to `f` guests may be compromised and behave
 //! arbitrarily. A guest rebuilds all its state from registers and snapshots (P6).
 //!
 //! The pure [core](protocol::guest) makes all decisions. This crate passes messages and records to
@@ -30,7 +30,7 @@
 //! | `bell` | the connection to the host agent's doorbell |
 //! | `connections` | incoming connections: limits, inboxes, routing of replies |
 //! | `peers` | outgoing links to other guests, for forwards and snapshot queries |
-//! | `places` | resolves the addresses of guests |
+//! | `supply` | gets files and sockets, by itself or from the guard |
 //! | `rate` | rate limits |
 //! | `net` | sockets and epoll |
 //! | `counters` | status counters |
@@ -38,6 +38,7 @@
 //! | `faulty` | fault injection, only in builds for figures and tests |
 //! | [`program`] | the entry point of the program `guest-replica` |
 //! | [`log`] | logging to standard error |
+//! | [`sandbox`] | the guest as a locked process |
 //! | [`vm`] | the guest as the only process of a virtual machine |
 //! | `limits` | every bound |
 
@@ -64,12 +65,13 @@ mod limits;
 pub mod log;
 mod net;
 mod peers;
-mod places;
 pub mod program;
 mod rate;
 mod registers;
+pub mod sandbox;
 mod setup;
 mod store;
+mod supply;
 mod trace;
 pub mod vm;
 

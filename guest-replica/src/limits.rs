@@ -131,5 +131,10 @@ pub(crate) const RINGS_UNREAD: u64 = 64;
 pub(crate) const RINGS_READ: usize = 256;
 /// Consecutive reads of rings. This empties the socket, unless more rings arrive meanwhile.
 pub(crate) const RING_READS: usize = 4;
-/// How often a guest checks whether its own host name has been resolved.
-pub(crate) const NAMES_POLL_MS: u8 = 100;
+/// How long a sandboxed guest waits for a connection from its guard. A late one is used later.
+pub(crate) const GUARD_PATIENCE_MS: u8 = 100;
+/// A sandboxed guest exits if a snapshot has not fitted on its disk in so many tries. Until then, a
+/// stable checkpoint may free space.
+pub(crate) const DISK_TOO_SMALL_TRIES: u64 = 10;
+/// How often a sandboxed guest reads its use of memory.
+pub(crate) const MEMORY_LOOK_EVERY: Micros = Micros::from_ms(1_000);

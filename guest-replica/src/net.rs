@@ -3,20 +3,20 @@
 
 use std::cell::Cell;
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpStream};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::net::TcpStream;
+use std::os::fd::{AsFd, BorrowedFd};
 
+use guard::opener::Request;
 use nix::errno::Errno;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
-use nix::sys::socket::{
-    AddressFamily, SockFlag, SockType, SockaddrStorage, connect, setsockopt, socket, sockopt,
-};
+use nix::sys::socket::{setsockopt, sockopt};
 use shared_registers::channel::NONCE_BYTES;
 use shared_registers::ids::{Micros, ServerId};
 
 use crate::limits::{
     EVENTS_PER_TURN, FORWARD_STALLED_MS, GONE_MS, PROBE_AFTER_S, PROBE_EVERY_S, READ_BYTES_PER_TURN,
 };
+use crate::supply::Supply;
 
 /// Identifies the source of an event. Connection tokens are never reused, so an event for a closed
 /// connection is harmless.
@@ -138,15 +138,8 @@ impl Write for Socket {
 
 /// Begins to connect, without waiting. Until it is done the socket neither reads nor writes; if it
 /// fails, both fail.
-pub(crate) fn dial(address: SocketAddr) -> io::Result<Socket> {
-    let family = if address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
-    let flags = SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC;
-    let fd = socket(family, SockType::Stream, flags, None)?;
-    match connect(fd.as_raw_fd(), &SockaddrStorage::from(address)) {
-        Ok(()) | Err(Errno::EINPROGRESS) => {}
-        Err(error) => return Err(error.into()),
-    }
-    let socket = Socket::new(TcpStream::from(fd))?;
+pub(crate) fn dial(supply: &Supply, peer: ServerId) -> io::Result<Socket> {
+    let socket = Socket::new(supply.descriptor(Request::Link(peer))?)?;
     setsockopt(&socket, sockopt::TcpUserTimeout, &FORWARD_STALLED_MS)?;
     Ok(socket)
 }

@@ -10,6 +10,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::mem::take;
+use std::rc::Rc;
 
 use nix::sys::epoll::EpollFlags;
 use protocol::guest::Event;
@@ -25,11 +26,10 @@ use crate::limits::{
     REDIAL_MAX, REDIAL_MIN,
 };
 use crate::net::{Poll, Socket, dial, nonce, peer_token};
-use crate::places::Place;
+use crate::supply::Supply;
 
 struct Peer {
     id: ServerId,
-    place: Place,
     key: MacKey,
     link: Option<Link<Socket>>,
     watched: EpollFlags,
@@ -51,6 +51,7 @@ pub(crate) struct Peers {
     cluster: ClusterId,
     n: usize,
     max_frame: usize,
+    supply: Rc<Supply>,
     /// By server; none for this one.
     peers: Vec<Option<Peer>>,
     /// Pending events for the core. A turn adds at most [`READ_BYTES_PER_TURN`] per peer.
@@ -59,17 +60,16 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    /// `peers` holds each server's address and the key shared with it.
+    /// `keys` holds the key shared with each other server.
     pub(crate) fn new(
         (me, cluster, max_frame): (ServerId, ClusterId, usize),
-        peers: Vec<Option<(Place, MacKey)>>,
+        keys: Vec<Option<MacKey>>,
+        supply: Rc<Supply>,
     ) -> Peers {
-        let peer = |(id, peer): (ServerId, Option<(Place, MacKey)>)| {
-            let (place, key) = peer?;
+        let peer = |(id, key): (ServerId, Option<MacKey>)| {
             Some(Peer {
                 id,
-                place,
-                key,
+                key: key?,
                 link: None,
                 watched: EpollFlags::empty(),
                 orders: VecDeque::new(),
@@ -83,9 +83,10 @@ impl Peers {
         Peers {
             me,
             cluster,
-            n: peers.len(),
+            n: keys.len(),
             max_frame,
-            peers: ServerId::all(peers.len()).zip(peers).map(peer).collect(),
+            supply,
+            peers: ServerId::all(keys.len()).zip(keys).map(peer).collect(),
             events: Vec::new(),
             scratch: vec![0; READ_BYTES_PER_TURN],
         }
@@ -156,7 +157,7 @@ impl Peers {
         let (me, cluster, max_frame) = (self.me, self.cluster, self.max_frame);
         for peer in self.peers.iter_mut().flatten() {
             if peer.link.is_none() && peer.has_queued() && now >= peer.due {
-                match peer.dial((me, cluster, max_frame), poll) {
+                match peer.dial((me, cluster, max_frame), &self.supply, poll) {
                     Ok(link) => {
                         peer.link = Some(link);
                         peer.due = now.plus(HANDSHAKE);
@@ -190,9 +191,10 @@ impl Peer {
     fn dial(
         &mut self,
         (me, cluster, max_frame): (ServerId, ClusterId, usize),
+        supply: &Supply,
         poll: &Poll,
     ) -> io::Result<Link<Socket>> {
-        let socket = dial(self.place.address())?;
+        let socket = dial(supply, self.id)?;
         let (mut hello, ends) = (Vec::new(), (Party::Guest(me), Party::Guest(self.id)));
         let nonce = nonce()?;
         let channel = Channel::dial(ends, &self.key, cluster, nonce, max_frame, &mut hello);

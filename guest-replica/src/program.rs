@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use lexopt::{Arg, Parser, ValueExt};
 use protocol::application::Application;
 
+use crate::sandbox::{self, Step};
 use crate::vm::{self, VmError};
 use crate::{GuestError, Options, VERSION, log};
 
@@ -47,14 +48,28 @@ pub fn run(options: Option<Options>) -> Result<(), ProgramError> {
 /// The program then works with `difato cluster up DIR --guest PROGRAM`, as `PROGRAM --dir DIR --id
 /// I` beside a host agent, and in an image from `vm/build-image --binary PROGRAM`.
 pub fn launch<A: Application + 'static>(application: impl FnMut() -> A + 'static) -> ExitCode {
-    let parser = Parser::from_env();
-    let name = parser.bin_name().and_then(|path| path.rsplit('/').next()).unwrap_or("guest");
-    run_command_line(name, Box::new(|options| crate::run_with(options, application)))
+    run_command_line(&own_name(), false, |_| Box::new(|it| crate::run_with(it, application)))
 }
 
-/// Like [`launch`], with the application that `cluster.toml` names.
+/// Like [`launch`], for an application that can live in the sandbox (W7). Under `difato server run
+/// --guest PROGRAM` it then has memory, the clock and the log. It cannot open files or sockets,
+/// start threads, or run generated code. Started in any other way, it has no such limits.
+pub fn launch_sandboxed<A: Application + 'static>(
+    application: impl FnMut() -> A + 'static,
+) -> ExitCode {
+    run_command_line(&own_name(), true, |step| {
+        Box::new(move |options| sandbox::run_with(options, step, application))
+    })
+}
+
+/// Like [`launch_sandboxed`], with the application that `cluster.toml` names.
 pub fn launch_built_in() -> ExitCode {
-    run_command_line("guest-replica", Box::new(crate::run))
+    run_command_line("guest-replica", true, |step| Box::new(move |it| sandbox::run(it, step)))
+}
+
+fn own_name() -> String {
+    let parser = Parser::from_env();
+    parser.bin_name().and_then(|path| path.rsplit('/').next()).unwrap_or("guest").to_owned()
 }
 
 /// Runs a guest with one application until it is stopped.
@@ -62,15 +77,15 @@ type Runner = Box<dyn FnOnce(Options) -> Result<(), GuestError>>;
 
 enum Mode {
     /// See [`run`].
-    Guest(Option<Options>),
+    Guest(Option<Options>, Option<Step>),
     Help,
     Version,
 }
 
-fn parse(mut args: Parser) -> Result<Mode, lexopt::Error> {
+fn parse(mut args: Parser, can_lock: bool) -> Result<Mode, lexopt::Error> {
     // `vm/run-guest` passes this `difato` subcommand to every init.
     args.raw_args()?.next_if(|word| word == "guest-replica");
-    let (mut dir, mut id, mut vm) = (None, None, false);
+    let (mut dir, mut id, mut vm, mut step) = (None, None, false, None);
     while let Some(arg) = args.next()? {
         match arg {
             Arg::Long("dir") => dir = Some(args.value()?.into()),
@@ -78,6 +93,7 @@ fn parse(mut args: Parser) -> Result<Mode, lexopt::Error> {
             // `cluster up --guest` passes DIR and I without flags.
             Arg::Value(word) if dir.is_none() => dir = Some(word.into()),
             Arg::Value(word) if id.is_none() => id = Some(word.parse()?),
+            Arg::Long("sandbox") if can_lock => step = Some(args.value()?.parse()?),
             Arg::Long("vm") => vm = true,
             Arg::Long("help") | Arg::Short('h') => return Ok(Mode::Help),
             Arg::Long("version") | Arg::Short('V') => return Ok(Mode::Version),
@@ -85,15 +101,19 @@ fn parse(mut args: Parser) -> Result<Mode, lexopt::Error> {
         }
     }
     match (dir, id, vm) {
-        (Some(dir), Some(id), false) => Ok(Mode::Guest(Some(Options { dir, id }))),
-        (None, None, true) => Ok(Mode::Guest(None)),
+        (Some(dir), Some(id), false) => Ok(Mode::Guest(Some(Options { dir, id }), step)),
+        (None, None, true) => Ok(Mode::Guest(None, None)),
         (.., true) => Err("--vm cannot be combined with --dir or --id".into()),
         (None, ..) => Err("--dir is missing".into()),
         (_, None, _) => Err("--id is missing".into()),
     }
 }
 
-fn run_command_line(name: &str, runner: Runner) -> ExitCode {
+fn run_command_line(
+    name: &str,
+    can_lock: bool,
+    runner: impl FnOnce(Option<Step>) -> Runner,
+) -> ExitCode {
     let usage = format!(
         "usage: {name} --dir DIR --id I   (DIR holds cluster.toml, I is a server id), or {name} \
          --vm as the init of a virtual machine"
@@ -107,8 +127,8 @@ fn run_command_line(name: &str, runner: Runner) -> ExitCode {
         let _ = writeln!(io::stdout(), "{text}");
         ExitCode::SUCCESS
     };
-    let options = match parse(Parser::from_env()) {
-        Ok(Mode::Guest(options)) => options,
+    let (options, step) = match parse(Parser::from_env(), can_lock) {
+        Ok(Mode::Guest(options, step)) => (options, step),
         Ok(Mode::Help) => return print(&usage),
         Ok(Mode::Version) => return print(&format!("guest-replica {VERSION}")),
         Err(error) => return fail(2, format!("{error}; {usage}")),
@@ -119,7 +139,7 @@ fn run_command_line(name: &str, runner: Runner) -> ExitCode {
     {
         return fail(2, error.to_string());
     }
-    match run_guest(options, runner) {
+    match run_guest(options, runner(step)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => fail(error.exit_code(), error.to_string()),
     }

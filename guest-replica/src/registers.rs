@@ -9,46 +9,29 @@
 //! The host agent listens on its doorbell before it checks its files. It answers after it has
 //! checked them and repaired what it can locally. The guest reads no records before that.
 
-use std::fs::{self, File, OpenOptions};
 use std::io::ErrorKind;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::rc::Rc;
 use std::sync::Arc;
 
+use guard::opener::Request;
 use nix::sys::epoll::EpollFlags;
 use protocol::guest::registers::GuestRegisters;
-use shared_registers::cluster::Paths;
 use shared_registers::ids::{Micros, ServerId};
-use shared_registers::layout::{Geometry, LayoutError};
+use shared_registers::layout::LayoutError;
 use shared_registers::words::{MappedReadOnly, MappedReadWrite, SigbusGuard};
 
 use crate::bell::Doorbell;
 use crate::counters::Counters;
 use crate::error::GuestError;
 use crate::net::Poll;
+use crate::setup::Setup;
+use crate::supply::Supply;
 
 /// The mapped read file.
 pub(crate) type ReadFile = Arc<MappedReadOnly>;
 /// The files as this guest maps them.
 pub(crate) type Files = GuestRegisters<ReadFile, MappedReadWrite>;
-
-/// The paths of the register files and the doorbell.
-#[derive(Clone)]
-pub(crate) struct RegisterPaths {
-    pub(crate) read: PathBuf,
-    pub(crate) write: PathBuf,
-    pub(crate) bell: PathBuf,
-}
-
-impl RegisterPaths {
-    pub(crate) fn new(paths: &Paths, server: ServerId) -> RegisterPaths {
-        RegisterPaths {
-            read: paths.read_file(server),
-            write: paths.write_file(server),
-            bell: paths.bell(server),
-        }
-    }
-}
 
 /// Which file a path named when it was mapped.
 type Inode = (u64, u64);
@@ -79,30 +62,36 @@ pub(crate) enum Unready {
 }
 
 impl Mapped {
-    /// Maps the files if they match `geometry`.
-    fn open(
-        geometry: &Geometry,
-        places: &RegisterPaths,
-    ) -> Result<Result<Mapped, Unready>, GuestError> {
-        let read = OpenOptions::new().read(true).open(&places.read);
-        let write = OpenOptions::new().read(true).write(true).open(&places.write);
-        let Some((read, read_inode)) = non_empty_file(read, &places.read)? else {
-            return Ok(Err(Unready::Incomplete(places.read.clone())));
-        };
-        let Some((write, write_inode)) = non_empty_file(write, &places.write)? else {
-            return Ok(Err(Unready::Incomplete(places.write.clone())));
-        };
-        let map = |path: &Path| {
-            let path = path.to_owned();
+    /// Maps the files if they match the configuration.
+    fn open(setup: &Setup) -> Result<Result<Mapped, Unready>, GuestError> {
+        let geometry = setup.cluster.geometry(setup.me);
+        let (read_path, write_path) =
+            (setup.paths.read_file(setup.me), setup.paths.write_file(setup.me));
+        let failed = |path: &PathBuf| {
+            let path = path.clone();
             move |source| GuestError::Map { path, source }
         };
-        let read = Arc::new(MappedReadOnly::map(&read).map_err(map(&places.read))?);
-        let write = MappedReadWrite::map(&write).map_err(map(&places.write))?;
-        let (sigbus, inodes) = (SigbusGuard::new(&read, Some(&write)), [read_inode, write_inode]);
+        let non_empty = |request| match setup.supply.file(request) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            file => file.map(|file| Some(file).filter(|(_, opened)| opened.size > 0)),
+        };
+        let Some((read, of_read)) = non_empty(Request::ReadFile).map_err(failed(&read_path))?
+        else {
+            return Ok(Err(Unready::Incomplete(read_path)));
+        };
+        let Some((write, of_write)) = non_empty(Request::WriteFile).map_err(failed(&write_path))?
+        else {
+            return Ok(Err(Unready::Incomplete(write_path)));
+        };
+        let read = MappedReadOnly::map_sized(&read, of_read.size).map_err(failed(&read_path))?;
+        let write =
+            MappedReadWrite::map_sized(&write, of_write.size).map_err(failed(&write_path))?;
+        let (read, inodes) = (Arc::new(read), [of_read.inode, of_write.inode]);
+        let sigbus = SigbusGuard::new(&read, Some(&write));
         let mapped = Mapped { read, write, sigbus, inodes };
-        let checked = geometry.check_read(&mapped.read).map_err(|why| (&places.read, why));
+        let checked = geometry.check_read(&mapped.read).map_err(|why| (&read_path, why));
         let checked = checked
-            .and_then(|()| geometry.check_write(&mapped.write).map_err(|why| (&places.write, why)));
+            .and_then(|()| geometry.check_write(&mapped.write).map_err(|why| (&write_path, why)));
         Ok(match checked {
             Ok(()) => Ok(mapped),
             // The host agent is about to write, resize or recover the file (R6).
@@ -115,11 +104,8 @@ impl Mapped {
 }
 
 /// Returns why the files are not ready, or `None` if they are. Does not change them.
-pub(crate) fn check_ready(
-    geometry: &Geometry,
-    places: &RegisterPaths,
-) -> Result<Option<Unready>, GuestError> {
-    Ok(Mapped::open(geometry, places)?.err())
+pub(crate) fn check_ready(setup: &Setup) -> Result<Option<Unready>, GuestError> {
+    Ok(Mapped::open(setup)?.err())
 }
 
 /// The register files and the doorbell.
@@ -129,7 +115,8 @@ pub(crate) struct Registers {
     pub(crate) files: Files,
     /// The read file once more, for its header and what it says about clients.
     pub(crate) header: Arc<MappedReadOnly>,
-    places: RegisterPaths,
+    read_path: PathBuf,
+    supply: Rc<Supply>,
     inodes: [Inode; 2],
     /// The host's state when this guest began to read (R6).
     host_state: HostState,
@@ -143,19 +130,20 @@ pub(crate) struct Registers {
 impl Registers {
     /// Maps the files of a host agent that has answered at `doorbell`.
     pub(crate) fn map(
-        geometry: Geometry,
-        places: &RegisterPaths,
+        setup: &Setup,
         doorbell: &mut Doorbell,
     ) -> Result<Result<Registers, Unready>, GuestError> {
-        let Mapped { read, write, sigbus, inodes } = match Mapped::open(&geometry, places)? {
+        let Mapped { read, write, sigbus, inodes } = match Mapped::open(setup)? {
             Ok(mapped) => mapped,
             Err(unready) => return Ok(Err(unready)),
         };
+        let (geometry, read_path) =
+            (setup.cluster.geometry(setup.me), setup.paths.read_file(setup.me));
         let attached = GuestRegisters::attach(geometry, read.clone(), write);
         let files = match attached {
             Ok(files) => files,
             Err(source) => {
-                return Ok(Err(Unready::Mismatch { path: places.read.clone(), source }));
+                return Ok(Err(Unready::Mismatch { path: read_path, source }));
             }
         };
         Ok(Ok(Registers {
@@ -163,9 +151,10 @@ impl Registers {
             files,
             header: read,
             sigbus,
-            places: places.clone(),
+            read_path,
+            supply: setup.supply.clone(),
             inodes,
-            doorbell: std::mem::replace(doorbell, Doorbell::new(&places.bell)),
+            doorbell: std::mem::replace(doorbell, Doorbell::new(setup)),
             over: false,
             stuck_logged: false,
             full_logged: false,
@@ -226,7 +215,7 @@ impl Registers {
     /// then reads no further until the agent has checked it again.
     pub(crate) fn on_damage(&mut self, writer: ServerId) {
         if !self.is_stale() && !std::mem::replace(&mut self.stuck_logged, true) {
-            let path = self.places.read.clone();
+            let path = self.read_path.clone();
             tracing::error!("{}", GuestError::Damaged { path, writer });
         }
     }
@@ -243,9 +232,8 @@ impl Registers {
 
     /// Marks the mappings as stale if the paths name other files or the header is invalid.
     fn check_files(&mut self) {
-        for (path, mapped) in [&self.places.read, &self.places.write].into_iter().zip(self.inodes) {
-            let now = fs::metadata(path).map(|m| (m.dev(), m.ino()));
-            self.over |= now.ok() != Some(mapped);
+        for (file, mapped) in [Request::ReadFile, Request::WriteFile].into_iter().zip(self.inodes) {
+            self.over |= self.supply.open(file).ok().map(|now| now.inode) != Some(mapped);
         }
         self.over |= self.files.geometry().check_read(&self.header).is_err();
     }
@@ -274,21 +262,5 @@ impl Registers {
             );
         }
         self.full_logged = full;
-    }
-}
-
-/// Returns the file and its inode, or `None` if it is missing or empty.
-fn non_empty_file(
-    file: std::io::Result<File>,
-    path: &Path,
-) -> Result<Option<(File, Inode)>, GuestError> {
-    let failed = |source| GuestError::Map { path: path.to_owned(), source };
-    match file {
-        Ok(file) => {
-            let data = file.metadata().map_err(failed)?;
-            Ok(Some((file, (data.dev(), data.ino()))).filter(|_| data.len() > 0))
-        }
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(source) => Err(failed(source)),
     }
 }

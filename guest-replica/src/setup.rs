@@ -1,34 +1,48 @@
 //! Loads `cluster.toml` and the guest's keys. Builds the listener, the store, the peer links and
 //! the core's configuration from them.
 
+use std::io;
 use std::net::TcpListener;
-use std::path::Path;
-use std::sync::OnceLock;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
+use guard::opener::Request;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use protocol::guest::Config;
+use protocol::limits::TICK_VARIABLE;
 use protocol::messages::max_frame_bytes;
 use protocol::replica;
 use protocol::signing::Verifier;
-use shared_registers::cluster::{ClientAuth, Cluster, GuestKeys, Paths, load_keys};
+use shared_registers::advice::{unset_durability, unset_durability_in};
+use shared_registers::cluster::{
+    ClientAuth, Cluster, ConfigError, GuestKeys, Paths, decode, load_keys, parse_keys,
+};
 use shared_registers::crypto::MacKey;
 use shared_registers::ids::{Micros, ServerId};
 
+use crate::Options;
 use crate::connections::{Identity, Keys};
 use crate::error::GuestError;
 use crate::limits::{MAX_CONNECTIONS, RECORDS_PER_TURN, SOURCE_SILENCE};
 use crate::peers::Peers;
-use crate::places::{Place, Places};
-use crate::store::Store;
+use crate::store::{self, Store, Writer};
+use crate::supply::{Control, Supply};
 
 /// A guest's id, configuration and keys.
 pub(crate) struct Setup {
     pub(crate) me: ServerId,
+    /// A sandboxed guest has the paths only for its messages.
     pub(crate) paths: Paths,
     pub(crate) cluster: Cluster,
-    /// See [`Places::look_up`].
-    places: OnceLock<Places>,
     pub(crate) keys: GuestKeys,
+    pub(crate) supply: Rc<Supply>,
+    /// The folder or the disk with the snapshots.
+    pub(crate) store_path: PathBuf,
+    /// A warning if `cluster.toml` has no `durability` line, and the application needs one.
+    pub(crate) unset_durability: Option<String>,
+    /// An idle guest writes a record once in this time (L3).
+    pub(crate) tick: Option<Micros>,
 }
 
 impl Setup {
@@ -37,42 +51,80 @@ impl Setup {
         let paths = Paths::new(dir);
         let cluster = Cluster::load(&paths)?;
         let (me, _) = cluster.server(id)?;
-        let path = paths.guest_keys(me);
-        let keys: GuestKeys = load_keys(&path)?;
-        check_keys(&keys, &cluster, me).map_err(|why| GuestError::Keys { path, why })?;
-        Ok(Setup { me, paths, cluster, places: OnceLock::new(), keys })
+        let tick_ms = std::env::var(TICK_VARIABLE).ok().and_then(|ms| ms.parse().ok());
+        let setup = Setup {
+            me,
+            keys: load_keys(&paths.guest_keys(me))?,
+            supply: Rc::new(Supply::own(&paths, &cluster, me)),
+            store_path: store::find(&paths, me),
+            unset_durability: unset_durability(&paths, &cluster),
+            tick: tick(tick_ms.unwrap_or(0)),
+            paths,
+            cluster,
+        };
+        setup.checked()
     }
 
-    /// The address of a guest.
-    pub(crate) fn place(&self, id: ServerId) -> Place {
-        self.places.get_or_init(|| Places::look_up(&self.paths, &self.cluster, self.me)).of(id)
+    /// Gets the same from the guard.
+    pub(crate) fn from_guard(options: &Options, control: Control) -> Result<Setup, GuestError> {
+        let (paths, supply) = (Paths::new(&options.dir), Supply::Guard(control));
+        let wrong = |path: PathBuf| move |why| ConfigError(format!("{}: {why}", path.display()));
+        let text = read(&supply, Request::Configuration).map_err(wrong(paths.cluster_toml()))?;
+        let cluster = Cluster::parse(&text).map_err(wrong(paths.cluster_toml()))?;
+        let (me, _) = cluster.server(options.id)?;
+        let keys = read(&supply, Request::Keys).and_then(|text| parse_keys(&text));
+        let setup = Setup {
+            me,
+            keys: keys.map_err(wrong(paths.guest_keys(me)))?,
+            tick: tick(
+                supply.open(Request::Tick).map_err(GuestError::system("ask the guard"))?.size,
+            ),
+            supply: Rc::new(supply),
+            store_path: paths.snapshot_disk(me),
+            unset_durability: unset_durability_in(&text, &paths, &cluster),
+            paths,
+            cluster,
+        };
+        setup.checked()
+    }
+
+    fn checked(self) -> Result<Setup, GuestError> {
+        let path = self.paths.guest_keys(self.me);
+        check_keys(&self.keys, &self.cluster, self.me)
+            .map_err(|why| GuestError::Keys { path, why })?;
+        Ok(self)
+    }
+
+    pub(crate) fn is_sandboxed(&self) -> bool {
+        matches!(*self.supply, Supply::Guard(_))
+    }
+
+    /// The folder of the owner's name. Without a wall, it also has the snapshots.
+    pub(crate) fn folder(&self) -> PathBuf {
+        self.paths.snapshots(self.me)
     }
 
     /// Listens on the server's payload address, and on nothing else.
-    pub(crate) fn listen(&self) -> Result<TcpListener, GuestError> {
-        // The rest is for register files, bell, links to other guests, and what the caller has
-        // open.
-        let allowed = raise_open_files(MAX_CONNECTIONS as u64 * 2);
-        if allowed <= MAX_CONNECTIONS as u64 {
-            tracing::warn!("the limit of {allowed} open files is too low; raise `ulimit -Hn`");
-        }
-        let address = self.place(self.me).address();
-        let bind = || {
-            let listener = TcpListener::bind(address)?;
-            listener.set_nonblocking(true)?;
-            Ok(listener)
-        };
-        bind().map_err(|source| GuestError::Bind {
-            address,
-            server: self.me,
-            path: self.paths.cluster_toml(),
-            source,
-        })
+    pub(crate) fn listen(&self) -> io::Result<TcpListener> {
+        self.supply.descriptor(Request::Listener)
+    }
+
+    pub(crate) fn cannot_listen(&self, source: io::Error) -> GuestError {
+        let (address, path) =
+            (self.cluster.servers[self.me.index()].payload, self.paths.cluster_toml());
+        GuestError::Bind { address, server: self.me, path, source }
     }
 
     /// Opens this guest's own store of snapshots.
-    pub(crate) fn store(&self) -> Result<Store, GuestError> {
-        Store::open(self.paths.snapshots(self.me), self.cluster.n())
+    pub(crate) fn store(&self, writer: Writer) -> Result<Store, GuestError> {
+        let (path, n) = (&self.store_path, self.cluster.n());
+        if !self.is_sandboxed() {
+            return Store::open((path, &self.folder()), n, writer);
+        }
+        let disk = self.supply.file(Request::Disk);
+        let (file, opened) =
+            disk.map_err(|source| GuestError::Store { path: path.clone(), source })?;
+        Store::on_disk(path, (file, opened.size), n, writer)
     }
 
     /// The core's configuration.
@@ -104,10 +156,8 @@ impl Setup {
 
     /// The links to other guests, none of them dialed yet.
     pub(crate) fn peers(&self) -> Peers {
-        let peers = ServerId::all(self.cluster.n()).zip(self.forwards());
-        let peers = peers.map(|(id, key)| Some((self.place(id), key?))).collect();
         let max_frame = max_frame_bytes(self.cluster.limits.max_payload_bytes);
-        Peers::new((self.me, self.cluster.id(), max_frame), peers)
+        Peers::new((self.me, self.cluster.id(), max_frame), self.forwards(), self.supply.clone())
     }
 
     fn forwards(&self) -> Vec<Option<MacKey>> {
@@ -117,6 +167,19 @@ impl Setup {
         }
         keys
     }
+}
+
+fn tick(ms: u64) -> Option<Micros> {
+    (ms > 0).then(|| Micros(ms.saturating_mul(1000)))
+}
+
+/// The text of a file that the guard opens.
+fn read(supply: &Supply, request: Request) -> Result<String, String> {
+    let bytes = supply.file(request).and_then(|(file, opened)| {
+        let mut bytes = vec![0; opened.size as usize];
+        file.read_exact_at(&mut bytes, 0).map(|()| bytes)
+    });
+    decode(&bytes.map_err(|error| error.to_string())?)
 }
 
 /// The settings of the replica of server `me`.
@@ -161,6 +224,15 @@ fn check_keys(keys: &GuestKeys, cluster: &Cluster, me: ServerId) -> Result<(), S
         ));
     }
     Ok(())
+}
+
+/// Makes room for all connections. The rest is for register files, bell, links to other guests, and
+/// what the caller has open.
+pub(crate) fn allow_connections() {
+    let allowed = raise_open_files(MAX_CONNECTIONS as u64 * 2);
+    if allowed <= MAX_CONNECTIONS as u64 {
+        tracing::warn!("the limit of {allowed} open files is too low; raise `ulimit -Hn`");
+    }
 }
 
 /// Raises the limit of open files to `wanted`, or to the hard limit if that is lower. Returns the

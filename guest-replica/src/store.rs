@@ -17,10 +17,13 @@
 //! | `files` | the interface of both storage backends |
 //! | `folder` | the backend for a folder |
 //! | `uncached` | writes its files past the page cache |
-//! | `disk` | the backend for the raw disk of a virtual machine |
+//! | `disk` | the backend for the raw disk of a guest behind a wall |
+//! | `convert` | moves a folder's snapshots onto a disk |
+//! | `writer` | the thread that writes |
 //! | `timed` | shows the event loop when the writer waits for the disk |
 //! | `offline` | access from the host, for backups |
 
+pub(crate) mod convert;
 mod disk;
 mod files;
 mod folder;
@@ -30,48 +33,33 @@ pub(crate) mod owner;
 mod snapshots;
 mod timed;
 mod uncached;
+mod writer;
 
-use std::collections::BTreeSet;
+use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use nix::sys::eventfd::{EfdFlags, EventFd};
 use protocol::limits::PIECE_BYTES;
 use protocol::snapshot::Snapshot;
+use shared_registers::cluster::Paths;
 use shared_registers::crypto::Digest;
-use shared_registers::ids::{Batch, Term};
+use shared_registers::ids::{Batch, ServerId, Term};
 use shared_registers::record::Checkpoint;
 
 use crate::counters::Counters;
 use crate::error::GuestError;
-use crate::limits::{STORE_LOG_EVERY, STORE_RETRY_MS};
+use crate::limits::DISK_TOO_SMALL_TRIES;
 use disk::Disk;
-use files::Files;
+use files::{Files, Name};
 use folder::Folder;
 use owner::Owner;
-use snapshots::{Snapshots, VerifiedParts};
-use timed::{Operations, TimedFiles};
-
-/// Work for the writer thread. In each field, a newer value replaces the older one.
-#[derive(Default)]
-struct PendingWork {
-    snapshot: Option<Arc<Snapshot>>,
-    settled: Option<(Term, Batch)>,
-    /// The application's name, and whether it is to be written at once.
-    owner: Option<(String, bool)>,
-}
-
-impl PendingWork {
-    fn has_work(&self) -> bool {
-        self.snapshot.is_some() || self.settled.is_some() || self.owner.is_some()
-    }
-}
+use snapshots::Snapshots;
+use timed::TimedFiles;
+pub(crate) use writer::Writer;
 
 /// Locks a mutex and ignores poisoning. This is safe because every update under these locks happens
 /// completely or not at all.
@@ -79,83 +67,82 @@ fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
     of.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-struct Shared {
-    wanted: Mutex<PendingWork>,
-    work_ready: Condvar,
-    /// The checkpoints stored since the event loop last checked, one per submitted snapshot.
-    stored: Mutex<Vec<Checkpoint>>,
-    /// The loop sleeps on this.
-    wake: EventFd,
-    stop: AtomicBool,
-    bytes: AtomicU64,
-    failures: AtomicU64,
-    /// The last try failed.
-    fails: AtomicBool,
-    verified_parts: VerifiedParts,
-    operations: Operations,
-}
-
-impl Shared {
-    fn wanted(&self) -> MutexGuard<'_, PendingWork> {
-        lock(&self.wanted)
-    }
-
-    fn stopped(&self) -> bool {
-        self.stop.load(Ordering::Relaxed)
-    }
+/// Where a guest without the sandbox keeps its snapshots: in its folder, unless that has none and a
+/// walled guest has left a disk.
+pub(crate) fn find(paths: &Paths, me: ServerId) -> PathBuf {
+    let (folder, disk) = (paths.snapshots(me), paths.snapshot_disk(me));
+    let names = Folder::new(&folder).names().unwrap_or_default();
+    let in_use = names.iter().any(|name| matches!(name, Name::Manifest(_)));
+    if disk.is_file() && !in_use { disk } else { folder }
 }
 
 /// A guest's store.
+///
+/// Snapshots replace reclaimed records, so they are synced before they are claimed, whatever the
+/// durability setting (R6).
 pub(crate) struct Store {
     path: PathBuf,
     files: Arc<dyn Files>,
     /// How many servers the cluster has.
     n: usize,
-    shared: Arc<Shared>,
-    thread: Option<JoinHandle<()>>,
+    writer: Writer,
+    /// The guard gives the next guest a larger disk if the state needs one.
+    can_outgrow: bool,
 }
 
 impl Store {
-    /// Opens the store, a folder or a disk, for a cluster of `n` servers.
-    ///
-    /// Snapshots replace reclaimed records, so they are synced before they are claimed, whatever
-    /// the durability setting (R6).
-    pub(crate) fn open(path: PathBuf, n: usize) -> Result<Store, GuestError> {
-        let failed = |source| GuestError::Store { path: path.clone(), source };
-        let (files, owner): (Arc<dyn Files>, _) = if disk::is_disk(&path) {
-            (Arc::new(Disk::open(&path).map_err(failed)?), None)
+    /// Opens the store at `path` for a cluster of `n` servers. It is a device, a disk file, or the
+    /// `folder` that also names the owner.
+    pub(crate) fn open(
+        (path, folder): (&Path, &Path),
+        n: usize,
+        writer: Writer,
+    ) -> Result<Store, GuestError> {
+        let failed = |source| GuestError::Store { path: path.to_owned(), source };
+        let (files, has_owner): (Arc<dyn Files>, _) = if disk::is_disk(path) {
+            (Arc::new(Disk::open(path).map_err(failed)?), false)
+        } else if path == folder {
+            (Arc::new(Folder::new(path)), true)
         } else {
-            let folder = Folder::new(&path);
-            (Arc::new(folder.clone()), Some(Owner::of(folder)))
+            let file = File::options().read(true).write(true).open(path).map_err(failed)?;
+            (Arc::new(Disk::on(file, u64::MAX)), true)
         };
-        let operations = Operations::default();
-        let timed = Arc::new(TimedFiles(files.clone(), operations.clone()));
-        let snapshots = Snapshots::open(timed, owner, n).map_err(failed)?;
-        let wake = EventFd::from_value_and_flags(0, EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC)
-            .map_err(|error| GuestError::system("create an eventfd")(error.into()))?;
-        let shared = Arc::new(Shared {
-            wanted: Mutex::default(),
-            work_ready: Condvar::new(),
-            stored: Mutex::default(),
-            wake,
-            stop: AtomicBool::new(false),
-            bytes: AtomicU64::new(0),
-            failures: AtomicU64::new(0),
-            fails: AtomicBool::new(false),
-            verified_parts: Mutex::new(BTreeSet::new()),
-            operations,
-        });
-        let thread = thread::Builder::new().name("store".to_owned()).spawn({
-            let (shared, path, files) = (shared.clone(), path.clone(), files.clone());
-            move || run_writer(snapshots, (&path, files.remedy()), &shared)
-        });
-        let thread = thread.map_err(GuestError::system("start the store's thread"))?;
-        Ok(Store { path, files, n, shared, thread: Some(thread) })
+        Store::with(path, files, has_owner.then(|| Owner::of(Folder::new(folder))), n, writer)
+    }
+
+    /// Opens the disk of a sandboxed guest, which may grow to `bytes`.
+    pub(crate) fn on_disk(
+        path: &Path,
+        (file, bytes): (File, u64),
+        n: usize,
+        writer: Writer,
+    ) -> Result<Store, GuestError> {
+        let store = Store::with(path, Arc::new(Disk::on(file, bytes)), None, n, writer)?;
+        Ok(Store { can_outgrow: true, ..store })
+    }
+
+    fn with(
+        path: &Path,
+        files: Arc<dyn Files>,
+        owner: Option<Owner>,
+        n: usize,
+        mut writer: Writer,
+    ) -> Result<Store, GuestError> {
+        let timed = Arc::new(TimedFiles(files.clone(), writer.shared.operations.clone()));
+        let snapshots = Snapshots::open(timed, owner, n)
+            .map_err(|source| GuestError::Store { path: path.to_owned(), source })?;
+        writer.assign((snapshots, path.to_owned(), files.remedy()));
+        Ok(Store { path: path.to_owned(), files, n, writer, can_outgrow: false })
+    }
+
+    /// The bytes in use and the size, if the store has a fixed one.
+    pub(crate) fn usage(&self) -> Option<(u64, u64)> {
+        self.files.usage()
     }
 
     /// Becomes readable when a snapshot has been stored.
     pub(crate) fn event(&self) -> impl AsFd + '_ {
-        self.shared.wake.as_fd()
+        self.writer.shared.wake.as_fd()
     }
 
     /// Whether any whole snapshot is here.
@@ -165,8 +152,8 @@ impl Store {
 
     /// Queues a snapshot for writing, in place of any snapshot that is still queued.
     pub(crate) fn put(&self, snapshot: Arc<Snapshot>) {
-        self.shared.wanted().snapshot = Some(snapshot);
-        self.shared.work_ready.notify_one();
+        self.writer.shared.wanted().snapshot = Some(snapshot);
+        self.writer.shared.work_ready.notify_one();
     }
 
     /// Records that the application `name` owns the state. If requests were delivered before an
@@ -174,21 +161,21 @@ impl Store {
     /// written only with its first snapshot.
     pub(crate) fn set_owner(&self, name: &str, fresh: bool) {
         let at_once = fresh || !crate::built_in::is_built_in(name);
-        self.shared.wanted().owner = Some((name.to_owned(), at_once));
-        self.shared.work_ready.notify_one();
+        self.writer.shared.wanted().owner = Some((name.to_owned(), at_once));
+        self.writer.shared.work_ready.notify_one();
     }
 
     /// Allows the snapshots before this checkpoint to be deleted.
     pub(crate) fn settle(&self, at: (Term, Batch)) {
-        self.shared.wanted().settled = Some(at);
-        self.shared.work_ready.notify_one();
+        self.writer.shared.wanted().settled = Some(at);
+        self.writer.shared.work_ready.notify_one();
     }
 
     /// Takes the checkpoints stored since the last call.
     pub(crate) fn take_stored(&self, counters: &mut Counters) -> Vec<Checkpoint> {
         // An empty eventfd is not an error.
-        let _ = self.shared.wake.read();
-        let stored = std::mem::take(&mut *lock(&self.shared.stored));
+        let _ = self.writer.shared.wake.read();
+        let stored = std::mem::take(&mut *lock(&self.writer.shared.stored));
         counters.snapshots_stored += stored.len() as u64;
         stored
     }
@@ -198,24 +185,31 @@ impl Store {
         snapshots::read_piece(&*self.files, digest, from, PIECE_BYTES)
     }
 
-    /// Fails if the writer thread has died. Only a fault causes that, and it stops all claims.
+    /// Fails if the writer thread has died, which only a fault causes, or if the state has outgrown
+    /// the sandbox's disk. Both stop all claims.
     pub(crate) fn check(&self) -> Result<(), GuestError> {
-        match &self.thread {
-            Some(thread) if !thread.is_finished() => Ok(()),
-            _ => Err(GuestError::StoreThread { path: self.path.clone() }),
+        if !self.writer.is_alive() {
+            return Err(GuestError::StoreThread { path: self.path.clone() });
         }
+        if self.can_outgrow
+            && self.writer.shared.too_small.load(Ordering::Relaxed) > DISK_TOO_SMALL_TRIES
+        {
+            let source = io::Error::other("the state has outgrown its limit `disk`");
+            return Err(GuestError::System { what: "store a snapshot", source });
+        }
+        Ok(())
     }
 
     /// Odd while the writer thread waits for the disk, and new for each operation.
     pub(crate) fn operation(&self) -> u64 {
-        self.shared.operations.number()
+        self.writer.shared.operations.number()
     }
 
     /// Copies the writer thread's counts into `counters`.
     pub(crate) fn count(&self, counters: &mut Counters) {
-        counters.snapshot_bytes_stored = self.shared.bytes.load(Ordering::Relaxed);
-        counters.snapshot_store_failures = self.shared.failures.load(Ordering::Relaxed);
-        counters.snapshots_fail = self.shared.fails.load(Ordering::Relaxed).into();
+        counters.snapshot_bytes_stored = self.writer.shared.bytes.load(Ordering::Relaxed);
+        counters.snapshot_store_failures = self.writer.shared.failures.load(Ordering::Relaxed);
+        counters.snapshots_fail = self.writer.shared.fails.load(Ordering::Relaxed).into();
     }
 
     /// Loads a part (if `size` is given) or a manifest, without verifying it. Report the result of
@@ -231,7 +225,7 @@ impl Store {
     /// Records whether a loaded file was intact. A damaged file is rewritten with the next snapshot
     /// that contains it.
     pub(crate) fn on_checked(&self, digest: Digest, whole: bool) {
-        let mut verified_parts = lock(&self.shared.verified_parts);
+        let mut verified_parts = lock(&self.writer.shared.verified_parts);
         if whole {
             verified_parts.insert(digest);
         } else {
@@ -240,97 +234,17 @@ impl Store {
     }
 }
 
-impl Drop for Store {
-    fn drop(&mut self) {
-        // Hold the lock, so that the thread cannot miss the wake-up between its check and its wait.
-        let wanted = self.shared.wanted();
-        self.shared.stop.store(true, Ordering::Relaxed);
-        drop(wanted);
-        self.shared.work_ready.notify_one();
-        if let Some(thread) = self.thread.take() {
-            let _ = thread.join();
-        }
-    }
-}
-
-/// The writer thread's loop. `path` and `remedy` appear in the warning about a failed write.
-fn run_writer(mut snapshots: Snapshots, (path, remedy): (&Path, &str), shared: &Shared) {
-    let mut failed = 0;
-    while let Some(wanted) = wait_for_work(shared) {
-        let done = write_pending(&mut snapshots, &wanted, shared);
-        shared.fails.store(done.is_err(), Ordering::Relaxed);
-        match done {
-            Ok(()) => failed = 0,
-            Err(error) => {
-                if failed % STORE_LOG_EVERY == 0 {
-                    tracing::warn!(
-                        "cannot store a snapshot in {}: {error}; trying again. Without snapshots \
-                         this server cannot claim checkpoints, and the cluster stops once fewer \
-                         than f + 1 servers can. To fix this, {remedy}",
-                        path.display()
-                    );
-                }
-                failed += 1;
-                shared.failures.fetch_add(1, Ordering::Relaxed);
-                retry(wanted, shared);
-            }
-        }
-    }
-}
-
-/// Waits for something to do; `None` if the store is to be closed.
-fn wait_for_work(shared: &Shared) -> Option<PendingWork> {
-    let mut wanted = shared.wanted();
-    loop {
-        if shared.stopped() {
-            return None;
-        }
-        if wanted.has_work() {
-            return Some(std::mem::take(&mut *wanted));
-        }
-        wanted = shared.work_ready.wait(wanted).unwrap_or_else(PoisonError::into_inner);
-    }
-}
-
-fn write_pending(
-    snapshots: &mut Snapshots,
-    wanted: &PendingWork,
-    shared: &Shared,
-) -> io::Result<()> {
-    let own = |(name, at_once): &(String, bool)| snapshots.set_owner(name, *at_once);
-    let owned = shared.operations.run(|| wanted.owner.as_ref().map_or(Ok(()), own));
-    let put = |snapshot: &Arc<Snapshot>| {
-        let bytes = snapshots.put(snapshot, &shared.verified_parts, || shared.stopped())?;
-        if let Some(bytes) = bytes {
-            shared.bytes.fetch_add(bytes, Ordering::Relaxed);
-            let checkpoint = snapshot.checkpoint().clone();
-            lock(&shared.stored).push(checkpoint);
-            let _ = shared.wake.write(1);
-        }
-        Ok(())
-    };
-    let put = wanted.snapshot.as_ref().map_or(Ok(()), put);
-    // Delete old snapshots after writing the new one, even if there was no space for it.
-    let settled = wanted.settled.map_or(Ok(()), |at| snapshots.settle(at, &shared.verified_parts));
-    owned.and(put).and(settled)
-}
-
-/// Waits, then requeues the failed work unless newer work has replaced it. New work does not
-/// shorten the wait, because each attempt may fill the disk.
-fn retry(failed: PendingWork, shared: &Shared) {
-    let pause = Duration::from_millis(STORE_RETRY_MS);
-    let waiting =
-        shared.work_ready.wait_timeout_while(shared.wanted(), pause, |_| !shared.stopped());
-    let (mut wanted, _) = waiting.unwrap_or_else(PoisonError::into_inner);
-    let PendingWork { snapshot, settled, owner } = failed;
-    wanted.snapshot = wanted.snapshot.take().or(snapshot);
-    wanted.settled = wanted.settled.max(settled);
-    wanted.owner = wanted.owner.take().or(owner);
-}
-
 #[cfg(test)]
 mod tests {
+    use std::thread;
+    use std::time::Duration;
+
+    use super::snapshots::VerifiedParts;
     use super::*;
+
+    fn open(folder: &Path) -> Store {
+        Store::open((folder, folder), 3, Writer::start().unwrap()).unwrap()
+    }
 
     #[test]
     fn what_is_old_goes_although_nothing_can_be_written() {
@@ -343,7 +257,7 @@ mod tests {
         }
         // Nothing can take the place of a folder that is not empty.
         std::fs::create_dir_all(temp.path().join(owner::OWNER).join("in the way")).unwrap();
-        let store = Store::open(temp.path().to_owned(), 3).unwrap();
+        let store = open(temp.path());
         store.set_owner("counter", true);
         store.settle((Term(0), Batch(2)));
         let until = std::time::Instant::now() + Duration::from_secs(10);
@@ -360,14 +274,14 @@ mod tests {
     #[test]
     fn it_is_told_when_the_thread_is_gone() {
         let folder = tempfile::tempdir().unwrap();
-        let store = Store::open(folder.path().to_owned(), 3).unwrap();
+        let store = open(folder.path());
         store.check().unwrap();
         // As if it had panicked.
-        store.shared.stop.store(true, Ordering::Relaxed);
+        store.writer.shared.stop.store(true, Ordering::Relaxed);
         let until = std::time::Instant::now() + Duration::from_secs(10);
         while store.check().is_ok() {
             assert!(std::time::Instant::now() < until, "the thread goes on");
-            store.shared.work_ready.notify_one();
+            store.writer.shared.work_ready.notify_one();
             thread::yield_now();
         }
         let said = store.check().unwrap_err().to_string();

@@ -12,8 +12,12 @@ pub const SET_DURABILITY: &str = "the default is `process`, in which a power fai
 
 /// A warning if the coordination service runs with a durability that nobody has chosen.
 pub fn unset_durability(paths: &Paths, cluster: &Cluster) -> Option<String> {
-    let path = paths.cluster_toml();
-    let settings: toml::Table = toml::from_str(&decode(&fs::read(&path).ok()?).ok()?).ok()?;
+    unset_durability_in(&decode(&fs::read(paths.cluster_toml()).ok()?).ok()?, paths, cluster)
+}
+
+/// As [`unset_durability`], for a caller that has the `text` of `cluster.toml`.
+pub fn unset_durability_in(text: &str, paths: &Paths, cluster: &Cluster) -> Option<String> {
+    let (path, settings) = (paths.cluster_toml(), toml::from_str::<toml::Table>(text).ok()?);
     let unset = settings.get("limits").and_then(|limits| limits.get("durability")).is_none();
     let warning = || format!("{} has no `durability` line: {SET_DURABILITY}", path.display());
     (unset && cluster.application == "coordination").then(warning)

@@ -12,6 +12,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 
+use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, UnixAddr};
+
 /// Listens at `path` without blocking. The socket is open to this user and its group, so the
 /// folder's permissions control access. The folder is private until it is opened to a virtual
 /// machine's group. An existing socket is replaced; the caller must ensure that no process listens
@@ -27,11 +29,12 @@ pub fn listen(path: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// Connects to the socket at `path`. The stream does not block.
+/// Connects to the socket at `path`. Neither this call nor the stream blocks.
 pub fn connect(path: &Path) -> io::Result<UnixStream> {
-    let stream = through_folder(path, |short| UnixStream::connect(short))?;
-    stream.set_nonblocking(true)?;
-    Ok(stream)
+    let flags = SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC;
+    let stream = socket::socket(AddressFamily::Unix, SockType::Stream, flags, None)?;
+    through_folder(path, |short| Ok(socket::connect(stream.as_raw_fd(), &UnixAddr::new(short)?)?))?;
+    Ok(stream.into())
 }
 
 /// Calls `open` with a short path that names the same file.

@@ -14,7 +14,9 @@
 //! DIR/registers/0/tags        the key of its record tags
 //! DIR/retired.toml            servers that are gone for good, if there are any
 //! DIR/snapshots/0/            the snapshots of guest 0
+//! DIR/snapshots/0.disk        the same, behind a wall
 //! DIR/run/bell-0              its doorbell socket
+//! DIR/run/wall-0              its wall, while a guard runs the server
 //! DIR/logs/                   one file per process
 //! ```
 
@@ -37,7 +39,7 @@ use crate::layout::{Geometry, is_retired};
 use crate::limits::{MAX_CLIENTS, MAX_PAYLOAD_BYTES, MAX_SERVERS, RegisterLimits};
 
 pub use key_file::{load_keys, parse_keys};
-pub use server::ServerSettings;
+pub use server::{ServerSettings, Wall};
 pub use text::decode;
 
 /// A client waits at most 16 times `resend_ms` before it resends a request. A server treats a
@@ -529,6 +531,11 @@ impl Paths {
     /// The folder in which a guest process keeps its snapshots.
     pub fn snapshots(&self, id: ServerId) -> PathBuf {
         self.0.join("snapshots").join(id.to_string())
+    }
+
+    /// The file in which a guest behind a wall keeps its snapshots.
+    pub fn snapshot_disk(&self, id: ServerId) -> PathBuf {
+        self.snapshots(id).with_extension("disk")
     }
 
     /// The folder of the doorbell sockets.

@@ -210,7 +210,13 @@ pub struct MappedReadOnly(Mapping);
 impl MappedReadOnly {
     /// Maps all of `file`.
     pub fn map(file: &File) -> io::Result<MappedReadOnly> {
-        Ok(MappedReadOnly(Mapping::new(MmapOptions::new().map_raw_read_only(file)?)?))
+        Self::map_sized(file, file.metadata()?.len())
+    }
+
+    /// Maps a file whose size the caller knows. A sandboxed guest cannot ask the kernel.
+    pub fn map_sized(file: &File, bytes: u64) -> io::Result<MappedReadOnly> {
+        let map = MmapOptions::new().len(bytes as usize).map_raw_read_only(file)?;
+        Ok(MappedReadOnly(Mapping::new(map)?))
     }
 }
 
@@ -233,6 +239,12 @@ impl MappedReadWrite {
     /// Maps all of `file`.
     pub fn map(file: &File) -> io::Result<MappedReadWrite> {
         Self::map_synced(file, usize::MAX)
+    }
+
+    /// See [`MappedReadOnly::map_sized`].
+    pub fn map_sized(file: &File, bytes: u64) -> io::Result<MappedReadWrite> {
+        let mapping = Mapping::new(MmapOptions::new().len(bytes as usize).map_raw(file)?)?;
+        Ok(MappedReadWrite(mapping, file.try_clone()?, usize::MAX))
     }
 
     /// Maps all of a file that is synced often. Copies of at least `written` bytes go in through a

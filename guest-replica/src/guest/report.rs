@@ -17,6 +17,7 @@ use shared_registers::words::Words;
 use super::Guest;
 use super::disks::DiskWatch;
 use super::voters::{Voters, has_left};
+use super::wall::Wall;
 use crate::limits::{
     GAUGE_BYTES, LOOK_GAP, SLOW_WRITE_MS, SNAPSHOT_MISSING_AFTER, TRANSFER_LOG_EVERY,
 };
@@ -29,19 +30,18 @@ pub(super) struct Observations {
     host_disk: DiskWatch<2>,
     own_disk: DiskWatch<1>,
     voters: Voters,
-    /// `cluster.toml` had no `durability` line at the start, and the application needs one.
-    durability_unset: bool,
+    wall: Wall,
 }
 
 impl Observations {
-    pub(super) fn new(setup: &Setup, durability_unset: bool) -> Observations {
-        let write = format!("a write to {}", setup.paths.snapshots(setup.me).display());
+    pub(super) fn new(setup: &Setup) -> Observations {
+        let write = format!("a write to {}", setup.store_path.display());
         Observations {
             looked: Micros(0),
             host_disk: DiskWatch::new(format!("a sync of host agent {}", setup.me), SLOW_SYNC_MS),
             own_disk: DiskWatch::new(write, SLOW_WRITE_MS),
             voters: Voters::new(setup.cluster.n()),
-            durability_unset,
+            wall: Wall::new(setup),
         }
     }
 }
@@ -63,7 +63,7 @@ impl Guest<'_> {
         counters.list(&mut status.counters);
         status.counters.push(("connections".to_owned(), self.connections.len() as u64));
         status.counters.push(("client_list".to_owned(), self.clients.version().into()));
-        let Observations { host_disk, own_disk, voters, durability_unset, .. } = &self.observed;
+        let Observations { host_disk, own_disk, voters, wall, .. } = &self.observed;
         let left = self.core.replica().is_some_and(|own| has_left(own.reader(), self.setup.me));
         let observed = [
             ("host_sync_ms", host_disk.longest_ms()),
@@ -71,10 +71,11 @@ impl Guest<'_> {
             ("snapshot_write_ms", own_disk.longest_ms()),
             ("snapshot_write_hangs", own_disk.hangs().into()),
             ("answers_wait_for_disk", self.registers.files.answers_wait().into()),
-            ("durability_unset", (*durability_unset).into()),
+            ("durability_unset", self.setup.unset_durability.is_some().into()),
             ("not_voting", voters.not_voting()),
             ("term_left", left.into()),
         ];
+        let observed = observed.into_iter().chain(wall.counters(&self.store));
         status.counters.extend(observed.map(|(name, value)| (name.to_owned(), value)));
         #[cfg(feature = "faulty-guest")]
         status.counters.push(("wrong_proposals".to_owned(), self.connections.faulty.wrong()));
@@ -93,9 +94,10 @@ impl Guest<'_> {
         })
     }
 
-    /// Samples the disks and the votes.
+    /// Samples the disks, the votes and the memory.
     pub(super) fn observe(&mut self, now: Micros) {
-        let Observations { looked, host_disk, own_disk, voters, .. } = &mut self.observed;
+        let Observations { looked, host_disk, own_disk, voters, wall } = &mut self.observed;
+        wall.look(now);
         let passed = now.since(std::mem::replace(looked, now)).min(LOOK_GAP);
         let syncs = read::SYNCING.map(|word| self.registers.header.load(word, Ordering::Relaxed));
         host_disk.look(now, passed, self.registers.has_bell().then_some(syncs));

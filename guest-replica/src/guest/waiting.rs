@@ -7,11 +7,13 @@
 //! it.
 
 use std::io::ErrorKind;
-use std::net::{SocketAddr, TcpListener};
+use std::net::TcpListener;
 use std::os::fd::AsFd;
 use std::time::Instant;
 
-use nix::sys::epoll::EpollFlags;
+use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use shared_registers::cluster::names;
 use shared_registers::ids::Micros;
 use shared_registers::limits::HUNG_SYNC_MS;
 
@@ -19,9 +21,9 @@ use super::Clock;
 use crate::bell::Doorbell;
 use crate::counters::Counters;
 use crate::error::GuestError;
-use crate::limits::{FILE_RETRY, PORT_TIMEOUT, WAIT_LOG_EVERY, WAIT_STEP};
+use crate::limits::{PORT_TIMEOUT, WAIT_LOG_EVERY, WAIT_STEP};
 use crate::net::{BELL, Poll, STOP};
-use crate::registers::{RegisterPaths, Registers, Unready, check_ready};
+use crate::registers::{Registers, Unready, check_ready};
 use crate::setup::Setup;
 
 /// The last log line and its time. Used to suppress repeats.
@@ -40,76 +42,50 @@ impl LastLogged {
     }
 }
 
-fn poll_for_stop(stop: impl AsFd) -> Result<Poll, GuestError> {
-    let poll = Poll::new().map_err(GuestError::system("create an epoll instance"))?;
-    poll.watch(stop, STOP, EpollFlags::EPOLLIN)
-        .map_err(GuestError::system("watch for the stop signal"))?;
-    Ok(poll)
-}
-
-/// Waits before retrying a failed register file. Returns whether the process must stop.
-pub(super) fn pause(stop: impl AsFd) -> Result<bool, GuestError> {
-    let mut ready = Vec::new();
-    poll_for_stop(stop)?
-        .wait(FILE_RETRY, &mut ready)
-        .map_err(GuestError::system("wait for events"))?;
-    Ok(!ready.is_empty())
+/// Sleeps. Returns whether the process must stop.
+pub(super) fn pause(stop: impl AsFd, time: Micros) -> Result<bool, GuestError> {
+    let time = PollTimeout::try_from(time.0 / 1000).unwrap_or(PollTimeout::MAX);
+    match poll(&mut [PollFd::new(stop.as_fd(), PollFlags::POLLIN)], time) {
+        Ok(0) | Err(Errno::EINTR) => Ok(false),
+        Ok(_) => Ok(true),
+        Err(error) => Err(GuestError::system("wait for events")(error.into())),
+    }
 }
 
 /// Listens on the payload address as soon as possible. Returns `None` if stopped first.
 pub(super) fn listen(setup: &Setup, stop: impl AsFd) -> Result<Option<TcpListener>, GuestError> {
-    let mut poll = poll_for_stop(stop)?;
-    let (clock, mut logged, mut ready) = (Clock(Instant::now()), LastLogged::default(), Vec::new());
+    let (clock, mut logged) = (Clock(Instant::now()), LastLogged::default());
+    let address = names::to_text(&setup.cluster.servers[setup.me.index()].payload);
+    let mut free_at = clock.now();
     loop {
         let error = match setup.listen() {
             Ok(listener) => return Ok(Some(listener)),
             Err(error) => error,
         };
-        let GuestError::Bind { address, source, .. } = &error else { return Err(error) };
-        let (mut why, mut free_at) = (source.kind(), clock.now());
-        loop {
-            let now = clock.now();
-            if why != ErrorKind::AddrInUse {
-                free_at = now;
-            }
-            let Some(waits) = wait_message(setup, *address, why, now.since(free_at)) else {
-                return Err(error);
-            };
-            if logged.should_log(now, &waits) {
-                tracing::warn!("{waits}");
-            }
-            poll.wait(WAIT_STEP, &mut ready).map_err(GuestError::system("wait for events"))?;
-            if !ready.is_empty() {
-                return Ok(None);
-            }
-            // The name may resolve to another address by now.
-            match TcpListener::bind(setup.place(setup.me).address()) {
-                Ok(_) => break,
-                Err(error) => why = error.kind(),
-            }
+        let now = clock.now();
+        if error.kind() != ErrorKind::AddrInUse {
+            free_at = now;
         }
-    }
-}
-
-/// The log line for a temporary bind error, or `None` for a permanent one. `taken` is how long
-/// another program has held the port.
-fn wait_message(
-    setup: &Setup,
-    address: SocketAddr,
-    why: ErrorKind,
-    taken: Micros,
-) -> Option<String> {
-    match why {
-        ErrorKind::AddrInUse if taken < PORT_TIMEOUT => {
-            Some(format!("{address} is in use; waiting for the previous guest to exit"))
+        let waits = match error.kind() {
+            // The name is not resolved yet. The resolver logs why.
+            ErrorKind::WouldBlock => None,
+            ErrorKind::AddrInUse if now.since(free_at) < PORT_TIMEOUT => {
+                Some(format!("{address} is in use; waiting for the previous guest to exit"))
+            }
+            ErrorKind::AddrNotAvailable => Some(format!(
+                "this machine does not have the address of {address} yet, which {} names as \
+                 server {}'s payload address; waiting for it",
+                setup.paths.cluster_toml().display(),
+                setup.me
+            )),
+            _ => return Err(setup.cannot_listen(error)),
+        };
+        if let Some(waits) = waits.filter(|waits| logged.should_log(now, waits)) {
+            tracing::warn!("{waits}");
         }
-        ErrorKind::AddrNotAvailable => Some(format!(
-            "this machine does not have the address of {address} yet, which {} names as server \
-             {}'s payload address; waiting for it",
-            setup.paths.cluster_toml().display(),
-            setup.me
-        )),
-        _ => None,
+        if pause(&stop, WAIT_STEP)? {
+            return Ok(None);
+        }
     }
 }
 
@@ -120,15 +96,13 @@ pub(super) fn for_host(
     clock: &Clock,
     counters: &mut Counters,
 ) -> Result<Option<Registers>, GuestError> {
-    let geometry = setup.cluster.geometry(setup.me);
-    let places = RegisterPaths::new(&setup.paths, setup.me);
     let (mut doorbell, mut logged, mut ready) =
-        (Doorbell::new(&places.bell), LastLogged::default(), Vec::new());
+        (Doorbell::new(setup), LastLogged::default(), Vec::new());
     loop {
         let now = clock.now();
         doorbell.reconnect(now, poll)?;
         let unready = if doorbell.is_answered() {
-            match Registers::map(geometry, &places, &mut doorbell)? {
+            match Registers::map(setup, &mut doorbell)? {
                 Ok(mut registers) => {
                     registers.check_full();
                     registers.ring(now, counters);
@@ -138,7 +112,7 @@ pub(super) fn for_host(
                 Err(unready) => Some(unready),
             }
         } else {
-            check_ready(&geometry, &places)?
+            check_ready(setup)?
         };
         match unready {
             // The host agent has accepted this file, so waiting will not help.

@@ -1,4 +1,5 @@
-//! Stores snapshot files on the raw disk of a virtual machine, in a custom format.
+//! Stores snapshot files on a raw disk, in a custom format. It is a device in a virtual machine, and
+//! a file in the sandbox.
 //!
 //! A compromised guest may have written the disk, so the kernel must not mount it. This module
 //! reads the disk itself and tolerates any contents. An [index](index) maps files to blocks:
@@ -203,6 +204,11 @@ impl State {
     }
 }
 
+/// Whether a write has failed for the size of the disk, and not for the file system below it.
+pub(super) fn is_too_small(error: &io::Error) -> bool {
+    error.kind() == ErrorKind::StorageFull && error.raw_os_error().is_none()
+}
+
 fn full(why: String) -> io::Error {
     io::Error::new(ErrorKind::StorageFull, why)
 }
@@ -279,8 +285,14 @@ impl<D: Device> Files for Disk<D> {
         written.inspect_err(|_| lock(&self.state).forget_fresh(self.end))
     }
 
+    fn usage(&self) -> Option<(u64, u64)> {
+        let free: u64 = lock(&self.state).free.iter().map(|run| u64::from(run.blocks)).sum();
+        let all = u64::from(self.end);
+        Some(((all - free) * BLOCK, all * BLOCK)).filter(|_| self.end < u32::MAX)
+    }
+
     fn remedy(&self) -> &'static str {
-        "start the VM with a larger --disk (see vm/run-guest --help), or free space on its host"
+        "free space on the host, or give the guest a larger --disk"
     }
 }
 

@@ -33,7 +33,7 @@ pub(crate) fn check_restored(
     }
     let mut missing = format!("{} lacks its records", setup.paths.registers(setup.me).display());
     if !store.has_snapshots() {
-        missing += &format!(", {} lacks its snapshot", setup.paths.snapshots(setup.me).display());
+        missing += &format!(", {} lacks its snapshot", setup.store_path.display());
     }
     Err(GuestError::Config(ConfigError(format!(
         "this cluster was restored from a backup, but {missing}, and no other host has the \
@@ -44,7 +44,7 @@ pub(crate) fn check_restored(
 /// The warning of a guest that gets its snapshot from nowhere. It goes on waiting, because a guest
 /// that is down may have it.
 pub(crate) fn snapshot(setup: &Setup) -> String {
-    let store = setup.paths.snapshots(setup.me);
+    let store = &setup.store_path;
     let remedy = match setup.cluster.first_cluster_id {
         Some(_) => RESTORE_AGAIN,
         None => "restore a backup",

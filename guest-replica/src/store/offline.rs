@@ -16,7 +16,7 @@ use super::disk::Disk;
 use super::files::{Files, Name};
 use super::folder::{Folder, file_name};
 use super::owner::{OWNER, Owner};
-use super::snapshots::{Snapshots, VerifiedParts};
+use super::snapshots::{Snapshots, VerifiedParts, manifests};
 use crate::limits::OWNER_BYTES;
 
 /// Reads a store, and never writes to it. The guest may be running, and may be compromised.
@@ -28,7 +28,7 @@ enum Backend {
 }
 
 impl StoreReader {
-    /// Opens a folder, or the disk file of a virtual machine as its index is now.
+    /// Opens a folder, or the disk file of a guest behind a wall as its index is now.
     pub fn open(path: &Path) -> io::Result<StoreReader> {
         if path.is_dir() {
             return Ok(StoreReader(Backend::Folder(path.to_owned())));
@@ -88,6 +88,13 @@ pub fn create_folder(path: &Path, snapshot: &Snapshot, owner: Option<&str>) -> i
 pub fn create_disk(path: &Path, snapshot: &Snapshot) -> io::Result<()> {
     let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(path)?;
     put(Arc::new(Disk::on(file, u64::MAX)), snapshot)
+}
+
+/// The digest and the size of each snapshot on a disk.
+pub(crate) fn snapshot_sizes(disk: File, n: usize) -> io::Result<Vec<(Digest, u64)>> {
+    let (found, _) = manifests(&Disk::on(disk, u64::MAX), n)?;
+    let size = |parts: &[Entry]| parts.iter().fold(0, |sum, part| part.size.saturating_add(sum));
+    Ok(found.iter().map(|(at, manifest)| (at.digest, size(&manifest.parts))).collect())
 }
 
 fn put(files: Arc<dyn Files>, snapshot: &Snapshot) -> io::Result<()> {

@@ -60,10 +60,7 @@ impl Owner {
 /// Checks that the application owns the stored state or may take it over, and returns the
 /// application's name. Changes nothing.
 pub(crate) fn check(setup: &Setup, make: &mut Factory) -> Result<String, GuestError> {
-    let path = setup.paths.snapshots(setup.me);
-    let application = make();
-    let started = normalize_name(application.application_name());
-    drop(application);
+    let (path, started) = (setup.folder(), name_of(make));
     if disk::is_disk(&path) {
         // A compromised guest may have written the disk, and must not be able to block a clean
         // guest. A snapshot that cannot be restored stops this guest later, once f + 1 servers
@@ -84,6 +81,16 @@ pub(crate) fn check(setup: &Setup, make: &mut Factory) -> Result<String, GuestEr
         true => Ok(started),
         false => Err(not_restored(setup, &started)),
     }
+}
+
+/// The application's name, in its stored form.
+pub(crate) fn name_of(make: &mut Factory) -> String {
+    normalize_name(make().application_name())
+}
+
+/// Writes the owner's name at once.
+pub(crate) fn record(setup: &Setup, name: &str) -> io::Result<()> {
+    Owner::of(Folder::new(&setup.folder())).set(name, true)
 }
 
 /// Reduces a name to its stored form: one line of at most [`OWNER_BYTES`].
@@ -183,7 +190,7 @@ fn wrong_owner(setup: &Setup, store: &Path, found: &str, started: &str) -> Guest
 
 /// The error for a server that has snapshots but no records.
 pub(crate) fn records_lost(setup: &Setup) -> GuestError {
-    let (registers, snapshots) = (setup.paths.registers(setup.me), setup.paths.snapshots(setup.me));
+    let (registers, snapshots) = (setup.paths.registers(setup.me), &setup.store_path);
     GuestError::Config(ConfigError(format!(
         "{} holds snapshots of what this cluster ordered, but {} holds no record: the register \
          files of all servers were lost or removed. Nothing was changed. If you have copies of the \

@@ -4,13 +4,15 @@
 use std::io::ErrorKind;
 
 use serde::Deserialize;
+use toml::Value;
 
 use super::{ConfigError, Paths, describe, text};
 
-const HINT: &str = " (each setting here is `true` or `false`; all others are in cluster.toml)";
+const HINT: &str =
+    " (see docs/configuration.md; the settings of a whole cluster are in cluster.toml)";
 
 /// `server.toml`. Without the file, or without a key, the setting is off.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct ServerSettings {
@@ -18,6 +20,25 @@ pub struct ServerSettings {
     pub record_tags: bool,
     /// With durability `disk`: whether the host always syncs a record before it counts (R10).
     pub always_sync_first: bool,
+    /// The wall that the guard puts around the guest (W8).
+    pub wall: Wall,
+    /// The memory limit of a sandboxed guest. The guard parses this and the following values.
+    pub memory: Option<Value>,
+    /// The disk limit of a sandboxed guest.
+    pub disk: Option<Value>,
+    /// The period in which the guest is replaced.
+    pub rejuvenate: Option<Value>,
+}
+
+/// What keeps a guest process from its host.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Wall {
+    /// Nothing: the guest can read its host's keys.
+    #[default]
+    None,
+    /// The guest has only the descriptors that its guard opens (W1 to W8).
+    Sandbox,
 }
 
 impl ServerSettings {

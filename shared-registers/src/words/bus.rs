@@ -11,16 +11,27 @@ use nix::libc;
 use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction};
 
 use super::{MappedReadOnly, MappedReadWrite, Mapping};
+use crate::limits::MAX_SERVERS;
 
-/// Address and bytes of a guest's two mappings, as long as there is a [`SigbusGuard`].
-static GUARDED: [[AtomicUsize; 2]; 2] = [const { [const { AtomicUsize::new(0) }; 2] }; 2];
+/// The state of one [`SigbusGuard`].
+struct Slot {
+    taken: AtomicBool,
+    /// Address and bytes of its two mappings.
+    mappings: [[AtomicUsize; 2]; 2],
+    faulted: AtomicBool,
+}
+
+/// One process may watch the read files of all servers.
+static SLOTS: [Slot; MAX_SERVERS] = [const {
+    let mappings = [const { [const { AtomicUsize::new(0) }; 2] }; 2];
+    Slot { taken: AtomicBool::new(false), mappings, faulted: AtomicBool::new(false) }
+}; MAX_SERVERS];
 /// How many bytes one fault replaces.
 static PAGE_BYTES: AtomicUsize = AtomicUsize::new(0);
-static FAULTED: AtomicBool = AtomicBool::new(false);
 
 /// While this value exists, a page of a guest's files that causes SIGBUS is replaced by a private
-/// page of zeros. A process may have only one `SigbusGuard`.
-pub struct SigbusGuard(());
+/// page of zeros. A process may have [`MAX_SERVERS`] at a time. Further ones protect nothing.
+pub struct SigbusGuard(Option<&'static Slot>);
 
 impl SigbusGuard {
     /// Protects these mappings, which must outlive the result. An observer has no write file.
@@ -35,24 +46,28 @@ impl SigbusGuard {
         page_bytes: usize,
     ) -> SigbusGuard {
         PAGE_BYTES.store(page_bytes, Ordering::Relaxed);
-        FAULTED.store(false, Ordering::Relaxed);
+        let slot = SLOTS.iter().find(|slot| !slot.taken.swap(true, Ordering::Acquire));
+        let places = slot.into_iter().flat_map(|slot| &slot.mappings);
         let mappings = [Some(&read.0), write.map(|write| &write.0)].into_iter().flatten();
-        for ([start, bytes], Mapping { words, map, .. }) in GUARDED.iter().zip(mappings) {
+        for ([start, bytes], Mapping { words, map, .. }) in places.zip(mappings) {
             start.store(words.as_ptr() as usize, Ordering::Relaxed);
-            bytes.store(map.len(), Ordering::Relaxed);
+            bytes.store(map.len(), Ordering::Release);
         }
-        SigbusGuard(())
+        SigbusGuard(slot)
     }
 
     /// Whether a page has caused SIGBUS. If so, all reads and writes since then are invalid.
     pub fn faulted(&self) -> bool {
-        FAULTED.load(Ordering::Relaxed)
+        self.0.is_some_and(|slot| slot.faulted.load(Ordering::Relaxed))
     }
 }
 
 impl Drop for SigbusGuard {
     fn drop(&mut self) {
-        GUARDED.iter().for_each(|[_, bytes]| bytes.store(0, Ordering::Relaxed));
+        let Some(slot) = self.0 else { return };
+        slot.mappings.iter().for_each(|[_, bytes]| bytes.store(0, Ordering::Relaxed));
+        slot.faulted.store(false, Ordering::Relaxed);
+        slot.taken.store(false, Ordering::Release);
     }
 }
 
@@ -65,7 +80,7 @@ pub(super) fn page_bytes() -> usize {
 
 /// The address and size of the page at `at`, if it is part of this mapping.
 fn page_of(at: usize, [start, bytes]: &[AtomicUsize; 2]) -> Option<(usize, usize)> {
-    let (start, bytes) = (start.load(Ordering::Relaxed), bytes.load(Ordering::Relaxed));
+    let (bytes, start) = (bytes.load(Ordering::Acquire), start.load(Ordering::Relaxed));
     let page = PAGE_BYTES.load(Ordering::Relaxed);
     let offset = at.checked_sub(start).filter(|offset| *offset < bytes)?;
     let first = offset - offset.checked_rem(page)?;
@@ -75,8 +90,9 @@ fn page_of(at: usize, [start, bytes]: &[AtomicUsize; 2]) -> Option<(usize, usize
 extern "C" fn on_bus_error(_: libc::c_int, info: *mut libc::siginfo_t, _: *mut libc::c_void) {
     // SAFETY: the kernel passes a valid `siginfo_t` to a handler with SA_SIGINFO.
     let at = unsafe { (*info).si_addr() } as usize;
-    if let Some((page, bytes)) = GUARDED.iter().find_map(|mapping| page_of(at, mapping)) {
-        FAULTED.store(true, Ordering::Relaxed);
+    let page_in = |slot: &Slot| slot.mappings.iter().find_map(|mapping| page_of(at, mapping));
+    if let Some((slot, (page, bytes))) = SLOTS.iter().find_map(|it| Some((it, page_in(it)?))) {
+        slot.faulted.store(true, Ordering::Relaxed);
         let page = ptr::with_exposed_provenance_mut(page);
         let access = libc::PROT_READ | libc::PROT_WRITE;
         let how = libc::MAP_FIXED | libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
@@ -110,7 +126,7 @@ mod tests {
     use super::super::{Words, WordsMut};
     use super::*;
 
-    /// One test for all sizes, because a process has only one guard.
+    /// One test for all sizes, because a process has only one page size.
     #[test]
     fn a_cut_file_reads_as_zeros_with_pages_of_4_16_and_64_kib() {
         explain_bus_errors().unwrap();
@@ -131,6 +147,8 @@ mod tests {
         write.set_len(page as u64 + 8).unwrap();
         let reads = MappedReadOnly::map(&read).unwrap();
         let writes = MappedReadWrite::map(&write).unwrap();
+        let other = MappedReadOnly::map(&write).unwrap();
+        let untouched = SigbusGuard::with_page_bytes(&other, None, page);
         let sigbus = SigbusGuard::with_page_bytes(&reads, Some(&writes), page);
         read.set_len(page as u64).unwrap();
         let word = |at: usize| reads.load(at / 8, Ordering::Relaxed);
@@ -143,7 +161,8 @@ mod tests {
         write.set_len(0).unwrap();
         writes.store(page / 8, 42, Ordering::Relaxed);
         let last = writes.0.words.as_ptr() as usize + page;
-        assert_eq!(page_of(last, &GUARDED[1]), Some((last, 8)));
+        assert_eq!(page_of(last, &sigbus.0.unwrap().mappings[1]), Some((last, 8)));
+        assert!(!untouched.faulted(), "each guard has its own verdict");
         drop(sigbus);
         let sigbus = SigbusGuard::new(&reads, Some(&writes));
         assert!(!sigbus.faulted(), "that was said");

@@ -1,0 +1,157 @@
+//! Runs one server, or only its guest, until SIGTERM or SIGINT.
+
+use std::ffi::OsString;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::path::{Path, PathBuf};
+use std::{env, io, thread};
+
+use shared_registers::cluster::{Cluster, Paths};
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
+
+use crate::error::{CANNOT_RUN, GuardError};
+use crate::launch::Launch;
+use crate::limits::{GUEST_STOP, HOST_STOP, POLL_INTERVAL};
+use crate::process::terminate;
+use crate::sandbox::{Sandbox, check_kernel};
+use crate::server::{Exit, Role, Server};
+use crate::settings::{Settings, only_server};
+use crate::{Level, Log, Options};
+
+/// Guards a guest until SIGTERM or SIGINT. The guest's standard error goes to `stderr`.
+///
+/// Call this on the main thread. The program must run [`become_guest`](crate::become_guest) when it
+/// is started with `guarded --guard PID -- COMMAND`.
+pub fn run(options: &Options, stderr: OwnedFd, log: &mut Log<'_>) -> Result<(), GuardError> {
+    let paths = Paths::new(&options.dir);
+    let cluster = Cluster::load(&paths)?;
+    let (me, _) = cluster.server(options.id)?;
+    let guest = Launch::new(options.command.clone(), [share(io::stdout())?, stderr]);
+    let mut server = Server::new((&paths, &cluster, me), None, guest, options.rejuvenate)?;
+    let mut has_run = false;
+    serve(&mut server, log, |_, exits| {
+        let never_ran = |exit: &Exit| exit.status.code() == Some(CANNOT_RUN.into());
+        if !has_run && exits.iter().any(never_ran) {
+            return Err(GuardError::NeverRan { program: options.command[0].display().to_string() });
+        }
+        has_run |= !exits.is_empty();
+        Ok(())
+    })?;
+    log(Level::Info, &format!("guest {me} stopped"));
+    Ok(())
+}
+
+/// The options of `difato server run`.
+#[derive(Default)]
+#[non_exhaustive]
+pub struct ServerOptions {
+    /// The server's folder.
+    pub dir: PathBuf,
+    /// The server, if the folder has the keys of several.
+    pub id: Option<u16>,
+    /// The program of a user's application, in place of the built-in guest.
+    pub guest: Option<PathBuf>,
+    /// What replaces the settings in `server.toml`.
+    pub settings: Settings,
+}
+
+/// Runs a whole server until SIGTERM or SIGINT. `programs` are the commands of the host agent and
+/// the built-in guest, without `--dir` and `--id`. All output goes to `stderr`.
+///
+/// Call this on the main thread. The program must run [`become_command`](crate::become_command)
+/// when it is started with `guarded --guard PID --tie TIE -- COMMAND`.
+pub fn run_server(
+    options: &ServerOptions,
+    programs: [Vec<OsString>; 2],
+    stderr: OwnedFd,
+    log: &mut Log<'_>,
+) -> Result<(), GuardError> {
+    let paths = Paths::new(&options.dir);
+    let (cluster, settings) = (Cluster::load(&paths)?, options.settings.or_file(&paths)?);
+    let me =
+        options.id.map_or_else(|| only_server(&paths, &cluster), |id| Ok(cluster.server(id)?.0))?;
+    // The folder must not look like a flag.
+    let (dir, id) = (Path::new(".").join(&options.dir).into_os_string(), me.to_string());
+    let flags = ["--dir".into(), dir.clone(), "--id".into(), id.clone().into()];
+    let [host, built_in] = programs.map(|program| [&program[..], &flags].concat());
+    let guest = options.guest.clone().map_or(built_in, |own| vec![own.into(), dir, id.into()]);
+    let output = || Ok::<_, GuardError>([share(&stderr)?, share(&stderr)?]);
+    let (host, mut guest) = (Launch::new(host, output()?), Launch::new(guest, output()?));
+    let label = |sandbox| Sandbox { label: format!("guest {me}: "), ..sandbox };
+    guest.sandbox = settings.sandbox(&paths, &cluster, me).map(label);
+    let wall = if guest.sandbox.is_some() { "in the sandbox" } else { "without a wall" };
+    if guest.sandbox.is_some() {
+        let advice = "give --no-sandbox to run this server without protection";
+        check_kernel().map_err(|why| GuardError::config(format!("{why}; {advice}")))?;
+    }
+    let mut server = Server::new((&paths, &cluster, me), Some(host), guest, settings.rejuvenate)?;
+    let mut is_ready = false;
+    serve(&mut server, log, |(server, log), exits| {
+        // Later exits may be an attacker's doing, and never stop the other process.
+        if let Some(exit) = exits.iter().find(|exit| !is_ready && exit.status.code().is_some()) {
+            let why = format!("its {} has ended; see the error above", exit.role);
+            return Err(match exit.status.code() {
+                Some(1) => GuardError::system("start the server")(io::Error::other(why)),
+                _ => GuardError::config(format!("cannot start the server: {why}")),
+            });
+        }
+        if !is_ready && server.has_started() {
+            is_ready = true;
+            log(Level::Info, &format!("server {me} is ready; its guest runs {wall}"));
+            notify_systemd()
+                .map_err(GuardError::system("tell systemd that the server is ready"))?;
+        }
+        Ok(())
+    })?;
+    log(Level::Info, &format!("server {me} stopped"));
+    Ok(())
+}
+
+fn share(output: impl AsFd) -> Result<OwnedFd, GuardError> {
+    output.as_fd().try_clone_to_owned().map_err(GuardError::system("share the output"))
+}
+
+/// Starts the server, and stops it after a signal or an error. `check` sees the exits of each round.
+fn serve(
+    server: &mut Server,
+    log: &mut Log<'_>,
+    mut check: impl FnMut((&mut Server, &mut Log<'_>), &[Exit]) -> Result<(), GuardError>,
+) -> Result<(), GuardError> {
+    let mut signals =
+        Signals::new([SIGTERM, SIGINT]).map_err(GuardError::system("catch signals"))?;
+    let mut supervise = || {
+        server.start(Role::HostAgent, log)?;
+        server.start(Role::GuestReplica, log)?;
+        while signals.pending().next().is_none() {
+            let exits = server.exits(log);
+            check((server, log), &exits)?;
+            for Exit { role, status, lived, pause, .. } in exits {
+                let who = if role == Role::HostAgent { "host agent" } else { "guest" };
+                let (me, lived, pause) = (server.id(), lived.as_millis(), pause.as_millis());
+                let what = format!("{who} {me} ended by itself after {lived} ms ({status})");
+                log(Level::Warn, &format!("{what}; restarting it in {pause} ms"));
+            }
+            server.supervise(log);
+            thread::sleep(POLL_INTERVAL);
+        }
+        Ok(())
+    };
+    let ended = supervise();
+    terminate(server.processes().last().into_iter().collect(), GUEST_STOP);
+    server.kill(Role::GuestReplica);
+    terminate(server.processes().collect(), HOST_STOP);
+    ended
+}
+
+/// Sends `READY=1`, if systemd waits for it.
+fn notify_systemd() -> io::Result<()> {
+    let Some(socket) = env::var_os("NOTIFY_SOCKET") else { return Ok(()) };
+    let address = match socket.as_bytes().strip_prefix(b"@") {
+        Some(name) => SocketAddr::from_abstract_name(name)?,
+        None => SocketAddr::from_pathname(socket)?,
+    };
+    UnixDatagram::unbound()?.send_to_addr(b"READY=1", &address).map(drop)
+}

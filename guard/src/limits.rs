@@ -1,0 +1,44 @@
+//! The guard's times, and the bounds that it puts on a guest.
+
+use std::time::Duration;
+
+/// How often the guard checks its processes and the read file.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The minimum length of a turn. A guest needs part of its turn to restart.
+pub(crate) const MIN_TURN: Duration = Duration::from_secs(1);
+/// The delay before restarting a process that exited. It doubles if the process soon exits again.
+pub(crate) const PAUSE: Duration = Duration::from_millis(250);
+/// The maximum restart delay.
+pub(crate) const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+/// The restart delay is reset after a process has run this long.
+pub(crate) const SETTLED: Duration = Duration::from_secs(60);
+/// So many guests in a row may find their registers stale within [`STALE_SOON`], and are replaced
+/// without a delay. A recovery of the host makes two of them stale.
+pub(crate) const STALE_GUESTS: u32 = 8;
+/// See [`STALE_GUESTS`].
+pub(crate) const STALE_SOON: Duration = Duration::from_secs(1);
+/// The time between SIGTERM and SIGKILL for a guest.
+pub(crate) const GUEST_STOP: Duration = Duration::from_secs(5);
+/// The same for a host agent. It first syncs its files, and may have to write all its rings.
+pub const HOST_STOP: Duration = Duration::from_secs(60);
+
+/// How long a guest's program may take to start its preparation, and to finish it once locked.
+pub(crate) const PREPARE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Requests that are read from a guest in a second. A correct one with 30 dead peers makes 700.
+pub(crate) const REQUESTS_PER_SECOND: usize = 2_000;
+/// Log bytes that are read from a guest in a second.
+pub(crate) const LOG_BYTES_PER_SECOND: usize = 1 << 20;
+/// A guest is replaced if it reaches one of these rates in so many seconds in a row.
+pub(crate) const FLOOD_SECONDS: u32 = 5;
+/// A longer line of a guest's log is split.
+pub(crate) const LINE_BYTES: usize = 4 << 10;
+/// The descriptors of a sandboxed guest: more than twice its connections.
+pub(crate) const OPEN_FILES: u64 = 16 << 10;
+
+/// A guest's address space without any state: program, stacks, the allocator's arenas, buffers.
+pub(crate) const BASE_MEMORY: u64 = 256 << 20;
+/// A disk without any snapshot: its two indexes, and room for the manifests.
+pub(crate) const BASE_DISK: u64 = 64 << 20;
+/// A guest needs this multiple of its state: in memory for the application's own form and the
+/// snapshots, and on disk for the stable snapshot and those that follow it.
+pub(crate) const STATE_FACTOR: u64 = 4;

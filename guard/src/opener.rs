@@ -1,0 +1,147 @@
+//! Opens what a guest needs (W4). A [`Request`] goes in, and a new descriptor comes out.
+//!
+//! The guard does this for a sandboxed guest. Any other guest does it by itself.
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
+
+use nix::errno::Errno;
+use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrStorage, connect, socket};
+use shared_registers::bell;
+use shared_registers::cluster::{Cluster, Paths};
+use shared_registers::ids::ServerId;
+
+use crate::Level;
+use crate::places::Places;
+use crate::read_file::open_regular;
+
+/// All that a sandboxed guest can ask for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Request {
+    /// `cluster.toml`, read-only.
+    Configuration,
+    /// The guest's own key file, read-only.
+    Keys,
+    /// The read file, read-only.
+    ReadFile,
+    /// The write file.
+    WriteFile,
+    /// The file for snapshots. The answer's size is the disk limit.
+    Disk,
+    /// A listener on the guest's payload address. Fails with EAGAIN until its name is resolved.
+    Listener,
+    /// A connection to the host agent's doorbell.
+    Doorbell,
+    /// The guest's own `/proc/PID/status`. The answer's size is the memory limit.
+    Memory,
+    /// No descriptor. The answer's size is the time between ticks in milliseconds, or 0 (L3).
+    Tick,
+    /// A connection to another guest, which may still be under way.
+    Link(ServerId),
+}
+
+impl Request {
+    /// The byte on the control socket. A guard may start the guest of a later release, so the
+    /// numbers stay.
+    pub fn to_byte(self) -> u8 {
+        match self {
+            Request::Configuration => 0,
+            Request::Keys => 1,
+            Request::ReadFile => 2,
+            Request::WriteFile => 3,
+            Request::Disk => 4,
+            Request::Listener => 5,
+            Request::Doorbell => 6,
+            Request::Memory => 7,
+            Request::Tick => 8,
+            Request::Link(to) => 128 | to.0 as u8,
+        }
+    }
+
+    pub(crate) fn from_byte(byte: u8) -> Option<Request> {
+        use Request::*;
+        let link = Link(ServerId(u16::from(byte & 127)));
+        [Configuration, Keys, ReadFile, WriteFile, Disk, Listener, Doorbell, Memory, Tick, link]
+            .into_iter()
+            .find(|request| request.to_byte() == byte)
+    }
+}
+
+/// The answer to a [`Request`].
+#[derive(Debug, Default)]
+pub struct Opened {
+    /// Non-blocking, if it is a socket.
+    pub fd: Option<OwnedFd>,
+    /// The size of a file, unless the request says otherwise.
+    pub size: u64,
+    /// The device and the inode of a file. They show whether it was replaced.
+    pub inode: (u64, u64),
+}
+
+impl Opened {
+    pub(crate) fn file(file: File) -> io::Result<Opened> {
+        let data = file.metadata()?;
+        Ok(Opened { fd: Some(file.into()), size: data.len(), inode: (data.dev(), data.ino()) })
+    }
+
+    fn socket(socket: impl Into<OwnedFd>) -> Opened {
+        Opened { fd: Some(socket.into()), ..Opened::default() }
+    }
+}
+
+/// The files and the addresses of one guest.
+pub struct Opener {
+    paths: Paths,
+    me: ServerId,
+    places: Places,
+}
+
+impl Opener {
+    /// Starts threads that resolve names. Block signals first if one thread is to get them all.
+    pub fn new(
+        paths: &Paths,
+        cluster: &Cluster,
+        me: ServerId,
+        log: impl FnMut(Level, &str) + Send + 'static,
+    ) -> Opener {
+        Opener { paths: paths.clone(), me, places: Places::look_up(paths, cluster, me, log) }
+    }
+
+    /// Never waits for another process. The requests about limits and ticks fail.
+    pub fn open(&self, request: Request) -> io::Result<Opened> {
+        let (paths, me) = (&self.paths, self.me);
+        let address = |id| self.places.of(id).ok_or(Errno::EAGAIN);
+        match request {
+            Request::Configuration => Opened::file(open_regular(&paths.cluster_toml())?),
+            Request::Keys => Opened::file(open_regular(&paths.guest_keys(me))?),
+            Request::ReadFile => Opened::file(File::open(paths.read_file(me))?),
+            Request::WriteFile => {
+                Opened::file(OpenOptions::new().read(true).write(true).open(paths.write_file(me))?)
+            }
+            Request::Listener => {
+                let listener = TcpListener::bind(address(me)?)?;
+                listener.set_nonblocking(true)?;
+                Ok(Opened::socket(listener))
+            }
+            Request::Doorbell => bell::connect(&paths.bell(me)).map(Opened::socket),
+            Request::Link(to) if to != me => dial(address(to)?).map(Opened::socket),
+            _ => Err(Errno::EINVAL.into()),
+        }
+    }
+}
+
+/// Begins to connect. Until that is done the socket neither reads nor writes; if it fails, both
+/// fail.
+fn dial(address: SocketAddr) -> io::Result<OwnedFd> {
+    let family = if address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+    let flags = SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC;
+    let fd = socket(family, SockType::Stream, flags, None)?;
+    match connect(fd.as_raw_fd(), &SockaddrStorage::from(address)) {
+        Ok(()) | Err(Errno::EINPROGRESS) => Ok(fd),
+        Err(error) => Err(error.into()),
+    }
+}

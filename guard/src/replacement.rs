@@ -1,0 +1,87 @@
+//! Decides when a guest is replaced by a clean one: in its turn, and when it is convicted. The clock
+//! and the read file go in.
+
+use std::time::{Duration, Instant, SystemTime};
+
+use shared_registers::cluster::{Cluster, Paths};
+use shared_registers::ids::ServerId;
+
+use crate::error::GuardError;
+use crate::turns::Turns;
+use crate::watch::Watch;
+use crate::{Level, Log};
+
+pub(crate) struct Replacement {
+    me: ServerId,
+    f: usize,
+    turns: Option<Turns>,
+    watch: Watch,
+    /// When the guest was last started. Cleared when its first record appears.
+    back: Option<Instant>,
+}
+
+impl Replacement {
+    /// The guest is replaced once per `period`, if there is one.
+    pub(crate) fn new(
+        paths: &Paths,
+        cluster: &Cluster,
+        me: ServerId,
+        period: Option<Duration>,
+    ) -> Result<Replacement, GuardError> {
+        let turns = period.map(|period| {
+            let turns = Turns::new(me, cluster.n(), period, wall());
+            turns.ok_or(GuardError::Period { period, servers: cluster.n() as u32 })
+        });
+        let turns = turns.transpose()?;
+        let watch = Watch::new(cluster.geometry(me), cluster.f, paths.read_file(me));
+        Ok(Replacement { me, f: cluster.f, turns, watch, back: None })
+    }
+
+    /// How often an idle guest must write a record.
+    pub(crate) fn tick(&self) -> Option<Duration> {
+        self.turns.as_ref().map(Turns::tick)
+    }
+
+    /// Logs the first record of the guest that has just started.
+    pub(crate) fn await_guest(&mut self) {
+        self.back = Some(Instant::now());
+    }
+
+    /// Reads new records, and returns why the guest is to be replaced now.
+    pub(crate) fn reason(&mut self, log: &mut Log<'_>) -> Option<String> {
+        self.watch.refresh(Instant::now());
+        if let Some(since) = self.back.take_if(|since| self.watch.wrote(self.me) > Some(*since)) {
+            let (me, ms) = (self.me, since.elapsed().as_millis());
+            log(Level::Info, &format!("guest {me} is active again after {ms} ms"));
+        }
+        match self.watch.convicted() {
+            Some(term) => Some(format!("f + 1 servers report its invalid proposal in term {term}")),
+            None => self.takes_turn(log).then(|| "it is its turn".to_owned()),
+        }
+    }
+
+    /// A guest is replaced in its turn, if enough other guests are active. A silent guest counts as
+    /// inactive, so an idle cluster ticks (L3). Otherwise it could lose the in-memory state of one
+    /// guest after another. The check is repeated throughout the first half of the turn.
+    fn takes_turn(&mut self, log: &mut Log<'_>) -> bool {
+        let Some(turns) = &mut self.turns else { return false };
+        let since = Instant::now().checked_sub(turns.since_all_are_back(wall()));
+        let away = self.watch.away(since);
+        // At most f guests may be away, including this one.
+        if turns.due(wall()) && away.count() < self.f {
+            turns.mark_taken(wall());
+            return true;
+        }
+        if turns.missed(wall()) {
+            let line =
+                format!("guest {} was not replaced in its turn: {away} may be down", self.me);
+            log(Level::Warn, &line);
+        }
+        false
+    }
+}
+
+/// The system's wall-clock time. The hosts' clocks only have to differ by less than half a turn.
+fn wall() -> Duration {
+    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
+}

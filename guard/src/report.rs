@@ -1,0 +1,64 @@
+//! Tells the commands on this machine which wall a running guard enforces. Unlike a guest's status,
+//! this is no claim. The guard locks the file `DIR/run/wall-I` for as long as it runs.
+
+use std::fs::{DirBuilder, File, OpenOptions};
+use std::io::{self, Read};
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::path::PathBuf;
+
+use nix::errno::Errno;
+use nix::fcntl::{FcntlArg, fcntl};
+use nix::libc::{self, F_UNLCK, F_WRLCK, flock};
+use shared_registers::cluster::{Paths, Wall};
+use shared_registers::ids::ServerId;
+
+use crate::error::GuardError;
+use crate::read_file::open_regular;
+
+const SANDBOX: &[u8] = b"sandbox\n";
+const NONE: &[u8] = b"none   \n";
+const WHOLE_FILE: flock =
+    flock { l_type: F_WRLCK as _, l_whence: 0, l_start: 0, l_len: 0, l_pid: 0 };
+
+fn path(paths: &Paths, id: ServerId) -> PathBuf {
+    paths.run().join(format!("wall-{id}"))
+}
+
+/// The locked file, if it can be written. Otherwise the host agent will name the trouble.
+pub(crate) struct Report(Option<File>);
+
+impl Report {
+    /// Fails if another guard runs this server.
+    pub(crate) fn claim(paths: &Paths, id: ServerId) -> Result<Report, GuardError> {
+        let open = || -> io::Result<File> {
+            DirBuilder::new().recursive(true).mode(0o700).create(paths.run())?;
+            let mut options = OpenOptions::new();
+            options.write(true).create(true).mode(0o644).custom_flags(libc::O_NOFOLLOW);
+            options.open(path(paths, id))
+        };
+        let Ok(file) = open() else { return Ok(Report(None)) };
+        match fcntl(&file, FcntlArg::F_OFD_SETLK(&WHOLE_FILE)) {
+            Err(Errno::EAGAIN) => Err(GuardError::config(format!(
+                "server {id} of {} is running already; stop it first",
+                paths.dir().display()
+            ))),
+            _ => Ok(Report(file.set_len(0).ok().map(|()| file))),
+        }
+    }
+
+    pub(crate) fn set(&self, wall: Wall) {
+        let word = if wall == Wall::Sandbox { SANDBOX } else { NONE };
+        // On a full disk the file stays empty, and says nothing.
+        let _ = self.0.as_ref().map(|file| file.write_all_at(word, 0));
+    }
+}
+
+/// The wall around the guest of this server, if a guard runs the server in this folder.
+pub fn running_wall(paths: &Paths, id: ServerId) -> Option<Wall> {
+    let (mut file, mut lock) = (open_regular(&path(paths, id)).ok()?, WHOLE_FILE);
+    fcntl(&file, FcntlArg::F_OFD_GETLK(&mut lock)).ok()?;
+    let mut word = [0; SANDBOX.len()];
+    file.read_exact(&mut word).ok()?;
+    let wall = if word == SANDBOX { Wall::Sandbox } else { Wall::None };
+    (i32::from(lock.l_type) != F_UNLCK).then_some(wall)
+}

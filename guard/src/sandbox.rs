@@ -1,0 +1,190 @@
+//! The sandbox (W1 to W6): a guest that can name no path, address or other process.
+//!
+//! The guest's program runs twice, with `--sandbox STEP` and a control socket as standard input.
+//! First it [prepares](Step::Prepare), and tells the size of the stored state. Then it
+//! [serves](Step::Serve), within limits that suit this size.
+//!
+//! | module | runs in | job |
+//! |---|---|---|
+//! | `filter`, `lock` | the guest, before it reads any input | shuts the guest in |
+//! | `broker` | the guard | answers the guest's requests, and copies its log |
+//! | `sizes` | the guard | chooses the limits on memory and disk |
+
+mod broker;
+mod filter;
+mod lock;
+mod sizes;
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, ErrorKind, Read};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::str::FromStr;
+use std::time::Duration;
+
+use shared_registers::cluster::{Cluster, Paths};
+use shared_registers::ids::ServerId;
+
+use crate::error::GuardError;
+use crate::launch::{Launch, Tie};
+use crate::limits::PREPARE_TIMEOUT;
+use crate::process::Process;
+use crate::{Level, Log};
+pub use broker::ANSWER_WORDS;
+use broker::{Broker, Grants};
+pub use lock::{check_kernel, drop_rights, lock};
+use sizes::Limits;
+
+/// The exit code of a guest whose registers are stale (W5). It is replaced at once.
+pub const STALE: u8 = 75;
+/// The first byte of a program that prepares. The size of the state follows as a `u64`.
+pub const HELLO: u8 = 1;
+
+/// What the guest's program is to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Check the configuration and convert old snapshots. Then lock, and measure the state.
+    Prepare,
+    /// Lock, and be the guest.
+    Serve,
+}
+
+impl FromStr for Step {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Step, &'static str> {
+        match text {
+            "prepare" => Ok(Step::Prepare),
+            "serve" => Ok(Step::Serve),
+            _ => Err("only a guard may give --sandbox"),
+        }
+    }
+}
+
+/// The sandbox of one server.
+#[derive(Clone)]
+pub struct Sandbox {
+    /// The cluster's folder.
+    pub paths: Paths,
+    /// Its configuration.
+    pub cluster: Cluster,
+    /// The server.
+    pub me: ServerId,
+    /// The guest's memory, without the register files. `None` gives it a share of the machine.
+    pub memory: Option<u64>,
+    /// The guest's disk, likewise.
+    pub disk: Option<u64>,
+    /// How many servers share the machine.
+    pub servers: u64,
+    /// Put before each line of the guest's log, so that it cannot pass for another's.
+    pub label: String,
+}
+
+/// What the guard holds of a sandboxed process. Dropping it copies the rest of the log.
+pub(crate) struct Walled {
+    broker: Broker,
+    /// The disk counts as filled from this length on.
+    disk_full: u64,
+}
+
+impl Sandbox {
+    /// Starts the guest. If its preparation fails, the result is that process, which has ended.
+    pub(crate) fn start(
+        &self,
+        launch: &Launch,
+        tick: Option<Duration>,
+        log: &mut Log<'_>,
+    ) -> Result<(Process, Walled), GuardError> {
+        let (mut process, control, output) = self.spawn(launch, "prepare", None)?;
+        let broker = Broker::start(self, launch, output, None)?;
+        let Some(state) = self.measure(launch, &mut process, control)? else {
+            return Ok((process, Walled { broker, disk_full: u64::MAX }));
+        };
+        drop((process, broker));
+        self.trim_write_file();
+        let limits = Limits::choose(self, state, &mut |line| log(Level::Warn, line));
+        let disk_full = if self.disk_bytes() < limits.disk { limits.disk } else { u64::MAX };
+        let (process, control, output) = self.spawn(launch, "serve", Some(limits))?;
+        let grants = Grants { control, pid: process.pid(), limits, tick };
+        let broker = Broker::start(self, launch, output, Some(grants))?;
+        Ok((process, Walled { broker, disk_full }))
+    }
+
+    /// W1. Returns the process, its control socket and the pipe of its log.
+    fn spawn(
+        &self,
+        launch: &Launch,
+        step: &str,
+        limits: Option<Limits>,
+    ) -> Result<(Process, UnixStream, io::PipeReader), GuardError> {
+        let geometry = self.cluster.geometry(self.me);
+        let registers = geometry.read_file_bytes() + geometry.write_file_bytes();
+        let Limits { memory, disk } = limits.unwrap_or(Limits { memory: u64::MAX, disk: u64::MAX });
+        let tie = Tie::Sandboxed { address_space: memory.saturating_add(registers), file: disk };
+        let spawn = || -> io::Result<_> {
+            let ((control, theirs), (output, log)) = (UnixStream::pair()?, io::pipe()?);
+            let mut command = launch.command(tie);
+            command.args(["--sandbox", step]).env_clear();
+            command.envs(std::env::var_os("DIFATO_LOG").map(|level| ("DIFATO_LOG", level)));
+            command.stdin(OwnedFd::from(theirs)).stdout(log.try_clone()?).stderr(log);
+            Ok((Process::spawn_session(&mut command)?, control, output))
+        };
+        spawn().map_err(GuardError::system("start the guest"))
+    }
+
+    /// Waits for the size of the stored state. Returns `None` if the program has failed.
+    fn measure(
+        &self,
+        launch: &Launch,
+        process: &mut Process,
+        mut control: UnixStream,
+    ) -> Result<Option<u64>, GuardError> {
+        control.set_read_timeout(Some(PREPARE_TIMEOUT)).map_err(GuardError::system("wait"))?;
+        let (mut hello, mut size) = ([0], [0; 8]);
+        if control.read_exact(&mut hello).is_err() || hello != [HELLO] {
+            return Err(GuardError::config(format!(
+                "{} did not start in the sandbox; let it call `program::launch_sandboxed`, or                  give --no-sandbox",
+                launch.command[0].display()
+            )));
+        }
+        loop {
+            let was_locked = lock::is_locked(process.pid());
+            match control.read_exact(&mut size) {
+                Ok(()) => return Ok(Some(u64::from_le_bytes(size))),
+                // Until it locks, the program is trusted. It may be converting a large state.
+                Err(error) if error.kind() == ErrorKind::WouldBlock && !was_locked => {}
+                Err(_) => {
+                    process.end_within(Duration::from_secs(1));
+                    return Ok(None);
+                }
+            }
+        }
+    }
+
+    fn disk_bytes(&self) -> u64 {
+        fs::metadata(self.paths.snapshot_disk(self.me)).map_or(0, |disk| disk.len())
+    }
+
+    fn write_file_has_grown(&self) -> bool {
+        let size = self.cluster.geometry(self.me).write_file_bytes();
+        fs::metadata(self.paths.write_file(self.me)).is_ok_and(|file| file.len() > size)
+    }
+
+    /// Frees the space that an earlier guest has added to the write file.
+    fn trim_write_file(&self) {
+        if self.write_file_has_grown() {
+            let file = OpenOptions::new().write(true).open(self.paths.write_file(self.me));
+            let size = self.cluster.geometry(self.me).write_file_bytes();
+            // The host agent's next start does the same.
+            let _ = file.and_then(|file| file.set_len(size));
+        }
+    }
+
+    /// What a running guest has done that no correct guest does.
+    pub(crate) fn offence(&self, walled: &Walled) -> Option<&'static str> {
+        let filled = || self.disk_bytes() >= walled.disk_full;
+        (walled.broker.offence())
+            .or_else(|| self.write_file_has_grown().then_some("it has enlarged its write file"))
+            .or_else(|| filled().then_some("it has filled its disk"))
+    }
+}

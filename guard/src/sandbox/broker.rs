@@ -1,0 +1,235 @@
+//! Serves one sandboxed process from a thread (W3, W4). Requests and log bytes go in. Descriptors
+//! and escaped lines come out.
+//!
+//! The thread never waits for the guest. It reads only so much in a second, so a flood costs the
+//! guard little and delays no replacement.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, IoSlice, PipeReader, PipeWriter, Read};
+use std::os::fd::{AsFd, AsRawFd};
+use std::os::unix::net::UnixStream;
+use std::sync::{Arc, OnceLock};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::socket::{ControlMessage, MsgFlags, sendmsg};
+use shared_registers::lines::Lines;
+
+use super::lock::is_locked;
+use super::{Limits, Sandbox};
+use crate::error::GuardError;
+use crate::launch::Launch;
+use crate::limits::{FLOOD_SECONDS, LINE_BYTES, LOG_BYTES_PER_SECOND, REQUESTS_PER_SECOND};
+use crate::log_line;
+use crate::opener::{Opened, Opener, Request};
+
+/// An answer has an error number or 0, a size, a device and an inode, as little-endian `u64`.
+pub const ANSWER_WORDS: usize = 4;
+
+/// What a guest that serves may ask for, beyond what its [`Opener`] has.
+pub(super) struct Grants {
+    pub(super) control: UnixStream,
+    pub(super) pid: u32,
+    pub(super) limits: Limits,
+    pub(super) tick: Option<Duration>,
+}
+
+/// The handle of the thread. Drop it after its process has ended.
+pub(super) struct Broker {
+    offence: Arc<OnceLock<&'static str>>,
+    /// Closing the pipe stops the thread.
+    running: Option<(PipeWriter, JoinHandle<()>)>,
+}
+
+impl Broker {
+    /// Without `grants`, it only copies the log.
+    pub(super) fn start(
+        sandbox: &Sandbox,
+        launch: &Launch,
+        pipe: PipeReader,
+        grants: Option<Grants>,
+    ) -> Result<Broker, GuardError> {
+        let start = || -> io::Result<Broker> {
+            let (lines, label) = (Lines::new(&launch.output[1])?, sandbox.label.clone());
+            let log = GuestLog { pipe, lines, label, unfinished: Vec::new() };
+            let desk = grants.map(|grants| Desk::new(sandbox, launch, grants)).transpose()?;
+            let ((stopped, stop), offence) = (io::pipe()?, Arc::new(OnceLock::new()));
+            let found = Arc::clone(&offence);
+            let thread =
+                thread::Builder::new().spawn(move || serve(log, desk, &stopped, &found))?;
+            Ok(Broker { offence, running: Some((stop, thread)) })
+        };
+        start().map_err(GuardError::system("serve the guest"))
+    }
+
+    pub(super) fn offence(&self) -> Option<&'static str> {
+        self.offence.get().copied()
+    }
+}
+
+impl Drop for Broker {
+    fn drop(&mut self) {
+        if let Some((stop, thread)) = self.running.take() {
+            drop(stop);
+            let _ = thread.join();
+        }
+    }
+}
+
+fn serve(
+    mut log: GuestLog,
+    mut desk: Option<Desk>,
+    stopped: &PipeReader,
+    offence: &OnceLock<&'static str>,
+) {
+    let (mut requests, mut bytes, mut log_is_open) = (0, 0, true);
+    let (mut second_ends, mut floods) = (Instant::now(), 0);
+    loop {
+        let spent = [requests >= REQUESTS_PER_SECOND, bytes >= LOG_BYTES_PER_SECOND];
+        if Instant::now() >= second_ends {
+            floods = if spent.contains(&true) { floods + 1 } else { 0 };
+            if floods >= FLOOD_SECONDS {
+                let _ = offence.set("it floods its guard");
+            }
+            (requests, bytes, second_ends) = (0, 0, Instant::now() + Duration::from_secs(1));
+            continue;
+        }
+        let control = desk.as_ref().filter(|_| !spent[0]).map(|desk| desk.grants.control.as_fd());
+        let pipe = Some(log.pipe.as_fd()).filter(|_| log_is_open && !spent[1]);
+        // In place of a source that is not to be read, the first is watched twice.
+        let sources = [None, control, pipe].map(|source| source.unwrap_or(stopped.as_fd()));
+        let left = second_ends.saturating_duration_since(Instant::now());
+        let [stop, asks, logs] = readable(sources, left + Duration::from_millis(1));
+        if stop {
+            return log.copy_rest();
+        }
+        if logs {
+            let count = log.copy();
+            (bytes, log_is_open) = (bytes + count, count > 0);
+        }
+        if let Some(Err(why)) = desk.as_mut().filter(|_| asks).map(Desk::answer) {
+            why.inspect(|why| _ = offence.set(why));
+            desk = None;
+        }
+        requests += usize::from(asks);
+    }
+}
+
+/// Which descriptors can be read without waiting, after at most `patience`.
+fn readable<const N: usize>(sources: [impl AsFd; N], patience: Duration) -> [bool; N] {
+    let mut sources = sources.each_ref().map(|fd| PollFd::new(fd.as_fd(), PollFlags::POLLIN));
+    // After a signal, none is readable.
+    let _ = poll(&mut sources, PollTimeout::try_from(patience).unwrap_or(PollTimeout::MAX));
+    sources.map(|source| source.any() != Some(false))
+}
+
+/// Copies a guest's log, line by line.
+struct GuestLog {
+    pipe: PipeReader,
+    lines: Lines,
+    label: String,
+    unfinished: Vec<u8>,
+}
+
+impl GuestLog {
+    /// Returns how many bytes it has read. A line counts as at least 64, to bound their number.
+    fn copy(&mut self) -> usize {
+        let mut bytes = [0; LINE_BYTES];
+        let count = self.pipe.read(&mut bytes).unwrap_or(0);
+        let mut lines = 0;
+        for &byte in &bytes[..count] {
+            self.unfinished.extend(Some(byte).filter(|byte| *byte != b'\n'));
+            if byte == b'\n' || self.unfinished.len() >= LINE_BYTES {
+                self.finish_line();
+                lines += 1;
+            }
+        }
+        count.max(64 * lines)
+    }
+
+    fn finish_line(&mut self) {
+        let mut line = self.label.clone();
+        for c in String::from_utf8_lossy(&self.unfinished).chars() {
+            match c {
+                '\'' | '"' | '\\' => line.push(c),
+                _ => line.extend(c.escape_debug()),
+            }
+        }
+        self.lines.write(&line);
+        self.unfinished.clear();
+    }
+
+    /// Copies what the process wrote before it ended.
+    fn copy_rest(mut self) {
+        let mut bytes = 0;
+        while bytes < LOG_BYTES_PER_SECOND && readable([&self.pipe], Duration::ZERO) == [true] {
+            let count @ 1.. = self.copy() else { break };
+            bytes += count;
+        }
+        if !self.unfinished.is_empty() {
+            self.finish_line();
+        }
+    }
+}
+
+/// Answers a guest's requests.
+struct Desk {
+    sandbox: Sandbox,
+    opener: Opener,
+    grants: Grants,
+    is_locked: bool,
+}
+
+impl Desk {
+    fn new(sandbox: &Sandbox, launch: &Launch, grants: Grants) -> io::Result<Desk> {
+        let mut lines = Lines::new(&launch.output[1])?;
+        let log = move |level, line: &str| lines.write(&log_line(level, line));
+        let opener = Opener::new(&sandbox.paths, &sandbox.cluster, sandbox.me, log);
+        grants.control.set_nonblocking(true)?;
+        Ok(Desk { sandbox: sandbox.clone(), opener, grants, is_locked: false })
+    }
+
+    /// Answers one request. An error ends the service, and names the guest's offence if it has one.
+    fn answer(&mut self) -> Result<(), Option<&'static str>> {
+        let mut byte = [0];
+        self.grants.control.read_exact(&mut byte).map_err(|_| None)?;
+        self.is_locked = self.is_locked || is_locked(self.grants.pid);
+        if !self.is_locked {
+            return Err(Some("it has not locked itself into the sandbox"));
+        }
+        // A guest of a later release may know more requests.
+        let request = Request::from_byte(byte[0]).ok_or_else(|| Errno::EINVAL.into());
+        let (errno, opened) = match request.and_then(|request| self.open(request)) {
+            Ok(opened) => (0, opened),
+            Err(error) => (error.raw_os_error().unwrap_or(Errno::EINVAL as i32), Opened::default()),
+        };
+        let words: [_; ANSWER_WORDS] = [errno as u64, opened.size, opened.inode.0, opened.inode.1];
+        let (bytes, fd) = (words.map(u64::to_le_bytes), opened.fd.as_ref().map(AsRawFd::as_raw_fd));
+        let rights = fd.is_some().then(|| ControlMessage::ScmRights(fd.as_slice()));
+        let (to, bytes) = (self.grants.control.as_raw_fd(), [IoSlice::new(bytes.as_flattened())]);
+        match sendmsg::<()>(to, &bytes, rights.as_slice(), MsgFlags::MSG_NOSIGNAL, None) {
+            Ok(_) => Ok(()),
+            Err(Errno::EPIPE) => Err(None),
+            Err(_) => Err(Some("it does not take the answers of its guard")),
+        }
+    }
+
+    fn open(&self, request: Request) -> io::Result<Opened> {
+        let Grants { pid, limits, tick, .. } = self.grants;
+        let with_size = |file, size| Ok(Opened { size, ..Opened::file(file)? });
+        match request {
+            Request::Disk => {
+                let path = self.sandbox.paths.snapshot_disk(self.sandbox.me);
+                with_size(OpenOptions::new().read(true).write(true).open(path)?, limits.disk)
+            }
+            Request::Memory => with_size(File::open(format!("/proc/{pid}/status"))?, limits.memory),
+            Request::Tick => {
+                let size = tick.map_or(0, |tick| tick.as_millis() as u64);
+                Ok(Opened { size, ..Opened::default() })
+            }
+            request => self.opener.open(request),
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Shuts the calling process in (W2), and lets a guard see that (W3).
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::thread;
+
+use landlock::{ABI, Access, AccessFs, AccessNet, Ruleset, RulesetAttr, Scope};
+use nix::sys::signal::Signal;
+use nix::unistd::{Gid, Uid, geteuid, getppid, setgid, setgroups, setuid};
+
+use super::filter;
+use crate::process::exit_with_parent;
+
+/// The user and the group `nobody`.
+const NOBODY: u32 = 65534;
+
+/// Gives up root, and enters a Landlock ruleset that allows nothing. Call this before any other
+/// thread starts. Nothing relies on either step, and each is skipped where the system lacks it.
+pub fn drop_rights() -> io::Result<()> {
+    if geteuid().is_root() {
+        let guard = getppid().as_raw();
+        // A user namespace may have no other id.
+        let _ = (setgroups(&[]), setgid(Gid::from_raw(NOBODY)), setuid(Uid::from_raw(NOBODY)));
+        // A change of the ids clears the death signal.
+        exit_with_parent(guard, Signal::SIGKILL).map_err(io::Error::other)?;
+    }
+    let _ = Ruleset::default()
+        .handle_access(AccessFs::from_all(ABI::V6))
+        .and_then(|rules| rules.handle_access(AccessNet::from_all(ABI::V6)))
+        .and_then(|rules| rules.scope(Scope::from_all(ABI::V6))?.create()?.restrict_self());
+    Ok(())
+}
+
+/// Puts the filter on all threads of this process, for good.
+pub fn lock() -> io::Result<()> {
+    seccompiler::apply_filter_all_threads(&filter::for_this_process()?).map_err(io::Error::other)
+}
+
+/// Whether a child has locked itself. `Seccomp: 2` would prove nothing, because systemd and
+/// containers set filters of their own.
+pub(super) fn is_locked(pid: u32) -> bool {
+    let count = |of: &str| filters(&fs::read_to_string(format!("/proc/{of}/status")).ok()?);
+    count(&pid.to_string()).zip(count("thread-self")).is_some_and(|(child, own)| child > own)
+}
+
+fn filters(status: &str) -> Option<u32> {
+    status.lines().find_map(|line| line.strip_prefix("Seccomp_filters:")?.trim().parse().ok())
+}
+
+/// Tries the lock on a thread of its own. The error is the reason why no guest can lock here.
+pub fn check_kernel() -> Result<(), String> {
+    let attempt = || {
+        if fs::read_link("/proc/self")?.as_os_str() != std::process::id().to_string().as_str() {
+            return Err(io::Error::other("/proc shows another process namespace"));
+        }
+        let status = File::open("/proc/thread-self/status")?;
+        let count = || {
+            let mut text = vec![0; 16 << 10];
+            let len = status.read_at(&mut text, 0).ok()?;
+            filters(&String::from_utf8_lossy(&text[..len]))
+        };
+        let before = count();
+        seccompiler::apply_filter(&filter::for_this_process()?).map_err(io::Error::other)?;
+        (count() > before).then_some(()).ok_or(io::Error::other("it needs Linux 5.9 or newer"))
+    };
+    let tried = thread::spawn(attempt).join().expect("the attempt does not panic");
+    tried.map_err(|why| format!("this kernel cannot lock a guest into the sandbox ({why})"))
+}

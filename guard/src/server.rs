@@ -1,0 +1,144 @@
+//! The processes of one server: starts them, restarts them, and replaces the guest.
+//!
+//! `difato guard` has a [`Server`] without a host agent, `difato server run` a whole one, and
+//! `difato cluster up` one for each id. Use it on the main thread, because a child ends with the
+//! *thread* that started it.
+
+use std::time::Duration;
+
+use shared_registers::cluster::{Cluster, Paths, Wall};
+use shared_registers::ids::ServerId;
+use shared_registers::words::explain_bus_errors;
+
+use crate::error::GuardError;
+use crate::launch::Launch;
+use crate::process::Process;
+use crate::replacement::Replacement;
+use crate::report::Report;
+use crate::slot::Slot;
+pub use crate::slot::{Exit, Role};
+use crate::started::Signs;
+use crate::{Level, Log};
+
+/// One server. Dropping it kills its processes.
+pub struct Server {
+    paths: Paths,
+    me: ServerId,
+    /// The host agent, if there is one, and then the guest.
+    slots: Vec<Slot>,
+    replacement: Replacement,
+    /// The files before the start, until both processes have started.
+    before: Option<Signs>,
+    report: Option<Report>,
+}
+
+impl Server {
+    /// Starts nothing yet. The guest is replaced once per `rejuvenate`.
+    pub fn new(
+        (paths, cluster, me): (&Paths, &Cluster, ServerId),
+        host: Option<Launch>,
+        guest: Launch,
+        rejuvenate: Option<Duration>,
+    ) -> Result<Server, GuardError> {
+        explain_bus_errors().map_err(GuardError::system("handle SIGBUS"))?;
+        let replacement = Replacement::new(paths, cluster, me, rejuvenate)?;
+        let report = host.is_some().then(|| Report::claim(paths, me)).transpose()?;
+        let host = host.map(|host| Slot::new(Role::HostAgent, host, None));
+        let guest = Slot::new(Role::GuestReplica, guest, replacement.tick());
+        let (slots, before) = (host.into_iter().chain([guest]).collect(), Signs::read(paths, me));
+        Ok(Server { paths: paths.clone(), me, slots, replacement, before: Some(before), report })
+    }
+
+    /// The server's id.
+    pub fn id(&self) -> ServerId {
+        self.me
+    }
+
+    fn slot(&mut self, role: Role) -> Option<&mut Slot> {
+        self.slots.iter_mut().find(|slot| slot.role == role)
+    }
+
+    fn guest(&mut self) -> &mut Slot {
+        self.slot(Role::GuestReplica).expect("every server has a guest")
+    }
+
+    /// How the guest is started from now on.
+    pub fn guest_launch(&mut self) -> &mut Launch {
+        &mut self.guest().launch
+    }
+
+    /// Starts a process, in place of one that runs.
+    pub fn start(&mut self, role: Role, log: &mut Log<'_>) -> Result<(), GuardError> {
+        self.slot(role).map_or(Ok(()), |slot| slot.start(log))?;
+        if role == Role::GuestReplica {
+            let wall =
+                if self.guest_launch().sandbox.is_some() { Wall::Sandbox } else { Wall::None };
+            self.report.iter().for_each(|report| report.set(wall));
+            self.replacement.await_guest();
+        }
+        Ok(())
+    }
+
+    /// Kills a process and returns its id. It stays down until it is [started](Self::start).
+    pub fn kill(&mut self, role: Role) -> Option<u32> {
+        self.slot(role)?.kill()
+    }
+
+    /// A process that runs, or that was not yet found dead.
+    pub fn process(&self, role: Role) -> Option<&Process> {
+        self.slots.iter().find(|slot| slot.role == role)?.process()
+    }
+
+    /// All such processes, the host agent first.
+    pub fn processes(&mut self) -> impl Iterator<Item = &mut Process> {
+        self.slots.iter_mut().filter_map(Slot::process_mut)
+    }
+
+    /// Whether the host agent and the guest have started, and have their addresses.
+    pub fn has_started(&mut self) -> bool {
+        self.before.take_if(|before| before.have_changed(&self.paths, self.me));
+        self.before.is_none()
+    }
+
+    /// The processes that have exited since the last call. A guest that has found its registers
+    /// stale is not among them, but is replaced (W5).
+    pub fn exits(&mut self, log: &mut Log<'_>) -> Vec<Exit> {
+        let mut exits = Vec::from_iter(self.slots.iter_mut().filter_map(Slot::take_exit));
+        if exits.pop_if(|exit| exit.pause.is_zero()).is_some() {
+            self.replace("its host has recovered or has new files", log);
+        }
+        exits
+    }
+
+    /// As [`Self::exits`], for a server that is stopping. It replaces no guest.
+    pub fn last_exits(&mut self) -> Vec<Exit> {
+        let exits = self.slots.iter_mut().filter_map(Slot::take_exit);
+        exits.filter(|exit| !exit.pause.is_zero()).collect()
+    }
+
+    /// Restarts what has exited, and replaces the guest when that is due. Call this often, after
+    /// [`Self::exits`]. Returns the processes that were restarted.
+    pub fn supervise(&mut self, log: &mut Log<'_>) -> Vec<Role> {
+        if let Some(why) = self.replacement.reason(log) {
+            self.guest().forget_exits();
+            self.replace(&why, log);
+        }
+        if let Some(why) = self.guest().stop_offender() {
+            log(Level::Warn, &format!("guest {} is replaced by a clean one: {why}", self.me));
+        }
+        let due = self.slots.iter().filter(|slot| slot.is_due());
+        let mut due = Vec::from_iter(due.map(|slot| slot.role));
+        due.retain(|role| self.try_start(*role, log));
+        due
+    }
+
+    fn replace(&mut self, why: &str, log: &mut Log<'_>) {
+        log(Level::Info, &format!("guest {} is replaced by a clean one: {why}", self.me));
+        self.try_start(Role::GuestReplica, log);
+    }
+
+    fn try_start(&mut self, role: Role, log: &mut Log<'_>) -> bool {
+        let started = self.start(role, log);
+        started.inspect_err(|error| log(Level::Warn, &format!("{error}; trying again"))).is_ok()
+    }
+}

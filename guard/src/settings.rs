@@ -1,0 +1,74 @@
+//! What `server.toml` and the command line say about a server's guest.
+
+use std::fs;
+use std::time::Duration;
+
+use shared_registers::cluster::{Cluster, Paths, ServerSettings, Wall};
+use shared_registers::ids::ServerId;
+
+use crate::error::GuardError;
+use crate::sandbox::Sandbox;
+use crate::units;
+
+/// The settings of a guest. Those of the command line replace those of the file.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Settings {
+    /// `None` leaves the choice to the file.
+    pub wall: Option<Wall>,
+    /// See [`Sandbox::memory`].
+    pub memory: Option<u64>,
+    /// See [`Sandbox::disk`].
+    pub disk: Option<u64>,
+    /// The guest is replaced once per period.
+    pub rejuvenate: Option<Duration>,
+}
+
+impl Settings {
+    /// Takes what is not set here from `DIR/server.toml`.
+    pub fn or_file(self, paths: &Paths) -> Result<Settings, GuardError> {
+        let file = ServerSettings::load(paths)?;
+        // A size may be a plain number.
+        let [memory, disk, rejuvenate] = [file.memory, file.disk, file.rejuvenate].map(|value| {
+            let value = value?;
+            let number = value.as_integer().map(|number| number.to_string());
+            Some(number.unwrap_or_else(|| value.as_str().unwrap_or_default().to_owned()))
+        });
+        Ok(Settings {
+            wall: self.wall.or(Some(file.wall)),
+            memory: self.memory.or(parse(paths, "memory", memory, units::size)?),
+            disk: self.disk.or(parse(paths, "disk", disk, units::size)?),
+            rejuvenate: self.rejuvenate.or(parse(paths, "rejuvenate", rejuvenate, units::period)?),
+        })
+    }
+
+    /// The sandbox of a guest that has the machine to itself, if that is its wall.
+    pub fn sandbox(&self, paths: &Paths, cluster: &Cluster, me: ServerId) -> Option<Sandbox> {
+        let Settings { wall, memory, disk, .. } = *self;
+        let (paths, cluster, label) = (paths.clone(), cluster.clone(), String::new());
+        let sandbox = Sandbox { paths, cluster, me, memory, disk, servers: 1, label };
+        (wall == Some(Wall::Sandbox)).then_some(sandbox)
+    }
+}
+
+fn parse<T>(
+    paths: &Paths,
+    name: &str,
+    text: Option<String>,
+    read: fn(&str) -> Result<T, &'static str>,
+) -> Result<Option<T>, GuardError> {
+    let wrong = |why| format!("{}: `{name}` is wrong: {why}", paths.server_toml().display());
+    text.map(|text| read(&text).map_err(|why| GuardError::config(wrong(why)))).transpose()
+}
+
+/// The only server whose host key is in the folder.
+pub(crate) fn only_server(paths: &Paths, cluster: &Cluster) -> Result<ServerId, GuardError> {
+    let has_key = |id: &ServerId| fs::symlink_metadata(paths.host_keys(*id)).is_ok();
+    let keys = paths.keys();
+    match Vec::from_iter(ServerId::all(cluster.n()).filter(has_key))[..] {
+        [only] => Ok(only),
+        [] => Err(format!("{} has no host key that this user can see", keys.display())),
+        _ => Err(format!("{} has the keys of several servers; give --id", keys.display())),
+    }
+    .map_err(GuardError::config)
+}

@@ -1,0 +1,148 @@
+//! One process of a server through all its runs: starts it, notices its exit, and knows when the
+//! next start is due.
+
+use std::fmt;
+use std::process::ExitStatus;
+use std::time::{Duration, Instant};
+
+use protocol::limits::TICK_VARIABLE;
+
+use crate::Log;
+use crate::error::GuardError;
+use crate::launch::{Launch, Tie};
+use crate::limits::{LONGEST_PAUSE, PAUSE, SETTLED, STALE_GUESTS, STALE_SOON};
+use crate::process::Process;
+use crate::sandbox::{STALE, Walled};
+
+/// Which process of a server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// The trusted one.
+    HostAgent,
+    /// The one that may be compromised.
+    GuestReplica,
+}
+
+impl fmt::Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Role::HostAgent => "host agent",
+            Role::GuestReplica => "guest replica",
+        })
+    }
+}
+
+/// How a process ended by itself.
+#[non_exhaustive]
+pub struct Exit {
+    /// Which process.
+    pub role: Role,
+    /// Its process id.
+    pub pid: u32,
+    /// Its exit code or signal.
+    pub status: ExitStatus,
+    /// How long it ran.
+    pub lived: Duration,
+    /// The time until its next start is due.
+    pub pause: Duration,
+}
+
+/// A process whose exit the guard has not yet seen. Dropping it kills its whole group.
+struct Run {
+    /// Declared first, so that it ends before the rest of its log is copied.
+    process: Process,
+    walled: Option<Walled>,
+    began: Instant,
+}
+
+pub(crate) struct Slot {
+    pub(crate) role: Role,
+    pub(crate) launch: Launch,
+    /// An idle guest is to write a record once in this time.
+    tick: Option<Duration>,
+    run: Option<Run>,
+    /// When the next start is due, after an exit.
+    due: Option<Instant>,
+    /// The next restart delay.
+    pause: Duration,
+    /// How many guests in a row found their registers stale soon after their start.
+    stale: u32,
+}
+
+impl Slot {
+    pub(crate) fn new(role: Role, launch: Launch, tick: Option<Duration>) -> Slot {
+        Slot { role, launch, tick, run: None, due: None, pause: PAUSE, stale: 0 }
+    }
+
+    pub(crate) fn process(&self) -> Option<&Process> {
+        self.run.as_ref().map(|run| &run.process)
+    }
+
+    pub(crate) fn process_mut(&mut self) -> Option<&mut Process> {
+        self.run.as_mut().map(|run| &mut run.process)
+    }
+
+    /// Kills a process that still runs, and starts a new one. The child dies with the *thread* that
+    /// calls this. If the start fails, the next one is due after a delay.
+    pub(crate) fn start(&mut self, log: &mut Log<'_>) -> Result<(), GuardError> {
+        self.kill();
+        let started = match (&self.launch.sandbox, self.role) {
+            (Some(sandbox), _) => (sandbox.start(&self.launch, self.tick, log))
+                .map(|(process, walled)| (process, Some(walled))),
+            (None, role) => {
+                let tie = if role == Role::HostAgent { Tie::Host } else { Tie::Guest };
+                let tick = self.tick.map(|tick| (TICK_VARIABLE, tick.as_millis().to_string()));
+                let process = self.launch.spawn(tie, tick);
+                process.map(|it| (it, None)).map_err(GuardError::system("start a process"))
+            }
+        };
+        let (process, walled) = started.inspect_err(|_| _ = self.delay(Duration::ZERO))?;
+        self.run = Some(Run { process, walled, began: Instant::now() });
+        Ok(())
+    }
+
+    /// Kills the process, and returns its id. No start is due afterwards.
+    pub(crate) fn kill(&mut self) -> Option<u32> {
+        self.due = None;
+        self.run.take().map(|run| run.process.pid())
+    }
+
+    pub(crate) fn is_due(&self) -> bool {
+        self.due.is_some_and(|due| Instant::now() >= due)
+    }
+
+    /// Makes the next start due after a delay, which grows while processes are short-lived.
+    fn delay(&mut self, lived: Duration) -> Duration {
+        let pause = if lived > SETTLED { PAUSE } else { self.pause };
+        (self.due, self.pause) = (Some(Instant::now() + pause), (pause * 2).min(LONGEST_PAUSE));
+        pause
+    }
+
+    pub(crate) fn forget_exits(&mut self) {
+        self.pause = PAUSE;
+    }
+
+    /// Kills a sandboxed guest that has done what no correct one does, and returns what that was.
+    pub(crate) fn stop_offender(&mut self) -> Option<&'static str> {
+        let run = self.run.as_ref()?;
+        let (offence, began) =
+            (self.launch.sandbox.as_ref()?.offence(run.walled.as_ref()?)?, run.began);
+        self.kill();
+        self.delay(began.elapsed());
+        Some(offence)
+    }
+
+    /// Returns how the process has exited, if it has. After a sandboxed guest has found its
+    /// registers stale, the exit's pause is zero.
+    pub(crate) fn take_exit(&mut self) -> Option<Exit> {
+        let run = self.run.as_mut()?;
+        let (status, lived) = (run.process.ended()?, run.began.elapsed());
+        let is_stale = run.walled.is_some() && status.code() == Some(STALE.into());
+        self.stale = if is_stale && lived < STALE_SOON { self.stale.saturating_add(1) } else { 0 };
+        // This also kills the children that it has left.
+        let pid = self.kill()?;
+        let at_once = is_stale && self.stale <= STALE_GUESTS;
+        let pause = if at_once { Duration::ZERO } else { self.delay(lived) };
+        Some(Exit { role: self.role, pid, status, lived, pause })
+    }
+}

@@ -1,0 +1,72 @@
+//! What a guest says about its wall and its limits. Nobody can check these counters of its status.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use guard::opener::Request;
+use shared_registers::ids::Micros;
+
+use crate::limits::MEMORY_LOOK_EVERY;
+use crate::setup::Setup;
+use crate::store::Store;
+use crate::vm;
+
+/// The values of the counter `wall`.
+#[derive(Clone, Copy)]
+enum Kind {
+    None = 0,
+    Sandbox = 1,
+    VirtualMachine = 2,
+}
+
+pub(super) struct Wall {
+    kind: Kind,
+    /// The process's `/proc/PID/status` and its limit, in the sandbox.
+    memory: Option<(File, u64)>,
+    /// The mapped register files do not count against that limit.
+    registers: u64,
+    used: u64,
+    look_at: Micros,
+}
+
+impl Wall {
+    pub(super) fn new(setup: &Setup) -> Wall {
+        let is_init = std::process::id() == 1 && setup.paths.dir() == Path::new(vm::FOLDER);
+        let kind = match (setup.is_sandboxed(), is_init) {
+            (true, _) => Kind::Sandbox,
+            (false, true) => Kind::VirtualMachine,
+            (false, false) => Kind::None,
+        };
+        let memory = setup.supply.file(Request::Memory).ok().map(|(file, it)| (file, it.size));
+        let geometry = setup.cluster.geometry(setup.me);
+        let registers = geometry.read_file_bytes() + geometry.write_file_bytes();
+        Wall { kind, memory, registers, used: 0, look_at: Micros(0) }
+    }
+
+    /// Samples the address space, which is what the limit bounds.
+    pub(super) fn look(&mut self, now: Micros) {
+        let Some((status, _)) = self.memory.as_ref().filter(|_| now >= self.look_at) else {
+            return;
+        };
+        self.look_at = now.plus(MEMORY_LOOK_EVERY);
+        let mut text = [0; 4096];
+        let len = status.read_at(&mut text, 0).unwrap_or(0);
+        let text = String::from_utf8_lossy(&text[..len]);
+        let kib = text.lines().find_map(|line| line.strip_prefix("VmSize:")?.strip_suffix("kB"));
+        let kib: u64 = kib.and_then(|kib| kib.trim().parse().ok()).unwrap_or(0);
+        self.used = (kib << 10).saturating_sub(self.registers);
+    }
+
+    /// A limit of 0 means that there is none.
+    pub(super) fn counters(&self, store: &Store) -> [(&'static str, u64); 5] {
+        let (disk, disk_limit) = store.usage().unwrap_or_default();
+        [
+            ("wall", self.kind as u64),
+            ("memory_bytes", self.used),
+            ("memory_limit_bytes", self.memory.as_ref().map_or(0, |(_, limit)| *limit)),
+            ("disk_bytes", disk),
+            ("disk_limit_bytes", disk_limit),
+        ]
+    }
+}

@@ -1,0 +1,112 @@
+//! Runs a guest in the sandbox (W2, W5, W7). The guard gives the [`Step`], and a control socket.
+//!
+//! Whatever needs a forbidden system call is done before the lock. Whatever another party may have
+//! written is read after it.
+
+mod state;
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+
+use guard::opener::Request;
+pub use guard::sandbox::Step;
+use guard::sandbox::{HELLO, STALE, drop_rights, lock};
+use protocol::application::Application;
+
+use crate::error::GuestError;
+use crate::guest::{self, Resources};
+use crate::setup::{Setup, allow_connections};
+use crate::store::{convert, owner};
+use crate::supply::Control;
+use crate::{Factory, Options, boxed, built_in, signals};
+
+/// Like [`crate::run_with`], but locks the process first if a guard has given a `step`. See
+/// [`launch_sandboxed`](crate::program::launch_sandboxed) for what the application then may do. The
+/// process exits by itself when it needs to be replaced.
+pub fn run_with<A: Application + 'static>(
+    options: Options,
+    step: Option<Step>,
+    application: impl FnMut() -> A + 'static,
+) -> Result<(), GuestError> {
+    match step {
+        Some(step) => run_step(&options, step, Some(boxed(application))),
+        None => crate::run_with(options, application),
+    }
+}
+
+/// Like [`run_with`], with the application that `cluster.toml` names.
+pub fn run(options: Options, step: Option<Step>) -> Result<(), GuestError> {
+    match step {
+        Some(step) => run_step(&options, step, None),
+        None => crate::run(options),
+    }
+}
+
+fn run_step(options: &Options, step: Step, own: Option<Factory>) -> Result<(), GuestError> {
+    let control = Control::of_this_process()
+        .map_err(GuestError::system("use the control socket; only a guard may give --sandbox"))?;
+    // Opens the log while that is possible.
+    crate::log::never_wait();
+    let application = |setup: &Setup| match own {
+        Some(own) => Ok(own),
+        None => built_in::select(&setup.cluster, &setup.paths.cluster_toml())
+            .map(|make| Box::new(make) as Factory),
+    };
+    if step == Step::Prepare {
+        control.tell(&[HELLO]).map_err(GuestError::system("answer the guard"))?;
+        let setup = Setup::load(&options.dir, options.id)?;
+        let bytes = prepare(&setup, application(&setup)?)?;
+        return control.tell(&bytes.to_le_bytes()).map_err(GuestError::system("answer the guard"));
+    }
+    let stop = signals()?;
+    allow_connections();
+    drop_rights().map_err(GuestError::system("give up this process's rights"))?;
+    let resources = Resources::new()?;
+    lock().map_err(GuestError::system("lock this process into the sandbox"))?;
+    let setup = Setup::from_guard(options, control)?;
+    if guest::run_locked(&setup, application(&setup)?, stop, resources)? {
+        std::process::exit(STALE.into());
+    }
+    Ok(())
+}
+
+/// Does all that needs a path. Then locks, and returns the size of the stored state.
+fn prepare(setup: &Setup, mut application: Factory) -> Result<u64, GuestError> {
+    let name = owner::check(setup, &mut application)?;
+    if convert::is_needed(setup)? {
+        // No other guest of this server may be using the folder.
+        if let Err(source) = setup.supply.open(Request::Listener)
+            && source.kind() == io::ErrorKind::AddrInUse
+        {
+            return Err(setup.cannot_listen(source));
+        }
+        convert::folder_to_disk(setup)?;
+    }
+    // The guest cannot write the name later. It could not be trusted to.
+    if let Err(error) = owner::record(setup, &name) {
+        tracing::warn!("cannot note the application in {}: {error}", setup.folder().display());
+    }
+    let disk = open_disk(setup).map_err(|source| GuestError::Store {
+        path: setup.paths.snapshot_disk(setup.me),
+        source,
+    })?;
+    let read_file = guard::read_file::open_regular(&setup.paths.read_file(setup.me));
+    let read_file = read_file.and_then(|file| Ok((file.metadata()?.len(), file))).ok();
+    shared_registers::words::explain_bus_errors().map_err(GuestError::system("handle SIGBUS"))?;
+    drop_rights().map_err(GuestError::system("give up this process's rights"))?;
+    lock().map_err(GuestError::system("lock this process into the sandbox"))?;
+    Ok(read_file.and_then(|read_file| state::size(setup, disk, read_file)).unwrap_or(0))
+}
+
+/// Creates the disk if it is missing. The guest can sync only the file's content.
+fn open_disk(setup: &Setup) -> io::Result<File> {
+    let path = setup.paths.snapshot_disk(setup.me);
+    let created = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
+    match created {
+        Ok(_) => convert::sync_names(&path)?,
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+        Err(error) => return Err(error),
+    }
+    guard::read_file::open_regular(&path)
+}

@@ -1,0 +1,209 @@
+//! The thread that writes snapshots. The newest pending work goes in. Stored checkpoints come out,
+//! and an eventfd announces them.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use nix::sys::eventfd::{EfdFlags, EventFd};
+use protocol::snapshot::Snapshot;
+use shared_registers::ids::{Batch, Term};
+use shared_registers::record::Checkpoint;
+
+use super::disk::is_too_small;
+use super::lock;
+use super::snapshots::{Snapshots, VerifiedParts};
+use super::timed::Operations;
+use crate::error::GuestError;
+use crate::limits::{STORE_LOG_EVERY, STORE_RETRY_MS};
+
+/// Work for the writer thread. In each field, a newer value replaces the older one.
+#[derive(Default)]
+pub(super) struct PendingWork {
+    pub(super) snapshot: Option<Arc<Snapshot>>,
+    pub(super) settled: Option<(Term, Batch)>,
+    /// The application's name, and whether it is to be written at once.
+    pub(super) owner: Option<(String, bool)>,
+}
+
+impl PendingWork {
+    fn has_work(&self) -> bool {
+        self.snapshot.is_some() || self.settled.is_some() || self.owner.is_some()
+    }
+}
+
+pub(super) struct Shared {
+    pub(super) wanted: Mutex<PendingWork>,
+    pub(super) work_ready: Condvar,
+    /// The checkpoints stored since the event loop last checked, one per submitted snapshot.
+    pub(super) stored: Mutex<Vec<Checkpoint>>,
+    /// The loop sleeps on this.
+    pub(super) wake: EventFd,
+    pub(super) stop: AtomicBool,
+    pub(super) bytes: AtomicU64,
+    pub(super) failures: AtomicU64,
+    /// How many tries in a row have found the disk too small.
+    pub(super) too_small: AtomicU64,
+    /// The last try failed.
+    pub(super) fails: AtomicBool,
+    pub(super) verified_parts: VerifiedParts,
+    pub(super) operations: Operations,
+}
+
+impl Shared {
+    pub(super) fn wanted(&self) -> MutexGuard<'_, PendingWork> {
+        lock(&self.wanted)
+    }
+
+    pub(super) fn stopped(&self) -> bool {
+        self.stop.load(Ordering::Relaxed)
+    }
+}
+
+/// The store to write to, and its path and remedy for the warning about a failed write.
+type Job = (Snapshots, PathBuf, &'static str);
+
+/// The thread. It exists before its store, because a sandboxed guest cannot start one later (W2).
+pub(crate) struct Writer {
+    pub(super) shared: Arc<Shared>,
+    job: Option<SyncSender<Job>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Writer {
+    /// Returns once the thread runs.
+    pub(crate) fn start() -> Result<Writer, GuestError> {
+        let wake = EventFd::from_value_and_flags(0, EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC)
+            .map_err(|error| GuestError::system("create an eventfd")(error.into()))?;
+        let shared = Arc::new(Shared {
+            wanted: Mutex::default(),
+            work_ready: Condvar::new(),
+            stored: Mutex::default(),
+            wake,
+            stop: AtomicBool::new(false),
+            bytes: AtomicU64::new(0),
+            failures: AtomicU64::new(0),
+            too_small: AtomicU64::new(0),
+            fails: AtomicBool::new(false),
+            verified_parts: Mutex::default(),
+            operations: Operations::default(),
+        });
+        let ((job, jobs), (running, runs)) = (sync_channel::<Job>(1), sync_channel(1));
+        let theirs = shared.clone();
+        let thread = thread::Builder::new().name("store".to_owned()).spawn(move || {
+            let _ = running.send(());
+            if let Ok((snapshots, path, remedy)) = jobs.recv() {
+                run_writer(snapshots, (&path, remedy), &theirs);
+            }
+        });
+        let thread = thread.map_err(GuestError::system("start the store's thread"))?;
+        let _ = runs.recv();
+        Ok(Writer { shared, job: Some(job), thread: Some(thread) })
+    }
+
+    /// Gives the thread its store.
+    pub(super) fn assign(&mut self, job: Job) {
+        // A thread that has died shows in `is_alive`.
+        let _ = self.job.take().map(|to| to.send(job));
+    }
+
+    pub(super) fn is_alive(&self) -> bool {
+        self.thread.as_ref().is_some_and(|thread| !thread.is_finished())
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        // Hold the lock, so that the thread cannot miss the wake-up between its check and its wait.
+        let wanted = self.shared.wanted();
+        self.shared.stop.store(true, Ordering::Relaxed);
+        drop((wanted, self.job.take()));
+        self.shared.work_ready.notify_one();
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
+    }
+}
+
+/// The writer thread's loop. `path` and `remedy` appear in the warning about a failed write.
+fn run_writer(mut snapshots: Snapshots, (path, remedy): (&Path, &str), shared: &Shared) {
+    let mut failed = 0;
+    while let Some(wanted) = wait_for_work(shared) {
+        let done = write_pending(&mut snapshots, &wanted, shared);
+        shared.fails.store(done.is_err(), Ordering::Relaxed);
+        match done.as_ref().is_err_and(is_too_small) {
+            true => _ = shared.too_small.fetch_add(1, Ordering::Relaxed),
+            false => shared.too_small.store(0, Ordering::Relaxed),
+        }
+        match done {
+            Ok(()) => failed = 0,
+            Err(error) => {
+                if failed % STORE_LOG_EVERY == 0 {
+                    tracing::warn!(
+                        "cannot store a snapshot in {}: {error}; trying again. Without snapshots \
+                         this server cannot claim checkpoints, and the cluster stops once fewer \
+                         than f + 1 servers can. To fix this, {remedy}",
+                        path.display()
+                    );
+                }
+                failed += 1;
+                shared.failures.fetch_add(1, Ordering::Relaxed);
+                retry(wanted, shared);
+            }
+        }
+    }
+}
+
+/// Waits for something to do; `None` if the store is to be closed.
+fn wait_for_work(shared: &Shared) -> Option<PendingWork> {
+    let mut wanted = shared.wanted();
+    loop {
+        if shared.stopped() {
+            return None;
+        }
+        if wanted.has_work() {
+            return Some(std::mem::take(&mut *wanted));
+        }
+        wanted = shared.work_ready.wait(wanted).unwrap_or_else(PoisonError::into_inner);
+    }
+}
+
+fn write_pending(
+    snapshots: &mut Snapshots,
+    wanted: &PendingWork,
+    shared: &Shared,
+) -> io::Result<()> {
+    let own = |(name, at_once): &(String, bool)| snapshots.set_owner(name, *at_once);
+    let owned = shared.operations.run(|| wanted.owner.as_ref().map_or(Ok(()), own));
+    let put = |snapshot: &Arc<Snapshot>| {
+        let bytes = snapshots.put(snapshot, &shared.verified_parts, || shared.stopped())?;
+        if let Some(bytes) = bytes {
+            shared.bytes.fetch_add(bytes, Ordering::Relaxed);
+            let checkpoint = snapshot.checkpoint().clone();
+            lock(&shared.stored).push(checkpoint);
+            let _ = shared.wake.write(1);
+        }
+        Ok(())
+    };
+    let put = wanted.snapshot.as_ref().map_or(Ok(()), put);
+    // Delete old snapshots after writing the new one, even if there was no space for it.
+    let settled = wanted.settled.map_or(Ok(()), |at| snapshots.settle(at, &shared.verified_parts));
+    owned.and(put).and(settled)
+}
+
+/// Waits, then requeues the failed work unless newer work has replaced it. New work does not
+/// shorten the wait, because each attempt may fill the disk.
+fn retry(failed: PendingWork, shared: &Shared) {
+    let pause = Duration::from_millis(STORE_RETRY_MS);
+    let waiting =
+        shared.work_ready.wait_timeout_while(shared.wanted(), pause, |_| !shared.stopped());
+    let (mut wanted, _) = waiting.unwrap_or_else(PoisonError::into_inner);
+    let PendingWork { snapshot, settled, owner } = failed;
+    wanted.snapshot = wanted.snapshot.take().or(snapshot);
+    wanted.settled = wanted.settled.max(settled);
+    wanted.owner = wanted.owner.take().or(owner);
+}
