@@ -5,7 +5,7 @@ pub(crate) mod usage;
 
 use clap::{Parser, Subcommand};
 use cluster_tools::backup::args::{BackupArgs, RestoreArgs};
-use cluster_tools::demo::args::DemoArgs;
+use cluster_tools::demo::args::{DemoArgs, LiarArgs};
 use cluster_tools::environment;
 use cluster_tools::init::args::InitArgs;
 use cluster_tools::listen::args::ListenArgs;
@@ -39,7 +39,7 @@ pub(crate) enum Command {
     /// Create a cluster, or run one on this machine.
     #[command(subcommand)]
     Cluster(ClusterCommand),
-    /// Add, revoke, rotate or list clients, without a restart.
+    /// Add, revoke, rotate or list clients, or take their keys to their machines.
     #[command(subcommand)]
     Client(ClientCommand),
     #[command(flatten)]
@@ -79,15 +79,18 @@ pub(crate) enum Command {
     Guarded(GuardedArgs),
     /// Mark a server as permanently gone, so that the others do not wait for it.
     Retire(RetireArgs),
-    /// Change where a server runs.
+    /// Run, install, upgrade or move a server.
     #[command(subcommand)]
     Server(ServerCommand),
     /// Save the state of a whole cluster in one file.
     Backup(BackupArgs),
     /// Create a new cluster from a backup.
     Restore(RestoreArgs),
-    /// Start a temporary cluster, measure it, and kill its sequencer to show failover.
+    /// Show on a temporary cluster that a lock survives a break-in, and measure the speed.
     Demo(DemoArgs),
+    /// The guest that lies in the temporary cluster of `difato demo`.
+    #[command(hide = true)]
+    DemoLiar(LiarArgs),
     /// Run another protocol, Streamlet or BFT2F, as processes on this machine.
     #[cfg(feature = "rivals")]
     Rival(rivals::demo::DemoOptions),

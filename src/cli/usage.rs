@@ -14,7 +14,8 @@ use super::Cli;
 /// Parses this process's arguments. Otherwise prints the help or the mistake, and returns the exit
 /// code.
 pub(crate) fn parse() -> Result<Cli, ExitCode> {
-    let matches = environment::ignore_empty(Cli::command()).try_get_matches();
+    let command = environment::use_installed_client(Cli::command());
+    let matches = environment::ignore_empty(command).try_get_matches();
     matches.and_then(|matches| Cli::from_arg_matches(&matches)).map_err(|error| {
         let is_help = error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
         let code = ExitCode::from(if error.use_stderr() { 2 } else { 0 });

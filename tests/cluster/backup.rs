@@ -9,10 +9,12 @@ use serde_json::Value;
 use shared_registers::ids::ServerId;
 use testing::processes::clients::{Caller, Traffic, heard};
 use testing::processes::command::{CommandLine, CommandOutput};
+use testing::processes::permit::Permit;
 use testing::processes::test_process::TestProcess;
 use testing::processes::{Builder, Cluster, Folder, Role, path, until};
 
 use crate::DIFATO;
+use crate::up::{interrupt, up};
 
 fn json(output: CommandOutput) -> Value {
     serde_json::from_str(&output.done()).unwrap()
@@ -196,6 +198,27 @@ fn the_guests_of_a_users_application_execute_the_requests_of_the_backup() {
     // The first batch needs a change of term.
     cluster.kill(Role::Guest, 0);
     assert_eq!(Caller::new(&cluster.folder, 0).invoke("2").bytes, b"7");
+}
+
+#[test]
+fn a_sandboxed_cluster_is_restored_as_processes_of_its_application() {
+    let _permit = Permit::wait();
+    let small = Builder::new(DIFATO).set("max_payload_bytes", 16 << 10).set("ring_bytes", 2 << 20);
+    let folder = small.application("kv").init();
+    let running = up(&folder);
+    // These need checkpoints, so the backup needs a snapshot from a disk.
+    let puts = (0..=255).map(|key| KeyValue::put(&[key], &[key; 15_000]));
+    Caller::new(&folder, 0).invoke_many(puts);
+    let (file, _) = back_up(&folder, "sandboxed");
+    interrupt(running);
+    assert!(folder.paths().snapshot_disk(ServerId(0)).is_file());
+    fs::remove_dir_all(&folder.dir).unwrap();
+    assert_eq!(json(folder.command("restore", &[&file, "--json"]))["guests"], "process");
+    let owner = fs::read_to_string(folder.paths().snapshots(ServerId(0)).join("application"));
+    assert_eq!(owner.unwrap().trim(), "kv");
+    let running = up(&folder);
+    assert_eq!(Caller::new(&folder, 0).invoke(KeyValue::get(&[0])).bytes[1..], [0; 15_000]);
+    interrupt(running);
 }
 
 fn check_refusals(folder: &Folder, file: &str) {

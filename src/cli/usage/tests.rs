@@ -59,7 +59,19 @@ fn every_command_with_results_has_json() {
     let has_json =
         |command: &Command| command.get_arguments().any(|a| a.get_long() == Some("json"));
     // These write only a log, a script or files.
-    let without_results = ["completions", "guard", "guest-replica", "host-agent", "man"];
+    let without_results = [
+        "client export",
+        "client install",
+        "completions",
+        "guard",
+        "guest-replica",
+        "host-agent",
+        "man",
+        "server export",
+        "server install",
+        "server run",
+        "server upgrade",
+    ];
     assert_eq!(commands_without(has_json), without_results);
 }
 
@@ -72,8 +84,8 @@ fn every_command_reads_the_folder_and_the_client_from_the_environment() {
             _ => true,
         })
     };
-    // They read them themselves, because without flags they must start a temporary cluster.
-    assert_eq!(commands_without(reads_them), ["bench", "bench load"]);
+    // Without flags, `bench` must start a temporary cluster, and `server install` the unit.
+    assert_eq!(commands_without(reads_them), ["bench", "bench load", "server install"]);
 }
 
 #[test]

@@ -14,6 +14,13 @@ pub(crate) fn span_machines(servers: &[ServerAddresses]) -> bool {
     networks(servers).into_iter().any(|(_, _, list)| machines(list).len() > 1)
 }
 
+/// The name or address without its port, as `ssh` takes it.
+pub(crate) fn machine(address: &SocketAddr) -> String {
+    let text = names::to_text(address);
+    let (host, _port) = text.rsplit_once(':').expect("an address has a port");
+    host.trim_matches(['[', ']']).to_owned()
+}
+
 /// One sentence for each network that cannot work across machines, although it seems meant to.
 pub(crate) fn warnings(servers: &[ServerAddresses]) -> Vec<String> {
     let warning = |(network, who, list): (&str, &str, Vec<SocketAddr>)| {

@@ -8,6 +8,7 @@
 //! | `capture` | turns one read file and a snapshot into the cluster's state |
 //! | `stores` | loads and verifies snapshots |
 //! | `in_flight` | commits the batches whose votes are not in the read file yet |
+//! | `remote` | fetches the state from another machine |
 //! | `archive` | the format of the file |
 //! | [`restore`] | `difato restore` |
 //! | `read_file` | the first read file of a restored server |
@@ -19,6 +20,7 @@ mod hosts;
 mod in_flight;
 mod limits;
 mod read_file;
+mod remote;
 pub mod restore;
 mod stores;
 
@@ -28,6 +30,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
+use client::directory::Directory;
 use nix::sys::signal::{SigSet, Signal};
 use protocol::snapshot::Snapshot;
 use serde_json::json;
@@ -42,7 +45,7 @@ use self::stores::Stores;
 use crate::backup::args::BackupArgs;
 use crate::cluster_text::{self, ClusterText};
 use crate::error::bad_input;
-use crate::files::{open_regular, sync};
+use crate::files::{is_plain_name, open_regular, sync};
 use crate::output;
 
 /// The public list of the clients.
@@ -83,30 +86,39 @@ pub fn run(args: &BackupArgs) -> Result<()> {
 }
 
 fn collect(args: &BackupArgs) -> Result<Archive> {
-    explain_bus_errors().context("cannot handle SIGBUS")?;
-    let (paths, began) = (Paths::new(&args.dir), now());
+    let paths = Paths::new(&args.dir);
     let cluster = Cluster::load(&paths)?;
-    let mut stores = Stores::new(&paths, &cluster);
-    let (content, may_be_stale) = hosts::newest_state(&paths, &cluster, &mut stores, args)?;
-    if may_be_stale {
+    let mut archive =
+        if args.ssh { remote::fetch(&cluster, args)? } else { local(&paths, &cluster, args)? };
+    let header = &mut archive.header;
+    if header.may_be_stale {
         output::eprint("this backup may lack answered requests that only other hosts have");
     }
     // Read these last, so that they know every client that the state knows.
     let _lock = cluster_text::lock(&paths)?;
     let clients = Some(paths.dir().join(CLIENTS)).filter(|file| file.exists());
     let clients = clients.map(|file| decode(&read_whole(&file)?).map_err(bad_input)).transpose()?;
-    let config = ClusterText::new(&read_whole(&paths.cluster_toml())?)?;
-    let keys = if args.no_keys { Vec::new() } else { key_files(&paths)? };
-    let contents = keys.iter().map(|name| read_whole(&paths.keys().join(name)));
-    let key_contents = contents.collect::<Result<_>>().map_err(|error| {
+    let version = |text: &String| toml::from_str(text).map(|it: Directory| it.version).ok();
+    header.clients = header.clients.take().into_iter().chain(clients).max_by_key(version);
+    header.keys = if args.no_keys { Vec::new() } else { key_files(&paths)? };
+    let contents = header.keys.iter().map(|name| read_whole(&paths.keys().join(name)));
+    archive.key_contents = contents.collect::<Result<_>>().map_err(|error| {
         bad_input(format!("{error:#}; run the command as root, or with --no-keys"))
     })?;
+    Ok(archive)
+}
+
+/// The state on this machine, without keys and clients.
+fn local(paths: &Paths, cluster: &Cluster, args: &BackupArgs) -> Result<Archive> {
+    explain_bus_errors().context("cannot handle SIGBUS")?;
+    let (taken_us, mut stores) = (now().0, Stores::new(paths, cluster));
+    let (content, may_be_stale) = hosts::newest_state(paths, cluster, &mut stores, args)?;
     let (guests, owner) = (stores.guests(), stores.owner());
     Ok(Archive {
         format: Format::Two,
-        header: Header { taken_us: began.0, may_be_stale, guests, owner, clients, keys },
-        config,
-        key_contents,
+        header: Header { taken_us, may_be_stale, guests, owner, clients: None, keys: Vec::new() },
+        config: ClusterText::new(&read_whole(&paths.cluster_toml())?)?,
+        key_contents: Vec::new(),
         snapshot: Snapshot::initial(&cluster.id(), cluster.n(), &content),
     })
 }
@@ -117,7 +129,7 @@ fn key_files(paths: &Paths) -> Result<Vec<String>> {
     for entry in fs::read_dir(paths.keys()).with_context(cannot)? {
         names.extend(entry.with_context(cannot)?.file_name().into_string());
     }
-    names.retain(|name| archive::is_key_file(name) && !paths.keys().join(name).is_dir());
+    names.retain(|name| is_plain_name(name) && !paths.keys().join(name).is_dir());
     names.sort();
     Ok(names)
 }

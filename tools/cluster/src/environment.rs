@@ -1,10 +1,12 @@
 //! The environment variables that stand in for flags. A flag overrides its variable, and an empty
-//! variable counts as unset.
+//! variable counts as unset. Without either, a client's commands use the installed client.
 
 use std::env;
 use std::ffi::{OsStr, OsString};
+use std::path::{Path, PathBuf};
 
-use clap::Command;
+use clap::{Arg, Command};
+use shared_registers::cluster::Paths;
 
 /// The variable for `--dir`.
 pub const DIR: &str = "DIFATO_DIR";
@@ -20,7 +22,7 @@ pub const TIMEOUT: &str = "DIFATO_TIMEOUT";
 /// The end of `difato --help`.
 pub const HELP: &str = "\
 Environment (a flag overrides its variable):
-  DIFATO_DIR      the cluster's folder
+  DIFATO_DIR      the cluster's folder; for clients, the default is that of `client install`
   DIFATO_CLIENT   the client id
   DIFATO_SPACE    the space of the coordination service
   DIFATO_TIMEOUT  how long `send` waits for an answer
@@ -37,5 +39,30 @@ pub fn ignore_empty(command: Command) -> Command {
     command.mut_subcommands(ignore_empty).mut_args(|arg| {
         let is_empty = arg.get_env().and_then(env::var_os).is_some_and(|value| value.is_empty());
         if is_empty { arg.env(None) } else { arg }
+    })
+}
+
+/// The default folder of `difato client install`.
+pub(crate) fn client_dir() -> Option<PathBuf> {
+    let config = value("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
+    Some(config.or_else(|| Some(PathBuf::from(value("HOME")?).join(".config")))?.join("difato"))
+}
+
+/// If a client is installed, makes its folder the default of all commands that have `--client`.
+pub fn use_installed_client(command: Command) -> Command {
+    match client_dir().filter(|dir| Paths::new(dir).cluster_toml().exists()) {
+        Some(dir) => set_default_dir(command, &dir),
+        None => command,
+    }
+}
+
+fn set_default_dir(command: Command, dir: &Path) -> Command {
+    let reads = |arg: &Arg, name: &str| arg.get_env() == Some(name.as_ref());
+    let is_client = command.get_arguments().any(|arg| reads(arg, CLIENT));
+    command.mut_subcommands(|inner| set_default_dir(inner, dir)).mut_args(|arg| {
+        match is_client && reads(&arg, DIR) {
+            true => arg.required(false).default_value(dir.as_os_str().to_owned()),
+            false => arg,
+        }
     })
 }

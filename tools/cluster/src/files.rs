@@ -14,6 +14,12 @@ use nix::unistd::{Uid, setgid, setgroups, setuid, syncfs};
 /// Above this number of files, the whole file system is synced instead of each file.
 const MANY: usize = 100;
 
+/// Whether this is an ordinary name of a file. No such name leads out of its folder.
+pub(crate) fn is_plain_name(name: &str) -> bool {
+    let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    name.starts_with(char::is_alphanumeric) && name.chars().all(plain)
+}
+
 /// Syncs a file, or the entries of a folder, to disk.
 pub(crate) fn sync(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()

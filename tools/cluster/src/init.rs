@@ -17,6 +17,7 @@
 //! | sealing key, derived from it | client | nobody; `cluster.toml` lists its public key |
 
 pub mod args;
+mod machines;
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, OpenOptions};
@@ -42,7 +43,7 @@ use crate::files::sync_all;
 use crate::init::args::{ApplicationName, InitArgs};
 use crate::server_settings;
 use crate::shell::quote_path;
-use crate::{addresses, new_folder, output};
+use crate::{addresses, new_folder, next_steps, output};
 
 /// The comment at the top of a new `cluster.toml`.
 const EXPLANATION: &str = "\
@@ -128,23 +129,34 @@ pub(crate) struct ClusterSettings {
 }
 
 /// Runs `difato cluster init`.
-pub fn run(args: InitArgs) -> Result<()> {
-    let (clients, durability) = match args.application {
+pub fn run(mut args: InitArgs) -> Result<()> {
+    let dir = match args.dir {
+        Some(dir) => dir,
+        None => machines::take_folder(args.machines.get_or_insert_default())?,
+    };
+    let (mut f, mut application) = (usize::from(args.f.unwrap_or(1)), ApplicationName::EchoSized);
+    if let Some(words) = &args.machines {
+        let machines = machines::parse(words, args.f)?;
+        (f, application) = (machines.f, ApplicationName::Coordination);
+        (args.trusted, args.payload) = (Some(machines.trusted), Some(machines.payload));
+    }
+    let application = args.application.unwrap_or(application);
+    let (clients, durability) = match application {
         // Each running command needs a client id of its own.
         ApplicationName::Coordination => (32, Durability::Disk),
         _ => (4, Durability::Process),
     };
     let wanted = ClusterSettings {
-        f: usize::from(args.f),
+        f,
         clients: args.clients.unwrap_or(clients),
-        application: args.application.name(),
+        application: application.name(),
         trusted: args.trusted,
         payload: args.payload,
         durability: args.durability.map_or(durability, Durability::from),
         client_auth: args.client_auth.into(),
         spin_us: args.spin_us,
     };
-    let cluster = create(&args.dir, &wanted)?;
+    let cluster = create(&dir, &wanted)?;
     if cluster.application == coordination::NAME && wanted.durability == Durability::Process {
         output::eprint(
             "with --durability process, a power failure of more than f servers can grant a lock \
@@ -153,9 +165,17 @@ pub fn run(args: InitArgs) -> Result<()> {
     }
     addresses::warnings(&cluster.servers).iter().for_each(|warning| output::eprint(warning));
     if args.json {
-        return output::print(&output::json_line(&to_json(&args.dir, &cluster)));
+        return output::print(&output::json_line(&to_json(&dir, &cluster)));
     }
-    output::print(&summary(&args.dir, &cluster))
+    let next = match args.machines.is_some() || addresses::span_machines(&cluster.servers) {
+        true => format!("\n{}", next_steps::on_machines(&dir, &cluster)),
+        false => format!(
+            "Next:\n  difato cluster up {}\nand, in other terminals,\n{}",
+            quote_path(&dir),
+            first_commands(&dir, &cluster)
+        ),
+    };
+    output::print(&(summary(&dir, &cluster) + &next))
 }
 
 fn to_json(dir: &Path, cluster: &Cluster) -> Value {
@@ -182,17 +202,7 @@ fn summary(dir: &Path, cluster: &Cluster) -> String {
             names::to_text(&server.payload)
         );
     }
-    let (at, commands) = (quote_path(dir), first_commands(dir, cluster));
-    if addresses::span_machines(&cluster.servers) {
-        return format!(
-            "{text}Next, copy cluster.toml, server.toml, keys/host-I.key, keys/guest-I.key and \
-             registers/I to the machine of\neach server I, and run there:\n\
-             \x20 difato host-agent --dir {at} --id I\n\
-             \x20 difato guest-replica --dir {at} --id I\n\
-             and then, with cluster.toml and a client's key file,\n{commands}"
-        );
-    }
-    format!("{text}Next:\n  difato cluster up {at}\nand, in other terminals,\n{commands}")
+    text
 }
 
 /// Commands to try on a running cluster, one on each line.
@@ -339,7 +349,8 @@ fn mark_fresh(paths: &Paths, server: ServerId) -> Result<()> {
     let (folder, mark) = (paths.registers(server), paths.fresh(server));
     let made = DirBuilder::new().mode(0o700).recursive(true).create(&folder);
     made.and_then(|()| OpenOptions::new().write(true).create_new(true).mode(0o600).open(&mark))
-        .map(|_| ())
+        // `server export` does not trust an empty marker.
+        .and_then(|mut file| file.write_all(b"This server has never started.\n"))
         .with_context(|| format!("cannot write {}", mark.display()))
 }
 

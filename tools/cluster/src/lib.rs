@@ -8,7 +8,7 @@
 //! | [`init`], [`up`] | `cluster init`, `cluster up` |
 //! | [`send`], [`listen`], [`status`], [`retire`], [`demo`] | the commands of the same names |
 //! | [`monitor`] | `exporter`, `dashboard` |
-//! | [`backup`], [`server`] | `backup`, `restore`, `server move` |
+//! | [`backup`], [`server`] | `backup`, `restore`, `server` |
 //! | [`members`] | `client` |
 //!
 //! | module | shared job |
@@ -19,8 +19,10 @@
 //! | [`session`] | the runtime, connections and Ctrl-C |
 //! | `health`, [`outages`], `lost` | whether a cluster can order, and warnings about it |
 //! | `usage`, `warnings` | how full the spaces are; what needs attention before it fails |
+//! | `walls` | each guest's wall and limits, and who vouches for them |
 //! | `files`, `cluster_text`, [`registers`] | a cluster's files, its `cluster.toml`, a read file |
 //! | `new_folder`, `addresses` | creates a cluster's folder; warns of unreachable addresses |
+//! | `bundle`, `ssh`, `next_steps` | carry files and commands to other machines; say how |
 //! | [`supervisor`], [`temp_cluster`] | the processes of a cluster; a temporary cluster |
 //! | [`load`] | measured loads |
 
@@ -30,6 +32,7 @@
 
 mod addresses;
 pub mod backup;
+mod bundle;
 mod cluster_text;
 pub mod demo;
 pub mod environment;
@@ -43,6 +46,7 @@ mod lost;
 pub mod members;
 pub mod monitor;
 mod new_folder;
+mod next_steps;
 pub mod outages;
 pub mod output;
 pub mod registers;
@@ -52,6 +56,7 @@ pub mod server;
 mod server_settings;
 pub mod session;
 mod shell;
+mod ssh;
 pub mod status;
 pub mod supervisor;
 pub mod table;
@@ -59,4 +64,5 @@ pub mod temp_cluster;
 pub mod units;
 pub mod up;
 mod usage;
+mod walls;
 mod warnings;

@@ -1,26 +1,30 @@
 //! `difato client`: adds, revokes and rotates the clients of a cluster, running or not (K1).
 //!
 //! A change and client 0's key go in. A signed [list] comes out, and the [files](folder) that
-//! hosts and clients need. [`servers`] finds out which list the servers use.
+//! hosts and clients need. [`servers`] finds out which list the servers use. [`remote`] takes
+//! the list to the servers' machines, and [`machine`] takes keys to a client's.
 
 pub mod args;
 mod folder;
 mod list;
+mod machine;
+mod remote;
 mod report;
 mod servers;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
+use client::directory;
 use protocol::limits::MAX_ROTATIONS;
 use protocol::signing::SigningKey;
-use shared_registers::cluster::{ClientKeys, load_keys};
+use shared_registers::cluster::{ClientKeys, Paths, load_keys};
 use shared_registers::ids::ClientId;
 use shared_registers::limits::MAX_CLIENTS;
 
 use crate::error::bad_input;
-use crate::members::args::{ChangeArgs, ClientCommand, FolderArgs};
+use crate::members::args::{ChangeArgs, ClientCommand};
 use folder::Folder;
 use list::{ClientList, NewKeys};
 
@@ -39,9 +43,38 @@ pub fn run(command: ClientCommand) -> Result<()> {
         ClientCommand::Rotate { chosen, lose_secrets } => {
             make(&Change::Rotate { ids: chosen.ids(), lose_secrets }, &chosen.change)
         }
-        ClientCommand::Apply { file, force, folder } => apply(file.as_deref(), force, &folder),
+        ClientCommand::Apply { file, force, ssh, folder } => {
+            apply(file.as_deref(), &ChangeArgs { folder, force, ssh })
+        }
         ClientCommand::List(args) => report::list(&Folder::open(&args.dir)?, args.json),
+        ClientCommand::Export(args) => machine::export(&args),
+        ClientCommand::Install(args) => machine::install(&args),
     }
+}
+
+/// The path of the signed list.
+pub(crate) fn list_path(paths: &Paths) -> PathBuf {
+    paths.keys().join("clients.key")
+}
+
+/// Fails if a folder knows of changes that its list lacks. A host would then admit revoked keys.
+pub(crate) fn check_list(paths: &Paths) -> Result<()> {
+    let folder = Folder::open(paths.dir())?;
+    match folder.list()? {
+        Some(list) => folder.check(&list.roster, false),
+        None if directory::load(paths)?.version == 0 => Ok(()),
+        None => Err(bad_input(format!(
+            "clients were changed, but there is no {}; run `difato client apply` here with the \
+             newest copy of that file",
+            folder.list_path().display()
+        ))),
+    }
+}
+
+/// Writes the files that derive from a new folder's list, if it has one.
+pub(crate) fn write_derived(paths: &Paths) -> Result<()> {
+    let folder = Folder::open(paths.dir())?;
+    folder.list()?.map_or(Ok(()), |list| folder.install(&list))
 }
 
 fn make(change: &Change, args: &ChangeArgs) -> Result<()> {
@@ -70,8 +103,10 @@ fn make(change: &Change, args: &ChangeArgs) -> Result<()> {
     drop(lock);
     // Print the new key files even if a host agent does not follow.
     let followed = servers::await_local_hosts(&folder, new.roster.version);
-    report::changed(&folder, &new, &ids, args.folder.json)?;
-    followed
+    let remote = args.ssh.then(|| remote::apply(&folder));
+    let printed = report::changed(&folder, &new, &ids, remote.as_ref(), args.folder.json);
+    remote.map_or(Ok(()), |remote| remote.check(&folder))?;
+    printed.and(followed)
 }
 
 /// The folder's list and the key that may change it. Completes an interrupted command first.
@@ -133,8 +168,8 @@ fn chosen_ids(change: &Change, list: &ClientList, initial: u32) -> Result<BTreeS
     Ok(ids.clone())
 }
 
-fn apply(file: Option<&Path>, force: bool, args: &FolderArgs) -> Result<()> {
-    let folder = Folder::open(&args.dir)?;
+fn apply(file: Option<&Path>, args: &ChangeArgs) -> Result<()> {
+    let folder = Folder::open(&args.folder.dir)?;
     // The folder's owner may be unable to read this file, so read it before taking the lock.
     let given = file.map(ClientList::read).transpose()?;
     let lock = folder.lock()?;
@@ -144,9 +179,11 @@ fn apply(file: Option<&Path>, force: bool, args: &FolderArgs) -> Result<()> {
             folder.list_path().display()
         )));
     };
-    folder.check(&list.roster, force)?;
+    folder.check(&list.roster, args.force)?;
     folder.install(&list)?;
     drop(lock);
     servers::await_local_hosts(&folder, list.roster.version)?;
-    report::applied(&folder, &list, args.json)
+    let remote = args.ssh.then(|| remote::apply(&folder));
+    remote.iter().try_for_each(|remote| remote.check(&folder))?;
+    report::applied(&folder, &list, remote.as_ref(), args.folder.json)
 }

@@ -100,7 +100,7 @@ fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// A private folder, which is removed when it is dropped.
-fn hidden_in(folder: &Path) -> io::Result<TempDir> {
+pub(crate) fn hidden_in(folder: &Path) -> io::Result<TempDir> {
     let private = Permissions::from_mode(0o700);
     tempfile::Builder::new().prefix(HIDDEN).permissions(private).tempdir_in(folder)
 }

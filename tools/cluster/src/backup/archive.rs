@@ -20,6 +20,7 @@ use zeroize::Zeroizing;
 use super::limits::MAX_FILE_BYTES;
 use crate::backup::args::Guests;
 use crate::cluster_text::ClusterText;
+use crate::files::is_plain_name;
 
 const NAME: &[u8; 14] = b"difato backup ";
 pub(super) const DAMAGED: &str = "it is damaged; use another copy";
@@ -75,12 +76,6 @@ pub(super) struct Archive {
     pub(super) snapshot: Snapshot,
 }
 
-/// Whether this is the name of a key file. No such name leads out of its folder.
-pub(super) fn is_key_file(name: &str) -> bool {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    name.starts_with(char::is_alphanumeric) && name.chars().all(plain)
-}
-
 impl Archive {
     pub(super) fn write(&self, to: impl Write) -> io::Result<()> {
         let mut to = Sections { stream: BufWriter::new(to), digest: self.format.first_digest() };
@@ -123,7 +118,7 @@ impl Archive {
             parts.push(Arc::new(part.map_err(damaged)?));
         }
         let snapshot = Snapshot::assemble(checkpoint, encoded.into(), parts).map_err(damaged)?;
-        if from.stream.read(&mut [0])? != 0 || !header.keys.iter().all(|name| is_key_file(name)) {
+        if from.stream.read(&mut [0])? != 0 || !header.keys.iter().all(|name| is_plain_name(name)) {
             bail!(DAMAGED);
         }
         Ok(Archive { format, header, config, key_contents, snapshot })

@@ -14,9 +14,12 @@ use shared_registers::cluster::names;
 pub struct BackupArgs {
     /// The file to create, or - for standard output.
     pub(crate) file: PathBuf,
-    /// The cluster's folder on one of its hosts.
+    /// The cluster's folder on one of its hosts or, with --ssh, on any machine.
     #[arg(long, env = "DIFATO_DIR")]
     pub(crate) dir: PathBuf,
+    /// Fetch the state from a server's machine, over ssh.
+    #[arg(long)]
+    pub(crate) ssh: bool,
     /// Leave out the key files.
     #[arg(long)]
     pub(crate) no_keys: bool,
@@ -60,7 +63,7 @@ pub struct RestoreArgs {
 }
 
 const RESTORE: &str = "\
-Run this once, and copy each server's files to its machine: every run creates another cluster id.
+Run this once, and export each server to its machine: every run creates another cluster id.
 The restored cluster has no leases, and its revisions continue far above the old ones. Stop the old
 cluster first. The old key files stay valid, but every client needs the new cluster.toml.";
 
@@ -68,7 +71,7 @@ cluster first. The old key files stay valid, but every client needs the new clus
 #[derive(Clone, Copy, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Guests {
-    /// Plain processes, with snapshots in DIR/snapshots/ID.
+    /// Processes, in the sandbox or not, with snapshots in DIR/snapshots/ID.
     Process,
     /// Virtual machines, with snapshots in DIR/snapshots/ID.disk.
     Vm,

@@ -95,7 +95,7 @@ fn local_hosts(paths: &Paths, cluster: &Cluster) -> Result<Vec<LocalHost>> {
         return Err(failure.unwrap_or_else(|| {
             bad_input(format!(
                 "{} has no register files of a server in service; run the command on a host of a \
-                 cluster that has been started",
+                 cluster that has been started, or give --ssh",
                 paths.dir().display()
             ))
         }));

@@ -20,12 +20,12 @@ use shared_registers::ids::{Micros, ServerId};
 
 use super::archive::{Archive, DAMAGED, Format};
 use super::limits::CLOCK_SKEW;
-use super::{CLIENTS, cannot_create, date, finish_despite_signals, now, read_file, stores};
+use super::{CLIENTS, cannot_create, date, finish_despite_signals, now, read_file};
 use crate::backup::args::{Guests, RestoreArgs};
 use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
 use crate::files::sync_all;
-use crate::{addresses, new_folder, output, server_settings, shell};
+use crate::{addresses, new_folder, next_steps, output, server, server_settings, shell};
 
 /// Runs `difato restore`.
 pub fn run(args: &RestoreArgs) -> Result<()> {
@@ -114,7 +114,7 @@ fn write_all(paths: &Paths, cluster: &Cluster, archive: &Archive, time: Micros) 
         store.parent().map_or(Ok(()), folder)?;
         match header.guests {
             Guests::Process => offline::create_folder(&store, snapshot, header.owner.as_deref())?,
-            Guests::Vm => offline::create_disk(&stores::disk(paths, server), snapshot)?,
+            Guests::Vm => offline::create_disk(&paths.snapshot_disk(server), snapshot)?,
         }
     }
     sync_all(paths.dir(), header.keys.len())
@@ -146,21 +146,26 @@ fn summary(args: &RestoreArgs, cluster: &Cluster, archive: &Archive) -> String {
         text += "The backup was made with --allow-stale, and may lack earlier answered requests.\n";
     }
     text += "Next:\n  Stop the old cluster, and give every client the new cluster.toml.\n";
+    let is_vm = matches!(header.guests, Guests::Vm);
     if !missing.is_empty() {
-        text += &format!(
-            "  Give each machine its old folder keys/. The backup lacks {}.\n",
-            missing.join(", ")
-        );
+        let what = match is_vm {
+            true => "Give each machine its old folder keys/".to_owned(),
+            false => format!("Put the old key files into {at}/keys"),
+        };
+        text += &format!("  {what}. The backup lacks {}.\n", missing.join(", "));
     }
     if header.clients.is_some() {
-        text += "  Run `difato client apply` on each host, with the newest keys/clients.key.\n";
+        let place = if is_vm { "on each host" } else { "in the new folder" };
+        text +=
+            &format!("  Run `difato client apply` {place}, with the newest keys/clients.key.\n");
     }
-    let copy = "cluster.toml, server.toml, registers/I and snapshots/I";
-    match header.guests {
-        Guests::Vm => format!("{text}  Copy {copy}.disk to each host I, and start it."),
-        Guests::Process => format!(
-            "{text}  Copy {copy} to each host I, or run all servers here:\n  difato cluster up {}",
-            shell::quote_path(&args.dir)
-        ),
+    if is_vm {
+        text + "  Copy cluster.toml, server.toml, registers/I and snapshots/I.disk to each host I, \
+                and start it."
+    } else if addresses::span_machines(&cluster.servers) {
+        let steps = next_steps::on_machines(&args.dir, cluster);
+        format!("{text}  On each machine, move the old {} away.\n{steps}", server::DIR)
+    } else {
+        format!("{text}  difato cluster up {}", shell::quote_path(&args.dir))
     }
 }

@@ -2,7 +2,8 @@
 //! comes out, if the stores together hold bytes that match every digest.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use guest_replica::offline::StoreReader;
@@ -13,11 +14,6 @@ use shared_registers::ids::ServerId;
 use shared_registers::record::Checkpoint;
 
 use crate::backup::args::Guests;
-
-/// The disk of a guest's virtual machine.
-pub(super) fn disk(paths: &Paths, server: ServerId) -> PathBuf {
-    paths.snapshots(server).with_extension("disk")
-}
 
 pub(super) struct Stores {
     cluster: ClusterId,
@@ -33,7 +29,7 @@ impl Stores {
         Stores {
             cluster: cluster.id(),
             folders: ServerId::all(cluster.n()).map(|server| paths.snapshots(server)).collect(),
-            disks: ServerId::all(cluster.n()).map(|server| disk(paths, server)).collect(),
+            disks: ServerId::all(cluster.n()).map(|server| paths.snapshot_disk(server)).collect(),
             parts: BTreeMap::new(),
         }
     }
@@ -64,8 +60,16 @@ impl Stores {
         Snapshot::assemble(stable.clone(), encoded.into(), parts).ok()
     }
 
+    /// A sandboxed guest has a disk too. Beside it is a folder that has no snapshot.
     pub(super) fn guests(&self) -> Guests {
-        if self.disks.iter().any(|disk| disk.exists()) { Guests::Vm } else { Guests::Process }
+        let has_snapshot = |folder: &Path| {
+            let mut files = fs::read_dir(folder).into_iter().flatten().flatten();
+            files.any(|file| file.file_name().as_encoded_bytes().starts_with(b"manifest-"))
+        };
+        let is_vm = |(disk, folder): (&PathBuf, &PathBuf)| {
+            disk.exists() && (!folder.is_dir() || has_snapshot(folder))
+        };
+        if self.disks.iter().zip(&self.folders).any(is_vm) { Guests::Vm } else { Guests::Process }
     }
 
     /// The application that most of the stores name. The name cannot be verified. It only keeps

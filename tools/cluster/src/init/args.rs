@@ -14,18 +14,22 @@ use crate::environment;
 pub struct InitArgs {
     /// The folder to create. If it exists, it must be empty, as a new volume is.
     #[arg(env = environment::DIR)]
-    pub(crate) dir: PathBuf,
-    /// How many faulty servers to tolerate. The cluster has 2F+1 servers.
-    #[arg(long, value_name = "F", default_value_t = 1,
-          value_parser = clap::value_parser!(u16).range(1..=MAX_F))]
-    pub(crate) f: u16,
+    pub(crate) dir: Option<PathBuf>,
+    /// The name or address of each server's machine. Hosts get port 7000, and guests port 7001.
+    #[arg(long, value_name = "A,B,C", num_args = 1.., conflicts_with_all = ["trusted", "payload"])]
+    pub(crate) machines: Option<Vec<String>>,
+    /// How many faulty servers to tolerate. The cluster has 2F+1 servers [default: 1, or what
+    /// --machines allows].
+    #[arg(long, value_name = "F", value_parser = clap::value_parser!(u16).range(1..=MAX_F))]
+    pub(crate) f: Option<u16>,
     /// How many clients get keys; their ids are 0 to N-1 [default: 4; 32 for `coordination`].
     #[arg(long, value_name = "N",
           value_parser = clap::value_parser!(u32).range(1..=MAX_CLIENTS as i64))]
     pub(crate) clients: Option<u32>,
-    /// The application that the guests replicate.
-    #[arg(long, value_enum, ignore_case = true, default_value_t = ApplicationName::EchoSized)]
-    pub(crate) application: ApplicationName,
+    /// The application that the guests replicate [default: echo-sized; coordination with
+    /// --machines].
+    #[arg(long, value_enum, ignore_case = true)]
+    pub(crate) application: Option<ApplicationName>,
     /// The address or name, with port, of each host agent, by server id [default: free ports
     /// on 127.0.1.1, 127.0.1.2, ..., which work on one machine only].
     #[arg(long, value_name = "A:P,...", value_delimiter = ',', value_parser = names::from_text)]

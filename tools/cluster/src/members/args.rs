@@ -37,7 +37,7 @@ pub enum ClientCommand {
         #[arg(long)]
         lose_secrets: bool,
     },
-    /// Take over changes that were made in another folder. Run it on each host.
+    /// Take over changes that were made in another folder, or send this folder's with --ssh.
     Apply {
         /// A copy of that folder's keys/clients.key, or - for stdin [default: this folder's own,
         /// which completes an interrupted command].
@@ -45,20 +45,52 @@ pub enum ClientCommand {
         /// Accept a newer list that lacks additions or rotations that were made here.
         #[arg(long)]
         force: bool,
+        /// Also apply the list on every server's machine, over ssh.
+        #[arg(long, conflicts_with = "force")]
+        ssh: bool,
         /// The cluster's folder.
         #[command(flatten)]
         folder: FolderArgs,
     },
     /// Show all clients and, on a host, which version of the list each host uses.
     List(FolderArgs),
+    /// Write a client's files to stdout, for `difato client install` on its machine.
+    #[command(after_help = EXPORT)]
+    Export(ExportArgs),
+    /// Unpack a client's files for this user. Commands such as `difato lock` then find them.
+    Install(InstallArgs),
 }
 
 const WHERE: &str = "\
 Make changes in one folder that has cluster.toml and keys/client-0.key. Servers that use this folder
-follow without a restart. On each other host, run `difato client apply` with a copy of
-keys/clients.key. See docs/client-keys.md.";
+follow without a restart. For servers on other machines, give --ssh, or run `difato client apply`
+there with a copy of keys/clients.key. See docs/client-keys.md.";
 
-/// What all subcommands take.
+const EXPORT: &str = "\
+Example: difato client export --dir c --id 1 | ssh app difato client install -";
+
+/// `difato client export`.
+#[derive(Args)]
+pub struct ExportArgs {
+    /// The cluster's folder.
+    #[arg(long, env = "DIFATO_DIR")]
+    pub(crate) dir: PathBuf,
+    /// The client's id, or several such as 1,4-6. Each running command needs an id of its own.
+    #[arg(long, value_name = "IDS", value_parser = ids)]
+    pub(crate) id: BTreeSet<u32>,
+}
+
+/// `difato client install`.
+#[derive(Args)]
+pub struct InstallArgs {
+    /// The output of `difato client export`, or - for stdin.
+    pub(crate) file: PathBuf,
+    /// The folder to create, or one of the same cluster [default: ~/.config/difato].
+    #[arg(long, env = "DIFATO_DIR")]
+    pub(crate) dir: Option<PathBuf>,
+}
+
+/// What all subcommands take that work on the list.
 #[derive(Args)]
 pub struct FolderArgs {
     /// The cluster's folder.
@@ -77,6 +109,9 @@ pub struct ChangeArgs {
     /// Go on although a server seems to run an older release, or to have a newer list.
     #[arg(long)]
     pub(crate) force: bool,
+    /// Also apply the change on every server's machine, over ssh.
+    #[arg(long)]
+    pub(crate) ssh: bool,
 }
 
 /// What the subcommands take that change existing clients.

@@ -55,7 +55,7 @@ impl Folder {
     }
 
     pub(super) fn list_path(&self) -> PathBuf {
-        self.paths.keys().join("clients.key")
+        super::list_path(&self.paths)
     }
 
     fn host_file(&self, host: ServerId) -> PathBuf {

@@ -11,8 +11,10 @@ use shared_registers::limits::MAX_CLIENTS;
 
 use super::folder::Folder;
 use super::list::ClientList;
+use super::remote::Applied;
 use super::servers;
 use crate::output;
+use crate::shell::quote_path;
 
 #[derive(Serialize)]
 struct Report {
@@ -61,6 +63,15 @@ impl Report {
         Report { version: directory.version, clients, hosts: hosts.collect() }
     }
 
+    /// Replaces what the folder knows of the hosts by what they have just confirmed.
+    fn confirmed_by(mut self, remote: Option<&Applied>) -> Report {
+        if let Some(Applied { servers, .. }) = remote {
+            let row = |id: &u16| HostRow { id: *id, version: self.version, current: true };
+            self.hosts = servers.iter().map(row).collect();
+        }
+        self
+    }
+
     fn client_lines(&self) -> String {
         let line = |ClientRow { id, state, key_file }: &ClientRow| {
             let line = format!("{id:<6}  {state:<7}  {}", key_file.as_deref().unwrap_or_default());
@@ -102,8 +113,14 @@ pub(super) fn list(folder: &Folder, json: bool) -> Result<()> {
 }
 
 /// Prints the result of `difato client apply`.
-pub(super) fn applied(folder: &Folder, list: &ClientList, json: bool) -> Result<()> {
+pub(super) fn applied(
+    folder: &Folder,
+    list: &ClientList,
+    remote: Option<&Applied>,
+    json: bool,
+) -> Result<()> {
     let report = Report::new(folder, Some(list), &list.directory(&folder.cluster), []);
+    let report = report.confirmed_by(remote);
     report.print(json, report.version_lines())
 }
 
@@ -112,16 +129,20 @@ pub(super) fn changed(
     folder: &Folder,
     list: &ClientList,
     ids: &BTreeSet<u32>,
+    remote: Option<&Applied>,
     json: bool,
 ) -> Result<()> {
     let Folder { paths, cluster } = folder;
     let report = Report::new(folder, Some(list), &list.directory(cluster), ids.iter().copied());
+    let report = report.confirmed_by(remote);
     report.print(json, report.client_lines())?;
-    if report.hosts.is_empty() || report.hosts.iter().any(|host| !host.current) {
+    let lags = report.hosts.is_empty() || report.hosts.iter().any(|host| !host.current);
+    if lags && remote.is_none() {
         output::eprint(&format!(
             "on each host that does not use this folder, run `difato client apply FILE` with a \
-             copy of {}",
-            folder.list_path().display()
+             copy of {}, or run `difato client apply --dir {} --ssh` here",
+            folder.list_path().display(),
+            quote_path(paths.dir())
         ));
     }
     if !cluster.sealing_keys.is_empty() {

@@ -1,0 +1,134 @@
+//! Tests the commands for several machines. Each machine is a folder and a loopback address, and
+//! scripts stand in for `ssh`, `sudo`, `systemctl` and `dpkg`.
+
+mod bundles;
+mod operating;
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU8, Ordering};
+
+use nix::sys::signal::Signal;
+use tempfile::TempDir;
+use testing::processes::command::{CommandLine, CommandOutput, Running};
+use testing::processes::{path, until};
+
+use crate::DIFATO;
+
+/// The file `MACHINE.down` cuts a machine off. The user `root` is on the machines that end in `1`.
+const SSH: &str = r#"
+    while case $1 in -o) shift 2 ;; -*) shift ;; *) false ;; esac; do :; done
+    export MACHINE=$1 HOME=$SITE/$1.home; shift
+    [ ! -e "$SITE/$MACHINE.down" ] || { echo "ssh: no route to $MACHINE" >&2; exit 255; }
+    folder="s|/var/lib/difato-server|$MACHINE|; s|server install -$|& --dir $MACHINE|"
+    exec sh -c "$(printf %s "$*" | sed "$folder")"
+"#;
+const ID: &str = r#"case $MACHINE in *1) echo 0 ;; *) echo 1000 ;; esac"#;
+const SUDO: &str = r#"echo "$MACHINE" >>sudo.log; [ "$1" != -n ] || shift; exec "$@""#;
+/// The test restarts a server when it sees the file `MACHINE.restart`, and then removes that.
+const SYSTEMCTL: &str = r#"
+    echo "$*" >>systemctl.log
+    [ ! -e unit-fails ] || { echo "Job for the unit failed." >&2; exit 1; }
+    [ "$1" = restart ] || exit 0
+    touch "$MACHINE.restart"
+    while [ -e "$MACHINE.restart" ]; do sleep 0.02; done
+"#;
+const DPKG: &str = r#"cp "$3" "$MACHINE.deb""#;
+const DPKG_DEB: &str = r#"tail -n 1 "$2""#;
+
+/// The operator's machine with the folder `c`, and three machines for servers.
+struct Site {
+    temp: TempDir,
+    machines: [String; 3],
+}
+
+impl Site {
+    fn new() -> Site {
+        static NEXT: AtomicU8 = AtomicU8::new(10);
+        let (process, site) = (std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
+        let network = format!("127.{}.{}", 1 + process / 250 % 250, process % 250);
+        let machines = [0, 1, 2].map(|id| format!("{network}.{site}{id}"));
+        let site = Site { temp: tempfile::tempdir().unwrap(), machines };
+        let bin = site.file("bin");
+        fs::create_dir(&bin).unwrap();
+        symlink(DIFATO, bin.join("difato")).unwrap();
+        let names = ["ssh", "id", "sudo", "systemctl", "dpkg", "dpkg-deb"];
+        for (name, script) in names.iter().zip([SSH, ID, SUDO, SYSTEMCTL, DPKG, DPKG_DEB]) {
+            fs::write(bin.join(name), format!("#!/bin/sh\n{script}")).unwrap();
+            fs::set_permissions(bin.join(name), Permissions::from_mode(0o755)).unwrap();
+        }
+        site
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        self.temp.path().join(name)
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.file(name)).unwrap_or_default()
+    }
+
+    /// A script on the operator's machine. `$M0` to `$M2` are the servers' machines.
+    fn script(&self, script: &str) -> CommandLine {
+        let (site, [m0, m1, m2]) = (path(self.temp.path()), &self.machines);
+        let script = format!(
+            "cd \"$SITE\"; unset XDG_CONFIG_HOME; PATH=$SITE/bin:$PATH M0={m0} M1={m1} M2={m2}\n\
+             {script}"
+        );
+        CommandLine::new("bash", ["-ec", &script]).env("SITE", site).env("HOME", site)
+    }
+
+    fn run(&self, script: &str) -> CommandOutput {
+        self.script(script).run()
+    }
+
+    /// Creates `c`, and returns what the command has printed.
+    fn init(&self) -> String {
+        self.run("difato cluster init c --machines $M0, $M1, $M2, --clients 4").done()
+    }
+
+    /// Installs all servers from the operator's folder `dir`.
+    fn install(&self, dir: &str) -> CommandOutput {
+        let install = |(id, machine)| {
+            format!(
+                "difato server export --dir {dir} --id {id} | \
+                 ssh {machine} difato server install -\n"
+            )
+        };
+        self.run(&String::from_iter(self.machines.iter().enumerate().map(install)))
+    }
+
+    fn start(&self, id: usize) -> Running {
+        self.script(&format!("exec difato server run --dir $M{id}")).spawn()
+    }
+
+    /// Starts all servers, and waits until they serve the operator's folder `dir`.
+    fn start_all(&self, dir: &str) -> Vec<Running> {
+        let mut servers = Vec::from_iter((0..3).map(|id| self.start(id)));
+        until("all servers serve", || {
+            servers
+                .iter_mut()
+                .for_each(|server| assert!(!server.has_ended(), "{}", server.stderr()));
+            self.all_serve(dir)
+        });
+        servers
+    }
+
+    fn all_serve(&self, dir: &str) -> bool {
+        let said = self.run(&format!("difato status --dir {dir}"));
+        said.code == Some(0) && !said.stdout.contains("not all of its servers")
+    }
+}
+
+fn stop(server: Running) {
+    server.stop(Signal::SIGTERM).done();
+}
+
+/// The files in a folder and below it, in order.
+fn tree(folder: &Path) -> Vec<String> {
+    let find = CommandLine::new("find", [path(folder), "-type", "f", "-printf", "%P\\n"]);
+    let mut files = Vec::from_iter(find.run().done().lines().map(String::from));
+    files.sort();
+    files
+}

@@ -1,0 +1,169 @@
+//! A bundle: the files of one server, or of some clients, on the way to their machine.
+//!
+//! [`Writer`] turns files into a stream. [`Input`] turns any stream into files, or refuses it.
+//!
+//! ```text
+//! bundle: tar archive | a block of 512 bytes that begins with the archive's BLAKE3 digest
+//! archive: bundle.json | cluster.toml | the party's files, by their paths in a cluster's folder
+//! ```
+//!
+//! The digest detects damage. It does not show who wrote the bundle.
+
+mod input;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, BufWriter, IsTerminal, Write};
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use client::directory;
+use serde::{Deserialize, Serialize};
+use shared_registers::cluster::Paths;
+use shared_registers::ids::{ClientId, ServerId};
+
+use crate::error::bad_input;
+use crate::files::{is_plain_name, open_regular};
+use crate::members;
+pub(crate) use input::{Bundle, Input};
+
+/// The name of the first entry.
+const LABEL: &str = "bundle.json";
+/// A new layout or meaning gets a new number.
+const FORMAT: u32 = 1;
+const BLOCK: usize = 512;
+
+/// Whose files a bundle has.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Party {
+    Server(u16),
+    Clients(BTreeSet<u32>),
+}
+
+#[derive(Serialize, Deserialize)]
+struct Label {
+    format: u32,
+    party: Party,
+}
+
+impl Party {
+    /// The files that it may have besides `cluster.toml`, except those in its snapshot folder.
+    pub(crate) fn files(&self, paths: &Paths) -> Vec<PathBuf> {
+        match self {
+            Party::Server(id) => {
+                let id = ServerId(*id);
+                vec![
+                    paths.server_toml(),
+                    paths.retired(),
+                    paths.host_keys(id),
+                    paths.guest_keys(id),
+                    members::list_path(paths),
+                    paths.fresh(id),
+                    paths.read_file(id),
+                    paths.write_file(id),
+                    paths.tags(id),
+                    paths.snapshot_disk(id),
+                ]
+            }
+            Party::Clients(ids) => {
+                let keys = |id| [directory::former_keys_path(paths, id), paths.client_keys(id)];
+                let keys = ids.iter().map(|id| ClientId(*id)).flat_map(keys);
+                keys.chain([directory::path(paths)]).collect()
+            }
+        }
+    }
+
+    /// Whether `name`, a path in a cluster's folder, is a file in its snapshot folder.
+    fn is_snapshot(&self, name: &str) -> bool {
+        let Party::Server(id) = self else { return false };
+        let folder = Paths::new("").snapshots(ServerId(*id));
+        name.rsplit_once('/')
+            .is_some_and(|(at, file)| *at == *folder.as_os_str() && is_plain_name(file))
+    }
+}
+
+/// Stdout, unless it is a terminal. `command` completes the advice.
+pub(crate) fn stdout(command: &str) -> Result<BufWriter<File>> {
+    if io::stdout().is_terminal() {
+        return Err(bad_input(format!(
+            "a bundle holds keys and is not for a terminal; add `| ssh MACHINE {command} -`"
+        )));
+    }
+    let stdout = io::stdout().as_fd().try_clone_to_owned().context("cannot open stdout")?;
+    Ok(BufWriter::new(stdout.into()))
+}
+
+/// Writes a bundle. Nobody can install it before [`Writer::finish`].
+pub(crate) struct Writer<'a, W: Write> {
+    archive: tar::Builder<Hashing<W>>,
+    paths: &'a Paths,
+}
+
+impl<'a, W: Write> Writer<'a, W> {
+    /// Writes all of the party's [files](Party::files) that are in the folder.
+    pub(crate) fn start(to: W, paths: &'a Paths, party: &Party) -> Result<Writer<'a, W>> {
+        let mut archive = tar::Builder::new(Hashing { to, hasher: blake3::Hasher::new() });
+        let label = serde_json::to_vec(&Label { format: FORMAT, party: party.clone() })?;
+        let mut header = tar::Header::new_gnu();
+        header.set_size(label.len() as u64);
+        header.set_mode(0o644);
+        archive.append_data(&mut header, LABEL, &label[..]).map_err(cannot_send)?;
+        let mut writer = Writer { archive, paths };
+        for path in [paths.cluster_toml()].into_iter().chain(party.files(paths)) {
+            let cannot = || format!("cannot read {}", path.display());
+            if path.try_exists().with_context(cannot)? {
+                writer.add(&path, open_regular(&path).with_context(cannot)?)?;
+            }
+        }
+        Ok(writer)
+    }
+
+    /// Adds a file of the folder. Its holes take no space.
+    pub(crate) fn add(&mut self, path: &Path, mut file: File) -> Result<()> {
+        let name = path.strip_prefix(self.paths.dir()).expect("the file is in the folder");
+        self.archive.append_file(name, &mut file).map_err(cannot_send)
+    }
+
+    /// Sends the archive, calls `commit`, and then sends the digest.
+    pub(crate) fn finish(self, commit: impl FnOnce() -> Result<()>) -> Result<()> {
+        let Hashing { mut to, hasher } = self.archive.into_inner().map_err(cannot_send)?;
+        to.flush().map_err(cannot_send)?;
+        commit()?;
+        to.write_all(&last_block(&hasher)).and_then(|()| to.flush()).map_err(cannot_send)
+    }
+}
+
+fn cannot_send(error: io::Error) -> anyhow::Error {
+    let why = match error.kind() {
+        io::ErrorKind::BrokenPipe => "the command that reads it has ended".to_owned(),
+        _ => error.to_string(),
+    };
+    anyhow::anyhow!("cannot write the bundle: {why}; correct that, and export it again")
+}
+
+fn last_block(hasher: &blake3::Hasher) -> [u8; BLOCK] {
+    let mut block = [0; BLOCK];
+    block[..blake3::OUT_LEN].copy_from_slice(hasher.finalize().as_bytes());
+    block
+}
+
+struct Hashing<W> {
+    to: W,
+    hasher: blake3::Hasher,
+}
+
+impl<W: Write> Write for Hashing<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.to.write(bytes)?;
+        self.hasher.update(&bytes[..written]);
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.to.flush()
+    }
+}

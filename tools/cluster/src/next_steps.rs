@@ -1,0 +1,42 @@
+//! Tells the operator how a new or restored cluster gets onto its machines. The cluster goes in,
+//! and text with commands to paste comes out.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::path::Path;
+
+use shared_registers::cluster::{Cluster, ServerAddresses};
+
+use crate::addresses;
+use crate::shell::{quote, quote_path};
+
+/// The steps for a cluster on several machines.
+pub(crate) fn on_machines(dir: &Path, cluster: &Cluster) -> String {
+    let at = quote_path(dir);
+    let ports = |of: fn(&ServerAddresses) -> SocketAddr| {
+        let ports = BTreeSet::from_iter(cluster.servers.iter().map(|server| of(server).port()));
+        Vec::from_iter(ports.iter().map(u16::to_string)).join(", ")
+    };
+    let (trusted, payload) = (ports(|server| server.trusted), ports(|server| server.payload));
+    let mut text = format!(
+        "Open these TCP ports on the servers' machines:\n\
+         \x20 {trusted}  only from the other servers\n\
+         \x20 {payload}  from the other servers, the clients and this machine\n\
+         Install the package difato on each machine. Then start the servers:\n"
+    );
+    for ServerAddresses { id, trusted, .. } in &cluster.servers {
+        let machine = quote(addresses::machine(trusted));
+        text += &format!(
+            "  difato server export --dir {at} --id {id} | ssh {machine} sudo difato server \
+             install -\n"
+        );
+    }
+    let client = u32::from(cluster.clients > 1);
+    format!(
+        "{text}  difato status --dir {at}\n\
+         Give each client's machine an id of its own:\n\
+         \x20 difato client export --dir {at} --id {client} | ssh MACHINE difato client install -\n\
+         When all servers run, back up the folder {at}. Then remove the servers' keys from it:\n\
+         \x20 rm {at}/keys/host-* {at}/keys/guest-*"
+    )
+}

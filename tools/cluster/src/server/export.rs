@@ -1,0 +1,124 @@
+//! `difato server export`: a cluster's folder goes in, and the [bundle] of one server comes out.
+//!
+//! A server that starts twice from the same marker or records has two histories (R6). So these
+//! leave the folder before the bundle is complete. A server without them recovers, which is safe.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::OpenOptionsExt;
+
+use anyhow::{Context, Result};
+use nix::fcntl::{Flock, FlockArg};
+use nix::libc::{O_NOFOLLOW, O_NONBLOCK};
+use shared_registers::cluster::{
+    Cluster, GuestKeys, HostKeys, Paths, Retired, ServerSettings, load_keys,
+};
+use shared_registers::ids::ServerId;
+
+use crate::bundle::{self, Party, Writer};
+use crate::error::bad_input;
+use crate::files::{cannot_replace, is_plain_name, sync};
+use crate::server::args::ExportArgs;
+use crate::{cluster_text, members, output};
+
+pub(super) fn run(args: &ExportArgs) -> Result<()> {
+    let paths = Paths::new(&args.dir);
+    let cluster = Cluster::load(&paths)?;
+    let (id, _) = cluster.server(args.id)?;
+    let stdout = bundle::stdout("sudo difato server install")?;
+    let _locks = (cluster_text::lock(&paths)?, lock_registers(&paths, id)?);
+    let mut keys = [paths.host_keys(id), paths.guest_keys(id)].into_iter();
+    if let Some(missing) = keys.find(|key| matches!(key.try_exists(), Ok(false))) {
+        return Err(bad_input(format!(
+            "there is no {}; put back this server's two key files, and nothing else, from your \
+             backup of the folder",
+            missing.display()
+        )));
+    }
+    check_files(&paths, id)?;
+    // Earlier releases made empty markers. Those were copied by hand, so they may be used up.
+    let fresh = paths.fresh(id);
+    if fresh.metadata().is_ok_and(|marker| marker.len() == 0) {
+        fs::remove_file(&fresh).map_err(|error| cannot_replace(&fresh, error))?;
+    }
+    let is_first = fresh.exists() || paths.read_file(id).exists();
+    let mut writer = Writer::start(stdout, &paths, &Party::Server(id.0))?;
+    add_snapshots(&mut writer, &paths, id)?;
+    writer.finish(|| {
+        if is_first {
+            give_away(&paths, id).map_err(|error| cannot_replace(&paths.registers(id), error))?;
+        }
+        Ok(())
+    })?;
+    output::eprint(&note(&cluster, id, is_first));
+    Ok(())
+}
+
+/// Fails unless the folder's settings and keys let the server start.
+pub(super) fn check_files(paths: &Paths, id: ServerId) -> Result<()> {
+    load_keys::<HostKeys>(&paths.host_keys(id))?;
+    load_keys::<GuestKeys>(&paths.guest_keys(id))?;
+    ServerSettings::load(paths)?;
+    Retired::load(paths)?;
+    members::check_list(paths)
+}
+
+/// Keeps a host agent from using the records.
+fn lock_registers(paths: &Paths, id: ServerId) -> Result<Option<Flock<File>>> {
+    let path = paths.registers(id);
+    let folder = match File::open(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        folder => folder.with_context(|| format!("cannot open {}", path.display()))?,
+    };
+    Flock::lock(folder, FlockArg::LockExclusiveNonblock).map(Some).map_err(|_| {
+        bad_input(format!(
+            "server {id} is running in {}; to move it, stop its guest and its host agent first",
+            paths.dir().display()
+        ))
+    })
+}
+
+fn add_snapshots(writer: &mut Writer<'_, impl Write>, paths: &Paths, id: ServerId) -> Result<()> {
+    let folder = paths.snapshots(id);
+    if !folder.is_dir() {
+        return Ok(());
+    }
+    let cannot = || format!("cannot read the files in {}", folder.display());
+    for entry in fs::read_dir(&folder).with_context(cannot)? {
+        let entry = entry.with_context(cannot)?;
+        // A guest wrote this folder. Its links must not lead to another party's keys.
+        let is_file = entry.file_type().with_context(cannot)?.is_file();
+        if is_file && entry.file_name().to_str().is_some_and(is_plain_name) {
+            let mut how = OpenOptions::new();
+            let file = how.read(true).custom_flags(O_NOFOLLOW | O_NONBLOCK).open(entry.path());
+            writer.add(&entry.path(), file.with_context(cannot)?)?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes the marker, and sets the records aside where no host agent looks for them.
+fn give_away(paths: &Paths, id: ServerId) -> io::Result<()> {
+    let (fresh, read) = (paths.fresh(id), paths.read_file(id));
+    if fresh.try_exists()? {
+        fs::remove_file(fresh)?;
+    }
+    if read.try_exists()? {
+        fs::rename(&read, read.with_extension("exported"))?;
+    }
+    sync(&paths.registers(id))
+}
+
+fn note(cluster: &Cluster, id: ServerId, is_first: bool) -> String {
+    if is_first {
+        return format!("exported server {id}; if the bundle is not installed, export it again");
+    }
+    let restored = match cluster.first_cluster_id {
+        Some(_) => "; if no server has installed its first bundle, run `difato restore` again",
+        None => "",
+    };
+    format!(
+        "exported server {id}, which may have started before: it gets its records from the other \
+         servers, and waits until all of them run{restored}"
+    )
+}
