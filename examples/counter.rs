@@ -9,8 +9,8 @@
 use std::process::ExitCode;
 
 use client::application::{Application, Bytes, Delivered, Malformed};
-// With the feature `guest` of `client`, this is also `client::application::launch`.
-use guest_replica::program::launch;
+// With the feature `guest` of `client`, this is also `client::application::launch_sandboxed`.
+use guest_replica::program::launch_sandboxed;
 
 #[derive(Default)]
 struct Counter {
@@ -51,5 +51,5 @@ impl Application for Counter {
 }
 
 fn main() -> ExitCode {
-    launch(Counter::default)
+    launch_sandboxed(Counter::default)
 }

@@ -28,6 +28,7 @@ mod team_chat;
 use std::process::ExitCode;
 
 use anyhow::Result;
+use cluster_tools::server::args::ServerCommand;
 use cluster_tools::{
     backup, demo, init, listen, members, monitor, output, retire, send, server, status, up,
 };
@@ -53,10 +54,10 @@ fn main() -> ExitCode {
 }
 
 fn is_server_process(command: &Command) -> bool {
-    use Command::{Cluster, Guard, Guarded, GuestReplica, HostAgent};
+    use Command::{Cluster, Guard, Guarded, GuestReplica, HostAgent, Server};
     matches!(
         command,
-        Cluster(ClusterCommand::Up(_)) | HostAgent(_) | GuestReplica(_) | Guard(_) | Guarded(_)
+        Cluster(ClusterCommand::Up(_)) | Server(ServerCommand::Run(_)) | HostAgent(_) | GuestReplica(_) | Guard(_) | Guarded(_)
     )
 }
 
@@ -87,6 +88,7 @@ fn run(command: Command) -> Result<()> {
         Command::Client(command) => members::run(command),
         Command::Retire(args) => retire::run(&args),
         Command::Demo(args) => demo::run(args),
+        Command::DemoLiar(args) => demo::liar::run(args),
         Command::Completions(args) => manual::print_completions(&args),
         Command::Man(args) => manual::write_man_pages(&args),
         #[cfg(feature = "rivals")]

@@ -11,7 +11,8 @@ use std::os::fd::AsFd;
 use anyhow::{Context, Result};
 use cluster_tools::error::bad_input;
 use guard::process::exit_with_parent;
-use guest_replica::{log, program};
+use guest_replica::program::{self, ProgramError};
+use guest_replica::{log, sandbox};
 use host_agent::Level;
 use nix::sys::signal::Signal;
 
@@ -33,7 +34,12 @@ pub(crate) fn run_host_agent(args: RoleArgs) -> Result<()> {
 pub(crate) fn run_guest_replica(args: GuestArgs) -> Result<()> {
     prepare(args.supervised_by)?;
     let options = args.dir.zip(args.id).map(|(dir, id)| guest_replica::Options { dir, id });
-    Ok(program::run(options)?)
+    match (options, args.sandbox) {
+        (Some(options), step @ Some(_)) => {
+            Ok(sandbox::run(options, step).map_err(ProgramError::from)?)
+        }
+        (options, _) => Ok(program::run(options)?),
+    }
 }
 
 /// Runs `difato guard` until SIGTERM or SIGINT.
@@ -52,9 +58,9 @@ pub(crate) fn run_guard(args: GuardArgs) -> Result<()> {
     Ok(guard::run(&guard::Options { dir, id, rejuvenate, command }, stderr, &mut log)?)
 }
 
-/// Runs the hidden `difato guarded`, with which a guard starts its guest.
+/// Runs the hidden `difato guarded`, with which a guard starts a process.
 pub(crate) fn run_guarded(args: &GuardedArgs) -> Result<()> {
-    Err(guard::become_guest(args.guard, &args.command).into())
+    Err(guard::become_command(args.guard, args.tie, &args.command).into())
 }
 
 fn prepare(supervised_by: Option<i32>) -> Result<()> {

@@ -87,7 +87,9 @@ pub use tokio;
 /// that replicates it.
 pub mod application {
     #[cfg(feature = "guest")]
-    pub use guest_replica::{GuestError, Options, program::launch, run_until, run_with};
+    pub use guest_replica::program::{launch, launch_sandboxed};
+    #[cfg(feature = "guest")]
+    pub use guest_replica::{GuestError, Options, run_until, run_with};
     pub use protocol::application::*;
 }
 

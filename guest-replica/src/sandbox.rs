@@ -5,14 +5,15 @@
 
 mod state;
 
-use std::fs::{File, OpenOptions};
+use std::fs::{DirBuilder, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 
 use guard::opener::Request;
 pub use guard::sandbox::Step;
 use guard::sandbox::{HELLO, STALE, drop_rights, lock};
 use protocol::application::Application;
+use shared_registers::words::explain_bus_errors;
 
 use crate::error::GuestError;
 use crate::guest::{self, Resources};
@@ -74,7 +75,18 @@ fn run_step(options: &Options, step: Step, own: Option<Factory>) -> Result<(), G
 /// Does all that needs a path. Then locks, and returns the size of the stored state.
 fn prepare(setup: &Setup, mut application: Factory) -> Result<u64, GuestError> {
     let name = owner::check(setup, &mut application)?;
-    if convert::is_needed(setup)? {
+    let has_snapshots = convert::is_needed(setup)?;
+    let read_file = guard::read_file::open_regular(&setup.paths.read_file(setup.me));
+    let read_file = read_file.and_then(|file| Ok((file.metadata()?.len(), file))).ok();
+    // The locked guest cannot write the owner's name. As in `Store::set_owner`, a built-in
+    // application may be running on another's requests by mistake.
+    let has_written = read_file.as_ref().is_some_and(|(_, file)| state::has_written(setup, file));
+    if (has_snapshots || !has_written || !built_in::is_built_in(&name))
+        && let Err(error) = owner::record(setup, &name)
+    {
+        tracing::warn!("cannot note the application in {}: {error}", setup.folder().display());
+    }
+    if has_snapshots {
         // No other guest of this server may be using the folder.
         if let Err(source) = setup.supply.open(Request::Listener)
             && source.kind() == io::ErrorKind::AddrInUse
@@ -83,17 +95,11 @@ fn prepare(setup: &Setup, mut application: Factory) -> Result<u64, GuestError> {
         }
         convert::folder_to_disk(setup)?;
     }
-    // The guest cannot write the name later. It could not be trusted to.
-    if let Err(error) = owner::record(setup, &name) {
-        tracing::warn!("cannot note the application in {}: {error}", setup.folder().display());
-    }
     let disk = open_disk(setup).map_err(|source| GuestError::Store {
         path: setup.paths.snapshot_disk(setup.me),
         source,
     })?;
-    let read_file = guard::read_file::open_regular(&setup.paths.read_file(setup.me));
-    let read_file = read_file.and_then(|file| Ok((file.metadata()?.len(), file))).ok();
-    shared_registers::words::explain_bus_errors().map_err(GuestError::system("handle SIGBUS"))?;
+    explain_bus_errors().map_err(GuestError::system("handle SIGBUS"))?;
     drop_rights().map_err(GuestError::system("give up this process's rights"))?;
     lock().map_err(GuestError::system("lock this process into the sandbox"))?;
     Ok(read_file.and_then(|read_file| state::size(setup, disk, read_file)).unwrap_or(0))
@@ -102,6 +108,7 @@ fn prepare(setup: &Setup, mut application: Factory) -> Result<u64, GuestError> {
 /// Creates the disk if it is missing. The guest can sync only the file's content.
 fn open_disk(setup: &Setup) -> io::Result<File> {
     let path = setup.paths.snapshot_disk(setup.me);
+    DirBuilder::new().recursive(true).mode(0o700).create(setup.folder())?;
     let created = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
     match created {
         Ok(_) => convert::sync_names(&path)?,

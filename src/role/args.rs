@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use clap::Args;
 use cluster_tools::environment;
+use guard::launch::Tie;
+use guest_replica::sandbox::Step;
 
 /// `difato host-agent`.
 #[derive(Args)]
@@ -33,7 +35,7 @@ pub(crate) struct GuardArgs {
     pub(crate) id: u16,
     /// Replace the guest once per PERIOD (such as 90s, 30m, 12h, 1d), in this server's turn
     /// [default: only when it is convicted of an invalid proposal].
-    #[arg(long, value_name = "PERIOD", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "PERIOD", value_parser = guard::units::period)]
     pub(crate) rejuvenate: Option<Duration>,
     /// Exit when this parent process exits.
     #[arg(long, value_name = "PID", hide = true)]
@@ -65,6 +67,9 @@ pub(crate) struct GuardedArgs {
     /// Exit when this guard process exits.
     #[arg(long, value_name = "PID")]
     pub(crate) guard: i32,
+    /// How the command is bound to the guard.
+    #[arg(long, default_value_t)]
+    pub(crate) tie: Tie,
     /// The command.
     #[arg(last = true, required = true)]
     pub(crate) command: Vec<OsString>,
@@ -82,6 +87,9 @@ pub(crate) struct GuestArgs {
     /// Run as the init process of a virtual machine. The host supplies all settings (see `vm/`).
     #[arg(long, conflicts_with_all = ["dir", "id", "supervised_by"])]
     pub(crate) vm: bool,
+    /// Lock this process into the sandbox. Only a guard gives this.
+    #[arg(long, value_name = "STEP", hide = true, conflicts_with = "vm")]
+    pub(crate) sandbox: Option<Step>,
     /// Exit when this parent process exits.
     #[arg(long, value_name = "PID", hide = true)]
     pub(crate) supervised_by: Option<i32>,

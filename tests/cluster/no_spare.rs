@@ -6,8 +6,9 @@ use std::fs;
 use shared_registers::ids::ServerId;
 use testing::processes::clients::Caller;
 use testing::processes::permit::Permit;
-use testing::processes::{Builder, Cluster, Folder, Role, path, until};
+use testing::processes::{Builder, Cluster, Folder, Role, counter, path, until};
 
+use crate::server_run::await_status;
 use crate::up::{interrupt, up};
 use crate::{DIFATO, difato};
 
@@ -28,12 +29,8 @@ fn small() -> Builder {
 fn fill(folder: &Folder) {
     let caller = Caller::new(folder, 0);
     caller.invoke_many((0..300).map(|_| vec![b'x'; 8000]));
-    until("all have stored a snapshot", || ServerId::all(3).all(|id| has_snapshot(folder, id)));
-}
-
-fn has_snapshot(folder: &Folder, id: ServerId) -> bool {
-    let names = fs::read_dir(folder.paths().snapshots(id)).into_iter().flatten().flatten();
-    names.into_iter().any(|entry| entry.file_name().to_string_lossy().starts_with("manifest-"))
+    (0..3)
+        .for_each(|id| _ = await_status(folder, id, |said| counter(said, "snapshots_stored") > 0));
 }
 
 #[test]
@@ -94,10 +91,13 @@ fn snapshots_without_records_are_kept_and_named() {
         fs::create_dir(&registers).unwrap();
         fs::write(paths.fresh(id), "").unwrap();
     }
+    let disks =
+        || Vec::from_iter(ServerId::all(3).map(|id| fs::read(paths.snapshot_disk(id)).unwrap()));
+    let before = disks();
     let said = difato(["cluster", "up", path(&folder.dir)]).run();
     assert_eq!(said.code, Some(2), "{said}");
     assert!(said.stderr.contains("the register files of all servers were lost"), "{said}");
-    assert!(ServerId::all(3).all(|id| has_snapshot(&folder, id)));
+    assert!(disks() == before, "it changed a snapshot");
     for id in ServerId::all(3) {
         let (registers, away) = registers(id);
         fs::remove_dir_all(&registers).unwrap();

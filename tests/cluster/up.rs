@@ -1,4 +1,4 @@
-//! Tests `difato cluster up`. It runs all processes in the foreground, reports their deaths, stops
+//! Tests `difato cluster up`. It runs all processes in the foreground, restarts those that die, stops
 //! on Ctrl-C, and resumes from the stored state.
 
 use std::fs::{self, Permissions};
@@ -10,8 +10,9 @@ use shared_registers::ids::ServerId;
 use testing::processes::clients::Caller;
 use testing::processes::command::{CommandLine, Running, children_of, runs};
 use testing::processes::permit::Permit;
-use testing::processes::{Builder, Folder, Role, path, until};
+use testing::processes::{Builder, Folder, Role, counter, path, until};
 
+use crate::server_run::await_status;
 use crate::{DIFATO, difato};
 
 /// Starts `cluster up` and waits until it says that all serve.
@@ -36,7 +37,7 @@ pub(crate) fn interrupt(up: Running) {
 }
 
 #[test]
-fn up_reports_the_dead_stops_all_at_ctrl_c_and_goes_on_the_next_time() {
+fn up_restarts_the_dead_stops_all_at_ctrl_c_and_goes_on_the_next_time() {
     let _permit = Permit::wait();
     let folder = Builder::new(DIFATO).init();
     let first = up(&folder);
@@ -51,7 +52,9 @@ fn up_reports_the_dead_stops_all_at_ctrl_c_and_goes_on_the_next_time() {
     let wanted = format!("guest replica 1 (pid {victim}) was killed by signal 9 (SIGKILL)");
     until("the dead guest is reported", || first.stderr().contains(&wanted));
     assert_eq!(send(&["three"]).done(), "3\n");
-    assert_eq!(children_of(first.pid()).len(), 5, "nothing is restarted");
+    until("it is restarted", || first.stderr().contains("guest replica 1 was restarted"));
+    await_status(&folder, 1, |said| said.delivered.0 == 3 && counter(said, "wall") == 1);
+    assert_eq!(children_of(first.pid()).len(), 6);
     let second = difato(["cluster", "up", path(&folder.dir)]).run();
     assert_eq!(second.code, Some(2), "{second}");
     assert!(second.stderr.contains("is running"), "{second}");

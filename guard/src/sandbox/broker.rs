@@ -200,7 +200,7 @@ impl Desk {
             return Err(Some("it has not locked itself into the sandbox"));
         }
         // A guest of a later release may know more requests.
-        let request = Request::from_byte(byte[0]).ok_or_else(|| Errno::EINVAL.into());
+        let request = Request::from_byte(byte[0]).ok_or(io::Error::from(Errno::EINVAL));
         let (errno, opened) = match request.and_then(|request| self.open(request)) {
             Ok(opened) => (0, opened),
             Err(error) => (error.raw_os_error().unwrap_or(Errno::EINVAL as i32), Opened::default()),

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use client::StatusError;
 use protocol::messages::Status;
-use shared_registers::cluster::{ClientAuth, Durability};
+use shared_registers::cluster::{ClientAuth, Durability, Wall};
 use shared_registers::ids::{ServerId, Term};
 use tempfile::TempDir;
 use tokio::time::sleep;
@@ -45,6 +45,8 @@ pub struct Spec {
     pub spin_us: u64,
     /// Guests that run another program than this one.
     pub programs: Programs,
+    /// The wall around the guests.
+    pub wall: Wall,
 }
 
 impl Spec {
@@ -52,7 +54,8 @@ impl Spec {
     pub fn new(f: usize, clients: u32) -> Spec {
         let (durability, client_auth) = (Durability::Process, ClientAuth::Mac);
         let (application, programs) = (ApplicationName::EchoSized.name(), Programs::new());
-        Spec { application, f, clients, durability, client_auth, spin_us: 0, programs }
+        let wall = Wall::Sandbox;
+        Spec { application, f, clients, durability, client_auth, spin_us: 0, programs, wall }
     }
 }
 
@@ -87,7 +90,7 @@ impl TempCluster {
         };
         let cluster = init::create(&dir, &wanted)?;
         let operator = Operator::load(&dir)?;
-        let supervisor = Supervisor::start(&dir, &cluster, &spec.programs)?;
+        let supervisor = Supervisor::start(&dir, &cluster, &spec.programs, Some(spec.wall))?;
         let mut this = TempCluster { supervisor, operator, dir, folder };
         up::until_serving(&mut this.supervisor, &this.operator).await?;
         Ok(this)

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use coordination_client::Who;
 use coordination_client::limits::MAX_TTL_MS;
+pub use guard::units::size;
 use shared_registers::limits::MAX_CLIENTS;
 
 /// Reads seconds, as `flock` does, or a time with units.
@@ -25,24 +26,6 @@ pub fn time(text: &str) -> Result<Duration, &'static str> {
 /// Writes a time in seconds, to the millisecond.
 pub fn seconds(time: Duration) -> String {
     format!("{}s", time.as_millis() as f64 / 1000.0)
-}
-
-/// Reads a number of bytes. The units are those of `dd`: `K` and `KiB` are 1024, `KB` is 1000.
-pub fn size(text: &str) -> Result<u64, &'static str> {
-    let wrong = "expected a whole number with an optional unit, such as 4096, 64KiB or 1GiB";
-    let text = text.trim().to_ascii_lowercase();
-    let (number, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
-    let unit: u64 = match unit.trim() {
-        "" | "b" => 1,
-        "k" | "kib" => 1 << 10,
-        "m" | "mib" => 1 << 20,
-        "g" | "gib" => 1 << 30,
-        "kb" => 1_000,
-        "mb" => 1_000_000,
-        "gb" => 1_000_000_000,
-        _ => return Err(wrong),
-    };
-    number.parse().ok().and_then(|number| unit.checked_mul(number)).ok_or(wrong)
 }
 
 /// Reads `all`, `none`, or client ids such as `1,4-6`.

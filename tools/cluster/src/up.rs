@@ -1,22 +1,23 @@
 //! `difato cluster up`: runs every process of a cluster on this machine, in the foreground.
 //!
-//! A cluster's folder goes in. A line comes out whenever a process dies or the cluster's health
-//! changes.
+//! A cluster's folder goes in. A line comes out whenever a process dies or is restarted, or the
+//! cluster's health changes.
 
 pub mod args;
 mod events;
-mod guest;
+pub(crate) mod guest;
 mod start;
-mod started;
 
 use std::fmt;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use client::StatusError;
 use guest_replica::log;
 use serde_json::json;
 use shared_registers::advice::unset_durability;
 use shared_registers::cluster::Paths;
+use shared_registers::ids::ServerId;
 
 use self::events::Events;
 use self::start::Start;
@@ -52,7 +53,7 @@ pub fn run(args: UpArgs) -> Result<()> {
         // Catch signals first, so that an early Ctrl-C leaves no child behind.
         let mut interrupt = Interrupt::new()?;
         let start = Start::new(&paths, &operator.cluster);
-        let mut supervisor = Supervisor::start(&args.dir, &operator.cluster, &guests)?;
+        let mut supervisor = Supervisor::start(&args.dir, &operator.cluster, &guests, None)?;
         let done = tokio::select! {
             done = watch(&mut supervisor, &paths, &operator, start, events) => done,
             () = interrupt.wait() => Ok(()),
@@ -70,8 +71,7 @@ pub fn run(args: UpArgs) -> Result<()> {
     })
 }
 
-/// Reports health changes and process exits. Returns only if all processes have died, or if the
-/// cluster [cannot start](Start).
+/// Reports health changes and process exits. Returns only if the cluster [cannot start](Start).
 async fn watch(
     supervisor: &mut Supervisor,
     paths: &Paths,
@@ -88,9 +88,7 @@ async fn watch(
                 // R6: the others continue without a retired server, and its guest has no host.
                 Some(why) if retire::is_retired(paths, cluster, death.id()) => {
                     events.problem(&death.to_json(), &why);
-                    if supervisor.runs(Role::GuestReplica, death.id()) {
-                        supervisor.kill(Role::GuestReplica, death.id())?;
-                    }
+                    supervisor.give_up(death.id());
                 }
                 why if !has_served => {
                     start.on_death(&death, paths, cluster)?;
@@ -99,15 +97,15 @@ async fn watch(
                 _ => events.problem(&death.to_json(), &death.to_string()),
             }
         }
-        if supervisor.processes().is_empty() {
-            bail!("every process has died");
+        if !start.may_continue(paths, cluster)? {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            continue;
         }
-        if !has_served && supervisor.pids(Role::GuestReplica).is_empty() {
-            bail!("every guest ended before it served; see the logs in {}", paths.logs().display());
-        }
-        if start.may_continue()? && Instant::now() >= ask_at {
+        supervisor.supervise();
+        if Instant::now() >= ask_at {
             supervisor.trim_logs();
-            let state = state_of(supervisor, cluster.f, &start.query_own(operator).await);
+            let reports = query_own(supervisor, operator).await;
+            let state = state_of(supervisor, cluster.f, &reports);
             if !has_served {
                 start.check_deadline(&state, supervisor)?;
             }
@@ -117,10 +115,7 @@ async fn watch(
                     if !has_served {
                         events.suggest_commands(paths.dir(), cluster);
                     }
-                    if !has_served
-                        && let Some(lost) =
-                            lost::warning_since(start.began, &start.query_own(operator).await)
-                    {
+                    if !has_served && let Some(lost) = lost::warning_since(start.began, &reports) {
                         output::eprint_nonblocking(&lost);
                     }
                 }
@@ -139,6 +134,18 @@ async fn watch(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Queries all servers, and discards the answers that may come from other processes.
+async fn query_own(supervisor: &mut Supervisor, operator: &Operator) -> Vec<StatusReport> {
+    let started = ServerId::all(operator.cluster.n()).map(|id| supervisor.has_started(id));
+    let started = Vec::from_iter(started);
+    let mut reports = operator.query_status(STATUS_TIMEOUT).await;
+    for (report, _) in reports.iter_mut().zip(started).filter(|(it, own)| it.is_ok() && !own) {
+        *report =
+            Err(StatusError::Unreachable("another process answers at its address".to_owned()));
+    }
+    reports
 }
 
 /// The health of a cluster.

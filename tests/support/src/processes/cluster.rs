@@ -2,25 +2,30 @@
 //! starts, stops and queries individual processes.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use client::StatusError;
-use nix::sys::signal::Signal;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use protocol::messages::Status;
 use shared_registers::cluster::Cluster as Description;
 use shared_registers::ids::ServerId;
 
 use super::clients::runtime;
-use super::command::{CommandLine, Process};
+use super::command::{CommandLine, Process, children_of};
 use super::folder::{Folder, addresses};
 use super::permit::Permit;
 use super::{PATIENCE, POLL_INTERVAL, path, poll, resident};
 
 /// Room for all records of a test.
 const RING_BYTES: u64 = 16 << 20;
+
+/// If this names a guest program, all ordinary guests run as that program, in the sandbox.
+const SANDBOXED_GUEST: &str = "DIFATO_SANDBOXED_GUEST";
 
 /// A process of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -194,11 +199,21 @@ impl Cluster {
         if let Some(program) = if role == Role::Host { self.host } else { self.guest } {
             return program(&self.folder.dir, id);
         }
+        if let Some(guest) = self.sandboxed_program(role) {
+            let probe = Path::new(self.folder.program()).with_file_name("examples/sandbox-probe");
+            let mut command = Command::new(probe);
+            command.arg("guard").arg(guest).arg(&self.folder.dir).arg(id.to_string());
+            return command;
+        }
         let mut command = Command::new(self.folder.program());
         command
             .args([role.subcommand(), "--dir", path(&self.folder.dir), "--id", &id.to_string()])
             .args(["--supervised-by", &std::process::id().to_string()]);
         command
+    }
+
+    fn sandboxed_program(&self, role: Role) -> Option<OsString> {
+        std::env::var_os(SANDBOXED_GUEST).filter(|_| role == Role::Guest && self.guest.is_none())
     }
 
     /// Whether a process is tracked. It may have exited by itself.
@@ -208,17 +223,22 @@ impl Cluster {
 
     /// The id of a tracked process.
     pub fn pid(&self, role: Role, id: u16) -> i32 {
-        self.processes[&(role, id)].pid()
+        let tracked = self.processes[&(role, id)].pid();
+        if self.sandboxed_program(role).is_none() {
+            return tracked;
+        }
+        let serving = || children_of(tracked).into_iter().find(|(_, it)| it.contains("serve"));
+        poll("the guard starts its guest", PATIENCE, POLL_INTERVAL, serving).0
     }
 
     /// Suspends a process (SIGSTOP).
     pub fn pause(&self, role: Role, id: u16) {
-        self.processes[&(role, id)].signal(Signal::SIGSTOP);
+        kill(Pid::from_raw(self.pid(role, id)), Signal::SIGSTOP).unwrap();
     }
 
     /// Resumes a process (SIGCONT).
     pub fn resume(&self, role: Role, id: u16) {
-        self.processes[&(role, id)].signal(Signal::SIGCONT);
+        kill(Pid::from_raw(self.pid(role, id)), Signal::SIGCONT).unwrap();
     }
 
     /// Kills a process at once (SIGKILL).

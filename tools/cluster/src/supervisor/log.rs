@@ -8,7 +8,6 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
 use nix::libc::O_NONBLOCK;
 use nix::sys::memfd::{MFdFlags, memfd_create};
@@ -20,7 +19,7 @@ const MAX_BYTES: u64 = 16 << 20;
 /// How many bytes at the end of a log are searched for its last line.
 const TAIL_BYTES: u64 = 8 << 10;
 
-/// One run of one process, in its log.
+/// The log of one process, through all its runs.
 pub(super) struct Log {
     path: PathBuf,
     /// Replaces a file that cannot be written, so that the reason for an exit is still known.
@@ -30,26 +29,30 @@ pub(super) struct Log {
 }
 
 impl Log {
-    /// Opens the log, and returns stdout and stderr for the process. If the file cannot be written,
-    /// the output stays in memory, and the error gives the reason.
-    pub(super) fn open(path: &Path) -> (Log, [Stdio; 2], io::Result<()>) {
-        let open = |path: &Path| {
-            let mut options = OpenOptions::new();
-            options.create(true).append(true).mode(0o600);
-            // Do not block on a pipe without a reader.
-            let file = options.custom_flags(O_NONBLOCK).open(path)?;
-            let start = file.metadata()?.len();
-            Ok((start, [file.try_clone()?.into(), file.into()]))
-        };
+    /// Opens the log. If the file cannot be written, the output stays in memory, and the error gives
+    /// the reason.
+    pub(super) fn open(path: &Path) -> (Log, io::Result<()>) {
         let mut log = Log { path: path.to_owned(), memory: None, start: 0 };
-        match open(path) {
-            Ok((start, streams)) => (Log { start, ..log }, streams, Ok(())),
-            Err(error) => {
-                log.memory = memfd_create("log", MFdFlags::MFD_CLOEXEC).ok();
-                let streams = open(&log.file()).map(|(_, streams)| streams);
-                (log, streams.unwrap_or_else(|_| [Stdio::null(), Stdio::null()]), Err(error))
-            }
+        let opened = log.output().map(drop);
+        if opened.is_err() {
+            log.memory = memfd_create("log", MFdFlags::MFD_CLOEXEC).ok();
         }
+        log.begin_run();
+        (log, opened)
+    }
+
+    /// Stdout and stderr for the process.
+    pub(super) fn output(&self) -> io::Result<[OwnedFd; 2]> {
+        let mut options = OpenOptions::new();
+        options.create(true).append(true).mode(0o600);
+        // Do not block on a pipe without a reader.
+        let file = options.custom_flags(O_NONBLOCK).open(self.file())?;
+        Ok([file.try_clone()?.into(), file.into()])
+    }
+
+    /// What the log has so far belongs to an earlier process.
+    pub(super) fn begin_run(&mut self) {
+        self.start = fs::metadata(self.file()).map_or(0, |log| log.len());
     }
 
     /// Where the output really is.
@@ -123,8 +126,9 @@ mod tests {
         let path = temp.path().join("host-1.log");
         let mut file = OpenOptions::new().create(true).append(true).open(&path).unwrap();
         file.write_all(&vec![b'x'; MAX_BYTES as usize]).unwrap();
-        let (mut log, [stdout, _], opened) = Log::open(&path);
+        let (mut log, opened) = Log::open(&path);
         opened.unwrap();
+        let [stdout, _] = log.output().unwrap();
         log.trim();
         assert_eq!(fs::metadata(&path).unwrap().len(), MAX_BYTES, "it is not too long yet");
         file.write_all(b"\n").unwrap();
@@ -137,7 +141,8 @@ mod tests {
 
     #[test]
     fn a_process_runs_without_a_log_file_and_its_last_line_is_known() {
-        let (log, [stdout, _], opened) = Log::open(Path::new("/no/such/folder/host-1.log"));
+        let (log, opened) = Log::open(Path::new("/no/such/folder/host-1.log"));
+        let [stdout, _] = log.output().unwrap();
         assert!(opened.is_err());
         assert!(Command::new("echo").arg("why").stdout(stdout).status().unwrap().success());
         assert_eq!(log.last_line().as_deref(), Some("why"));

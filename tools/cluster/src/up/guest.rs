@@ -14,12 +14,12 @@ use crate::supervisor::{Program, Programs};
 /// Lets all `n` guests run the program, if there is one.
 pub(super) fn programs(name: Option<&Path>, n: usize) -> Result<Programs> {
     let Some(name) = name else { return Ok(Programs::new()) };
-    let program = Program { path: find(name)?, fault: None, standalone: true };
+    let program = Program { path: find(name)?, fault: None, standalone: true, subcommand: None };
     Ok(ServerId::all(n).map(|id| (id, program.clone())).collect())
 }
 
 /// Looks a name without a slash up in `PATH`, as a shell does, and then in the current folder.
-fn find(name: &Path) -> Result<PathBuf> {
+pub(crate) fn find(name: &Path) -> Result<PathBuf> {
     let can_run = |path: &PathBuf| path.is_file() && access(path, AccessFlags::X_OK).is_ok();
     let search = env::var_os("PATH").filter(|_| name.parent() == Some(Path::new("")));
     let folders = search.iter().flat_map(env::split_paths).chain([".".into()]);

@@ -8,17 +8,13 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Result, bail};
-use client::StatusError;
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::ServerId;
 
-use super::started::Started;
-use super::{START_TIMEOUT, STATUS_TIMEOUT, State};
+use super::{START_TIMEOUT, State};
 use crate::error::bad_input;
-use crate::health::StatusReport;
 use crate::registers::has_written_records;
-use crate::session::Operator;
-use crate::supervisor::{Death, Supervisor};
+use crate::supervisor::{Death, Role, Supervisor};
 
 /// After an exit without a known cause, other exits are reported for this long.
 const LINGER: Duration = Duration::from_secs(2);
@@ -26,11 +22,12 @@ const LINGER: Duration = Duration::from_secs(2);
 /// The start of a cluster.
 pub(super) struct Start {
     pub(super) began: SystemTime,
-    started: Started,
     /// Only a new cluster has one.
     deadline: Option<Instant>,
     /// The servers of which a process has exited.
     exited: BTreeSet<ServerId>,
+    /// The servers whose guest has ended, in any way.
+    guests_ended: BTreeSet<ServerId>,
     /// When the start failed, and through which server.
     failed: Option<(Instant, ServerId)>,
 }
@@ -41,24 +38,11 @@ impl Start {
         let is_new = !ServerId::all(cluster.n()).any(|id| has_written_records(paths, cluster, id));
         Start {
             began: SystemTime::now(),
-            started: Started::none_yet(paths, cluster.n()),
             deadline: is_new.then(|| Instant::now() + START_TIMEOUT),
             exited: BTreeSet::new(),
+            guests_ended: BTreeSet::new(),
             failed: None,
         }
-    }
-
-    /// Queries all servers, and discards the answers that may come from other processes.
-    pub(super) async fn query_own(&mut self, operator: &Operator) -> Vec<StatusReport> {
-        self.started.refresh();
-        let mut reports = operator.query_status(STATUS_TIMEOUT).await;
-        for (id, report) in ServerId::all(reports.len()).zip(&mut reports) {
-            if report.is_ok() && !self.started.contains(id) {
-                let why = "another process answers at its address";
-                *report = Err(StatusError::Unreachable(why.to_owned()));
-            }
-        }
-        reports
     }
 
     /// Takes note of a process that ended before the cluster served.
@@ -68,6 +52,7 @@ impl Start {
         paths: &Paths,
         cluster: &Cluster,
     ) -> Result<()> {
+        self.guests_ended.extend((death.role() == Role::GuestReplica).then_some(death.id()));
         if !death.has_exit_code() {
             return Ok(());
         }
@@ -82,7 +67,10 @@ impl Start {
     }
 
     /// Whether the start has not failed. Shortly after a failure, this is an error.
-    pub(super) fn may_continue(&self) -> Result<bool> {
+    pub(super) fn may_continue(&self, paths: &Paths, cluster: &Cluster) -> Result<bool> {
+        if self.guests_ended.len() == cluster.n() {
+            bail!("every guest ended before it served; see the logs in {}", paths.logs().display());
+        }
         match self.failed {
             Some((at, id)) if at.elapsed() > LINGER => {
                 bail!("the cluster cannot start, because a process of server {id} has exited")
@@ -92,14 +80,11 @@ impl Start {
     }
 
     /// Fails if a new cluster is late: it cannot order requests, or a server still waits to start.
-    pub(super) fn check_deadline(&self, state: &State, supervisor: &Supervisor) -> Result<()> {
+    pub(super) fn check_deadline(&self, state: &State, supervisor: &mut Supervisor) -> Result<()> {
+        let waits = supervisor.processes().iter().any(|it| !supervisor.has_started(it.id));
         let why = match state {
             State::Unavailable(why) => why,
-            State::Degraded(why)
-                if supervisor.processes().iter().any(|it| !self.started.contains(it.id)) =>
-            {
-                why
-            }
+            State::Degraded(why) if waits => why,
             _ => return Ok(()),
         };
         if self.deadline.is_some_and(|deadline| Instant::now() > deadline) {

@@ -1,0 +1,202 @@
+//! Tests the sandbox (W1 to W8). The hostile guest is in `tests/sandbox/probe`.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::{Pid, geteuid};
+use shared_registers::ids::ServerId;
+use testing::processes::clients::{Caller, Traffic, one_order};
+use testing::processes::command::{CommandLine, runs};
+use testing::processes::permit::Permit;
+use testing::processes::{Builder, Folder, counter, path, until};
+
+use crate::server_run::{await_line, await_status, child, command, start_all, stop};
+use crate::{DIFATO, example};
+
+/// The probe is no earlier release's program, so it is always the one that was built here.
+fn probe() -> std::path::PathBuf {
+    std::path::Path::new(DIFATO).with_file_name("examples/sandbox-probe")
+}
+
+#[test]
+fn w2_forbidden_actions_work_without_the_wall_and_fail_inside_it() {
+    let said = CommandLine::new(path(&probe()), ["check"]).run().done();
+    println!("{said}");
+    let users = if geteuid().is_root() { 2 } else { 1 };
+    assert_eq!(said.matches("0 inside it").count(), users);
+}
+
+#[test]
+fn w1_a_guest_has_its_limits_and_only_what_its_guard_has_opened() {
+    let folder = Builder::new(DIFATO).init();
+    let flags = ["--memory", "1GiB", "--disk", "2GiB"];
+    let mut server = command(&folder, 0, &flags).env("DIFATO_LOG", "info").spawn();
+    await_line(&mut server, "is ready");
+    let said = await_status(&folder, 0, |said| counter(said, "memory_bytes") > 0);
+    let limits = ["memory_limit_bytes", "disk_limit_bytes"].map(|name| counter(&said, name));
+    assert_eq!(limits, [1 << 30, 2 << 30]);
+
+    let guest = child(&server, "--sandbox serve");
+    let read = |name: &str| fs::read_to_string(format!("/proc/{guest}/{name}")).unwrap();
+    let geometry = folder.description().geometry(ServerId(0));
+    let address_space = (1 << 30) + geometry.read_file_bytes() + geometry.write_file_bytes();
+    let limits = Vec::from_iter(read("limits").split_whitespace().map(str::to_owned)).join(" ");
+    for limit in [
+        format!("Max address space {address_space} {address_space}"),
+        "Max file size 2147483648 2147483648".into(),
+        "Max core file size 0 0".into(),
+    ] {
+        assert!(limits.contains(&limit), "{limits}");
+    }
+    assert!(read("status").contains(&format!("NSsid:\t{guest}")), "it has its own session");
+    for thread in fs::read_dir(format!("/proc/{guest}/task")).unwrap() {
+        let status = fs::read_to_string(thread.unwrap().path().join("status")).unwrap();
+        assert!(status.contains("NoNewPrivs:\t1") && status.contains("Seccomp:\t2"), "{status}");
+        assert!(status.contains("CapEff:\t0000000000000000") && !status.contains("Uid:\t0"));
+    }
+    // A container's root may lack the right to look into another user's process.
+    if let Ok(variables) = fs::read_to_string(format!("/proc/{guest}/environ")) {
+        assert_eq!(variables, "DIFATO_LOG=info\0");
+        let open = fs::read_dir(format!("/proc/{guest}/fd")).unwrap();
+        let open = open.filter_map(|fd| fs::read_link(fd.unwrap().path()).ok());
+        let mut files = Vec::from_iter(open.filter(|target| target.is_absolute()));
+        files.sort();
+        let (paths, status) = (folder.paths(), format!("/proc/{guest}/status").into());
+        let mut wanted = [status, paths.write_file(ServerId(0)), paths.snapshot_disk(ServerId(0))];
+        wanted.sort();
+        assert_eq!(files, wanted);
+    }
+    server.kill();
+    until("the guest dies with its guard", || !runs(guest));
+}
+
+#[test]
+fn w4_a_guest_that_oversteps_harms_only_itself_and_is_replaced() {
+    let _permit = Permit::wait();
+    let folder = Builder::new(DIFATO).init();
+    let [_zero, _one, two] = start_all(&folder, &[]);
+    stop(two);
+    let (mut traffic, probe) = (Traffic::start_large(&folder, 0, 1, 64), probe());
+    let flags = ["--guest", path(&probe), "--memory", "1GiB", "--disk", "1GiB"];
+    let hostile = |deed: &str| {
+        fs::write(folder.dir.join("deed"), deed).unwrap();
+        let mut server = command(&folder, 2, &flags).spawn();
+        await_line(&mut server, &format!("guest 2: begins to {deed}"));
+        server
+    };
+    for (deed, verdict) in [
+        ("stay unlocked", "a clean one: it has not locked itself"),
+        ("flood requests", "a clean one: it floods its guard"),
+        ("flood the log", "a clean one: it floods its guard"),
+        ("take no answers", "a clean one: it does not take the answers"),
+        ("exceed its memory", "(SIGABRT)"),
+        ("enlarge its write file", "a clean one: it has enlarged its write file"),
+        ("fill its disk", "a clean one: it has filled its disk"),
+    ] {
+        let mut server = hostile(deed);
+        await_line(&mut server, verdict);
+        traffic.await_more(5);
+        await_status(&folder, 2, |said| counter(said, "disk_limit_bytes") == 1 << 30);
+        let log = stop(server);
+        assert!(log.len() < 8 << 20 && !log.contains("got Some"), "{deed}: {}", log.len());
+    }
+    let geometry = folder.description().geometry(ServerId(2));
+    let write_file = fs::metadata(folder.paths().write_file(ServerId(2))).unwrap();
+    assert_eq!(write_file.size(), geometry.write_file_bytes());
+
+    let mut server = hostile("forge the log");
+    await_line(&mut server, "guest 2: a\\u{1b}[2J\\rb\\u{202e}c\n");
+    stop(server);
+    // The guard acts during a flood, and not only when it has noticed one.
+    let mut server = hostile("flood requests");
+    kill(Pid::from_raw(child(&server, "host-agent")), Signal::SIGKILL).unwrap();
+    await_line(&mut server, "host agent 2 ended by itself");
+    assert!(!stop(server).contains("floods"));
+    let answers = traffic.finish();
+    answers.assert_delivered_in(&one_order(&folder, answers.last()));
+}
+
+/// A cluster whose state is far larger than its rings.
+fn with_small_rings() -> Builder {
+    Builder::new(DIFATO).set("ring_bytes", 2 << 20).set("max_payload_bytes", 64 << 10)
+}
+
+fn manifests(folder: &Folder, id: u16) -> usize {
+    let names = fs::read_dir(folder.paths().snapshots(ServerId(id))).unwrap();
+    names.flatten().filter(|it| it.file_name().to_string_lossy().starts_with("manifest")).count()
+}
+
+#[test]
+fn w5_a_stopped_cluster_keeps_its_state_when_the_wall_goes_on_and_off() {
+    let _permit = Permit::wait();
+    let folder = with_small_rings().init();
+    let mut last = 0;
+    for (wall, in_folders) in [("none", true), ("sandbox", false), ("none", false)] {
+        fs::write(folder.paths().server_toml(), format!("wall = '{wall}'")).unwrap();
+        let servers = start_all(&folder, &[]);
+        let orders = Caller::new(&folder, 0).invoke_many((0..100).map(|i| vec![i; 30_000]));
+        assert_eq!(orders[0], last + 1);
+        last += 100;
+        for id in 0..3 {
+            let said = await_status(&folder, id, |said| counter(said, "snapshots_stored") > 0);
+            assert_eq!(counter(&said, "wall"), u64::from(wall == "sandbox"));
+            assert_eq!(manifests(&folder, id) > 0, in_folders);
+        }
+        assert_eq!(one_order(&folder, last).len() as u64, last);
+        _ = servers.map(stop);
+    }
+}
+
+#[test]
+fn w5_a_guest_is_replaced_when_its_host_has_recovered() {
+    let _permit = Permit::wait();
+    let folder = with_small_rings().init();
+    let mut servers = start_all(&folder, &[]);
+    let caller = Caller::new(&folder, 0);
+    caller.invoke_many((0..100).map(|i| vec![i; 30_000]));
+    let host = Pid::from_raw(child(&servers[1], "host-agent"));
+    fs::remove_dir_all(folder.paths().registers(ServerId(1))).unwrap();
+    kill(host, Signal::SIGKILL).unwrap();
+    await_line(&mut servers[1], "a clean one: its host has recovered or has new files");
+    let last = caller.invoke("after").order;
+    await_status(&folder, 1, |said| said.delivered >= last);
+    assert!(!servers[1].stderr().contains("guest 1 ended by itself"), "{}", servers[1].stderr());
+}
+
+#[test]
+fn w1_limits_grow_with_the_state_and_never_stop_a_cluster() {
+    let _permit = Permit::wait();
+    let folder = with_small_rings().init();
+    let flags = ["--memory", "1MiB", "--disk", "1MiB"];
+    let mut servers = start_all(&folder, &flags);
+    await_line(&mut servers[0], "`disk` is too low for the stored state");
+    let limits = |id| {
+        let said = await_status(&folder, id, |_| true);
+        ["memory_limit_bytes", "disk_limit_bytes"].map(|name| counter(&said, name))
+    };
+    let first = limits(0);
+    // More than the first disk holds. All guests run into their limit together.
+    let mut traffic = Traffic::start_large(&folder, 0, 8, 60_000);
+    traffic.await_more(first[1] as usize / 60_000);
+    let answers = traffic.finish();
+    answers.assert_delivered_in(&one_order(&folder, answers.last()));
+    assert!(servers.iter().any(|it| it.stderr().contains("the state has outgrown its limit")));
+    _ = servers.map(stop);
+    let _servers = start_all(&folder, &flags);
+    let state = answers.last() * 60_000;
+    let later = limits(0);
+    assert!(later[0] > first[0] + 3 * state && later[1] > 3 * state, "{first:?} {later:?}");
+}
+
+#[test]
+fn w7_only_an_application_that_opts_in_is_locked() {
+    let _permit = Permit::wait();
+    let folder = Builder::new(DIFATO).init();
+    let (plain, counter_program) = (example("released-application"), example("counter"));
+    let said = command(&folder, 0, &["--guest", path(&plain)]).run();
+    assert!(said.code == Some(2) && said.stderr.contains("launch_sandboxed"), "{said}");
+    let _servers = start_all(&folder, &["--guest", path(&counter_program)]);
+    assert_eq!(&Caller::new(&folder, 0).invoke("42").bytes[..], b"42");
+    await_status(&folder, 0, |said| counter(said, "wall") == 1);
+}
