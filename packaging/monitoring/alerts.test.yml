@@ -69,6 +69,29 @@ tests:
           - {labels: '{alertname="DifatoShareNearlyFull"}', value: 1}
           - {labels: '{alertname="DifatoServiceNearlyFull"}', value: 1}
 
+  - name: guests near a limit, below it, and without one
+    interval: 1m
+    input_series:
+      - {series: 'up{job="difato"}', values: 1x20}
+      - {series: 'difato_guest_memory_bytes{server="0"}', values: 80x20}
+      - {series: 'difato_guest_memory_limit_bytes{server="0"}', values: 100x20}
+      - {series: 'difato_guest_memory_bytes{server="1"}', values: 79x20}
+      - {series: 'difato_guest_memory_limit_bytes{server="1"}', values: 100x20}
+      - {series: 'difato_guest_memory_bytes{server="2"}', values: 80x20}
+      - {series: 'difato_guest_memory_limit_bytes{server="2"}', values: 0x20}
+      - {series: 'difato_guest_disk_bytes{server="0"}', values: 79x20}
+      - {series: 'difato_guest_disk_limit_bytes{server="0"}', values: 100x20}
+      - {series: 'difato_guest_disk_bytes{server="1"}', values: 80x20}
+      - {series: 'difato_guest_disk_limit_bytes{server="1"}', values: 100x20}
+      - {series: 'difato_guest_disk_bytes{server="2"}', values: 80x20}
+      - {series: 'difato_guest_disk_limit_bytes{server="2"}', values: 0x20}
+    promql_expr_test:
+      - expr: count by (alertname, server) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="DifatoGuestMemoryNearlyFull", server="0"}', value: 1}
+          - {labels: '{alertname="DifatoGuestDiskNearlyFull", server="1"}', value: 1}
+
   - name: no exporter
     interval: 1m
     input_series:

@@ -83,6 +83,26 @@ groups:
           summary: The disk of server {{ $labels.server }} is slow or does not respond.
           description: Requests may time out. Check the disk, and what else writes to it.
 
+      - alert: DifatoGuestMemoryNearlyFull
+        expr: difato_guest_memory_bytes / (difato_guest_memory_limit_bytes > 0) >= 0.8
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: Guest {{ $labels.server }} uses {{ $value | humanizePercentage }} of its memory.
+          description: >-
+            All guests hold the same state, so all may reach the limit at once.
+            Raise `memory` in server.toml, and restart one server at a time.
+
+      - alert: DifatoGuestDiskNearlyFull
+        expr: difato_guest_disk_bytes / (difato_guest_disk_limit_bytes > 0) >= 0.8
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: Guest {{ $labels.server }} uses {{ $value | humanizePercentage }} of its disk.
+          description: >-
+            All guests hold the same state, so all may reach the limit at once.
+            Raise `disk` in server.toml, and restart one server at a time.
+
       - alert: DifatoSpaceNearlyFull
         expr: >-
           difato_space_used_bytes / difato_space_limit_bytes >= 0.8

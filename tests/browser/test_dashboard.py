@@ -1,5 +1,8 @@
 """`difato dashboard` and `difato demo --web`, as a visitor uses them."""
 
+import shutil
+from pathlib import Path
+
 from selenium.webdriver import ActionChains, Keys
 
 from support import BrowserTest, until
@@ -91,6 +94,13 @@ class Dashboard(BrowserTest):
         self.assertTrue(self.find("#attention").is_displayed())
         self.screenshot("attention")
 
+    def test_a_wall_is_a_claim_on_another_machine(self) -> None:
+        cluster, copy = Path(self.cluster()), self.folder / "copy"
+        shutil.copytree(cluster / "keys", copy / "keys")
+        shutil.copy(cluster / "cluster.toml", copy)
+        self.browser.get(self.start("dashboard", "--dir", copy, "--listen", "0").url())
+        self.wait_for_text(".wall", "\n".join(["sandbox (claimed)"] * 3))
+
     def test_a_real_cluster_is_shown_without_buttons(self) -> None:
         cluster = self.cluster("--f", "2")
         self.browser.get(self.start("dashboard", "--dir", cluster, "--listen", "0").url())
@@ -98,5 +108,6 @@ class Dashboard(BrowserTest):
         self.difato("send", "--dir", cluster, "--client", "0", "hello")
         self.wait_for_text("#delivered", "1")
         self.wait_for_text("#rate .peak", "requests/s")
+        self.wait_for_text(".wall", "\n".join(["sandbox (enforced)"] * 5))
         self.assertFalse(self.find("button").is_displayed())
         self.screenshot("dashboard")

@@ -21,7 +21,7 @@ use anyhow::Result;
 use client::StatusError;
 use serde_json::json;
 use shared_registers::advice::unset_durability;
-use shared_registers::cluster::{Cluster, OperatorKeys, Paths, load_keys};
+use shared_registers::cluster::{Cluster, OperatorKeys, Paths, Wall, load_keys};
 use shared_registers::ids::ServerId;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -30,7 +30,7 @@ use self::limits::{RELOAD_INTERVAL, ROUND_WAIT};
 use self::snapshot::Snapshot;
 use crate::health::{self, StatusReport, Verdicts};
 use crate::status::STATUS_TIMEOUT;
-use crate::{output, retire};
+use crate::{output, retire, walls};
 
 /// What the cluster's folder says.
 struct Settings {
@@ -38,6 +38,8 @@ struct Settings {
     keys: OperatorKeys,
     /// By server id.
     retired: Vec<bool>,
+    /// What the guards in the folder enforce, by server id.
+    enforced: Vec<Option<Wall>>,
     durability_unset: bool,
 }
 
@@ -49,7 +51,8 @@ impl Settings {
         let is_retired = |id| retire::is_retired(&paths, &cluster, id);
         let retired = ServerId::all(cluster.n()).map(is_retired).collect();
         let durability_unset = unset_durability(&paths, &cluster).is_some();
-        Ok(Settings { cluster, keys, retired, durability_unset })
+        let enforced = walls::enforced(&paths, cluster.n());
+        Ok(Settings { cluster, keys, retired, enforced, durability_unset })
     }
 }
 
@@ -126,8 +129,8 @@ impl Monitor {
     fn snapshot(&mut self) -> Snapshot {
         let now = health::can_order(self.settings.cluster.f, &self.reports);
         let orders = self.verdicts.settle(self.round_began.into_std(), now);
-        let Settings { retired, durability_unset, .. } = &*self.settings;
-        Snapshot::new(self.reports.clone(), orders, retired.clone(), *durability_unset)
+        let Settings { retired, enforced, durability_unset, .. } = &*self.settings;
+        Snapshot::new(self.reports.clone(), orders, retired.clone(), enforced, *durability_unset)
     }
 }
 

@@ -4,6 +4,7 @@
 //! it.
 
 pub mod args;
+mod guests;
 mod spaces;
 mod watch;
 
@@ -24,6 +25,7 @@ use crate::error::{CheckFailed, OutputClosed};
 use crate::session::{self, Operator};
 use crate::status::args::StatusArgs;
 use crate::table::columns;
+use crate::walls::{self, ServerWall};
 use crate::{health, lost, output, retire, usage, warnings};
 
 /// The time limit for a status query.
@@ -42,6 +44,14 @@ const NAME_LETTERS: usize = 64;
 enum Answer {
     Up(Box<Up>),
     Down { id: u16, up: bool, why: String },
+}
+
+/// An element of the array that `--json` prints.
+#[derive(Serialize)]
+struct Server<'a> {
+    #[serde(flatten)]
+    answer: &'a Answer,
+    wall: ServerWall,
 }
 
 #[derive(Serialize)]
@@ -181,8 +191,10 @@ fn is_shown((name, _): &(String, u64)) -> bool {
 struct Check {
     answers: Vec<Answer>,
     orders: Result<(), health::Trouble>,
-    /// The table of the spaces. It is empty for other applications.
-    spaces: String,
+    /// By server id.
+    walls: Vec<ServerWall>,
+    /// The table of the walls, and for the coordination service that of the spaces.
+    tables: String,
     /// The last lines of the output.
     verdict: String,
 }
@@ -193,7 +205,8 @@ impl Check {
         let paths = Paths::new(dir);
         let retired = |id| retire::is_retired(&paths, &operator.cluster, id);
         let unset = unset_durability(&paths, &operator.cluster).is_some();
-        let warnings = warnings::find(&reported, unset);
+        let walls = walls::find(&walls::enforced(&paths, reported.len()), &reported);
+        let warnings = warnings::find(&reported, &walls, unset);
         let verdict = health::verdict(&orders, &health::problems(&reported, retired), &warnings);
         let lost = SystemTime::now()
             .checked_sub(LOSS_SHOWN_FOR)
@@ -201,7 +214,13 @@ impl Check {
         let lines = lost.into_iter().chain(warnings.iter().map(ToString::to_string));
         let verdict = lines.chain([verdict]).collect::<Vec<_>>().join("\n");
         let spaces = spaces::render(&usage::spaces(&reported));
-        Check { answers: Answer::all(reported), orders, spaces, verdict }
+        let tables = append_table(guests::render(&walls, &reported), &spaces);
+        Check { answers: Answer::all(reported), orders, walls, tables, verdict }
+    }
+
+    fn json(&self) -> Vec<Server<'_>> {
+        let servers = self.answers.iter().zip(&self.walls);
+        servers.map(|(answer, wall)| Server { answer, wall: *wall }).collect()
     }
 }
 
@@ -211,13 +230,13 @@ pub fn run(args: StatusArgs) -> Result<()> {
     if args.watch {
         return watch::run(&args, operator);
     }
-    let Check { answers, orders, spaces, verdict } =
-        session::runtime()?.block_on(Check::run(&args.dir, &operator));
+    let check = session::runtime()?.block_on(Check::run(&args.dir, &operator));
+    let Check { answers, orders, tables, verdict, .. } = &check;
     let printed = if args.json {
-        output::eprint(&verdict);
-        output::print(&serde_json::to_string_pretty(&answers).context("cannot write JSON")?)
+        output::eprint(verdict);
+        output::print(&serde_json::to_string_pretty(&check.json()).context("cannot write JSON")?)
     } else {
-        output::print(&format!("{}\n\n{verdict}", append_table(render(&answers), &spaces)))
+        output::print(&format!("{}\n\n{tables}\n\n{verdict}", render(answers)))
     };
     match orders {
         // The exit code must be right even if the reader closed stdout early.

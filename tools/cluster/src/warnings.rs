@@ -1,5 +1,6 @@
-//! Finds what needs the operator's attention although every server may take part: slow disks, full
-//! spaces, and a durability that nobody has chosen. Status reports go in. [`Warning`]s come out.
+//! Finds what needs the operator's attention although every server may take part: slow disks,
+//! guests near their limits, full spaces, and a durability that nobody has chosen. Status reports
+//! go in. [`Warning`]s come out.
 
 use std::fmt;
 
@@ -11,8 +12,10 @@ use shared_registers::limits::SLOW_SYNC_MS;
 
 use crate::health::{StatusReport, counter, is_set};
 use crate::usage;
+use crate::walls::{Resource, ServerWall, WallKind};
 
-/// A space is reported from this percentage on. `packaging/monitoring/alerts.yml` has the same.
+/// A space, or a guest's memory or disk, is reported from this percentage on.
+/// `packaging/monitoring/alerts.yml` has the same.
 const NEARLY_FULL: u64 = 80;
 /// How many spaces get a warning: the fullest.
 const SPACES_NAMED: usize = 8;
@@ -33,10 +36,18 @@ impl fmt::Display for Warning {
 }
 
 /// All warnings. `durability_unset` is about the local `cluster.toml`; each server reports its own.
-pub(crate) fn find(reports: &[StatusReport], durability_unset: bool) -> Vec<Warning> {
+pub(crate) fn find(
+    reports: &[StatusReport],
+    walls: &[ServerWall],
+    durability_unset: bool,
+) -> Vec<Warning> {
     let answers =
         || reports.iter().enumerate().filter_map(|(id, got)| Some((id, got.as_ref().ok()?)));
     let mut all = Vec::from_iter(answers().filter_map(|(id, status)| slow_disk(id, status)));
+    for (id, status) in answers() {
+        let resources = Resource::reported_by(status).into_iter();
+        all.extend(resources.filter_map(|resource| near_limit(id, resource, walls[id])));
+    }
     let spaces = usage::spaces(reports);
     all.extend(spaces.iter().filter_map(|(name, usage)| full(name, usage)).take(SPACES_NAMED));
     if let Some(fill) = usage::service(reports).filter(|fill| fill.percent() >= NEARLY_FULL) {
@@ -71,6 +82,19 @@ fn slow_disk(id: usize, status: &Status) -> Option<Warning> {
     })
 }
 
+fn near_limit(id: usize, resource: Resource, wall: ServerWall) -> Option<Warning> {
+    let percent = resource.percent().filter(|percent| *percent >= NEARLY_FULL)?;
+    let (name, used, limit) = (resource.name, resource.used?, resource.limit?);
+    let remedy = match wall.kind {
+        WallKind::VirtualMachine => format!("give its virtual machine more {name}"),
+        _ => format!("raise `{name}` in its server.toml, and restart the server"),
+    };
+    Some(Warning {
+        what: format!("the guest of server {id} uses {percent}% of its {name} limit"),
+        advice: format!("it reports {used} of {limit} bytes; {remedy}"),
+    })
+}
+
 fn full(name: &str, usage: &Usage) -> Option<Warning> {
     let percent = Some(usage.urgency()).filter(|percent| *percent >= NEARLY_FULL)?;
     let (what, fill, flag) = if usage.space.percent() == percent {
@@ -92,4 +116,27 @@ fn full(name: &str, usage: &Usage) -> Option<Warning> {
             fill.used, fill.limit
         ),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use shared_registers::cluster::Wall;
+
+    use super::*;
+    use crate::walls::{self, tests::reporting};
+
+    #[test]
+    fn a_guest_near_a_limit_is_named_with_the_setting() {
+        let reports = [
+            &[("memory_bytes", 79), ("memory_limit_bytes", 100), ("disk_bytes", u64::MAX)][..],
+            &[("memory_bytes", 80), ("memory_limit_bytes", 100)],
+            &[("disk_bytes", u64::MAX), ("disk_limit_bytes", u64::MAX), ("wall", 2)],
+        ];
+        let reports = reports.map(|said| Ok(reporting(said)));
+        let walls = walls::find(&[Some(Wall::Sandbox); 3], &reports);
+        let found = Vec::from_iter(find(&reports, &walls, false).iter().map(Warning::to_string));
+        let [memory, disk] = &found[..] else { panic!("{found:?}") };
+        assert!(memory.contains("server 1 uses 80%") && memory.contains("`memory` in"), "{memory}");
+        assert!(disk.contains("server 2 uses 100%") && disk.contains("`disk` in"), "{disk}");
+    }
 }

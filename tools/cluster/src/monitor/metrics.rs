@@ -17,6 +17,7 @@ use super::counters::{self, DROPS, EVENTS, LEVELS, RECORDS, REFUSALS};
 use super::snapshot::Snapshot;
 use crate::health::counter;
 use crate::usage;
+use crate::walls::ServerWall;
 
 type Labels = Vec<(&'static str, String)>;
 
@@ -133,6 +134,10 @@ fn add_server(to: &mut Scope, of: &Snapshot, id: ServerId) {
     to.flag("server_healthy", of.problem(id).is_none(), "1 if the server takes part in ordering");
     to.flag("server_retired", of.retired[id.index()], "1 if the server was retired");
     to.flag("server_is_sequencer", of.sequencer() == Some(id), "1 if it leads the cluster's term");
+    let ServerWall { kind, source } = of.walls[id.index()];
+    let help = "The server's wall. With the source guest, it is only a claim";
+    let (kind, source): (&str, &str) = (kind.into(), source.into());
+    to.with("kind", kind).with("source", source).flag("server_wall", true, help);
 }
 
 fn add_status(to: &mut Scope, of: &Snapshot, id: ServerId, status: &Status) {

@@ -2,10 +2,12 @@
 
 use protocol::messages::Status;
 use protocol::percentile::percentile;
+use shared_registers::cluster::Wall;
 use shared_registers::ids::{ServerId, Term};
 
 use crate::health::{self, StatusReport, Trouble};
 use crate::usage;
+use crate::walls::{self, ServerWall};
 use crate::warnings::{self, Warning};
 
 /// The state of a cluster at one time.
@@ -20,6 +22,8 @@ pub(super) struct Snapshot {
     pub(super) warnings: Vec<Warning>,
     /// By server id.
     pub(super) retired: Vec<bool>,
+    /// By server id.
+    pub(super) walls: Vec<ServerWall>,
 }
 
 impl Snapshot {
@@ -27,11 +31,13 @@ impl Snapshot {
         reports: Vec<StatusReport>,
         orders: Result<(), Trouble>,
         retired: Vec<bool>,
+        enforced: &[Option<Wall>],
         durability_unset: bool,
     ) -> Snapshot {
         let problems = health::problems(&reports, |id| retired[id.index()]);
-        let warnings = warnings::find(&reports, durability_unset);
-        Snapshot { reports, orders, problems, warnings, retired }
+        let walls = walls::find(enforced, &reports);
+        let warnings = warnings::find(&reports, &walls, durability_unset);
+        Snapshot { reports, orders, problems, warnings, retired, walls }
     }
 
     /// How many faulty servers the cluster tolerates.
@@ -98,13 +104,14 @@ pub(super) mod tests {
         let correct = Status { host_up: true, term: Term(4), delivered, ..Status::default() };
         let reports = vec![Ok(correct.clone()), Ok(correct), third];
         let orders = health::can_order(1, &reports);
-        Snapshot::new(reports, orders, vec![false; 3], false)
+        Snapshot::new(reports, orders, vec![false; 3], &[], false)
     }
 
     /// A report with `value` everywhere, repeated and invented counters, and too many rings.
     pub(crate) fn lie(value: u64) -> Status {
         let names = ["stalled_ms", "host_connected_to", "bad_frames", "\"} 1\n<b>lie", "lie_1"];
         let names = names.into_iter().chain(["host_records_propose", "host_records_accept"]);
+        let names = names.chain(["wall", "memory_bytes", "memory_limit_bytes"]);
         Status {
             host_up: true,
             term: Term(value),
@@ -131,7 +138,7 @@ pub(super) mod tests {
     fn one_server_alone_is_not_believed() {
         let reports = vec![Err(StatusError::Ended), Err(StatusError::Ended), Ok(lie(7))];
         let orders = health::can_order(1, &reports);
-        let snapshot = Snapshot::new(reports, orders, vec![false; 3], false);
+        let snapshot = Snapshot::new(reports, orders, vec![false; 3], &[], false);
         assert!(snapshot.orders.is_err());
         assert_eq!((snapshot.delivered(), snapshot.term()), (None, None));
     }

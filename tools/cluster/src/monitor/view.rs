@@ -16,6 +16,7 @@ use super::counters::{self, DROPS, RECORDS, REFUSALS};
 use super::limits::{CHART_POINTS, EVENTS, RATE_POINTS};
 use super::snapshot::Snapshot;
 use crate::health::{counter, reaches};
+use crate::walls::ServerWall;
 
 /// The present state and the recent past.
 #[derive(Clone, Default, Serialize)]
@@ -47,6 +48,7 @@ pub(super) struct View {
 struct Server {
     answers: bool,
     problem: Option<String>,
+    wall: ServerWall,
     /// The last report, which is kept while the guest does not answer.
     report: Option<Report>,
 }
@@ -150,6 +152,7 @@ impl View {
         let servers = now.servers().map(|(id, status)| Server {
             answers: status.is_some(),
             problem: now.problem(id).map(str::to_owned),
+            wall: now.walls[id.index()],
             report: status
                 .map(|status| Report::new(id, now.reports.len(), status))
                 .or_else(|| self.servers.get(id.index())?.report.clone()),

@@ -38,6 +38,8 @@ result and names any problem. Warnings precede it. With --json, these lines go t
 --json prints one object per server, with these keys (see docs/status.md):
   id           the server id
   up           whether the guest answers and its host agent is running
+  wall         kind (sandbox, vm, none or unknown), and source: guard if a guard in this folder
+               reports it, guest if it is only the guest's claim, or nobody
   why          the reason, if the server is not up; the keys below are then absent
   term         the current term
   sequencer    the sequencer of that term

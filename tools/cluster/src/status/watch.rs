@@ -7,7 +7,7 @@ use anyhow::Result;
 use humantime::{format_duration, format_rfc3339_seconds};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::{Check, append_table, render_servers};
+use super::{Check, render_servers};
 use crate::output;
 use crate::session::{self, Operator, until_interrupted};
 use crate::status::args::StatusArgs;
@@ -34,19 +34,20 @@ async fn repeat(args: &StatusArgs, mut operator: Operator) -> Result<()> {
     let mut last_verdict = String::new();
     loop {
         ticks.tick().await;
-        let Check { answers, spaces, verdict, .. } = Check::run(&args.dir, &operator).await;
+        let check = Check::run(&args.dir, &operator).await;
+        let Check { answers, tables, verdict, .. } = &check;
         if args.json {
-            if verdict != last_verdict {
-                output::eprint(&verdict);
+            if *verdict != last_verdict {
+                output::eprint(verdict);
             }
-            output::print(&serde_json::to_string(&answers)?)?;
+            output::print(&serde_json::to_string(&check.json())?)?;
         } else {
             let now = format_rfc3339_seconds(SystemTime::now());
-            let tables = append_table(render_servers(&answers), &spaces);
+            let servers = render_servers(answers);
             let head = format!("{clear}{now}, every {every} until Ctrl-C");
-            output::print(&format!("{head}\n\n{tables}\n\n{verdict}\n"))?;
+            output::print(&format!("{head}\n\n{servers}\n\n{tables}\n\n{verdict}\n"))?;
         }
-        last_verdict = verdict;
+        last_verdict = check.verdict;
         // A server may have moved. While the folder is unreadable, the old addresses stay.
         operator = Operator::load(&args.dir).unwrap_or(operator);
     }

@@ -17,12 +17,20 @@ function showBox(box, name, [word, tone]) {
   box.dataset.tone = tone;
 }
 
+function showWall(box, { kind, source }) {
+  const name = kind === "vm" ? "VM" : kind;
+  const proof = source === "guest" ? "claimed" : kind === "sandbox" && "enforced";
+  const text = proof ? `${name} (${proof})` : name;
+  setText(".wall", text, box).classList.toggle("some", kind === "none");
+}
+
 function showGuest(box, id, server, leads, process) {
   showBox(box, `Guest ${id}`, guestState(server, process));
   const follows = box.dataset.tone === "good" ? "Voter" : "Out of action";
   setText(".role", leads ? "★ Sequencer" : follows, box);
   setText(".delivered", number(server.report?.delivered), box);
   setText(".chain", server.report?.chain.slice(0, 6) ?? "–", box);
+  showWall(box, server.wall);
 }
 
 function nameServers(ids) {
