@@ -1,13 +1,15 @@
-//! `difato demo`: shows a cluster and a failover on one machine, without any set-up.
+//! `difato demo`: shows a break-in, the speed and a crash on one machine, without any set-up.
 //!
-//! The demo starts a temporary cluster of real processes and prints measurements. Then it kills the
-//! sequencer's guest while a client keeps sending. It checks that the order numbers continue
-//! without a gap under the next sequencer, and that two listeners receive the same messages. A
-//! failed check gives a non-zero exit code. The demo always stops the processes and removes the
-//! folder. With `--web`, a visitor causes the faults instead: see [`web`].
+//! The demo starts two temporary clusters of real processes, one after the other. The first has the
+//! [`break_in`]. The second is measured, and its sequencer's guest is killed while a client keeps
+//! sending. The order numbers must continue without a gap, and two listeners must receive the same
+//! messages. A failed check gives a non-zero exit code. The demo always stops the processes and
+//! removes the folders. With `--web`, a visitor causes the faults instead: see [`web`].
 
 pub mod args;
+mod break_in;
 mod faults;
+pub mod liar;
 mod traffic;
 mod web;
 
@@ -18,6 +20,8 @@ use anyhow::{Context, Result, bail, ensure};
 use client::{Client, Message};
 use protocol::messages::Status;
 use serde_json::{Value, json};
+use shared_registers::cluster::{Cluster, Wall};
+use shared_registers::crypto::ClusterId;
 use shared_registers::ids::{OrderNumber, ServerId, Term};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
@@ -46,7 +50,7 @@ const LIGHT_BEFORE: Duration = Duration::from_millis(300);
 const LIGHT_AFTER: u64 = 100;
 /// The time limit for a status query.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
-/// The demo fails if the failover or a listener takes longer than this.
+/// The demo fails if a step takes longer than this.
 const DEADLINE: Duration = Duration::from_secs(30);
 /// How many of the last messages the listeners compare.
 const COMPARED: u64 = 100;
@@ -73,24 +77,28 @@ pub fn run(args: DemoArgs) -> Result<()> {
         }
     }
     print(
-        "Done: everything is stopped and removed. To create your own cluster, run `difato cluster \
-         init DIR`;\nadd `--application coordination` for locks and the etcd API.",
+        "\nDone: everything is stopped and removed. To create your own cluster with locks, \
+         run\n`difato cluster init DIR --application coordination`.",
     )
 }
 
 /// Returns what `--json` prints.
 async fn demo(args: &DemoArgs, print: Print) -> Result<Value> {
-    let mut cluster =
-        TempCluster::start(&Spec::new(usize::from(args.f), 1 + LISTENERS.len() as u32)).await?;
-    for shape in &args.measure.payloads {
-        shape.check(&cluster.operator.cluster)?;
-    }
-    print_processes(&cluster, print)?;
+    let spec = Spec::new(usize::from(args.f), 1 + LISTENERS.len() as u32);
+    // Refuse a size before anything starts. A new cluster has the default limits.
+    let defaults = Cluster::new(ClusterId([0; 32]), spec.f, 1, spec.application, Vec::new());
+    args.measure.payloads.iter().try_for_each(|shape| shape.check(&defaults))?;
+
+    let break_in = break_in::show(spec.f, print).await?;
+
+    // If the kernel has no sandbox, one warning is enough.
+    let wall = if break_in.sandbox { Wall::Sandbox } else { Wall::None };
+    let mut cluster = TempCluster::start(&Spec { wall, ..spec }).await?;
     let config = &cluster.operator.cluster;
     let group = Group::connect(cluster.dir(), config, (SENDER, 1), Meter::of_load())?;
 
     print(&format!(
-        "\n{} requests of each size (bytes of request/reply), one at a time:",
+        "\nHow fast is it? {} requests of each size (bytes of request/reply), one at a time:",
         args.measure.requests
     ))?;
     let mut last = OrderNumber(0);
@@ -103,33 +111,14 @@ async fn demo(args: &DemoArgs, print: Print) -> Result<Value> {
     let failover = kill_the_sequencer(&mut cluster, group.first(), &mut last, print).await?;
 
     let again = (args.measure.requests / 10).max(100);
-    print(&format!("\n{again} more requests under the new sequencer:"))?;
     let after = [measure_load(&group, Shape::EMPTY, again, &mut last).await?];
-    print(&render(&after))?;
 
     compare_listeners(cluster.dir(), last, print).await?;
     cluster.close()?;
-    Ok(json!({"before": rows, "failover": failover, "after": after, "delivered": last.0}))
-}
-
-fn print_processes(cluster: &TempCluster, print: Print) -> Result<()> {
-    let config = &cluster.operator.cluster;
-    let (f, n) = (config.f, config.n());
-    print(&format!(
-        "A cluster of {n} servers, {f} of which may be compromised, is running in {}. Its \
-         processes:",
-        cluster.dir().display()
-    ))?;
-    for process in cluster.supervisor.processes() {
-        let server = config.servers[process.id.index()];
-        let address = match process.role {
-            Role::HostAgent => format!("trusted network, {}", server.trusted),
-            Role::GuestReplica => format!("payload network, {}", server.payload),
-        };
-        let (role, id) = (process.role.to_string(), process.id);
-        print(&format!("  {role:<13} {id}  pid {:<7}  {address}", process.pid()))?;
-    }
-    Ok(())
+    Ok(json!({
+        "break_in": break_in, "before": rows, "failover": failover, "after": after,
+        "delivered": last.0,
+    }))
 }
 
 /// Measures a load, and checks that its order numbers follow `last`.
@@ -171,13 +160,11 @@ async fn kill_the_sequencer(
     let before =
         most_advanced(&operator.query_status(STATUS_TIMEOUT).await).context("no server answers")?;
     let sequencer = before.term.sequencer(n);
-    print(&format!(
-        "\nIn term {} server {sequencer} is the sequencer. The last order number is {last}.",
-        before.term
-    ))?;
     let light = run_light_load(client, || {
-        let pid = supervisor.kill(Role::GuestReplica, sequencer)?;
-        print(&format!("Killed its guest (pid {pid}) while a client keeps sending."))
+        supervisor.kill(Role::GuestReplica, sequencer)?;
+        print(&format!(
+            "\nAnd a crash? Guest {sequencer} leads. It is killed while a client sends."
+        ))
     });
     let light = timeout(DEADLINE, light).await.with_context(|| {
         format!("no service {} s after the sequencer's guest was killed", DEADLINE.as_secs())
@@ -189,12 +176,9 @@ async fn kill_the_sequencer(
     );
     let after = wait_for_new_term(operator, sequencer, before.term, light.last).await?;
     print(&format!(
-        "Service paused for {} ms. In term {} server {} took over: order numbers {} to {}, no gap.",
-        light.gap.as_millis(),
-        after.term,
+        "Guest {} leads after a pause of {} ms. No request is lost.",
         after.term.sequencer(n),
-        light.first,
-        light.last
+        light.gap.as_millis()
     ))?;
     *last = light.last;
     Ok(json!({
@@ -278,7 +262,7 @@ async fn compare_listeners(dir: &Path, last: OrderNumber, print: Print) -> Resul
         "a listener received order numbers with gaps"
     );
     ensure!(received[0] == received[1], "two listeners received different messages");
-    print(&format!("\nTwo listeners received the same messages {from} to {last}, without a gap."))
+    print(&format!("Two listeners received the same messages {from} to {last}, without a gap."))
 }
 
 async fn receive_range(

@@ -1,6 +1,9 @@
 //! Arguments of `difato demo`.
 
+use std::path::PathBuf;
+
 use clap::Args;
+use guest_replica::sandbox::Step;
 
 use crate::init::args::MAX_F;
 use crate::load::args::Measure;
@@ -32,4 +35,18 @@ pub struct DemoOutput {
     /// Print only the results as JSON; with --web, the URL.
     #[arg(long)]
     pub(crate) json: bool,
+}
+
+/// `difato demo-liar`. It reads no variables.
+#[derive(Args)]
+pub struct LiarArgs {
+    /// The folder of the demo's cluster.
+    #[arg(long)]
+    pub(crate) dir: PathBuf,
+    /// The server id.
+    #[arg(long)]
+    pub(crate) id: u16,
+    /// Set by the guard.
+    #[arg(long, value_name = "STEP")]
+    pub(crate) sandbox: Option<Step>,
 }
