@@ -105,6 +105,18 @@ pub(crate) enum Benchmark {
               value_parser = value_parser!(u64).range(1..))]
         requests: u64,
     },
+    /// Compare the latency and the rate of a cluster in the sandbox and one without a wall.
+    #[command(after_help = json_help::SANDBOX)]
+    Sandbox {
+        /// Requests of each load in each round; five times as many if 64 are outstanding.
+        #[arg(long, value_name = "N", default_value_t = 4000,
+              value_parser = value_parser!(u32).range(1..))]
+        requests: u32,
+        /// How often each load runs on both clusters.
+        #[arg(long, value_name = "N", default_value_t = 48,
+              value_parser = value_parser!(u16).range(1..))]
+        rounds: u16,
+    },
     /// Measure how cost grows with servers (f = 1, 2, 3), clients (1 to 256), payloads (0 to 1 MiB)
     /// and batches.
     #[command(after_help = json_help::rows(json_help::SCALE))]

@@ -34,7 +34,9 @@ pub(crate) fn program(path: &Path) -> Result<Program> {
     let said =
         said.map_err(|error| bad_input(format!("the program {at} cannot be run: {error}")))?;
     if String::from_utf8_lossy(&said.stdout).contains(FAULTY_VERSION) {
-        return Ok(Program { path: path.to_owned(), fault: None, standalone: false });
+        // It runs without a wall, because a sandbox would not pass on the variable with its fault.
+        let path = path.to_owned();
+        return Ok(Program { path, fault: None, standalone: false, subcommand: None });
     }
     Err(bad_input(format!(
         "the program {at} was built without the faulty guest; build it with the profile of this \

@@ -7,6 +7,7 @@
 //! | `load` | one load, with its floor and its trace |
 //! | `pinning` | keeps each server of a temporary cluster on its own cores |
 //! | `cost` | CPU time by process, and the rate that it allows |
+//! | `sandbox` | what the sandbox costs in latency and rate |
 //! | `hops` | the path of a request: channels and bytes |
 //! | `floor`, `floor_node` | the latency of that path without the protocol |
 //! | `trace` | collects timestamps from the client and the guests |
@@ -46,6 +47,7 @@ mod path;
 mod pinning;
 mod plot;
 mod result_file;
+mod sandbox;
 mod scale;
 mod targets;
 mod trace;
@@ -92,6 +94,7 @@ enum Element {
     Coordination(Report),
     Rival(Comparison),
     Cost(cost::Cost),
+    Sandbox(Box<sandbox::WallCost>),
 }
 
 /// Runs one benchmark. Adds the targets that it has missed to `missed`.
@@ -107,6 +110,9 @@ fn measure(benchmark: Benchmark, missed: &mut usize) -> Result<Vec<Element>> {
             Ok(measured.rows.into_iter().map(Element::Row).collect())
         }
         Benchmark::Cost { f, requests } => collect(cost::measure(f, requests), Element::Cost),
+        Benchmark::Sandbox { requests, rounds } => {
+            collect(sandbox::measure(requests, rounds), |one| Element::Sandbox(Box::new(one)))
+        }
         Benchmark::Scale { requests, warmup } => {
             let scale = unless_interrupted(scale::measure(requests, warmup))?;
             Ok(scale.into_rows().map(Element::Row).collect())

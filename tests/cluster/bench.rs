@@ -163,6 +163,23 @@ fn the_cost_of_each_process_is_measured() {
 }
 
 #[test]
+fn the_cost_of_the_sandbox_is_measured() {
+    let _permit = Permit::wait_for_all();
+    let said = difato("bench sandbox --requests 20 --rounds 2 --json".split(' ')).measure();
+    assert!(said.stderr.contains("\n4096/4096, 1 x 64 "), "{said}");
+    let costs: Vec<Value> = serde_json::from_str(&said.done()).unwrap();
+    assert_eq!(costs.len(), 4);
+    for cost in &costs {
+        assert_eq!(cost["sandbox"]["requests"], cost["no_wall"]["requests"], "{cost}");
+        // The rate of both rounds together has a ratio between those of the two rounds.
+        let rate = |side: &str| cost[side]["requests_per_s"].as_f64().unwrap();
+        let [low, high] = ["low", "high"].map(|end| cost["rate_ratio"][end].as_f64().unwrap());
+        let ratio = rate("sandbox") / rate("no_wall");
+        assert!(low * 0.95 - 0.001 <= ratio && ratio <= high * 1.05 + 0.001, "{cost}");
+    }
+}
+
+#[test]
 fn the_coordination_service_is_measured() {
     let _permit = Permit::wait();
     let temp = tempfile::tempdir().unwrap();

@@ -61,6 +61,11 @@ The JSON is an array with one object per load:
   guests_us, host_agents_us  CPU time per request of each server, the sequencer first
   clients_us                 the same for this process";
 
+pub(super) const SANDBOX: &str = "\
+The JSON is an array with one object per load:
+  p50_ratio, rate_ratio  sandbox / no wall: median, low and high (the quartiles) of the rounds
+  sandbox, no_wall       rows as in `bench load`, of all rounds together";
+
 pub(super) const ATTACKS: &str = "\
 The JSON is an array with one object per attack:
   attack                its name
