@@ -57,10 +57,6 @@ pub enum GuardError {
 }
 
 impl GuardError {
-    pub(crate) fn config(why: String) -> GuardError {
-        GuardError::Config(ConfigError(why))
-    }
-
     pub(crate) fn system<E: Into<io::Error>>(what: &'static str) -> impl FnOnce(E) -> GuardError {
         move |error| GuardError::System { what, source: error.into() }
     }

@@ -8,7 +8,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::{Path, PathBuf};
 use std::{env, io, thread};
 
-use shared_registers::cluster::{Cluster, Paths};
+use shared_registers::cluster::{Cluster, ConfigError, Paths};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
@@ -82,11 +82,9 @@ pub fn run_server(
     let (host, mut guest) = (Launch::new(host, output()?), Launch::new(guest, output()?));
     let label = |sandbox| Sandbox { label: format!("guest {me}: "), ..sandbox };
     guest.sandbox = settings.sandbox(&paths, &cluster, me).map(label);
-    let wall = if guest.sandbox.is_some() { "in the sandbox" } else { "without a wall" };
-    if guest.sandbox.is_some() {
-        let advice = "give --no-sandbox to run this server without protection";
-        check_kernel().map_err(|why| GuardError::config(format!("{why}; {advice}")))?;
-    }
+    let checked = guest.sandbox.as_ref().map(|_| check_kernel().map(|()| "in the sandbox"));
+    let advice = |why| format!("{why}; give --no-sandbox to run this server without protection");
+    let wall = checked.unwrap_or(Ok("without a wall")).map_err(advice).map_err(ConfigError)?;
     let mut server = Server::new((&paths, &cluster, me), Some(host), guest, settings.rejuvenate)?;
     let mut is_ready = false;
     serve(&mut server, log, |(server, log), exits| {
@@ -95,7 +93,7 @@ pub fn run_server(
             let why = format!("its {} has ended; see the error above", exit.role);
             return Err(match exit.status.code() {
                 Some(1) => GuardError::system("start the server")(io::Error::other(why)),
-                _ => GuardError::config(format!("cannot start the server: {why}")),
+                _ => ConfigError(format!("cannot start the server: {why}")).into(),
             });
         }
         if !is_ready && server.has_started() {

@@ -6,7 +6,6 @@
 use std::ffi::OsString;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::str::FromStr;
 use std::{fmt, fs, io};
@@ -30,20 +29,17 @@ pub struct Launch {
     pub output: [OwnedFd; 2],
     /// The wall around a guest.
     pub sandbox: Option<Sandbox>,
-    /// The program that has the command `guarded`.
-    pub guard: PathBuf,
 }
 
 impl Launch {
-    /// Runs `command` through this program, without a sandbox.
+    /// Runs `command` without a sandbox.
     pub fn new(command: Vec<OsString>, output: [OwnedFd; 2]) -> Launch {
-        // This path names the running program, even if its file has been replaced.
-        let guard = "/proc/self/exe".into();
-        Launch { command, variables: Vec::new(), output, sandbox: None, guard }
+        Launch { command, variables: Vec::new(), output, sandbox: None }
     }
 
     pub(crate) fn command(&self, tie: Tie) -> Command {
-        let mut command = Command::new(&self.guard);
+        // This path names the running program, even if its file has been replaced.
+        let mut command = Command::new("/proc/self/exe");
         command.args(["guarded", "--guard", &std::process::id().to_string()]);
         // A user's program that calls `guard::run` may know no other tie.
         if !matches!(tie, Tie::Guest) {

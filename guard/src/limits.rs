@@ -12,11 +12,6 @@ pub(crate) const PAUSE: Duration = Duration::from_millis(250);
 pub(crate) const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// The restart delay is reset after a process has run this long.
 pub(crate) const SETTLED: Duration = Duration::from_secs(60);
-/// So many guests in a row may find their registers stale within [`STALE_SOON`], and are replaced
-/// without a delay. A recovery of the host makes two of them stale.
-pub(crate) const STALE_GUESTS: u32 = 8;
-/// See [`STALE_GUESTS`].
-pub(crate) const STALE_SOON: Duration = Duration::from_secs(1);
 /// The time between SIGTERM and SIGKILL for a guest.
 pub(crate) const GUEST_STOP: Duration = Duration::from_secs(5);
 /// The same for a host agent. It first syncs its files, and may have to write all its rings.

@@ -110,10 +110,8 @@ fn main() -> ExitCode {
     let ended = match mode {
         Ok(Mode::Guard(options)) => guard::run(&options, for_guest, &mut log),
         Ok(Mode::Server(options)) => run_server(&options, for_guest, &mut log),
-        Ok(_) => {
-            let _ = writeln!(io::stdout(), "{USAGE}");
-            Ok(())
-        }
+        // Standard output may be closed.
+        Ok(_) => writeln!(io::stdout(), "{USAGE}").or(Ok(())),
         Err(error) => Err(ConfigError(format!("{error}; {USAGE}")).into()),
     };
     match ended {

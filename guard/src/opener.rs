@@ -44,30 +44,24 @@ pub enum Request {
     Link(ServerId),
 }
 
+/// Requests other than links are numbered in this order. A guard may start the guest of a later
+/// release, so the numbers stay.
+const NUMBERED: [Request; 9] = {
+    use Request::*;
+    [Configuration, Keys, ReadFile, WriteFile, Disk, Listener, Doorbell, Memory, Tick]
+};
+/// A link's byte is this plus the server's id.
+const LINKS: u8 = 128;
+
 impl Request {
-    /// The byte on the control socket. A guard may start the guest of a later release, so the
-    /// numbers stay.
+    /// The byte on the control socket.
     pub fn to_byte(self) -> u8 {
-        match self {
-            Request::Configuration => 0,
-            Request::Keys => 1,
-            Request::ReadFile => 2,
-            Request::WriteFile => 3,
-            Request::Disk => 4,
-            Request::Listener => 5,
-            Request::Doorbell => 6,
-            Request::Memory => 7,
-            Request::Tick => 8,
-            Request::Link(to) => 128 | to.0 as u8,
-        }
+        (0..=u8::MAX).find(|byte| Request::from_byte(*byte) == Some(self)).unwrap_or(u8::MAX)
     }
 
     pub(crate) fn from_byte(byte: u8) -> Option<Request> {
-        use Request::*;
-        let link = Link(ServerId(u16::from(byte & 127)));
-        [Configuration, Keys, ReadFile, WriteFile, Disk, Listener, Doorbell, Memory, Tick, link]
-            .into_iter()
-            .find(|request| request.to_byte() == byte)
+        let link = byte.checked_sub(LINKS).map(|to| Request::Link(ServerId(to.into())));
+        link.or(NUMBERED.get(usize::from(byte)).copied())
     }
 }
 

@@ -9,10 +9,9 @@ use std::path::PathBuf;
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc::{self, F_UNLCK, F_WRLCK, flock};
-use shared_registers::cluster::{Paths, Wall};
+use shared_registers::cluster::{ConfigError, Paths, Wall};
 use shared_registers::ids::ServerId;
 
-use crate::error::GuardError;
 use crate::read_file::open_regular;
 
 const SANDBOX: &[u8] = b"sandbox\n";
@@ -29,7 +28,7 @@ pub(crate) struct Report(Option<File>);
 
 impl Report {
     /// Fails if another guard runs this server.
-    pub(crate) fn claim(paths: &Paths, id: ServerId) -> Result<Report, GuardError> {
+    pub(crate) fn claim(paths: &Paths, id: ServerId) -> Result<Report, ConfigError> {
         let open = || -> io::Result<File> {
             DirBuilder::new().recursive(true).mode(0o700).create(paths.run())?;
             let mut options = OpenOptions::new();
@@ -38,7 +37,7 @@ impl Report {
         };
         let Ok(file) = open() else { return Ok(Report(None)) };
         match fcntl(&file, FcntlArg::F_OFD_SETLK(&WHOLE_FILE)) {
-            Err(Errno::EAGAIN) => Err(GuardError::config(format!(
+            Err(Errno::EAGAIN) => Err(ConfigError(format!(
                 "server {id} of {} is running already; stop it first",
                 paths.dir().display()
             ))),

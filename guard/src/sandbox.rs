@@ -22,7 +22,7 @@ use std::os::unix::net::UnixStream;
 use std::str::FromStr;
 use std::time::Duration;
 
-use shared_registers::cluster::{Cluster, Paths};
+use shared_registers::cluster::{Cluster, ConfigError, Paths};
 use shared_registers::ids::ServerId;
 
 use crate::error::GuardError;
@@ -66,7 +66,7 @@ impl FromStr for Step {
 pub struct Sandbox {
     /// The cluster's folder.
     pub paths: Paths,
-    /// Its configuration.
+    /// Its configuration. Each start reads it again, as the guest does.
     pub cluster: Cluster,
     /// The server.
     pub me: ServerId,
@@ -82,32 +82,45 @@ pub struct Sandbox {
 
 /// What the guard holds of a sandboxed process. Dropping it copies the rest of the log.
 pub(crate) struct Walled {
+    sandbox: Sandbox,
     broker: Broker,
     /// The disk counts as filled from this length on.
     disk_full: u64,
 }
 
+impl Walled {
+    /// What the guest has done that no correct guest does.
+    pub(crate) fn offence(&self) -> Option<&'static str> {
+        let enlarged =
+            || self.sandbox.write_file_has_grown().then_some("it has enlarged its write file");
+        let filled =
+            || (self.sandbox.disk_bytes() >= self.disk_full).then_some("it has filled its disk");
+        self.broker.offence().or_else(enlarged).or_else(filled)
+    }
+}
+
 impl Sandbox {
     /// Starts the guest. If its preparation fails, the result is that process, which has ended.
     pub(crate) fn start(
-        &self,
+        mut self,
         launch: &Launch,
         tick: Option<Duration>,
         log: &mut Log<'_>,
     ) -> Result<(Process, Walled), GuardError> {
+        self.cluster = Cluster::load(&self.paths)?;
         let (mut process, control, output) = self.spawn(launch, "prepare", None)?;
-        let broker = Broker::start(self, launch, output, None)?;
+        let broker = Broker::start(&self, launch, output, None)?;
         let Some(state) = self.measure(launch, &mut process, control)? else {
-            return Ok((process, Walled { broker, disk_full: u64::MAX }));
+            return Ok((process, Walled { sandbox: self, broker, disk_full: u64::MAX }));
         };
         drop((process, broker));
         self.trim_write_file();
-        let limits = Limits::choose(self, state, &mut |line| log(Level::Warn, line));
+        let limits = Limits::choose(&self, state, &mut |line| log(Level::Warn, line));
         let disk_full = if self.disk_bytes() < limits.disk { limits.disk } else { u64::MAX };
         let (process, control, output) = self.spawn(launch, "serve", Some(limits))?;
         let grants = Grants { control, pid: process.pid(), limits, tick };
-        let broker = Broker::start(self, launch, output, Some(grants))?;
-        Ok((process, Walled { broker, disk_full }))
+        let broker = Broker::start(&self, launch, output, Some(grants))?;
+        Ok((process, Walled { sandbox: self, broker, disk_full }))
     }
 
     /// W1. Returns the process, its control socket and the pipe of its log.
@@ -142,10 +155,9 @@ impl Sandbox {
         control.set_read_timeout(Some(PREPARE_TIMEOUT)).map_err(GuardError::system("wait"))?;
         let (mut hello, mut size) = ([0], [0; 8]);
         if control.read_exact(&mut hello).is_err() || hello != [HELLO] {
-            return Err(GuardError::config(format!(
-                "{} did not start in the sandbox; let it call `program::launch_sandboxed`, or                  give --no-sandbox",
-                launch.command[0].display()
-            )));
+            let program = launch.command[0].display();
+            let advice = "a program of your own needs `launch_sandboxed` or --no-sandbox";
+            Err(ConfigError(format!("{program} did not start in the sandbox; {advice}")))?;
         }
         loop {
             let was_locked = lock::is_locked(process.pid());
@@ -178,13 +190,5 @@ impl Sandbox {
             // The host agent's next start does the same.
             let _ = file.and_then(|file| file.set_len(size));
         }
-    }
-
-    /// What a running guest has done that no correct guest does.
-    pub(crate) fn offence(&self, walled: &Walled) -> Option<&'static str> {
-        let filled = || self.disk_bytes() >= walled.disk_full;
-        (walled.broker.offence())
-            .or_else(|| self.write_file_has_grown().then_some("it has enlarged its write file"))
-            .or_else(|| filled().then_some("it has filled its disk"))
     }
 }

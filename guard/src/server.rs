@@ -120,7 +120,6 @@ impl Server {
     /// [`Self::exits`]. Returns the processes that were restarted.
     pub fn supervise(&mut self, log: &mut Log<'_>) -> Vec<Role> {
         if let Some(why) = self.replacement.reason(log) {
-            self.guest().forget_exits();
             self.replace(&why, log);
         }
         if let Some(why) = self.guest().stop_offender() {

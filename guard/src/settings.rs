@@ -3,10 +3,9 @@
 use std::fs;
 use std::time::Duration;
 
-use shared_registers::cluster::{Cluster, Paths, ServerSettings, Wall};
+use shared_registers::cluster::{Cluster, ConfigError, Paths, ServerSettings, Wall};
 use shared_registers::ids::ServerId;
 
-use crate::error::GuardError;
 use crate::sandbox::Sandbox;
 use crate::units;
 
@@ -26,7 +25,7 @@ pub struct Settings {
 
 impl Settings {
     /// Takes what is not set here from `DIR/server.toml`.
-    pub fn or_file(self, paths: &Paths) -> Result<Settings, GuardError> {
+    pub fn or_file(self, paths: &Paths) -> Result<Settings, ConfigError> {
         let file = ServerSettings::load(paths)?;
         // A size may be a plain number.
         let [memory, disk, rejuvenate] = [file.memory, file.disk, file.rejuvenate].map(|value| {
@@ -56,13 +55,13 @@ fn parse<T>(
     name: &str,
     text: Option<String>,
     read: fn(&str) -> Result<T, &'static str>,
-) -> Result<Option<T>, GuardError> {
+) -> Result<Option<T>, ConfigError> {
     let wrong = |why| format!("{}: `{name}` is wrong: {why}", paths.server_toml().display());
-    text.map(|text| read(&text).map_err(|why| GuardError::config(wrong(why)))).transpose()
+    text.map(|text| read(&text).map_err(|why| ConfigError(wrong(why)))).transpose()
 }
 
 /// The only server whose host key is in the folder.
-pub(crate) fn only_server(paths: &Paths, cluster: &Cluster) -> Result<ServerId, GuardError> {
+pub(crate) fn only_server(paths: &Paths, cluster: &Cluster) -> Result<ServerId, ConfigError> {
     let has_key = |id: &ServerId| fs::symlink_metadata(paths.host_keys(*id)).is_ok();
     let keys = paths.keys();
     match Vec::from_iter(ServerId::all(cluster.n()).filter(has_key))[..] {
@@ -70,5 +69,5 @@ pub(crate) fn only_server(paths: &Paths, cluster: &Cluster) -> Result<ServerId, 
         [] => Err(format!("{} has no host key that this user can see", keys.display())),
         _ => Err(format!("{} has the keys of several servers; give --id", keys.display())),
     }
-    .map_err(GuardError::config)
+    .map_err(ConfigError)
 }

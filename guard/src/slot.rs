@@ -10,7 +10,7 @@ use protocol::limits::TICK_VARIABLE;
 use crate::Log;
 use crate::error::GuardError;
 use crate::launch::{Launch, Tie};
-use crate::limits::{LONGEST_PAUSE, PAUSE, SETTLED, STALE_GUESTS, STALE_SOON};
+use crate::limits::{LONGEST_PAUSE, PAUSE, SETTLED};
 use crate::process::Process;
 use crate::sandbox::{STALE, Walled};
 
@@ -65,13 +65,11 @@ pub(crate) struct Slot {
     due: Option<Instant>,
     /// The next restart delay.
     pause: Duration,
-    /// How many guests in a row found their registers stale soon after their start.
-    stale: u32,
 }
 
 impl Slot {
     pub(crate) fn new(role: Role, launch: Launch, tick: Option<Duration>) -> Slot {
-        Slot { role, launch, tick, run: None, due: None, pause: PAUSE, stale: 0 }
+        Slot { role, launch, tick, run: None, due: None, pause: PAUSE }
     }
 
     pub(crate) fn process(&self) -> Option<&Process> {
@@ -86,7 +84,7 @@ impl Slot {
     /// calls this. If the start fails, the next one is due after a delay.
     pub(crate) fn start(&mut self, log: &mut Log<'_>) -> Result<(), GuardError> {
         self.kill();
-        let started = match (&self.launch.sandbox, self.role) {
+        let started = match (self.launch.sandbox.clone(), self.role) {
             (Some(sandbox), _) => (sandbox.start(&self.launch, self.tick, log))
                 .map(|(process, walled)| (process, Some(walled))),
             (None, role) => {
@@ -118,15 +116,10 @@ impl Slot {
         pause
     }
 
-    pub(crate) fn forget_exits(&mut self) {
-        self.pause = PAUSE;
-    }
-
     /// Kills a sandboxed guest that has done what no correct one does, and returns what that was.
     pub(crate) fn stop_offender(&mut self) -> Option<&'static str> {
         let run = self.run.as_ref()?;
-        let (offence, began) =
-            (self.launch.sandbox.as_ref()?.offence(run.walled.as_ref()?)?, run.began);
+        let (offence, began) = (run.walled.as_ref()?.offence()?, run.began);
         self.kill();
         self.delay(began.elapsed());
         Some(offence)
@@ -138,11 +131,9 @@ impl Slot {
         let run = self.run.as_mut()?;
         let (status, lived) = (run.process.ended()?, run.began.elapsed());
         let is_stale = run.walled.is_some() && status.code() == Some(STALE.into());
-        self.stale = if is_stale && lived < STALE_SOON { self.stale.saturating_add(1) } else { 0 };
         // This also kills the children that it has left.
         let pid = self.kill()?;
-        let at_once = is_stale && self.stale <= STALE_GUESTS;
-        let pause = if at_once { Duration::ZERO } else { self.delay(lived) };
+        let pause = if is_stale { Duration::ZERO } else { self.delay(lived) };
         Some(Exit { role: self.role, pid, status, lived, pause })
     }
 }

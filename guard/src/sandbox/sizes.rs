@@ -30,7 +30,8 @@ impl Limits {
             if set.is_some_and(|set| set < needed) {
                 let (me, mib) = (sandbox.me, needed >> 20);
                 warn(&format!(
-                    "`{name}` is too low for the stored state, so guest {me} gets {mib} MiB; raise                      it in server.toml or on the command line"
+                    "`{name}` is too low for the stored state, so guest {me} gets {mib} MiB; raise \
+                     it in server.toml or on the command line"
                 ));
             }
             set.unwrap_or(machine / 2 / sandbox.servers).max(needed)
