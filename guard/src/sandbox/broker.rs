@@ -207,7 +207,7 @@ impl Desk {
         };
         let words: [_; ANSWER_WORDS] = [errno as u64, opened.size, opened.inode.0, opened.inode.1];
         let (bytes, fd) = (words.map(u64::to_le_bytes), opened.fd.as_ref().map(AsRawFd::as_raw_fd));
-        let rights = fd.is_some().then(|| ControlMessage::ScmRights(fd.as_slice()));
+        let rights = fd.and(Some(ControlMessage::ScmRights(fd.as_slice())));
         let (to, bytes) = (self.grants.control.as_raw_fd(), [IoSlice::new(bytes.as_flattened())]);
         match sendmsg::<()>(to, &bytes, rights.as_slice(), MsgFlags::MSG_NOSIGNAL, None) {
             Ok(_) => Ok(()),

@@ -107,8 +107,10 @@ impl Writer {
 
     /// Gives the thread its store.
     pub(super) fn assign(&mut self, job: Job) {
-        // A thread that has died shows in `is_alive`.
-        let _ = self.job.take().map(|to| to.send(job));
+        if let Some(thread) = self.job.take() {
+            // A thread that has died shows in `is_alive`.
+            let _ = thread.send(job);
+        }
     }
 
     pub(super) fn is_alive(&self) -> bool {
