@@ -57,7 +57,12 @@ fn is_server_process(command: &Command) -> bool {
     use Command::{Cluster, Guard, Guarded, GuestReplica, HostAgent, Server};
     matches!(
         command,
-        Cluster(ClusterCommand::Up(_)) | Server(ServerCommand::Run(_)) | HostAgent(_) | GuestReplica(_) | Guard(_) | Guarded(_)
+        Cluster(ClusterCommand::Up(_))
+            | Server(ServerCommand::Run(_))
+            | HostAgent(_)
+            | GuestReplica(_)
+            | Guard(_)
+            | Guarded(_)
     )
 }
 

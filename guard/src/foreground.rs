@@ -112,7 +112,7 @@ fn share(output: impl AsFd) -> Result<OwnedFd, GuardError> {
     output.as_fd().try_clone_to_owned().map_err(GuardError::system("share the output"))
 }
 
-/// Starts the server, and stops it after a signal or an error. `check` sees the exits of each round.
+/// Starts the server, and stops it after a signal or an error. `check` sees all exits.
 fn serve(
     server: &mut Server,
     log: &mut Log<'_>,

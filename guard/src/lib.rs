@@ -71,7 +71,7 @@ pub enum Level {
 /// Receives log lines.
 pub type Log<'a> = dyn FnMut(Level, &str) + 'a;
 
-/// A log line with its time. The labels are those of `difato guard`, because scripts may match them.
+/// A log line with its time. The labels are those of `difato guard`. Scripts may match them.
 pub fn log_line(level: Level, text: &str) -> String {
     let now = humantime::format_rfc3339_micros(SystemTime::now());
     format!("{now}  {} {text}", if level == Level::Warn { "WARN" } else { "INFO" })

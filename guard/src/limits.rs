@@ -12,6 +12,9 @@ pub(crate) const PAUSE: Duration = Duration::from_millis(250);
 pub(crate) const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// The restart delay is reset after a process has run this long.
 pub(crate) const SETTLED: Duration = Duration::from_secs(60);
+/// A guest that asks to be replaced is spared a delay up to this. A recovery of its host makes two
+/// guests in a row ask.
+pub(crate) const EXCUSED_PAUSE: Duration = Duration::from_secs(2);
 /// The time between SIGTERM and SIGKILL for a guest.
 pub(crate) const GUEST_STOP: Duration = Duration::from_secs(5);
 /// The same for a host agent. It first syncs its files, and may have to write all its rings.
@@ -25,15 +28,21 @@ pub(crate) const REQUESTS_PER_SECOND: usize = 2_000;
 pub(crate) const LOG_BYTES_PER_SECOND: usize = 1 << 20;
 /// A guest is replaced if it reaches one of these rates in so many seconds in a row.
 pub(crate) const FLOOD_SECONDS: u32 = 5;
+/// Of a guest's log, so many bytes are kept at once. A line counts as at least [`SHORTEST_LINE`].
+pub(crate) const LOG_BURST_BYTES: usize = 256 << 10;
+/// So many more are kept in each second. The rest would fill a disk, or silence the host's journal.
+pub(crate) const LOG_BYTES_KEPT: usize = 4 << 10;
+/// See [`LOG_BURST_BYTES`].
+pub(crate) const SHORTEST_LINE: usize = 64;
 /// A longer line of a guest's log is split.
 pub(crate) const LINE_BYTES: usize = 4 << 10;
 /// The descriptors of a sandboxed guest: more than twice its connections.
 pub(crate) const OPEN_FILES: u64 = 16 << 10;
 
 /// A guest's address space without any state: program, stacks, the allocator's arenas, buffers.
-pub(crate) const BASE_MEMORY: u64 = 256 << 20;
+pub const BASE_MEMORY: u64 = 256 << 20;
 /// A disk without any snapshot: its two indexes, and room for the manifests.
-pub(crate) const BASE_DISK: u64 = 64 << 20;
+pub const BASE_DISK: u64 = 64 << 20;
 /// A guest needs this multiple of its state: in memory for the application's own form and the
 /// snapshots, and on disk for the stable snapshot and those that follow it.
-pub(crate) const STATE_FACTOR: u64 = 4;
+pub const STATE_FACTOR: u64 = 4;

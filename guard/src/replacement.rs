@@ -1,5 +1,5 @@
-//! Decides when a guest is replaced by a clean one: in its turn, and when it is convicted. The clock
-//! and the read file go in.
+//! Decides when a guest is replaced by a clean one: in its turn, and when it is convicted. The
+//! clock and the read file go in.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -68,11 +68,12 @@ impl Replacement {
         let since = Instant::now().checked_sub(turns.since_all_are_back(wall()));
         let away = self.watch.away(since);
         // At most f guests may be away, including this one.
-        if turns.due(wall()) && away.count() < self.f {
+        if turns.due(wall()) && away.len() < self.f {
             turns.mark_taken(wall());
             return true;
         }
         if turns.missed(wall()) {
+            let away = Vec::from_iter(away.iter().map(|id| format!("guest {id}"))).join(", ");
             let line =
                 format!("guest {} was not replaced in its turn: {away} may be down", self.me);
             log(Level::Warn, &line);

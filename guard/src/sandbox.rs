@@ -6,7 +6,7 @@
 //!
 //! | module | runs in | job |
 //! |---|---|---|
-//! | `filter`, `lock` | the guest, before it reads any input | shuts the guest in |
+//! | `filter`, `lock` | the guest, before it serves | shuts the guest in |
 //! | `broker` | the guard | answers the guest's requests, and copies its log |
 //! | `sizes` | the guard | chooses the limits on memory and disk |
 
@@ -35,8 +35,8 @@ use broker::{Broker, Grants};
 pub use lock::{check_kernel, drop_rights, lock};
 use sizes::Limits;
 
-/// The exit code of a guest whose registers are stale (W5). It is replaced at once.
-pub const STALE: u8 = 75;
+/// The exit code of a guest whose registers are stale, or whose limits are too low (W5).
+pub const REPLACE_ME: u8 = 75;
 /// The first byte of a program that prepares. The size of the state follows as a `u64`.
 pub const HELLO: u8 = 1;
 

@@ -100,12 +100,12 @@ impl Server {
         self.before.is_none()
     }
 
-    /// The processes that have exited since the last call. A guest that has found its registers
-    /// stale is not among them, but is replaced (W5).
+    /// The processes that have exited since the last call. A guest that asks to be replaced is
+    /// not among them, and is replaced at once (W5).
     pub fn exits(&mut self, log: &mut Log<'_>) -> Vec<Exit> {
         let mut exits = Vec::from_iter(self.slots.iter_mut().filter_map(Slot::take_exit));
         if exits.pop_if(|exit| exit.pause.is_zero()).is_some() {
-            self.replace("its host has recovered or has new files", log);
+            self.replace("it has asked for that; see its log", log);
         }
         exits
     }

@@ -10,9 +10,9 @@ use protocol::limits::TICK_VARIABLE;
 use crate::Log;
 use crate::error::GuardError;
 use crate::launch::{Launch, Tie};
-use crate::limits::{LONGEST_PAUSE, PAUSE, SETTLED};
+use crate::limits::{EXCUSED_PAUSE, LONGEST_PAUSE, PAUSE, SETTLED};
 use crate::process::Process;
-use crate::sandbox::{STALE, Walled};
+use crate::sandbox::{REPLACE_ME, Walled};
 
 /// Which process of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,15 +125,16 @@ impl Slot {
         Some(offence)
     }
 
-    /// Returns how the process has exited, if it has. After a sandboxed guest has found its
-    /// registers stale, the exit's pause is zero.
+    /// Returns how the process has exited, if it has. The exit's pause is zero for a sandboxed
+    /// guest that asks to be replaced, unless that happens too often.
     pub(crate) fn take_exit(&mut self) -> Option<Exit> {
         let run = self.run.as_mut()?;
         let (status, lived) = (run.process.ended()?, run.began.elapsed());
-        let is_stale = run.walled.is_some() && status.code() == Some(STALE.into());
+        let asks = run.walled.is_some() && status.code() == Some(REPLACE_ME.into());
         // This also kills the children that it has left.
         let pid = self.kill()?;
-        let pause = if is_stale { Duration::ZERO } else { self.delay(lived) };
+        let pause = Some(self.delay(lived)).filter(|pause| !asks || *pause > EXCUSED_PAUSE);
+        let pause = pause.unwrap_or_default();
         Some(Exit { role: self.role, pid, status, lived, pause })
     }
 }

@@ -2,7 +2,6 @@
 //! convicted. Only hosts write the file, so it reliably shows what each guest wrote.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -47,24 +46,6 @@ impl Convictions {
             self.terms.pop_first();
         }
         convicted
-    }
-}
-
-/// The servers whose guests are not known to be active.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Away(Vec<ServerId>);
-
-impl Away {
-    /// The number of these servers.
-    pub(crate) fn count(&self) -> usize {
-        self.0.len()
-    }
-}
-
-impl fmt::Display for Away {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names: Vec<_> = self.0.iter().map(|server| format!("guest {server}")).collect();
-        f.write_str(&names.join(", "))
     }
 }
 
@@ -185,7 +166,7 @@ impl Watch {
     /// The other servers whose guests are not known to be active: they have not written after
     /// `since`, they were left behind, or their host is disconnected. Retired servers (R6) do not
     /// count.
-    pub(crate) fn away(&self, since: Option<Instant>) -> Away {
+    pub(crate) fn away(&self, since: Option<Instant>) -> Vec<ServerId> {
         let active = |server: ServerId| {
             let wrote = self.wrote(server).filter(|at| since.is_some_and(|since| *at >= since));
             wrote.is_some_and(|at| !self.left_behind(at)) && !self.is_cut_off(server)
@@ -193,7 +174,7 @@ impl Watch {
         let away = |server: &ServerId| {
             *server != self.geometry.server && !active(*server) && !self.is_retired(*server)
         };
-        Away(ServerId::all(self.geometry.n).filter(away).collect())
+        ServerId::all(self.geometry.n).filter(away).collect()
     }
 
     /// Whether `f + 1` guests wrote long after `at`, the time of some guest's last record. That
@@ -290,7 +271,7 @@ mod tests {
         let later = |times| Instant::now() + SAME_FILE * times;
         watch.refresh(later(1));
         assert_eq!((watch.convicted(), watch.convicted()), (Some(Term(1)), None));
-        assert_eq!(watch.away(Some(Instant::now())).count(), 2, "when is not known");
+        assert_eq!(watch.away(Some(Instant::now())).len(), 2, "when is not known");
         // A host that has lost its file gets all of it again.
         std::fs::rename(&path, folder.path().join("old")).unwrap();
         let mut host = None;
@@ -311,12 +292,12 @@ mod tests {
         let mut watch = Watch::new(geometry(), 1, PathBuf::from("/nonexistent"));
         let now = Instant::now();
         let lately = now.checked_sub(SAME_FILE);
-        assert_eq!(watch.away(lately).count(), 2, "nobody has written");
+        assert_eq!(watch.away(lately).len(), 2, "nobody has written");
         watch.wrote = vec![Some(now), None, Some(now)];
-        assert_eq!(watch.away(lately), Away(vec![]), "the guarded one does not count");
-        assert_eq!(watch.away(Some(now + SAME_FILE)).to_string(), "guest 0, guest 2");
+        assert_eq!(watch.away(lately), [], "the guarded one does not count");
+        assert_eq!(watch.away(Some(now + SAME_FILE)), [ServerId(0), ServerId(2)]);
         watch.wrote[2] = None;
-        assert_eq!(watch.away(lately), Away(vec![ServerId(2)]));
+        assert_eq!(watch.away(lately), [ServerId(2)]);
     }
 
     #[test]
@@ -326,7 +307,7 @@ mod tests {
         let (since, later) = (Some(then), then + LEFT_BEHIND + SAME_FILE);
         let mut away = |wrote: [Instant; 3]| {
             watch.wrote = wrote.map(Some).to_vec();
-            watch.away(since).0
+            watch.away(since)
         };
         assert_eq!(away([then; 3]), [], "nobody writes between two ticks");
         assert_eq!(away([then, later, later]), [ServerId(0)]);
@@ -351,7 +332,7 @@ mod tests {
             host.hint(ServerId(0), state, Micros(0));
             host.hint(ServerId(2), LinkState::Up, Micros(0));
             watch.refresh(now);
-            watch.away(Some(now)).0
+            watch.away(Some(now))
         };
         assert_eq!(away(LinkState::Never), [ServerId(0)]);
         assert_eq!(away(LinkState::Up), []);

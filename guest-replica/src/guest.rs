@@ -63,6 +63,8 @@ enum End {
     Stale,
     /// A register file was truncated, or its disk is full or broken.
     FileFailed,
+    /// The state needs higher limits than this sandbox has.
+    Outgrown,
 }
 
 /// What one run of the event loop needs, and a locked process cannot make (W2).
@@ -128,6 +130,13 @@ fn starts_over(setup: &Setup, end: End, stop: impl AsFd) -> Result<bool, GuestEr
             tracing::warn!("register files were replaced or recovered; rereading all streams");
             Ok(true)
         }
+        End::Outgrown => {
+            tracing::warn!(
+                "the state outgrows this guest's `memory` or `disk`; its next one gets more. To \
+                 avoid this, raise them in server.toml"
+            );
+            Ok(true)
+        }
         End::FileFailed => {
             tracing::error!(
                 "a register file in {} was cut short, or its disk is full or broken; this guest \
@@ -187,6 +196,7 @@ fn run_once(
         transfer: None,
         out: Vec::new(),
         status: None,
+        is_outgrown: false,
         poll,
     };
     tracing::info!("guest {} is listening on the payload network", setup.me);
@@ -230,6 +240,7 @@ struct Guest<'a> {
     out: Vec<Action>,
     /// The status reply, cached for this turn.
     status: Option<ToClient>,
+    is_outgrown: bool,
 }
 
 impl Guest<'_> {
@@ -240,6 +251,13 @@ impl Guest<'_> {
                 return Ok(if self.registers.faulted() { End::FileFailed } else { End::Stale });
             }
             let more = self.turn(&ready)?;
+            if self.is_outgrown {
+                if let Some(manifest) = self.core.fetched_manifest() {
+                    let left = self.store.leave_manifest(manifest);
+                    left.map_err(GuestError::system("store a snapshot's manifest"))?;
+                }
+                return Ok(End::Outgrown);
+            }
             ready.clear();
             let more = more || self.spin(&mut ready)?;
             let nap = if more { Micros(0) } else { self.prepare_sleep() };
@@ -417,6 +435,8 @@ impl Guest<'_> {
         let due = now >= self.hints_at;
         if due {
             self.log_transfer(now);
+            let fetched = self.core.transfer().map_or(0, |(progress, _)| progress.bytes.1);
+            self.is_outgrown = self.observed.wall.is_outgrown(now, &self.store, fetched);
             self.registers.drain_bell(now, &mut self.counters);
         }
         if rung || due {

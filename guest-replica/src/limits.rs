@@ -135,6 +135,14 @@ pub(crate) const RING_READS: usize = 4;
 pub(crate) const GUARD_PATIENCE_MS: u8 = 100;
 /// A sandboxed guest exits if a snapshot has not fitted on its disk in so many tries. Until then, a
 /// stable checkpoint may free space.
-pub(crate) const DISK_TOO_SMALL_TRIES: u64 = 10;
+pub(crate) const DISK_TOO_SMALL_TRIES: u64 = 3;
+/// A sandboxed guest asks for higher limits when it uses this much of one. `difato status` warns
+/// before that.
+pub(crate) const OUTGROWN_PERCENT: u64 = 85;
+/// All guests get there together, so they ask in turn. A turn lasts this long, and a microsecond
+/// more for each [`BYTES_LOADED_PER_US`] of the state.
+pub(crate) const OUTGROWN_TURN: Micros = Micros::from_ms(2_000);
+/// A slow guest loads its state at this rate.
+pub(crate) const BYTES_LOADED_PER_US: u64 = 50;
 /// How often a sandboxed guest reads its use of memory.
 pub(crate) const MEMORY_LOOK_EVERY: Micros = Micros::from_ms(1_000);

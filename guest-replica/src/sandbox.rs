@@ -1,7 +1,7 @@
 //! Runs a guest in the sandbox (W2, W5, W7). The guard gives the [`Step`], and a control socket.
 //!
 //! Whatever needs a forbidden system call is done before the lock. Whatever another party may have
-//! written is read after it.
+//! written is read after it, except for snapshots that a guest without a wall has left.
 
 mod state;
 
@@ -11,7 +11,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 
 use guard::opener::Request;
 pub use guard::sandbox::Step;
-use guard::sandbox::{HELLO, STALE, drop_rights, lock};
+use guard::sandbox::{HELLO, REPLACE_ME, drop_rights, lock};
 use protocol::application::Application;
 use shared_registers::words::explain_bus_errors;
 
@@ -67,7 +67,7 @@ fn run_step(options: &Options, step: Step, own: Option<Factory>) -> Result<(), G
     lock().map_err(GuestError::system("lock this process into the sandbox"))?;
     let setup = Setup::from_guard(options, control)?;
     if guest::run_locked(&setup, application(&setup)?, stop, resources)? {
-        std::process::exit(STALE.into());
+        std::process::exit(REPLACE_ME.into());
     }
     Ok(())
 }
@@ -81,7 +81,9 @@ fn prepare(setup: &Setup, mut application: Factory) -> Result<u64, GuestError> {
     // The locked guest cannot write the owner's name. As in `Store::set_owner`, a built-in
     // application may be running on another's requests by mistake.
     let has_written = read_file.as_ref().is_some_and(|(_, file)| state::has_written(setup, file));
-    if (has_snapshots || !has_written || !built_in::is_built_in(&name))
+    // Nor has `owner::check` tried the snapshots on a disk.
+    let is_empty = setup.paths.snapshot_disk(setup.me).metadata().map_or(true, |it| it.len() == 0);
+    if (has_snapshots || is_empty && (!has_written || !built_in::is_built_in(&name)))
         && let Err(error) = owner::record(setup, &name)
     {
         tracing::warn!("cannot note the application in {}: {error}", setup.folder().display());
@@ -99,10 +101,11 @@ fn prepare(setup: &Setup, mut application: Factory) -> Result<u64, GuestError> {
         path: setup.paths.snapshot_disk(setup.me),
         source,
     })?;
+    let known = state::KnownSize::open(setup);
     explain_bus_errors().map_err(GuestError::system("handle SIGBUS"))?;
     drop_rights().map_err(GuestError::system("give up this process's rights"))?;
     lock().map_err(GuestError::system("lock this process into the sandbox"))?;
-    Ok(read_file.and_then(|read_file| state::size(setup, disk, read_file)).unwrap_or(0))
+    Ok(known.update(read_file.and_then(|read_file| state::size(setup, disk, read_file))))
 }
 
 /// Creates the disk if it is missing. The guest can sync only the file's content.

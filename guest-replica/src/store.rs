@@ -88,6 +88,8 @@ pub(crate) struct Store {
     writer: Writer,
     /// The guard gives the next guest a larger disk if the state needs one.
     can_outgrow: bool,
+    /// The size of the newest snapshot that was queued.
+    newest_bytes: u64,
 }
 
 impl Store {
@@ -132,12 +134,24 @@ impl Store {
         let snapshots = Snapshots::open(timed, owner, n)
             .map_err(|source| GuestError::Store { path: path.to_owned(), source })?;
         writer.assign((snapshots, path.to_owned(), files.remedy()));
-        Ok(Store { path: path.to_owned(), files, n, writer, can_outgrow: false })
+        Ok(Store { path: path.to_owned(), files, n, writer, can_outgrow: false, newest_bytes: 0 })
     }
 
     /// The bytes in use and the size, if the store has a fixed one.
     pub(crate) fn usage(&self) -> Option<(u64, u64)> {
         self.files.usage()
+    }
+
+    pub(crate) fn newest_bytes(&self) -> u64 {
+        self.newest_bytes
+    }
+
+    /// Closes the store, and leaves a manifest in it. That shows the next guest's limits how large
+    /// the state is.
+    pub(crate) fn leave_manifest(self, manifest: &[u8]) -> io::Result<()> {
+        let Store { files, n, writer, .. } = self;
+        drop(writer);
+        Snapshots::open(files, None, n)?.put_manifest(manifest, n)
     }
 
     /// Becomes readable when a snapshot has been stored.
@@ -151,7 +165,8 @@ impl Store {
     }
 
     /// Queues a snapshot for writing, in place of any snapshot that is still queued.
-    pub(crate) fn put(&self, snapshot: Arc<Snapshot>) {
+    pub(crate) fn put(&mut self, snapshot: Arc<Snapshot>) {
+        self.newest_bytes = snapshot.bytes();
         self.writer.shared.wanted().snapshot = Some(snapshot);
         self.writer.shared.work_ready.notify_one();
     }

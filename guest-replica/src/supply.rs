@@ -80,7 +80,8 @@ impl Control {
         (&self.socket).write_all(bytes)
     }
 
-    /// A guest that serves goes on while its guard is suspended. It then gets no connections.
+    /// A guest that serves goes on while its guard is suspended. It then gets no connections. It
+    /// waits for files, which it needs only after its guard has started a host agent.
     fn ask(&self, request: Request) -> io::Result<Opened> {
         let can_fail = matches!(request, Request::Link(_) | Request::Doorbell);
         let patience = |ms: u8| if can_fail { ms.into() } else { PollTimeout::NONE };

@@ -308,6 +308,14 @@ impl<'a> Guest<'a> {
         }
     }
 
+    /// The manifest of the snapshot that is being fetched, once it is there.
+    pub fn fetched_manifest(&self) -> Option<&[u8]> {
+        match &self.core {
+            Core::CatchingUp(catch_up) => catch_up.manifest(),
+            Core::Replica { .. } => None,
+        }
+    }
+
     /// See [`Application::order_is_public`].
     pub fn order_is_public(&self) -> bool {
         self.order_is_public

@@ -313,6 +313,11 @@ impl Fetch {
         std::mem::take(&mut self.gone)
     }
 
+    /// The manifest's bytes, once it is there.
+    pub fn manifest(&self) -> Option<&[u8]> {
+        self.manifest.as_ref().map(|(bytes, _)| &bytes[..])
+    }
+
     /// Whether the manifest is there.
     pub fn has_manifest(&self) -> bool {
         self.manifest.is_some()

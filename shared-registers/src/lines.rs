@@ -34,6 +34,11 @@ impl Lines {
         }
     }
 
+    /// Counts a line that the caller has dropped.
+    pub fn skip(&mut self) {
+        self.lost += 1;
+    }
+
     /// Writes a line if there is room now. Truncates it to what a pipe writes atomically.
     pub fn write(&mut self, line: &str) {
         let mut text = match self.lost {

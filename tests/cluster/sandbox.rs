@@ -99,7 +99,7 @@ fn w4_a_guest_that_oversteps_harms_only_itself_and_is_replaced() {
         traffic.await_more(5);
         await_status(&folder, 2, |said| counter(said, "disk_limit_bytes") == 1 << 30);
         let log = stop(server);
-        assert!(log.len() < 8 << 20 && !log.contains("got Some"), "{deed}: {}", log.len());
+        assert!(log.len() < 1 << 20 && !log.contains("got Some"), "{deed}: {}", log.len());
     }
     let geometry = folder.description().geometry(ServerId(2));
     let write_file = fs::metadata(folder.paths().write_file(ServerId(2))).unwrap();
@@ -158,35 +158,81 @@ fn w5_a_guest_is_replaced_when_its_host_has_recovered() {
     let host = Pid::from_raw(child(&servers[1], "host-agent"));
     fs::remove_dir_all(folder.paths().registers(ServerId(1))).unwrap();
     kill(host, Signal::SIGKILL).unwrap();
-    await_line(&mut servers[1], "a clean one: its host has recovered or has new files");
+    await_line(&mut servers[1], "a clean one: it has asked for that");
     let last = caller.invoke("after").order;
     await_status(&folder, 1, |said| said.delivered >= last);
     assert!(!servers[1].stderr().contains("guest 1 ended by itself"), "{}", servers[1].stderr());
 }
 
 #[test]
-fn w1_limits_grow_with_the_state_and_never_stop_a_cluster() {
+fn w5_limits_grow_with_the_state() {
     let _permit = Permit::wait();
     let folder = with_small_rings().init();
     let flags = ["--memory", "1MiB", "--disk", "1MiB"];
     let mut servers = start_all(&folder, &flags);
     await_line(&mut servers[0], "`disk` is too low for the stored state");
-    let limits = |id| {
-        let said = await_status(&folder, id, |_| true);
-        ["memory_limit_bytes", "disk_limit_bytes"].map(|name| counter(&said, name))
-    };
-    let first = limits(0);
-    // More than the first disk holds. All guests run into their limit together.
+    let figure = |id, name| counter(&await_status(&folder, id, |_| true), name);
+    let first = ["memory_limit_bytes", "disk_limit_bytes"].map(|name| figure(0, name));
+    let (caller, mut state) = (Caller::new(&folder, 0), 0);
+    // The guests ask in turn, before any disk is full.
+    while figure(2, "disk_bytes") < first[1] / 100 * 86 && figure(2, "disk_limit_bytes") == first[1]
+    {
+        state += 60_000 * caller.invoke_many((0..16).map(|i| vec![i; 60_000])).len() as u64;
+    }
+    for id in 0..3 {
+        let said = await_status(&folder, id, |it| counter(it, "disk_limit_bytes") > first[1]);
+        assert!(counter(&said, "memory_limit_bytes") > first[0] + 3 * state);
+        assert!(!servers[usize::from(id)].stderr().contains("cannot store"));
+    }
+
+    // A guest that has lost its disk, and then a server that has lost all.
+    let [zero, _one, mut two] = servers;
+    let paths = folder.paths();
+    for is_new in [false, true] {
+        stop(two);
+        fs::remove_file(paths.snapshot_disk(ServerId(2))).unwrap();
+        if is_new {
+            fs::remove_dir_all(paths.snapshots(ServerId(2))).unwrap();
+        }
+        two = command(&folder, 2, &flags).spawn();
+        let last = caller.invoke("more").order;
+        await_status(&folder, 2, |it| {
+            it.delivered >= last && counter(it, "disk_limit_bytes") > 3 * state
+        });
+        assert_eq!(two.stderr().contains("the state outgrows"), is_new, "{}", two.stderr());
+    }
+    assert!(!stop(zero).contains("ended by itself"));
+}
+
+#[test]
+fn w5_a_state_that_grows_faster_than_the_turns_only_pauses_the_cluster() {
+    let _permit = Permit::wait();
+    let folder = with_small_rings().init();
+    let _servers = start_all(&folder, &["--disk", "1MiB"]);
+    let limit = counter(&await_status(&folder, 0, |_| true), "disk_limit_bytes");
     let mut traffic = Traffic::start_large(&folder, 0, 8, 60_000);
-    traffic.await_more(first[1] as usize / 60_000);
+    traffic.await_more(limit as usize / 60_000);
     let answers = traffic.finish();
+    println!("longest pause: {:?}", answers.longest_gap());
     answers.assert_delivered_in(&one_order(&folder, answers.last()));
-    assert!(servers.iter().any(|it| it.stderr().contains("the state has outgrown its limit")));
-    _ = servers.map(stop);
-    let _servers = start_all(&folder, &flags);
-    let state = answers.last() * 60_000;
-    let later = limits(0);
-    assert!(later[0] > first[0] + 3 * state && later[1] > 3 * state, "{first:?} {later:?}");
+}
+
+#[test]
+fn w7_another_application_does_not_take_the_name_of_a_disk() {
+    let _permit = Permit::wait();
+    let folder = with_small_rings().init();
+    let servers = start_all(&folder, &[]);
+    Caller::new(&folder, 0).invoke_many((0..100).map(|i| vec![i; 30_000]));
+    await_status(&folder, 0, |said| counter(said, "snapshots_stored") > 0);
+    let [zero, _one, _two] = servers;
+    stop(zero);
+    let (owner, other) =
+        (folder.paths().snapshots(ServerId(0)).join("application"), example("counter"));
+    let refused = command(&folder, 0, &["--guest", path(&other)]).run();
+    assert!(refused.stderr.contains("belongs to the application `echo-sized`"), "{refused}");
+    fs::remove_file(&owner).unwrap();
+    await_line(&mut command(&folder, 0, &["--guest", path(&other)]).spawn(), "cannot restore");
+    assert!(!owner.exists());
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Tests `difato cluster up`. It runs all processes in the foreground, restarts those that die, stops
-//! on Ctrl-C, and resumes from the stored state.
+//! Tests `difato cluster up`. It runs all processes in the foreground, restarts those that die,
+//! stops on Ctrl-C, and resumes from the stored state.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;

@@ -21,7 +21,10 @@ use super::lock::is_locked;
 use super::{Limits, Sandbox};
 use crate::error::GuardError;
 use crate::launch::Launch;
-use crate::limits::{FLOOD_SECONDS, LINE_BYTES, LOG_BYTES_PER_SECOND, REQUESTS_PER_SECOND};
+use crate::limits::{
+    FLOOD_SECONDS, LINE_BYTES, LOG_BURST_BYTES, LOG_BYTES_KEPT, LOG_BYTES_PER_SECOND,
+    REQUESTS_PER_SECOND, SHORTEST_LINE,
+};
 use crate::log_line;
 use crate::opener::{Opened, Opener, Request};
 
@@ -53,7 +56,8 @@ impl Broker {
     ) -> Result<Broker, GuardError> {
         let start = || -> io::Result<Broker> {
             let (lines, label) = (Lines::new(&launch.output[1])?, sandbox.label.clone());
-            let log = GuestLog { pipe, lines, label, unfinished: Vec::new() };
+            let log =
+                GuestLog { pipe, lines, label, unfinished: Vec::new(), room: LOG_BURST_BYTES };
             let desk = grants.map(|grants| Desk::new(sandbox, launch, grants)).transpose()?;
             let ((stopped, stop), offence) = (io::pipe()?, Arc::new(OnceLock::new()));
             let found = Arc::clone(&offence);
@@ -94,6 +98,7 @@ fn serve(
                 let _ = offence.set("it floods its guard");
             }
             (requests, bytes, second_ends) = (0, 0, Instant::now() + Duration::from_secs(1));
+            log.room = LOG_BURST_BYTES.min(log.room + LOG_BYTES_KEPT);
             continue;
         }
         let control = desk.as_ref().filter(|_| !spent[0]).map(|desk| desk.grants.control.as_fd());
@@ -131,10 +136,12 @@ struct GuestLog {
     lines: Lines,
     label: String,
     unfinished: Vec<u8>,
+    /// How many bytes may be written now.
+    room: usize,
 }
 
 impl GuestLog {
-    /// Returns how many bytes it has read. A line counts as at least 64, to bound their number.
+    /// Returns how many bytes it has read. Short lines count for more, to bound their number.
     fn copy(&mut self) -> usize {
         let mut bytes = [0; LINE_BYTES];
         let count = self.pipe.read(&mut bytes).unwrap_or(0);
@@ -146,7 +153,7 @@ impl GuestLog {
                 lines += 1;
             }
         }
-        count.max(64 * lines)
+        count.max(SHORTEST_LINE * lines)
     }
 
     fn finish_line(&mut self) {
@@ -157,7 +164,13 @@ impl GuestLog {
                 _ => line.extend(c.escape_debug()),
             }
         }
-        self.lines.write(&line);
+        match self.room.checked_sub(line.len().max(SHORTEST_LINE)) {
+            Some(left) => {
+                self.room = left;
+                self.lines.write(&line);
+            }
+            None => self.lines.skip(),
+        }
         self.unfinished.clear();
     }
 

@@ -25,8 +25,8 @@ impl Limits {
     pub(super) fn choose(sandbox: &Sandbox, state: u64, warn: &mut dyn FnMut(&str)) -> Limits {
         // The requests after the stable snapshot fit into a ring.
         let state = state.saturating_add(sandbox.cluster.limits.ring_bytes);
-        let mut limit = |name: &str, set: Option<u64>, machine: u64, base: u64| {
-            let needed = state.saturating_mul(STATE_FACTOR).saturating_add(base);
+        let mut limit = |name: &str, set: Option<u64>, machine: u64, base: u64, least| {
+            let needed = state.saturating_mul(STATE_FACTOR).saturating_add(base).max(least);
             if set.is_some_and(|set| set < needed) {
                 let (me, mib) = (sandbox.me, needed >> 20);
                 warn(&format!(
@@ -36,10 +36,10 @@ impl Limits {
             }
             set.unwrap_or(machine / 2 / sandbox.servers).max(needed)
         };
-        let memory = limit("memory", sandbox.memory, machine_memory(), BASE_MEMORY);
-        let disk = limit("disk", sandbox.disk, room_for_disk(sandbox), BASE_DISK);
+        let memory = limit("memory", sandbox.memory, machine_memory(), BASE_MEMORY, 0);
         // A shorter disk would lose the blocks at its end.
-        Limits { memory, disk: disk.max(sandbox.disk_bytes()) }
+        let (room, length) = (room_for_disk(sandbox), sandbox.disk_bytes());
+        Limits { memory, disk: limit("disk", sandbox.disk, room, BASE_DISK, length) }
     }
 }
 

@@ -30,7 +30,7 @@ pub(super) struct Observations {
     host_disk: DiskWatch<2>,
     own_disk: DiskWatch<1>,
     voters: Voters,
-    wall: Wall,
+    pub(super) wall: Wall,
 }
 
 impl Observations {

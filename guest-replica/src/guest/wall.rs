@@ -1,13 +1,15 @@
-//! What a guest says about its wall and its limits. Nobody can check these counters of its status.
+//! A guest's wall and its limits. Its use of memory and disk goes in. Counters for its status come
+//! out, and the decision to ask for higher limits (W5).
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use guard::limits::{BASE_DISK, BASE_MEMORY, STATE_FACTOR};
 use guard::opener::Request;
 use shared_registers::ids::Micros;
 
-use crate::limits::MEMORY_LOOK_EVERY;
+use crate::limits::{BYTES_LOADED_PER_US, MEMORY_LOOK_EVERY, OUTGROWN_PERCENT, OUTGROWN_TURN};
 use crate::setup::Setup;
 use crate::store::Store;
 use crate::vm;
@@ -28,6 +30,10 @@ pub(super) struct Wall {
     registers: u64,
     used: u64,
     look_at: Micros,
+    /// The server's place in the turns.
+    turn: u64,
+    /// When this guest asks for higher limits.
+    asks_at: Option<Micros>,
 }
 
 impl Wall {
@@ -41,7 +47,15 @@ impl Wall {
         let memory = setup.supply.file(Request::Memory).ok().map(|(file, it)| (file, it.size));
         let geometry = setup.cluster.geometry(setup.me);
         let registers = geometry.read_file_bytes() + geometry.write_file_bytes();
-        Wall { kind, memory, registers, used: 0, look_at: Micros(0) }
+        Wall {
+            kind,
+            memory,
+            registers,
+            used: 0,
+            look_at: Micros(0),
+            turn: setup.me.0.into(),
+            asks_at: None,
+        }
     }
 
     /// Samples the address space, which is what the limit bounds.
@@ -56,6 +70,26 @@ impl Wall {
         let kib = text.lines().find_map(|line| line.strip_prefix("VmSize:")?.strip_suffix("kB"));
         let kib: u64 = kib.and_then(|kib| kib.trim().parse().ok()).unwrap_or(0);
         self.used = (kib << 10).saturating_sub(self.registers);
+    }
+
+    /// Whether this guest is to make way for one with higher limits. `fetched` is the size of a
+    /// snapshot that it needs, or 0.
+    pub(super) fn is_outgrown(&mut self, now: Micros, store: &Store, fetched: u64) -> bool {
+        let (Some((_, memory)), Some(disk)) = (&self.memory, store.usage()) else { return false };
+        let state = store.newest_bytes();
+        for ((used, limit), base) in [((self.used, *memory), BASE_MEMORY), (disk, BASE_DISK)] {
+            let exceeds =
+                |bytes: u64, factor| bytes.saturating_mul(factor) > limit.saturating_sub(base);
+            if exceeds(fetched, STATE_FACTOR / 2) {
+                return true;
+            }
+            // Otherwise the next guest would get the same limit.
+            if used / OUTGROWN_PERCENT >= limit / 100 && exceeds(state, STATE_FACTOR) {
+                let wait = self.turn * (OUTGROWN_TURN.0 + state / BYTES_LOADED_PER_US);
+                self.asks_at.get_or_insert(now.plus(Micros(wait)));
+            }
+        }
+        self.asks_at.is_some_and(|at| now >= at)
     }
 
     /// A limit of 0 means that there is none.

@@ -5,9 +5,10 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::sync::Arc;
 
+use nix::libc::O_NOFOLLOW;
 use protocol::guest::registers::Next;
 use shared_registers::ids::ServerId;
 use shared_registers::layout::{read, stream_word};
@@ -16,6 +17,29 @@ use shared_registers::words::{MappedReadOnly, SigbusGuard};
 
 use crate::setup::Setup;
 use crate::store::offline::snapshot_sizes;
+
+/// The last size that was measured, in a file that no serving guest gets. It counts while the disk
+/// has no snapshot whose claims are still in the read file.
+pub(super) struct KnownSize(Option<File>);
+
+impl KnownSize {
+    pub(super) fn open(setup: &Setup) -> KnownSize {
+        let mut options = File::options();
+        options.read(true).write(true).create(true).mode(0o600).custom_flags(O_NOFOLLOW);
+        KnownSize(options.open(setup.folder().join("size")).ok())
+    }
+
+    /// Keeps a new measurement. Returns that, or else the one before.
+    pub(super) fn update(self, measured: Option<u64>) -> u64 {
+        let mut bytes = measured.unwrap_or(0).to_le_bytes();
+        // Without the file, the guest finds out by itself what it needs.
+        let _ = self.0.map(|file| match measured {
+            Some(_) => file.write_all_at(&bytes, 0),
+            None => file.read_exact_at(&mut bytes, 0),
+        });
+        u64::from_le_bytes(bytes)
+    }
+}
 
 /// Whether this server's stream has a record. Only the host writes that word of the header.
 pub(super) fn has_written(setup: &Setup, read_file: &File) -> bool {
@@ -34,12 +58,17 @@ pub(super) fn size(setup: &Setup, disk: File, (bytes, read_file): (u64, File)) -
         guard::read_file::attach(setup.cluster.geometry(setup.me), words.clone()).ok()?;
     let mut claims = vec![BTreeSet::new(); sizes.len()];
     for writer in ServerId::all(n) {
-        // The claims of a checkpoint follow the records that it covers.
-        let _ = streams.seek(writer, streams.stable(writer));
         let end = streams.copied(writer);
-        while let Next::Record(record) = streams.next(writer)
-            && record.stamp.seq <= end
-        {
+        streams.rewind(writer);
+        loop {
+            let record = match streams.next(writer) {
+                Next::Record(record) if record.stamp.seq <= end => record,
+                Next::Reclaimed => {
+                    streams.rewind(writer);
+                    continue;
+                }
+                _ => break,
+            };
             if let Ok(Body::Accept(Accept { checkpoint: Some(claim), .. })) =
                 Body::decode(record.body, n)
                 && let Some(index) = sizes.iter().position(|(digest, _)| *digest == claim.digest)

@@ -1,5 +1,5 @@
-//! Stores snapshot files on a raw disk, in a custom format. It is a device in a virtual machine, and
-//! a file in the sandbox.
+//! Stores snapshot files on a raw disk, in a custom format. It is a device in a virtual machine,
+//! and a file in the sandbox.
 //!
 //! A compromised guest may have written the disk, so the kernel must not mount it. This module
 //! reads the disk itself and tolerates any contents. An [index](index) maps files to blocks:

@@ -201,6 +201,21 @@ impl Snapshots {
         Ok(Some(bytes))
     }
 
+    /// Stores a manifest without its parts.
+    pub(super) fn put_manifest(&mut self, bytes: &[u8], n: usize) -> io::Result<()> {
+        let (at, manifest) = Manifest::decode_kept(bytes, n).map_err(io::Error::other)?;
+        self.clean_up()?;
+        self.files.write(Name::Manifest(at.digest), &[bytes])?;
+        let parts = manifest.parts.iter().map(|entry| entry.digest).collect();
+        self.keep(StoredSnapshot {
+            at: (at.term, at.batch),
+            digest: at.digest,
+            parts,
+            found: false,
+        })?;
+        self.files.sync()
+    }
+
     /// Deletes the snapshots before this checkpoint, and the parts that no other snapshot uses.
     pub(super) fn settle(
         &mut self,

@@ -175,6 +175,10 @@ impl CatchUp {
     pub(super) fn progress(&self) -> Option<(Progress, Option<ServerId>)> {
         Some((self.wanted.fetch()?.progress(), self.source))
     }
+
+    pub(super) fn manifest(&self) -> Option<&[u8]> {
+        self.wanted.fetch()?.manifest()
+    }
 }
 
 fn rewind_all(n: usize, out: &mut Vec<Action>) {

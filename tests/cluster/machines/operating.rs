@@ -145,6 +145,16 @@ fn a_server_of_plain_processes_moves_to_a_new_folder_with_its_records() {
         let export = format!("difato server export --dir c --id {id}");
         assert_refused(&site.run(&export), 2, "is running");
         processes.into_iter().for_each(stop);
+        let link = format!("c/snapshots/{id}.disk");
+        assert_refused(
+            &site.run(&format!("ln -s ../keys/operator.key {link}; {export} >/dev/null")),
+            1,
+            "is a link",
+        );
+        site.run(&format!("rm {link}; {export} >/dev/null")).done();
+        let (again, read) = (site.run(&export), format!("c/registers/{id}/read"));
+        assert_refused(&again, 2, &format!("run `mv {read}.exported {read}`"));
+        site.run(&format!("mv {read}.exported {read}")).done();
         site.run(&format!("{export} | difato server install - --dir $M{id}")).done();
         fs::write(site.file(&site.machines[id]).join("server.toml"), "wall = \"sandbox\"").unwrap();
         assert!(!site.file(&format!("c/registers/{id}/read")).exists());

@@ -176,9 +176,9 @@ const ON_SOCKETS: &[Action] = &[
 #[cfg(target_arch = "x86_64")]
 fn getpid_of_32_bits() -> io::Result<c_long> {
     let mut result: c_long = 20;
-    // SAFETY: this call changes only the named registers.
+    // SAFETY: this call changes no register that a function would keep.
     unsafe {
-        std::arch::asm!("int 0x80", inout("rax") result, out("r8") _, out("r9") _, out("r10") _, out("r11") _);
+        std::arch::asm!("int 0x80", inout("rax") result, clobber_abi("C"));
     }
     if result > 0 { Ok(result) } else { Err(io::Error::from_raw_os_error(-result as i32)) }
 }

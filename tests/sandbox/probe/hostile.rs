@@ -70,7 +70,10 @@ fn misbehave(deed: &str) {
         }
         "enlarge its write file" => {
             let (write, size) = file(Request::WriteFile);
-            write.write_all_at(b"x", 2 * size).unwrap();
+            // A host agent that is just starting undoes it.
+            while write.write_all_at(b"x", 2 * size).is_ok() {
+                std::thread::yield_now();
+            }
         }
         _ => panic!("unknown deed {deed}"),
     }

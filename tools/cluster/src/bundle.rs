@@ -116,7 +116,12 @@ impl<'a, W: Write> Writer<'a, W> {
         for path in [paths.cluster_toml()].into_iter().chain(party.files(paths)) {
             let cannot = || format!("cannot read {}", path.display());
             if path.try_exists().with_context(cannot)? {
-                writer.add(&path, open_regular(&path).with_context(cannot)?)?;
+                // Settings and keys may be links, as in a container's volume.
+                let is_stored =
+                    path.parent().is_some_and(|it| it != paths.dir() && it != paths.keys());
+                let file =
+                    if is_stored { open_unlinked(paths, &path) } else { open_regular(&path) };
+                writer.add(&path, file.with_context(cannot)?)?;
             }
         }
         Ok(writer)
@@ -135,6 +140,20 @@ impl<'a, W: Write> Writer<'a, W> {
         commit()?;
         to.write_all(&last_block(&hasher)).and_then(|()| to.flush()).map_err(cannot_send)
     }
+}
+
+/// Opens a file that a guest without a wall could have replaced by a link to another party's keys.
+pub(crate) fn open_unlinked(paths: &Paths, path: &Path) -> io::Result<File> {
+    let file = open_regular(path)?;
+    let folder = path.parent().unwrap_or(path);
+    // `registers` and `snapshots` themselves may lead to another disk.
+    let is_checked = |at: &&Path| *at == path || at.parent() != Some(paths.dir());
+    for at in [path, folder].into_iter().filter(is_checked) {
+        if at.symlink_metadata()?.is_symlink() {
+            return Err(io::Error::other(format!("{} is a link", at.display())));
+        }
+    }
+    Ok(file)
 }
 
 fn cannot_send(error: io::Error) -> anyhow::Error {

@@ -111,6 +111,7 @@ struct Member {
     sandbox: Option<Sandbox>,
     /// What the guest runs, if not this program.
     program: Option<Program>,
+    is_given_up: bool,
 }
 
 impl Member {
@@ -136,8 +137,8 @@ pub struct Supervisor {
 
 impl Supervisor {
     /// Starts a host agent and a guest replica for every server, with the wall of `server.toml`
-    /// unless `wall` names one. To be called on the main thread: a child ends with the *thread* that
-    /// started it.
+    /// unless `wall` names one. To be called on the main thread: a child ends with the *thread*
+    /// that started it.
     pub fn start(
         dir: &Path,
         cluster: &Cluster,
@@ -170,6 +171,7 @@ impl Supervisor {
                 logs,
                 sandbox,
                 program: programs.get(&id).cloned(),
+                is_given_up: false,
             });
         }
         for role in ROLES {
@@ -192,7 +194,7 @@ impl Supervisor {
     /// Starts a process, which must not be running. Call this on the main thread, like
     /// [`Self::start`].
     pub fn start_again(&mut self, role: Role, id: ServerId) -> Result<()> {
-        let Member { server, logs, sandbox, program } = &mut self.members[id.index()];
+        let Member { server, logs, sandbox, program, .. } = &mut self.members[id.index()];
         if role == Role::GuestReplica {
             let program = program.clone().map_or_else(|| Program::this(role), Ok)?;
             let launch = server.guest_launch();
@@ -246,12 +248,14 @@ impl Supervisor {
 
     /// Kills what is left of a server, and never restarts it.
     pub(crate) fn give_up(&mut self, id: ServerId) {
-        ROLES.into_iter().for_each(|role| _ = self.members[id.index()].server.kill(role));
+        let Member { server, is_given_up, .. } = &mut self.members[id.index()];
+        ROLES.into_iter().for_each(|role| _ = server.kill(role));
+        *is_given_up = true;
     }
 
     /// Restarts what has died, and replaces guests. Call this often, after [`Self::deaths`].
     pub(crate) fn supervise(&mut self) {
-        for Member { server, .. } in &mut self.members {
+        for Member { server, .. } in self.members.iter_mut().filter(|it| !it.is_given_up) {
             for role in server.supervise(&mut print) {
                 output::eprint_nonblocking(&format!("{role} {} was restarted", server.id()));
             }
@@ -286,8 +290,8 @@ impl Supervisor {
         self.members.iter_mut().flat_map(of_member).collect()
     }
 
-    /// Stops all processes with SIGTERM, and with SIGKILL after [`HOST_STOP`]. Returns a message for
-    /// each process that did not stop cleanly.
+    /// Stops all processes with SIGTERM, and with SIGKILL after [`HOST_STOP`]. Returns a message
+    /// for each process that did not stop cleanly.
     pub fn stop(mut self) -> Vec<String> {
         let mut unclean = self.collect_deaths(Server::last_exits);
         terminate(

@@ -71,7 +71,7 @@ cluster first. The old key files stay valid, but every client needs the new clus
 #[derive(Clone, Copy, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Guests {
-    /// Processes, in the sandbox or not, with snapshots in DIR/snapshots/ID.
+    /// Processes, with snapshots in DIR/snapshots/ID. The sandbox converts them at its start.
     Process,
     /// Virtual machines, with snapshots in DIR/snapshots/ID.disk.
     Vm,

@@ -3,13 +3,11 @@
 //! A server that starts twice from the same marker or records has two histories (R6). So these
 //! leave the folder before the bundle is complete. A server without them recovers, which is safe.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::OpenOptionsExt;
 
 use anyhow::{Context, Result};
 use nix::fcntl::{Flock, FlockArg};
-use nix::libc::{O_NOFOLLOW, O_NONBLOCK};
 use shared_registers::cluster::{
     Cluster, GuestKeys, HostKeys, Paths, Retired, ServerSettings, load_keys,
 };
@@ -19,6 +17,7 @@ use crate::bundle::{self, Party, Writer};
 use crate::error::bad_input;
 use crate::files::{cannot_replace, is_plain_name, sync};
 use crate::server::args::ExportArgs;
+use crate::shell::quote_path;
 use crate::{cluster_text, members, output};
 
 pub(super) fn run(args: &ExportArgs) -> Result<()> {
@@ -36,6 +35,7 @@ pub(super) fn run(args: &ExportArgs) -> Result<()> {
         )));
     }
     check_files(&paths, id)?;
+    check_records_were_taken(&paths, &cluster, id)?;
     // Earlier releases made empty markers. Those were copied by hand, so they may be used up.
     let fresh = paths.fresh(id);
     if fresh.metadata().is_ok_and(|marker| marker.len() == 0) {
@@ -61,6 +61,21 @@ pub(super) fn check_files(paths: &Paths, id: ServerId) -> Result<()> {
     ServerSettings::load(paths)?;
     Retired::load(paths)?;
     members::check_list(paths)
+}
+
+/// A bundle without the records is safe only while other servers have them. If all were exported in
+/// vain, the cluster would start empty. A restored cluster refuses that by itself.
+fn check_records_were_taken(paths: &Paths, cluster: &Cluster, id: ServerId) -> Result<()> {
+    let (read, exported) = (paths.read_file(id), paths.read_file(id).with_extension("exported"));
+    if cluster.first_cluster_id.is_some() || read.exists() || !exported.exists() {
+        return Ok(());
+    }
+    let (read, exported) = (quote_path(&read), quote_path(&exported));
+    Err(bad_input(format!(
+        "the records of server {id} went into an earlier bundle; if that was never installed, \
+         destroy it and run `mv {exported} {read}`; otherwise make sure that the other servers \
+         serve, and run `rm {exported}`; then export again"
+    )))
 }
 
 /// Keeps a host agent from using the records.
@@ -89,9 +104,10 @@ fn add_snapshots(writer: &mut Writer<'_, impl Write>, paths: &Paths, id: ServerI
         // A guest wrote this folder. Its links must not lead to another party's keys.
         let is_file = entry.file_type().with_context(cannot)?.is_file();
         if is_file && entry.file_name().to_str().is_some_and(is_plain_name) {
-            let mut how = OpenOptions::new();
-            let file = how.read(true).custom_flags(O_NOFOLLOW | O_NONBLOCK).open(entry.path());
-            writer.add(&entry.path(), file.with_context(cannot)?)?;
+            writer.add(
+                &entry.path(),
+                bundle::open_unlinked(paths, &entry.path()).with_context(cannot)?,
+            )?;
         }
     }
     Ok(())

@@ -29,8 +29,8 @@ pub(super) struct Log {
 }
 
 impl Log {
-    /// Opens the log. If the file cannot be written, the output stays in memory, and the error gives
-    /// the reason.
+    /// Opens the log. If the file cannot be written, the output stays in memory, and the error
+    /// gives the reason.
     pub(super) fn open(path: &Path) -> (Log, io::Result<()>) {
         let mut log = Log { path: path.to_owned(), memory: None, start: 0 };
         let opened = log.output().map(drop);
