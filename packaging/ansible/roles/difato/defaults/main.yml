@@ -1,0 +1,3 @@
+---
+difato_settings: {}
+difato_wait_seconds: 300

@@ -1,0 +1,28 @@
+---
+argument_specs:
+  main:
+    short_description: Install, configure and upgrade the servers of a DifATo cluster
+    description:
+      - The control node needs the command difato, and access to port 7001 of all servers.
+      - The role takes the servers one at a time by itself. Do not set `serial` in the play.
+    options:
+      difato_id:
+        description: The id of this machine's server, which is its place in `--machines`, from 0.
+        type: int
+        required: true
+      difato_dir:
+        description: The absolute path of the cluster's folder on the control node.
+        type: path
+        required: true
+      difato_deb:
+        description: The absolute path of the package difato on the control node.
+        type: path
+        required: true
+      difato_settings:
+        description: Settings of server.toml. Those that are not named keep their values.
+        type: dict
+        default: {}
+      difato_wait_seconds:
+        description: How long to wait until all servers are active, before and after each restart.
+        type: int
+        default: 300
