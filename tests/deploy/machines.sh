@@ -1,0 +1,105 @@
+# shellcheck shell=bash
+# Machines with systemd and sshd: containers of systemd-nspawn on the bridge `lan`. Each has an
+# overlay of the Debian in $debian as its disk, and the account `user` with sudo. Only the operator's
+# `user` has the private ssh key.
+# shellcheck disable=SC2154 # lib.sh and the test set $work and $debian
+
+declare -A addresses=([server0]=10.0.0.1 [server1]=10.0.0.2 [server2]=10.0.0.3 [app]=10.0.0.4 [operator]=10.0.0.5)
+# The process id of the loop that runs each machine.
+declare -A power=()
+
+# Mounts an overlay of the folder $1 on the new folder $2.
+overlay() {
+    mkdir -p "$2" "$2.upper" "$2.work"
+    mount -t overlay overlay -o "lowerdir=$1,upperdir=$2.upper,workdir=$2.work" "$2"
+}
+
+# Prepares $work/common, which all machines start from.
+prepare_machines() {
+    local root=$work/common
+    overlay "$debian" "$root"
+    printf '127.0.0.1 localhost\n%s app\n' "${addresses[app]}" >"$root/etc/hosts"
+    rm -f "$root"/etc/{resolv.conf,hostname} "$root/var/lib/dbus/machine-id" "$root"/etc/systemd/system/timers.target.wants/*
+    : >"$root/etc/machine-id"
+    echo 'user ALL=(ALL) NOPASSWD: ALL' >"$root/etc/sudoers.d/user"
+    # These machines have no name server.
+    sed -i 's/^hosts:.*/hosts: files/' "$root/etc/nsswitch.conf"
+    chroot "$root" useradd --create-home --shell /bin/bash user
+    chroot "$root" systemctl --quiet enable systemd-networkd
+    chroot "$root" ssh-keygen -q -t ed25519 -N '' -f /key
+    mv "$root/key" "$work/key"
+    install -D -m 0644 "$root/key.pub" "$root/home/user/.ssh/authorized_keys"
+    echo "* $(cat "$root/etc/ssh/ssh_host_ed25519_key.pub")" >"$root/etc/ssh/ssh_known_hosts"
+    # The default key exchange takes much longer.
+    echo 'KexAlgorithms curve25519-sha256' >"$root/etc/ssh/ssh_config.d/quick.conf"
+    chroot "$root" chown -R user: /home/user
+    umount "$root"
+}
+
+# Runs the machine $1 until it powers off. 133 is the exit code of a reboot.
+run_machine() {
+    local status=133
+    mkdir -p "/sys/fs/cgroup/$1"
+    while [[ $status -eq 133 ]]; do
+        status=0
+        (
+            mkdir "/sys/fs/cgroup/$1/$BASHPID"
+            echo 0 >"/sys/fs/cgroup/$1/$BASHPID/cgroup.procs"
+            echo "$BASHPID" >"$work/$1.pid"
+            exec systemd-nspawn --quiet --boot --directory "$work/$1/root" --machine "$1" --network-bridge lan \
+                --register no --keep-unit --console passive --link-journal no --resolv-conf off --timezone off
+        ) || status=$?
+    done
+}
+
+# Boots new machines with these names, in place of any that had them.
+new_machines() {
+    local name root
+    for name; do
+        root=$work/$name/root
+        if [[ -n ${power[$name]:-} ]]; then
+            kill -KILL "$(init_of "$name")"
+            wait "${power[$name]}"
+            umount "$root"
+            rm -r "${work:?}/$name"
+        fi
+        overlay "$work/common.upper:$debian" "$root"
+        echo "127.0.1.1 $name" >>"$root/etc/hosts"
+        printf '[Match]\nName=host0\n[Network]\nAddress=%s/24\nLinkLocalAddressing=no\n' "${addresses[$name]}" \
+            >"$root/etc/systemd/network/10-lan.network"
+        [[ $name != operator ]] ||
+            install -m 0600 -o "$(stat -c %u "$root/home/user")" "$work/key" "$root/home/user/.ssh/id_ed25519"
+        run_machine "$name" >>"$work/$name.log" 2>&1 &
+        power[$name]=$!
+    done
+    for name; do await is_booted "$name"; done
+}
+
+init_of() { pgrep --parent "$(<"$work/$1.pid")" --exact systemd; }
+
+# usage: as_root MACHINE COMMAND...   As on the machine's console.
+as_root() {
+    nsenter --all --root --wd --target "$(init_of "$1")" env -i PATH=/usr/sbin:/usr/bin LANG=C.UTF-8 "${@:2}"
+}
+
+is_booted() {
+    as_root "$1" systemctl is-active multi-user.target &&
+        as_root "$1" /lib/systemd/systemd-networkd-wait-online --timeout 1
+}
+
+# Runs the shell commands $1 as the operator, in the home folder. A failure or a time-out ends them.
+operator() {
+    as_root operator runuser --user user -- env PATH=/usr/bin timeout 240 bash -c "set -euo pipefail; cd; $1"
+}
+
+# Copies the file $1 to the operator's home folder, with the name $2.
+give_operator() { as_root operator runuser --user user -- sh -c "cat >~/$2" <"$1"; }
+
+show_logs() {
+    local name
+    for name in server{0,1,2}; do
+        echo "--- $name"
+        tail -n 5 "$work/$name.log"
+        as_root "$name" journalctl --no-pager --lines 40 --unit 'difato-*' --unit 'old-*'
+    done >&2 || true
+}
