@@ -227,6 +227,9 @@ pub const RECORDS_PER_PASS: usize = 64;
 pub const ACTIONS_HELD: usize = 256;
 /// Bytes that a guest loads from its own store at a time, give or take a part.
 pub const LOADED_AT_ONCE: u64 = 8 << 20;
+/// P3: the least time for the first link to the sequencer's host. It covers that host's pause
+/// between dials, and the second after which TCP repeats a lost first packet.
+pub(crate) const FIRST_LINK: Micros = Micros::from_ms(2_500);
 /// The interval at which a guest reads R8's hints. This is also its longest sleep.
 pub const HINTS_EVERY: Micros = Micros::from_ms(10);
 /// A host agent is stalled if its hints are unchanged for this long and for four exchanges.

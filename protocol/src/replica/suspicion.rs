@@ -12,7 +12,7 @@ use shared_registers::layout::LinkState;
 use shared_registers::record::Reason;
 
 use super::{Config, Replica};
-use crate::limits::{ABANDONED_US, HALVE_AFTER_DELIVERIES};
+use crate::limits::{ABANDONED_US, FIRST_LINK, HALVE_AFTER_DELIVERIES};
 
 /// How a host looks from here (R8).
 #[derive(Clone, Copy)]
@@ -136,7 +136,7 @@ impl Suspicion {
         }
     }
 
-    // R8. A host that was never heard from gets one change time-out to appear.
+    // R8. A host that was never heard from gets more time to appear.
     pub(super) fn on_hints(&mut self, now: Micros, hints: &[HostHint]) {
         for (view, hint) in self.hosts.iter_mut().zip(hints) {
             let lost = |at: Micros| match *view {
@@ -146,7 +146,7 @@ impl Suspicion {
             *view = match hint.state {
                 LinkState::Up => HostView::Heard(Micros(now.0.saturating_sub(hint.silence.0))),
                 LinkState::Lost => lost(now),
-                LinkState::Never => lost(now.plus(self.change)),
+                LinkState::Never => lost(now.plus(self.change.max(FIRST_LINK))),
             };
         }
     }

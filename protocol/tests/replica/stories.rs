@@ -237,6 +237,20 @@ fn p3_a_sequencer_whose_host_is_down_is_replaced_without_waiting_for_an_order() 
 }
 
 #[test]
+fn p3_a_server_that_has_just_started_waits_for_its_link_to_the_sequencer() {
+    let mut cluster = Guests::new(1);
+    cluster.send_all(&order(3, 0, 1, 1, b"x"));
+    cluster.settle();
+    cluster.kill_host(2);
+    cluster.hosts.restart(2);
+    cluster.hosts.connect(1, 2);
+    cluster.restart_guest(2);
+    cluster.pass(2_000);
+    assert_eq!(cluster.counter(2, "changes_written"), 0);
+    cluster.pass_until(1_000, |c| c.counter(2, "changes_written") == 1);
+}
+
+#[test]
 fn p3_an_order_that_only_one_client_copy_reached_is_forwarded_to_the_sequencer() {
     let mut cluster = Guests::new(1);
     cluster.send(2, order(3, 0, 1, 1, b"x"));
