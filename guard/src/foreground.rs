@@ -98,9 +98,9 @@ pub fn run_server(
         }
         if !is_ready && server.has_started() {
             is_ready = true;
-            log(Level::Info, &format!("server {me} is ready; its guest runs {wall}"));
-            notify_systemd()
-                .map_err(GuardError::system("tell systemd that the server is ready"))?;
+            let line = format!("server {me} is ready; its guest runs {wall}");
+            log(Level::Info, &line);
+            notify_systemd(&line).map_err(GuardError::system("notify systemd"))?;
         }
         Ok(())
     })?;
@@ -144,12 +144,13 @@ fn serve(
     ended
 }
 
-/// Sends `READY=1`, if systemd waits for it.
-fn notify_systemd() -> io::Result<()> {
+/// Sends `READY=1` and a line for `systemctl status`, if systemd waits for it.
+fn notify_systemd(line: &str) -> io::Result<()> {
     let Some(socket) = env::var_os("NOTIFY_SOCKET") else { return Ok(()) };
     let address = match socket.as_bytes().strip_prefix(b"@") {
         Some(name) => SocketAddr::from_abstract_name(name)?,
         None => SocketAddr::from_pathname(socket)?,
     };
-    UnixDatagram::unbound()?.send_to_addr(b"READY=1", &address).map(drop)
+    let message = format!("READY=1\nSTATUS={line}");
+    UnixDatagram::unbound()?.send_to_addr(message.as_bytes(), &address).map(drop)
 }

@@ -156,7 +156,7 @@ impl Sandbox {
         let (mut hello, mut size) = ([0], [0; 8]);
         if control.read_exact(&mut hello).is_err() || hello != [HELLO] {
             let program = launch.command[0].display();
-            let advice = "a program of your own needs `launch_sandboxed` or --no-sandbox";
+            let advice = "see its log; your own program needs `launch_sandboxed` or --no-sandbox";
             Err(ConfigError(format!("{program} did not start in the sandbox; {advice}")))?;
         }
         loop {

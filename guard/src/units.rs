@@ -2,22 +2,20 @@
 
 use std::time::Duration;
 
-/// Reads a number of bytes. The units are those of `dd`: `K` and `KiB` are 1024, `KB` is 1000.
+/// Reads a number of bytes. As for `dd`, `K` and `KiB` are 1024, and `KB` is 1000.
 pub fn size(text: &str) -> Result<u64, &'static str> {
-    let wrong = "expected a whole number with an optional unit, such as 4096, 64KiB or 1GiB";
+    let wrong = "expected a size such as 4096, 64KiB or 1.5GiB";
     let text = text.trim().to_ascii_lowercase();
-    let (number, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
-    let unit: u64 = match unit.trim() {
-        "" | "b" => 1,
-        "k" | "kib" => 1 << 10,
-        "m" | "mib" => 1 << 20,
-        "g" | "gib" => 1 << 30,
-        "kb" => 1_000,
-        "mb" => 1_000_000,
-        "gb" => 1_000_000_000,
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let power = ["k", "m", "g", "t"].iter().position(|it| unit.starts_with(it)).map(|at| at + 1);
+    let unit = match (power, &unit[power.map_or(0, |_| 1)..]) {
+        (None, "" | "b") => return number.trim().parse().map_err(|_| wrong),
+        (Some(power), "" | "i" | "ib") => 1024f64.powi(power as i32),
+        (Some(power), "b") => 1000f64.powi(power as i32),
         _ => return Err(wrong),
     };
-    number.parse().ok().and_then(|number| unit.checked_mul(number)).ok_or(wrong)
+    let bytes = number.trim().parse::<f64>().map_err(|_| wrong)? * unit;
+    (0.0..u64::MAX as f64).contains(&bytes).then_some(bytes.round() as u64).ok_or(wrong)
 }
 
 /// Reads a period with its unit.

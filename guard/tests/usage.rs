@@ -6,7 +6,7 @@ use std::process::Command;
 fn wrong_arguments_get_one_line_and_exit_code_2() {
     for (arguments, cause) in [
         ("server", "--dir is missing"),
-        ("server --dir d --memory much", "expected a whole number"),
+        ("server --dir d --memory much", "expected a size"),
         ("server --dir d --rejuvenate 18446744073709551615s1000ms", "expected a period"),
         ("server --dir d -- true", "unexpected argument"),
         ("server --dir /no/such/folder", "cannot read /no/such/folder/cluster.toml"),

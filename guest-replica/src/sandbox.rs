@@ -7,12 +7,13 @@ mod state;
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io;
+use std::net::TcpListener;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 
-use guard::opener::Request;
 pub use guard::sandbox::Step;
 use guard::sandbox::{HELLO, REPLACE_ME, drop_rights, lock};
 use protocol::application::Application;
+use shared_registers::cluster::names;
 use shared_registers::words::explain_bus_errors;
 
 use crate::error::GuestError;
@@ -90,7 +91,8 @@ fn prepare(setup: &Setup, mut application: Factory) -> Result<u64, GuestError> {
     }
     if has_snapshots {
         // No other guest of this server may be using the folder.
-        if let Err(source) = setup.supply.open(Request::Listener)
+        let address = names::find(&setup.cluster.servers[setup.me.index()].payload, 0);
+        if let Ok(Err(source)) = address.map(TcpListener::bind)
             && source.kind() == io::ErrorKind::AddrInUse
         {
             return Err(setup.cannot_listen(source));

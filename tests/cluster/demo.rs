@@ -27,7 +27,7 @@ fn the_demo_shows_it_all_and_leaves_nothing_behind() {
         "\n0/0 ",
         "\n16/64 ",
         " leads after a pause of ",
-        "Two listeners received the same messages",
+        "Two clients read the last requests back",
         "everything is stopped and removed",
     ];
     for words in shown {

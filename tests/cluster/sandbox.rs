@@ -170,7 +170,7 @@ fn w5_limits_grow_with_the_state() {
     let folder = with_small_rings().init();
     let flags = ["--memory", "1MiB", "--disk", "1MiB"];
     let mut servers = start_all(&folder, &flags);
-    await_line(&mut servers[0], "`disk` is too low for the stored state");
+    await_line(&mut servers[0], "`disk` is 1 MiB, but guest 0 gets");
     let figure = |id, name| counter(&await_status(&folder, id, |_| true), name);
     let first = ["memory_limit_bytes", "disk_limit_bytes"].map(|name| figure(0, name));
     let (caller, mut state) = (Caller::new(&folder, 0), 0);

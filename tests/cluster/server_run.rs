@@ -114,9 +114,12 @@ fn the_small_guard_finds_its_id_and_tells_systemd() {
     let systemd = UnixDatagram::bind(&socket).unwrap();
     systemd.set_read_timeout(Some(PATIENCE)).unwrap();
     let server = run().env("NOTIFY_SOCKET", &socket).spawn();
-    let mut message = [0; 7];
-    systemd.recv(&mut message).unwrap_or_else(|_| panic!("{}", server.stderr()));
-    assert_eq!(&message, b"READY=1");
+    let mut message = [0; 100];
+    let len = systemd.recv(&mut message).unwrap_or_else(|_| panic!("{}", server.stderr()));
+    assert_eq!(
+        &message[..len],
+        b"READY=1\nSTATUS=server 2 is ready; its guest runs in the sandbox"
+    );
     await_status(&folder, 2, |said| counter(said, "wall") == 1);
     assert!(stop(server).contains("server 2 is ready; its guest runs in the sandbox"));
 }
@@ -141,7 +144,7 @@ fn bad_settings_and_a_failed_start_are_named() {
     };
     for (settings, words) in [
         ("wall = 'vm'", "expected `none` or `sandbox`"),
-        ("memory = 'lots'", "`memory` is wrong: expected a whole number"),
+        ("memory = 'lots'", "`memory` is wrong: expected a size"),
         ("disk = -1", "`disk` is wrong"),
         ("rejuvenate = 12", "`rejuvenate` is wrong: expected a period"),
         ("rejuvenate = '1s'", "too short for 3 servers"),

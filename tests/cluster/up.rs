@@ -137,6 +137,20 @@ fn a_new_cluster_that_cannot_start_ends_with_an_error() {
 }
 
 #[test]
+fn a_folder_may_look_like_a_flag() {
+    let _permit = Permit::wait();
+    let folder = Builder::new(DIFATO).init();
+    std::os::unix::fs::symlink(&folder.dir, folder.beside().join("-d")).unwrap();
+    let script = r#"cd "$1" && exec "$0" cluster up -- -d"#;
+    let mut up = CommandLine::new("sh", ["-c", script, DIFATO, path(folder.beside())]).spawn();
+    until("it serves", || {
+        assert!(!up.has_ended(), "{}", up.stderr());
+        up.stdout().contains("up and serving")
+    });
+    interrupt(up);
+}
+
+#[test]
 fn up_that_is_killed_leaves_no_process() {
     let _permit = Permit::wait();
     let folder = Builder::new(DIFATO).init();

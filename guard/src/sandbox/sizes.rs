@@ -27,11 +27,11 @@ impl Limits {
         let state = state.saturating_add(sandbox.cluster.limits.ring_bytes);
         let mut limit = |name: &str, set: Option<u64>, machine: u64, base: u64, least| {
             let needed = state.saturating_mul(STATE_FACTOR).saturating_add(base).max(least);
-            if set.is_some_and(|set| set < needed) {
-                let (me, mib) = (sandbox.me, needed >> 20);
+            if let Some(set) = set.filter(|set| *set < needed) {
+                let (me, set, needed) = (sandbox.me, set >> 20, needed >> 20);
                 warn(&format!(
-                    "`{name}` is too low for the stored state, so guest {me} gets {mib} MiB; raise \
-                     it in server.toml or on the command line"
+                    "`{name}` is {set} MiB, but guest {me} gets {needed} MiB: the least for its \
+                     stored state"
                 ));
             }
             set.unwrap_or(machine / 2 / sandbox.servers).max(needed)

@@ -167,15 +167,11 @@ fn wrong_owner(setup: &Setup, store: &Path, found: &str, started: &str) -> Guest
     let toml = setup.paths.cluster_toml();
     let instead = match is_built_in(found) {
         true => format!(
-            "Set application = \"{found}\" in {}, and start `difato cluster up` or `difato \
-             guest-replica`",
+            "Set application = \"{found}\" in {}, and start without --guest",
             toml.display()
         ),
-        false => {
-            "Start `difato cluster up --guest PROGRAM`, or start that program as each server's \
-             guest together with `difato host-agent`"
-                .to_owned()
-        }
+        false => "Start `difato cluster up --guest PROGRAM` or `difato server run --guest PROGRAM`"
+            .into(),
     };
     GuestError::Config(ConfigError(format!(
         "the state in {} belongs to {}, but {} was started: nothing was changed. {instead}. (To \

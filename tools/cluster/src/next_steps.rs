@@ -31,10 +31,11 @@ pub(crate) fn on_machines(dir: &Path, cluster: &Cluster) -> String {
              install -\n"
         );
     }
-    let client = u32::from(cluster.clients > 1);
+    // One id serves one command at a time, and a lock's command may run another.
+    let client = ["0", "1", "1-2", "1-3"][cluster.clients.min(4) as usize - 1];
     format!(
         "{text}  difato status --dir {at}\n\
-         Give each client's machine an id of its own:\n\
+         Give each client's machine ids of its own, one for each command that runs at a time:\n\
          \x20 difato client export --dir {at} --id {client} | ssh MACHINE difato client install -\n\
          When all servers run, back up the folder {at}. Then remove the servers' keys from it:\n\
          \x20 rm {at}/keys/host-* {at}/keys/guest-*"

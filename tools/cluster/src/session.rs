@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail};
 use client::{Client, ClientConfig, Ignored, StatusError, name_liars};
 use protocol::messages::Status;
 use protocol::trace::Points;
-use shared_registers::cluster::{Cluster, OperatorKeys, Paths, load_keys};
+use shared_registers::cluster::{Cluster, ConfigError, OperatorKeys, Paths, load_keys};
 use shared_registers::ids::ServerId;
 use tokio::runtime;
 use tokio::signal::unix::{SignalKind, signal};
@@ -140,7 +140,11 @@ impl Operator {
     pub fn load(dir: &Path) -> Result<Operator> {
         let paths = Paths::new(dir);
         let cluster = Cluster::load(&paths)?;
-        let keys = load_keys(&paths.operator_keys())?;
+        let key = paths.operator_keys();
+        let keys = load_keys(&key).map_err(|error| match key.try_exists() {
+            Ok(false) => ConfigError(format!("{error}; run this on the operator's machine")),
+            _ => error,
+        })?;
         Ok(Operator { cluster, keys })
     }
 

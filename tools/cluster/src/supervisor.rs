@@ -87,9 +87,11 @@ impl Program {
 
     fn launch(&self, dir: &Path, id: ServerId, log: &Log) -> Result<Launch> {
         let (path, id) = (OsString::from(&self.path), OsString::from(id.to_string()));
+        // The folder must not look like a flag.
+        let is_flag = dir.as_os_str().as_encoded_bytes().starts_with(b"-");
+        let dir = Path::new(if is_flag || self.standalone { "." } else { "" }).join(dir);
         let command = if self.standalone {
-            // The folder must not look like a flag.
-            vec![path, Path::new(".").join(dir).into(), id]
+            vec![path, dir.into(), id]
         } else {
             let subcommand = self.subcommand.unwrap_or(subcommand(Role::GuestReplica));
             vec![path, subcommand.into(), "--dir".into(), dir.into(), "--id".into(), id]

@@ -56,6 +56,8 @@ mod tests {
             assert_eq!(time(text), Ok(Duration::from_secs(90)), "{text}");
         }
         assert_eq!(["2048", "2k", "2 KiB", "2kB"].map(size), [2048, 2048, 2048, 2000].map(Ok));
+        assert_eq!(["2Gi", "1.5 GiB", "10TB"].map(size), [2 << 30, 3 << 29, 10u64.pow(13)].map(Ok));
+        assert!(["50%", "1.5", "-1k", "k", "1kk", "1é"].map(size).iter().all(Result::is_err));
         assert_eq!(who("1, 4-6"), Ok(Who::only([1, 4, 5, 6])));
         assert_eq!(["ALL", "none"].map(who), [Who::All, Who::NOBODY].map(Ok));
         for text in ["", "-1", "nan", "inf", "1e18", "é", "6-4", "1,", "99999999999g", "0-9999"] {

@@ -67,7 +67,7 @@ follow without a restart. For servers on other machines, give --ssh, or run `dif
 there with a copy of keys/clients.key. See docs/client-keys.md.";
 
 const EXPORT: &str = "\
-Example: difato client export --dir c --id 1 | ssh app difato client install -";
+Example: difato client export --dir c --id 1-3 | ssh app difato client install -";
 
 /// `difato client export`.
 #[derive(Args)]

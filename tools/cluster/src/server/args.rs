@@ -69,8 +69,9 @@ pub struct UpgradeArgs {
 }
 
 const UPGRADE: &str = "\
-All servers must serve, and run under the unit difato-server. The command reaches each at its trusted
-address with ssh, as root or with sudo. It stops at the first problem. A second run starts over.";
+All servers must serve, and run under the unit difato-server. The command reaches each at its
+trusted address with ssh, as root or with sudo. It stops at the first problem. A second run starts
+over.";
 
 /// `difato server move`.
 #[derive(Args)]

@@ -6,7 +6,7 @@ use crate::table::left_aligned;
 use crate::walls::{Resource, ServerWall, Source, WallKind};
 
 const CLAIMED: &str =
-    "\n(claimed: only the guest says so; to check, run `difato status` on its server)";
+    "\n(claimed: only the guest says so; `systemctl status difato-server` on its machine tells)";
 
 /// Both lists are by server id.
 pub(super) fn render(walls: &[ServerWall], reports: &[StatusReport]) -> String {
@@ -41,7 +41,7 @@ fn unprotected(walls: &[ServerWall]) -> String {
     };
     format!(
         "\n{who} no wall: whoever breaks into a guest can read its host's keys; set `wall = \
-         \"sandbox\"` in server.toml, and start with `difato server run` or `difato cluster up`"
+         \"sandbox\"` in server.toml, and start with `difato server run`, which also takes `--guest`"
     )
 }
 
