@@ -128,6 +128,8 @@ canaries! {
     P5ListenerQuorum,
     /// P5: a listener continues after messages that the servers have lost.
     P5Lost,
+    /// P6: a sequencer's new guest stays in a term that another server has left.
+    P6Stays,
     /// P8: a guest counts its own vote behind frames that its host may drop.
     P8Behind,
     /// P8: a new guest removes its predecessor's frames from the write file.

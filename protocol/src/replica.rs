@@ -183,6 +183,8 @@ pub struct Replica {
     room: Option<Room>,
     /// The term that `f + 1` CHANGEs let it enter last.
     term: Term,
+    /// P6: the term that this replica leaves, because it found on its start that another had left.
+    deserted: Option<Term>,
     /// The last term left and the reason, until `take_left` returns them.
     left: Option<(Term, Reason)>,
     counters: Counters,
@@ -209,6 +211,7 @@ impl Replica {
             checkpoints: Checkpoints::default(),
             room: None,
             term: Term(0),
+            deserted: None,
             left: None,
             counters: Counters::default(),
             config,
@@ -227,6 +230,13 @@ impl Replica {
             Input::Hints(hints) => self.suspicion.on_hints(now, hints),
             Input::Idle => self.act(now, out),
         }
+    }
+
+    /// P6: the guest has read all that was there at its start, and begins to act.
+    pub(crate) fn on_start(&mut self) {
+        let has_left = |server| self.reader.segment(server) > self.term;
+        let is_deserted = self.is_sequencer() && ServerId::all(self.config.n).any(has_left);
+        self.deserted = (is_deserted && !broken(Canary::P6Stays)).then_some(self.term);
     }
 
     /// Whether a record may be passed in now (V0). If not, other streams must be read first.
@@ -255,7 +265,8 @@ impl Replica {
             }
             return;
         }
-        if let Some(reason) = self.suspects(now) {
+        let follows = (self.deserted == Some(self.term)).then_some(Reason::Follow);
+        if let Some(reason) = self.suspects(now).or(follows) {
             self.write_change(self.term, reason, out);
             return self.ask_to_sign(out);
         }

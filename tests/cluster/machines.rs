@@ -106,10 +106,14 @@ impl Site {
     /// Starts all servers, and waits until they serve the operator's folder `dir`.
     fn start_all(&self, dir: &str) -> Vec<Running> {
         let mut servers = Vec::from_iter((0..3).map(|id| self.start(id)));
+        let mut printed = [0; 3];
         until("all servers serve", || {
-            servers
-                .iter_mut()
-                .for_each(|server| assert!(!server.has_ended(), "{}", server.stderr()));
+            // A test that fails shows the logs.
+            for (server, printed) in servers.iter_mut().zip(&mut printed) {
+                let (has_ended, log) = (server.has_ended(), server.stderr());
+                print!("{}", log.get(std::mem::replace(printed, log.len())..).unwrap_or_default());
+                assert!(!has_ended);
+            }
             self.all_serve(dir)
         });
         servers

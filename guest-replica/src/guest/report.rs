@@ -180,7 +180,7 @@ fn log_left(term: Term, sequencer: ServerId, reason: Reason) {
         Reason::Dead => "it made an invalid proposal".to_owned(),
         Reason::Slow => "it kept requests waiting".to_owned(),
         Reason::HostDown => "its host or its guest is down".to_owned(),
-        Reason::Follow => "the sequencer or f + 1 servers have left its term".to_owned(),
+        Reason::Follow => "the sequencer or other servers have left its term".to_owned(),
     };
     tracing::warn!(%term, "voting to replace sequencer {sequencer}: {why}");
 }

@@ -133,6 +133,7 @@ impl Guest<'_> {
     fn activate(&mut self, out: &mut Vec<Action>) {
         if let Core::Replica { replica, active: active @ false } = &mut self.core {
             *active = true;
+            replica.on_start();
             self.connected.iter().for_each(|client| replica.on_connected(*client));
             let delivered = replica.last_delivered();
             let fresh = delivered == OrderNumber(0) && replica.stable().is_none();

@@ -251,6 +251,24 @@ fn p3_a_server_that_has_just_started_waits_for_its_link_to_the_sequencer() {
 }
 
 #[test]
+fn p6_a_sequencers_new_guest_follows_a_server_that_has_left_alone() {
+    let mut cluster = Guests::new(1);
+    cluster.send_all(&order(3, 0, 1, 1, b"x"));
+    cluster.settle();
+    cluster.restart_guest(0);
+    cluster.settle();
+    assert_eq!(cluster.status(0).0, Term(0), "nobody has missed it");
+    cluster.hosts.cut(0, 1);
+    cluster.pass(CHANGE_MS);
+    cluster.hosts.connect(0, 1);
+    cluster.pass(CHANGE_MS);
+    assert_eq!((cluster.counter(1, "changes_written"), cluster.status(0).0), (1, Term(0)));
+    cluster.restart_guest(0);
+    cluster.settle();
+    assert!(cluster.live().all(|i| cluster.status(i).0 == Term(1)));
+}
+
+#[test]
 fn p3_an_order_that_only_one_client_copy_reached_is_forwarded_to_the_sequencer() {
     let mut cluster = Guests::new(1);
     cluster.send(2, order(3, 0, 1, 1, b"x"));

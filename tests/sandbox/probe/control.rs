@@ -13,10 +13,13 @@ pub(crate) fn send(request: Request) -> nix::Result<usize> {
 
 /// Returns the descriptor, if the guard gives one, and the answer's size.
 pub(crate) fn ask(request: Request) -> (Option<RawFd>, u64) {
+    send(request).map_or((None, 0), |_| receive())
+}
+
+pub(crate) fn receive() -> (Option<RawFd>, u64) {
     let (mut words, mut space) = ([[0; 8]; ANSWER_WORDS], nix::cmsg_space!(RawFd));
     let mut bytes = [IoSliceMut::new(words.as_flattened_mut())];
-    let answer = send(request)
-        .and_then(|_| recvmsg::<()>(0, &mut bytes, Some(&mut space), MsgFlags::empty()));
+    let answer = recvmsg::<()>(0, &mut bytes, Some(&mut space), MsgFlags::empty());
     let fd = match answer.ok().and_then(|answer| answer.cmsgs().ok()?.next()) {
         Some(ControlMessageOwned::ScmRights(fds)) => Some(fds[0]),
         _ => None,

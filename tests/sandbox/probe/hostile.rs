@@ -11,7 +11,7 @@ use guard::opener::Request;
 use guard::sandbox::{Step, drop_rights, lock};
 use guest_replica::Options;
 
-use crate::control::{ask, send};
+use crate::control::{ask, receive, send};
 use crate::forbidden;
 
 pub(crate) fn run(dir: &str, id: u16, step: Option<Step>) -> ExitCode {
@@ -53,7 +53,8 @@ fn misbehave(deed: &str) {
     match deed {
         "stay unlocked" => println!("got {:?}", ask(Request::Keys).0),
         "flood requests" => loop {
-            ask(Request::Tick);
+            (0..100).for_each(|_| _ = send(Request::Tick));
+            (0..100).for_each(|_| _ = receive());
         },
         "flood the log" => loop {
             let _ = std::io::stderr().write_all(&[b'x'; 1 << 16]);

@@ -10,7 +10,7 @@ use protocol::guest::registers::GuestRegisters;
 use protocol::guest::{self as core, Action, Event, Receipt};
 use protocol::messages::{ToClient, ToGuest, ToServer};
 use protocol::replica::Replica;
-use shared_registers::ids::{Batch, ClientId, Micros, OrderNumber, Seq, ServerId};
+use shared_registers::ids::{Batch, ClientId, Micros, OrderNumber, Seq, ServerId, Term};
 use testing::memory::{FaultyWords, Memory};
 
 use super::byzantine::Byzantine;
@@ -35,6 +35,8 @@ pub struct Guest {
     pub(super) io: Outputs,
     hints_at: Micros,
     actions: Vec<Action>,
+    /// P6: a term of this server that another had left before this guest began to act.
+    deserted: Option<Term>,
 }
 
 impl Guest {
@@ -68,7 +70,7 @@ impl Guest {
             notes: Vec::new(),
             out: Vec::new(),
         };
-        Guest { n: config.n, cores, io, hints_at: now, actions: Vec::new() }
+        Guest { n: config.n, cores, io, hints_at: now, actions: Vec::new(), deserted: None }
     }
 
     /// Handles an input and appends the resulting outputs to `out`, in execution order.
@@ -118,7 +120,7 @@ impl Guest {
     }
 
     /// The current term of a correct guest, if it has a replica.
-    pub(crate) fn term(&self) -> Option<shared_registers::ids::Term> {
+    pub(crate) fn term(&self) -> Option<Term> {
         self.replica().map(|replica| replica.status().term)
     }
 
@@ -212,6 +214,7 @@ impl Guest {
         if look {
             self.hints_at = now.plus(HINTS_EVERY);
         }
+        self.check_deserted_term();
         let (mut port, io) = self.split(0);
         let turn = port.turn(look, io).expect("a snapshot with f + 1 claims is valid");
         assert_eq!(turn.damaged, None, "a host exposed a damaged record");
@@ -220,6 +223,20 @@ impl Guest {
         let wanted = core.wanted();
         registers.doze(wanted);
         !turn.more && !registers.has_news(wanted)
+    }
+
+    /// P6: the guest proposes nothing in such a term, so the server that has left is not left out.
+    fn check_deserted_term(&mut self) {
+        let Some(replica) = self.replica() else { return };
+        let (reader, term) = (replica.reader(), replica.reader().entered());
+        if !self.cores[0].0.is_active() {
+            let has_left = |server| reader.segment(server) > term;
+            let is_own = term.sequencer(self.n) == self.io.me;
+            self.deserted = (is_own && ServerId::all(self.n).any(has_left)).then_some(term);
+        } else if self.deserted == Some(term) {
+            let proposed = counter(replica, "batches_proposed");
+            assert_eq!(proposed, 0, "a new guest stays in term {term}, which a server has left");
+        }
     }
 
     /// One turn of an attacker, who stands between the cores and the host. The cores read all that
