@@ -10,6 +10,7 @@ use guard::opener::Request;
 use nix::errno::Errno;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
 use nix::sys::socket::{setsockopt, sockopt};
+use ring::rand::{SecureRandom, SystemRandom};
 use shared_registers::channel::NONCE_BYTES;
 use shared_registers::ids::{Micros, ServerId};
 
@@ -147,6 +148,6 @@ pub(crate) fn dial(supply: &Supply, peer: ServerId) -> io::Result<Socket> {
 /// Fresh random bytes for a handshake.
 pub(crate) fn nonce() -> io::Result<[u8; NONCE_BYTES]> {
     let mut nonce = [0; NONCE_BYTES];
-    getrandom::fill(&mut nonce).map_err(io::Error::other)?;
+    SystemRandom::new().fill(&mut nonce).map_err(|_| io::Error::other("no random bytes"))?;
     Ok(nonce)
 }

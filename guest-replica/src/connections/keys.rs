@@ -1,6 +1,7 @@
 //! Replaces a client's reply key, and closes the connections that used the old one (K3).
 
 use protocol::messages::ToClient;
+use ring::rand::{SecureRandom, SystemRandom};
 use shared_registers::crypto::Secret;
 use shared_registers::ids::ClientId;
 
@@ -12,7 +13,7 @@ impl Connections {
         // A key that nobody has fails the handshake in a way that the client reports at once.
         // `first_valid` keeps the client out even if there are no random bytes.
         let mut random = [0; 32];
-        let _ = getrandom::fill(&mut random);
+        let _ = SystemRandom::new().fill(&mut random);
         let first_valid = if key.is_some() { self.next } else { u64::MAX };
         let key = key.unwrap_or(&Secret::new(random)).mac_key();
         let (index, replies) = (client.index(), &mut self.identity.keys.replies);
