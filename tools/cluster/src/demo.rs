@@ -262,7 +262,7 @@ async fn compare_listeners(dir: &Path, last: OrderNumber, print: Print) -> Resul
         "a listener received order numbers with gaps"
     );
     ensure!(received[0] == received[1], "two listeners received different messages");
-    print(&format!("Two clients read the last requests back: the same order, and no gap."))
+    print("Two clients read the last requests back: the same order, and no gap.")
 }
 
 async fn receive_range(
