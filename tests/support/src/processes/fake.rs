@@ -18,7 +18,7 @@ use shared_registers::crypto::Digest;
 use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber, ServerId, Term};
 use shared_registers::order;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 
 use crate::keys::{CLUSTER, client_file, order_key, reply_key};
@@ -101,6 +101,8 @@ pub struct Fake {
     /// Its settings and addresses.
     pub cluster: Cluster,
     shared: Arc<Mutex<Shared>>,
+    /// The ports of servers that are down. They stay bound, so that no other test listens there.
+    _refusing: Vec<TcpSocket>,
 }
 
 /// What the application replies to a message.
@@ -113,24 +115,27 @@ impl Fake {
     pub async fn start(behaviours: &[Behaviour]) -> Fake {
         let shared = Shared { behaviours: behaviours.to_vec(), ..Shared::default() };
         let shared = Arc::new(Mutex::new(shared));
-        let mut servers = Vec::new();
+        let (mut servers, mut refusing) = (Vec::new(), Vec::new());
         for (id, behaviour) in behaviours.iter().copied().enumerate() {
-            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let payload = listener.local_addr().unwrap();
+            let socket = TcpSocket::new_v4().unwrap();
+            socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+            let payload = socket.local_addr().unwrap();
             servers.push(ServerAddresses { id: id as u16, trusted: payload, payload });
             let (outbox, told) = mpsc::unbounded_channel();
             let mut locked = shared.lock().unwrap();
             locked.outboxes.push(outbox);
             locked.subscribed.push(None);
             locked.sent.push(0);
-            if behaviour != Behaviour::Down {
+            if behaviour == Behaviour::Down {
+                refusing.push(socket);
+            } else {
                 let server = Server { id, behaviour, shared: shared.clone() };
-                tokio::spawn(server.run(listener, told));
+                tokio::spawn(server.run(socket.listen(1024).unwrap(), told));
             }
         }
         let f = (behaviours.len() - 1) / 2;
         let cluster = Cluster::new(CLUSTER, f, 4, "echo", servers);
-        Fake { cluster, shared }
+        Fake { cluster, shared, _refusing: refusing }
     }
 
     /// The client's keys.
