@@ -111,18 +111,19 @@ fn a_host_that_must_wait_names_the_absent_host_and_the_command() {
 fn a_guest_that_no_longer_votes_is_not_healthy() {
     let mut cluster = Builder::new(DIFATO).start();
     let caller = Caller::new(&cluster.folder, 0);
-    // Only one guest sees that the sequencer is away. On a busy machine, a second one may leave the
+    // Only one guest sees that the sequencer is slow. On a busy machine, a second one may leave the
     // term too, and then all vote again.
     let mut alone = 0;
     until("one guest has left its term alone", || {
         caller.invoke("before");
         let [sequencer, next, third] = [0, 1, 2].map(|steps| cluster.after_sequencer(steps));
         alone = next;
-        [third, sequencer].into_iter().for_each(|id| cluster.kill(Role::Guest, id));
-        cluster.await_counter(alone, "term_left", 1);
-        cluster.restart(Role::Guest, sequencer);
-        cluster.await_status(alone, "sees it", |s| counter(s, "host_connected_to") != 0);
-        cluster.restart(Role::Guest, third);
+        [third, sequencer].into_iter().for_each(|id| cluster.pause(Role::Guest, id));
+        std::thread::scope(|scope| {
+            scope.spawn(|| caller.invoke("too late for one guest"));
+            cluster.await_counter(alone, "term_left", 1);
+            [sequencer, third].into_iter().for_each(|id| cluster.resume(Role::Guest, id));
+        });
         cluster.await_delivered(alone, caller.invoke("after").order.0);
         cluster.counter(alone, "term_left") == 1
     });
