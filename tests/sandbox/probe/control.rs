@@ -16,7 +16,7 @@ pub(crate) fn ask(request: Request) -> (Option<RawFd>, u64) {
     send(request).map_or((None, 0), |_| receive())
 }
 
-pub(crate) fn receive() -> (Option<RawFd>, u64) {
+fn receive() -> (Option<RawFd>, u64) {
     let (mut words, mut space) = ([[0; 8]; ANSWER_WORDS], nix::cmsg_space!(RawFd));
     let mut bytes = [IoSliceMut::new(words.as_flattened_mut())];
     let answer = recvmsg::<()>(0, &mut bytes, Some(&mut space), MsgFlags::empty());

@@ -11,8 +11,11 @@ use guard::opener::Request;
 use guard::sandbox::{Step, drop_rights, lock};
 use guest_replica::Options;
 
-use crate::control::{ask, receive, send};
+use crate::control::{ask, send};
 use crate::forbidden;
+
+/// Fewer than the control socket holds: a full socket is another offence.
+const WAITING_ANSWERS: usize = 160;
 
 pub(crate) fn run(dir: &str, id: u16, step: Option<Step>) -> ExitCode {
     let file = Path::new(dir).join("deed");
@@ -52,12 +55,17 @@ fn file(request: Request) -> (File, u64) {
 fn misbehave(deed: &str) {
     match deed {
         "stay unlocked" => println!("got {:?}", ask(Request::Keys).0),
-        "flood requests" => loop {
-            (0..100).for_each(|_| _ = send(Request::Tick));
-            (0..100).for_each(|_| _ = receive());
-        },
+        // Both floods keep the guard's queue full, to reach its limits on a busy machine too.
+        "flood requests" => {
+            (0..WAITING_ANSWERS).for_each(|_| _ = send(Request::Tick));
+            loop {
+                ask(Request::Tick);
+            }
+        }
         "flood the log" => loop {
-            let _ = std::io::stderr().write_all(&[b'x'; 1 << 16]);
+            let _ = std::io::stderr().write_all(&[b'x'; 1 << 13]);
+            // Short lines count for more than their bytes.
+            let _ = std::io::stderr().write_all(&b"x\n".repeat(1 << 13));
         },
         "take no answers" => while send(Request::Keys).is_ok() {},
         "forge the log" => println!("a\x1b[2J\rb\u{202e}c"),
