@@ -63,6 +63,8 @@ fn a_connection_that_was_full_gets_the_newest_number() {
             crate::reply(&mut busy);
         }
         assert!(count < 10_000, "the guest queues news without a bound");
+        // A connection that accepts nothing is closed, on a busy machine before its queue is full.
+        (0..15).for_each(|_| assert!(stuck.receive_notice().is_some()));
     }
     let mut notices = std::iter::from_fn(|| stuck.receive_notice());
     assert!(notices.any(|frame| matches!(frame, ServerFrame::News(news) if news.upto.0 == count)));
