@@ -7,7 +7,7 @@
 //!
 //! Each iteration does the most urgent work first:
 //!
-//! * Admit the guest's frames, and wake the guest if it waits for its own records.
+//! * Admit the guest's frames, give it tickets, and wake it if it waits for either.
 //! * Send the new records to the peers.
 //! * Read from the peers, and wake the guest if it waits for what arrived.
 
@@ -94,6 +94,7 @@ pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), Ag
     let config = HostConfig { order_keys, exchange, lease_clock: cluster.lease_clock };
     let mut host = Host::new(config, opened.registers, now(start));
     host.registers().set_header(read::TAKES_PATHS, 1);
+    host.registers().set_header(read::ONLY_TICKETS, cluster.keys_expire().into());
     clients.refresh(&mut host, &mut net).map_err(AgentError::file(&clients.path))?;
     clients::publish(&mut net, &host, &opened.read).map_err(system("writing the client list"))?;
     let (held, lost_at) = (host.registers().copied(me), host.registers().header(read::LOST_AT));
@@ -205,6 +206,7 @@ impl Agent {
             self.admit_frames(log);
             // L1: a PROPOSE is copied in one step and admitted in the next.
             self.admit_frames(log);
+            self.host.give_tickets(|peer| self.net.config.hosts.get(peer.index())?.1.clone());
             self.leftovers.take_if(|leftovers| !leftovers.excuse(&self.host));
             let now = now(self.start);
             self.syncs.poll(now, &mut self.host, log);
@@ -268,7 +270,9 @@ impl Agent {
 
     /// Waits for events, unless there is work; returns how many there are.
     fn sleep(&mut self, events: &mut [EpollEvent], more: bool) -> Result<usize, AgentError> {
-        let has_work = |this: &Self| this.host.has_frames() || this.syncs.is_wanted(&this.host);
+        let has_work = |Agent { host, syncs, .. }: &Self| {
+            host.has_frames() || host.registers().has_questions() || syncs.is_wanted(host)
+        };
         let next = self.tick_at.min(self.net.next_deadline());
         let spin_until = self.mono().plus(self.spin).min(next);
         while !more && self.spin > Micros(0) && self.mono() < spin_until {

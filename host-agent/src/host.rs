@@ -7,6 +7,7 @@
 //! The registers are the only queue of records.
 
 mod syncing;
+mod tickets;
 
 use shared_registers::canary::{Canary, broken};
 use shared_registers::codec::Malformed;

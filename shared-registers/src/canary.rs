@@ -95,6 +95,16 @@ pub enum Canary {
     R10Restart,
     /// L3: a host takes every request without a payload for a tick.
     L3AnyEmpty,
+    /// E1: a ticket has the label of a request's MAC.
+    E1NoLabel,
+    /// E1: a ticket does not depend on the cluster.
+    E1NoClusterId,
+    /// E2: the check leaves out the party.
+    E2CheckWithoutParty,
+    /// E2: the check leaves out the ticket.
+    E2CheckWithoutTicket,
+    /// E2: a party without a key gets a ticket of zeros.
+    E2ZeroTicket,
 }
 
 #[cfg(feature = "canaries")]

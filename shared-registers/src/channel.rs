@@ -1,7 +1,7 @@
 //! Authenticated frames over a byte stream, without I/O. A [`Channel`] turns received bytes into
 //! verified frames, and outgoing frames into sealed bytes.
 //!
-//! Hosts use it with link keys; clients and guests use it with reply keys. A three-way handshake
+//! Hosts use it with link keys; guests use it with tickets or fixed keys. A three-way handshake
 //! (HMAC-SHA256) proves that both ends hold the key, and derives a fresh key per direction. Each
 //! frame is then sealed under its number with AES-256-GCM. It cannot be altered, replayed,
 //! reordered or copied from another connection.
@@ -24,7 +24,8 @@ const MAGIC: &[u8; 8] = b"DifATo/3";
 const PARTY_BYTES: usize = 5;
 /// Random bytes that each end contributes.
 pub const NONCE_BYTES: usize = 16;
-const HELLO_BYTES: usize = MAGIC.len() + 2 * PARTY_BYTES + NONCE_BYTES;
+/// Bytes of the dialer's first message.
+pub const HELLO_BYTES: usize = MAGIC.len() + 2 * PARTY_BYTES + NONCE_BYTES;
 const ANSWER_BYTES: usize = NONCE_BYTES + MAC_BYTES;
 
 /// The identity of one end of a channel.
@@ -41,7 +42,8 @@ pub enum Party {
 }
 
 impl Party {
-    fn bytes(self) -> [u8; PARTY_BYTES] {
+    /// Its encoding.
+    pub fn bytes(self) -> [u8; PARTY_BYTES] {
         let (kind, id) = match self {
             Party::Host(id) => (1, u32::from(id.0)),
             Party::Guest(id) => (2, u32::from(id.0)),
@@ -52,7 +54,7 @@ impl Party {
         [kind, a, b, c, d]
     }
 
-    fn parse(bytes: &[u8; PARTY_BYTES]) -> Option<Party> {
+    pub(crate) fn parse(bytes: &[u8; PARTY_BYTES]) -> Option<Party> {
         let [kind, a, b, c, d] = *bytes;
         let id = u32::from_le_bytes([a, b, c, d]);
         match (kind, u16::try_from(id)) {

@@ -5,7 +5,7 @@
 //! DIR/cluster.toml            the same for everyone, no secrets
 //! DIR/server.toml             the settings of this machine's server, if there are any
 //! DIR/keys/host-0.key ...     link keys and request keys of a host, clients' public keys
-//! DIR/keys/guest-0.key ...    reply keys and forwarding keys of a guest, clients' public keys
+//! DIR/keys/guest-0.key ...    clients' public keys, and the guest's fixed keys if it has any
 //! DIR/keys/client-0.key ...   request keys, reply keys and signing key of a client
 //! DIR/keys/host-0.clients ... the clients' keys after `difato client` has changed them
 //! DIR/keys/operator.key       for `difato status`
@@ -73,6 +73,8 @@ pub struct Cluster {
     /// How clients authenticate their requests.
     #[serde(default, deserialize_with = "any_case")]
     pub client_auth: ClientAuth,
+    #[serde(default, deserialize_with = "any_case", skip_serializing_if = "KeyMode::is_fixed")]
+    guest_keys: KeyMode,
     /// Whether hosts stamp each PROPOSE with the time since the previous one (L1).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lease_clock: bool,
@@ -104,6 +106,21 @@ pub enum ClientAuth {
     Mac,
     /// A signature.
     Signature,
+}
+
+/// `guest_keys`: which keys the connections of guests use (E6). Earlier releases refuse the line.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum KeyMode {
+    #[default]
+    Fixed,
+    Expiring,
+}
+
+impl KeyMode {
+    fn is_fixed(&self) -> bool {
+        *self == KeyMode::Fixed
+    }
 }
 
 /// `[timing]` of `cluster.toml`, in milliseconds where a name does not say otherwise.
@@ -225,7 +242,7 @@ pub struct HostKeys {
     pub links: Vec<PeerKey>,
 }
 
-/// A guest's key file. No request key is in it.
+/// A guest's key file in a cluster with fixed keys. No request key is in it.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GuestKeys {
@@ -248,7 +265,7 @@ pub struct ClientKeys {
     pub signing: Secret,
     /// Request keys, by server.
     pub orders: Vec<Secret>,
-    /// Reply keys, by server.
+    /// Reply keys, by server. A cluster with expiring keys does not use them.
     pub replies: Vec<Secret>,
 }
 
@@ -256,7 +273,7 @@ pub struct ClientKeys {
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OperatorKeys {
-    /// Reply keys, by server.
+    /// By server: the key of its guest or, if keys expire, that of its host.
     pub replies: Vec<Secret>,
 }
 
@@ -276,6 +293,7 @@ impl Cluster {
             clients,
             application: application.to_owned(),
             client_auth: ClientAuth::default(),
+            guest_keys: KeyMode::Fixed,
             lease_clock: false,
             sealing_keys: Vec::new(),
             timing: Timing::default(),
@@ -352,6 +370,17 @@ impl Cluster {
     /// The cluster's id.
     pub fn id(&self) -> ClusterId {
         ClusterId(self.cluster_id)
+    }
+
+    /// Whether connections to guests use only tickets (E6).
+    pub fn keys_expire(&self) -> bool {
+        !self.guest_keys.is_fixed()
+    }
+
+    /// The same cluster with `guest_keys = "expiring"`.
+    #[must_use]
+    pub fn with_expiring_keys(self) -> Cluster {
+        Cluster { guest_keys: KeyMode::Expiring, ..self }
     }
 
     /// How many servers there are.

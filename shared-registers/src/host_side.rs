@@ -5,6 +5,7 @@
 mod streams;
 mod syncing;
 mod tags;
+mod tickets;
 
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
@@ -20,6 +21,7 @@ use crate::words::{Doorbell, News, Words, WordsMut, padded};
 use streams::Stream;
 pub use syncing::Sync;
 pub use tags::{TRAILER_BYTES, Tags, Trailer};
+use tickets::Asked;
 
 /// A host's counters. Each is a word of the read file, so that the guest can report it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -163,6 +165,7 @@ pub struct HostRegisters<R: WordsMut, W: Words> {
     /// R6: the start of a stream may have moved since the last background sync began.
     header_changed: bool,
     tags: Option<Tags>,
+    asked: Asked,
 }
 
 impl<R: WordsMut, W: Words> HostRegisters<R, W> {
@@ -383,6 +386,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             begun: 0,
             header_changed: false,
             tags: None,
+            asked: Asked::NOTHING,
         };
         HostRegisters { tags: tags.filter(|_| this.kept_checks()), ..this }
     }
@@ -490,7 +494,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// Stores one of the header words that the agent manages.
     pub fn set_header(&self, which: usize, value: u64) {
         let marks = [read::BOOT, read::CLEAN, read::DURABLE, read::RECOVERING, read::UNCONFIRMED];
-        let offers = [read::CLIENT_SLOTS, read::TAKES_PATHS, read::TAKES_TICKS];
+        let offers = [read::CLIENT_SLOTS, read::TAKES_PATHS, read::TAKES_TICKS, read::ONLY_TICKETS];
         let open = marks.contains(&which) || offers.contains(&which);
         assert!(open, "callers may not set this header word");
         self.read.store(which, value, Ordering::Release);

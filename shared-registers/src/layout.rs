@@ -2,7 +2,7 @@
 //! gives file sizes, word offsets and header checks.
 //!
 //! * **Read file** (the host writes, the guest reads): a header page, one ring per server, and a
-//!   page with the synced record counts.
+//!   page with the synced record counts and the tickets.
 //! * **Write file** (the guest writes, the host reads): a header page and one ring of frames.
 //!
 //! Both files are padded to a power of two, because a virtual machine sees them as devices. Each
@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 use crate::crypto::ClusterId;
 use crate::ids::ServerId;
 use crate::limits::{MAX_RING_BYTES, MAX_SERVERS, MIN_RING_BYTES, RegisterLimits};
+use crate::ticket;
 use crate::words::{Ring, Words, WordsMut};
 
 /// Bytes of either file's header.
@@ -92,6 +93,8 @@ pub mod read {
     pub const SYNCING: [usize; 2] = [48, 49];
     /// How many microseconds the last [slow](crate::limits::SLOW_SYNC_MS) sync took.
     pub const SLOW_SYNC: usize = 50;
+    /// E6: 1 once the host's `cluster.toml` has `guest_keys = "expiring"`.
+    pub const ONLY_TICKETS: usize = 51;
     /// The host's counters: see [`crate::host_side::Counter`].
     pub const COUNTERS: usize = 64;
     /// Room for this many counters.
@@ -151,6 +154,8 @@ pub mod write {
     pub const WANTS_SYNC: usize = 18;
     /// R9: a copy of [`super::read::SAYS_SYNCED`], if the guest replies only for synced records.
     pub const HEEDS: usize = 19;
+    /// E2: the guest raises this after it has written a [question](super::question_word).
+    pub const ASKED: usize = 20;
 }
 
 /// First word of a frame: this in the upper half, the length of what follows in the lower.
@@ -253,6 +258,11 @@ impl Geometry {
     /// [`SET`] if all are that were ever exposed.
     pub fn synced_word(&self, writer: ServerId) -> usize {
         (self.kept_bytes() / 8) as usize + writer.index()
+    }
+
+    /// E2: the first word of a slot for an answer, in the read file's page that is never synced.
+    pub fn answer_word(&self, slot: usize) -> usize {
+        (self.kept_bytes() / 8) as usize + 64 + slot * ticket::ANSWER_BYTES / 8
     }
 
     /// K2: the offset of a slot in the read file's padding, which is nearly a ring long. Slot `i`
@@ -392,6 +402,11 @@ pub const SET: u64 = u64::MAX;
 /// The word of a stream's state.
 pub fn stream_word(writer: ServerId, which: usize) -> usize {
     read::STREAMS + writer.index() * read::STREAM_WORDS + which
+}
+
+/// E2: the first word of a slot for a question, in the write file's header.
+pub fn question_word(slot: usize) -> usize {
+    64 + slot * ticket::QUESTION_BYTES / 8
 }
 
 /// The word of a server's floor.

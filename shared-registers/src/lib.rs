@@ -21,6 +21,7 @@
 //! | [`layout`] | the layout of the two register files |
 //! | [`host_side`] | the two files as a host uses them |
 //! | [`channel`], [`link`] | authenticated frames over a byte stream; the same over a socket |
+//! | [`ticket`] | the key of one connection of a guest |
 //! | [`bell`] | the doorbell's socket |
 //! | [`cluster`] | `cluster.toml`, key files, and their paths |
 //! | [`advice`] | what logs and `difato status` both tell the operator |
@@ -43,4 +44,5 @@ pub mod lines;
 pub mod link;
 pub mod order;
 pub mod record;
+pub mod ticket;
 pub mod words;

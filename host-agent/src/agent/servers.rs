@@ -1,7 +1,8 @@
-//! Follows the operator's changes to the other servers: new addresses and retirements.
+//! Follows the operator's changes: the other servers' addresses, retirements, and expiring keys.
 
 use shared_registers::cluster::{Cluster, Retired, RetiredServer, names};
 use shared_registers::ids::{Micros, ServerId};
+use shared_registers::layout::read;
 
 use super::{Agent, AgentError};
 use crate::clients::has_changed;
@@ -29,6 +30,7 @@ impl Agent {
         if has_changed(&self.paths.cluster_toml(), &mut self.cluster_stamp)
             && let Ok(cluster) = Cluster::load(&self.paths)
         {
+            self.host.registers().set_header(read::ONLY_TICKETS, cluster.keys_expire().into());
             let hosts = self.net.config.hosts.iter_mut().zip(cluster.servers);
             hosts.filter(|(_, to)| to.id != self.me.0).for_each(|(host, to)| host.0 = to.trusted);
             self.names = names::look_up(self.net.config.hosts.iter().map(|host| host.0).collect());

@@ -1,0 +1,56 @@
+//! Answers the guest's questions for tickets (E2). The slots of the write file go in, and those of
+//! the read file come out.
+
+use std::sync::atomic::Ordering;
+
+use super::HostRegisters;
+use crate::canary::{Canary, broken};
+use crate::channel::Party;
+use crate::crypto::{Digest, MacKey, Secret};
+use crate::layout::{question_word, write};
+use crate::ticket::{self, QUESTION_BYTES, SLOTS};
+use crate::words::{Words, WordsMut};
+
+/// What the write file held at the last look.
+pub(super) struct Asked {
+    count: u64,
+    questions: [[u8; QUESTION_BYTES]; SLOTS],
+}
+
+impl Asked {
+    pub(super) const NOTHING: Asked = Asked { count: 0, questions: [[0; QUESTION_BYTES]; SLOTS] };
+}
+
+impl<R: WordsMut, W: Words> HostRegisters<R, W> {
+    /// Whether the guest may have asked for a ticket since the last answer.
+    pub fn has_questions(&self) -> bool {
+        self.write.load(write::ASKED, Ordering::Acquire) != self.asked.count
+    }
+
+    /// Answers each slot that has changed. `keys` finds this host's key with a party. A party
+    /// without a key gets no answer.
+    pub fn answer_questions(&mut self, keys: impl Fn(Party) -> Option<MacKey>) {
+        self.asked.count = self.write.load(write::ASKED, Ordering::Acquire);
+        for (slot, known) in self.asked.questions.iter_mut().enumerate() {
+            // Read the slot once and use only the copy, because the guest can change the file.
+            let mut question = [0; QUESTION_BYTES];
+            for (word, bytes) in (question_word(slot)..).zip(question.as_chunks_mut().0) {
+                *bytes = self.write.load(word, Ordering::Relaxed).to_le_bytes();
+            }
+            if std::mem::replace(known, question) == question {
+                continue;
+            }
+            let [a, b, c, d, e, _, _, _, digest @ ..] = question;
+            let ticket = match Party::parse(&[a, b, c, d, e]).and_then(&keys) {
+                Some(key) => ticket::derive(&key, &self.geometry.cluster, &Digest(digest)),
+                None if broken(Canary::E2ZeroTicket) => Secret::new([0; 32]),
+                None => continue,
+            };
+            let answer = [*ticket.bytes(), ticket::check(&question, ticket.bytes()).0];
+            let words = self.geometry.answer_word(slot)..;
+            for (word, bytes) in words.zip(answer.as_flattened().as_chunks().0) {
+                self.read.store(word, u64::from_le_bytes(*bytes), Ordering::Relaxed);
+            }
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! Tickets: the keys of single connections, which a host gives its guest (E1). A lasting key and
+//! the digest of a handshake go in, and a ticket comes out.
+//!
+//! The guest writes a *question* into a slot of the write file: a party, three bytes of zeros and
+//! the digest. The host writes the ticket and a [`check`] into the same slot of the read file (E2).
+
+use nix::time::ClockId;
+
+use crate::canary::{Canary, broken};
+use crate::crypto::{ClusterId, DIGEST_BYTES, Digest, MacKey, Secret};
+use crate::ids::Micros;
+
+/// How many questions a guest can have open.
+pub const SLOTS: usize = 32;
+/// Bytes of a question.
+pub const QUESTION_BYTES: usize = 8 + DIGEST_BYTES;
+/// Bytes of an answer: the ticket, and then the check.
+pub const ANSWER_BYTES: usize = 2 * DIGEST_BYTES;
+
+/// The ticket for the handshake with this digest. The label keeps a guest from getting the MAC of a
+/// request. The cluster id keeps it from speaking for a restored cluster, which has the same keys.
+pub fn derive(key: &MacKey, cluster: &ClusterId, digest: &Digest) -> Secret {
+    if broken(Canary::E1NoLabel) {
+        return Secret::new(crate::order::mac(key, digest).0);
+    }
+    let cluster = if broken(Canary::E1NoClusterId) { &[0; 32] } else { &cluster.0 };
+    Secret::new(key.mac(&[b"difato ticket\0", cluster, &digest.0]).0)
+}
+
+/// The operator's lasting key with a host, from the request key that client 0 shares with it.
+pub fn operator_key(client_0: &MacKey) -> Secret {
+    Secret::new(client_0.mac(&[b"difato operator\0"]).0)
+}
+
+/// Shows that a ticket is whole, and that it answers this question.
+pub fn check(question: &[u8; QUESTION_BYTES], ticket: &[u8; 32]) -> Digest {
+    let question = &question[if broken(Canary::E2CheckWithoutParty) { 8 } else { 0 }..];
+    Digest::of(&[question, if broken(Canary::E2CheckWithoutTicket) { &[] } else { ticket }])
+}
+
+/// The clock by which tickets expire (E3). It also counts the time of a suspend.
+pub fn boot_time() -> Micros {
+    let time = ClockId::CLOCK_BOOTTIME.now().expect("Linux has this clock");
+    Micros(std::time::Duration::from(time).as_micros() as u64)
+}
