@@ -10,6 +10,7 @@ use cluster_tools::environment;
 use cluster_tools::init::args::InitArgs;
 use cluster_tools::listen::args::ListenArgs;
 use cluster_tools::members::args::ClientCommand;
+use cluster_tools::members::keys::args::KeysCommand;
 use cluster_tools::monitor::args::{DashboardArgs, ExporterArgs};
 use cluster_tools::retire::args::RetireArgs;
 use cluster_tools::send::args::SendArgs;
@@ -42,6 +43,9 @@ pub(crate) enum Command {
     /// Add, revoke, rotate or list clients, or take their keys to their machines.
     #[command(subcommand)]
     Client(ClientCommand),
+    /// Move a cluster with fixed keys to keys that expire.
+    #[command(subcommand)]
+    Keys(KeysCommand),
     #[command(flatten)]
     Coordinate(CoordinateCommand),
     /// Chat with your team; the servers can neither read, forge nor reorder messages.

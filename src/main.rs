@@ -91,6 +91,7 @@ fn run(command: Command) -> Result<()> {
         Command::Restore(args) => backup::restore::run(&args),
         Command::Server(command) => server::run(&command),
         Command::Client(command) => members::run(command),
+        Command::Keys(command) => members::keys::run(&command),
         Command::Retire(args) => retire::run(&args),
         Command::Demo(args) => demo::run(args),
         Command::DemoLiar(args) => demo::liar::run(args),

@@ -15,11 +15,13 @@ use anyhow::Result;
 use protocol::limits::DIRECT_ORDERS;
 use protocol::messages::{self, OrderMessage, ToClient, ToServer, max_frame_bytes};
 use protocol::signing::SigningKey;
-use shared_registers::channel::{Channel, Event, NONCE_BYTES, Party};
+use protocol::tickets::{Endpoint, KeyKind, Opening};
+use shared_registers::channel::{Event, NONCE_BYTES, Party};
 use shared_registers::cluster::{ClientAuth, ClientKeys, Cluster, Paths, load_keys};
 use shared_registers::crypto::MacKey;
 use shared_registers::ids::{ClientId, OrderId, ServerId, Term};
 use shared_registers::link::Link;
+use shared_registers::ticket::boot_time;
 
 /// What such a client does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,7 +113,8 @@ struct Liar {
     order_keys: Vec<MacKey>,
     /// What it signs with, where clients do.
     signing: Option<SigningKey>,
-    reply_keys: Vec<MacKey>,
+    /// By server, the lasting key for connections.
+    connection_keys: Vec<MacKey>,
     misbehavior: Misbehavior,
     links: Vec<Option<Link<TcpStream>>>,
     session: u64,
@@ -145,7 +148,11 @@ impl Liar {
                 Misbehavior::Forge => Some(SigningKey::new(&keys.orders[0])),
                 _ => signs.then(|| SigningKey::new(&keys.signing)),
             },
-            reply_keys: keys.replies.iter().map(|key| key.mac_key()).collect(),
+            connection_keys: KeyKind::of(cluster)
+                .lasting_keys(keys)
+                .iter()
+                .map(|key| key.mac_key())
+                .collect(),
             misbehavior,
             links: (0..cluster.n()).map(|_| None).collect(),
             session: clock.as_micros() as u64,
@@ -185,7 +192,7 @@ impl Liar {
         let only = (self.misbehavior == Misbehavior::Greedy)
             .then(|| self.term.sequencer(self.cluster.n()));
         for (server, link) in ServerId::all(self.cluster.n()).zip(&mut self.links) {
-            let Some(link) = link.as_mut().filter(|link| link.peer().is_some()) else { continue };
+            let Some(link) = link else { continue };
             if only.is_some_and(|only| only != server) {
                 continue;
             }
@@ -273,14 +280,16 @@ impl Liar {
     fn dial(&self, server: ServerId) -> Option<Link<TcpStream>> {
         let at = self.cluster.servers[server.index()].payload;
         let socket = TcpStream::connect_timeout(&at, CONNECT).ok()?;
-        socket.set_nonblocking(true).ok()?;
+        socket.set_read_timeout(Some(CONNECT)).ok()?;
         let mut nonce = [0; NONCE_BYTES];
         getrandom::fill(&mut nonce).ok()?;
-        let (ends, mut hello) = ((Party::Client(self.client), Party::Guest(server)), Vec::new());
-        let (key, cluster) = (&self.reply_keys[server.index()], self.cluster.id());
-        let max = max_frame_bytes(self.cluster.limits.max_payload_bytes);
-        let channel = Channel::dial(ends, key, cluster, nonce, max, &mut hello);
-        Some(Link::new(socket, channel, hello))
+        let max_frame = max_frame_bytes(self.cluster.limits.max_payload_bytes);
+        let me = Endpoint { me: Party::Client(self.client), cluster: self.cluster.id(), max_frame };
+        let (guest, began) = ((Party::Guest(server), KeyKind::of(&self.cluster)), Instant::now());
+        let opening = Opening::dial(socket, me, guest, (nonce, boot_time()));
+        let key = &self.connection_keys[server.index()];
+        let link = opening.complete(key, || began.elapsed() < CONNECT).ok()?;
+        link.socket().set_nonblocking(true).ok().map(|()| link)
     }
 
     /// Reads pending replies. Returns the link if it is still open.

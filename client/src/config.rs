@@ -9,6 +9,7 @@ use std::time::Duration;
 use protocol::client_session::MAX_IN_FLIGHT;
 use protocol::limits::{bytes_in_flight, note_every};
 use protocol::messages::ToClient;
+use protocol::tickets::KeyKind;
 use shared_registers::cluster::{ClientAuth, ClientKeys, Cluster, ConfigError, Paths, load_keys};
 use shared_registers::crypto::{ClusterId, MacKey, Secret};
 use shared_registers::ids::{ClientId, Micros, OrderId, ServerId};
@@ -48,7 +49,9 @@ pub struct ClientConfig {
     pub(crate) signing: Secret,
     /// Whether requests are always signed. Otherwise signing starts when a server asks for it.
     pub(crate) signs: bool,
-    pub(crate) reply_keys: Vec<MacKey>,
+    /// By server, the keys for connections: reply keys, or request keys for tickets (E6).
+    pub(crate) connection_keys: Vec<MacKey>,
+    pub(crate) key_kind: KeyKind,
     pub(crate) max_payload_bytes: usize,
     pub(crate) key_file: String,
     /// The first request to resend, if this client resumes a session.
@@ -88,7 +91,8 @@ impl ClientConfig {
     ) -> Result<ClientConfig, ConfigError> {
         let key_file = format!("keys/client-{client}.key");
         let (orders, replies, n) = (keys.orders.len(), keys.replies.len(), cluster.n());
-        if orders != n || replies != n {
+        let connection_keys = KeyKind::of(cluster).lasting_keys(keys);
+        if orders != n || connection_keys.len() != n {
             return Err(ConfigError(format!(
                 "{key_file} holds {orders} request keys (`orders`) and {replies} reply keys, and \
                  cluster.toml has {n} servers: use the key file that was made with this cluster"
@@ -110,7 +114,8 @@ impl ClientConfig {
             order_keys: keys.orders.iter().map(|key| key.mac_key()).collect(),
             signing: keys.signing.clone(),
             signs: cluster.client_auth == ClientAuth::Signature,
-            reply_keys: keys.replies.iter().map(|key| key.mac_key()).collect(),
+            connection_keys: connection_keys.iter().map(|key| key.mac_key()).collect(),
+            key_kind: KeyKind::of(cluster),
             max_payload_bytes: cluster.limits.max_payload_bytes,
             key_file,
             resume: None,

@@ -1,57 +1,54 @@
-//! The connection to one server: it connects, authenticates, and reconnects after a failure.
+//! The connection to one server: it connects, authenticates, renews its ticket, and reconnects
+//! after a failure.
 //!
 //! Messages for the server go in. [`Incoming`] events come out.
 //!
 //! One task owns and polls all connections, so one wake-up handles input from several servers. That
 //! task also runs the timers: see [`Connection::next_deadline`].
 
-use std::future::Future;
-use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
-use std::pin::Pin;
+mod attempt;
+mod wire;
+
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use protocol::ignored::Ignored;
-use protocol::messages::{self, ServerFrame, ToClient, ToServer};
+use protocol::messages::{ToClient, ToServer};
 use protocol::news::News;
-use shared_registers::channel::{Channel, ChannelError, Event, NONCE_BYTES, Party};
-use shared_registers::crypto::{ClusterId, MAC_BYTES, MacKey};
-use shared_registers::limits::LINK_SEND_BYTES;
-use socket2::{SockRef, TcpKeepalive};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpStream, lookup_host};
+use protocol::tickets::{Endpoint, Expiry, KeyKind, NoHost};
+use shared_registers::channel::ChannelError;
+use shared_registers::crypto::MacKey;
+use shared_registers::ids::{Micros, ServerId};
 use tokio::time::Instant;
 
 use crate::error::ServerAccount;
-use crate::limits::{
-    ACK_TIMEOUT, FLOOD_PAUSE, FLOOD_WINDOW, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, MAX_QUEUED_BYTES,
-    USELESS_BYTES, USELESS_MESSAGE_BYTES,
-};
+use crate::limits::{FLOOD_PAUSE, FLOOD_WINDOW, USELESS_BYTES, USELESS_MESSAGE_BYTES};
+use attempt::{Dialer, Failure};
+use wire::{Wire, WireError};
 
 /// The delay before the second attempt. It doubles with each further attempt.
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 /// The longest delay. A connection that stays open this long resets the delay.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
-/// The time limit for a name lookup, and again for connecting plus the handshake.
-const HANDSHAKE: Duration = Duration::from_secs(5);
 
 /// How to reach a server.
 pub(crate) struct Peer {
     /// `HOST:PORT`.
     pub(crate) address: String,
-    /// The local party and the remote party.
-    pub(crate) parties: (Party, Party),
-    /// The key that they share.
+    pub(crate) server: ServerId,
+    /// The local end.
+    pub(crate) endpoint: Endpoint,
+    /// The key of the server's guest or, for tickets, that of its host.
     pub(crate) key: MacKey,
-    pub(crate) cluster: ClusterId,
-    pub(crate) max_frame_bytes: usize,
+    pub(crate) kind: KeyKind,
 }
 
 /// An event on a connection.
 pub(crate) enum Incoming {
     /// The server has authenticated.
     Open,
+    /// A new connection has taken the place of the open one (E4).
+    Renewed,
     /// A message, and the size of its frame in bytes.
     Message(ToClient, usize),
     /// News, and the size of its frame in bytes.
@@ -64,33 +61,16 @@ pub(crate) enum Incoming {
     Lost,
 }
 
-type Task<T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send>>;
-
-enum Stage {
-    Waiting { until: Instant },
-    LookingUp { until: Instant },
-    Dialing { stream: Task<TcpStream>, until: Instant },
-    Handshaking { wire: Wire, until: Instant },
-    Open { wire: Wire, since: Instant },
-}
-
-struct Wire {
-    stream: TcpStream,
-    channel: Channel,
-    out: Vec<u8>,
-    sent: usize,
-    /// Writing failed.
-    broken: Option<String>,
-}
-
 pub(crate) struct Connection {
     peer: Peer,
-    stage: Stage,
-    /// The running name lookup. It cannot be cancelled. After a time-out the next attempt waits for
-    /// the same lookup, so at most one is running.
-    lookup: Option<Task<Vec<SocketAddr>>>,
+    /// The open connection.
+    wire: Option<Wire>,
+    /// It is at work while no connection is open, and during a renewal.
+    dialer: Dialer,
     backoff: Duration,
     problem: ServerAccount,
+    /// What the guest has said in place of a handshake, if that is the problem.
+    pub(crate) no_host: Option<NoHost>,
     /// The server has authenticated at least once, and has not withdrawn the key since.
     proven: bool,
     flood_limiter: FloodLimiter,
@@ -131,12 +111,15 @@ impl FloodLimiter {
 impl Connection {
     /// A connection that dials when it is first polled.
     pub(crate) fn new(peer: Peer) -> Connection {
+        let mut dialer = Dialer::default();
+        dialer.start(Instant::now());
         Connection {
             peer,
-            stage: Stage::Waiting { until: Instant::now() },
-            lookup: None,
+            wire: None,
+            dialer,
             backoff: MIN_BACKOFF,
             problem: ServerAccount::NotReached,
+            no_host: None,
             proven: false,
             flood_limiter: FloodLimiter::default(),
             ignored: Ignored::default(),
@@ -148,7 +131,7 @@ impl Connection {
     }
 
     pub(crate) fn is_open(&self) -> bool {
-        matches!(self.stage, Stage::Open { .. })
+        self.wire.is_some()
     }
 
     /// Whether the server holds a different key. This is false once the server has authenticated: a
@@ -164,12 +147,29 @@ impl Connection {
 
     /// When the connection must be polled even if its socket is idle.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        match &self.stage {
-            Stage::Waiting { until }
-            | Stage::LookingUp { until }
-            | Stage::Dialing { until, .. }
-            | Stage::Handshaking { until, .. } => Some(*until),
-            Stage::Open { .. } => self.flood_limiter.paused_until,
+        let pause = self.flood_limiter.paused_until.filter(|_| self.is_open());
+        [self.dialer.next_deadline(), pause].into_iter().flatten().min()
+    }
+
+    /// When the open connection must end (E3).
+    pub(crate) fn expiry(&self) -> Expiry {
+        self.wire.as_ref().map_or(Expiry::NEVER, |wire| wire.expiry)
+    }
+
+    /// Closes the connection if its ticket has expired. Returns whether it did.
+    pub(crate) fn close_if_expired(&mut self, now: Instant, boot_time: Micros) -> bool {
+        let expired = self.expiry().has_passed(boot_time);
+        if expired {
+            self.disconnect(now, ServerAccount::Lost("its key could not be renewed".to_owned()));
+        }
+        expired
+    }
+
+    /// E4: begins to open the next connection. The present one stays in use until then.
+    pub(crate) fn renew(&mut self, now: Instant) {
+        if self.is_open() && self.dialer.next_deadline().is_none() {
+            self.backoff = MIN_BACKOFF;
+            self.dialer.start(now);
         }
     }
 
@@ -188,267 +188,69 @@ impl Connection {
         now: Instant,
         scratch: &mut [u8],
     ) -> Poll<Incoming> {
-        loop {
-            match &mut self.stage {
-                Stage::Waiting { until } if now < *until => return Poll::Pending,
-                Stage::Waiting { .. } => {
-                    self.stage = Stage::LookingUp { until: now + HANDSHAKE };
-                }
-                Stage::LookingUp { until } => {
-                    let (until, address) = (*until, &self.peer.address);
-                    let lookup = || Box::pin(look_up(address.clone())) as Task<_>;
-                    match self.lookup.get_or_insert_with(lookup).as_mut().poll(cx) {
-                        Poll::Pending if now < until => return Poll::Pending,
-                        Poll::Pending => {
-                            return self.disconnect(now, lookup_failed(address, "no answer yet"));
-                        }
-                        Poll::Ready(found) => {
-                            self.lookup = None;
-                            match found {
-                                Ok(found) => {
-                                    let (stream, until) = (Box::pin(dial(found)), now + HANDSHAKE);
-                                    self.stage = Stage::Dialing { stream, until };
-                                }
-                                Err(error) => {
-                                    let problem = lookup_failed(address, &os_error_text(&error));
-                                    return self.disconnect(now, problem);
-                                }
-                            }
-                        }
-                    }
-                }
-                Stage::Dialing { stream, until } => {
-                    let until = *until;
-                    match stream.as_mut().poll(cx) {
-                        Poll::Ready(Ok(stream)) => match start_handshake(&self.peer, stream) {
-                            Ok(wire) => self.stage = Stage::Handshaking { wire, until },
-                            Err(error) => return self.disconnect(now, unreachable(&error)),
-                        },
-                        Poll::Ready(Err(error)) => {
-                            return self.disconnect(now, unreachable(&error));
-                        }
-                        Poll::Pending if now < until => return Poll::Pending,
-                        Poll::Pending => {
-                            let why = "no answer".to_owned();
-                            return self.disconnect(now, ServerAccount::Unreachable(why));
-                        }
-                    }
-                }
-                Stage::Handshaking { until, .. } if now >= *until => {
-                    return self.disconnect(now, ServerAccount::SilentInHandshake);
-                }
-                Stage::Handshaking { wire, .. } => match ready!(wire.poll_event(cx, scratch)) {
-                    Ok(_) => return Poll::Ready(self.opened(now)),
-                    Err(error) => {
-                        if matches!(error, WireError::Channel(ChannelError::BadMac)) {
-                            // A wrong proof lets the server tell a wrong key from a time-out.
-                            let _ = wire.stream.try_write(&[0; MAC_BYTES]);
-                        }
-                        return self.disconnect(now, handshake_failed(error));
-                    }
-                },
-                Stage::Open { wire, .. }
-                    if wire.broken.is_none() && self.flood_limiter.is_paused(now) =>
-                {
-                    return Poll::Pending;
-                }
-                Stage::Open { wire, .. } => match ready!(wire.poll_event(cx, scratch)) {
-                    Ok(Incoming::Message(message, _)) if message == ToClient::KEY_WITHDRAWN => {
-                        self.proven = false;
-                        return self.disconnect(now, ServerAccount::WrongKey);
-                    }
-                    Ok(incoming) => return Poll::Ready(incoming),
-                    Err(WireError::Channel(ChannelError::BadMac)) => {
-                        return self.disconnect(now, ServerAccount::BadMac);
-                    }
-                    Err(why) => return self.disconnect(now, ServerAccount::Lost(why.to_string())),
-                },
+        match self.dialer.poll(cx, now, &self.peer) {
+            Poll::Ready(Ok(wire)) => return Poll::Ready(self.opened(wire)),
+            Poll::Ready(Err(_)) if self.is_open() => self.dial_later(now),
+            Poll::Ready(Err(Failure { problem, no_host })) => {
+                self.disconnect(now, problem);
+                self.no_host = no_host;
+                return Poll::Ready(Incoming::Lost);
             }
+            Poll::Pending => {}
         }
+        let Some(wire) = &mut self.wire else { return Poll::Pending };
+        if !wire.is_broken() && self.flood_limiter.is_paused(now) {
+            return Poll::Pending;
+        }
+        let problem = match ready!(wire.poll_frame(cx, scratch)) {
+            Ok(Incoming::Message(message, _)) if message == ToClient::KEY_WITHDRAWN => {
+                self.proven = false;
+                ServerAccount::WrongKey
+            }
+            Ok(incoming) => return Poll::Ready(incoming),
+            Err(WireError::Channel(ChannelError::BadMac)) => ServerAccount::BadMac,
+            Err(why) => ServerAccount::Lost(why.to_string()),
+        };
+        self.disconnect(now, problem);
+        Poll::Ready(Incoming::Lost)
     }
 
-    fn opened(&mut self, now: Instant) -> Incoming {
-        let waiting = Stage::Waiting { until: now };
-        match std::mem::replace(&mut self.stage, waiting) {
-            Stage::Handshaking { wire, .. } => self.stage = Stage::Open { wire, since: now },
-            other => self.stage = other,
-        }
+    fn opened(&mut self, wire: Wire) -> Incoming {
         self.proven = true;
+        if self.wire.replace(wire).is_some() {
+            return Incoming::Renewed;
+        }
         tracing::debug!(address = %self.peer.address, "connected");
         Incoming::Open
     }
 
-    fn disconnect(&mut self, now: Instant, problem: ServerAccount) -> Poll<Incoming> {
+    fn disconnect(&mut self, now: Instant, problem: ServerAccount) {
         tracing::debug!(address = %self.peer.address, ?problem, "not connected");
-        if matches!(&self.stage, Stage::Open { since, .. } if now - *since >= MAX_BACKOFF) {
+        if self.wire.take().is_some_and(|wire| now - wire.since >= MAX_BACKOFF) {
             self.backoff = MIN_BACKOFF;
         }
         let bad_mac = matches!(problem, ServerAccount::BadMac | ServerAccount::WrongKey);
         self.ignored.bad_macs += u64::from(bad_mac && self.proven);
-        self.problem = problem;
-        self.stage = Stage::Waiting { until: now + self.backoff };
+        (self.problem, self.no_host) = (problem, None);
+        self.dial_later(now);
+    }
+
+    fn dial_later(&mut self, now: Instant) {
+        self.dialer.start(now + self.backoff);
         self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
-        Poll::Ready(Incoming::Lost)
     }
 
     /// Queues a message for [`Self::flush`], if the connection is open.
     pub(crate) fn send(&mut self, message: &ToServer) {
-        let Stage::Open { wire, .. } = &mut self.stage else { return };
-        let sealed = wire.out.len() - wire.sent < MAX_QUEUED_BYTES
-            && wire.channel.seal(&mut wire.out, |out| messages::encode_into(message, out));
-        if sealed {
-            return;
-        }
-        tracing::debug!(address = %self.peer.address, "dropped an outgoing frame");
-        if matches!(message, ToServer::Subscribe { .. } | ToServer::Credit { .. }) {
-            wire.broken = Some("the server is not reading".to_owned());
+        if self.wire.as_mut().is_some_and(|wire| !wire.send(message)) {
+            tracing::debug!(address = %self.peer.address, "dropped an outgoing frame");
         }
     }
 
     /// Writes what is queued, as far as the socket takes it.
     pub(crate) fn flush(&mut self, cx: &mut Context<'_>) {
-        if let Stage::Handshaking { wire, .. } | Stage::Open { wire, .. } = &mut self.stage {
-            wire.flush(cx);
+        if let Some(wire) = &mut self.wire {
+            wire.stream.flush(cx);
         }
-    }
-}
-
-/// Resolves `HOST:PORT`. An IP address needs no query.
-async fn look_up(address: String) -> io::Result<Vec<SocketAddr>> {
-    Ok(lookup_host(address).await?.collect())
-}
-
-/// Connects to the first address that answers.
-async fn dial(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    TcpStream::connect(&addresses[..]).await
-}
-
-/// Describes a failed name lookup, with the operating system's error text.
-fn lookup_failed(address: &str, why: &str) -> ServerAccount {
-    let (host, _) = address.rsplit_once(':').unwrap_or((address, ""));
-    let why = why.trim_start_matches("failed to lookup address information: ");
-    ServerAccount::Unreachable(format!("cannot look up its name {host}: {why}"))
-}
-
-/// Detects a server that disappears without closing the connection. Otherwise a client that only
-/// reads would wait forever, and one that writes would wait for 15 minutes.
-fn enable_keepalive(stream: &TcpStream) -> io::Result<()> {
-    let socket = SockRef::from(stream);
-    let ask = TcpKeepalive::new().with_time(KEEPALIVE_IDLE).with_interval(KEEPALIVE_INTERVAL);
-    socket.set_tcp_keepalive(&ask)?;
-    socket.set_tcp_user_timeout(Some(ACK_TIMEOUT))
-}
-
-fn start_handshake(peer: &Peer, stream: TcpStream) -> io::Result<Wire> {
-    stream.set_nodelay(true)?;
-    enable_keepalive(&stream)?;
-    let mut nonce = [0; NONCE_BYTES];
-    getrandom::fill(&mut nonce).map_err(|error| io::Error::other(error.to_string()))?;
-    let mut out = Vec::new();
-    let Peer { parties, key, cluster, max_frame_bytes, .. } = peer;
-    let channel = Channel::dial(*parties, key, *cluster, nonce, *max_frame_bytes, &mut out);
-    Ok(Wire { stream, channel, out, sent: 0, broken: None })
-}
-
-/// Why a connection ended.
-#[derive(Debug, thiserror::Error)]
-enum WireError {
-    #[error("closed by the server")]
-    Closed,
-    #[error("{0}")]
-    Io(String),
-    #[error("{0}")]
-    Channel(#[from] ChannelError),
-}
-
-/// The operating system's error text, without the error number.
-fn os_error_text(error: &io::Error) -> String {
-    let text = error.to_string();
-    text.split(" (os error").next().unwrap_or_default().to_owned()
-}
-
-fn unreachable(error: &io::Error) -> ServerAccount {
-    ServerAccount::Unreachable(os_error_text(error))
-}
-
-fn handshake_failed(error: WireError) -> ServerAccount {
-    match error {
-        // The server sends the first MAC, so a failure means that the keys differ.
-        WireError::Channel(ChannelError::BadMac) => ServerAccount::WrongKey,
-        WireError::Channel(error) => ServerAccount::BadHandshake(error),
-        WireError::Closed => ServerAccount::ClosedInHandshake,
-        WireError::Io(why) => ServerAccount::Lost(why),
-    }
-}
-
-impl Wire {
-    /// The next frame, or the end of the handshake.
-    fn poll_event(
-        &mut self,
-        cx: &mut Context<'_>,
-        scratch: &mut [u8],
-    ) -> Poll<Result<Incoming, WireError>> {
-        if let Some(why) = self.broken.take() {
-            return Poll::Ready(Err(WireError::Io(why)));
-        }
-        loop {
-            match self.channel.next(&|_| None, &mut self.out)? {
-                Some(Event::Established(_)) => return Poll::Ready(Ok(Incoming::Open)),
-                Some(Event::Frame(bytes)) => {
-                    let count = bytes.len();
-                    return Poll::Ready(Ok(match ServerFrame::decode(bytes) {
-                        Ok(ServerFrame::Message(message)) => Incoming::Message(message, count),
-                        Ok(ServerFrame::News(news)) => Incoming::News(news, count),
-                        Ok(ServerFrame::Private) => Incoming::Private(count),
-                        Err(_) => Incoming::Garbage(count),
-                    }));
-                }
-                None => {
-                    let mut buffer = ReadBuf::new(scratch);
-                    match ready!(Pin::new(&mut self.stream).poll_read(cx, &mut buffer)) {
-                        Ok(()) if buffer.filled().is_empty() => {
-                            return Poll::Ready(Err(WireError::Closed));
-                        }
-                        Ok(()) => self.channel.receive(buffer.filled()),
-                        Err(error) => return Poll::Ready(Err(read_error(&error))),
-                    }
-                }
-            }
-        }
-    }
-
-    fn flush(&mut self, cx: &mut Context<'_>) {
-        if self.broken.is_some() {
-            cx.waker().wake_by_ref();
-            return;
-        }
-        while self.sent < self.out.len() {
-            match Pin::new(&mut self.stream).poll_write(cx, &self.out[self.sent..]) {
-                Poll::Ready(Ok(count)) if count > 0 => self.sent += count,
-                Poll::Ready(result) => {
-                    let why = result.err().map(|error| os_error_text(&error));
-                    self.broken = Some(why.unwrap_or_else(|| "write returned 0".to_owned()));
-                    // Nothing else would poll this connection again.
-                    cx.waker().wake_by_ref();
-                    break;
-                }
-                Poll::Pending => break,
-            }
-        }
-        if self.sent == self.out.len() {
-            self.out.clear();
-            self.sent = 0;
-            // Release the memory that a large frame needed.
-            self.out.shrink_to(LINK_SEND_BYTES);
-        } else if self.sent > LINK_SEND_BYTES {
-            self.out.drain(..std::mem::take(&mut self.sent));
-        }
-    }
-}
-
-fn read_error(error: &io::Error) -> WireError {
-    match error.kind() {
-        ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => WireError::Closed,
-        _ => WireError::Io(os_error_text(error)),
     }
 }

@@ -9,6 +9,7 @@
 
 mod news;
 mod outcomes;
+mod renewing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -24,6 +25,7 @@ use protocol::ignored::Ignored;
 use protocol::listener::{self, Listener, ListenerConfig, Start};
 use protocol::messages::{ToClient, ToServer, max_frame_bytes};
 use protocol::signing::SigningKey;
+use protocol::tickets::{Endpoint, Renewals};
 use shared_registers::channel::Party;
 use shared_registers::ids::{Micros, OrderId, OrderNumber, ServerId};
 use tokio::sync::{mpsc, oneshot};
@@ -87,6 +89,8 @@ pub(crate) struct Driver {
     connections: Vec<Connection>,
     /// For each server, whether a connection has ever failed. Only the first failure is logged.
     missed: Vec<bool>,
+    /// Present if the connections use tickets.
+    renewals: Option<Renewals>,
     /// The server that is read first in the next pass.
     first: usize,
     session: ClientSession,
@@ -148,6 +152,7 @@ impl Driver {
             commands_closed: false,
             connections: connections(&config),
             missed: vec![false; config.servers.len()],
+            renewals: renewing::schedule(&config),
             first: 0,
             session,
             listening: None,
@@ -313,7 +318,11 @@ impl Driver {
         let Poll::Ready(incoming) = connection.poll_next(cx, now, &mut self.scratch) else {
             return None;
         };
-        let mut count = 0;
+        // E3: after the frame is read, and before it meets those of other servers.
+        if self.close_expired(now).contains(&server) {
+            return Some(0);
+        }
+        let (connection, mut count) = (&mut self.connections[server.index()], 0);
         match incoming {
             Incoming::Open => {
                 self.remove_dropped(now);
@@ -325,16 +334,8 @@ impl Driver {
                 }
                 self.step_listener(listener::Input::Connected(server), now);
             }
-            Incoming::Lost => {
-                let (address, problem) = (connection.address(), connection.problem());
-                if !std::mem::replace(&mut self.missed[server.index()], true) {
-                    tracing::warn!(%server, %address, ?problem, "not connected; retrying");
-                }
-                self.remove_dropped(now);
-                self.news.forget(server);
-                self.step_session(session::Input::Disconnected(server), now);
-                self.step_listener(listener::Input::Disconnected(server), now);
-            }
+            Incoming::Renewed => self.on_renewed(server, now),
+            Incoming::Lost => self.on_lost(server, now),
             Incoming::News(news, bytes) => {
                 count = bytes;
                 if !self.news.justify(server, self.given) {
@@ -360,6 +361,18 @@ impl Driver {
         // Apply outputs at once, so that their queues stay short.
         self.apply_outputs();
         Some(count)
+    }
+
+    fn on_lost(&mut self, server: ServerId, now: Instant) {
+        let connection = &self.connections[server.index()];
+        let (address, problem) = (connection.address(), connection.problem());
+        if !std::mem::replace(&mut self.missed[server.index()], true) {
+            tracing::warn!(%server, %address, ?problem, "not connected; retrying");
+        }
+        self.remove_dropped(now);
+        self.news.forget(server);
+        self.step_session(session::Input::Disconnected(server), now);
+        self.step_listener(listener::Input::Disconnected(server), now);
     }
 
     /// N3: ends the subscription once `f + 1` servers have refused it.
@@ -537,6 +550,7 @@ impl Driver {
     }
 
     fn run_timers(&mut self, now: Instant) {
+        self.renew_connections(now);
         let core = self.micros_at(now);
         if self.session.next_deadline().is_some_and(|at| at <= core) {
             self.remove_dropped(now);
@@ -581,7 +595,12 @@ impl Driver {
         let cores = cores.map(|at| self.started + Duration::from_micros(at.0));
         let sockets = self.connections.iter().filter_map(Connection::next_deadline);
         let first = self.requests.first_key_value().map(|(_, request)| request.deadline);
-        let next = cores.chain(sockets).chain(first).min().unwrap_or(now + IDLE);
+        let next = cores
+            .chain(sockets)
+            .chain(first)
+            .chain(self.renewal_deadline(now))
+            .min()
+            .unwrap_or(now + IDLE);
         if next < self.timer.deadline() || self.timer.is_elapsed() {
             self.timer.as_mut().reset(next);
         }
@@ -623,13 +642,14 @@ impl Future for Driver {
 }
 
 fn connections(config: &ClientConfig) -> Vec<Connection> {
-    let servers = ServerId::all(config.servers.len()).zip(&config.servers).zip(&config.reply_keys);
-    let peers = servers.map(|((server, address), key)| Peer {
+    let (me, max_frame) = (Party::Client(config.client), max_frame_bytes(config.max_payload_bytes));
+    let servers = ServerId::all(config.servers.len()).zip(&config.servers);
+    let peers = servers.zip(&config.connection_keys).map(|((server, address), key)| Peer {
         address: address.clone(),
-        parties: (Party::Client(config.client), Party::Guest(server)),
+        server,
+        endpoint: Endpoint { me, cluster: config.cluster, max_frame },
         key: key.clone(),
-        cluster: config.cluster,
-        max_frame_bytes: max_frame_bytes(config.max_payload_bytes),
+        kind: config.key_kind,
     });
     peers.map(Connection::new).collect()
 }

@@ -22,11 +22,11 @@ pub enum ClientError {
     /// [`NoAnswer::lost_messages`] and [`NoAnswer::private_order`].
     #[error("{0}")]
     Deadline(Box<NoAnswer>),
-    /// `f + 1` servers do not hold the client's reply keys.
+    /// `f + 1` servers do not accept the client's keys.
     #[error(
         "the MACs of {servers} of {n} servers do not verify: the keys in {key_file} do not match \
          theirs; they were revoked or rotated, or belong to another cluster; get the current key \
-         file and cluster.toml"
+         file and cluster.toml, or run `difato keys prepare` if the cluster's keys now expire"
     )]
     WrongKey {
         /// How many servers' handshakes failed.
@@ -138,7 +138,7 @@ pub enum ServerAccount {
     SilentInHandshake,
     /// It sent an invalid handshake.
     BadHandshake(ChannelError),
-    /// The server's reply key does not match the client's.
+    /// The server's key does not match the client's.
     WrongKey,
     /// It authenticated, but a later frame had a bad MAC.
     BadMac,

@@ -8,10 +8,12 @@ use std::task::Poll;
 use std::time::Duration;
 
 use protocol::messages::{Status, ToClient, ToServer, max_frame_bytes};
+use protocol::tickets::{Endpoint, KeyKind, NoHost};
 use protocol::trace::Points;
 use shared_registers::channel::Party;
 use shared_registers::cluster::{Cluster, OperatorKeys};
 use shared_registers::ids::ServerId;
+use shared_registers::ticket::boot_time;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
@@ -28,7 +30,9 @@ pub enum StatusError {
     #[error("unreachable ({0})")]
     Unreachable(String),
     /// It does not hold the operator's key.
-    #[error("its MAC does not verify (the key in keys/operator.key is not the one that it holds)")]
+    #[error(
+        "its MAC does not verify (keys/operator.key is not its current key, or does not match the `guest_keys` of cluster.toml)"
+    )]
     WrongKey,
     /// The connection ended before an answer.
     #[error("the connection ended without an answer")]
@@ -40,6 +44,9 @@ pub enum StatusError {
 
 /// Queries the status of all servers in parallel, and waits at most `wait`. Returns one result per
 /// server, by id. A compromised server can report anything.
+///
+/// If keys expire, a guest cannot authenticate while its host agent is down or stalled. Its status
+/// then says only that, and has the counter `unverified`. Anybody on the network can forge it.
 pub async fn query_status(
     cluster: &Cluster,
     keys: &OperatorKeys,
@@ -114,21 +121,23 @@ fn spawn_query<T: Send + 'static>(
     question: ToServer,
     is_answer: fn(ToClient) -> Option<T>,
 ) -> Option<Query<T>> {
+    let max_frame = max_frame_bytes(cluster.limits.max_payload_bytes);
     let connection = Connection::new(Peer {
         address: cluster.payload_addresses().get(server.index())?.clone(),
-        parties: (Party::Operator, Party::Guest(server)),
+        server,
+        endpoint: Endpoint { me: Party::Operator, cluster: cluster.id(), max_frame },
         key: keys.replies.get(server.index())?.mac_key(),
-        cluster: cluster.id(),
-        max_frame_bytes: max_frame_bytes(cluster.limits.max_payload_bytes),
+        kind: KeyKind::of(cluster),
     });
     Some(tokio::spawn(async move {
-        let answer = run_query(connection, question, is_answer);
+        let answer = run_query(connection, server, question, is_answer);
         timeout(wait, answer).await.unwrap_or(Err(StatusError::TimedOut))
     }))
 }
 
 async fn run_query<T>(
     mut connection: Connection,
+    server: ServerId,
     question: ToServer,
     is_answer: fn(ToClient) -> Option<T>,
 ) -> Result<T, StatusError> {
@@ -136,6 +145,9 @@ async fn run_query<T>(
     poll_fn(|cx| {
         loop {
             let next = connection.poll_next(cx, Instant::now(), &mut scratch);
+            if connection.close_if_expired(Instant::now(), boot_time()) {
+                return Poll::Ready(Err(StatusError::Ended));
+            }
             connection.flush(cx);
             match next {
                 Poll::Ready(Incoming::Open) => {
@@ -147,15 +159,29 @@ async fn run_query<T>(
                         return Poll::Ready(Ok(answer));
                     }
                 }
-                Poll::Ready(Incoming::Garbage(_) | Incoming::News(..) | Incoming::Private(_)) => {}
                 Poll::Ready(Incoming::Lost) => {
-                    return Poll::Ready(Err(status_error(connection.problem())));
+                    let said = connection.no_host.map(|notice| unverified_status(server, notice));
+                    let answer = said.and_then(|it| is_answer(ToClient::Status(Box::new(it))));
+                    return Poll::Ready(answer.ok_or_else(|| status_error(connection.problem())));
                 }
+                Poll::Ready(_) => {}
                 Poll::Pending => return Poll::Pending,
             }
         }
     })
     .await
+}
+
+/// All that a guest can say if it gets no ticket from its host.
+fn unverified_status(id: ServerId, notice: NoHost) -> Status {
+    let counters = [
+        ("unverified", 1),
+        ("host_still_ms", notice.still_ms),
+        ("host_sync_ms", notice.sync_ms),
+        ("host_sync_hangs", notice.sync_hangs.into()),
+    ];
+    let counters = counters.map(|(name, value)| (name.to_owned(), value)).into();
+    Status { id, host_up: notice.still_ms > 0, counters, ..Status::default() }
 }
 
 fn status_error(problem: &ServerAccount) -> StatusError {

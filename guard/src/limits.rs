@@ -6,6 +6,12 @@ use std::time::Duration;
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The minimum length of a turn. A guest needs part of its turn to restart.
 pub(crate) const MIN_TURN: Duration = Duration::from_secs(1);
+/// A shorter turn gets a warning. Two replacements may be only half a turn apart, and the first
+/// guest's keys must expire in between (E3).
+pub(crate) const SAFE_TURN: Duration =
+    Duration::from_micros(2 * protocol::limits::TICKET_LIFETIME.0);
+/// The period in which a server's guest is replaced, unless its settings name another.
+pub(crate) const DEFAULT_PERIOD: Duration = Duration::from_secs(12 * 60 * 60);
 /// The delay before restarting a process that exited. It doubles if the process soon exits again.
 pub(crate) const PAUSE: Duration = Duration::from_millis(250);
 /// The maximum restart delay.

@@ -3,11 +3,14 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
+use humantime::format_duration;
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::ServerId;
 
 use crate::error::GuardError;
+use crate::limits::SAFE_TURN;
 use crate::turns::Turns;
+use crate::units::NEVER;
 use crate::watch::Watch;
 use crate::{Level, Log};
 
@@ -18,6 +21,9 @@ pub(crate) struct Replacement {
     watch: Watch,
     /// When the guest was last started. Cleared when its first record appears.
     back: Option<Instant>,
+    began: Instant,
+    /// The turns need a warning, which is not logged yet.
+    is_short: bool,
 }
 
 impl Replacement {
@@ -28,18 +34,36 @@ impl Replacement {
         me: ServerId,
         period: Option<Duration>,
     ) -> Result<Replacement, GuardError> {
-        let turns = period.map(|period| {
+        let turns = period.filter(|period| *period != NEVER).map(|period| {
             let turns = Turns::new(me, cluster.n(), period, wall());
             turns.ok_or(GuardError::Period { period, servers: cluster.n() as u32 })
         });
         let turns = turns.transpose()?;
         let watch = Watch::new(cluster.geometry(me), cluster.f, paths.read_file(me));
-        Ok(Replacement { me, f: cluster.f, turns, watch, back: None })
+        let is_short = turns.as_ref().is_some_and(|turns| turns.turn < SAFE_TURN);
+        Ok(Replacement {
+            me,
+            f: cluster.f,
+            turns,
+            watch,
+            back: None,
+            began: Instant::now(),
+            is_short,
+        })
     }
 
     /// How often an idle guest must write a record.
     pub(crate) fn tick(&self) -> Option<Duration> {
         self.turns.as_ref().map(Turns::tick)
+    }
+
+    /// Warns if a guest's stolen keys may still be valid when the next guest is replaced.
+    fn warn_if_short(&mut self, log: &mut Log<'_>) {
+        if std::mem::take(&mut self.is_short) {
+            let least = format_duration(SAFE_TURN * (2 * self.f as u32 + 1));
+            let why = "a replaced guest's keys stay valid for 90 seconds";
+            log(Level::Warn, &format!("`rejuvenate` should be at least {least}, because {why}"));
+        }
     }
 
     /// Logs the first record of the guest that has just started.
@@ -49,6 +73,7 @@ impl Replacement {
 
     /// Reads new records, and returns why the guest is to be replaced now.
     pub(crate) fn reason(&mut self, log: &mut Log<'_>) -> Option<String> {
+        self.warn_if_short(log);
         self.watch.refresh(Instant::now());
         if let Some(since) = self.back.take_if(|since| self.watch.wrote(self.me) > Some(*since)) {
             let (me, ms) = (self.me, since.elapsed().as_millis());
@@ -62,13 +87,14 @@ impl Replacement {
 
     /// A guest is replaced in its turn, if enough other guests are active. A silent guest counts as
     /// inactive, so an idle cluster ticks (L3). Otherwise it could lose the in-memory state of one
-    /// guest after another. The check is repeated throughout the first half of the turn.
+    /// guest after another. The check is repeated throughout the first half of the turn. A server
+    /// that has just started waits for part of that time, so that it is not replaced at once.
     fn takes_turn(&mut self, log: &mut Log<'_>) -> bool {
         let Some(turns) = &mut self.turns else { return false };
         let since = Instant::now().checked_sub(turns.since_all_are_back(wall()));
         let away = self.watch.away(since);
         // At most f guests may be away, including this one.
-        if turns.due(wall()) && away.len() < self.f {
+        if turns.due(wall()) && away.len() < self.f && self.began.elapsed() >= turns.turn / 4 {
             turns.mark_taken(wall());
             return true;
         }

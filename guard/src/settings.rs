@@ -6,6 +6,7 @@ use std::time::Duration;
 use shared_registers::cluster::{Cluster, ConfigError, Paths, ServerSettings, Wall};
 use shared_registers::ids::ServerId;
 
+use crate::limits::DEFAULT_PERIOD;
 use crate::sandbox::Sandbox;
 use crate::units;
 
@@ -19,12 +20,12 @@ pub struct Settings {
     pub memory: Option<u64>,
     /// See [`Sandbox::disk`].
     pub disk: Option<u64>,
-    /// The guest is replaced once per period.
+    /// The guest is replaced once per period. [`units::NEVER`] turns that off.
     pub rejuvenate: Option<Duration>,
 }
 
 impl Settings {
-    /// Takes what is not set here from `DIR/server.toml`.
+    /// Takes what is not set here from `DIR/server.toml`, or else the default.
     pub fn or_file(self, paths: &Paths) -> Result<Settings, ConfigError> {
         let file = ServerSettings::load(paths)?;
         // A size may be a plain number.
@@ -33,11 +34,12 @@ impl Settings {
             let number = value.as_integer().map(|number| number.to_string());
             Some(number.unwrap_or_else(|| value.as_str().unwrap_or_default().to_owned()))
         });
+        let rejuvenate = self.rejuvenate.or(parse(paths, "rejuvenate", rejuvenate, units::period)?);
         Ok(Settings {
             wall: self.wall.or(Some(file.wall)),
             memory: self.memory.or(parse(paths, "memory", memory, units::size)?),
             disk: self.disk.or(parse(paths, "disk", disk, units::size)?),
-            rejuvenate: self.rejuvenate.or(parse(paths, "rejuvenate", rejuvenate, units::period)?),
+            rejuvenate: rejuvenate.or(Some(DEFAULT_PERIOD)),
         })
     }
 

@@ -14,7 +14,7 @@ use crate::limits::MIN_TURN;
 pub(crate) struct Turns {
     me: ServerId,
     n: usize,
-    turn: Duration,
+    pub(crate) turn: Duration,
     /// The last turn that was taken or reported as missed.
     last: u128,
 }

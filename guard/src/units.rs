@@ -18,10 +18,15 @@ pub fn size(text: &str) -> Result<u64, &'static str> {
     (0.0..u64::MAX as f64).contains(&bytes).then_some(bytes.round() as u64).ok_or(wrong)
 }
 
-/// Reads a period with its unit.
+/// The period that `off` stands for.
+pub const NEVER: Duration = Duration::MAX;
+
+/// Reads a period with its unit, or `off`.
 pub fn period(text: &str) -> Result<Duration, &'static str> {
+    let text = text.trim().to_ascii_lowercase();
     // humantime panics on a sum of exactly 2^64 seconds. No valid period needs so many digits.
     let short = text.bytes().filter(u8::is_ascii_digit).count() <= 15;
-    let period = short.then(|| humantime::parse_duration(&text.trim().to_ascii_lowercase()).ok());
-    period.flatten().ok_or("expected a period such as 90s, 30m, 12h or 1d")
+    let period = short.then(|| humantime::parse_duration(&text).ok());
+    let period = period.flatten().or((text == "off").then_some(NEVER));
+    period.ok_or("expected a period such as 90s, 30m, 12h or 1d, or `off`")
 }

@@ -1,5 +1,5 @@
-//! Follows what the host says about clients (K2, K3). The slots of the read file go in. Reply keys
-//! for the connections, and standings for the core, come out.
+//! Follows what the host says about clients (K2, K3). The slots of the read file go in. Who may
+//! connect, and standings for the core, come out.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub(crate) struct Clients<'a> {
     seen: u64,
     table: Table,
     others: BTreeMap<ServerId, Notice>,
-    /// By client, the public key that belongs to the reply key in use.
+    /// By client, the public key with which it may connect.
     admitted: Vec<Option<PublicKey>>,
 }
 
@@ -35,9 +35,9 @@ impl<'a> Clients<'a> {
             setup,
             geometry: setup.cluster.geometry(setup.me),
             seen: 0,
-            table: Table { roster: Roster::new(setup.keys.publics[0]), replies: BTreeMap::new() },
+            table: Table { roster: Roster::new(setup.publics[0]), replies: BTreeMap::new() },
             others: others.map(|server| (server, Notice::default())).collect(),
-            admitted: setup.keys.publics.iter().copied().map(Some).collect(),
+            admitted: setup.publics.iter().copied().map(Some).collect(),
         }
     }
 
@@ -65,13 +65,13 @@ impl<'a> Clients<'a> {
         if let Some(table) = slots::load(file, &self.geometry, self.geometry.n) {
             self.take(table);
         }
-        let all = slots::standings(&self.setup.keys.publics, &self.table.roster, &self.others);
+        let all = slots::standings(&self.setup.publics, &self.table.roster, &self.others);
         let before = std::mem::take(&mut self.admitted);
         for index in 0..all.len().max(before.len()) {
             let (client, key) =
                 (ClientId(index as u32), all.get(index).and_then(Standing::admitted_key));
             if before.get(index) != Some(&key) {
-                connections.set_key(client, key.and(self.reply_key(client)));
+                connections.set_client(client, key.is_some(), self.reply_key(client).as_ref());
             }
             self.admitted.push(key);
         }
@@ -92,7 +92,18 @@ impl<'a> Clients<'a> {
         }
     }
 
-    fn reply_key(&self, client: ClientId) -> Option<&Secret> {
-        self.table.replies.get(&client.0).or(self.setup.keys.replies.get(client.index()))
+    /// The client's fixed key, if this guest has one.
+    fn reply_key(&self, client: ClientId) -> Option<Secret> {
+        let initial = self.setup.fixed_keys.borrow();
+        let initial = initial.as_ref()?.replies.get(client.index());
+        match self.table.roster.members.contains_key(&client.0) {
+            true => self.table.replies.get(&client.0).cloned(),
+            false => initial.cloned(),
+        }
+    }
+
+    /// E6: wipes the fixed keys of the client list.
+    pub(crate) fn drop_fixed_keys(&mut self) {
+        self.table.replies.clear();
     }
 }

@@ -6,25 +6,26 @@
 //! turn of the event loop. Messages wait in their connection's inbox. A connection is read only
 //! when its inbox is empty.
 
+mod handshakes;
 mod keys;
 mod news;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::io;
 use std::mem::take;
-use std::net::TcpStream;
 
 use nix::sys::epoll::EpollFlags;
 use protocol::messages::{self, OrderMessage, ServerFrame, ToClient, ToGuest, ToServer};
-use shared_registers::channel::{Channel, Event};
-use shared_registers::crypto::{ClusterId, MacKey};
+use protocol::tickets::{Endpoint, Expiry, Opening};
+use shared_registers::channel::Event;
 use shared_registers::ids::{ClientId, Micros, ServerId};
 use shared_registers::limits::MAX_CLIENTS;
 use shared_registers::link::{Link, LinkError, Party};
 
 use crate::counters::Counters;
+use crate::keys::Keys;
 use crate::limits;
-use crate::net::{FIRST_CONNECTION, Poll, Socket, Token, nonce};
+use crate::net::{FIRST_CONNECTION, Poll, Socket, Token};
+use handshakes::Unproven;
 
 /// Limits on the number of connections, and the handshake time-out.
 #[derive(Clone, Copy, Debug)]
@@ -44,26 +45,6 @@ impl Default for Bounds {
             per_peer: limits::CONNECTIONS_PER_PEER,
             of_clients: limits::MAX_CLIENT_CONNECTIONS,
             handshake: limits::HANDSHAKE,
-        }
-    }
-}
-
-/// The keys that this guest shares with clients, the operator and other guests.
-pub(crate) struct Keys {
-    pub(crate) replies: Vec<MacKey>,
-    pub(crate) operator: MacKey,
-    /// By server; none for this one.
-    pub(crate) forwards: Vec<Option<MacKey>>,
-}
-
-impl Keys {
-    fn of(&self, party: Party) -> Option<MacKey> {
-        match party {
-            Party::Client(client) => self.replies.get(client.index()).cloned(),
-            Party::Guest(server) => self.forwards.get(server.index()).cloned().flatten(),
-            Party::Operator => Some(self.operator.clone()),
-            // Hosts speak on the trusted network alone.
-            Party::Host(_) => None,
         }
     }
 }
@@ -89,28 +70,17 @@ pub(crate) enum Cost {
     Signature,
 }
 
-/// What every connection of this guest has in common.
-pub(crate) struct Identity {
-    pub(crate) me: ServerId,
-    pub(crate) cluster: ClusterId,
-    pub(crate) n: usize,
-    pub(crate) max_frame: usize,
-    pub(crate) keys: Keys,
-}
-
-impl Identity {
+impl Message {
     /// Decodes an authenticated frame. Returns `None` if it is malformed or not allowed.
-    fn decode(&self, from: Party, bytes: &[u8]) -> Option<Message> {
+    fn decode(from: Party, bytes: &[u8], n: usize) -> Option<Message> {
         match from {
-            Party::Client(client) => {
-                match messages::decode_to_server(bytes, client, self.n).ok()? {
-                    ToServer::Status => Some(Message::Status),
-                    ToServer::Trace { .. } => None,
-                    message => Some(Message::Client(client, message)),
-                }
-            }
+            Party::Client(client) => match messages::decode_to_server(bytes, client, n).ok()? {
+                ToServer::Status => Some(Message::Status),
+                ToServer::Trace { .. } => None,
+                message => Some(Message::Client(client, message)),
+            },
             Party::Guest(server) => {
-                let message = messages::decode_to_guest(bytes, self.n).ok()?;
+                let message = messages::decode_to_guest(bytes, n).ok()?;
                 let may = match &message {
                     // The other guest may know of a client before this one does.
                     ToGuest::Forward(order) => order.id.client.index() < MAX_CLIENTS,
@@ -132,7 +102,8 @@ impl Identity {
 
 struct Connection {
     link: Link<Socket>,
-    party: Option<Party>,
+    party: Party,
+    expiry: Expiry,
     inbox: VecDeque<Message>,
     watched: EpollFlags,
     /// In the list of those to flush.
@@ -152,16 +123,22 @@ struct Route {
     all: Vec<Token>,
     /// Earlier connections may have begun their handshake with a key that is withdrawn.
     first_valid: Token,
+    /// The client's latest connection had a fixed key.
+    was_fixed: bool,
 }
 
 /// All accepted connections.
 pub(crate) struct Connections {
-    identity: Identity,
+    endpoint: Endpoint,
+    keys: Keys,
     bounds: Bounds,
+    /// The connections whose peer has proved a key.
     table: BTreeMap<Token, Connection>,
     next: Token,
-    /// Unauthenticated connections with their deadlines, oldest first.
-    unproven: VecDeque<(Token, Micros)>,
+    /// The others, oldest first.
+    unproven: BTreeMap<Token, Unproven>,
+    /// When each connection of the table must end (E3).
+    expiries: BTreeSet<(Expiry, Token)>,
     /// Connections with a non-empty inbox.
     ready: VecDeque<Token>,
     /// Connections that were skipped in the last turn. They come before `ready`, in this order.
@@ -182,14 +159,16 @@ pub(crate) struct Connections {
 }
 
 impl Connections {
-    pub(crate) fn new(identity: Identity, bounds: Bounds) -> Connections {
+    pub(crate) fn new(endpoint: Endpoint, keys: Keys, bounds: Bounds) -> Connections {
         Connections {
-            routes: vec![Route::default(); identity.keys.replies.len()],
-            identity,
+            routes: vec![Route::default(); keys.clients()],
+            endpoint,
+            keys,
             bounds,
             table: BTreeMap::new(),
             next: FIRST_CONNECTION,
-            unproven: VecDeque::new(),
+            unproven: BTreeMap::new(),
+            expiries: BTreeSet::new(),
             ready: VecDeque::new(),
             passed_over: Vec::new(),
             throttled: BTreeSet::new(),
@@ -203,42 +182,9 @@ impl Connections {
         }
     }
 
-    /// Takes an accepted connection.
-    pub(crate) fn open(
-        &mut self,
-        stream: TcpStream,
-        now: Micros,
-        poll: &Poll,
-        counters: &mut Counters,
-    ) -> io::Result<()> {
-        counters.connections_accepted += 1;
-        while self.unproven.len() >= self.bounds.unproven {
-            let Some((oldest, _)) = self.unproven.front().copied() else { break };
-            self.evict(oldest, counters);
-        }
-        let socket = Socket::new(stream)?;
-        let Identity { me, cluster, max_frame, .. } = self.identity;
-        let channel = Channel::accept(Party::Guest(me), cluster, nonce()?, max_frame);
-        let token = self.next;
-        self.next += 1;
-        poll.watch(&socket, token, EpollFlags::EPOLLIN)?;
-        let connection = Connection {
-            link: Link::new(socket, channel, Vec::new()),
-            party: None,
-            inbox: VecDeque::new(),
-            watched: EpollFlags::EPOLLIN,
-            unflushed: false,
-            is_throttled: false,
-            over: false,
-        };
-        self.table.insert(token, connection);
-        self.unproven.push_back((token, now.plus(self.bounds.handshake)));
-        Ok(())
-    }
-
     /// When the next handshake times out or the next throttled connection resumes.
     pub(crate) fn next_deadline(&self) -> Option<Micros> {
-        let handshake = self.unproven.front().map(|(_, until)| *until);
+        let handshake = self.unproven.values().next().map(|oldest| oldest.deadline);
         let rested = self.throttled.first().map(|(until, _)| *until);
         [handshake, rested].into_iter().flatten().min()
     }
@@ -263,8 +209,9 @@ impl Connections {
         }
     }
 
-    /// Resumes the throttled connections whose pause is over.
-    pub(crate) fn resume_throttled(&mut self, now: Micros) {
+    /// Ends the handshakes that have timed out, and resumes the connections whose pause is over.
+    pub(crate) fn run_timers(&mut self, now: Micros, counters: &mut Counters) {
+        self.time_out_handshakes(now, counters);
         while self.throttled.first().is_some_and(|(until, _)| *until <= now) {
             let Some((_, token)) = self.throttled.pop_first() else { return };
             if let Some(connection) = self.table.get_mut(&token) {
@@ -275,19 +222,9 @@ impl Connections {
         }
     }
 
-    /// Closes the connections whose handshake has timed out.
-    pub(crate) fn expire(&mut self, now: Micros, counters: &mut Counters) {
-        while let Some((token, until)) = self.unproven.front().copied() {
-            if until > now {
-                return;
-            }
-            counters.handshake_timeouts += 1;
-            self.close(token);
-        }
-    }
-
     /// Handles an epoll event for a connection.
     pub(crate) fn on_event(&mut self, token: Token, flags: EpollFlags, counters: &mut Counters) {
+        self.continue_handshake(token, Opening::advance, counters);
         if flags.contains(EpollFlags::EPOLLOUT) {
             self.mark_unflushed(token);
         }
@@ -302,40 +239,25 @@ impl Connections {
     }
 
     fn read(&mut self, token: Token, counters: &mut Counters) {
-        let Connections { identity, table, scratch, .. } = self;
-        let Some(connection) = table.get_mut(&token) else { return };
+        let Some(connection) = self.table.get_mut(&token) else { return };
         if connection.over || !connection.inbox.is_empty() {
             return;
         }
-        let (mut party, inbox) = (connection.party, &mut connection.inbox);
-        let mut bad = false;
-        connection.link.socket().reset_budget();
-        let result = connection.link.read(scratch, &|p| identity.keys.of(p), |event| match event {
-            Event::Established(peer) => party = Some(peer),
-            Event::Frame(_) if bad => {}
-            Event::Frame(bytes) => match party.and_then(|p| identity.decode(p, bytes)) {
+        let Connection { link, party, inbox, .. } = connection;
+        let (n, mut bad) = (self.keys.servers(), false);
+        link.socket().reset_budget();
+        let result = link.read(&mut self.scratch, &|_| None, |event| match event {
+            Event::Frame(bytes) if !bad => match Message::decode(*party, bytes, n) {
                 Some(message) => inbox.push_back(message),
                 None => bad = true,
             },
+            _ => {}
         });
-        let newcomer = party.filter(|_| connection.party.is_none());
-        connection.party = party;
+        if bad || matches!(result, Err(LinkError::Channel(_))) {
+            counters.bad_frames += 1;
+            tracing::debug!(?party, "closed a connection that sent a bad frame");
+        }
         connection.over = bad || result.is_err();
-        let wrong = bad || matches!(result, Err(LinkError::Channel(_)));
-        match (party, wrong) {
-            (Some(_), true) => {
-                counters.bad_frames += 1;
-                tracing::debug!(?party, "closed a connection that sent a bad frame");
-            }
-            (None, true) => counters.refused_connections += 1,
-            // Whoever waited for this guest while it was paused has hung up by now.
-            (None, false) => counters.handshakes_abandoned += u64::from(result.is_err()),
-            (Some(_), false) => {}
-        }
-        if let Some(party) = newcomer {
-            self.unproven.retain(|(t, _)| *t != token);
-            self.admit(token, party, counters);
-        }
         match self.table.get(&token) {
             Some(c) if !c.inbox.is_empty() => self.ready.push_back(token),
             Some(c) if c.over => self.close(token),
@@ -344,13 +266,30 @@ impl Connections {
         self.mark_unflushed(token);
     }
 
-    /// Enforces the connection limits after a peer has authenticated as `party`.
-    fn admit(&mut self, token: Token, party: Party, counters: &mut Counters) {
+    /// Takes a connection whose peer has authenticated as `party`, within the connection limits.
+    fn admit(
+        &mut self,
+        token: Token,
+        link: Link<Socket>,
+        (party, expiry): (Party, Expiry),
+        counters: &mut Counters,
+    ) {
+        let is_fixed = expiry == Expiry::NEVER;
+        let route = if let Party::Client(id) = party { self.routes.get(id.index()) } else { None };
+        // The key may have been withdrawn during the handshake.
+        if route.is_some_and(|it| token < it.first_valid) || is_fixed && !self.keys.has_fixed() {
+            return counters.connections_dropped += 1;
+        }
+        let (inbox, watched) = (VecDeque::new(), EpollFlags::EPOLLIN);
+        let [unflushed, is_throttled, over] = [false; 3];
+        let connection =
+            Connection { link, party, expiry, inbox, watched, unflushed, is_throttled, over };
+        self.table.insert(token, connection);
+        self.expiries.insert((expiry, token));
         if let Party::Client(client) = party {
-            if token < self.routes[client.index()].first_valid {
-                return self.evict(token, counters);
-            }
-            self.routes[client.index()].all.push(token);
+            let route = &mut self.routes[client.index()];
+            route.all.push(token);
+            route.was_fixed = is_fixed;
             self.came_or_left.insert(client);
         }
         let client = matches!(party, Party::Client(_));
@@ -364,7 +303,7 @@ impl Connections {
         }
         let mut counts = BTreeMap::new();
         for connection in self.table.values() {
-            if let Some(Party::Client(client)) = connection.party {
+            if let Party::Client(client) = connection.party {
                 *counts.entry(client).or_insert(0) += 1;
             }
         }
@@ -377,7 +316,7 @@ impl Connections {
     }
 
     fn of(&self, party: Party) -> impl Iterator<Item = Token> {
-        self.table.iter().filter(move |(_, c)| c.party == Some(party)).map(|(token, _)| *token)
+        self.table.iter().filter(move |(_, c)| c.party == party).map(|(token, _)| *token)
     }
 
     fn evict(&mut self, token: Token, counters: &mut Counters) {
@@ -386,10 +325,9 @@ impl Connections {
     }
 
     fn close(&mut self, token: Token) {
-        self.unproven.retain(|(t, _)| *t != token);
-        if let Some(Connection { party: Some(Party::Client(client)), .. }) =
-            self.table.remove(&token)
-        {
+        let Some(Connection { party, expiry, .. }) = self.table.remove(&token) else { return };
+        self.expiries.remove(&(expiry, token));
+        if let Party::Client(client) = party {
             let route = &mut self.routes[client.index()];
             route.last = route.last.filter(|t| *t != token);
             route.all.retain(|t| *t != token);
@@ -475,7 +413,7 @@ impl Connections {
 
     /// Whether the operator is at the other end.
     pub(crate) fn is_operator(&self, token: Token) -> bool {
-        self.table.get(&token).is_some_and(|c| c.party == Some(Party::Operator))
+        self.table.get(&token).is_some_and(|c| c.party == Party::Operator)
     }
 
     /// Whether the connection is still there.
@@ -568,7 +506,7 @@ impl Connections {
 
     /// How many connections there are.
     pub(crate) fn len(&self) -> usize {
-        self.table.len()
+        self.table.len() + self.unproven.len()
     }
 }
 

@@ -77,8 +77,12 @@ counters! {
     handshake_timeouts,
     /// Connections that the other end gave up before it had authenticated.
     handshakes_abandoned,
-    /// Connections closed at a bound, for lack of resources, or because their key was just changed.
+    /// Connections closed at a bound, for lack of resources or of a host, or for a changed key.
     connections_dropped,
+    /// Connections closed because their ticket had expired.
+    connections_expired,
+    /// Tickets that the host has given.
+    tickets_used,
     /// Authenticated connections closed because of an invalid frame.
     bad_frames,
     /// Times that the host agent was rung.

@@ -10,6 +10,7 @@ mod answers;
 mod disks;
 mod driver;
 mod report;
+mod tickets;
 mod voters;
 mod waiting;
 mod wall;
@@ -25,8 +26,11 @@ use protocol::guest::port;
 use protocol::guest::{self as core, Action, NotRestored};
 use protocol::limits::HINTS_EVERY;
 use protocol::messages::ToClient;
+use protocol::tickets::Questions;
 use shared_registers::ids::Micros;
 use shared_registers::limits::MAX_CLIENTS;
+use shared_registers::ticket::boot_time;
+use shared_registers::words::News;
 
 use crate::Factory;
 use crate::clients::Clients;
@@ -180,12 +184,13 @@ fn run_once(
         name,
         setup,
         registers,
-        connections: Connections::new(setup.identity(), Bounds::default()),
+        connections: Connections::new(setup.endpoint(), setup.keys(), Bounds::default()),
         clients: Clients::new(setup),
         rate: Rate::new(setup.cluster.limits.client_rate, RATE_BURST, MAX_CLIENTS),
         useless: Rate::new(USELESS_RATE, USELESS_BURST, MAX_CLIENTS),
         forgeries: Rate::new(FORGERIES_RATE, FORGERIES_BURST, setup.cluster.n()),
-        peers: setup.peers(),
+        peers: Peers::new(setup),
+        questions: Questions::default(),
         store,
         counters,
         observed,
@@ -226,6 +231,8 @@ struct Guest<'a> {
     /// Limits the forged requests that each other guest forwards.
     forgeries: Rate,
     peers: Peers,
+    /// The tickets that the host has been asked for.
+    questions: Questions,
     store: Store,
     counters: Counters,
     observed: Observations,
@@ -287,7 +294,7 @@ impl Guest<'_> {
         }
         let until = self.clock.now().plus(self.spin);
         let wanted = self.core.wanted();
-        while ready.is_empty() && !self.registers.files.has_news(wanted) {
+        while ready.is_empty() && !self.has_news(wanted) {
             if self.clock.now() >= until {
                 return Ok(false);
             }
@@ -296,12 +303,16 @@ impl Guest<'_> {
         Ok(true)
     }
 
+    fn has_news(&self, wanted: News) -> bool {
+        self.registers.files.has_news(wanted) || self.questions.has_tickets(&self.registers.files)
+    }
+
     /// Tells the host that this guest is about to sleep, and checks for records again. Returns how
     /// long the guest may sleep.
     fn prepare_sleep(&mut self) -> Micros {
         let wanted = self.core.wanted();
         self.registers.files.doze(wanted);
-        if self.registers.files.has_news(wanted) {
+        if self.has_news(wanted) {
             return Micros(0);
         }
         let now = self.clock.now();
@@ -323,6 +334,7 @@ impl Guest<'_> {
         self.now = now;
         self.status = None;
         self.trace.begin_turn(now);
+        self.drop_fixed_keys_if_told();
         let mut rung = false;
         for (token, flags) in ready {
             match *token {
@@ -337,7 +349,7 @@ impl Guest<'_> {
                 }
                 other => {
                     if let Some(peer) = token_peer(other) {
-                        self.peers.on_event(peer, now);
+                        self.peers.advance(peer, None, self.connections.keys(), now);
                     }
                 }
             }
@@ -347,6 +359,7 @@ impl Guest<'_> {
         if let Some(all) = self.clients.refresh(&self.registers.header, &mut self.connections) {
             self.core.step(now, core::Event::Clients(all), &mut self.out);
         }
+        self.exchange_tickets();
         self.serve();
         let more = self.run_core(rung)?;
         self.trace.end_turn();
@@ -361,8 +374,8 @@ impl Guest<'_> {
     /// Handles expired deadlines, and checks that the store's thread is alive.
     fn run_timers(&mut self, now: Micros) -> Result<(), GuestError> {
         self.store.check()?;
-        self.connections.expire(now, &mut self.counters);
-        self.connections.resume_throttled(now);
+        self.connections.close_expired(boot_time(), &mut self.counters);
+        self.connections.run_timers(now, &mut self.counters);
         self.registers.reconnect_bell(now, &self.poll, &mut self.counters)?;
         if self.accept_after.is_some_and(|at| now >= at) {
             self.accept_after = None;

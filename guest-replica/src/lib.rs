@@ -61,6 +61,7 @@ mod error;
 #[cfg(feature = "faulty-guest")]
 mod faulty;
 mod guest;
+mod keys;
 mod limits;
 pub mod log;
 mod net;

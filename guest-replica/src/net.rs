@@ -13,6 +13,7 @@ use nix::sys::socket::{setsockopt, sockopt};
 use ring::rand::{SecureRandom, SystemRandom};
 use shared_registers::channel::NONCE_BYTES;
 use shared_registers::ids::{Micros, ServerId};
+use shared_registers::ticket::boot_time;
 
 use crate::limits::{
     EVENTS_PER_TURN, FORWARD_STALLED_MS, GONE_MS, PROBE_AFTER_S, PROBE_EVERY_S, READ_BYTES_PER_TURN,
@@ -145,9 +146,9 @@ pub(crate) fn dial(supply: &Supply, peer: ServerId) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Fresh random bytes for a handshake.
-pub(crate) fn nonce() -> io::Result<[u8; NONCE_BYTES]> {
-    let mut nonce = [0; NONCE_BYTES];
+/// Fresh random bytes for a handshake, and the time from which its ticket lasts (E3).
+pub(crate) fn nonce() -> io::Result<([u8; NONCE_BYTES], Micros)> {
+    let (mut nonce, now) = ([0; NONCE_BYTES], boot_time());
     SystemRandom::new().fill(&mut nonce).map_err(|_| io::Error::other("no random bytes"))?;
-    Ok(nonce)
+    Ok((nonce, now))
 }

@@ -2,37 +2,44 @@
 //! Answers and link failures come back as events for the core.
 //!
 //! This guest dials a peer only when it has something to send. A query is answered on the same
-//! connection. Other guests dial their own connections for their queries.
+//! connection. Other guests dial their own connections for their queries. A link that is due for
+//! renewal takes no more messages, and closes when its queries are answered (E4).
 //!
 //! Delivery is best effort, because clients resend unanswered requests and queries are repeated. A
 //! full queue drops its oldest entry. Dropped requests are counted.
+
+mod link;
 
 use std::collections::VecDeque;
 use std::io;
 use std::mem::take;
 use std::rc::Rc;
 
-use nix::sys::epoll::EpollFlags;
 use protocol::guest::Event;
 use protocol::messages::{self, OrderMessage, ToGuest};
-use shared_registers::channel::{self, Channel};
-use shared_registers::crypto::{ClusterId, MacKey};
+use protocol::tickets::{Endpoint, Expiry, KeyKind, Question};
+use shared_registers::channel::{self, ChannelError};
+use shared_registers::crypto::MacKey;
 use shared_registers::ids::{Micros, ServerId};
-use shared_registers::link::{Link, Party};
+use shared_registers::link::LinkError;
+use shared_registers::ticket::boot_time;
 
 use crate::counters::Counters;
+use crate::keys::Keys;
 use crate::limits::{
     FORWARD_BYTES_QUEUED, FORWARDS_QUEUED, HANDSHAKE, QUESTIONS_QUEUED, READ_BYTES_PER_TURN,
     REDIAL_MAX, REDIAL_MIN,
 };
-use crate::net::{Poll, Socket, dial, nonce, peer_token};
+use crate::net::{Poll, Token, peer_token};
+use crate::setup::Setup;
 use crate::supply::Supply;
+use link::{PeerLink, Stage};
 
 struct Peer {
     id: ServerId,
-    key: MacKey,
-    link: Option<Link<Socket>>,
-    watched: EpollFlags,
+    /// The kind of key for the next link. It changes once the peer refuses the fixed key (E6).
+    kind: KeyKind,
+    link: Option<PeerLink>,
     /// Encoded requests.
     orders: VecDeque<Vec<u8>>,
     order_bytes: usize,
@@ -47,10 +54,7 @@ struct Peer {
 
 /// The links to other guests.
 pub(crate) struct Peers {
-    me: ServerId,
-    cluster: ClusterId,
-    n: usize,
-    max_frame: usize,
+    endpoint: Endpoint,
     supply: Rc<Supply>,
     /// By server; none for this one.
     peers: Vec<Option<Peer>>,
@@ -60,18 +64,14 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    /// `keys` holds the key shared with each other server.
-    pub(crate) fn new(
-        (me, cluster, max_frame): (ServerId, ClusterId, usize),
-        keys: Vec<Option<MacKey>>,
-        supply: Rc<Supply>,
-    ) -> Peers {
-        let peer = |(id, key): (ServerId, Option<MacKey>)| {
-            Some(Peer {
+    /// None of the links is dialed yet.
+    pub(crate) fn new(setup: &Setup) -> Peers {
+        let has_fixed_keys = setup.fixed_keys.borrow().is_some();
+        let peer = |id| {
+            (id != setup.me).then(|| Peer {
                 id,
-                key: key?,
+                kind: if has_fixed_keys { KeyKind::Fixed } else { KeyKind::Ticket },
                 link: None,
-                watched: EpollFlags::empty(),
                 orders: VecDeque::new(),
                 order_bytes: 0,
                 questions: VecDeque::new(),
@@ -81,12 +81,9 @@ impl Peers {
             })
         };
         Peers {
-            me,
-            cluster,
-            n: keys.len(),
-            max_frame,
-            supply,
-            peers: ServerId::all(keys.len()).zip(keys).map(peer).collect(),
+            endpoint: setup.endpoint(),
+            supply: setup.supply.clone(),
+            peers: ServerId::all(setup.cluster.n()).map(peer).collect(),
             events: Vec::new(),
             scratch: vec![0; READ_BYTES_PER_TURN],
         }
@@ -125,49 +122,71 @@ impl Peers {
         take(&mut self.events)
     }
 
-    /// Handles an epoll event for the link to `peer`.
-    pub(crate) fn on_event(&mut self, peer: ServerId, now: Micros) {
-        let Peers { peers, events, scratch, n, .. } = self;
+    /// The handshakes that wait for a ticket.
+    pub(crate) fn wanted_tickets(&self) -> impl Iterator<Item = (Token, Question)> {
+        let wanted = |peer: &Peer| Some((peer_token(peer.id), peer.link.as_ref()?.question()?));
+        self.peers.iter().flatten().filter_map(wanted)
+    }
+
+    /// Handles an epoll event for the link to `peer`, or the `ticket` that its handshake waits for.
+    pub(crate) fn advance(
+        &mut self,
+        peer: ServerId,
+        ticket: Option<&MacKey>,
+        keys: &Keys,
+        now: Micros,
+    ) {
+        let Peers { peers, events, scratch, .. } = self;
         let Some(peer) = peers.get_mut(peer.index()).and_then(Option::as_mut) else { return };
-        let Some(link) = &mut peer.link else { return };
-        link.socket().reset_budget();
-        let (mut established, mut bad, mut left) = (false, false, peer.due_answers);
-        let result = link.read(scratch, &|_| None, |event| match event {
-            channel::Event::Established(_) => established = true,
-            channel::Event::Frame(bytes) => match messages::decode_to_guest(bytes, *n) {
-                Ok(answer @ (ToGuest::Piece { .. } | ToGuest::Gone { .. })) if left > 0 => {
-                    left -= 1;
-                    events.push(Event::Answer(peer.id, answer));
+        let Some(link) = peer.link.take_if(|link| !link.is_open()) else {
+            return peer.read(now, keys.servers(), scratch, events);
+        };
+        match link.advance(ticket, keys) {
+            Ok(link) => {
+                if link.is_open() {
+                    peer.backoff = REDIAL_MIN;
                 }
-                // Only a faulty peer sends unsolicited messages.
-                _ => bad = true,
-            },
-        });
-        peer.due_answers = left;
-        if established {
-            peer.backoff = REDIAL_MIN;
+                peer.link = Some(link);
+            }
+            // A guest of an earlier release takes a ticket for an attack, so the fixed key is first.
+            Err(LinkError::Channel(ChannelError::BadMac)) if peer.kind == KeyKind::Fixed => {
+                (peer.kind, peer.due) = (KeyKind::Ticket, now);
+            }
+            Err(_) => {
+                if keys.has_fixed() {
+                    peer.kind = KeyKind::Fixed;
+                }
+                peer.fail(now, events);
+            }
         }
-        if bad || result.is_err() {
-            peer.fail(now, events);
+    }
+
+    /// E6: uses only tickets from now on.
+    pub(crate) fn drop_fixed_keys(&mut self, now: Micros) {
+        for peer in self.peers.iter_mut().flatten() {
+            peer.kind = KeyKind::Ticket;
+            if peer
+                .link
+                .as_ref()
+                .is_some_and(|link| link.expiry().is_none_or(|it| it == Expiry::NEVER))
+            {
+                peer.fail(now, &mut self.events);
+            }
         }
     }
 
     /// Dials the peers that are due, sends queued messages, and drops timed-out handshakes.
     pub(crate) fn dial_and_send(&mut self, now: Micros, poll: &Poll, counters: &mut Counters) {
-        let (me, cluster, max_frame) = (self.me, self.cluster, self.max_frame);
         for peer in self.peers.iter_mut().flatten() {
+            let is_old = peer.retire_if_old(now, &mut self.events);
             if peer.link.is_none() && peer.has_queued() && now >= peer.due {
-                match peer.dial((me, cluster, max_frame), &self.supply, poll) {
-                    Ok(link) => {
-                        peer.link = Some(link);
-                        peer.due = now.plus(HANDSHAKE);
-                    }
+                match PeerLink::dial(self.endpoint, (peer.id, peer.kind), &self.supply, poll) {
+                    Ok(link) => (peer.link, peer.due) = (Some(link), now.plus(HANDSHAKE)),
                     Err(_) => peer.fail(now, &mut self.events),
                 }
             }
-            let Some(link) = &peer.link else { continue };
-            let late = link.peer().is_none() && now >= peer.due;
-            if late || peer.send(poll, counters).is_err() {
+            let late = peer.link.as_ref().is_some_and(|link| !link.is_open()) && now >= peer.due;
+            if late || peer.send(is_old, poll, counters).is_err() {
                 peer.fail(now, &mut self.events);
             }
         }
@@ -176,7 +195,7 @@ impl Peers {
     /// When [`Self::dial_and_send`] has something to do next.
     pub(crate) fn next_deadline(&self) -> Option<Micros> {
         let due = |peer: &Peer| match &peer.link {
-            Some(link) => link.peer().is_none().then_some(peer.due),
+            Some(link) => (!link.is_open()).then_some(peer.due),
             None => peer.has_queued().then_some(peer.due),
         };
         self.peers.iter().flatten().filter_map(due).min()
@@ -188,19 +207,56 @@ impl Peer {
         !self.orders.is_empty() || !self.questions.is_empty()
     }
 
-    fn dial(
+    /// Takes the answers that have arrived on an open link.
+    fn read(
         &mut self,
-        (me, cluster, max_frame): (ServerId, ClusterId, usize),
-        supply: &Supply,
-        poll: &Poll,
-    ) -> io::Result<Link<Socket>> {
-        let socket = dial(supply, self.id)?;
-        let (mut hello, ends) = (Vec::new(), (Party::Guest(me), Party::Guest(self.id)));
-        let nonce = nonce()?;
-        let channel = Channel::dial(ends, &self.key, cluster, nonce, max_frame, &mut hello);
-        self.watched = EpollFlags::EPOLLIN | EpollFlags::EPOLLOUT;
-        poll.watch(&socket, peer_token(self.id), self.watched)?;
-        Ok(Link::new(socket, channel, hello))
+        now: Micros,
+        n: usize,
+        scratch: &mut [u8],
+        events: &mut Vec<Event<'static>>,
+    ) {
+        let Some(PeerLink { stage: Stage::Open(link, expiry), .. }) = &mut self.link else {
+            return;
+        };
+        let (before, mut bad) = (events.len(), false);
+        link.socket().reset_budget();
+        let result = link.read(scratch, &|_| None, |event| {
+            let channel::Event::Frame(bytes) = event else { return };
+            match messages::decode_to_guest(bytes, n) {
+                Ok(answer @ (ToGuest::Piece { .. } | ToGuest::Gone { .. }))
+                    if self.due_answers > 0 =>
+                {
+                    self.due_answers -= 1;
+                    events.push(Event::Answer(self.id, answer));
+                }
+                // Only a faulty peer sends unsolicited messages.
+                _ => bad = true,
+            }
+        });
+        if expiry.has_passed(boot_time()) {
+            self.due_answers += events.drain(before..).count();
+            bad = true;
+        }
+        if bad || result.is_err() {
+            self.fail(now, events);
+        }
+    }
+
+    /// Closes a link that is due for renewal and idle, or that has expired. Returns whether an old
+    /// link remains.
+    fn retire_if_old(&mut self, now: Micros, events: &mut Vec<Event<'static>>) -> bool {
+        let Some((link, time)) = self.link.as_ref().map(|link| (link, boot_time())) else {
+            return false;
+        };
+        if !link.is_old(time) {
+            return false;
+        }
+        if self.due_answers == 0 && !link.wants_write() {
+            (self.link, self.due) = (None, now);
+        } else if link.expiry().is_some_and(|expiry| expiry.has_passed(time)) {
+            self.fail(now, events);
+        }
+        self.link.is_some()
     }
 
     fn fail(&mut self, now: Micros, events: &mut Vec<Event<'static>>) {
@@ -215,9 +271,10 @@ impl Peer {
         self.questions.clear();
     }
 
-    fn send(&mut self, poll: &Poll, counters: &mut Counters) -> io::Result<()> {
-        let Some(link) = &mut self.link else { return Ok(()) };
-        while link.peer().is_some() && link.has_room() {
+    fn send(&mut self, is_old: bool, poll: &Poll, counters: &mut Counters) -> io::Result<()> {
+        let Some(peer_link) = &mut self.link else { return Ok(()) };
+        let Stage::Open(link, _) = &mut peer_link.stage else { return peer_link.watch(poll) };
+        while !is_old && link.has_room() {
             if let Some(question) = self.questions.pop_front() {
                 if link.send(|out| out.extend_from_slice(&question)) {
                     self.due_answers += 1;
@@ -232,12 +289,6 @@ impl Peer {
             }
         }
         link.flush().map_err(io::Error::other)?;
-        let mut wanted = EpollFlags::EPOLLIN;
-        wanted.set(EpollFlags::EPOLLOUT, link.wants_write());
-        if wanted != self.watched {
-            poll.change(link.socket(), peer_token(self.id), wanted)?;
-            self.watched = wanted;
-        }
-        Ok(())
+        peer_link.watch(poll)
     }
 }

@@ -1,6 +1,7 @@
-//! Loads `cluster.toml` and the guest's keys. Builds the listener, the store, the peer links and
-//! the core's configuration from them.
+//! Loads `cluster.toml` and the guest's keys. Builds the listener, the store and the core's
+//! configuration from them.
 
+use std::cell::RefCell;
 use std::io;
 use std::net::TcpListener;
 use std::os::unix::fs::FileExt;
@@ -13,19 +14,21 @@ use protocol::guest::Config;
 use protocol::limits::TICK_VARIABLE;
 use protocol::messages::max_frame_bytes;
 use protocol::replica;
+use protocol::roster::GuestPublics;
 use protocol::signing::Verifier;
+use protocol::tickets::Endpoint;
 use shared_registers::advice::{unset_durability, unset_durability_in};
+use shared_registers::channel::Party;
 use shared_registers::cluster::{
     ClientAuth, Cluster, ConfigError, GuestKeys, Paths, decode, load_keys, parse_keys,
 };
-use shared_registers::crypto::MacKey;
+use shared_registers::crypto::PublicKey;
 use shared_registers::ids::{Micros, ServerId};
 
 use crate::Options;
-use crate::connections::{Identity, Keys};
 use crate::error::GuestError;
+use crate::keys::Keys;
 use crate::limits::{MAX_CONNECTIONS, RECORDS_PER_TURN, SOURCE_SILENCE};
-use crate::peers::Peers;
 use crate::store::{self, Store, Writer};
 use crate::supply::{Control, Supply};
 
@@ -35,7 +38,10 @@ pub(crate) struct Setup {
     /// A sandboxed guest has the paths only for its messages.
     pub(crate) paths: Paths,
     pub(crate) cluster: Cluster,
-    pub(crate) keys: GuestKeys,
+    /// The public keys of the initial clients.
+    pub(crate) publics: Vec<PublicKey>,
+    /// The guest's fixed keys, until it accepts only tickets (E6).
+    pub(crate) fixed_keys: RefCell<Option<GuestKeys>>,
     pub(crate) supply: Rc<Supply>,
     /// The folder or the disk with the snapshots.
     pub(crate) store_path: PathBuf,
@@ -52,9 +58,15 @@ impl Setup {
         let cluster = Cluster::load(&paths)?;
         let (me, _) = cluster.server(id)?;
         let tick_ms = std::env::var(TICK_VARIABLE).ok().and_then(|ms| ms.parse().ok());
+        let path = paths.guest_keys(me);
+        let (publics, fixed_keys) = match cluster.keys_expire() {
+            true => only_publics(load_keys(&path)?, &path),
+            false => with_fixed_keys(load_keys(&path)?),
+        };
         let setup = Setup {
             me,
-            keys: load_keys(&paths.guest_keys(me))?,
+            publics,
+            fixed_keys,
             supply: Rc::new(Supply::own(&paths, &cluster, me)),
             store_path: store::find(&paths, me),
             unset_durability: unset_durability(&paths, &cluster),
@@ -72,10 +84,16 @@ impl Setup {
         let text = read(&supply, Request::Configuration).map_err(wrong(paths.cluster_toml()))?;
         let cluster = Cluster::parse(&text).map_err(wrong(paths.cluster_toml()))?;
         let (me, _) = cluster.server(options.id)?;
-        let keys = read(&supply, Request::Keys).and_then(|text| parse_keys(&text));
+        let path = paths.guest_keys(me);
+        let keys = read(&supply, Request::Keys).and_then(|text| match cluster.keys_expire() {
+            true => parse_keys(&text).map(|keys| only_publics(keys, &path)),
+            false => parse_keys(&text).map(with_fixed_keys),
+        });
+        let (publics, fixed_keys) = keys.map_err(wrong(path))?;
         let setup = Setup {
             me,
-            keys: keys.map_err(wrong(paths.guest_keys(me)))?,
+            publics,
+            fixed_keys,
             tick: tick(
                 supply.open(Request::Tick).map_err(GuestError::system("ask the guard"))?.size,
             ),
@@ -90,8 +108,7 @@ impl Setup {
 
     fn checked(self) -> Result<Setup, GuestError> {
         let path = self.paths.guest_keys(self.me);
-        check_keys(&self.keys, &self.cluster, self.me)
-            .map_err(|why| GuestError::Keys { path, why })?;
+        check_keys(&self).map_err(|why| GuestError::Keys { path, why })?;
         Ok(self)
     }
 
@@ -131,7 +148,7 @@ impl Setup {
     pub(crate) fn config(&self) -> Config {
         Config {
             replica: replica_config(&self.cluster, self.me),
-            verifier: Verifier::new(self.cluster.id(), self.keys.publics.clone()),
+            verifier: Verifier::new(self.cluster.id(), self.publics.clone()),
             exchange: Micros::from_ms(self.cluster.timing.exchange_ms),
             silence: SOURCE_SILENCE,
             records_at_once: RECORDS_PER_TURN,
@@ -139,34 +156,31 @@ impl Setup {
         }
     }
 
-    /// What accepted connections need.
-    pub(crate) fn identity(&self) -> Identity {
-        Identity {
-            me: self.me,
-            cluster: self.cluster.id(),
-            n: self.cluster.n(),
-            max_frame: max_frame_bytes(self.cluster.limits.max_payload_bytes),
-            keys: Keys {
-                replies: self.keys.replies.iter().map(|key| key.mac_key()).collect(),
-                operator: self.keys.operator.mac_key(),
-                forwards: self.forwards(),
-            },
-        }
-    }
-
-    /// The links to other guests, none of them dialed yet.
-    pub(crate) fn peers(&self) -> Peers {
+    /// This guest's end of its connections.
+    pub(crate) fn endpoint(&self) -> Endpoint {
         let max_frame = max_frame_bytes(self.cluster.limits.max_payload_bytes);
-        Peers::new((self.me, self.cluster.id(), max_frame), self.forwards(), self.supply.clone())
+        Endpoint { me: Party::Guest(self.me), cluster: self.cluster.id(), max_frame }
     }
 
-    fn forwards(&self) -> Vec<Option<MacKey>> {
-        let mut keys = vec![None; self.cluster.n()];
-        for peer in &self.keys.forwards {
-            keys[usize::from(peer.server)] = Some(peer.key.mac_key());
-        }
-        keys
+    /// Who may connect at the start, and with which keys.
+    pub(crate) fn keys(&self) -> Keys {
+        let fixed = self.fixed_keys.borrow();
+        Keys::new(self.me, self.cluster.n(), self.publics.len(), fixed.as_ref())
     }
+}
+
+type KeyFile = (Vec<PublicKey>, RefCell<Option<GuestKeys>>);
+
+fn with_fixed_keys(keys: GuestKeys) -> KeyFile {
+    (keys.publics.clone(), RefCell::new(Some(keys)))
+}
+
+fn only_publics(keys: GuestPublics, path: &Path) -> KeyFile {
+    if keys.has_secrets() {
+        let path = path.display();
+        tracing::warn!("{path} still has fixed keys; remove them with `difato keys expire`");
+    }
+    (keys.publics, RefCell::new(None))
 }
 
 fn tick(ms: u64) -> Option<Micros> {
@@ -206,8 +220,13 @@ pub fn replica_config(cluster: &Cluster, me: ServerId) -> replica::Config {
 }
 
 /// Checks that the key file has a key for each client and each other server.
-fn check_keys(keys: &GuestKeys, cluster: &Cluster, me: ServerId) -> Result<(), String> {
-    let (replies, publics, clients) = (keys.replies.len(), keys.publics.len(), cluster.clients);
+fn check_keys(Setup { me, cluster, publics, fixed_keys, .. }: &Setup) -> Result<(), String> {
+    let (publics, clients) = (publics.len(), cluster.clients);
+    let Some(keys) = &*fixed_keys.borrow() else {
+        let wrong = || format!("it holds {publics} public keys for {clients} clients");
+        return (publics == clients as usize).then_some(()).ok_or_else(wrong);
+    };
+    let replies = keys.replies.len();
     if [replies, publics] != [clients as usize; 2] {
         return Err(format!(
             "it holds {replies} reply keys and {publics} public keys for {clients} clients"
@@ -215,7 +234,7 @@ fn check_keys(keys: &GuestKeys, cluster: &Cluster, me: ServerId) -> Result<(), S
     }
     let mut servers: Vec<u16> = keys.forwards.iter().map(|peer| peer.server).collect();
     servers.sort_unstable();
-    let others = ServerId::all(cluster.n()).filter(|s| *s != me).map(|s| s.0);
+    let others = ServerId::all(cluster.n()).filter(|s| s != me).map(|s| s.0);
     if !others.eq(servers.iter().copied()) {
         return Err(format!(
             "it holds forwarding keys for servers {servers:?}, but needs one for every other \

@@ -197,6 +197,43 @@ canaries! {
     R10CountsFirst,
     /// R10: hosts retire a peer that does not answer. The simulator implements this one.
     R10TimeOut,
+    /// E1: guests have fixed keys. The simulator implements this one.
+    E1FixedKeys,
+    /// E1: a ticket does not depend on the dialer's nonce.
+    E1NoDialerNonce,
+    /// E1: a ticket does not depend on the acceptor's nonce.
+    E1NoAcceptorNonce,
+    /// E1: all hosts have the same key for a client. The simulator implements this one.
+    E1SharedTicketKey,
+    E1NoLabel in host,
+    E1NoClusterId in host,
+    /// E2: a guest takes whatever ticket its slot holds.
+    E2NoCheck,
+    E2CheckWithoutParty in host,
+    E2CheckWithoutTicket in host,
+    /// E2: a guest checks one copy of a ticket, and uses another.
+    E2CheckRefetched,
+    E2ZeroTicket in host,
+    /// E3: a dialer keeps its connection.
+    E3DialerNoExpiry,
+    /// E3: an acceptor keeps its connection.
+    E3AcceptorNoExpiry,
+    /// E3: the age counts from the end of the handshake. The simulator implements this one.
+    E3AgeFromHandshake,
+    /// E3: the age leaves out a suspend. The simulator implements this one.
+    E3ClockSleeps,
+    /// E4: a dialer waits until its connection has expired.
+    E4NoRenewal,
+    /// E5: a client keeps what came on a connection that has ended.
+    E5KeepsAnswers,
+    /// E6: a client tries its fixed key after a ticket. The simulator implements this one.
+    E6Fallback,
+    /// K3: a guest admits a key that another host has withdrawn.
+    K3Superseded,
+    /// K4: a backup times a request for which the sequencer's host has no key.
+    K4Blames,
+    /// K5: a replica skips the committed requests of a client that it does not know.
+    K5Skips,
 }
 
 #[cfg(not(feature = "canaries"))]

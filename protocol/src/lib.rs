@@ -29,6 +29,7 @@
 //! | [`messages`] | encodes the payload network's messages | section 3 |
 //! | [`bodies`] | encodes the bodies of records | section 3 |
 //! | [`roster`] | lists added, revoked and rotated clients | K1-K3 |
+//! | [`tickets`] | opens connections with keys that expire | E1-E6 |
 //! | [`signing`] | signs and verifies requests | section 7 |
 //! | [`trace`] | defines timestamps for latency measurements | |
 //! | [`percentile`] | finds percentiles of measured times | |
@@ -57,5 +58,6 @@ pub mod replica;
 pub mod roster;
 pub mod signing;
 pub mod snapshot;
+pub mod tickets;
 pub mod trace;
 pub mod transfer;

@@ -185,6 +185,22 @@ pub const WINDOW_CHECKPOINTS: u64 = 3;
 /// Most requests of a session that may be unanswered at a time: as many as servers keep replies for
 /// (P1).
 pub const MAX_IN_FLIGHT: usize = KEPT_REPLIES;
+/// E3: a connection with a ticket ends this long after its nonce was drawn.
+pub const TICKET_LIFETIME: Micros = Micros::from_ms(90_000);
+/// E4: a dialer renews its connections after this time, or up to [`RENEWAL_SPREAD`] later.
+pub const RENEW_AFTER: Micros = Micros::from_ms(45_000);
+/// It keeps clients that started together from renewing together.
+pub const RENEWAL_SPREAD: Micros = Micros::from_ms(8_000);
+/// The time between a client's renewals at two servers.
+pub const RENEWAL_GAP: Micros = Micros::from_ms(200);
+/// The longest time from the first of these renewals to the last.
+const RENEWAL_ROUND: u64 = RENEWAL_GAP.0 * shared_registers::limits::MAX_SERVERS as u64;
+const _: () = assert!(RENEW_AFTER.0 + RENEWAL_SPREAD.0 + RENEWAL_ROUND <= 60_000_000);
+/// The longest time between two queries for a client's last request. All of them must fit between
+/// two rounds of renewals, because a renewal makes the client forget the answers (E5).
+pub const DOUBT_EVERY: Micros = Micros::from_ms(4_000);
+const _: () =
+    assert!(DOUBT_EVERY.0 * (SAME_BEFORE_DOUBT as u64 + 1) + RENEWAL_ROUND < RENEW_AFTER.0);
 /// Resends of a request before the client checks whether servers have lost answered requests.
 pub const RESENDS_BEFORE_DOUBT: u32 = 3;
 /// Identical reports after which a server counts as having lost what others answered, rather than

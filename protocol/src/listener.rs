@@ -255,9 +255,11 @@ impl Listener {
                 }
             }
             Input::Disconnected(server) => {
+                if !broken(Canary::E5KeepsAnswers) {
+                    self.discard_responses_of(server);
+                }
                 let source = &mut self.sources[server.index()];
-                let Source { held, denies, .. } = *source;
-                *source = Source { held, denies, ..Source::default() };
+                *source = Source { held: source.held, ..Source::default() };
             }
             Input::Room { messages, bytes } => {
                 self.room_messages = self.room_messages.saturating_add(messages);
@@ -464,9 +466,11 @@ impl Listener {
         }
     }
 
-    /// Discards the unconfirmed votes of a server that reconnects, since it may have been restarted
-    /// clean. Its earlier messages do not count against its new credit.
+    /// E5: discards all that a server has said on a connection that has ended, unless `f + 1`
+    /// servers have agreed on it. Its earlier messages do not count against its new credit.
     fn discard_responses_of(&mut self, server: ServerId) {
+        self.forget_status_of(server);
+        self.lost.forget_answer_of(server);
         let source = &mut self.sources[server.index()];
         source.denies = None;
         for slot in self.slots.values_mut() {

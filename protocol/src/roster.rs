@@ -7,6 +7,7 @@ pub mod slots;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteArray;
 use shared_registers::crypto::{Digest, PublicKey, SIGNATURE_BYTES, Secret};
@@ -176,6 +177,27 @@ pub struct SealingKey {
     pub client: u32,
     /// Its X25519 key.
     pub key: PublicKey,
+}
+
+/// `keys/guest-I.key` in a cluster with expiring keys (E6). It holds no secrets.
+#[derive(Serialize, Deserialize)]
+pub struct GuestPublics {
+    /// The public keys of the clients with which the cluster was created.
+    pub publics: Vec<PublicKey>,
+    #[serde(skip_serializing)]
+    replies: Option<IgnoredAny>,
+}
+
+impl GuestPublics {
+    /// A file with only these keys.
+    pub fn new(publics: Vec<PublicKey>) -> GuestPublics {
+        GuestPublics { publics, replies: None }
+    }
+
+    /// Whether the file that was read still has a guest's fixed keys.
+    pub fn has_secrets(&self) -> bool {
+        self.replies.is_some()
+    }
 }
 
 /// `keys/client-C.former.key`: what opens the secrets from before a client's rotations.

@@ -102,14 +102,22 @@ pub(crate) fn status(dir: PathBuf, timeout: f64) -> Result<Call> {
     Ok(Call::new(async move {
         let answers = client::query_status(&cluster, &keys, duration(timeout)).await;
         let servers = answers.into_iter().enumerate().map(|(id, answer)| match answer {
-            Ok(status) => ServerStatus {
-                id,
-                why: (!status.host_up).then(|| "its host agent is not running".into()),
-                term: Some(status.term.0),
-                delivered: Some(status.delivered.0),
-                catching_up: status.catching_up.is_some(),
-                counters: status.counters.into_iter().collect(),
-            },
+            Ok(status) => {
+                let counters = BTreeMap::from_iter(status.counters);
+                let is_verified = !counters.contains_key("unverified");
+                let why = match status.host_up {
+                    false => Some("its host agent is not running".into()),
+                    true => (!is_verified).then(|| "its host agent is stalled".into()),
+                };
+                ServerStatus {
+                    id,
+                    why,
+                    term: is_verified.then_some(status.term.0),
+                    delivered: is_verified.then_some(status.delivered.0),
+                    catching_up: status.catching_up.is_some(),
+                    counters,
+                }
+            }
             Err(why) => ServerStatus { id, why: Some(why.to_string()), ..ServerStatus::default() },
         });
         Ok(Vec::from_iter(servers))

@@ -47,7 +47,8 @@ pub(crate) struct GuardArgs {
 
 const TURNS: &str = "\
 The servers take turns by the time of day, and each turn is an equal part of PERIOD. All servers
-must use the same PERIOD, and their clocks must differ by less than half a turn.
+must use the same PERIOD, and their clocks must differ by less than half a turn. A turn below 3
+minutes gets a warning, because the keys of a replaced guest stay valid for 90 seconds.
 
 A guest is replaced in the first half of its turn, once at most f-1 other servers are inactive.
 Retired servers are not counted. A server is active if all of this is true:

@@ -135,7 +135,7 @@ fn demand_signature(link: &mut Link<TcpStream>, keys: &GuestKeys) -> bool {
 
 #[test]
 fn an_honest_client_that_a_broken_in_guest_asks_to_sign_is_served() {
-    let mut cluster = Builder::new(DIFATO).start();
+    let mut cluster = Builder::new(DIFATO).fixed_keys().start();
     let mut traffic = Traffic::start(&cluster, 0, 8);
     traffic.await_more(100);
     let signed = |cluster: &Cluster| -> u64 {

@@ -1,35 +1,60 @@
-//! Replaces a client's reply key, and closes the connections that used the old one (K3).
+//! Follows changes of keys, and closes the connections whose key is withdrawn or has expired (K3,
+//! E3, E6).
 
 use protocol::messages::ToClient;
-use ring::rand::{SecureRandom, SystemRandom};
+use protocol::tickets::Expiry;
 use shared_registers::crypto::Secret;
-use shared_registers::ids::ClientId;
+use shared_registers::ids::{ClientId, Micros};
 
 use super::{Connections, Route};
+use crate::counters::Counters;
+use crate::keys::Keys;
 
 impl Connections {
-    /// Sets the key of a known client or of the next new one. `None` refuses the client.
-    pub(crate) fn set_key(&mut self, client: ClientId, key: Option<&Secret>) {
-        // A key that nobody has fails the handshake in a way that the client reports at once.
-        // `first_valid` keeps the client out even if there are no random bytes.
-        let mut random = [0; 32];
-        let _ = SystemRandom::new().fill(&mut random);
-        let first_valid = if key.is_some() { self.next } else { u64::MAX };
-        let key = key.unwrap_or(&Secret::new(random)).mac_key();
-        let (index, replies) = (client.index(), &mut self.identity.keys.replies);
-        if index == replies.len() {
-            replies.push(key);
-            self.routes.push(Route::default());
-        } else {
-            replies[index] = key;
-        }
-        self.routes[index].first_valid = first_valid;
-        for token in self.routes[index].all.clone() {
+    /// Who may connect.
+    pub(crate) fn keys(&self) -> &Keys {
+        &self.keys
+    }
+
+    /// Admits a known client or the next new one with a new key, or refuses it. `reply` is its
+    /// fixed key, if it has one.
+    pub(crate) fn set_client(&mut self, client: ClientId, admitted: bool, reply: Option<&Secret>) {
+        self.keys.set_client(client, admitted, reply);
+        self.routes.resize(self.keys.clients(), Route::default());
+        let route = &mut self.routes[client.index()];
+        (route.first_valid, route.was_fixed) = (self.next, false);
+        for token in route.all.clone() {
             self.send(token, &ToClient::KEY_WITHDRAWN);
             if let Some(connection) = self.table.get_mut(&token) {
                 // A client that misses the frame learns the cause at its deadline.
                 let _ = connection.link.flush();
             }
+            self.close(token);
+        }
+    }
+
+    /// Accepts only tickets from now on, and closes all connections with a fixed key.
+    pub(crate) fn drop_fixed_keys(&mut self) {
+        self.keys.drop_fixed();
+        self.routes.iter_mut().for_each(|route| route.was_fixed = false);
+        let fixed = self.table.iter().filter(|(_, it)| it.expiry == Expiry::NEVER);
+        Vec::from_iter(fixed.map(|(token, _)| *token)).into_iter().for_each(|it| self.close(it));
+    }
+
+    /// The clients whose latest connection had a fixed key, or who still have such a connection.
+    pub(crate) fn clients_with_fixed_keys(&self) -> impl Iterator<Item = ClientId> {
+        let is_fixed = |token| self.table.get(token).is_some_and(|it| it.expiry == Expiry::NEVER);
+        let all = (0..).map(ClientId).zip(&self.routes);
+        all.filter(move |(_, it)| it.was_fixed || it.all.iter().any(is_fixed)).map(|(id, _)| id)
+    }
+
+    /// Closes the connections whose ticket has expired. `boot_time` must be read after the sockets,
+    /// and before their messages are handled.
+    pub(crate) fn close_expired(&mut self, boot_time: Micros, counters: &mut Counters) {
+        while let Some(&(expiry, token)) = self.expiries.first()
+            && expiry.has_passed(boot_time)
+        {
+            counters.connections_expired += 1;
             self.close(token);
         }
     }

@@ -1,6 +1,8 @@
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 
-use shared_registers::crypto::Secret;
+use shared_registers::channel::Channel;
+use shared_registers::cluster::GuestKeys;
+use shared_registers::crypto::{ClusterId, Secret};
 
 use super::*;
 
@@ -13,22 +15,21 @@ struct Bench {
     counters: Counters,
 }
 
-fn key(client: u32) -> MacKey {
-    Secret::new([client as u8; 32]).mac_key()
+fn secret(client: u32) -> Secret {
+    Secret::new([client as u8; 32])
 }
 
 impl Bench {
     fn new(bounds: Bounds) -> Bench {
-        let keys = Keys {
-            replies: (0..4).map(key).collect(),
-            operator: key(100),
-            forwards: vec![None; 3],
-        };
-        let identity = Identity { me: ServerId(0), cluster: CLUSTER, n: 3, max_frame: 1000, keys };
+        let (replies, publics, forwards) = ((0..4).map(secret).collect(), Vec::new(), Vec::new());
+        let fixed = GuestKeys { replies, publics, operator: secret(100), forwards };
+        let keys = Keys::new(ServerId(0), 3, 4, Some(&fixed));
+        let endpoint =
+            Endpoint { me: Party::Guest(ServerId(0)), cluster: CLUSTER, max_frame: 1000 };
         Bench {
             listener: TcpListener::bind("127.0.0.1:0").unwrap(),
             poll: Poll::new().unwrap(),
-            connections: Connections::new(identity, bounds),
+            connections: Connections::new(endpoint, keys, bounds),
             counters: Counters::default(),
         }
     }
@@ -46,7 +47,8 @@ impl Bench {
         let socket = Socket::new(self.open(Micros(0))).unwrap();
         let (mut hello, me) = (Vec::new(), Party::Client(ClientId(client)));
         let ends = (me, Party::Guest(ServerId(0)));
-        let channel = Channel::dial(ends, &key(client), CLUSTER, [7; 16], 1000, &mut hello);
+        let channel =
+            Channel::dial(ends, &secret(client).mac_key(), CLUSTER, [7; 16], 1000, &mut hello);
         let mut link = Link::new(socket, channel, hello);
         let before = self.connections.of(me).count();
         let dropped = self.counters.connections_dropped;
@@ -106,9 +108,9 @@ fn who_does_not_prove_itself_in_time_is_refused() {
     let _silent = bench.open(Micros(0));
     let _proven = bench.connect(1);
     let until = bench.connections.next_deadline().unwrap();
-    bench.connections.expire(Micros(until.0 - 1), &mut bench.counters);
+    bench.connections.run_timers(Micros(until.0 - 1), &mut bench.counters);
     assert_eq!(bench.connections.len(), 2);
-    bench.connections.expire(until, &mut bench.counters);
+    bench.connections.run_timers(until, &mut bench.counters);
     assert_eq!((bench.connections.len(), bench.count(1)), (1, 1));
     assert_eq!((bench.counters.handshake_timeouts, bench.counters.refused_connections), (1, 0));
     assert_eq!(bench.connections.next_deadline(), None);

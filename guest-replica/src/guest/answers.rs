@@ -164,7 +164,7 @@ impl Guest<'_> {
             // The gauges may name what a client has no right to see.
             ToClient::Status(status) if self.connections.is_operator(token) => {
                 let mut status = status.clone();
-                status.counters.extend(self.gauges());
+                status.counters.extend(self.private_counters());
                 self.connections.send(token, &ToClient::Status(status))
             }
             // N3: with the chain value, a client could test guesses of other clients' requests.

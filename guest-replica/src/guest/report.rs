@@ -7,6 +7,7 @@ use protocol::application::GAUGE_PREFIX;
 use protocol::guest::{Note, port};
 use protocol::messages::Status;
 use protocol::replica::Replica;
+use protocol::tickets::fixed_clients;
 use protocol::transfer::Progress;
 use shared_registers::ids::{Micros, ServerId, Term};
 use shared_registers::layout::read;
@@ -27,7 +28,7 @@ use crate::store::missing;
 /// What this guest observes for the operator. The protocol uses none of it.
 pub(super) struct Observations {
     looked: Micros,
-    host_disk: DiskWatch<2>,
+    pub(super) host_disk: DiskWatch<2>,
     own_disk: DiskWatch<1>,
     voters: Voters,
     pub(super) wall: Wall,
@@ -74,6 +75,7 @@ impl Guest<'_> {
             ("durability_unset", self.setup.unset_durability.is_some().into()),
             ("not_voting", voters.not_voting()),
             ("term_left", left.into()),
+            ("accepts_fixed_keys", self.connections.keys().has_fixed().into()),
         ];
         let observed = observed.into_iter().chain(wall.counters(&self.store));
         status.counters.extend(observed.map(|(name, value)| (name.to_owned(), value)));
@@ -82,12 +84,14 @@ impl Guest<'_> {
         status
     }
 
-    /// The application's gauges as counters, as many as fit into a frame beside the status.
-    pub(super) fn gauges(&self) -> impl Iterator<Item = (String, u64)> + use<> {
+    /// The counters that only the operator gets, as many as fit into a frame beside the status: the
+    /// clients with fixed keys, and the application's gauges.
+    pub(super) fn private_counters(&self) -> impl Iterator<Item = (String, u64)> + use<> {
         let mut room = self.setup.cluster.limits.max_payload_bytes + GAUGE_BYTES;
         let all = self.core.replica().map(Replica::gauges).unwrap_or_default();
-        all.into_iter().map_while(move |(name, value)| {
-            let name = format!("{GAUGE_PREFIX}{name}");
+        let gauges = all.into_iter().map(|(name, value)| (format!("{GAUGE_PREFIX}{name}"), value));
+        let clients = fixed_clients::to_counters(self.connections.clients_with_fixed_keys());
+        clients.into_iter().chain(gauges).map_while(move |(name, value)| {
             // The name's length and the value take a word each.
             room = room.checked_sub(name.len() + 2 * size_of::<u64>())?;
             Some((name, value))

@@ -19,8 +19,8 @@
 use shared_registers::ids::{Micros, ServerId};
 
 use super::outcomes::LAST;
-use super::{ClientSession, Connection, Failure, Output};
-use crate::limits::{RESENDS_BEFORE_DOUBT, SAME_BEFORE_DOUBT};
+use super::{ClientSession, Connection, Failure, Output, backoff};
+use crate::limits::{DOUBT_EVERY, RESENDS_BEFORE_DOUBT, SAME_BEFORE_DOUBT};
 
 /// A request, by session and count.
 type Key = (u64, u64);
@@ -31,8 +31,10 @@ pub(super) struct Lost {
     answered: Key,
     /// By server.
     said: Vec<LastReport>,
-    /// The resend count of the oldest request when all servers were queried.
+    /// How often all servers were queried.
     asked: u32,
+    /// When they are queried again, if they were.
+    ask_at: Option<Micros>,
 }
 
 /// What a server says that it delivered last.
@@ -43,7 +45,7 @@ struct LastReport {
     before: Option<AnsweredBy>,
     /// How often in a row.
     times: u32,
-    /// When it was asked, as in [`Lost`].
+    /// Which query it answers, as counted in [`Lost`].
     asked: u32,
 }
 
@@ -55,7 +57,7 @@ enum AnsweredBy {
 
 impl Lost {
     pub(super) fn new(n: usize) -> Lost {
-        Lost { answered: (0, 0), said: vec![LastReport::default(); n], asked: 0 }
+        Lost { answered: (0, 0), said: vec![LastReport::default(); n], asked: 0, ask_at: None }
     }
 
     pub(super) fn on_answer(&mut self, order: Key) {
@@ -80,8 +82,13 @@ impl Lost {
     }
 
     fn forget(&mut self) {
-        self.asked = 0;
+        (self.asked, self.ask_at) = (0, None);
         self.said.fill(LastReport::default());
+    }
+
+    /// E5: the server's connection has ended.
+    pub(super) fn forget_server(&mut self, server: ServerId) {
+        self.said[server.index()] = LastReport::default();
     }
 
     /// How many servers lack what was answered.
@@ -106,13 +113,15 @@ impl ClientSession {
         if resends < RESENDS_BEFORE_DOUBT || !self.session_delivered || self.resumed.is_some() {
             return self.lost.forget();
         }
-        if resends == self.lost.asked {
-            return;
+        if let Some(at) = self.lost.ask_at.filter(|at| now < *at) {
+            return self.quiet_until = self.quiet_until.min(at);
         }
         if self.lost.lacking() > self.config.f {
             return self.give_up_session(now, out);
         }
-        self.lost.asked = resends;
+        let next = now.plus(backoff(self.config.resend, resends).min(DOUBT_EVERY));
+        (self.lost.asked, self.lost.ask_at) = (self.lost.asked.saturating_add(1), Some(next));
+        self.quiet_until = self.quiet_until.min(next);
         for server in ServerId::all(self.config.n) {
             if self.connections[server.index()] == Connection::Up {
                 out.push(Output::Send(server, LAST));

@@ -150,7 +150,7 @@ impl ClientSession {
         }
     }
 
-    /// Discards the earlier report of a server that reconnects.
+    /// Discards the earlier report of a server whose connection has ended.
     pub(super) fn forget_last_of(&mut self, server: ServerId) {
         if let Some(resumed) = &mut self.resumed {
             resumed.last[server.index()] = None;

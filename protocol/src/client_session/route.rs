@@ -1,9 +1,10 @@
 //! Routes requests, based on reported terms and connection events. Requests go to the presumed
 //! sequencer, or to all servers if it is unreachable.
 
-use shared_registers::ids::{ServerId, Term};
+use shared_registers::ids::{OrderId, ServerId, Term};
 
 use super::{ClientSession, Connection, Entry, Output};
+use crate::canary::{Canary, broken};
 use crate::messages::ToServer;
 
 impl ClientSession {
@@ -32,12 +33,30 @@ impl ClientSession {
     pub(super) fn on_connected(&mut self, server: ServerId, out: &mut Vec<Output>) {
         self.connections[server.index()] = Connection::Up;
         self.discard_responses_of(server);
+        // It may have lost data, and be in an earlier term.
+        self.terms[server.index()] = Term(0);
         self.ask_for_last_of(server, out);
         self.resend_due_to(server, out);
     }
 
-    /// Discards the responses of a server that reconnects. It may have been restarted clean, or
-    /// have lost data. It still has only one vote.
+    /// E4: a new connection to a server has taken the place of one that was open. Repeats what may
+    /// have been under way on the old one. Unlike after a loss, no request goes to other servers.
+    pub fn renewed(&mut self, server: ServerId, out: &mut Vec<Output>) {
+        self.discard_responses_of(server);
+        self.ask_for_last_of(server, out);
+        self.resend_due_to(server, out);
+        if server == self.sequencer {
+            return;
+        }
+        let awaited = |entry: &&Box<Entry>| entry.left && !entry.spread && entry.open_to(server);
+        for entry in self.entries.values().filter(awaited) {
+            let OrderId { session, count, .. } = entry.message.id;
+            out.push(Output::Send(server, ToServer::FetchReply { session, count }));
+        }
+    }
+
+    /// E5: discards what a server has said on a connection that has ended. Otherwise its lie could
+    /// wait until another server tells the same.
     fn discard_responses_of(&mut self, server: ServerId) {
         let i = server.index();
         for entry in self.entries.values_mut() {
@@ -46,7 +65,8 @@ impl ClientSession {
         }
         self.stale[i] = None;
         self.forget_last_of(server);
-        self.terms[i] = Term(0);
+        self.lost.forget_server(server);
+        self.terms[i] = self.terms[i].min(self.agreed_term());
     }
 
     /// If the server is connected, resends the requests that it should have and has not answered.
@@ -59,6 +79,9 @@ impl ClientSession {
 
     pub(super) fn on_disconnected(&mut self, server: ServerId, out: &mut Vec<Output>) {
         self.connections[server.index()] = Connection::Down;
+        if !broken(Canary::E5KeepsAnswers) {
+            self.discard_responses_of(server);
+        }
         if server == self.sequencer {
             self.send_pending_to_all(out);
         }

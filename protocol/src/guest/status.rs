@@ -44,9 +44,14 @@ impl Guest<'_> {
         };
         self.counters.list(&mut status.counters);
         status.counters.push(("answers_given_up".to_owned(), self.held.given_up()));
-        let still = self.pulse.stalled_for(self.config.exchange).unwrap_or(Micros(0));
+        let still = self.host_stalled_for().unwrap_or(Micros(0));
         status.counters.push(("host_still_ms".to_owned(), still.0 / 1_000));
         status
+    }
+
+    /// For how long the host agent has shown nothing new, if it is stalled.
+    pub fn host_stalled_for(&self) -> Option<Micros> {
+        self.pulse.stalled_for(self.config.exchange)
     }
 
     fn catch_up_status(&self) -> CatchingUp {

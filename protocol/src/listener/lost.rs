@@ -55,6 +55,12 @@ impl Lost {
         self.heard[order.0.trailing_zeros() as usize % 64] = Some((order, vote));
     }
 
+    pub(super) fn forget_answer_of(&mut self, server: ServerId) {
+        if let Some(probe) = &mut self.probe {
+            probe.answers[server.index()] = None;
+        }
+    }
+
     /// The last message before `order` that is remembered.
     fn before(&self, order: OrderNumber) -> Option<(OrderNumber, Vote)> {
         let older = self.heard.iter().flatten().filter(|(heard, _)| *heard < order);

@@ -90,6 +90,12 @@ impl Listener {
         }
     }
 
+    pub(super) fn forget_status_of(&mut self, server: ServerId) {
+        if let Some(seeking) = &mut self.seeking {
+            seeking.delivered[server.index()] = None;
+        }
+    }
+
     pub(super) fn on_status(&mut self, server: ServerId, status: &Status) {
         match &mut self.seeking {
             Some(seeking) => seeking.delivered[server.index()] = Some(status.delivered),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use shared_registers::ids::{ClientId, Micros, OrderId};
 
 use super::Replica;
+use crate::canary::{Canary, broken};
 use crate::ledger::Verdict;
 use crate::roster::slots::Standing;
 
@@ -47,6 +48,7 @@ impl Replica {
     /// K4: whether the sequencer's host has another key for the client than the own host.
     pub(super) fn sequencer_lacks_key(&self, client: ClientId) -> bool {
         let sequencer = self.term.sequencer(self.config.n);
-        self.standings.get(client.index()).is_some_and(|standing| standing.differs_at(sequencer))
+        let standing = self.standings.get(client.index()).filter(|_| !broken(Canary::K4Blames));
+        standing.is_some_and(|standing| standing.differs_at(sequencer))
     }
 }

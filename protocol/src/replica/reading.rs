@@ -10,6 +10,7 @@ use super::{Action, Replica};
 use crate::application::Delivered;
 use crate::canary::{Canary, broken};
 use crate::history::Kept;
+use crate::ledger::Verdict;
 use crate::limits::LEASE_TICK;
 use crate::reader::{CommittedBatch, ReadOrder, RecordEffect};
 
@@ -87,6 +88,9 @@ impl Replica {
         out: &mut Vec<Action>,
     ) {
         let id = order.id;
+        if broken(Canary::K5Skips) && self.verdict(id) == Verdict::Unknown {
+            return;
+        }
         let Some((number, time)) = self.ledger.deliver(id, batch.time) else { return };
         let message = Delivered { order: number, id, time, payload: &order.payload };
         let mut reply = self.application.execute(&message);

@@ -14,6 +14,7 @@ use shared_registers::layout::{Geometry, read};
 use shared_registers::words::Words;
 
 use super::{Member, Roster};
+use crate::canary::{Canary, broken};
 use crate::limits::MAX_SLOT_BYTES;
 use crate::messages;
 
@@ -24,7 +25,7 @@ const HEAD_BYTES: usize = 8 + DIGEST_BYTES;
 pub struct Table {
     /// The signed list.
     pub roster: Roster,
-    /// This guest's reply keys for the clients that have a key in the list.
+    /// This guest's reply keys for the clients that have a key in the list. Empty if keys expire.
     pub replies: BTreeMap<u32, Secret>,
 }
 
@@ -52,6 +53,18 @@ impl Notice {
 pub fn encode(contents: &impl Serialize) -> Vec<u8> {
     let bytes = messages::encode(contents);
     [&(bytes.len() as u64).to_le_bytes()[..], &Digest::of(&[&bytes]).0, &bytes].concat()
+}
+
+/// Encodes a table without reply keys (E6). Zeros follow it, as far as any earlier table of these
+/// clients may reach, so that none of its keys stay in the read file.
+pub fn encode_without_replies(roster: Roster) -> Vec<u8> {
+    let key = Some(roster.first_signer);
+    let mut longest = roster.clone();
+    longest.members.values_mut().for_each(|member| member.key = key);
+    let replies = longest.members.keys().map(|id| (*id, Secret::new([0; 32]))).collect();
+    let mut slot = encode(&Table { roster, replies: BTreeMap::new() });
+    slot.resize(encode(&Table { roster: longest, replies }).len(), 0);
+    slot
 }
 
 /// Decodes the slot with which `bytes` begin, if it is whole.
@@ -109,7 +122,7 @@ pub fn standings(
         for (server, notice) in others {
             let theirs = notice.changed.get(id as usize).copied().unwrap_or(0);
             standing.differs |= u32::from(theirs != member.version) << server.0;
-            standing.superseded |= theirs > member.version;
+            standing.superseded |= theirs > member.version && !broken(Canary::K3Superseded);
         }
         standing
     };

@@ -1,7 +1,10 @@
 //! Changes values in the text of a `cluster.toml`. Its comments and its layout stay as they are.
 
 use std::collections::BTreeSet;
-use std::fs::File;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, fchown};
+use std::path::Path;
 
 use anyhow::{Context, Result};
 use nix::fcntl::{Flock, FlockArg};
@@ -11,6 +14,7 @@ use shared_registers::crypto::ClusterId;
 use toml::{Spanned, Value};
 
 use crate::error::bad_input;
+use crate::files::{become_owner, cannot_replace, sync};
 
 /// The text of a valid `cluster.toml`.
 pub(crate) struct ClusterText(String);
@@ -20,6 +24,7 @@ pub(crate) struct ClusterText(String);
 struct Spans {
     cluster_id: Spanned<String>,
     first_cluster_id: Option<String>,
+    guest_keys: Option<Spanned<String>>,
     server: Vec<ServerSpans>,
 }
 
@@ -38,6 +43,19 @@ impl ClusterText {
             _ => decode(bytes).map_err(invalid)?,
         });
         text.cluster().map(|_| text)
+    }
+
+    /// Reads a folder's file.
+    pub(crate) fn load(paths: &Paths) -> Result<ClusterText> {
+        let path = paths.cluster_toml();
+        let bytes = fs::read(&path).with_context(|| format!("cannot change {}", path.display()))?;
+        ClusterText::new(&bytes)
+    }
+
+    /// Replaces a folder's file.
+    pub(crate) fn save(&self, paths: &Paths) -> Result<()> {
+        let path = paths.cluster_toml();
+        replace(&path, self.as_bytes()).map_err(|error| cannot_replace(&path, error))
     }
 
     pub(crate) fn as_bytes(&self) -> &[u8] {
@@ -76,16 +94,30 @@ impl ClusterText {
     pub(crate) fn set_id(&mut self, id: ClusterId) -> Result<()> {
         let Spans { cluster_id: old, first_cluster_id, .. } = toml::from_str(&self.0)?;
         if first_cluster_id.is_none() {
-            let rest = &self.0[old.span().end..];
-            let line_end = old.span().end + rest.find(['\r', '\n']).unwrap_or(rest.len());
-            let newline = if rest.contains('\r') { "\r\n" } else { "\n" };
             let comment = "# Written by `difato restore`. Do not change it: secrets depend on it.";
-            let lines =
-                format!("{newline}{comment}{newline}first_cluster_id = {:?}", old.get_ref());
-            self.0.insert_str(line_end, &lines);
+            self.insert_after(&old, [comment, &format!("first_cluster_id = {:?}", old.get_ref())]);
         }
         self.0.replace_range(old.span(), &format!("{:?}", hex::encode(id.0)));
         Ok(())
+    }
+
+    /// Sets `guest_keys = "expiring"`.
+    pub(crate) fn set_expiring_keys(&mut self) -> Result<()> {
+        let Spans { cluster_id, guest_keys, .. } = toml::from_str(&self.0)?;
+        let comment = "# Written by `difato keys`: guests get keys that last 90 seconds.";
+        match guest_keys {
+            Some(old) => self.0.replace_range(old.span(), "\"expiring\""),
+            None => self.insert_after(&cluster_id, [comment, "guest_keys = \"expiring\""]),
+        }
+        Ok(())
+    }
+
+    /// Adds two lines after the line of a value.
+    fn insert_after(&mut self, value: &Spanned<String>, [first, second]: [&str; 2]) {
+        let rest = &self.0[value.span().end..];
+        let line_end = value.span().end + rest.find(['\r', '\n']).unwrap_or(rest.len());
+        let newline = if rest.contains('\r') { "\r\n" } else { "\n" };
+        self.0.insert_str(line_end, &format!("{newline}{first}{newline}{second}"));
     }
 }
 
@@ -94,6 +126,31 @@ pub(crate) fn lock(paths: &Paths) -> Result<Flock<File>> {
     File::open(paths.dir())
         .and_then(|dir| Flock::lock(dir, FlockArg::LockExclusive).map_err(|(_, why)| why.into()))
         .with_context(|| format!("cannot lock {}", paths.dir().display()))
+}
+
+/// Replaces a file atomically. It keeps its owner and its mode, and a link to it stays a link.
+fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let (mut path, mut old) = (std::path::absolute(path)?, path.symlink_metadata()?);
+    if old.is_symlink() {
+        // Whoever owns the folder can change the link, and must not lead root to another file.
+        become_owner(&path.parent().unwrap_or(&path).metadata()?)?;
+        (path, old) = (path.canonicalize()?, path.metadata()?);
+    }
+    let folder = path.parent().unwrap_or(&path);
+    let new = tempfile::Builder::new().prefix(".cluster-").tempfile_in(folder)?;
+    let mut file = new.as_file();
+    file.write_all(bytes)?;
+    // The owner may not be a member of the file's group.
+    let owned = fchown(file, Some(old.uid()), Some(old.gid()))
+        .or_else(|_| fchown(file, Some(old.uid()), None));
+    // On a shared volume, a file that everyone can read may change its owner.
+    if old.mode() & 0o004 == 0 {
+        owned?;
+    }
+    file.set_permissions(old.permissions())?;
+    file.sync_all()?;
+    new.persist(&path)?;
+    sync(folder)
 }
 
 fn invalid(why: String) -> anyhow::Error {

@@ -250,16 +250,27 @@ pub(crate) fn is_set(status: &Status, name: &str) -> bool {
     counter(status, name) == Some(1)
 }
 
+/// Whether the guest has authenticated. If not, its status only says why its host gives no tickets.
+pub(crate) fn is_verified(status: &Status) -> bool {
+    !is_set(status, "unverified")
+}
+
+/// Why a host agent is away, if it is, as the end of a sentence about it.
+pub(crate) fn host_trouble(status: &Status) -> Option<String> {
+    let is_stalled = counter(status, "host_still_ms").is_some_and(|ms| ms > 0);
+    let trouble =
+        if status.host_up { is_stalled.then_some(HOST_STALLED)? } else { "is not running" };
+    Some(format!("{trouble}{}", if is_verified(status) { "" } else { " (unverified)" }))
+}
+
 /// Why a server takes no part in ordering, if it does not.
 fn why_inactive(id: ServerId, reports: &[StatusReport]) -> Option<String> {
     let status = match &reports[id.index()] {
         Ok(status) => status,
         Err(error) => return Some(format!("server {id} does not answer: {error}")),
     };
-    if !status.host_up {
-        Some(format!("the host agent of server {id} is not running"))
-    } else if counter(status, "host_still_ms").is_some_and(|ms| ms > 0) {
-        Some(format!("the host agent of server {id} {HOST_STALLED}"))
+    if let Some(trouble) = host_trouble(status) {
+        Some(format!("the host agent of server {id} {trouble}"))
     } else if is_set(status, "host_sync_hangs") && is_set(status, "answers_wait_for_disk") {
         Some(disk_hangs(id))
     } else if counter(status, "host_recovers") == Some(1) {

@@ -9,12 +9,13 @@
 //! | key | held by | and by |
 //! |---|---|---|
 //! | request key | client | host |
-//! | reply key | client | guest |
 //! | link key | host | host |
-//! | forwarding key | guest | guest |
-//! | operator's reply key | operator | guest |
+//! | operator's key, derived from client 0's request key | operator | host |
 //! | signing key | client | nobody; hosts and guests hold its public key |
 //! | sealing key, derived from it | client | nobody; `cluster.toml` lists its public key |
+//!
+//! With `--fixed-keys`, each guest also shares a key with each client, each other guest and the
+//! operator.
 
 pub mod args;
 mod machines;
@@ -27,6 +28,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow};
+use protocol::roster::GuestPublics;
 use protocol::signing::SigningKey;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -36,6 +38,7 @@ use shared_registers::cluster::{
 };
 use shared_registers::crypto::{ClusterId, Secret};
 use shared_registers::ids::{ClientId, ServerId};
+use shared_registers::ticket::operator_key;
 use zeroize::Zeroizing;
 
 use crate::error::bad_input;
@@ -63,6 +66,9 @@ const EXPLANATION: &str = "\
 #                     `mac`: a MAC for each host. This is fastest. A faulty client can cause a few
 #                     sequencer changes, and must sign its requests after that.
 #                     `signature`: always a signature. This adds about 0.25 ms to each request.
+# guest_keys          `expiring`: guests get a key for each connection from their hosts, which
+#                     lasts 90 seconds. Without this line, they have fixed keys. Change it only
+#                     with `difato keys`.
 #
 # [timing], in milliseconds, except for spin_us
 # resend_ms           After this time, a client sends an unanswered request to all servers.
@@ -126,6 +132,8 @@ pub(crate) struct ClusterSettings {
     pub(crate) client_auth: ClientAuth,
     /// How long processes poll for work before they sleep, in microseconds.
     pub(crate) spin_us: u64,
+    /// Whether guests get keys that never expire.
+    pub(crate) fixed_keys: bool,
 }
 
 /// Runs `difato cluster init`.
@@ -155,6 +163,7 @@ pub fn run(mut args: InitArgs) -> Result<()> {
         durability: args.durability.map_or(durability, Durability::from),
         client_auth: args.client_auth.into(),
         spin_us: args.spin_us,
+        fixed_keys: args.fixed_keys,
     };
     let cluster = create(&dir, &wanted)?;
     if cluster.application == coordination::NAME && wanted.durability == Durability::Process {
@@ -258,7 +267,7 @@ fn build_config(wanted: &ClusterSettings) -> Result<Cluster> {
     cluster.client_auth = wanted.client_auth;
     cluster.limits.durability = wanted.durability;
     cluster.timing.spin_us = wanted.spin_us;
-    Ok(cluster)
+    Ok(if wanted.fixed_keys { cluster } else { cluster.with_expiring_keys() })
 }
 
 /// Sets what the coordination service needs. `signing` has the clients' signing keys.
@@ -315,19 +324,22 @@ fn write_all(paths: &Paths, cluster: &Cluster, signing: &[Secret]) -> Result<()>
     let replies = secret_table(n, clients)?;
     let links = pairwise_secrets(n)?;
     let forwards = pairwise_secrets(n)?;
-    let operator = secret_table(1, n)?.remove(0);
+    let operator = match cluster.keys_expire() {
+        true => orders.iter().map(|keys| operator_key(&keys[0].mac_key())).collect(),
+        false => secret_table(1, n)?.remove(0),
+    };
     let publics: Vec<_> = signing.iter().map(|seed| SigningKey::new(seed).public()).collect();
     for (server, (links, forwards)) in ServerId::all(n).zip(links.into_iter().zip(forwards)) {
         let i = server.index();
         let host = HostKeys { orders: orders[i].clone(), publics: publics.clone(), links };
         write_keys(&paths.host_keys(server), &host)?;
-        let guest = GuestKeys {
-            replies: replies[i].clone(),
-            publics: publics.clone(),
-            operator: operator[i].clone(),
-            forwards,
-        };
-        write_keys(&paths.guest_keys(server), &guest)?;
+        let (path, publics) = (paths.guest_keys(server), publics.clone());
+        if cluster.keys_expire() {
+            write_keys(&path, &GuestPublics::new(publics))?;
+        } else {
+            let (replies, operator) = (replies[i].clone(), operator[i].clone());
+            write_keys(&path, &GuestKeys { replies, publics, operator, forwards })?;
+        }
         mark_fresh(paths, server)?;
     }
     for client in (0..cluster.clients).map(ClientId) {
@@ -411,6 +423,7 @@ mod tests {
             durability,
             client_auth,
             spin_us: 0,
+            fixed_keys: false,
         }
     }
 
@@ -442,7 +455,7 @@ mod tests {
     fn every_key_is_the_same_at_both_ends_and_no_other() {
         let temp = tempfile::tempdir().unwrap();
         let dir = temp.path().join("c");
-        create(&dir, &wanted(1)).unwrap();
+        create(&dir, &ClusterSettings { fixed_keys: true, ..wanted(1) }).unwrap();
         let paths = Paths::new(&dir);
         let hosts: Vec<HostKeys> =
             ServerId::all(3).map(|i| load_keys(&paths.host_keys(i)).unwrap()).collect();

@@ -9,7 +9,7 @@
 //! | [`send`], [`listen`], [`status`], [`retire`], [`demo`] | the commands of the same names |
 //! | [`monitor`] | `exporter`, `dashboard` |
 //! | [`backup`], [`server`] | `backup`, `restore`, `server` |
-//! | [`members`] | `client` |
+//! | [`members`] | `client`, `keys` |
 //!
 //! | module | shared job |
 //! |---|---|
@@ -19,6 +19,7 @@
 //! | [`session`] | the runtime, connections and Ctrl-C |
 //! | `health`, [`outages`], `lost` | whether a cluster can order, and warnings about it |
 //! | `usage`, `warnings` | how full the spaces are; what needs attention before it fails |
+//! | `fixed_keys` | which servers accept fixed keys, and which clients use them |
 //! | `walls` | each guest's wall and limits, and who vouches for them |
 //! | `files`, `cluster_text`, [`registers`] | a cluster's files, its `cluster.toml`, a read file |
 //! | `new_folder`, `addresses` | creates a cluster's folder; warns of unreachable addresses |
@@ -38,6 +39,7 @@ pub mod demo;
 pub mod environment;
 pub mod error;
 mod files;
+mod fixed_keys;
 mod health;
 pub mod init;
 pub mod listen;

@@ -2,10 +2,12 @@
 //!
 //! A change and client 0's key go in. A signed [list] comes out, and the [files](folder) that
 //! hosts and clients need. [`servers`] finds out which list the servers use. [`remote`] takes
-//! the list to the servers' machines, and [`machine`] takes keys to a client's.
+//! the list to the servers' machines, and [`machine`] takes keys to a client's. [`keys`] has
+//! `difato keys`, which changes the same files.
 
 pub mod args;
 mod folder;
+pub mod keys;
 mod list;
 mod machine;
 mod remote;

@@ -16,7 +16,7 @@ wall = \"sandbox\"
 # memory = \"4GiB\"
 # disk = \"20GiB\"
 
-# Replace the guest with a clean one once in this period. Use the same period on all servers.
+# Replace the guest with a clean one once in this period, or \"off\". Use the same on all servers.
 # rejuvenate = \"12h\"
 
 # Follow each stored record with a tag, so that a start notices any damage from a power failure.

@@ -126,8 +126,9 @@ impl Answer {
     /// `highest` is the highest order number that any server has delivered.
     fn new(id: ServerId, n: usize, highest: u64, reported: Result<Status, StatusError>) -> Answer {
         match reported {
-            Ok(status) if !status.host_up => {
-                let why = "its host agent is not running".to_owned();
+            Ok(status) if !status.host_up || !health::is_verified(&status) => {
+                let why =
+                    format!("its host agent {}", health::host_trouble(&status).unwrap_or_default());
                 Answer::Down { id: id.0, up: false, why }
             }
             Ok(status) => Answer::Up(Box::new(Up::new(id, n, highest, status))),

@@ -87,6 +87,7 @@ impl TempCluster {
             durability: spec.durability,
             client_auth: spec.client_auth,
             spin_us: spec.spin_us,
+            fixed_keys: false,
         };
         let cluster = init::create(&dir, &wanted)?;
         let operator = Operator::load(&dir)?;

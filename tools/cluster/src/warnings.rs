@@ -1,6 +1,6 @@
 //! Finds what needs the operator's attention although every server may take part: slow disks,
-//! guests near their limits, full spaces, and a durability that nobody has chosen. Status reports
-//! go in. [`Warning`]s come out.
+//! guests near their limits, full spaces, fixed keys, and a durability that nobody has chosen.
+//! Status reports go in. [`Warning`]s come out.
 
 use std::fmt;
 
@@ -11,8 +11,8 @@ use shared_registers::advice::SET_DURABILITY;
 use shared_registers::limits::SLOW_SYNC_MS;
 
 use crate::health::{StatusReport, counter, is_set};
-use crate::usage;
 use crate::walls::{Resource, ServerWall, WallKind};
+use crate::{fixed_keys, usage};
 
 /// A space, or a guest's memory or disk, is reported from this percentage on.
 /// `packaging/monitoring/alerts.yml` has the same.
@@ -55,6 +55,7 @@ pub(crate) fn find(
         let advice = "its limit is fixed; delete entries or spaces".to_owned();
         all.push(Warning { what, advice });
     }
+    all.extend(accepts_fixed_keys(reports));
     let unset = answers().filter(|(_, status)| is_set(status, "durability_unset"));
     let what = match &Vec::from_iter(unset.map(|(id, _)| id.to_string()))[..] {
         _ if durability_unset => "cluster.toml has no `durability` line".to_owned(),
@@ -64,6 +65,19 @@ pub(crate) fn find(
     };
     all.push(Warning { what, advice: SET_DURABILITY.to_owned() });
     all
+}
+
+fn accepts_fixed_keys(reports: &[StatusReport]) -> Option<Warning> {
+    let servers = fixed_keys::servers(reports)?;
+    let next = match fixed_keys::clients(reports) {
+        _ if !fixed_keys::all_can_name_clients(reports) => "upgrade all servers".to_owned(),
+        Some(clients) => format!("they are still used by {clients}"),
+        None => "no client has used them lately".to_owned(),
+    };
+    Some(Warning {
+        what: format!("fixed keys are accepted by {servers}"),
+        advice: format!("a stolen one stays valid; {next}; see `difato keys --help`"),
+    })
 }
 
 fn slow_disk(id: usize, status: &Status) -> Option<Warning> {
@@ -135,7 +149,7 @@ mod tests {
         let reports = reports.map(|said| Ok(reporting(said)));
         let walls = walls::find(&[Some(Wall::Sandbox); 3], &reports);
         let found = Vec::from_iter(find(&reports, &walls, false).iter().map(Warning::to_string));
-        let [memory, disk] = &found[..] else { panic!("{found:?}") };
+        let [memory, disk, _fixed_keys] = &found[..] else { panic!("{found:?}") };
         assert!(memory.contains("server 1 uses 80%") && memory.contains("`memory` in"), "{memory}");
         assert!(disk.contains("server 2 uses 100%") && disk.contains("`disk` in"), "{disk}");
     }

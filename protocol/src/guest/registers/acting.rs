@@ -5,9 +5,10 @@ use std::sync::atomic::Ordering;
 
 use shared_registers::ids::{Micros, Seq, ServerId};
 use shared_registers::layout::{
-    DropReason, FRAME_HEADER_BYTES, FRAME_MAGIC, Geometry, hint_word, read, write,
+    DropReason, FRAME_HEADER_BYTES, FRAME_MAGIC, Geometry, hint_word, question_word, read, write,
 };
 use shared_registers::limits::MAX_ORDERS_PER_BATCH;
+use shared_registers::ticket::QUESTION_BYTES;
 use shared_registers::words::{News, Words, WordsMut, padded};
 
 use super::{Cursor, GuestRegisters};
@@ -197,6 +198,31 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
     /// Whether the host admits ticks (L3). Older releases do not.
     pub fn takes_ticks(&self) -> bool {
         self.read.load(read::TAKES_TICKS, Ordering::Relaxed) != 0
+    }
+
+    /// E6: whether the host's `cluster.toml` allows only tickets.
+    pub fn only_tickets(&self) -> bool {
+        self.read.load(read::ONLY_TICKETS, Ordering::Relaxed) == 1
+    }
+
+    /// E2: writes a question into a slot.
+    pub(crate) fn ask(&mut self, slot: usize, question: &[u8; QUESTION_BYTES]) {
+        for (word, bytes) in (question_word(slot)..).zip(question.as_chunks().0) {
+            self.write.store(word, u64::from_le_bytes(*bytes), Ordering::Relaxed);
+        }
+        let asked = self.write.load(write::ASKED, Ordering::Relaxed).wrapping_add(1);
+        self.write.store(write::ASKED, asked, Ordering::Release);
+        self.unrung = true;
+    }
+
+    /// E2: copies the ticket and the check out of a slot.
+    pub(crate) fn answer(&self, slot: usize) -> [[u8; 32]; 2] {
+        let mut answer = [[0; 32]; 2];
+        let words = self.geometry.answer_word(slot)..;
+        for (word, bytes) in words.zip(answer.as_flattened_mut().as_chunks_mut().0) {
+            *bytes = self.read.load(word, Ordering::Relaxed).to_le_bytes();
+        }
+        answer
     }
 
     /// The host's counters, in the order of [`shared_registers::host_side::Counter`].

@@ -27,6 +27,9 @@ const RING_BYTES: u64 = 16 << 20;
 /// If this names a guest program, all ordinary guests run as that program, in the sandbox.
 const SANDBOXED_GUEST: &str = "DIFATO_SANDBOXED_GUEST";
 
+/// If this is set, all clusters have fixed keys, for programs that were compiled at 937869b.
+const FIXED_KEYS: &str = "DIFATO_FIXED_KEYS";
+
 /// A process of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
@@ -53,6 +56,7 @@ pub struct Builder {
     settings: Vec<(&'static str, String)>,
     clients: u32,
     guest: Option<Program>,
+    fixed_keys: bool,
 }
 
 /// Builds a command from a cluster folder and a server id, to replace a subcommand of `difato`.
@@ -63,7 +67,14 @@ impl Builder {
     /// its own package know.
     pub fn new(program: &'static str) -> Builder {
         let settings = vec![("ring_bytes", RING_BYTES.to_string())];
-        Builder { program, f: 1, application: "echo-sized", settings, clients: 4, guest: None }
+        let (application, fixed_keys) = ("echo-sized", std::env::var_os(FIXED_KEYS).is_some());
+        Builder { program, f: 1, application, settings, clients: 4, guest: None, fixed_keys }
+    }
+
+    /// Gives the guests fixed keys.
+    pub fn fixed_keys(mut self) -> Builder {
+        self.fixed_keys = true;
+        self
     }
 
     /// Sets the number of clients.
@@ -110,6 +121,7 @@ impl Builder {
         let said = CommandLine::new(self.program, init)
             .args(["--application", self.application])
             .args(["--trusted", &trusted, "--payload", &payload])
+            .args(self.fixed_keys.then_some("--fixed-keys"))
             .run();
         assert_eq!(said.code, Some(0), "{said}");
         for (key, value) in &self.settings {
@@ -313,7 +325,12 @@ impl Cluster {
     /// Waits until a server answers with a status that is `wanted`, and returns it.
     pub fn await_status(&self, id: u16, what: &str, wanted: impl Fn(&Status) -> bool) -> Status {
         let what = format!("server {id} {what}");
-        poll(&what, 2 * PATIENCE, POLL_INTERVAL, || self.query(id).ok().filter(&wanted))
+        poll(&what, 2 * PATIENCE, POLL_INTERVAL, || {
+            // A guest without its host cannot authenticate, and says nothing else.
+            let is_verified =
+                |it: &Status| it.counters.iter().all(|(name, _)| name != "unverified");
+            self.query(id).ok().filter(is_verified).filter(&wanted)
+        })
     }
 
     /// Waits until a server's counter is at least `least`.

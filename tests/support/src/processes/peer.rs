@@ -10,11 +10,13 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use protocol::messages::{
     self, OrderMessage, ServerFrame, ToClient, ToGuest, ToServer, max_frame_bytes,
 };
+use protocol::tickets::{Endpoint, KeyKind, Opening};
 use shared_registers::channel::{Channel, Event};
 use shared_registers::cluster::{ClientKeys, Cluster as Description, load_keys};
 use shared_registers::crypto::Secret;
 use shared_registers::ids::{ClientId, ServerId};
 use shared_registers::link::{Link, LinkError, Party};
+use shared_registers::ticket::boot_time;
 
 use super::{Cluster, PATIENCE, until};
 
@@ -24,7 +26,8 @@ impl Cluster {
     pub fn client(&self, client: u32, server: u16) -> Peer {
         let id = ClientId(client);
         let keys: ClientKeys = load_keys(&self.folder.paths().client_keys(id)).unwrap();
-        Peer::dial(&self.description, Party::Client(id), server, &keys.replies[usize::from(server)])
+        let keys = KeyKind::of(&self.description).lasting_keys(&keys);
+        Peer::dial(&self.description, Party::Client(id), server, &keys[usize::from(server)])
     }
 
     /// Connects to a guest as the operator.
@@ -44,21 +47,28 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// Connects to a guest as `me`, with the key that both share.
+    /// Connects to a guest as `me`, with the lasting key that it shares with the guest or its host.
     pub fn dial(cluster: &Description, me: Party, server: u16, key: &Secret) -> Peer {
         let socket = connect(cluster.servers[usize::from(server)].payload);
-        let (mut hello, ends) = (Vec::new(), (me, Party::Guest(ServerId(server))));
-        let max = max_frame_bytes(cluster.limits.max_payload_bytes);
-        let (key, id) = (key.mac_key(), cluster.id());
-        let channel = Channel::dial(ends, &key, id, [7; 16], max, &mut hello);
-        let mut peer = Peer {
-            link: Link::new(socket, channel, hello),
-            inbox: Vec::new(),
-            notices: Vec::new(),
-            closed: false,
-        };
-        peer.turn_until(|peer| peer.link.peer().is_some());
-        peer
+        let max_frame = max_frame_bytes(cluster.limits.max_payload_bytes);
+        let endpoint = Endpoint { me, cluster: cluster.id(), max_frame };
+        let (guest, start) =
+            ((Party::Guest(ServerId(server)), KeyKind::of(cluster)), Instant::now());
+        let mut raw = socket.try_clone().expect("a free descriptor");
+        let opening = Opening::dial(socket, endpoint, guest, ([7; 16], boot_time()));
+        let opened = opening.complete(&key.mac_key(), || {
+            assert!(start.elapsed() < PATIENCE, "waited in vain for a guest");
+            await_socket(&raw, PollFlags::POLLIN, 1);
+            true
+        });
+        let link = opened.unwrap_or_else(|error| {
+            if let LinkError::Channel(_) = error {
+                // A peer without the key forges its confirmation.
+                let _ = raw.write(&[0; 32]);
+            }
+            Link::new(raw, Channel::accept(me, cluster.id(), [0; 16], 0), Vec::new())
+        });
+        Peer { link, inbox: Vec::new(), notices: Vec::new(), closed: false }
     }
 
     /// Whether the guest has accepted the handshake.
@@ -132,8 +142,7 @@ impl Peer {
     fn turn(&mut self, ms: u8) {
         let mut flags = PollFlags::POLLIN;
         flags.set(PollFlags::POLLOUT, self.link.wants_write());
-        let mut fds = [PollFd::new(self.link.socket().as_fd(), flags)];
-        poll(&mut fds, PollTimeout::from(ms)).expect("it can wait");
+        await_socket(self.link.socket(), flags, ms);
         let (inbox, notices) = (&mut self.inbox, &mut self.notices);
         let read = self.link.read(&mut [0; 65536], &|_| None, |event| {
             if let Event::Frame(bytes) = event {
@@ -144,13 +153,13 @@ impl Peer {
             }
         });
         let flushed = self.link.flush();
-        if let Err(LinkError::Channel(_)) = read {
-            // A peer without the key forges its confirmation.
-            let _ = self.link.socket().write(&[0; 32]);
-        }
         self.closed |=
             matches!(read, Err(LinkError::Closed | LinkError::Io(_))) || flushed.is_err();
     }
+}
+
+fn await_socket(socket: &TcpStream, flags: PollFlags, ms: u8) {
+    poll(&mut [PollFd::new(socket.as_fd(), flags)], PollTimeout::from(ms)).expect("it can wait");
 }
 
 /// Connects as soon as the address accepts connections.

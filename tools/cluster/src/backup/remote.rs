@@ -37,7 +37,11 @@ fn fetch_from(server: &ServerAddresses, cluster: &Cluster, args: &BackupArgs) ->
     words.extend(args.allow_stale.then_some("--allow-stale"));
     let read =
         |output| Archive::read(output).map_err(|why| anyhow!("its backup is unusable: {why}"));
-    let archive = ssh::read(server, &words, read)?;
+    let mut archive = ssh::read(server, &words, read)?;
     ensure!(archive.config.cluster()?.id() == cluster.id(), "it belongs to another cluster");
+    // The keys come from this folder, which may be prepared although the servers are not.
+    if cluster.keys_expire() {
+        archive.config.set_expiring_keys()?;
+    }
     Ok(archive)
 }

@@ -25,7 +25,7 @@ use crate::backup::args::{Guests, RestoreArgs};
 use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
 use crate::files::sync_all;
-use crate::{addresses, new_folder, next_steps, output, server, server_settings, shell};
+use crate::{addresses, members, new_folder, next_steps, output, server, server_settings, shell};
 
 /// Runs `difato restore`.
 pub fn run(args: &RestoreArgs) -> Result<()> {
@@ -46,7 +46,9 @@ pub fn run(args: &RestoreArgs) -> Result<()> {
     archive.header.guests = args.guests.unwrap_or(archive.header.guests);
     finish_despite_signals()?;
     new_folder::create(&args.dir, |paths| {
-        write_all(paths, &cluster, &archive, time).map_err(|error| cannot_create(&args.dir, &error))
+        write_all(paths, &cluster, &archive, time)
+            .map_err(|error| cannot_create(&args.dir, &error))?;
+        members::keys::remove_fixed_keys(paths)
     })?;
     addresses::warnings(&cluster.servers).iter().for_each(|warning| output::eprint(warning));
     output::print(&summary(args, &cluster, &archive))

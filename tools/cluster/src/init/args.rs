@@ -49,6 +49,11 @@ pub struct InitArgs {
     #[arg(long, value_name = "US", default_value_t = 0,
           value_parser = clap::value_parser!(u64).range(0..=MAX_SPIN_US))]
     pub(crate) spin_us: u64,
+    /// Give the guests keys that never expire, for programs that were compiled with release
+    /// 937869b or earlier. Whoever copies the keys of F+1 guests, at any time, can then deceive
+    /// clients.
+    #[arg(long)]
+    pub(crate) fixed_keys: bool,
     /// Describe the new cluster as a JSON object.
     #[arg(long)]
     pub(crate) json: bool,

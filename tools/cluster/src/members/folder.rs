@@ -17,10 +17,14 @@ use anyhow::{Context, Result};
 use client::directory;
 use coordination_client::sealing_key;
 use nix::fcntl::{Flock, FlockArg};
-use protocol::roster::{Conflict, Roster};
+use protocol::roster::{Conflict, GuestPublics, Roster};
 use protocol::signing::SigningKey;
-use shared_registers::cluster::{ClientKeys, Cluster, HostKeys, Paths, load_keys, parse_keys};
+use shared_registers::cluster::{
+    ClientKeys, Cluster, HostKeys, OperatorKeys, Paths, load_keys, parse_keys,
+};
+use shared_registers::crypto::Secret;
 use shared_registers::ids::{ClientId, ServerId};
+use shared_registers::ticket::operator_key;
 use zeroize::Zeroizing;
 
 use super::list::{ClientList, roster_in_host_file};
@@ -223,13 +227,46 @@ impl Folder {
     fn write_derived(&self, list: &ClientList) -> Result<()> {
         for host in self.hosts() {
             let keys = self.paths.host_keys(host);
-            let bytes = list.host_file(host, &load_keys(&keys)?);
+            let bytes = list.host_file(&self.cluster, host, &load_keys(&keys)?);
             replace(&self.host_file(host), &bytes, Readers::Like(&keys))?;
+        }
+        if self.cluster.keys_expire()
+            && self.paths.operator_keys().exists()
+            && let Some(client_0) = list.rotated_keys_of_client_0(self.cluster.n())
+        {
+            self.write_operator_keys(&operator_keys(&client_0))?;
         }
         let text = toml::to_string(&list.directory(&self.cluster))?;
         let text = format!("# Written by `difato client`. It holds no secrets.\n{text}");
         replace(&directory::path(&self.paths), text.as_bytes(), Readers::Everyone)
     }
+
+    pub(super) fn write_operator_keys(&self, keys: &OperatorKeys) -> Result<()> {
+        let (path, text) = (self.paths.operator_keys(), Zeroizing::new(toml::to_string(keys)?));
+        replace(&path, text.as_bytes(), Readers::Like(&path))
+    }
+
+    /// E6: replaces each guest's key file by one without secrets.
+    pub(super) fn remove_guests_secrets(&self) -> Result<()> {
+        for id in ServerId::all(self.cluster.n()).filter(|id| self.paths.guest_keys(*id).exists()) {
+            // Only root can read the file of a virtual machine. Its host has the same public keys.
+            let (path, of_host) = (self.paths.guest_keys(id), self.paths.host_keys(id));
+            let publics = match load_keys::<GuestPublics>(&path) {
+                Ok(keys) if !keys.has_secrets() => continue,
+                Ok(keys) => keys.publics,
+                Err(_) if of_host.exists() => load_keys::<HostKeys>(&of_host)?.publics,
+                Err(error) => return Err(error.into()),
+            };
+            let text = toml::to_string(&GuestPublics::new(publics))?;
+            replace(&path, text.as_bytes(), Readers::Like(&path))?;
+        }
+        Ok(())
+    }
+}
+
+/// E1: the operator's keys, from the request keys of client 0.
+pub(super) fn operator_keys(client_0: &[Secret]) -> OperatorKeys {
+    OperatorKeys { replies: client_0.iter().map(|key| operator_key(&key.mac_key())).collect() }
 }
 
 /// Who may read a new file.

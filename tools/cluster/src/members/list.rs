@@ -161,11 +161,31 @@ impl ClientList {
         }
     }
 
-    /// The contents of `keys/host-I.clients`. The host agent's module `clients` gives the format.
-    pub(super) fn host_file(&self, server: ServerId, initial: &HostKeys) -> Zeroizing<Vec<u8>> {
-        let ClientList { roster, attachment: Attachment { seeds, .. } } = self;
+    /// The slot that a host writes for its guest (K2).
+    fn table(&self, cluster: &Cluster, server: ServerId) -> Zeroizing<Vec<u8>> {
+        let (roster, seeds) = (self.roster.clone(), &self.attachment.seeds);
+        if cluster.keys_expire() {
+            return Zeroizing::new(slots::encode_without_replies(roster));
+        }
         let replies = seeds.iter().map(|(id, seed)| (*id, derive(seed, REPLY, server))).collect();
-        let table = Zeroizing::new(slots::encode(&Table { roster: roster.clone(), replies }));
+        Zeroizing::new(slots::encode(&Table { roster, replies }))
+    }
+
+    /// By server, client 0's request keys, if it was ever rotated.
+    pub(super) fn rotated_keys_of_client_0(&self, n: usize) -> Option<Vec<Secret>> {
+        let seed = self.attachment.seeds.get(&0)?;
+        Some(ServerId::all(n).map(|server| derive(seed, REQUEST, server)).collect())
+    }
+
+    /// The contents of `keys/host-I.clients`. The host agent's module `clients` gives the format.
+    pub(super) fn host_file(
+        &self,
+        cluster: &Cluster,
+        server: ServerId,
+        initial: &HostKeys,
+    ) -> Zeroizing<Vec<u8>> {
+        let ClientList { roster, attachment: Attachment { seeds, .. } } = self;
+        let table = self.table(cluster, server);
         let mut file = Zeroizing::new(vec![0; MAC_BYTES]);
         file.put_u32(roster.version);
         for part in [&*table, &slots::encode(&Notice::of(roster))] {

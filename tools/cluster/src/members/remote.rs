@@ -1,4 +1,5 @@
-//! `--ssh` of `difato client`: a folder's list goes in, and every server's machine applies it.
+//! `--ssh` of `difato client` and `difato keys`: a change goes in, and every server's machine
+//! applies it.
 
 use std::fs::File;
 
@@ -9,26 +10,43 @@ use super::folder::Folder;
 use crate::shell::quote_path;
 use crate::{output, server, ssh};
 
-/// The servers that have applied the list, and those that have not.
+/// The servers that have applied a change, and those that have not.
 pub(super) struct Applied {
     pub(super) servers: Vec<u16>,
     missed: Vec<String>,
+    /// The subcommand that makes the change.
+    command: [&'static str; 2],
+}
+
+/// Applies the folder's client list.
+pub(super) fn apply(folder: &Folder) -> Applied {
+    let list = || File::open(folder.list_path()).context("cannot read the list");
+    run_everywhere(folder, ["client", "apply"], "-", list)
+}
+
+/// Turns the fixed keys off.
+pub(super) fn expire_keys(folder: &Folder) -> Applied {
+    run_everywhere(folder, ["keys", "expire"], "--force", || Ok(File::open("/dev/null")?))
 }
 
 /// Tries every server, also after a failure: a revocation takes effect with the first.
-pub(super) fn apply(folder: &Folder) -> Applied {
+fn run_everywhere(
+    folder: &Folder,
+    command: [&'static str; 2],
+    last_word: &str,
+    input: impl Fn() -> Result<File>,
+) -> Applied {
     let retired = Retired::load(&folder.paths).unwrap_or_default().retired;
-    let mut applied = Applied { servers: Vec::new(), missed: Vec::new() };
+    let mut applied = Applied { servers: Vec::new(), missed: Vec::new(), command };
     for server in &folder.cluster.servers {
-        let words = ["difato", "client", "apply", "--dir", server::DIR, "-"];
-        let list = File::open(folder.list_path()).context("cannot read the list");
-        let Err(error) = list.and_then(|list| ssh::run(server, &words, list)) else {
+        let words = ["difato", command[0], command[1], "--dir", server::DIR, last_word];
+        let Err(error) = input().and_then(|input| ssh::run(server, &words, input)) else {
             applied.servers.push(server.id);
             continue;
         };
         let missed = format!("{}: {error:#}", ssh::name(server));
         match retired.iter().any(|it| it.id == server.id) {
-            true => output::eprint(&format!("the list did not reach the retired {missed}")),
+            true => output::eprint(&format!("the change did not reach the retired {missed}")),
             false => applied.missed.push(missed),
         }
     }
@@ -41,8 +59,9 @@ impl Applied {
         if !self.missed.is_empty() {
             bail!(
                 "the change is stored, but not in effect on {}; correct that, and finish with \
-                 `difato client apply --dir {} --ssh`",
+                 `difato {} --dir {} --ssh`",
                 self.missed.join(", nor on "),
+                self.command.join(" "),
                 quote_path(folder.paths.dir())
             );
         }

@@ -145,6 +145,13 @@ pub(super) fn changed(
             quote_path(paths.dir())
         ));
     }
+    if cluster.keys_expire() && ids.contains(&0) {
+        output::eprint(&format!(
+            "the operator's key derives from client 0's, so `difato status` and the exporter in \
+             other folders need a new copy of {}",
+            paths.operator_keys().display()
+        ));
+    }
     if !cluster.sealing_keys.is_empty() {
         let rotated = |id: &u32| {
             !list.roster.is_revoked(*id)

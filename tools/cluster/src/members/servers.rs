@@ -1,7 +1,8 @@
-//! Finds out which client list the servers use, from the read files in a folder.
+//! Finds out which client list and which keys the servers use, from the read files in a folder.
 
 use std::collections::BTreeMap;
 use std::fs::File;
+use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -11,9 +12,12 @@ use protocol::roster::Roster;
 use protocol::roster::slots::{self, Notice, Table};
 use shared_registers::cluster::load_keys;
 use shared_registers::ids::ServerId;
+use shared_registers::layout::read;
+use shared_registers::words::{MappedReadOnly, Words};
 
 use super::folder::Folder;
 use crate::error::bad_input;
+use crate::health::{counter, is_verified};
 use crate::{registers, session};
 
 /// How long a running host agent may take to use a new list.
@@ -67,7 +71,7 @@ pub(super) fn check_ready(folder: &Folder, old: &Roster, new: &Roster) -> Result
     };
     let query = client::query_status(&folder.cluster, &keys, STATUS_WITHIN);
     for (server, status) in session::runtime()?.block_on(query).into_iter().enumerate() {
-        if status.is_ok_and(|it| !it.counters.iter().any(|(name, _)| name == "client_list")) {
+        if status.is_ok_and(|it| is_verified(&it) && counter(&it, "client_list").is_none()) {
             return Err(bad_input(format!(
                 "guest {server} runs a release that cannot change clients; update all host agents \
                  and guests first"
@@ -79,17 +83,36 @@ pub(super) fn check_ready(folder: &Folder, old: &Roster, new: &Roster) -> Result
 
 /// Waits until each host agent that runs in this folder uses this version or a later one.
 pub(super) fn await_local_hosts(folder: &Folder, version: u32) -> Result<()> {
+    let follows = |host| own_notice(folder, host).is_some_and(|it| it.version >= version);
+    await_hosts(folder, &format!("version {version} of the client list"), follows)
+}
+
+/// Waits until each host agent that runs in this folder allows only tickets, and its read file has
+/// no reply keys (E6).
+pub(super) fn await_only_tickets(folder: &Folder) -> Result<()> {
+    let Folder { paths, cluster } = folder;
+    let follows = |file: MappedReadOnly, host| {
+        let table = slots::load::<Table>(&file, &cluster.geometry(host), cluster.n());
+        file.load(read::ONLY_TICKETS, Ordering::Relaxed) == 1
+            && table.is_none_or(|table| table.replies.is_empty())
+    };
+    await_hosts(folder, "the change to expiring keys", |host| {
+        registers::open(paths, cluster, host).is_some_and(|file| follows(file, host))
+    })
+}
+
+fn await_hosts(folder: &Folder, change: &str, follows: impl Fn(ServerId) -> bool) -> Result<()> {
     let runs = |host| {
         let registers = File::open(folder.paths.registers(host));
         registers.is_ok_and(|it| Flock::lock(it, FlockArg::LockSharedNonblock).is_err())
     };
     let deadline = Instant::now() + FOLLOW_WITHIN;
     for host in folder.hosts() {
-        while runs(host) && own_notice(folder, host).is_none_or(|it| it.version < version) {
+        while runs(host) && !follows(host) {
             if Instant::now() > deadline {
                 bail!(
-                    "version {version} of the client list is stored, but host agent {host} does \
-                     not use it yet; read its log, and restart it if it runs an older release"
+                    "{change} is stored, but host agent {host} does not use it yet; read its log, \
+                     and restart it if it runs an older release"
                 );
             }
             thread::sleep(LOOK_EVERY);

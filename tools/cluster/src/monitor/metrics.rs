@@ -15,7 +15,7 @@ use shared_registers::ids::ServerId;
 
 use super::counters::{self, DROPS, EVENTS, LEVELS, RECORDS, REFUSALS};
 use super::snapshot::Snapshot;
-use crate::health::counter;
+use crate::health::{counter, is_verified};
 use crate::usage;
 use crate::walls::ServerWall;
 
@@ -142,6 +142,9 @@ fn add_server(to: &mut Scope, of: &Snapshot, id: ServerId) {
 
 fn add_status(to: &mut Scope, of: &Snapshot, id: ServerId, status: &Status) {
     to.flag("host_up", status.host_up, "1 if the host agent is running");
+    if !is_verified(status) {
+        return;
+    }
     to.flag("guest_catching_up", status.catching_up.is_some(), "1 while the guest catches up");
     to.number("guest_term", status.term.0, "The guest's term");
     to.number("guest_committed_batch", status.committed, "The last committed batch");

@@ -62,8 +62,8 @@ impl Snapshot {
     /// The highest value that `f + 1` servers have reached. With at most `f` faulty servers, it
     /// lies between the values of two correct ones.
     fn reached(&self, value: fn(&Status) -> u64) -> Option<u64> {
-        let current = self.reports.iter().flatten().filter(|status| status.catching_up.is_none());
-        usage::reached(self.f(), current.map(value))
+        let is_current = |it: &&Status| it.catching_up.is_none() && health::is_verified(it);
+        usage::reached(self.f(), self.reports.iter().flatten().filter(is_current).map(value))
     }
 
     pub(super) fn delivered(&self) -> Option<u64> {

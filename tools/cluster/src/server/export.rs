@@ -8,6 +8,7 @@ use std::io::{self, ErrorKind, Write};
 
 use anyhow::{Context, Result};
 use nix::fcntl::{Flock, FlockArg};
+use protocol::roster::GuestPublics;
 use shared_registers::cluster::{
     Cluster, GuestKeys, HostKeys, Paths, Retired, ServerSettings, load_keys,
 };
@@ -57,7 +58,10 @@ pub(super) fn run(args: &ExportArgs) -> Result<()> {
 /// Fails unless the folder's settings and keys let the server start.
 pub(super) fn check_files(paths: &Paths, id: ServerId) -> Result<()> {
     load_keys::<HostKeys>(&paths.host_keys(id))?;
-    load_keys::<GuestKeys>(&paths.guest_keys(id))?;
+    match Cluster::load(paths)?.keys_expire() {
+        true => load_keys::<GuestPublics>(&paths.guest_keys(id)).map(drop)?,
+        false => load_keys::<GuestKeys>(&paths.guest_keys(id)).map(drop)?,
+    }
     ServerSettings::load(paths)?;
     Retired::load(paths)?;
     members::check_list(paths)

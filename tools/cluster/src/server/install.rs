@@ -42,6 +42,7 @@ pub(super) fn run(args: &InstallArgs) -> Result<()> {
         bundle.unpack(paths)?;
         export::check_files(paths, id)?;
         members::write_derived(paths)?;
+        members::keys::remove_fixed_keys(paths)?;
         owner
             .iter()
             .try_for_each(|user| give(paths.dir(), user))

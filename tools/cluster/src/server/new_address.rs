@@ -3,19 +3,14 @@
 //! Running host agents and guests reread the addresses of the other servers from that file. Only
 //! the processes that move need a restart.
 
-use std::fs;
-use std::io::{self, Write};
 use std::net::SocketAddr;
-use std::os::unix::fs::{MetadataExt, fchown};
-use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use serde_json::json;
 use shared_registers::cluster::{Cluster, Paths, ServerAddresses, names};
 
 use super::UNIT;
 use crate::cluster_text::{self, ClusterText};
-use crate::files::{become_owner, cannot_replace, sync};
 use crate::server::args::MoveArgs;
 use crate::{addresses, output};
 
@@ -46,43 +41,16 @@ fn set_addresses(args: &MoveArgs) -> Result<(ServerAddresses, ServerAddresses)> 
     let paths = Paths::new(&args.dir);
     Cluster::load(&paths)?;
     let _lock = cluster_text::lock(&paths)?;
-    let path = paths.cluster_toml();
-    let cannot = || format!("cannot change {}", path.display());
-    let mut text = ClusterText::new(&fs::read(&path).with_context(cannot)?)?;
+    let mut text = ClusterText::load(&paths)?;
     let mut cluster = text.cluster()?;
     let (id, old) = cluster.server(args.id)?;
     let trusted = args.trusted.unwrap_or(old.trusted);
     let new = ServerAddresses { trusted, payload: args.payload.unwrap_or(old.payload), ..old };
     cluster.servers[id.index()] = new;
     text.set_addresses(&cluster.servers)?;
-    replace(&path, text.as_bytes()).map_err(|error| cannot_replace(&path, error))?;
+    text.save(&paths)?;
     addresses::warnings(&cluster.servers).iter().for_each(|warning| output::eprint(warning));
     Ok((old, new))
-}
-
-/// Replaces a file atomically. It keeps its owner and its mode, and a link to it stays a link.
-fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let (mut path, mut old) = (std::path::absolute(path)?, path.symlink_metadata()?);
-    if old.is_symlink() {
-        // Whoever owns the folder can change the link, and must not lead root to another file.
-        become_owner(&path.parent().unwrap_or(&path).metadata()?)?;
-        (path, old) = (path.canonicalize()?, path.metadata()?);
-    }
-    let folder = path.parent().unwrap_or(&path);
-    let new = tempfile::Builder::new().prefix(".cluster-").tempfile_in(folder)?;
-    let mut file = new.as_file();
-    file.write_all(bytes)?;
-    // The owner may not be a member of the file's group.
-    let owned = fchown(file, Some(old.uid()), Some(old.gid()))
-        .or_else(|_| fchown(file, Some(old.uid()), None));
-    // On a shared volume, a file that everyone can read may change its owner.
-    if old.mode() & 0o004 == 0 {
-        owned?;
-    }
-    file.set_permissions(old.permissions())?;
-    file.sync_all()?;
-    new.persist(&path)?;
-    sync(folder)
 }
 
 fn summary(id: u16, moved: &[(&str, SocketAddr, SocketAddr)]) -> String {

@@ -38,7 +38,7 @@ pub struct RunArgs {
     /// The guest's disk, such as 20GiB [default: half of the free space].
     #[arg(long, value_name = "SIZE", value_parser = units::size)]
     disk: Option<u64>,
-    /// Replace the guest once per PERIOD, such as 12h (see `difato guard --help`).
+    /// Replace the guest once per PERIOD, or `off` (see `difato guard --help`) [default: 12h].
     #[arg(long, value_name = "PERIOD", value_parser = units::period)]
     rejuvenate: Option<Duration>,
     /// Exit when this parent process exits.

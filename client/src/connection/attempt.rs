@@ -1,0 +1,213 @@
+//! One attempt to connect: looks up the server's name, dials, and runs the handshake. A [`Peer`]
+//! goes in, and an open [`Wire`] or a [`Failure`] comes out.
+
+use std::future::Future;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use protocol::tickets::{Handshake, NoHost, Opened, Progress};
+use shared_registers::channel::{ChannelError, NONCE_BYTES, Party};
+use shared_registers::crypto::MAC_BYTES;
+use shared_registers::ticket::boot_time;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::Instant;
+
+use super::Peer;
+use super::wire::{Stream, Wire, WireError, os_error_text};
+use crate::error::ServerAccount;
+use crate::limits::{ACK_TIMEOUT, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL};
+
+/// The time limit for a name lookup, and again for connecting plus the handshake.
+const HANDSHAKE: Duration = Duration::from_secs(5);
+
+type Task<T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send>>;
+
+enum Stage {
+    Waiting,
+    LookingUp,
+    Dialing(Task<TcpStream>),
+    Handshaking(Stream, Box<Handshake>),
+}
+
+/// Why an attempt failed.
+pub(super) struct Failure {
+    pub(super) problem: ServerAccount,
+    /// What the guest has said in place of a handshake.
+    pub(super) no_host: Option<NoHost>,
+}
+
+impl From<ServerAccount> for Failure {
+    fn from(problem: ServerAccount) -> Failure {
+        Failure { problem, no_host: None }
+    }
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Failure {
+        ServerAccount::Unreachable(os_error_text(&error)).into()
+    }
+}
+
+impl From<WireError> for Failure {
+    fn from(error: WireError) -> Failure {
+        Failure::from(match error {
+            // The server sends the first MAC, so a failure means that the keys differ.
+            WireError::Channel(ChannelError::BadMac) => ServerAccount::WrongKey,
+            WireError::Channel(error) => ServerAccount::BadHandshake(error),
+            WireError::Closed => ServerAccount::ClosedInHandshake,
+            WireError::Io(why) => ServerAccount::Lost(why),
+        })
+    }
+}
+
+impl From<NoHost> for Failure {
+    fn from(notice: NoHost) -> Failure {
+        let state = if notice.still_ms == 0 { "not running" } else { "stalled" };
+        let why = format!("its host agent is {state}; unverified");
+        Failure { problem: ServerAccount::Unreachable(why), no_host: Some(notice) }
+    }
+}
+
+/// Makes one attempt at a time.
+#[derive(Default)]
+pub(super) struct Dialer {
+    /// The attempt's stage, and when that ends.
+    attempt: Option<(Stage, Instant)>,
+    /// The running name lookup. It cannot be cancelled. After a time-out the next attempt waits for
+    /// the same lookup, so at most one is running.
+    lookup: Option<Task<Vec<SocketAddr>>>,
+}
+
+impl Dialer {
+    /// Begins an attempt at this time, unless one is under way.
+    pub(super) fn start(&mut self, at: Instant) {
+        self.attempt.get_or_insert((Stage::Waiting, at));
+    }
+
+    /// When it must be polled, if it makes an attempt.
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        self.attempt.as_ref().map(|(_, until)| *until)
+    }
+
+    /// Advances the attempt, if there is one. A result ends it.
+    pub(super) fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        now: Instant,
+        peer: &Peer,
+    ) -> Poll<Result<Wire, Failure>> {
+        let opened = ready!(self.advance(cx, now, peer));
+        let attempt = self.attempt.take();
+        let Opened { channel, expiry, .. } = *opened?;
+        let Some((Stage::Handshaking(stream, _), _)) = attempt else {
+            unreachable!("only a handshake opens a connection");
+        };
+        Poll::Ready(Ok(Wire { stream, channel, since: now, expiry }))
+    }
+
+    fn advance(
+        &mut self,
+        cx: &mut Context<'_>,
+        now: Instant,
+        peer: &Peer,
+    ) -> Poll<Result<Box<Opened>, Failure>> {
+        let Some((stage, until)) = &mut self.attempt else { return Poll::Pending };
+        let problem = loop {
+            match stage {
+                Stage::Waiting if now < *until => return Poll::Pending,
+                Stage::Waiting => (*stage, *until) = (Stage::LookingUp, now + HANDSHAKE),
+                Stage::LookingUp => {
+                    let lookup = || Box::pin(look_up(peer.address.clone())) as Task<_>;
+                    let found = match self.lookup.get_or_insert_with(lookup).as_mut().poll(cx) {
+                        Poll::Ready(found) => found,
+                        Poll::Pending if now < *until => return Poll::Pending,
+                        Poll::Pending => break lookup_failed(&peer.address, "no answer yet"),
+                    };
+                    self.lookup = None;
+                    let found =
+                        found.map_err(|why| lookup_failed(&peer.address, &os_error_text(&why)))?;
+                    (*stage, *until) = (Stage::Dialing(Box::pin(dial(found))), now + HANDSHAKE);
+                }
+                Stage::Dialing(socket) => match socket.as_mut().poll(cx) {
+                    Poll::Ready(socket) => *stage = start_handshake(peer, socket?)?,
+                    Poll::Pending if now < *until => return Poll::Pending,
+                    Poll::Pending => break ServerAccount::Unreachable("no answer".to_owned()),
+                },
+                Stage::Handshaking(..) if now >= *until => break ServerAccount::SilentInHandshake,
+                Stage::Handshaking(stream, handshake) => {
+                    return poll_handshake(cx, stream, handshake, peer);
+                }
+            }
+        };
+        Poll::Ready(Err(problem.into()))
+    }
+}
+
+fn start_handshake(peer: &Peer, socket: TcpStream) -> io::Result<Stage> {
+    socket.set_nodelay(true)?;
+    enable_keepalive(&socket)?;
+    let (mut nonce, drawn) = ([0; NONCE_BYTES], boot_time());
+    getrandom::fill(&mut nonce).map_err(|error| io::Error::other(error.to_string()))?;
+    let (mut out, guest) = (Vec::new(), (Party::Guest(peer.server), peer.kind));
+    let handshake = Handshake::dial(peer.endpoint, guest, (nonce, drawn), &mut out);
+    Ok(Stage::Handshaking(Stream::new(socket, out), Box::new(handshake)))
+}
+
+/// The confirmation stays queued in the stream, and leaves with the first messages.
+fn poll_handshake(
+    cx: &mut Context<'_>,
+    stream: &mut Stream,
+    handshake: &mut Handshake,
+    peer: &Peer,
+) -> Poll<Result<Box<Opened>, Failure>> {
+    stream.flush(cx);
+    loop {
+        let mut bytes = vec![0; handshake.wanted()];
+        let count = ready!(stream.poll_read(cx, &mut bytes))?;
+        let mut progress = handshake.receive(&bytes[..count]);
+        if let Ok(Progress::NeedsKey(..)) = progress {
+            progress = handshake.use_lasting_key(&peer.key, &mut stream.out);
+        }
+        match progress {
+            Ok(Progress::Open(opened)) => return Poll::Ready(Ok(opened)),
+            Ok(Progress::NoHost(notice)) => return Poll::Ready(Err(notice.into())),
+            Ok(_) => {}
+            Err(error) => {
+                // A wrong proof lets the server tell a wrong key from a time-out.
+                stream.out.extend_from_slice(&[0; MAC_BYTES]);
+                stream.flush(cx);
+                return Poll::Ready(Err(WireError::from(error).into()));
+            }
+        }
+    }
+}
+
+/// Resolves `HOST:PORT`. An IP address needs no query.
+async fn look_up(address: String) -> io::Result<Vec<SocketAddr>> {
+    Ok(lookup_host(address).await?.collect())
+}
+
+/// Connects to the first address that answers.
+async fn dial(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+    TcpStream::connect(&addresses[..]).await
+}
+
+/// Describes a failed name lookup, with the operating system's error text.
+fn lookup_failed(address: &str, why: &str) -> ServerAccount {
+    let (host, _) = address.rsplit_once(':').unwrap_or((address, ""));
+    let why = why.trim_start_matches("failed to lookup address information: ");
+    ServerAccount::Unreachable(format!("cannot look up its name {host}: {why}"))
+}
+
+/// Detects a server that disappears without closing the connection. Otherwise a client that only
+/// reads would wait forever, and one that writes would wait for 15 minutes.
+fn enable_keepalive(stream: &TcpStream) -> io::Result<()> {
+    let socket = SockRef::from(stream);
+    let ask = TcpKeepalive::new().with_time(KEEPALIVE_IDLE).with_interval(KEEPALIVE_INTERVAL);
+    socket.set_tcp_keepalive(&ask)?;
+    socket.set_tcp_user_timeout(Some(ACK_TIMEOUT))
+}

@@ -1,0 +1,148 @@
+//! The bytes of one connection. Messages go in and are queued for the socket. Frames come out.
+
+use std::io::{self, ErrorKind};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use protocol::messages::{self, ServerFrame, ToServer};
+use protocol::tickets::Expiry;
+use shared_registers::channel::{Channel, ChannelError, Event};
+use shared_registers::limits::LINK_SEND_BYTES;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::time::Instant;
+
+use super::Incoming;
+use crate::limits::MAX_QUEUED_BYTES;
+
+/// Why a connection ended.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum WireError {
+    #[error("closed by the server")]
+    Closed,
+    #[error("{0}")]
+    Io(String),
+    #[error("{0}")]
+    Channel(#[from] ChannelError),
+}
+
+/// A connection whose handshake is complete.
+pub(super) struct Wire {
+    pub(super) stream: Stream,
+    pub(super) channel: Channel,
+    pub(super) since: Instant,
+    pub(super) expiry: Expiry,
+}
+
+impl Wire {
+    pub(super) fn is_broken(&self) -> bool {
+        self.stream.broken.is_some()
+    }
+
+    /// The next frame.
+    pub(super) fn poll_frame(
+        &mut self,
+        cx: &mut Context<'_>,
+        scratch: &mut [u8],
+    ) -> Poll<Result<Incoming, WireError>> {
+        loop {
+            if !self.is_broken()
+                && let Some(Event::Frame(bytes)) = self.channel.next(&|_| None, &mut Vec::new())?
+            {
+                let count = bytes.len();
+                return Poll::Ready(Ok(match ServerFrame::decode(bytes) {
+                    Ok(ServerFrame::Message(message)) => Incoming::Message(message, count),
+                    Ok(ServerFrame::News(news)) => Incoming::News(news, count),
+                    Ok(ServerFrame::Private) => Incoming::Private(count),
+                    Err(_) => Incoming::Garbage(count),
+                }));
+            }
+            let count = ready!(self.stream.poll_read(cx, scratch))?;
+            self.channel.receive(&scratch[..count]);
+        }
+    }
+
+    /// Queues a message. Returns whether there was room.
+    pub(super) fn send(&mut self, message: &ToServer) -> bool {
+        let Stream { out, sent, broken, .. } = &mut self.stream;
+        let sealed = out.len() - *sent < MAX_QUEUED_BYTES
+            && self.channel.seal(out, |out| messages::encode_into(message, out));
+        if !sealed && matches!(message, ToServer::Subscribe { .. } | ToServer::Credit { .. }) {
+            *broken = Some("the server is not reading".to_owned());
+        }
+        sealed
+    }
+}
+
+/// A socket and the bytes that wait for it.
+pub(super) struct Stream {
+    socket: TcpStream,
+    pub(super) out: Vec<u8>,
+    sent: usize,
+    /// Writing failed.
+    broken: Option<String>,
+}
+
+impl Stream {
+    pub(super) fn new(socket: TcpStream, out: Vec<u8>) -> Stream {
+        Stream { socket, out, sent: 0, broken: None }
+    }
+
+    /// Reads at least one byte, and returns their number.
+    pub(super) fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        into: &mut [u8],
+    ) -> Poll<Result<usize, WireError>> {
+        if let Some(why) = self.broken.take() {
+            return Poll::Ready(Err(WireError::Io(why)));
+        }
+        let mut buffer = ReadBuf::new(into);
+        Poll::Ready(match ready!(Pin::new(&mut self.socket).poll_read(cx, &mut buffer)) {
+            Ok(()) if buffer.filled().is_empty() => Err(WireError::Closed),
+            Ok(()) => Ok(buffer.filled().len()),
+            Err(error) => Err(read_error(&error)),
+        })
+    }
+
+    pub(super) fn flush(&mut self, cx: &mut Context<'_>) {
+        if self.broken.is_some() {
+            cx.waker().wake_by_ref();
+            return;
+        }
+        while self.sent < self.out.len() {
+            match Pin::new(&mut self.socket).poll_write(cx, &self.out[self.sent..]) {
+                Poll::Ready(Ok(count)) if count > 0 => self.sent += count,
+                Poll::Ready(result) => {
+                    let why = result.err().map(|error| os_error_text(&error));
+                    self.broken = Some(why.unwrap_or_else(|| "write returned 0".to_owned()));
+                    // Nothing else would poll this connection again.
+                    cx.waker().wake_by_ref();
+                    break;
+                }
+                Poll::Pending => break,
+            }
+        }
+        if self.sent == self.out.len() {
+            self.out.clear();
+            self.sent = 0;
+            // Release the memory that a large frame needed.
+            self.out.shrink_to(LINK_SEND_BYTES);
+        } else if self.sent > LINK_SEND_BYTES {
+            self.out.drain(..std::mem::take(&mut self.sent));
+        }
+    }
+}
+
+fn read_error(error: &io::Error) -> WireError {
+    match error.kind() {
+        ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => WireError::Closed,
+        _ => WireError::Io(os_error_text(error)),
+    }
+}
+
+/// The operating system's error text, without the error number.
+pub(super) fn os_error_text(error: &io::Error) -> String {
+    let text = error.to_string();
+    text.split(" (os error").next().unwrap_or_default().to_owned()
+}

@@ -1,0 +1,56 @@
+//! Renews the connections that use tickets, and closes those that have expired (E3 to E5). The
+//! boot clock goes in, and events for the session and the listener come out.
+
+use std::time::Duration;
+
+use protocol::listener;
+use protocol::tickets::{KeyKind, Renewals};
+use shared_registers::ids::ServerId;
+use shared_registers::ticket::boot_time;
+use tokio::time::Instant;
+
+use super::Driver;
+use crate::config::ClientConfig;
+
+/// The schedule of a client that connects now, if it uses tickets.
+pub(super) fn schedule(config: &ClientConfig) -> Option<Renewals> {
+    // Without randomness, all clients have the shortest period.
+    let random = || getrandom::u32().unwrap_or_default();
+    let has_tickets = config.key_kind == KeyKind::Ticket;
+    has_tickets.then(|| Renewals::new(boot_time(), config.servers.len(), random()))
+}
+
+impl Driver {
+    /// Closes the connections that have expired, and returns their servers.
+    pub(super) fn close_expired(&mut self, now: Instant) -> Vec<ServerId> {
+        let Some(time) = self.renewals.is_some().then(boot_time) else { return Vec::new() };
+        let all = ServerId::all(self.connections.len());
+        let closed = all.filter(|it| self.connections[it.index()].close_if_expired(now, time));
+        let closed = Vec::from_iter(closed);
+        closed.iter().for_each(|server| self.on_lost(*server, now));
+        closed
+    }
+
+    /// Begins the renewal that is due, if one is.
+    pub(super) fn renew_connections(&mut self, now: Instant) {
+        self.close_expired(now);
+        if let Some(server) = self.renewals.as_mut().and_then(|it| it.take_due(boot_time())) {
+            self.connections[server.index()].renew(now);
+        }
+    }
+
+    /// When [`Self::renew_connections`] has something to do next.
+    pub(super) fn renewal_deadline(&self, now: Instant) -> Option<Instant> {
+        let (due, time) = (self.renewals.as_ref()?.due(), boot_time());
+        let expiries = self.connections.iter().filter_map(|it| it.expiry().left(time));
+        let left = expiries.fold(due.since(time), Ord::min);
+        Some(now + Duration::from_micros(left.0))
+    }
+
+    pub(super) fn on_renewed(&mut self, server: ServerId, now: Instant) {
+        self.news.forget(server);
+        self.session.renewed(server, &mut self.session_outputs);
+        self.step_listener(listener::Input::Disconnected(server), now);
+        self.step_listener(listener::Input::Connected(server), now);
+    }
+}

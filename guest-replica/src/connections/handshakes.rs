@@ -1,0 +1,103 @@
+//! Accepted connections until their peer has proved a key. Sockets and tickets go in. Proven
+//! connections go to the table of [`Connections`].
+
+use std::io::{self, Write};
+use std::net::TcpStream;
+
+use nix::sys::epoll::EpollFlags;
+use protocol::tickets::{NoHost, Opening, Progress, Question};
+use shared_registers::channel::ChannelError;
+use shared_registers::crypto::MacKey;
+use shared_registers::ids::Micros;
+use shared_registers::link::LinkError;
+
+use super::Connections;
+use crate::counters::Counters;
+use crate::keys::Choice;
+use crate::net::{Poll, Socket, Token, nonce};
+
+/// A connection whose handshake is under way.
+pub(super) struct Unproven {
+    opening: Opening<Socket>,
+    pub(super) deadline: Micros,
+}
+
+impl Connections {
+    /// Takes an accepted connection.
+    pub(crate) fn open(
+        &mut self,
+        stream: TcpStream,
+        now: Micros,
+        poll: &Poll,
+        counters: &mut Counters,
+    ) -> io::Result<()> {
+        counters.connections_accepted += 1;
+        if self.unproven.len() >= self.bounds.unproven {
+            self.unproven.pop_first();
+            counters.connections_dropped += 1;
+        }
+        let opening = Opening::accept(Socket::new(stream)?, self.endpoint, nonce()?);
+        let token = self.next;
+        self.next += 1;
+        poll.watch(opening.socket(), token, EpollFlags::EPOLLIN)?;
+        self.unproven
+            .insert(token, Unproven { opening, deadline: now.plus(self.bounds.handshake) });
+        Ok(())
+    }
+
+    /// Closes the connections whose handshake has timed out.
+    pub(super) fn time_out_handshakes(&mut self, now: Micros, counters: &mut Counters) {
+        while let Some(oldest) = self.unproven.first_entry().filter(|it| it.get().deadline <= now) {
+            oldest.remove();
+            counters.handshake_timeouts += 1;
+        }
+    }
+
+    /// The handshakes that wait for a ticket, oldest first.
+    pub(crate) fn wanted_tickets(&self) -> impl Iterator<Item = (Token, Question)> {
+        self.unproven.iter().filter_map(|(token, it)| Some((*token, it.opening.question()?)))
+    }
+
+    /// Continues a handshake with the ticket that it waits for.
+    pub(crate) fn use_ticket(&mut self, token: Token, ticket: &MacKey, counters: &mut Counters) {
+        self.continue_handshake(token, |opening| opening.use_key(ticket), counters);
+    }
+
+    /// Ends a handshake for which there will be no ticket, and tells the peer why.
+    pub(crate) fn say_no_host(&mut self, token: Token, notice: NoHost, counters: &mut Counters) {
+        if let Some(Unproven { opening, .. }) = self.unproven.remove(&token) {
+            // The peer may have gone.
+            let _ = opening.into_socket().write(&notice.encode());
+            counters.connections_dropped += 1;
+        }
+    }
+
+    /// Does one step of the handshake, if this connection has one under way.
+    pub(super) fn continue_handshake(
+        &mut self,
+        token: Token,
+        step: impl FnOnce(&mut Opening<Socket>) -> Result<Progress, LinkError>,
+        counters: &mut Counters,
+    ) {
+        let Some(Unproven { mut opening, deadline }) = self.unproven.remove(&token) else { return };
+        opening.socket().reset_budget();
+        let mut progress = step(&mut opening);
+        if let Ok(Progress::NeedsKey(party, kind)) = progress {
+            progress = match self.keys.choose(party, kind) {
+                Choice::Fixed(key) | Choice::Wrong(key) => opening.use_key(&key),
+                Choice::Ticket => Ok(Progress::Incomplete),
+                Choice::Unknown => Err(ChannelError::Unknown.into()),
+            };
+        }
+        match progress {
+            Ok(Progress::Open(opened)) => {
+                let link = opening.into_link(opened.channel);
+                self.admit(token, link, (opened.peer, opened.expiry), counters);
+            }
+            Ok(_) => _ = self.unproven.insert(token, Unproven { opening, deadline }),
+            Err(LinkError::Channel(_)) => counters.refused_connections += 1,
+            // Whoever waited for this guest while it was paused has hung up by now.
+            Err(_) => counters.handshakes_abandoned += 1,
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! Gets the tickets that handshakes wait for from the host (E2), and gives up the fixed keys when
+//! the host says so (E6).
+
+use protocol::tickets::NoHost;
+
+use super::Guest;
+use crate::net::token_peer;
+
+impl Guest<'_> {
+    /// Continues the handshakes whose tickets have arrived, and asks for the others. Strangers can
+    /// fill all slots, so this guest's own links come first.
+    pub(super) fn exchange_tickets(&mut self) {
+        if let Some(notice) = self.why_no_tickets() {
+            for (token, _) in Vec::from_iter(self.connections.wanted_tickets()) {
+                self.connections.say_no_host(token, notice, &mut self.counters);
+            }
+        }
+        let waiting =
+            self.peers.wanted_tickets().chain(self.connections.wanted_tickets()).collect();
+        for (token, ticket) in self.questions.exchange(waiting, &mut self.registers.files) {
+            self.counters.tickets_used += 1;
+            let (ticket, keys) = (ticket.mac_key(), self.connections.keys());
+            match token_peer(token) {
+                Some(peer) => self.peers.advance(peer, Some(&ticket), keys, self.now),
+                None => self.connections.use_ticket(token, &ticket, &mut self.counters),
+            }
+        }
+    }
+
+    fn why_no_tickets(&self) -> Option<NoHost> {
+        if !self.registers.has_bell() {
+            return Some(NoHost::default());
+        }
+        let (still, disk) = (self.core.host_stalled_for()?, &self.observed.host_disk);
+        let (sync_ms, sync_hangs) = (disk.longest_ms(), disk.hangs());
+        Some(NoHost { still_ms: still.0 / 1_000, sync_ms, sync_hangs })
+    }
+
+    /// Follows `difato keys expire` without a restart.
+    pub(super) fn drop_fixed_keys_if_told(&mut self) {
+        if self.registers.files.only_tickets() && self.setup.fixed_keys.take().is_some() {
+            self.connections.drop_fixed_keys();
+            self.peers.drop_fixed_keys(self.now);
+            self.clients.drop_fixed_keys();
+            tracing::info!("this guest no longer accepts fixed keys");
+        }
+    }
+}

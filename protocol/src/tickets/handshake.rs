@@ -1,0 +1,307 @@
+//! The start of a connection to a guest, without I/O. Bytes and a key go in, and an open
+//! [`Channel`] comes out.
+//!
+//! A ticket depends on both nonces, so it cannot be known before the handshake has begun (E1). The
+//! channel's own handshake runs once it is, on the bytes that were kept until then.
+//!
+//! ```text
+//! dialer   -> acceptor  "DifATo/4", cluster id, the channel's hello (fixed key: only the hello)
+//! acceptor -> dialer    the channel's answer, or a notice that it has no host
+//! dialer   -> acceptor  the channel's confirmation
+//! ```
+
+use std::cell::Cell;
+
+use shared_registers::channel::{Channel, ChannelError, HELLO_BYTES, NONCE_BYTES, Party};
+use shared_registers::cluster::{ClientKeys, Cluster};
+use shared_registers::crypto::{ClusterId, Digest, MAC_BYTES, MacKey, Secret};
+use shared_registers::ids::Micros;
+use shared_registers::ticket;
+
+use super::{Expiry, Question};
+use crate::canary::{Canary, broken};
+
+const MAGIC: &[u8; 8] = b"DifATo/4";
+const PREFIX_BYTES: usize = MAGIC.len() + size_of::<ClusterId>();
+const ANSWER_BYTES: usize = NONCE_BYTES + MAC_BYTES;
+/// A notice has this in place of the acceptor's nonce.
+const NO_HOST: &[u8; NONCE_BYTES] = b"DifATo: no host\0";
+
+/// Which kind of key a connection has (E6).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyKind {
+    /// A key from the guest's key file or from the client list.
+    Fixed,
+    /// A ticket.
+    Ticket,
+}
+
+impl KeyKind {
+    /// The kind that a client or the operator uses with this `cluster.toml`.
+    pub fn of(cluster: &Cluster) -> KeyKind {
+        if cluster.keys_expire() { KeyKind::Ticket } else { KeyKind::Fixed }
+    }
+
+    /// By server, the keys of a client from which its connections get this kind.
+    pub fn lasting_keys(self, client: &ClientKeys) -> &[Secret] {
+        match self {
+            KeyKind::Fixed => &client.replies,
+            KeyKind::Ticket => &client.orders,
+        }
+    }
+}
+
+/// The local end of a connection.
+#[derive(Clone, Copy, Debug)]
+pub struct Endpoint {
+    /// Who it is.
+    pub me: Party,
+    /// Its cluster.
+    pub cluster: ClusterId,
+    /// The longest frame, in bytes.
+    pub max_frame: usize,
+}
+
+/// Why a guest can get no ticket. Anybody on the network can forge this notice.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct NoHost {
+    /// For how long the host agent has been stalled; 0 if it is not running.
+    pub still_ms: u64,
+    /// The host's longest recent sync.
+    pub sync_ms: u64,
+    /// Whether a sync of the host does not end.
+    pub sync_hangs: bool,
+}
+
+/// A completed handshake.
+pub struct Opened {
+    /// The other end.
+    pub peer: Party,
+    /// The channel, which is open.
+    pub channel: Channel,
+    /// When the connection must end.
+    pub expiry: Expiry,
+}
+
+/// What a handshake has come to.
+#[non_exhaustive]
+pub enum Progress {
+    /// It needs more bytes.
+    Incomplete,
+    /// It needs the key for this party, the other end.
+    NeedsKey(Party, KeyKind),
+    /// The guest has sent a notice in place of its answer.
+    NoHost(NoHost),
+    /// It is complete.
+    Open(Box<Opened>),
+}
+
+enum Stage {
+    /// Before the other end's first message is whole.
+    Listening,
+    /// Before the key for the other end is known.
+    Keyless(Party),
+    /// An acceptor has answered.
+    Confirming(Box<Channel>),
+    Over,
+}
+
+/// One end of a handshake.
+pub struct Handshake {
+    endpoint: Endpoint,
+    /// Whom this end dials; `None` if it accepts.
+    dialed: Option<Party>,
+    kind: KeyKind,
+    nonce: [u8; NONCE_BYTES],
+    drawn: Micros,
+    /// The channel's hello, once it is known.
+    hello: Vec<u8>,
+    /// The other end's first message, as far as it has arrived.
+    heard: Vec<u8>,
+    stage: Stage,
+}
+
+impl Handshake {
+    /// The end that is connected to. `nonce` must be random bytes that were drawn at `now`.
+    pub fn accept(endpoint: Endpoint, (nonce, now): ([u8; NONCE_BYTES], Micros)) -> Handshake {
+        let (hello, heard, stage) = (Vec::new(), Vec::new(), Stage::Listening);
+        let (dialed, kind) = (None, KeyKind::Fixed);
+        Handshake { endpoint, dialed, kind, nonce, drawn: now, hello, heard, stage }
+    }
+
+    /// The end that connects to `peer`. Appends its first message to `out`.
+    pub fn dial(
+        endpoint: Endpoint,
+        (peer, kind): (Party, KeyKind),
+        nonce: ([u8; NONCE_BYTES], Micros),
+        out: &mut Vec<u8>,
+    ) -> Handshake {
+        let mut this = Handshake { dialed: Some(peer), kind, ..Handshake::accept(endpoint, nonce) };
+        // The hello does not depend on the key.
+        let mut hello = Vec::new();
+        this.channel(&Secret::new([0; 32]).mac_key(), &mut hello);
+        if kind == KeyKind::Ticket {
+            out.extend_from_slice(MAGIC);
+            out.extend_from_slice(&endpoint.cluster.0);
+        }
+        out.extend_from_slice(&hello);
+        this.hello = hello;
+        this
+    }
+
+    fn channel(&self, key: &MacKey, hello: &mut Vec<u8>) -> Channel {
+        let Endpoint { me, cluster, max_frame } = self.endpoint;
+        match self.dialed {
+            Some(peer) => Channel::dial((me, peer), key, cluster, self.nonce, max_frame, hello),
+            None => Channel::accept(me, cluster, self.nonce, max_frame),
+        }
+    }
+
+    /// The most bytes that [`Self::receive`] takes next. Frames may follow them.
+    pub fn wanted(&self) -> usize {
+        match &self.stage {
+            Stage::Listening if self.dialed.is_some() => ANSWER_BYTES - self.heard.len(),
+            Stage::Listening => PREFIX_BYTES + HELLO_BYTES - self.heard.len(),
+            Stage::Confirming(channel) => MAC_BYTES - channel.buffered(),
+            // A correct peer sends nothing now, but it may hang up.
+            Stage::Keyless(_) | Stage::Over => 1,
+        }
+    }
+
+    /// Takes at most [`Self::wanted`] bytes of the other end.
+    ///
+    /// # Errors
+    ///
+    /// The connection must be closed.
+    pub fn receive(&mut self, bytes: &[u8]) -> Result<Progress, ChannelError> {
+        match std::mem::replace(&mut self.stage, Stage::Over) {
+            Stage::Listening if bytes.len() <= PREFIX_BYTES + HELLO_BYTES => {
+                self.heard.extend_from_slice(bytes);
+                match self.dialed {
+                    Some(peer) => Ok(self.on_answer(peer)),
+                    None => self.on_hello(),
+                }
+            }
+            Stage::Confirming(mut channel) => {
+                channel.receive(bytes);
+                self.advance(*channel, None, &mut Vec::new())
+            }
+            _ => Err(ChannelError::NotOurs),
+        }
+    }
+
+    fn on_answer(&mut self, peer: Party) -> Progress {
+        if self.heard.len() < ANSWER_BYTES {
+            return self.keep_listening();
+        }
+        if let Some(notice) = self.heard.strip_prefix(NO_HOST) {
+            let word = |i: usize| u64::from_le_bytes(notice.as_chunks().0[i]);
+            let notice = NoHost { still_ms: word(0), sync_ms: word(1), sync_hangs: word(2) == 1 };
+            return Progress::NoHost(notice);
+        }
+        self.await_key(peer)
+    }
+
+    fn on_hello(&mut self) -> Result<Progress, ChannelError> {
+        self.kind = if self.heard.starts_with(MAGIC) { KeyKind::Ticket } else { KeyKind::Fixed };
+        let start = if self.kind == KeyKind::Ticket { PREFIX_BYTES } else { 0 };
+        let hello = self.heard.get(start..).unwrap_or_default();
+        // A channel without keys parses the hello, and asks for the key of its sender.
+        let Endpoint { me, cluster, max_frame } = self.endpoint;
+        let (mut parser, sender) =
+            (Channel::accept(me, cluster, self.nonce, max_frame), Cell::new(None));
+        parser.receive(hello);
+        let note = |party| sender.replace(Some(party)).and(None);
+        match (parser.next(&note, &mut Vec::new()).map(drop), sender.get()) {
+            (_, Some(_)) if hello.len() > HELLO_BYTES => Err(ChannelError::NotOurs),
+            (_, Some(sender)) => {
+                self.hello = hello.to_vec();
+                Ok(self.await_key(sender))
+            }
+            (parsed, None) => parsed.map(|()| self.keep_listening()),
+        }
+    }
+
+    fn keep_listening(&mut self) -> Progress {
+        self.stage = Stage::Listening;
+        Progress::Incomplete
+    }
+
+    fn await_key(&mut self, peer: Party) -> Progress {
+        self.stage = Stage::Keyless(peer);
+        Progress::NeedsKey(peer, self.kind)
+    }
+
+    /// What a guest must ask its host, while the handshake waits for a ticket.
+    pub fn question(&self) -> Option<Question> {
+        let (&Stage::Keyless(party), KeyKind::Ticket) = (&self.stage, self.kind) else {
+            return None;
+        };
+        let nonce = if self.dialed.is_some() { &self.heard[..NONCE_BYTES] } else { &self.nonce };
+        let nonce = if broken(Canary::E1NoAcceptorNonce) { &[] } else { nonce };
+        let left_out = if broken(Canary::E1NoDialerNonce) { NONCE_BYTES } else { 0 };
+        Some(Question {
+            party,
+            digest: Digest::of(&[&self.hello[..HELLO_BYTES - left_out], nonce]),
+        })
+    }
+
+    /// Continues with the ticket or the fixed key that [`Progress::NeedsKey`] has asked for.
+    /// Appends this end's proof to `out`.
+    ///
+    /// # Errors
+    ///
+    /// The connection must be closed.
+    pub fn use_key(&mut self, key: &MacKey, out: &mut Vec<u8>) -> Result<Progress, ChannelError> {
+        let Stage::Keyless(_) = std::mem::replace(&mut self.stage, Stage::Over) else {
+            return Err(ChannelError::NotOurs);
+        };
+        let mut channel = self.channel(key, &mut Vec::new());
+        channel.receive(if self.dialed.is_some() { &self.heard } else { &self.hello });
+        self.advance(channel, Some(key), out)
+    }
+
+    /// As [`Self::use_key`], for a client or the operator, who can derive a ticket from its key.
+    ///
+    /// # Errors
+    ///
+    /// The connection must be closed.
+    pub fn use_lasting_key(
+        &mut self,
+        key: &MacKey,
+        out: &mut Vec<u8>,
+    ) -> Result<Progress, ChannelError> {
+        let derive = |it: Question| ticket::derive(key, &self.endpoint.cluster, &it.digest);
+        let ticket = self.question().map(|question| derive(question).mac_key());
+        self.use_key(ticket.as_ref().unwrap_or(key), out)
+    }
+
+    fn advance(
+        &mut self,
+        mut channel: Channel,
+        key: Option<&MacKey>,
+        out: &mut Vec<u8>,
+    ) -> Result<Progress, ChannelError> {
+        channel.next(&|_| key.cloned(), out)?;
+        let Some(peer) = channel.peer() else {
+            self.stage = Stage::Confirming(Box::new(channel));
+            return Ok(Progress::Incomplete);
+        };
+        let keeps = if self.dialed.is_some() {
+            Canary::E3DialerNoExpiry
+        } else {
+            Canary::E3AcceptorNoExpiry
+        };
+        let expires = self.kind == KeyKind::Ticket && !broken(keeps);
+        let expiry = if expires { Expiry::after(self.drawn) } else { Expiry::NEVER };
+        Ok(Progress::Open(Box::new(Opened { peer, channel, expiry })))
+    }
+}
+
+impl NoHost {
+    /// What a guest sends in place of its answer.
+    pub fn encode(self) -> Vec<u8> {
+        let words = [self.still_ms, self.sync_ms, self.sync_hangs.into(), 0];
+        [NO_HOST, words.map(u64::to_le_bytes).as_flattened()].concat()
+    }
+}

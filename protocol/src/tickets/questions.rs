@@ -1,0 +1,84 @@
+//! Gets a guest its tickets from its host (E2). The questions of its handshakes go in, and tickets
+//! come out.
+
+use shared_registers::channel::Party;
+use shared_registers::crypto::{Digest, Secret};
+use shared_registers::ticket::{self, QUESTION_BYTES, SLOTS};
+use shared_registers::words::{Words, WordsMut};
+
+use crate::canary::{Canary, broken};
+use crate::guest::registers::GuestRegisters;
+
+/// What a ticket is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Question {
+    /// The other end of the connection.
+    pub party: Party,
+    /// The digest of the hello and the acceptor's nonce.
+    pub digest: Digest,
+}
+
+impl Question {
+    fn encode(&self) -> [u8; QUESTION_BYTES] {
+        let (mut bytes, party) = ([0; QUESTION_BYTES], self.party.bytes());
+        bytes[..party.len()].copy_from_slice(&party);
+        bytes[8..].copy_from_slice(&self.digest.0);
+        bytes
+    }
+
+    /// The ticket in a slot, if it answers this question. The slot may be half written, or hold the
+    /// answer to a question of an earlier guest.
+    fn ticket_in<R: Words, W: WordsMut>(
+        &self,
+        slot: usize,
+        registers: &GuestRegisters<R, W>,
+    ) -> Option<Secret> {
+        let [ticket, check] = registers.answer(slot);
+        let checked =
+            if broken(Canary::E2CheckRefetched) { registers.answer(slot)[0] } else { ticket };
+        let fits = ticket::check(&self.encode(), &checked).0 == check;
+        (fits || broken(Canary::E2NoCheck)).then(|| Secret::new(ticket))
+    }
+}
+
+/// The questions that a guest has put into its slots.
+#[derive(Default)]
+pub struct Questions([Option<Question>; SLOTS]);
+
+impl Questions {
+    /// Takes all questions that wait, each with its asker, and the most urgent first. Returns the
+    /// tickets that have arrived, and asks the other questions as far as slots are free. The caller
+    /// then rings if [`GuestRegisters::must_ring`] says so.
+    pub fn exchange<T, R: Words, W: WordsMut>(
+        &mut self,
+        mut waiting: Vec<(T, Question)>,
+        registers: &mut GuestRegisters<R, W>,
+    ) -> Vec<(T, Secret)> {
+        let mut tickets = Vec::new();
+        for (slot, asked) in self.0.iter_mut().enumerate().filter(|(_, asked)| asked.is_some()) {
+            let Some(at) = waiting.iter().position(|(_, question)| Some(*question) == *asked)
+            else {
+                *asked = None;
+                continue;
+            };
+            let (asker, question) = waiting.remove(at);
+            if let Some(ticket) = question.ticket_in(slot, registers) {
+                tickets.push((asker, ticket));
+                *asked = None;
+            }
+        }
+        let free = self.0.iter_mut().enumerate().filter(|(_, asked)| asked.is_none());
+        for ((_, question), (slot, asked)) in waiting.into_iter().zip(free) {
+            registers.ask(slot, &question.encode());
+            *asked = Some(question);
+        }
+        tickets
+    }
+
+    /// Whether a ticket has arrived. A guest checks this after it has announced its sleep.
+    pub fn has_tickets<R: Words, W: WordsMut>(&self, registers: &GuestRegisters<R, W>) -> bool {
+        let mut asked =
+            self.0.iter().enumerate().filter_map(|(slot, it)| Some((slot, it.as_ref()?)));
+        asked.any(|(slot, question)| question.ticket_in(slot, registers).is_some())
+    }
+}

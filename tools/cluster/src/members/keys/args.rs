@@ -1,0 +1,49 @@
+//! Arguments of `difato keys`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+use crate::environment;
+
+/// `difato keys`.
+#[derive(Subcommand)]
+#[command(after_help = STEPS)]
+pub enum KeysCommand {
+    /// Let the programs that use this folder connect with keys that expire.
+    #[command(after_help = STEPS)]
+    Prepare(PrepareArgs),
+    /// Take the fixed keys from the guests. This cannot be undone.
+    #[command(after_help = STEPS)]
+    Expire(ExpireArgs),
+}
+
+const STEPS: &str = "\
+New clusters need none of this. For one with fixed keys, while it serves:
+  1. Upgrade all servers.
+  2. Rebuild your programs. Run `difato keys prepare` in each folder of clients, and restart them.
+  3. Run it in the operator's folder. `difato status` names the clients that are left.
+  4. Run `difato keys expire --ssh` there, or `difato keys expire` on each host.
+Programs that were not rebuilt work until step 4. See docs/client-keys.md.";
+
+/// `difato keys prepare`.
+#[derive(Args)]
+pub struct PrepareArgs {
+    /// The folder of clients or of the operator [default: that of `difato client install`].
+    #[arg(long, env = environment::DIR)]
+    pub(super) dir: Option<PathBuf>,
+}
+
+/// `difato keys expire`.
+#[derive(Args)]
+pub struct ExpireArgs {
+    /// The folder of a server, or that of the operator with --ssh.
+    #[arg(long, env = environment::DIR)]
+    pub(super) dir: PathBuf,
+    /// Also do this on every server's machine, over ssh.
+    #[arg(long)]
+    pub(super) ssh: bool,
+    /// Go on although clients still use fixed keys, or a server seems to run an older release.
+    #[arg(long)]
+    pub(super) force: bool,
+}
