@@ -80,6 +80,18 @@ struct Listening {
     sink: mpsc::UnboundedSender<Result<Message, ClientError>>,
 }
 
+impl Listening {
+    /// Tells the subscriber its first order number, once that is known.
+    fn report_start(&mut self) {
+        if self.listener.has_begun()
+            && let Some(begun) = self.begun.take()
+        {
+            // The caller may have stopped waiting.
+            let _ = begun.send(self.listener.next());
+        }
+    }
+}
+
 pub(crate) struct Driver {
     config: Arc<ClientConfig>,
     started: Instant,
@@ -298,12 +310,7 @@ impl Driver {
         let now = self.micros_at(now);
         if let Some(listening) = &mut self.listening {
             listening.listener.step(now, input, &mut self.listener_outputs);
-            if listening.listener.has_begun()
-                && let Some(begun) = listening.begun.take()
-            {
-                // The caller may have stopped waiting.
-                let _ = begun.send(listening.listener.next());
-            }
+            listening.report_start();
         }
     }
 

@@ -62,7 +62,8 @@ impl ClientFile {
             let shared = Secret::new(*from.array()?).mac_key();
             keys.push(PublicKey::new(*from.array()?).map(|public| OrderKey { shared, public }));
         }
-        (self.version, host.admission.keys) = (version, keys);
+        self.version = version;
+        host.set_client_keys(keys);
         net.for_guest.insert(net.config.hosts.len(), table.to_vec());
         net.notice = (net.notice.0 + 1, notice.to_vec());
         Ok(())

@@ -6,8 +6,8 @@
 //! each peer's outgoing frames from [`Host::next_frame`], one at a time, while the link has room.
 //! The registers are the only queue of records.
 
+mod keys;
 mod syncing;
-mod tickets;
 
 use shared_registers::canary::{Canary, broken};
 use shared_registers::codec::Malformed;
@@ -106,7 +106,7 @@ pub struct Host<R: WordsMut, W: Words> {
     me: ServerId,
     n: usize,
     registers: HostRegisters<R, W>,
-    pub(crate) admission: Admission,
+    admission: Admission,
     checkpoints: Checkpoints,
     peers: Peers,
     /// Present while the host is recovering (R6).

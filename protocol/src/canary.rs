@@ -228,6 +228,10 @@ canaries! {
     E5KeepsAnswers,
     /// E6: a client tries its fixed key after a ticket. The simulator implements this one.
     E6Fallback,
+    /// K1: an older client list replaces a newer one.
+    K1Older,
+    /// K2: a host sends no notice of its list. The simulator implements this one.
+    K2NoNotice,
     /// K3: a guest admits a key that another host has withdrawn.
     K3Superseded,
     /// K4: a backup times a request for which the sequencer's host has no key.

@@ -279,6 +279,12 @@ impl Listener {
         self.report_if_expired(now, out);
     }
 
+    /// E4: a new connection to a server has taken the place of one that was open.
+    pub fn renewed(&mut self, now: Micros, server: ServerId, out: &mut Vec<Output>) {
+        self.step(now, Input::Disconnected(server), out);
+        self.step(now, Input::Connected(server), out);
+    }
+
     fn on_message(&mut self, now: Micros, server: ServerId, message: ToClient) {
         match message {
             _ if self.is_probing() => self.on_probe_answer(server, &message),

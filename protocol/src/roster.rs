@@ -13,6 +13,7 @@ use serde_bytes::ByteArray;
 use shared_registers::crypto::{Digest, PublicKey, SIGNATURE_BYTES, Secret};
 use shared_registers::limits::MAX_CLIENTS;
 
+use crate::canary::{Canary, broken};
 use crate::limits::MAX_ROTATIONS;
 use crate::messages::encode;
 use crate::signing::SigningKey;
@@ -132,6 +133,9 @@ impl Roster {
 
     /// Checks that this list equals `earlier`, or was made from it by any number of changes.
     pub fn follows(&self, earlier: &Roster) -> Result<(), Conflict> {
+        if broken(Canary::K1Older) {
+            return Ok(());
+        }
         if self.version <= earlier.version && self != earlier {
             return Err(Conflict::NotNewer);
         }

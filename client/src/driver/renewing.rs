@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use protocol::listener;
 use protocol::tickets::{KeyKind, Renewals};
 use shared_registers::ids::ServerId;
 use shared_registers::ticket::boot_time;
@@ -50,7 +49,10 @@ impl Driver {
     pub(super) fn on_renewed(&mut self, server: ServerId, now: Instant) {
         self.news.forget(server);
         self.session.renewed(server, &mut self.session_outputs);
-        self.step_listener(listener::Input::Disconnected(server), now);
-        self.step_listener(listener::Input::Connected(server), now);
+        let now = self.micros_at(now);
+        if let Some(listening) = &mut self.listening {
+            listening.listener.renewed(now, server, &mut self.listener_outputs);
+            listening.report_start();
+        }
     }
 }

@@ -33,6 +33,8 @@ pub(crate) enum Input {
     Connected(ServerId),
     /// The connection to a server is down.
     Disconnected(ServerId),
+    /// A new connection to a server has replaced the open one.
+    Renewed(ServerId),
     /// The caller submits a message, if the client has room for it.
     Broadcast,
     /// The same for the last time, after the faults.
@@ -71,9 +73,9 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Starts a client process whose first session is `now`.
+    /// Starts a client process whose first session is `now`. It has the test keys of `keys`.
     pub(crate) fn start(
-        id: ClientId,
+        (id, keys): (ClientId, ClientId),
         f: usize,
         plan: &ClientPlan,
         (timing, rings): (&Timing, &RingPlan),
@@ -87,8 +89,8 @@ impl Client {
             n,
             f,
             cluster: CLUSTER,
-            order_keys: cluster::order_keys(id, n),
-            signing: cluster::signing_key(id),
+            order_keys: cluster::order_keys(keys, n),
+            signing: cluster::signing_key(keys),
             signs: timing.signatures,
             session: now,
             leap,
@@ -163,6 +165,10 @@ impl Client {
                 self.session.step(now, session::Input::Disconnected(server), &mut to_do);
                 self.step_listener(now, listener::Input::Disconnected(server), &mut heard);
             }
+            Input::Renewed(server) => {
+                self.session.renewed(server, &mut to_do);
+                self.listener.iter_mut().for_each(|it| it.renewed(now, server, &mut heard));
+            }
             Input::Broadcast | Input::Probe => {
                 if self.program.is_none() && self.session.has_room() {
                     // Requests that are submitted together share a signature.
@@ -191,7 +197,9 @@ impl Client {
         let Some(program) = &mut self.program else { return };
         match input {
             Input::News(server, news) => program.on_news(now, *server, Some(news.clone())),
-            Input::Disconnected(server) => program.on_news(now, *server, None),
+            Input::Disconnected(server) | Input::Renewed(server) => {
+                program.on_news(now, *server, None)
+            }
             Input::Broadcast => program.act(now),
             Input::Probe => program.workload.finish(),
             Input::Timer => program.on_timer(now),

@@ -34,6 +34,8 @@ struct ClientSlot {
     timer: Option<Timer>,
     /// A second crash is due as soon as the client renews its session.
     relapses: bool,
+    /// The process has keys that are withdrawn. To the checkers it has crashed.
+    is_abandoned: bool,
     tickets: u64,
     lies: u64,
     rng: ChaCha8Rng,
@@ -61,6 +63,7 @@ impl Clients {
             wall: EPOCH,
             timer: None,
             relapses: false,
+            is_abandoned: false,
             tickets: 0,
             lies: 0,
             rng: Sim::derive(rng),
@@ -86,7 +89,7 @@ impl Clients {
     /// The first client with pending work, and a description of that work.
     pub(crate) fn pending_work(&self, last: OrderNumber) -> Option<(ClientId, String)> {
         self.slots.iter().zip(0..).find_map(|(slot, id)| match &slot.mind {
-            ClientKind::Correct(Some(client)) if !client.is_done(last) => {
+            ClientKind::Correct(Some(client)) if !client.is_done(last) && !slot.is_abandoned => {
                 Some((ClientId(id), client.pending_work(last)))
             }
             _ => None,
@@ -111,7 +114,8 @@ impl Sim {
         if let ClientKind::Correct(Some(_)) = &slot.mind {
             return;
         }
-        slot.epoch += 1;
+        let Some(keys) = self.lists.hand_out(client) else { return };
+        (slot.epoch, slot.is_abandoned) = (slot.epoch + 1, false);
         let epoch = slot.epoch;
         if let ClientKind::Correct(mind) = &mut slot.mind {
             let session = slot.clock.show(self.now).plus(slot.wall).0;
@@ -124,7 +128,7 @@ impl Sim {
                 self.history.push(self.now, Happened::Observed { client, what });
                 Program::new(run, &self.plan, service, Sim::derive(&mut slot.rng))
             });
-            let new = Client::start(client, self.plan.f, &plan, settings, life, program);
+            let new = Client::start((client, keys), self.plan.f, &plan, settings, life, program);
             *mind = Some(Box::new(new));
             slot.timer = None;
             self.history.push(self.now, Happened::ClientStarted { client, session });
@@ -162,6 +166,23 @@ impl Sim {
             self.set_clock_back(client);
             let back = self.draw_duration((Micros(100), Micros(20_000)));
             self.after(back, Event::ClientStart(client));
+        }
+    }
+
+    /// A client's keys are withdrawn. Its process runs on, but nobody waits for its answers.
+    pub(crate) fn abandon_client(&mut self, client: ClientId) {
+        let slot = &mut self.crowd.slots[client.index()];
+        if let ClientKind::Correct(Some(_)) = slot.mind {
+            slot.is_abandoned = true;
+            self.history.push(self.now, Happened::ClientCrashed { client });
+        }
+    }
+
+    /// Stops a process whose keys are withdrawn, and starts one with the current keys.
+    pub(crate) fn restart_with_new_keys(&mut self, client: ClientId) {
+        if self.lists.is_withdrawn(client) {
+            self.stop_client(client);
+            self.start_client(client);
         }
     }
 
@@ -262,7 +283,7 @@ impl Sim {
         }
     }
 
-    fn step_client(&mut self, client: ClientId, input: Input) {
+    pub(crate) fn step_client(&mut self, client: ClientId, input: Input) {
         let mut out = Vec::new();
         let slot = &mut self.crowd.slots[client.index()];
         let ClientKind::Correct(Some(process)) = &mut slot.mind else { return };
@@ -280,9 +301,11 @@ impl Sim {
 
     fn apply_client_outputs(&mut self, client: ClientId, out: Vec<Output>) {
         let (mut answered, mut dies) = (false, false);
+        let is_abandoned = self.crowd.slots[client.index()].is_abandoned;
         for output in out {
             match output {
                 Output::Send(server, message) => self.send_to_server(client, server, message),
+                Output::Note(event) if is_abandoned && !matches!(event, Happened::Sent { .. }) => {}
                 Output::Note(event) => {
                     answered |= matches!(event, Happened::Answered { .. });
                     if let Happened::Observed { what, .. } = &event {

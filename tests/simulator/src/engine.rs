@@ -22,6 +22,7 @@ use crate::faults::Fault;
 use crate::guest::strategies::When;
 use crate::history::History;
 use crate::hosts::{LinkChange, Trusted};
+use crate::key_changes::Lists;
 use crate::network::Payload;
 use crate::plan::Plan;
 use crate::servers::Server;
@@ -92,6 +93,12 @@ pub(crate) enum Event {
     GuestAccepts { server: ServerId, client: ClientId, epoch: u64 },
     /// A guest's news comes to a client.
     News { server: ServerId, client: ClientId, generation: u64, news: News },
+    /// A host gets the client list of this version.
+    HostList(ServerId, u32),
+    /// A peer's notice of its list comes, on the link of this generation.
+    Notice { to: ServerId, from: ServerId, generation: u64, version: u32 },
+    /// A client's process is replaced by one with the current keys, if there are any.
+    ClientKeys(ClientId),
 }
 
 /// A process that can be paused.
@@ -105,9 +112,11 @@ impl Event {
     /// The process that receives the event, if it can be paused.
     fn process(&self) -> Option<Process> {
         match self {
-            Event::HostPoll(s) | Event::HostTick(s, _) => Some(Process::Host(*s)),
+            Event::HostPoll(s) | Event::HostTick(s, _) | Event::HostList(s, _) => {
+                Some(Process::Host(*s))
+            }
             Event::HostLink { host, .. } => Some(Process::Host(*host)),
-            Event::HostFrame { to, .. } => Some(Process::Host(*to)),
+            Event::HostFrame { to, .. } | Event::Notice { to, .. } => Some(Process::Host(*to)),
             Event::GuestBell(s) | Event::GuestTimer(s, _) => Some(Process::Guest(*s)),
             Event::GuestLost { server, .. }
             | Event::GuestAccepts { server, .. }
@@ -173,6 +182,7 @@ pub struct Sim {
     pub(crate) trusted: Trusted,
     pub(crate) payload: Payload,
     pub(crate) crowd: Clients,
+    pub(crate) lists: Lists,
     pub(crate) history: History,
     pub(crate) faults: FaultCounts,
     /// Servers that were retired, and which of their incarnations are over.
@@ -192,6 +202,7 @@ impl Sim {
             trusted: Trusted::new(n),
             payload: Payload::new(plan.clients.len(), n),
             crowd: Clients::new(&plan, &mut rng),
+            lists: Lists::new(&plan),
             now: Micros(0),
             heap: BinaryHeap::new(),
             tie: 0,
@@ -395,6 +406,13 @@ impl Sim {
             Event::News { server, client, generation, news } => {
                 self.news_arrives(server, client, generation, news);
             }
+            Event::HostList(host, version) => self.install_list(host, version),
+            Event::Notice { to, from, generation, version } => {
+                if self.is_linked(from, to, generation) {
+                    self.hear_notice(to, from, version);
+                }
+            }
+            Event::ClientKeys(client) => self.restart_with_new_keys(client),
         }
     }
 

@@ -43,6 +43,10 @@ pub(crate) enum Fault {
     Restart,
     /// One host loses its power, with durability `disk` (R10).
     Power,
+    /// A client is added, revoked or rotated (K1).
+    ClientChange,
+    /// A client renews a connection (E4).
+    Renewal,
 }
 
 /// A pending timer, and whether it is early or late.
@@ -78,6 +82,8 @@ impl Sim {
             Fault::Slew => no_time(self.plan.service?.slew_every),
             Fault::Stall => self.plan.service?.stall_every,
             Fault::Power => self.plan.hosts.power_every,
+            Fault::ClientChange => self.plan.keys?.change_every,
+            Fault::Renewal => no_time(Some(self.plan.keys?.renew_every)),
             Fault::Restart => no_time(self.plan.service?.restart_every),
         }
     }
@@ -99,6 +105,8 @@ impl Sim {
             Fault::Stall,
             Fault::Restart,
             Fault::Power,
+            Fault::ClientChange,
+            Fault::Renewal,
         ];
         faults.extend(self.crowd.ids().map(Fault::ClientCrash));
         for fault in faults {
@@ -175,6 +183,8 @@ impl Sim {
             Fault::Stall => self.stall_host(server, time),
             Fault::Restart => self.restart_host(server),
             Fault::Power => self.cut_power(server, time),
+            Fault::ClientChange => self.change_clients(most),
+            Fault::Renewal => self.renew_a_connection(server),
         }
         self.plan_fault(fault);
     }

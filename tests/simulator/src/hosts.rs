@@ -99,7 +99,7 @@ impl Sim {
     /// A host agent starts, on an empty file or on the one that it left.
     pub(crate) fn start_host(&mut self, host: ServerId, again: bool) {
         let (n, now) = (self.plan.n, self.host_now(host));
-        let order_keys = cluster::host_keys(host, self.plan.clients.len() as u32);
+        let order_keys = cluster::host_keys(host, self.plan.initial_clients());
         let lease_clock = self.plan.service.is_some();
         let config = HostConfig { order_keys, exchange: self.plan.timing.exchange, lease_clock };
         if self.servers[host.index()].host.is_some() {
@@ -140,6 +140,7 @@ impl Sim {
         let recovers = found.recovers;
         let started = Happened::HostStarted { host, recovers, copied, exposed, changes };
         self.history.push(self.now, started);
+        self.load_list(host);
         self.after(Micros(1), Event::HostTick(host, epoch));
         for peer in ServerId::all(n).filter(|peer| *peer != host) {
             let delay = self.draw_duration((Micros(100), Micros(20_000)));
@@ -241,7 +242,7 @@ impl Sim {
         generation: u64,
         bytes: &[u8],
     ) {
-        if self.trusted.link(from, to).generation != generation {
+        if !self.is_linked(from, to, generation) {
             return;
         }
         self.history.trace((from, to, bytes));
@@ -474,10 +475,29 @@ impl Sim {
         }
     }
 
+    /// When the next frame on a link arrives.
+    fn next_arrival(&mut self, from: ServerId, to: ServerId) -> Micros {
+        let at = self.now.plus(self.draw_duration(self.plan.trusted.delay));
+        let floor = &mut self.trusted.direction(from, to).floor;
+        *floor = at.max(floor.plus(Micros(1)));
+        *floor
+    }
+
+    /// Whether a link still has the connection of this generation.
+    pub(crate) fn is_linked(&mut self, a: ServerId, b: ServerId, generation: u64) -> bool {
+        self.trusted.link(a, b).generation == generation
+    }
+
     /// Gives a link as many frames as it holds.
     fn pump_link(&mut self, from: ServerId, to: ServerId) {
         let link = self.trusted.link(from, to);
         let generation = link.generation;
+        if link.up
+            && let Some(notice) = self.take_notice(from, to, generation)
+        {
+            let at = self.next_arrival(from, to);
+            self.at(at, notice);
+        }
         while self.trusted.link(from, to).up
             && self.trusted.direction(from, to).in_flight < self.plan.trusted.window
             && self.trusted.direction(from, to).bytes < LINK_SEND_BYTES
@@ -494,13 +514,11 @@ impl Sim {
             if broken(Canary::R3Twin) && to.0 % 2 == 1 {
                 bytes = forked_frame(bytes, self.plan.n);
             }
-            let at = self.now.plus(self.draw_duration(self.plan.trusted.delay));
+            let at = self.next_arrival(from, to);
             let direction = self.trusted.direction(from, to);
             (direction.in_flight, direction.bytes) =
                 (direction.in_flight + 1, direction.bytes + bytes.len());
             let (frames, held) = (direction.in_flight, direction.bytes);
-            direction.floor = at.max(direction.floor.plus(Micros(1)));
-            let at = direction.floor;
             self.at(at, Event::HostFrame { to, from, generation, bytes });
             // The last frame may exceed the link's capacity.
             let geometry = cluster::geometry(from, self.plan.n, &self.plan.rings);

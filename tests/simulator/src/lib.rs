@@ -17,6 +17,8 @@
 //! | `tampering`, `sync_first` | damage that a CRC misses; power failures of single hosts |
 //! | [`guest`] | correct and Byzantine guests |
 //! | [`service`] | clients and faults for the coordination service |
+//! | [`key_changes`] | changes of the client list, and renewals of connections |
+//! | [`break_ins`] | an attacker who moves from guest to guest, in a world of its own |
 //! | [`history`], [`checkers`] | the events of a run and their verification |
 //! | [`recorded`] | histories of real processes, for the same checkers |
 //! | [`rivals`] | Streamlet and BFT2F under the same faults and checkers |
@@ -26,6 +28,7 @@
 #![forbid(unsafe_code)]
 
 pub mod application;
+pub mod break_ins;
 pub mod checkers;
 mod client;
 pub mod clock;
@@ -36,6 +39,7 @@ mod faults;
 pub mod guest;
 pub mod history;
 mod hosts;
+pub mod key_changes;
 mod network;
 pub mod pace;
 pub mod phases;
@@ -93,6 +97,9 @@ impl Options {
         }
         if self.overrides.coordination {
             command.push_str(" --coordination");
+        }
+        if self.overrides.key_changes {
+            command.push_str(" --key-changes");
         }
         match self.overrides.blackouts {
             Some(Durability::Disk) => command.push_str(" --blackouts disk"),
@@ -219,6 +226,10 @@ fn run_unguarded(seed: u64, options: &Options) -> Report {
         false => Default::default(),
     };
     failures.extend(checkers::check(sim.history().events(), &facts));
+    failures.append(&mut sim.lists.violations);
+    if plan.keys.is_some_and(|keys| keys.is_calm) && sequencer_changes(sim.history()) > 0 {
+        failures.push("client lists: a server left a term over a change of keys (K4, E4)".into());
+    }
     Report {
         seed,
         hash: sim.history().hash(),

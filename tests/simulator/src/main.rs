@@ -18,7 +18,7 @@ use simulator::checkers::service::ServiceCounts;
 use simulator::engine::FaultCounts;
 use simulator::plan::{self, Overrides};
 use simulator::rivals::{self, Rival};
-use simulator::{DEFAULT_STEPS, Options, Report, Section6, run};
+use simulator::{DEFAULT_STEPS, Options, Report, Section6, break_ins, run};
 
 /// Multiples of this seed number run twice.
 const TWICE_EVERY: u64 = 100;
@@ -57,9 +57,16 @@ struct Args {
     /// Run the coordination service: locks, a queue, watches, and faults that aim at leases
     #[arg(long, conflicts_with = "large_rings")]
     coordination: bool,
+    /// Add, revoke and rotate clients, and renew their connections
+    #[arg(long)]
+    key_changes: bool,
+    /// Instead of whole clusters, run an attacker who moves from guest to guest
+    #[arg(long, conflicts_with_all =
+        ["calm", "large_rings", "blackouts", "coordination", "key_changes", "rival", "verbose"])]
+    break_ins: bool,
     /// Run another protocol instead of DifATo
     #[arg(long, ignore_case = true,
-        conflicts_with_all = ["large_rings", "blackouts", "coordination"])]
+        conflicts_with_all = ["large_rings", "blackouts", "coordination", "key_changes"])]
     rival: Option<Rival>,
     /// Print the plan and every event of the seed
     #[arg(long, requires = "seed")]
@@ -74,21 +81,43 @@ enum Durability {
 
 impl Args {
     fn options(&self) -> Options {
-        let Args { calm, large_rings, coordination, .. } = *self;
+        let Args { calm, large_rings, coordination, key_changes, .. } = *self;
         let blackouts = self.blackouts.map(|durability| match durability {
             Durability::Process => plan::Durability::Process,
             Durability::Disk => plan::Durability::Disk,
         });
-        let overrides =
-            Overrides { f: self.f.map(usize::from), calm, large_rings, blackouts, coordination };
+        let overrides = Overrides {
+            f: self.f.map(usize::from),
+            calm,
+            large_rings,
+            blackouts,
+            coordination,
+            key_changes,
+        };
         Options { overrides, steps: self.steps, verbose: self.verbose }
+    }
+
+    fn run(&self, seed: u64, options: &Options) -> Report {
+        match self.rival {
+            Some(rival) => rivals::run(rival, seed, options),
+            None if self.break_ins => break_ins::run(seed, options),
+            None => run(seed, options),
+        }
+    }
+
+    /// The command that reproduces a seed.
+    fn command(&self, seed: u64) -> String {
+        match self.rival {
+            Some(rival) => rival.command(seed, &self.options()),
+            None if self.break_ins => self.options().command(seed) + " --break-ins",
+            None => self.options().command(seed),
+        }
     }
 }
 
 /// Totals over all seeds.
 #[derive(Default)]
 struct Summary {
-    rival: Option<Rival>,
     seeds: u64,
     failed: u64,
     compared: u64,
@@ -103,7 +132,7 @@ struct Summary {
 }
 
 impl Summary {
-    fn add(&mut self, report: Report, compared: bool, options: &Options) {
+    fn add(&mut self, report: Report, compared: bool, args: &Args) {
         self.seeds += 1;
         self.compared += u64::from(compared);
         self.time_us += report.time.0;
@@ -126,7 +155,7 @@ impl Summary {
         self.failed += 1;
         if self.failed <= MAX_FAILURES_PRINTED {
             let (seed, why) = (report.seed, report.failures.join("\n  "));
-            let again = self.rival.map_or(options.command(seed), |r| r.command(seed, options));
+            let again = args.command(seed);
             println!("seed {seed} failed:\n  {why}\n  to reproduce: {again}");
         }
     }
@@ -168,16 +197,12 @@ impl Summary {
 }
 
 /// Runs a seed. Also returns whether it was run twice and compared.
-fn run_one(rival: Option<Rival>, seed: u64, options: &Options) -> (Report, bool) {
-    let run = |seed, options: &Options| match rival {
-        Some(rival) => rivals::run(rival, seed, options),
-        None => run(seed, options),
-    };
-    let mut report = run(seed, options);
+fn run_one(args: &Args, seed: u64, options: &Options) -> (Report, bool) {
+    let mut report = args.run(seed, options);
     let twice = seed.is_multiple_of(TWICE_EVERY);
     if twice {
         // Do not print the events a second time.
-        let again = run(seed, &Options { verbose: false, ..options.clone() });
+        let again = args.run(seed, &Options { verbose: false, ..options.clone() });
         if again.hash != report.hash {
             report.failures.push("determinism: two runs of this seed differ".to_owned());
         }
@@ -213,7 +238,7 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     }
     let options = args.options();
-    let summary = Summary { rival: args.rival, ..Summary::default() };
+    let summary = Summary::default();
     // Threads share an index, because a seed counter could overflow after the largest seed.
     let (next, summary) = (AtomicU64::new(0), Mutex::new(summary));
     let (started, cores) =
@@ -226,9 +251,9 @@ fn main() -> ExitCode {
                     if index >= count {
                         break;
                     }
-                    let (report, compared) = run_one(args.rival, first + index, &options);
+                    let (report, compared) = run_one(&args, first + index, &options);
                     let mut summary = summary.lock().expect("the lock is not poisoned");
-                    summary.add(report, compared, &options);
+                    summary.add(report, compared, &args);
                 }
             });
         }

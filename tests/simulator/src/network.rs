@@ -14,6 +14,7 @@ use protocol::news::News;
 use rand::RngExt;
 use shared_registers::ids::{ClientId, Micros, ServerId};
 
+use crate::client;
 use crate::engine::{Event, Sim};
 use crate::guest::GuestInput;
 
@@ -358,7 +359,8 @@ impl Sim {
         let blocked = self.payload.blocked(here, there) || self.payload.blocked(there, here);
         let guest = self.servers[server.index()].guest.as_ref();
         let serves = guest.is_some_and(|guest| guest.serves());
-        let refuses = guest.is_some_and(|guest| guest.refuses());
+        let refuses =
+            guest.is_some_and(|guest| guest.refuses() || self.refuses_key(server, client));
         let connection = self.payload.connection(client, server);
         connection.dialing = false;
         let (up, first) = (connection.up, connection.generation == 0);
@@ -370,7 +372,7 @@ impl Sim {
             self.payload.connection(client, server).generation += 1;
             self.client_link(client, server, self.crowd.epoch(client), false);
         }
-        if blocked || !serves {
+        if blocked || !serves || refuses {
             return self.dial_later(client, server);
         }
         let connection = self.payload.connection(client, server);
@@ -383,6 +385,21 @@ impl Sim {
         }
         let epoch = self.crowd.epoch(client);
         self.client_link(client, server, epoch, true);
+    }
+
+    /// E4: a client's new connection to this server takes the place of its open one. Messages in
+    /// flight are lost.
+    pub(crate) fn renew_a_connection(&mut self, server: ServerId) {
+        let client = ClientId(self.rng.random_range(0..self.plan.clients.len() as u32));
+        let connection = self.payload.connection(client, server);
+        if connection.up {
+            (connection.generation, connection.floors) = (connection.generation + 1, [self.now; 2]);
+            self.count("payload: renewed connection");
+            let epoch = self.servers[server.index()].guest_epoch;
+            self.after(Micros(1), Event::GuestLost { server, client, epoch });
+            self.after(Micros(1), Event::GuestAccepts { server, client, epoch });
+            self.step_client(client, client::Input::Renewed(server));
+        }
     }
 
     pub(crate) fn dial_later(&mut self, client: ClientId, server: ServerId) {

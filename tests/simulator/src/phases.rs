@@ -94,7 +94,7 @@ impl Sim {
             streams: self.trusted.streams.clone(),
             window: self.plan.timing.window,
             checkpoint_weight: geometry.limits.checkpoint_weight(),
-            clients: self.plan.clients.len(),
+            clients: self.plan.initial_clients() as usize,
             max_payload_bytes: self.plan.rings.max_payload_bytes,
         };
         self.history.push(self.now(), Happened::Streams(Arc::new(streams)));

@@ -8,6 +8,7 @@ use shared_registers::limits::MAX_ORDERS_PER_BATCH;
 
 use crate::guest::script::Script;
 use crate::guest::strategies::{self, Strategy};
+use crate::key_changes::KeyPlan;
 use crate::service::{self, ServicePlan};
 
 /// The maximum virtual duration of the fault phase.
@@ -29,6 +30,8 @@ pub struct Overrides {
     pub blackouts: Option<Durability>,
     /// The cluster runs the coordination service.
     pub coordination: bool,
+    /// Clients are added, revoked and rotated, and renew their connections.
+    pub key_changes: bool,
 }
 
 /// The guarantee that hosts give for exposed records.
@@ -69,6 +72,8 @@ pub struct Plan {
     pub duration: Micros,
     /// Set if the cluster runs the coordination service.
     pub service: Option<ServicePlan>,
+    /// Set if keys change.
+    pub keys: Option<KeyPlan>,
 }
 
 /// Faults of the hosts' files (R6) and the guests' snapshots (section 6).
@@ -262,6 +267,12 @@ impl Plan {
     pub fn draw(rng: &mut ChaCha8Rng, overrides: &Overrides) -> Plan {
         let mut disks = rng.clone();
         disks.set_stream(5);
+        let mut keys = rng.clone();
+        keys.set_stream(6);
+        // Where nothing else goes wrong, a change of keys must cause no sequencer change.
+        let calm = overrides.calm
+            || overrides.key_changes && !overrides.coordination && keys.random_bool(0.25);
+        let overrides = &Overrides { calm, ..overrides.clone() };
         let mut plan = Plan::draw_cluster(rng, overrides);
         if overrides.coordination {
             service::plan::add_service(&mut plan, rng, overrides);
@@ -269,7 +280,15 @@ impl Plan {
         if !overrides.calm && !overrides.large_rings {
             plan.draw_disks_and_ticks(&mut disks);
         }
+        if overrides.key_changes {
+            KeyPlan::add_to(&mut plan, calm, &mut keys);
+        }
         plan
+    }
+
+    /// The number of clients with which the cluster is created.
+    pub fn initial_clients(&self) -> u32 {
+        (self.clients.len() - self.keys.map_or(0, |keys| keys.added)) as u32
     }
 
     fn draw_disks_and_ticks(&mut self, rng: &mut ChaCha8Rng) {
@@ -314,6 +333,7 @@ impl Plan {
             hosts: HostPlan::default(),
             duration: ms(rng, 1_000, MAX_FAULTS.0 / 1000),
             service: None,
+            keys: None,
         };
         if plan.rings != RingPlan::LARGE {
             plan.timing.note_every = Micros::from_ms(100);

@@ -1,9 +1,11 @@
 //! The state of each simulated server: files, clocks and processes. This module also starts and
 //! stops guests, passes events to them, and routes their output to the network and the history.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use host_agent::Host;
+use protocol::roster::slots::Standing;
 use protocol::{guest, replica};
 use rand::{Rng, RngExt};
 use rand_chacha::ChaCha8Rng;
@@ -110,6 +112,7 @@ impl Server {
         let config = GuestConfig {
             me,
             n: plan.n,
+            clients: plan.clients.len(),
             cluster: CLUSTER,
             geometry,
             core: core_config(me, plan),
@@ -180,7 +183,7 @@ pub(crate) fn memory(bytes: u64, plan: &Plan) -> Memory {
 fn core_config(me: ServerId, plan: &Plan) -> guest::Config {
     guest::Config {
         replica: replica_config(me, plan),
-        verifier: cluster::verifier(plan.clients.len() as u32),
+        verifier: cluster::verifier(plan.initial_clients()),
         exchange: plan.timing.exchange,
         silence: SILENCE,
         records_at_once: RECORDS_AT_ONCE,
@@ -193,7 +196,7 @@ fn replica_config(me: ServerId, plan: &Plan) -> replica::Config {
     replica::Config {
         me,
         n: plan.n,
-        clients: plan.clients.len() as u32,
+        clients: plan.initial_clients(),
         cluster: CLUSTER,
         max_payload_bytes: limits.max_payload_bytes,
         window: plan.timing.window,
@@ -301,8 +304,28 @@ impl Sim {
             self.stop_guest(server);
             return self.start_guest(server);
         }
+        let standings = entry.guest.is_some().then(|| self.refresh_standings(server)).flatten();
+        if let GuestInput::FromClient(client, _) = input {
+            if self.refuses_key(server, client) {
+                return self.step_guest_with(server, standings, GuestInput::Timer);
+            }
+            self.check_heard(server, client);
+        }
+        self.step_guest_with(server, standings, input);
+    }
+
+    fn step_guest_with(
+        &mut self,
+        server: ServerId,
+        standings: Option<Arc<[Standing]>>,
+        input: GuestInput,
+    ) {
+        let entry = &mut self.servers[server.index()];
         let Some(guest) = &mut entry.guest else { return };
         let (mut out, before) = (Vec::new(), guest.progress());
+        if let Some(standings) = standings {
+            guest.set_clients(entry.guest_clock.show(self.now), standings);
+        }
         guest.step(entry.guest_clock.show(self.now), input, &mut out);
         entry.inherited.take_if(|end| entry.read.load(read::CONSUMED, Ordering::Relaxed) == *end);
         let wrote = |end: &mut u64| entry.write.load(write::HEAD, Ordering::Relaxed) != *end;

@@ -21,7 +21,7 @@ use std::time::Instant;
 
 use simulator::canary::{self, Canary};
 use simulator::plan::{Durability, Overrides};
-use simulator::{Options, run};
+use simulator::{Options, break_ins, run};
 
 /// Seeds that a canary may survive.
 const SEEDS: u64 = 2500;
@@ -85,12 +85,14 @@ fn options(canary: Canary) -> Options {
             | Canary::OldLeaseReply
             | Canary::CollectWithoutCover
     );
-    let overrides = Overrides { blackouts, coordination, ..Overrides::default() };
+    let key_changes = rule(canary).starts_with('K');
+    let overrides = Overrides { blackouts, coordination, key_changes, ..Overrides::default() };
     Options { overrides, ..Options::default() }
 }
 
 fn find_failing_seed(canary: Canary, first: Option<u64>) -> Outcome {
     let options = options(canary);
+    let run = if rule(canary).starts_with('E') { break_ins::run } else { run };
     for seed in first.into_iter().chain(1..=SEEDS) {
         let report = canary::with(canary, || run(seed, &options));
         // A seed that also fails with no rule broken proves nothing.

@@ -89,6 +89,11 @@ pub fn forward_key(a: ServerId, b: ServerId) -> Secret {
     shared(3, a.min(b).0.into(), a.max(b).0)
 }
 
+/// The link key that two hosts share.
+pub fn link_key(a: ServerId, b: ServerId) -> Secret {
+    shared(4, a.min(b).0.into(), a.max(b).0)
+}
+
 /// What each other server shares with `me`.
 fn with_peers(me: ServerId, n: usize, key: impl Fn(ServerId) -> Secret) -> Vec<PeerKey> {
     let peers = ServerId::all(n).filter(|peer| *peer != me);
@@ -101,7 +106,7 @@ fn publics(clients: u32) -> Vec<PublicKey> {
 
 /// The contents of a host's key file.
 pub fn host_file(me: ServerId, n: usize, clients: u32) -> HostKeys {
-    let link = |peer: ServerId| shared(4, me.min(peer).0.into(), me.max(peer).0);
+    let link = |peer| link_key(me, peer);
     let orders = (0..clients).map(|client| shared(0, client, me.0)).collect();
     HostKeys { orders, publics: publics(clients), links: with_peers(me, n, link) }
 }

@@ -20,7 +20,7 @@ pub(super) fn config(facts: &Facts, all: &Streams) -> replica::Config {
     replica::Config {
         me: ServerId(0),
         n: facts.n,
-        clients: facts.lying.len() as u32,
+        clients: all.clients as u32,
         cluster: facts.cluster,
         max_payload_bytes: all.max_payload_bytes,
         window: all.window,
@@ -107,14 +107,7 @@ mod tests {
     #[test]
     fn a_stable_checkpoint_that_no_full_reader_comes_to_is_rejected() {
         let events = run();
-        let clients = |events: &Events| {
-            let streams = events.iter().rev().find_map(|(_, event)| match event {
-                Event::Streams(all) => Some(all.clients),
-                _ => None,
-            });
-            Facts { lying: vec![false; streams.unwrap_or(0)], ..facts() }
-        };
-        let facts = clients(&events);
+        let facts = facts();
         assert!(events.len() > 5, "{}", events.len());
         assert_eq!(check(&events, &facts), Ok(()));
         let spoils: [fn(&mut Checkpoint); 2] =
@@ -135,7 +128,13 @@ mod tests {
         let mut events = run();
         let facts = facts();
         // A cluster with other keys of clients has another client table.
-        assert!(check(&events, &Facts { lying: vec![false; 40], ..facts }).is_err());
+        let mut other = events.clone();
+        for (_, event) in &mut other {
+            if let Event::Streams(all) = event {
+                *all = Streams { clients: 40, ..Streams::clone(all) }.into();
+            }
+        }
+        assert!(check(&other, &facts).is_err());
         events.retain(|(_, event)| matches!(event, Event::Streams(_)));
         assert_eq!(events.len(), 1);
     }

@@ -5,11 +5,14 @@
 //! checks the registers once more. In a compromised guest, what goes into the core and what comes
 //! out passes through a [`Byzantine`] attacker.
 
+use std::sync::Arc;
+
 use protocol::guest::port::{self, Port};
 use protocol::guest::registers::GuestRegisters;
 use protocol::guest::{self as core, Action, Event, Receipt};
 use protocol::messages::{ToClient, ToGuest, ToServer};
 use protocol::replica::Replica;
+use protocol::roster::slots::Standing;
 use shared_registers::ids::{Batch, ClientId, Micros, OrderNumber, Seq, ServerId, Term};
 use testing::memory::{FaultyWords, Memory};
 
@@ -96,6 +99,12 @@ impl Guest {
         }
         // R4: a guest can read every exposed record, so it always becomes idle.
         panic!("the guest of server {} never becomes idle", self.io.me);
+    }
+
+    /// K3: takes what the host says about the clients. A step must follow.
+    pub(crate) fn set_clients(&mut self, now: Micros, standings: Arc<[Standing]>) {
+        self.io.now = now;
+        self.tell_all(&Event::Clients(standings));
     }
 
     /// When the next [`GuestInput::Timer`] is due.

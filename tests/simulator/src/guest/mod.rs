@@ -57,6 +57,8 @@ pub struct GuestConfig {
     pub me: ServerId,
     /// The number of servers.
     pub n: usize,
+    /// The number of clients, including those that are added later.
+    pub clients: usize,
     /// The cluster.
     pub cluster: ClusterId,
     /// The shape of its two files.

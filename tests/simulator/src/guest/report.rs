@@ -126,7 +126,7 @@ impl Reporter {
         let reader = core.replica().map(|replica| self.reader_queues(replica));
         let messages = core.credits().map(|(messages, _)| messages as usize).max().unwrap_or(0);
         let bytes = core.credits().map(|(_, bytes)| bytes.max(0) as usize).max().unwrap_or(0);
-        let clients = self.config.core.replica.clients as usize;
+        let clients = self.config.clients;
         let subscribers = [
             ("subscribers of a guest", core.credits().count(), clients),
             ("messages of a subscriber's credit", messages, MAX_CREDIT_MESSAGES as usize),

@@ -74,6 +74,7 @@ impl TestCluster {
                 coordination: false,
                 me: id(i),
                 n: shape.n,
+                clients: shape.clients as usize,
                 cluster: CLUSTER,
                 geometry: shape.geometry(i),
                 core,

@@ -2,7 +2,7 @@
 
 use simulator::checkers::service::ServiceCounts;
 use simulator::plan::{Durability, Overrides};
-use simulator::{Options, Report, Section6, run};
+use simulator::{Options, Report, Section6, break_ins, run};
 
 /// Runs a seed. On a violation, panics with the command that reproduces it.
 fn checked(seed: u64, options: &Options) -> Report {
@@ -42,6 +42,27 @@ fn without_faults_nobody_is_suspected() {
     for seed in 1..=5 {
         let report = checked(seed, &options);
         assert!(report.faults.is_empty() && report.sequencer_changes == 0, "seed {seed}");
+    }
+}
+
+#[test]
+fn clusters_pass_while_keys_change() {
+    let overrides = Overrides { f: Some(1), key_changes: true, ..Overrides::default() };
+    let options = Options { overrides, ..Options::default() };
+    let reports = Vec::from_iter((1..=10).map(|seed| checked(seed, &options)));
+    for change in
+        ["client added", "client revoked", "client rotated", "payload: renewed connection"]
+    {
+        assert!(reports.iter().any(|report| report.faults.contains_key(change)), "{change}");
+    }
+}
+
+#[test]
+fn an_attacker_who_moves_from_guest_to_guest_deceives_nobody() {
+    for seed in 1..=5 {
+        let report = break_ins::run(seed, &Options::default());
+        assert!(report.failures.is_empty(), "seed {seed}: {:?}", report.failures);
+        assert!(report.faults["guest broken into"] > 2 && report.delivered > 0, "seed {seed}");
     }
 }
 
