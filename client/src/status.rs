@@ -31,7 +31,8 @@ pub enum StatusError {
     Unreachable(String),
     /// It does not hold the operator's key.
     #[error(
-        "its MAC does not verify (keys/operator.key is not its current key, or does not match the `guest_keys` of cluster.toml)"
+        "its MAC does not verify (keys/operator.key does not match the server's key file, or \
+         `guest_keys` in cluster.toml is out of date)"
     )]
     WrongKey,
     /// The connection ended before an answer.

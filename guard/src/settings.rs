@@ -73,3 +73,20 @@ pub(crate) fn only_server(paths: &Paths, cluster: &Cluster) -> Result<ServerId, 
     }
     .map_err(ConfigError)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_guest_is_replaced_every_12_hours_unless_the_file_or_a_flag_says_otherwise() {
+        let folder = tempfile::tempdir().unwrap();
+        let paths = Paths::new(folder.path());
+        let period = |rejuvenate| Settings { rejuvenate, ..Settings::default() }.or_file(&paths);
+        assert_eq!(period(None).unwrap().rejuvenate, Some(Duration::from_secs(12 * 3600)));
+        fs::write(paths.server_toml(), "wall = 'sandbox'\nrejuvenate = ' Off'").unwrap();
+        assert_eq!(period(None).unwrap().rejuvenate, Some(units::NEVER));
+        let hour = Some(Duration::from_secs(3600));
+        assert_eq!(period(hour).unwrap().rejuvenate, hour);
+    }
+}

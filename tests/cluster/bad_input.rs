@@ -131,7 +131,15 @@ fn key_files_that_are_missing_open_to_others_or_damaged_are_named() {
 
 #[test]
 fn keys_of_another_cluster_are_said_to_be_so() {
-    let cluster = Builder::new(DIFATO).start();
+    assert_keys_of_another_cluster_are_named(Builder::new(DIFATO), "MAC");
+    assert_keys_of_another_cluster_are_named(
+        Builder::new(DIFATO).fixed_keys(),
+        "refused the request",
+    );
+}
+
+fn assert_keys_of_another_cluster_are_named(builder: Builder, with_wrong_request_keys: &str) {
+    let cluster = builder.start();
     let other = Builder::new(DIFATO).init();
     let file = cluster.folder.paths().client_keys(ClientId(1));
     let own = fs::read_to_string(&file).unwrap();
@@ -141,8 +149,8 @@ fn keys_of_another_cluster_are_said_to_be_so() {
     let said = cluster.folder.command("send", &["--client", "1", "hello"]);
     verdict.expect(&said, &["MAC", "verify", "client-1.key"]);
 
-    // Only the request keys are wrong. Guests authenticate the client, but hosts refuse its
-    // requests.
+    // Only the request keys are wrong. With fixed keys, guests authenticate the client, but hosts
+    // refuse its requests.
     let tables: [toml::Table; 2] = [&theirs, &own].map(|text| text.parse().unwrap());
     let mut mixed = toml::Table::new();
     mixed.insert("signing".into(), tables[1]["signing"].clone());
@@ -150,7 +158,7 @@ fn keys_of_another_cluster_are_said_to_be_so() {
     mixed.insert("replies".into(), tables[1]["replies"].clone());
     fs::write(&file, mixed.to_string()).unwrap();
     let said = cluster.folder.command("send", &["--client", "1", "hello"]);
-    verdict.expect(&said, &["refused the request", "MAC does not verify", "client-1.key"]);
+    verdict.expect(&said, &[with_wrong_request_keys, "verify", "client-1.key"]);
 
     fs::write(&file, own).unwrap();
     assert_eq!(cluster.folder.command("send", &["--client", "1", "hello"]).done(), "1\n");
@@ -219,7 +227,7 @@ fn a_port_in_use_is_named() {
 /// Key files from a release in which clients had no signing keys.
 #[test]
 fn a_key_file_of_an_earlier_version_says_what_to_do() {
-    let folder = Builder::new(DIFATO).init();
+    let folder = Builder::new(DIFATO).fixed_keys().init();
     let paths = folder.paths();
     let cases: [(PathBuf, &dyn Fn() -> CommandOutput); 3] = [
         (paths.client_keys(ClientId(1)), &|| folder.command("send", &["--client", "1", "hello"])),

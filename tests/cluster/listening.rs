@@ -93,14 +93,16 @@ fn a_listener_starts_while_messages_come_at_full_rate() {
 #[test]
 fn a_listener_says_when_servers_answer_and_order_nothing() {
     let mut cluster = Builder::new(DIFATO).start();
-    let listener = listen(&cluster, &["--count", "1"]);
+    let listener = listen(&cluster, &["--from", "1", "--count", "2"]);
+    send(&cluster, 1..=1);
+    until("it is connected", || !listener.stdout().is_empty());
     cluster.ids().for_each(|id| cluster.kill(Role::Host, id));
     until("it says so", || listener.stderr().contains("this cluster cannot order requests: "));
     assert!(listener.stderr().contains("the host agent of server 0 is not running"));
     cluster.ids().for_each(|id| cluster.start(Role::Host, id));
     until("it says so", || listener.stderr().contains("this cluster orders requests again"));
-    send(&cluster, 1..=1);
-    assert_eq!(listener.wait().done(), "1 0 1\n");
+    send(&cluster, 2..=2);
+    assert_eq!(listener.wait().done(), "1 0 1\n2 0 2\n");
 }
 
 #[test]

@@ -65,7 +65,7 @@ impl Relay {
     }
 }
 
-fn forward(mut from: TcpStream, mut to: TcpStream) {
+pub(crate) fn forward(mut from: TcpStream, mut to: TcpStream) {
     let mut bytes = vec![0; 1 << 16];
     from.set_read_timeout(Some(Duration::from_millis(20))).unwrap();
     loop {

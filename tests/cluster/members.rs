@@ -19,7 +19,7 @@ fn command(dir: &Path, line: &str) -> CommandLine {
     difato(line.split(' ')).args(["--dir", path(dir)])
 }
 
-fn run(dir: &Path, line: &str) -> CommandOutput {
+pub(crate) fn run(dir: &Path, line: &str) -> CommandOutput {
     command(dir, line).run()
 }
 
@@ -40,7 +40,7 @@ fn apply(dir: &Path, list: &[u8]) -> CommandOutput {
 }
 
 #[track_caller]
-fn fails(said: CommandOutput, cause: &str) {
+pub(crate) fn fails(said: CommandOutput, cause: &str) {
     assert!(said.code != Some(0) && said.stderr.contains(cause), "expected {cause:?}: {said}");
 }
 
@@ -53,7 +53,7 @@ pub(crate) fn assert_refused(config: &ClientConfig) {
 }
 
 /// A folder for another machine, with `cluster.toml` and these files.
-fn machine(folder: &Folder, name: &str, files: &[&str]) -> PathBuf {
+pub(crate) fn machine(folder: &Folder, name: &str, files: &[&str]) -> PathBuf {
     let dir = folder.beside().join(name);
     for file in files.iter().chain(&["cluster.toml"]) {
         fs::create_dir_all(dir.join(file).parent().unwrap()).unwrap();

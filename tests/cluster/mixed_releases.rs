@@ -8,6 +8,7 @@ use std::process::Command;
 use testing::processes::clients::{Caller, one_order};
 use testing::processes::{Builder, Cluster, Role, until};
 
+use crate::members::{fails, machine, run};
 use crate::recovery::log;
 use crate::ticks::{assert_the_entry_is_gone, let_a_lease_run_out, patient};
 use crate::{DIFATO, example};
@@ -68,4 +69,43 @@ fn servers_that_go_back_one_at_a_time_and_return_together_lose_nothing() {
     assert_eq!(caller.invoke("all have returned").order.0, 81);
     assert_eq!(one_order(&cluster.folder, 81)[..80], before);
     assert!(cluster.ids().all(|id| log(&cluster, id).matches("has recovered").count() == 1));
+}
+
+#[test]
+#[ignore = "needs the programs of 937869b: see .ci/released"]
+fn old_programs_work_until_the_last_step_of_a_change_over_to_expiring_keys() {
+    let old = [("guest-replica", 1), ("host-agent", 1), ("host-agent", 2)];
+    let mut cluster = start(Builder::new(DIFATO).fixed_keys(), &old);
+    let (dir, program) = (cluster.folder.dir.clone(), example("released-client-program"));
+    let run_old_program = || Command::new(&program).arg(&dir).arg("2").output().unwrap();
+    let admin = machine(&cluster.folder, "admin", &["keys/client-0.key", "keys/operator.key"]);
+    let mut upgrade = |role, name, id| {
+        assert!(run_old_program().status.success());
+        cluster.stop(role, id);
+        fs::remove_file(marker(&dir, name, id)).unwrap();
+        cluster.restart(role, id);
+        cluster.await_status(id, "takes part", |it| it.host_up && it.catching_up.is_none());
+    };
+    fails(run(&admin, "keys prepare"), "guest 1 runs a release without expiring keys");
+    upgrade(Role::Host, "host-agent", 1);
+    upgrade(Role::Guest, "guest-replica", 1);
+    fails(run(&admin, "keys prepare"), "upgrade and restart its host agent");
+    upgrade(Role::Host, "host-agent", 2);
+    run(&admin, "keys prepare").done();
+    assert!(run_old_program().status.success());
+    assert!(run(&admin, "status").done().contains("still used by client 2"));
+
+    let before = fs::read(cluster.folder.paths().cluster_toml()).unwrap();
+    run(&dir, "keys expire --force").done();
+    Caller::new(&cluster.folder, 2).invoke("rebuilt");
+    let refused = |why: &str| {
+        let said = run_old_program();
+        assert!(
+            !said.status.success() && String::from_utf8_lossy(&said.stderr).contains(why),
+            "{said:?}"
+        );
+    };
+    refused("guest_keys");
+    fs::write(cluster.folder.paths().cluster_toml(), before).unwrap();
+    refused("WrongKey");
 }

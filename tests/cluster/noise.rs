@@ -153,8 +153,8 @@ fn a_possible_head_over_noise_is_counted_and_a_restarted_guest_goes_on() {
             cluster.assert_all_run();
             let said = cluster.query_status().swap_remove(usize::from(victim));
             said.is_ok_and(|status| {
-                let votes = counter(&status, "host_records_accept") > accepts;
-                status.delivered.0 >= numbers[19] && votes
+                status.delivered.0 >= numbers[19]
+                    && counter(&status, "host_records_accept") > accepts
             })
         });
     }

@@ -133,6 +133,7 @@ fn guests_of_an_idle_cluster_are_replaced_on_the_schedule_of_server_toml() {
     let mut servers = start_all(&folder, &[]);
     servers.iter_mut().for_each(|it| await_line(it, "is replaced by a clean one: it is its turn"));
     assert_eq!(Caller::new(&folder, 0).invoke("the first").order.0, 1);
+    assert_eq!(servers[0].stderr().matches("`rejuvenate` should be at least 9m").count(), 1);
 }
 
 #[test]

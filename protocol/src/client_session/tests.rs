@@ -4,6 +4,7 @@ use shared_registers::order;
 use super::entry::MAX_DOUBLINGS;
 use super::*;
 
+mod expiry;
 mod lost;
 mod once;
 mod outcomes;

@@ -643,3 +643,15 @@ fn a_cleaned_servers_old_lies_do_not_stall_for_ever() {
     }
     assert_eq!(story.listener.next(), OrderNumber(11));
 }
+
+#[test]
+fn e5_a_delivery_does_not_outlive_its_connection() {
+    let mut story = story(1);
+    let is_delivery = |output: &Output| matches!(output, Output::Deliver(_)).then_some(());
+    story.say(0, truth(1, true));
+    story.step(Input::Disconnected(ServerId(0)));
+    story.say(1, truth(1, true));
+    assert_eq!(story.take(is_delivery).len(), 0);
+    story.say(2, truth(1, true));
+    assert_eq!(story.take(is_delivery).len(), 1);
+}

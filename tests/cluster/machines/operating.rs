@@ -49,6 +49,30 @@ fn the_printed_commands_start_a_cluster_whose_clients_change_over_ssh() {
 }
 
 #[test]
+fn a_cluster_with_fixed_keys_changes_over_by_ssh() {
+    let (_permit, site) = (Permit::wait(), Site::new());
+    site.run("difato cluster init c --machines $M0,$M1,$M2 --clients 4 --fixed-keys").done();
+    site.install("c").done();
+    let _servers = site.start_all("c");
+    site.run("difato client export --dir c --id 1 | ssh app difato client install -").done();
+    site.run("ssh app difato put greeting hello; difato keys prepare --dir c").done();
+    let expire = "difato keys expire --dir c --ssh";
+    assert_refused(&site.run(expire), 2, "client 1 last connected with fixed keys");
+    site.run("ssh app difato keys prepare; ssh app difato get greeting").done();
+    until("no server names it", || !site.run("difato status --dir c").stdout.contains("client 1"));
+
+    let partly = site.run(&format!("touch $M0.down; {expire}"));
+    assert!(partly.code == Some(1) && partly.stderr.contains("no route"), "{partly}");
+    let said = site.run("difato status --dir c").done();
+    assert!(said.contains("fixed keys are accepted by server 0"), "{said}");
+    site.run("ssh app difato put greeting again").done();
+    site.run(&format!("rm $M0.down; {expire}")).done();
+    assert!(!site.run("difato status --dir c").done().contains("fixed keys are"));
+    site.run("! grep -l replies $M0/keys/guest-0.key $M2/keys/guest-2.key c/keys/guest-*").done();
+    assert_eq!(site.run("ssh app difato get greeting").done(), "again\n");
+}
+
+#[test]
 fn failed_exports_a_backup_over_ssh_and_its_restore_lose_nothing() {
     let (_permit, site) = (Permit::wait(), Site::new());
     site.init();

@@ -55,6 +55,19 @@ fn a_session_whose_answered_orders_are_lost_ends_and_another_begins() {
 }
 
 #[test]
+fn e4_after_a_long_outage_a_loss_is_still_found_between_two_renewals() {
+    let mut story = under_way();
+    (0..100).for_each(|_| until_asked(&mut story));
+    let back = story.now;
+    while story.failed().is_empty() {
+        (0..2).for_each(|server| story.say(server, last(0, 0)));
+        let due = story.session.next_deadline().unwrap();
+        story.wait(due.since(story.now));
+        assert!(story.now.since(back) < crate::limits::RENEW_AFTER);
+    }
+}
+
+#[test]
 fn a_session_goes_on_while_no_f_plus_one_stay_behind_what_was_answered() {
     let mut story = under_way();
     for round in 0..10 {

@@ -50,6 +50,8 @@ fn main() -> io::Result<()> {
     write("replica", laps())?;
     // Polls, then answers from the old snapshot, from the new one, and with altered bytes.
     write("fetch", vec![vec![0; 64], [[0, 0, 0, 0, 1, 0], [0, 0, 0, 0, 2, 9]].concat().repeat(9)])?;
+    // Undisturbed, with each kind of key, byte by byte and in large pieces.
+    write("handshake", [0, 1, 252, 253].map(|first| [&[first][..], &[0; 200]].concat()).into())?;
     write("coordination", coordination_steps())?;
     write("cluster_toml", vec![print(&cluster())])?;
     write("key_file", key_files())

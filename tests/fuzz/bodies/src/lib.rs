@@ -12,6 +12,7 @@
 //! |---|---|
 //! | `decoders` | payload network messages, records, `cluster.toml`, key files |
 //! | `channel` | the authenticated channel, during and after the handshake |
+//! | `handshake` | the start of a connection to a guest, with a ticket or a fixed key |
 //! | `files` | both register files, with arbitrary words |
 //! | `host` | a host, against its guest, peer frames and restarts |
 //! | `guests` | two correct guests on real hosts, against a third, clients and the network |
@@ -31,6 +32,7 @@ mod decoders;
 mod drafts;
 mod files;
 mod guests;
+mod handshake;
 mod host;
 mod listener;
 mod session;
@@ -49,6 +51,7 @@ pub const TARGETS: &[Target] = &[
     ("cluster_toml", decoders::cluster_toml),
     ("key_file", decoders::key_file),
     ("channel", channel::run),
+    ("handshake", handshake::run),
     ("read_file", files::read_file),
     ("write_file", files::write_file),
     ("peer_frame", host::peer_frame),

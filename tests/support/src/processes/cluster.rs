@@ -143,6 +143,11 @@ pub fn counter(status: &Status, name: &str) -> u64 {
     found.unwrap_or_else(|| panic!("no counter {name}")).1
 }
 
+/// A guest without its host cannot authenticate, and says nothing else.
+fn is_verified(status: &Status) -> bool {
+    status.counters.iter().all(|(name, _)| name != "unverified")
+}
+
 /// The processes of a cluster. All are killed on drop.
 pub struct Cluster {
     /// Its folder.
@@ -314,7 +319,10 @@ impl Cluster {
 
     /// Queries the status of one server.
     pub fn status(&self, id: u16) -> Status {
-        self.query(id).unwrap_or_else(|e| panic!("server {id}: {e}"))
+        match self.query(id).unwrap_or_else(|e| panic!("server {id}: {e}")) {
+            status if is_verified(&status) => status,
+            _ => self.await_status(id, "has its host again", |_| true),
+        }
     }
 
     fn query(&self, id: u16) -> Result<Status, StatusError> {
@@ -326,9 +334,6 @@ impl Cluster {
     pub fn await_status(&self, id: u16, what: &str, wanted: impl Fn(&Status) -> bool) -> Status {
         let what = format!("server {id} {what}");
         poll(&what, 2 * PATIENCE, POLL_INTERVAL, || {
-            // A guest without its host cannot authenticate, and says nothing else.
-            let is_verified =
-                |it: &Status| it.counters.iter().all(|(name, _)| name != "unverified");
             self.query(id).ok().filter(is_verified).filter(&wanted)
         })
     }

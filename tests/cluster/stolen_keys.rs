@@ -1,0 +1,227 @@
+//! Tests an attacker who owns the clients' network, breaks into guest 0, and later into guest 1. It
+//! copies all that they can read, and plays both with the same lie (E1 to E6).
+
+use std::collections::BTreeSet;
+use std::net::{TcpListener, TcpStream};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use client::{Client, ClientConfig, ClientError};
+use protocol::limits::TICKET_LIFETIME;
+use protocol::messages::{self, Body, Reply, ToClient, ToServer};
+use protocol::tickets::{Endpoint, Opening, Progress, Question, Questions};
+use shared_registers::channel::Event;
+use shared_registers::cluster::{GuestKeys, load_keys};
+use shared_registers::crypto::{Digest, Secret};
+use shared_registers::ids::{ClientId, Micros, OrderNumber, ServerId, Term};
+use shared_registers::link::{Link, Party};
+use shared_registers::ticket::SLOTS;
+use testing::processes::clients::runtime;
+use testing::processes::fake_guest::FakeGuest;
+use testing::processes::{Builder, Cluster, PATIENCE, Role, until};
+
+use crate::DIFATO;
+use crate::lost_machines::forward;
+
+const LIE: &[u8] = b"a lie";
+/// Connected during both break-ins.
+const EARLY: ClientId = ClientId(0);
+/// Connects after both guests were replaced.
+const LATE: ClientId = ClientId(1);
+
+/// The attacker in the place of one server.
+struct Impostor {
+    endpoint: Endpoint,
+    listener: TcpListener,
+    /// While it is in the guest.
+    seat: Option<FakeGuest>,
+    /// What it has copied: the secrets in the key file, if there are any, and the tickets.
+    fixed: Option<GuestKeys>,
+    tickets: Vec<Secret>,
+    openings: Vec<(Opening<TcpStream>, Option<Party>)>,
+    links: Vec<Link<TcpStream>>,
+    /// Whom it has told the lie, and who has hung up on a copied key.
+    lied_to: BTreeSet<Party>,
+    refused_by: BTreeSet<Party>,
+}
+
+impl Impostor {
+    fn new(cluster: &Cluster, id: u16) -> Impostor {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        listener.set_nonblocking(true).unwrap();
+        let (me, cluster) = (Party::Guest(ServerId(id)), cluster.description.id());
+        Impostor {
+            endpoint: Endpoint { me, cluster, max_frame: 1 << 16 },
+            listener,
+            seat: None,
+            fixed: None,
+            tickets: Vec::new(),
+            openings: Vec::new(),
+            links: Vec::new(),
+            lied_to: BTreeSet::new(),
+            refused_by: BTreeSet::new(),
+        }
+    }
+
+    /// Copies the tickets in the read file, and loses the guest.
+    fn leave(&mut self, cluster: &mut Cluster, id: u16) {
+        let geometry = cluster.description.geometry(ServerId(id));
+        let file = std::fs::read(cluster.folder.paths().read_file(ServerId(id))).unwrap();
+        let slots =
+            (0..SLOTS).map(|it| *file[8 * geometry.answer_word(it)..].first_chunk().unwrap());
+        self.tickets = slots.filter(|ticket| *ticket != [0; 32]).map(Secret::new).collect();
+        self.seat = None;
+        cluster.restart(Role::Guest, id);
+    }
+
+    fn best_key(&mut self, party: Party, question: Option<Question>) -> Secret {
+        match (&mut self.seat, question, &self.fixed, party) {
+            (Some(seat), Some(question), ..) => {
+                let (mut slots, mut ticket) = (Questions::default(), None);
+                until("the host gives a ticket", || {
+                    ticket = slots.exchange(vec![((), question)], &mut seat.registers).pop();
+                    seat.ring();
+                    ticket.is_some()
+                });
+                ticket.unwrap().1
+            }
+            (_, _, Some(keys), Party::Client(client)) => keys.replies[client.index()].clone(),
+            _ => {
+                let first = self.tickets.pop().unwrap();
+                self.tickets.insert(0, first.clone());
+                first
+            }
+        }
+    }
+
+    fn play(&mut self) {
+        let has_keys = self.seat.is_some() || self.fixed.is_some() || !self.tickets.is_empty();
+        while has_keys && let Ok((socket, _)) = self.listener.accept() {
+            socket.set_nonblocking(true).unwrap();
+            self.openings
+                .push((Opening::accept(socket, self.endpoint, ([7; 16], Micros(0))), None));
+        }
+        for (mut opening, mut peer) in std::mem::take(&mut self.openings) {
+            let mut progress = opening.advance();
+            if let Ok(Progress::NeedsKey(party, _)) = progress {
+                peer = Some(party);
+                progress = opening.use_key(&self.best_key(party, opening.question()).mac_key());
+            }
+            match progress {
+                Ok(Progress::Open(opened)) => self.links.push(opening.into_link(opened.channel)),
+                Ok(_) => self.openings.push((opening, peer)),
+                Err(_) => self.refused_by.extend(peer),
+            }
+        }
+        self.links.retain_mut(|link| lie(link, &mut self.lied_to));
+    }
+
+    /// Lets new connections through to the real guest.
+    fn give_way(&mut self, cluster: &Cluster, id: u16) {
+        (self.openings, self.links) = Default::default();
+        while let Ok((client, _)) = self.listener.accept() {
+            let guest = TcpStream::connect(cluster.payload(id)).unwrap();
+            let (from, to) = (client.try_clone().unwrap(), guest.try_clone().unwrap());
+            thread::spawn(move || forward(from, to));
+            thread::spawn(move || forward(guest, client));
+        }
+    }
+}
+
+/// Answers each request with the lie. Returns whether the connection is still open.
+fn lie(link: &mut Link<TcpStream>, lied_to: &mut BTreeSet<Party>) -> bool {
+    let mut requests = Vec::new();
+    let read = link.read(&mut [0; 4096], &|_| None, |event| {
+        if let Event::Frame(frame) = event
+            && let Ok(ToServer::Order(request)) = messages::decode(frame)
+        {
+            requests.push(request.id);
+        }
+    });
+    for id in requests {
+        let (digest, body) = (Digest::of(&[LIE]), Body::Here(LIE.to_vec().into()));
+        let (session, count, order, term) = (id.session, id.count, OrderNumber(1), Term(0));
+        let reply = ToClient::Reply(Reply { session, count, order, digest, term, body });
+        link.send(|out| messages::encode_into(&reply, out));
+        lied_to.insert(Party::Client(id.client));
+    }
+    read.is_ok() && link.flush().is_ok()
+}
+
+struct Attack {
+    cluster: Cluster,
+    impostors: Vec<Impostor>,
+}
+
+impl Attack {
+    fn break_into(&mut self, id: u16) {
+        self.cluster.kill(Role::Guest, id);
+        let impostor = &mut self.impostors[usize::from(id)];
+        impostor.fixed = load_keys(&self.cluster.folder.paths().guest_keys(ServerId(id))).ok();
+        impostor.seat = Some(FakeGuest::take(&self.cluster.folder, id));
+        self.play_until("it has lied", |all| {
+            all[usize::from(id)].lied_to.contains(&Party::Client(EARLY))
+        });
+        self.impostors[usize::from(id)].leave(&mut self.cluster, id);
+    }
+
+    fn play_until(&mut self, what: &str, done: impl Fn(&[Impostor]) -> bool) {
+        until(what, || {
+            self.impostors.iter_mut().for_each(Impostor::play);
+            done(&self.impostors)
+        });
+    }
+
+    /// A client whose connections all lead to the attacker. Its thread returns what it believes.
+    fn victim(&self, id: ClientId) -> JoinHandle<Result<Vec<u8>, ClientError>> {
+        let mut misled = self.cluster.description.clone();
+        for (server, impostor) in misled.servers.iter_mut().zip(&self.impostors) {
+            server.payload = impostor.listener.local_addr().unwrap();
+        }
+        let keys = load_keys(&self.cluster.folder.paths().client_keys(id)).unwrap();
+        let mut config = ClientConfig::new(&misled, id, &keys).unwrap();
+        config.deadline = 10 * PATIENCE;
+        let ask = async move || Client::connect(config).invoke(Vec::new()).await;
+        thread::spawn(move || runtime().block_on(ask()).map(|reply| reply.bytes))
+    }
+}
+
+/// Whether the early and the late client believe the lie.
+fn are_deceived(builder: Builder) -> [bool; 2] {
+    let cluster = builder.application("log").start();
+    let impostors = cluster.ids().map(|id| Impostor::new(&cluster, id)).collect();
+    let mut attack = Attack { cluster, impostors };
+    let early = attack.victim(EARLY);
+    attack.break_into(0);
+    // The fault model counts server 0 as faulty for this long. The attacker keeps its connection.
+    let healed = Instant::now() + Duration::from_micros(TICKET_LIFETIME.0);
+    while Instant::now() < healed {
+        let next = healed.min(Instant::now() + PATIENCE / 2);
+        attack.play_until("server 0 is healed", |_| Instant::now() >= next);
+    }
+    attack.break_into(1);
+    let late = attack.victim(LATE);
+    let has_refused = |it: &Impostor| it.refused_by.contains(&Party::Client(LATE));
+    attack.play_until("the late client has decided", |all| {
+        early.is_finished() && late.is_finished() || all[..2].iter().all(has_refused)
+    });
+    until("both have the real servers' answer, or have given up", || {
+        let Attack { cluster, impostors } = &mut attack;
+        cluster.ids().zip(impostors).for_each(|(id, impostor)| impostor.give_way(cluster, id));
+        early.is_finished() && late.is_finished()
+    });
+    [early, late].map(|victim| match victim.join().unwrap() {
+        Ok(reply) => reply == LIE,
+        Err(ClientError::WrongKey { .. }) => false,
+        Err(error) => panic!("{error}"),
+    })
+}
+
+#[test]
+fn what_was_copied_out_of_replaced_guests_deceives_only_with_fixed_keys() {
+    let name = thread::current().name().unwrap_or_default().to_owned();
+    let fixed =
+        thread::Builder::new().name(name).spawn(|| are_deceived(Builder::new(DIFATO).fixed_keys()));
+    assert_eq!(are_deceived(Builder::new(DIFATO)), [false; 2]);
+    assert_eq!(fixed.unwrap().join().unwrap(), [true; 2]);
+}
