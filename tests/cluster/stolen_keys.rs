@@ -142,7 +142,7 @@ fn lie(link: &mut Link<TcpStream>, lied_to: &mut BTreeSet<Party>) -> bool {
         let (digest, body) = (Digest::of(&[LIE]), Body::Here(LIE.to_vec().into()));
         let (session, count, order, term) = (id.session, id.count, OrderNumber(1), Term(0));
         let reply = ToClient::Reply(Reply { session, count, order, digest, term, body });
-        link.send(|out| messages::encode_into(&reply, out));
+        assert!(link.send(|out| messages::encode_into(&reply, out)));
         lied_to.insert(Party::Client(id.client));
     }
     read.is_ok() && link.flush().is_ok()

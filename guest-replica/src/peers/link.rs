@@ -17,7 +17,7 @@ use crate::supply::Supply;
 
 pub(super) enum Stage {
     Opening(Opening<Socket>),
-    Open(Link<Socket>, Expiry),
+    Open(Box<Link<Socket>>, Expiry),
 }
 
 pub(super) struct PeerLink {
@@ -64,7 +64,9 @@ impl PeerLink {
             };
         }
         let stage = match progress {
-            Progress::Open(opened) => Stage::Open(opening.into_link(opened.channel), opened.expiry),
+            Progress::Open(opened) => {
+                Stage::Open(Box::new(opening.into_link(opened.channel)), opened.expiry)
+            }
             Progress::NoHost(_) => return Err(LinkError::Closed),
             _ => Stage::Opening(opening),
         };

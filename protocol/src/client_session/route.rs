@@ -48,8 +48,8 @@ impl ClientSession {
         if server == self.sequencer {
             return;
         }
-        let awaited = |entry: &&Box<Entry>| entry.left && !entry.spread && entry.open_to(server);
-        for entry in self.entries.values().filter(awaited) {
+        let awaited = |entry: &Entry| entry.left && !entry.spread && entry.open_to(server);
+        for entry in self.entries.values().filter(|entry| awaited(entry)) {
             let OrderId { session, count, .. } = entry.message.id;
             out.push(Output::Send(server, ToServer::FetchReply { session, count }));
         }
