@@ -377,9 +377,17 @@ impl Driver {
             tracing::warn!(%server, %address, ?problem, "not connected; retrying");
         }
         self.remove_dropped(now);
-        self.news.forget(server);
+        self.forget_notices_of(server);
         self.step_session(session::Input::Disconnected(server), now);
         self.step_listener(listener::Input::Disconnected(server), now);
+    }
+
+    /// E5: discards the news and the refusal that came on a connection that has ended.
+    fn forget_notices_of(&mut self, server: ServerId) {
+        self.news.forget(server);
+        if let Some(listening) = &mut self.listening {
+            listening.refused.remove(&server);
+        }
     }
 
     /// N3: ends the subscription once `f + 1` servers have refused it.

@@ -272,8 +272,8 @@ impl Client {
     /// news nor hide it.
     ///
     /// The value is a level, so numbers may be skipped. A preview may arrive later than its number,
-    /// or never. The number can fall when connections are lost. It rises again when they are back,
-    /// unless the servers have lost requests. The channel closes when the client stops.
+    /// or never. The number can fall when connections are lost or renewed. It rises again when they
+    /// are back, unless the servers have lost requests. The channel closes when the client stops.
     pub fn news(&self) -> watch::Receiver<News> {
         self.news.clone()
     }

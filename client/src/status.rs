@@ -155,7 +155,10 @@ async fn run_query<T>(
                     connection.send(&question);
                     connection.flush(cx);
                 }
-                Poll::Ready(Incoming::Message(message, _)) => {
+                Poll::Ready(Incoming::Message(mut message, _)) => {
+                    if let ToClient::Status(status) = &mut message {
+                        status.counters.retain(|(name, _)| name != UNVERIFIED);
+                    }
                     if let Some(answer) = is_answer(message) {
                         return Poll::Ready(Ok(answer));
                     }
@@ -173,10 +176,13 @@ async fn run_query<T>(
     .await
 }
 
+/// The counter that marks a status which nothing authenticates.
+const UNVERIFIED: &str = "unverified";
+
 /// All that a guest can say if it gets no ticket from its host.
 fn unverified_status(id: ServerId, notice: NoHost) -> Status {
     let counters = [
-        ("unverified", 1),
+        (UNVERIFIED, 1),
         ("host_still_ms", notice.still_ms),
         ("host_sync_ms", notice.sync_ms),
         ("host_sync_hangs", notice.sync_hangs.into()),

@@ -244,16 +244,7 @@ impl Listener {
                 self.on_message(now, server, message);
                 self.attribute_ignored(server, before);
             }
-            Input::Connected(server) => {
-                self.sources[server.index()].connected = true;
-                self.discard_responses_of(server);
-                self.ask_for_status(now, server, out);
-                if self.is_probing() {
-                    self.send_probe(server, out);
-                } else if !self.waits_for_status() {
-                    self.subscribe(server, self.first_repeated(), out);
-                }
-            }
+            Input::Connected(server) => self.on_connected(now, server, self.first_repeated(), out),
             Input::Disconnected(server) => {
                 if !broken(Canary::E5KeepsAnswers) {
                     self.discard_responses_of(server);
@@ -282,7 +273,27 @@ impl Listener {
     /// E4: a new connection to a server has taken the place of one that was open.
     pub fn renewed(&mut self, now: Micros, server: ServerId, out: &mut Vec<Output>) {
         self.step(now, Input::Disconnected(server), out);
-        self.step(now, Input::Connected(server), out);
+        // The server has not been away, so one repeated message is enough to notice a loss (P5).
+        let from = self.first_repeated().max(OrderNumber(self.next.0.saturating_sub(1)));
+        self.on_connected(now, server, from, out);
+        self.step(now, Input::Tick, out);
+    }
+
+    fn on_connected(
+        &mut self,
+        now: Micros,
+        server: ServerId,
+        from: OrderNumber,
+        out: &mut Vec<Output>,
+    ) {
+        self.sources[server.index()].connected = true;
+        self.discard_responses_of(server);
+        self.ask_for_status(now, server, out);
+        if self.is_probing() {
+            self.send_probe(server, out);
+        } else if !self.waits_for_status() {
+            self.subscribe(server, from, out);
+        }
     }
 
     fn on_message(&mut self, now: Micros, server: ServerId, message: ToClient) {

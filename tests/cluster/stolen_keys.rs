@@ -2,13 +2,13 @@
 //! copies all that they can read, and plays both with the same lie (E1 to E6).
 
 use std::collections::BTreeSet;
-use std::net::{TcpListener, TcpStream};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use client::{Client, ClientConfig, ClientError};
 use protocol::limits::TICKET_LIFETIME;
-use protocol::messages::{self, Body, Reply, ToClient, ToServer};
+use protocol::messages::{self, Body, Reply, ServerFrame, ToClient, ToServer};
 use protocol::tickets::{Endpoint, Opening, Progress, Question, Questions};
 use shared_registers::channel::Event;
 use shared_registers::cluster::{GuestKeys, load_keys};
@@ -16,7 +16,7 @@ use shared_registers::crypto::{Digest, Secret};
 use shared_registers::ids::{ClientId, Micros, OrderNumber, ServerId, Term};
 use shared_registers::link::{Link, Party};
 use shared_registers::ticket::SLOTS;
-use testing::processes::clients::runtime;
+use testing::processes::clients::{Caller, runtime};
 use testing::processes::fake_guest::FakeGuest;
 use testing::processes::{Builder, Cluster, PATIENCE, Role, until};
 
@@ -154,6 +154,19 @@ struct Attack {
 }
 
 impl Attack {
+    fn new(builder: Builder) -> Attack {
+        let cluster = builder.application("log").start();
+        Attack { impostors: cluster.ids().map(|id| Impostor::new(&cluster, id)).collect(), cluster }
+    }
+
+    fn give_way_until(&mut self, what: &str, done: impl Fn() -> bool) {
+        until(what, || {
+            let Attack { cluster, impostors } = self;
+            cluster.ids().zip(impostors).for_each(|(id, impostor)| impostor.give_way(cluster, id));
+            done()
+        });
+    }
+
     fn break_into(&mut self, id: u16) {
         self.cluster.kill(Role::Guest, id);
         let impostor = &mut self.impostors[usize::from(id)];
@@ -172,8 +185,8 @@ impl Attack {
         });
     }
 
-    /// A client whose connections all lead to the attacker. Its thread returns what it believes.
-    fn victim(&self, id: ClientId) -> JoinHandle<Result<Vec<u8>, ClientError>> {
+    /// A client whose connections all lead to the attacker.
+    fn misled(&self, id: ClientId) -> ClientConfig {
         let mut misled = self.cluster.description.clone();
         for (server, impostor) in misled.servers.iter_mut().zip(&self.impostors) {
             server.payload = impostor.listener.local_addr().unwrap();
@@ -181,6 +194,12 @@ impl Attack {
         let keys = load_keys(&self.cluster.folder.paths().client_keys(id)).unwrap();
         let mut config = ClientConfig::new(&misled, id, &keys).unwrap();
         config.deadline = 10 * PATIENCE;
+        config
+    }
+
+    /// Sends a request as such a client. The thread returns what it believes.
+    fn victim(&self, id: ClientId) -> JoinHandle<Result<Vec<u8>, ClientError>> {
+        let config = self.misled(id);
         let ask = async move || Client::connect(config).invoke(Vec::new()).await;
         thread::spawn(move || runtime().block_on(ask()).map(|reply| reply.bytes))
     }
@@ -188,9 +207,7 @@ impl Attack {
 
 /// Whether the early and the late client believe the lie.
 fn are_deceived(builder: Builder) -> [bool; 2] {
-    let cluster = builder.application("log").start();
-    let impostors = cluster.ids().map(|id| Impostor::new(&cluster, id)).collect();
-    let mut attack = Attack { cluster, impostors };
+    let mut attack = Attack::new(builder);
     let early = attack.victim(EARLY);
     attack.break_into(0);
     // The fault model counts server 0 as faulty for this long. The attacker keeps its connection.
@@ -205,9 +222,7 @@ fn are_deceived(builder: Builder) -> [bool; 2] {
     attack.play_until("the late client has decided", |all| {
         early.is_finished() && late.is_finished() || all[..2].iter().all(has_refused)
     });
-    until("both have the real servers' answer, or have given up", || {
-        let Attack { cluster, impostors } = &mut attack;
-        cluster.ids().zip(impostors).for_each(|(id, impostor)| impostor.give_way(cluster, id));
+    attack.give_way_until("both have the real servers' answer, or have given up", || {
         early.is_finished() && late.is_finished()
     });
     [early, late].map(|victim| match victim.join().unwrap() {
@@ -224,4 +239,27 @@ fn what_was_copied_out_of_replaced_guests_deceives_only_with_fixed_keys() {
         thread::Builder::new().name(name).spawn(|| are_deceived(Builder::new(DIFATO).fixed_keys()));
     assert_eq!(are_deceived(Builder::new(DIFATO)), [false; 2]);
     assert_eq!(fixed.unwrap().join().unwrap(), [true; 2]);
+}
+
+#[test]
+fn a_false_refusal_of_a_subscription_does_not_outlive_its_connection() {
+    let mut attack = Attack::new(Builder::new(DIFATO).fixed_keys());
+    Caller::new(&attack.cluster.folder, 1).invoke("the truth");
+    let config = attack.misled(EARLY);
+    let listen = async move || Client::connect(config).subscribe(OrderNumber(1)).next().await;
+    let listener = thread::spawn(move || runtime().block_on(listen()));
+    for id in 0..2 {
+        let file = attack.cluster.folder.paths().guest_keys(ServerId(id as u16));
+        attack.impostors[id].fixed = load_keys(&file).ok();
+        attack.play_until("it has connected", |all| !all[id].links.is_empty());
+        let impostor = &mut attack.impostors[id];
+        let link = &mut impostor.links[0];
+        assert!(link.send(|out| ServerFrame::Private.encode_into(out)));
+        link.flush().unwrap();
+        link.socket().shutdown(Shutdown::Write).unwrap();
+        until("it has read that, and has hung up", || !lie(link, &mut impostor.lied_to));
+        (impostor.fixed, impostor.links) = Default::default();
+    }
+    attack.give_way_until("it has heard the real servers", || listener.is_finished());
+    assert_eq!(listener.join().unwrap().unwrap().payload, b"the truth");
 }

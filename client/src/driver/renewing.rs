@@ -47,7 +47,7 @@ impl Driver {
     }
 
     pub(super) fn on_renewed(&mut self, server: ServerId, now: Instant) {
-        self.news.forget(server);
+        self.forget_notices_of(server);
         self.session.renewed(server, &mut self.session_outputs);
         let now = self.micros_at(now);
         if let Some(listening) = &mut self.listening {

@@ -655,3 +655,11 @@ fn e5_a_delivery_does_not_outlive_its_connection() {
     story.say(2, truth(1, true));
     assert_eq!(story.take(is_delivery).len(), 1);
 }
+
+#[test]
+fn e4_a_renewal_repeats_only_the_last_delivery() {
+    let mut story = story(1);
+    (1..=20).for_each(|order| story.all_say(0..3, order));
+    story.listener.renewed(story.now, ServerId(0), &mut story.out);
+    assert_eq!(story.subscribed(), [(0, 20)]);
+}

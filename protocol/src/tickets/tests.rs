@@ -71,6 +71,8 @@ fn a_notice_takes_the_place_of_the_answer() {
     let [mut dialer, _] = greeted(KeyKind::Ticket, [1, 2]);
     assert!(matches!(dialer.receive(&notice.encode()), Ok(Progress::NoHost(it)) if it == notice));
     assert!(dialer.use_lasting_key(&key(), &mut Vec::new()).is_err());
+    let [mut with_fixed_key, _] = greeted(KeyKind::Fixed, [1, 2]);
+    assert!(matches!(with_fixed_key.receive(&notice.encode()), Ok(Progress::NeedsKey(..))));
 }
 
 #[test]
