@@ -3,7 +3,7 @@
 //!
 //! A client whose key is withdrawn runs on for a while, but nobody waits for it. Beside the usual
 //! checkers, no correct guest may hear a client whose key it knows to be withdrawn. And if these are
-//! the only faults, no server may leave a term.
+//! the only faults, the sequencer must stay.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,6 +18,7 @@ use shared_registers::ids::{ClientId, Micros, ServerId};
 use testing::keys::{host_key, signing_key};
 
 use crate::engine::{Event, Sim};
+use crate::history::{Event as Happened, History, Statement};
 use crate::plan::{ClientPlan, Plan, RingPlan, ms};
 
 /// How keys change in a run.
@@ -39,7 +40,7 @@ impl KeyPlan {
         let has_lists = plan.service.is_none();
         let added = if has_lists { rng.random_range(0..=2) } else { 0 };
         if is_calm {
-            // With small windows or much jitter, even a calm cluster leaves a term now and then.
+            // With small windows or much jitter, even a calm cluster replaces its sequencer now and then.
             (plan.timing.window, plan.rings) = (4, RingPlan::LARGE);
             plan.payload.delay = (Micros(100), Micros(300));
             plan.timing.exchange = plan.timing.exchange.min(Micros(plan.timing.change.0 / 4));
@@ -49,6 +50,13 @@ impl KeyPlan {
         let change_every = has_lists.then(|| (ms(rng, 100, 1_500), ms(rng, 1, 1_500)));
         plan.keys = Some(KeyPlan { added, change_every, renew_every: ms(rng, 10, 500), is_calm });
     }
+}
+
+/// Whether any sequencer has opened a later term.
+pub(crate) fn has_opening(history: &History) -> bool {
+    history.events().iter().any(|(_, event)| {
+        matches!(event, Happened::Admitted { says: Statement::Propose { opens: true, .. }, .. })
+    })
 }
 
 /// The lists, and who knows which.

@@ -227,8 +227,8 @@ fn run_unguarded(seed: u64, options: &Options) -> Report {
     };
     failures.extend(checkers::check(sim.history().events(), &facts));
     failures.append(&mut sim.lists.violations);
-    if plan.keys.is_some_and(|keys| keys.is_calm) && sequencer_changes(sim.history()) > 0 {
-        failures.push("client lists: a server left a term over a change of keys (K4, E4)".into());
+    if plan.keys.is_some_and(|keys| keys.is_calm) && key_changes::has_opening(sim.history()) {
+        failures.push("client lists: a change of keys has replaced the sequencer (K4, E4)".into());
     }
     Report {
         seed,
