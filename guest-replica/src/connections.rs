@@ -12,10 +12,11 @@ mod news;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
+use std::net::IpAddr;
 
 use nix::sys::epoll::EpollFlags;
 use protocol::messages::{self, OrderMessage, ServerFrame, ToClient, ToGuest, ToServer};
-use protocol::tickets::{Endpoint, Expiry, Opening};
+use protocol::tickets::{Endpoint, Expiry, KeyKind, Opening};
 use shared_registers::channel::Event;
 use shared_registers::ids::{ClientId, Micros, ServerId};
 use shared_registers::limits::MAX_CLIENTS;
@@ -103,6 +104,7 @@ impl Message {
 struct Connection {
     link: Link<Socket>,
     party: Party,
+    from: IpAddr,
     expiry: Expiry,
     inbox: VecDeque<Message>,
     watched: EpollFlags,
@@ -123,8 +125,6 @@ struct Route {
     all: Vec<Token>,
     /// Earlier connections may have begun their handshake with a key that is withdrawn.
     first_valid: Token,
-    /// The client's latest connection had a fixed key.
-    was_fixed: bool,
 }
 
 /// All accepted connections.
@@ -137,6 +137,10 @@ pub(crate) struct Connections {
     next: Token,
     /// The others, oldest first.
     unproven: BTreeMap<Token, Unproven>,
+    /// The addresses that the connections of the table come from, each with their number.
+    addresses: BTreeMap<IpAddr, usize>,
+    /// While fixed keys are accepted: who has connected with which kind, until that is noted.
+    kinds_used: Vec<(ClientId, KeyKind)>,
     /// When each connection of the table must end (E3).
     expiries: BTreeSet<(Expiry, Token)>,
     /// Connections with a non-empty inbox.
@@ -168,6 +172,8 @@ impl Connections {
             table: BTreeMap::new(),
             next: FIRST_CONNECTION,
             unproven: BTreeMap::new(),
+            addresses: BTreeMap::new(),
+            kinds_used: Vec::new(),
             expiries: BTreeSet::new(),
             ready: VecDeque::new(),
             passed_over: Vec::new(),
@@ -271,7 +277,7 @@ impl Connections {
         &mut self,
         token: Token,
         link: Link<Socket>,
-        (party, expiry): (Party, Expiry),
+        (party, from, expiry): (Party, IpAddr, Expiry),
         counters: &mut Counters,
     ) {
         let is_fixed = expiry == Expiry::NEVER;
@@ -283,22 +289,29 @@ impl Connections {
         let (inbox, watched) = (VecDeque::new(), EpollFlags::EPOLLIN);
         let [unflushed, is_throttled, over] = [false; 3];
         let connection =
-            Connection { link, party, expiry, inbox, watched, unflushed, is_throttled, over };
+            Connection { link, party, from, expiry, inbox, watched, unflushed, is_throttled, over };
         self.table.insert(token, connection);
+        *self.addresses.entry(from).or_default() += 1;
         self.expiries.insert((expiry, token));
         if let Party::Client(client) = party {
-            let route = &mut self.routes[client.index()];
-            route.all.push(token);
-            route.was_fixed = is_fixed;
+            self.routes[client.index()].all.push(token);
+            if self.keys.has_fixed() {
+                self.kinds_used
+                    .push((client, if is_fixed { KeyKind::Fixed } else { KeyKind::Ticket }));
+            }
             self.came_or_left.insert(client);
         }
         let client = matches!(party, Party::Client(_));
         let bound = if client { self.bounds.per_client } else { self.bounds.per_peer };
-        if self.of(party).count() > bound {
+        let count = match party {
+            Party::Client(client) => self.routes[client.index()].all.len(),
+            _ => self.of(party).count(),
+        };
+        if count > bound {
             let oldest = self.of(party).find(|t| *t != token);
             self.evict(oldest.unwrap_or(token), counters);
         }
-        if !client {
+        if !client || self.table.len() <= self.bounds.of_clients {
             return;
         }
         let mut counts = BTreeMap::new();
@@ -325,7 +338,12 @@ impl Connections {
     }
 
     fn close(&mut self, token: Token) {
-        let Some(Connection { party, expiry, .. }) = self.table.remove(&token) else { return };
+        let Some(Connection { party, from, expiry, .. }) = self.table.remove(&token) else {
+            return;
+        };
+        if let Some(others @ 1..) = self.addresses.remove(&from).map(|count| count - 1) {
+            self.addresses.insert(from, others);
+        }
         self.expiries.remove(&(expiry, token));
         if let Party::Client(client) = party {
             let route = &mut self.routes[client.index()];

@@ -360,6 +360,7 @@ impl Guest<'_> {
             self.core.step(now, core::Event::Clients(all), &mut self.out);
         }
         self.exchange_tickets();
+        self.note_kinds_of_keys();
         self.serve();
         let more = self.run_core(rung)?;
         self.trace.end_turn();
@@ -393,8 +394,9 @@ impl Guest<'_> {
     fn accept(&mut self, now: Micros) -> Result<(), GuestError> {
         for _ in 0..ACCEPTS_PER_TURN {
             match self.listener.accept() {
-                Ok((stream, _)) => {
-                    let opened = self.connections.open(stream, now, &self.poll, &mut self.counters);
+                Ok(accepted) => {
+                    let opened =
+                        self.connections.open(accepted, now, &self.poll, &mut self.counters);
                     if let Err(error) = opened {
                         tracing::debug!(%error, "cannot set up an accepted connection");
                         self.counters.connections_dropped += 1;

@@ -62,6 +62,10 @@ impl Keys {
         self.admitted.len()
     }
 
+    pub(crate) fn admits(&self, client: ClientId) -> bool {
+        self.admitted.get(client.index()) == Some(&true)
+    }
+
     pub(crate) fn has_fixed(&self) -> bool {
         self.fixed.is_some()
     }

@@ -28,7 +28,7 @@ use crate::counters::Counters;
 use crate::keys::Keys;
 use crate::limits::{
     FORWARD_BYTES_QUEUED, FORWARDS_QUEUED, HANDSHAKE, QUESTIONS_QUEUED, READ_BYTES_PER_TURN,
-    REDIAL_MAX, REDIAL_MIN,
+    REDIAL_MAX, REDIAL_MIN, SOURCE_SILENCE,
 };
 use crate::net::{Poll, Token, peer_token};
 use crate::setup::Setup;
@@ -242,8 +242,8 @@ impl Peer {
         }
     }
 
-    /// Closes a link that is due for renewal and idle, or that has expired. Returns whether an old
-    /// link remains.
+    /// Closes a link that is due for renewal, once it is idle or its answers are late. Returns
+    /// whether an old link remains.
     fn retire_if_old(&mut self, now: Micros, events: &mut Vec<Event<'static>>) -> bool {
         let Some((link, time)) = self.link.as_ref().map(|link| (link, boot_time())) else {
             return false;
@@ -253,7 +253,7 @@ impl Peer {
         }
         if self.due_answers == 0 && !link.wants_write() {
             (self.link, self.due) = (None, now);
-        } else if link.expiry().is_some_and(|expiry| expiry.has_passed(time)) {
+        } else if link.is_old(time.since(SOURCE_SILENCE)) {
             self.fail(now, events);
         }
         self.link.is_some()

@@ -61,6 +61,9 @@ impl Setup {
         let path = paths.guest_keys(me);
         let (publics, fixed_keys) = match cluster.keys_expire() {
             true => only_publics(load_keys(&path)?, &path),
+            false if load_keys(&path).is_ok_and(lacks_secrets) => {
+                return Err(ConfigError(format!("{}: {NO_FIXED_KEYS}", path.display())).into());
+            }
             false => with_fixed_keys(load_keys(&path)?),
         };
         let setup = Setup {
@@ -87,6 +90,7 @@ impl Setup {
         let path = paths.guest_keys(me);
         let keys = read(&supply, Request::Keys).and_then(|text| match cluster.keys_expire() {
             true => parse_keys(&text).map(|keys| only_publics(keys, &path)),
+            false if parse_keys(&text).is_ok_and(lacks_secrets) => Err(NO_FIXED_KEYS.to_owned()),
             false => parse_keys(&text).map(with_fixed_keys),
         });
         let (publics, fixed_keys) = keys.map_err(wrong(path))?;
@@ -170,6 +174,12 @@ impl Setup {
 }
 
 type KeyFile = (Vec<PublicKey>, RefCell<Option<GuestKeys>>);
+
+const NO_FIXED_KEYS: &str = "it has no fixed keys, because this server's keys expire; set `guest_keys = \"expiring\"` in cluster.toml";
+
+fn lacks_secrets(keys: GuestPublics) -> bool {
+    !keys.has_secrets()
+}
 
 fn with_fixed_keys(keys: GuestKeys) -> KeyFile {
     (keys.publics.clone(), RefCell::new(Some(keys)))

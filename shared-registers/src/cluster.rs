@@ -114,6 +114,8 @@ pub enum ClientAuth {
 enum KeyMode {
     #[default]
     Fixed,
+    /// Clients use tickets. Servers accept both kinds, as with `Fixed`.
+    Prepared,
     Expiring,
 }
 
@@ -372,9 +374,14 @@ impl Cluster {
         ClusterId(self.cluster_id)
     }
 
-    /// Whether connections to guests use only tickets (E6).
-    pub fn keys_expire(&self) -> bool {
+    /// Whether clients and the operator connect with tickets (E6).
+    pub fn dials_with_tickets(&self) -> bool {
         !self.guest_keys.is_fixed()
+    }
+
+    /// Whether guests accept only tickets (E6).
+    pub fn keys_expire(&self) -> bool {
+        self.guest_keys == KeyMode::Expiring
     }
 
     /// The same cluster with `guest_keys = "expiring"`.

@@ -156,6 +156,8 @@ pub mod write {
     pub const HEEDS: usize = 19;
     /// E2: the guest raises this after it has written a [question](super::question_word).
     pub const ASKED: usize = 20;
+    /// E6: a bit for each client that last used a fixed key. The host does not read them.
+    pub const FIXED_CLIENTS: usize = 256;
 }
 
 /// First word of a frame: this in the upper half, the length of what follows in the lower.

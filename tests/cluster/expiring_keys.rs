@@ -58,6 +58,14 @@ fn a_guest_of_a_new_cluster_can_read_no_secret_also_after_clients_change() {
 }
 
 #[test]
+fn a_server_whose_file_went_back_to_fixed_keys_says_what_to_set() {
+    let folder = Builder::new(DIFATO).set("guest_keys", "'fixed'").init();
+    for line in ["guest-replica --id 0", "server run --id 0"] {
+        fails(run(&folder.dir, line), "set `guest_keys = \"expiring\"` in cluster.toml");
+    }
+}
+
+#[test]
 fn a_cluster_changes_over_while_it_serves() {
     let mut cluster = Builder::new(DIFATO).fixed_keys().start();
     let (dir, paths) = (cluster.folder.dir.clone(), cluster.folder.paths());
@@ -70,21 +78,31 @@ fn a_cluster_changes_over_while_it_serves() {
     await_verdict(&cluster.folder, "fixed keys are accepted by servers 0-2");
     let await_advice = |words| until(words, || run(&dir, "status").stdout.contains(words));
     await_advice("they are still used by client 4");
-    fails(run(&dir, "keys prepare"), "would refuse fixed keys from now on");
     fails(run(&dir, "keys expire"), "nothing was changed, because client 4 last connected");
 
     let files = ["keys/client-1.key", "keys/client-4.key", "keys/clients.key"];
     let rebuilt = machine(&cluster.folder, "rebuilt", &files);
-    assert!(run(&rebuilt, "keys prepare").done().contains("now uses keys that expire"));
+    assert!(run(&rebuilt, "keys prepare").done().contains("once you restart them"));
     assert!(run(&rebuilt, "keys prepare").done().contains("already"));
     let rebuilt = Folder::existing(DIFATO, tempfile::tempdir().unwrap(), rebuilt);
     let mut traffic = Traffic::start_large(&rebuilt, 1, 4, 64);
     traffic.await_more(20);
     old.invoke("both kinds work");
     drop(old);
+    // A nightly job is still named after the guests were replaced.
+    cluster.ids().for_each(|id| cluster.stop(Role::Guest, id));
+    cluster.ids().for_each(|id| cluster.restart(Role::Guest, id));
+    await_advice("they are still used by client 4");
+    // Servers that find a prepared file go on accepting fixed keys.
+    assert!(
+        run(&dir, "keys prepare").done().ends_with(&format!("expire --dir {}\n", dir.display()))
+    );
+    cluster.stop(Role::Guest, 0);
+    cluster.restart(Role::Guest, 0);
+    await_verdict(&cluster.folder, "fixed keys are accepted by servers 0-2");
     let new = Caller::new(&rebuilt, 4);
     new.invoke("with a ticket");
-    await_advice("no client has used them lately");
+    await_advice("no client is known to use them");
 
     assert!(run(&dir, "keys expire").done().contains("accept only keys that expire"));
     cluster.ids().for_each(|id| assert_eq!(readable_by(&paths, id, &secrets), 0));

@@ -88,6 +88,10 @@ fn old_programs_work_until_the_last_step_of_a_change_over_to_expiring_keys() {
     };
     fails(run(&admin, "keys prepare"), "guest 1 runs a release without expiring keys");
     upgrade(Role::Host, "host-agent", 1);
+    let operator = dir.join("keys/operator.key");
+    fs::remove_file(&operator).unwrap();
+    fails(run(&dir, "keys expire"), "server 1 does not accept a key that expires");
+    fs::copy(admin.join("keys/operator.key"), operator).unwrap();
     upgrade(Role::Guest, "guest-replica", 1);
     fails(run(&admin, "keys prepare"), "upgrade and restart its host agent");
     upgrade(Role::Host, "host-agent", 2);

@@ -2,7 +2,7 @@
 //! connections go to the table of [`Connections`].
 
 use std::io::{self, Write};
-use std::net::TcpStream;
+use std::net::{IpAddr, SocketAddr, TcpStream};
 
 use nix::sys::epoll::EpollFlags;
 use protocol::tickets::{NoHost, Opening, Progress, Question};
@@ -19,6 +19,7 @@ use crate::net::{Poll, Socket, Token, nonce};
 /// A connection whose handshake is under way.
 pub(super) struct Unproven {
     opening: Opening<Socket>,
+    from: IpAddr,
     pub(super) deadline: Micros,
 }
 
@@ -26,22 +27,25 @@ impl Connections {
     /// Takes an accepted connection.
     pub(crate) fn open(
         &mut self,
-        stream: TcpStream,
+        (stream, from): (TcpStream, SocketAddr),
         now: Micros,
         poll: &Poll,
         counters: &mut Counters,
     ) -> io::Result<()> {
         counters.connections_accepted += 1;
         if self.unproven.len() >= self.bounds.unproven {
-            self.unproven.pop_first();
+            // Strangers go first, or a flood would keep clients from renewing their connections.
+            let is_stranger = |it: &Unproven| !self.addresses.contains_key(&it.from);
+            let first = self.unproven.iter().min_by_key(|(_, it)| !is_stranger(it));
+            first.map(|(token, _)| *token).and_then(|token| self.unproven.remove(&token));
             counters.connections_dropped += 1;
         }
         let opening = Opening::accept(Socket::new(stream)?, self.endpoint, nonce()?);
         let token = self.next;
         self.next += 1;
         poll.watch(opening.socket(), token, EpollFlags::EPOLLIN)?;
-        self.unproven
-            .insert(token, Unproven { opening, deadline: now.plus(self.bounds.handshake) });
+        let (from, deadline) = (from.ip(), now.plus(self.bounds.handshake));
+        self.unproven.insert(token, Unproven { opening, from, deadline });
         Ok(())
     }
 
@@ -79,7 +83,9 @@ impl Connections {
         step: impl FnOnce(&mut Opening<Socket>) -> Result<Progress, LinkError>,
         counters: &mut Counters,
     ) {
-        let Some(Unproven { mut opening, deadline }) = self.unproven.remove(&token) else { return };
+        let Some(Unproven { mut opening, from, deadline }) = self.unproven.remove(&token) else {
+            return;
+        };
         opening.socket().reset_budget();
         let mut progress = step(&mut opening);
         if let Ok(Progress::NeedsKey(party, kind)) = progress {
@@ -92,9 +98,9 @@ impl Connections {
         match progress {
             Ok(Progress::Open(opened)) => {
                 let link = opening.into_link(opened.channel);
-                self.admit(token, link, (opened.peer, opened.expiry), counters);
+                self.admit(token, link, (opened.peer, from, opened.expiry), counters);
             }
-            Ok(_) => _ = self.unproven.insert(token, Unproven { opening, deadline }),
+            Ok(_) => _ = self.unproven.insert(token, Unproven { opening, from, deadline }),
             Err(LinkError::Channel(_)) => counters.refused_connections += 1,
             // Whoever waited for this guest while it was paused has hung up by now.
             Err(_) => counters.handshakes_abandoned += 1,

@@ -2,7 +2,7 @@
 //! E3, E6).
 
 use protocol::messages::ToClient;
-use protocol::tickets::Expiry;
+use protocol::tickets::{Expiry, KeyKind};
 use shared_registers::crypto::Secret;
 use shared_registers::ids::{ClientId, Micros};
 
@@ -22,7 +22,7 @@ impl Connections {
         self.keys.set_client(client, admitted, reply);
         self.routes.resize(self.keys.clients(), Route::default());
         let route = &mut self.routes[client.index()];
-        (route.first_valid, route.was_fixed) = (self.next, false);
+        route.first_valid = self.next;
         for token in route.all.clone() {
             self.send(token, &ToClient::KEY_WITHDRAWN);
             if let Some(connection) = self.table.get_mut(&token) {
@@ -36,16 +36,27 @@ impl Connections {
     /// Accepts only tickets from now on, and closes all connections with a fixed key.
     pub(crate) fn drop_fixed_keys(&mut self) {
         self.keys.drop_fixed();
-        self.routes.iter_mut().for_each(|route| route.was_fixed = false);
         let fixed = self.table.iter().filter(|(_, it)| it.expiry == Expiry::NEVER);
         Vec::from_iter(fixed.map(|(token, _)| *token)).into_iter().for_each(|it| self.close(it));
     }
 
-    /// The clients whose latest connection had a fixed key, or who still have such a connection.
-    pub(crate) fn clients_with_fixed_keys(&self) -> impl Iterator<Item = ClientId> {
+    /// The clients that have connected since the last call, each with its kind of key. Empty if
+    /// only tickets are accepted.
+    pub(crate) fn take_kinds_used(&mut self) -> Vec<(ClientId, KeyKind)> {
+        std::mem::take(&mut self.kinds_used)
+    }
+
+    /// The clients that may go on using a fixed key: those that have such a connection, and those
+    /// that `used_one_last`.
+    pub(crate) fn clients_with_fixed_keys(
+        &self,
+        used_one_last: impl Fn(ClientId) -> bool,
+    ) -> impl Iterator<Item = ClientId> {
         let is_fixed = |token| self.table.get(token).is_some_and(|it| it.expiry == Expiry::NEVER);
         let all = (0..).map(ClientId).zip(&self.routes);
-        all.filter(move |(_, it)| it.was_fixed || it.all.iter().any(is_fixed)).map(|(id, _)| id)
+        all.filter(|(id, _)| self.keys.has_fixed() && self.keys.admits(*id))
+            .filter(move |(id, route)| used_one_last(*id) || route.all.iter().any(is_fixed))
+            .map(|(id, _)| id)
     }
 
     /// Closes the connections whose ticket has expired. `boot_time` must be read after the sockets,

@@ -37,7 +37,7 @@ impl Bench {
     /// A new connection, accepted at `now`; returns the other end.
     fn open(&mut self, now: Micros) -> TcpStream {
         let stream = TcpStream::connect(self.listener.local_addr().unwrap()).unwrap();
-        let (accepted, _) = self.listener.accept().unwrap();
+        let accepted = self.listener.accept().unwrap();
         self.connections.open(accepted, now, &self.poll, &mut self.counters).unwrap();
         stream
     }
@@ -100,6 +100,19 @@ fn of_those_who_have_proved_nothing_the_oldest_goes_first() {
     let oldest = bench.connections.next_deadline();
     assert_eq!(oldest, Some(Micros(3).plus(limits::HANDSHAKE)));
     drop(proven);
+}
+
+#[test]
+fn strangers_do_not_crowd_out_a_renewal() {
+    let mut bench = Bench::new(Bounds { unproven: 3, ..Bounds::default() });
+    let (_proven, _renewal) = (bench.connect(0), bench.open(Micros(1)));
+    for at in 2..10 {
+        let _stranger = TcpStream::connect(bench.listener.local_addr().unwrap()).unwrap();
+        let accepted = (bench.listener.accept().unwrap().0, "192.0.2.1:1".parse().unwrap());
+        bench.connections.open(accepted, Micros(at), &bench.poll, &mut bench.counters).unwrap();
+    }
+    assert_eq!(bench.connections.next_deadline(), Some(Micros(1).plus(limits::HANDSHAKE)));
+    assert_eq!(bench.counters.connections_dropped, 6);
 }
 
 #[test]

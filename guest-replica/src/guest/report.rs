@@ -90,7 +90,9 @@ impl Guest<'_> {
         let mut room = self.setup.cluster.limits.max_payload_bytes + GAUGE_BYTES;
         let all = self.core.replica().map(Replica::gauges).unwrap_or_default();
         let gauges = all.into_iter().map(|(name, value)| (format!("{GAUGE_PREFIX}{name}"), value));
-        let clients = fixed_clients::to_counters(self.connections.clients_with_fixed_keys());
+        let used_one_last = |client| self.registers.files.used_fixed_key_last(client);
+        let clients =
+            fixed_clients::to_counters(self.connections.clients_with_fixed_keys(used_one_last));
         clients.into_iter().chain(gauges).map_while(move |(name, value)| {
             // The name's length and the value take a word each.
             room = room.checked_sub(name.len() + 2 * size_of::<u64>())?;

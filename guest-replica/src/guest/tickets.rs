@@ -27,6 +27,13 @@ impl Guest<'_> {
         }
     }
 
+    /// Keeps the clients' kinds of keys in the write file, where this guest's successor finds them.
+    pub(super) fn note_kinds_of_keys(&mut self) {
+        for (client, kind) in self.connections.take_kinds_used() {
+            self.registers.files.note_key(client, kind);
+        }
+    }
+
     fn why_no_tickets(&self) -> Option<NoHost> {
         if !self.registers.has_bell() {
             return Some(NoHost::default());

@@ -39,7 +39,7 @@ pub enum KeyKind {
 impl KeyKind {
     /// The kind that a client or the operator uses with this `cluster.toml`.
     pub fn of(cluster: &Cluster) -> KeyKind {
-        if cluster.keys_expire() { KeyKind::Ticket } else { KeyKind::Fixed }
+        if cluster.dials_with_tickets() { KeyKind::Ticket } else { KeyKind::Fixed }
     }
 
     /// By server, the keys of a client from which its connections get this kind.
@@ -194,7 +194,7 @@ impl Handshake {
         if self.heard.len() < ANSWER_BYTES {
             return self.keep_listening();
         }
-        if let Some(notice) = self.heard.strip_prefix(NO_HOST) {
+        if let (KeyKind::Ticket, Some(notice)) = (self.kind, self.heard.strip_prefix(NO_HOST)) {
             let word = |i: usize| u64::from_le_bytes(notice.as_chunks().0[i]);
             let notice = NoHost { still_ms: word(0), sync_ms: word(1), sync_hangs: word(2) == 1 };
             return Progress::NoHost(notice);

@@ -66,6 +66,8 @@ fn every_command_with_results_has_json() {
         "guard",
         "guest-replica",
         "host-agent",
+        "keys expire",
+        "keys prepare",
         "man",
         "server export",
         "server install",

@@ -58,6 +58,8 @@ fn a_cluster_with_fixed_keys_changes_over_by_ssh() {
     site.run("ssh app difato put greeting hello; difato keys prepare --dir c").done();
     let expire = "difato keys expire --dir c --ssh";
     assert_refused(&site.run(expire), 2, "client 1 last connected with fixed keys");
+    assert_refused(&site.run("difato keys expire --dir c --force"), 2, "no server runs in c");
+    assert_refused(&site.run("difato keys expire --dir $M1"), 2, "client 1 last connected");
     site.run("ssh app difato keys prepare; ssh app difato get greeting").done();
     until("no server names it", || !site.run("difato status --dir c").stdout.contains("client 1"));
 

@@ -101,13 +101,13 @@ impl ClusterText {
         Ok(())
     }
 
-    /// Sets `guest_keys = "expiring"`.
-    pub(crate) fn set_expiring_keys(&mut self) -> Result<()> {
+    /// Sets `guest_keys`.
+    pub(crate) fn set_guest_keys(&mut self, mode: &str) -> Result<()> {
         let Spans { cluster_id, guest_keys, .. } = toml::from_str(&self.0)?;
-        let comment = "# Written by `difato keys`: guests get keys that last 90 seconds.";
+        let comment = "# Written by `difato keys`: connections get keys that last 90 seconds.";
         match guest_keys {
-            Some(old) => self.0.replace_range(old.span(), "\"expiring\""),
-            None => self.insert_after(&cluster_id, [comment, "guest_keys = \"expiring\""]),
+            Some(old) => self.0.replace_range(old.span(), &format!("{mode:?}")),
+            None => self.insert_after(&cluster_id, [comment, &format!("guest_keys = {mode:?}")]),
         }
         Ok(())
     }

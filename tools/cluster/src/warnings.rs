@@ -72,7 +72,7 @@ fn accepts_fixed_keys(reports: &[StatusReport]) -> Option<Warning> {
     let next = match fixed_keys::clients(reports) {
         _ if !fixed_keys::all_can_name_clients(reports) => "upgrade all servers".to_owned(),
         Some(clients) => format!("they are still used by {clients}"),
-        None => "no client has used them lately".to_owned(),
+        None => "no client is known to use them".to_owned(),
     };
     Some(Warning {
         what: format!("fixed keys are accepted by {servers}"),

@@ -40,8 +40,12 @@ fn fetch_from(server: &ServerAddresses, cluster: &Cluster, args: &BackupArgs) ->
     let mut archive = ssh::read(server, &words, read)?;
     ensure!(archive.config.cluster()?.id() == cluster.id(), "it belongs to another cluster");
     // The keys come from this folder, which may be prepared although the servers are not.
-    if cluster.keys_expire() {
-        archive.config.set_expiring_keys()?;
+    if cluster.dials_with_tickets() {
+        archive.config.set_guest_keys(if cluster.keys_expire() {
+            "expiring"
+        } else {
+            "prepared"
+        })?;
     }
     Ok(archive)
 }

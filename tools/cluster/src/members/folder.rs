@@ -230,7 +230,7 @@ impl Folder {
             let bytes = list.host_file(&self.cluster, host, &load_keys(&keys)?);
             replace(&self.host_file(host), &bytes, Readers::Like(&keys))?;
         }
-        if self.cluster.keys_expire()
+        if self.cluster.dials_with_tickets()
             && self.paths.operator_keys().exists()
             && let Some(client_0) = list.rotated_keys_of_client_0(self.cluster.n())
         {

@@ -1,14 +1,15 @@
 //! `difato keys`: moves a cluster from fixed keys to keys that expire, while it serves (E6).
 //!
-//! A folder goes in. Its `cluster.toml` gets `guest_keys = "expiring"`, and its key files follow.
+//! A folder goes in. Its `cluster.toml` gets another `guest_keys`, and its key files follow.
 //! Each command can be repeated, and then finishes what an interrupted one has left.
 
 pub mod args;
 
 use std::path::Path;
 
-use anyhow::Result;
-use shared_registers::cluster::{ClientKeys, Cluster, OperatorKeys, Paths, load_keys};
+use anyhow::{Context, Result};
+use client::StatusError;
+use shared_registers::cluster::{ClientKeys, Cluster, HostKeys, OperatorKeys, Paths, load_keys};
 use shared_registers::ids::{ClientId, ServerId};
 
 use super::folder::{Folder, operator_keys};
@@ -33,66 +34,70 @@ pub fn run(command: &KeysCommand) -> Result<()> {
 }
 
 fn prepare(dir: &Path) -> Result<()> {
-    let folder = Folder::open(dir)?;
-    let (Folder { paths, cluster }, at) = (&folder, dir.display());
-    if !cluster.keys_expire() && folder.hosts().any(|id| paths.read_file(id).exists()) {
-        return Err(bad_input(format!(
-            "servers use {at}, and would refuse fixed keys from now on; run this in a copy of \
-             cluster.toml and keys/ for the rebuilt programs, or run `difato keys expire` here"
-        )));
-    }
+    let (folder, at) = (Folder::open(dir)?, dir.display());
     let _lock = folder.lock()?;
     let operator = new_operator_keys(&folder)?;
     check_servers(&folder, operator.as_ref())?;
-    if !switch(&folder, operator.as_ref())? {
-        return output::print(&format!("{at} uses keys that expire already."));
+    operator.iter().try_for_each(|keys| folder.write_operator_keys(keys))?;
+    if folder.cluster.dials_with_tickets() {
+        return output::print(&format!("The programs in {at} use keys that expire already."));
     }
+    set_guest_keys(&folder.paths, "prepared")?;
     let next = match operator {
         Some(_) => format!(
             "\nGive the exporter and the dashboard new copies of cluster.toml and keys/operator.key.\n\
              When `difato status` names no client with fixed keys, run:\n  \
-             difato keys expire --dir {} --ssh",
-            quote_path(dir)
+             difato keys expire --dir {}{}",
+            quote_path(dir),
+            if servers_in(&folder).count() == folder.cluster.n() { "" } else { " --ssh" }
         ),
         None => String::new(),
     };
     output::print(&format!(
-        "{at} now uses keys that expire. Restart its programs; older ones need a rebuild.{next}"
+        "The programs in {at} use keys that expire once you restart them. Older ones need a \
+         rebuild.{next}"
     ))
 }
 
 fn expire(args: &ExpireArgs) -> Result<()> {
-    let folder = Folder::open(&args.dir)?;
-    let at = args.dir.display();
-    let is_here =
-        |id| [Paths::host_keys, Paths::guest_keys].map(|of| of(&folder.paths, id).exists());
-    if !args.ssh && !ServerId::all(folder.cluster.n()).flat_map(is_here).any(|exists| exists) {
+    let (folder, at) = (Folder::open(&args.dir)?, args.dir.display());
+    if !args.ssh && servers_in(&folder).next().is_none() {
         return Err(bad_input(format!(
-            "{at} has no server's keys; give --ssh, or run this in the folder of each server"
+            "no server runs in {at}; give --ssh, or run this in the folder of each server"
         )));
     }
     let lock = folder.lock()?;
     let operator = new_operator_keys(&folder)?;
-    if !args.force {
-        let clients = fixed_keys::clients(&check_servers(&folder, operator.as_ref())?);
-        if let Some(clients) = clients {
-            return Err(bad_input(format!(
-                "nothing was changed, because {clients} last connected with fixed keys; rebuild \
-                 and prepare them first, or give --force to have them refused until then"
-            )));
-        }
+    if !args.force
+        && let Some(clients) = fixed_keys::clients(&check_servers(&folder, operator.as_ref())?)
+    {
+        return Err(bad_input(format!(
+            "nothing was changed, because {clients} last connected with fixed keys; run `difato \
+             keys prepare` for them and restart them, or give --force to have them refused until \
+             then"
+        )));
     }
-    switch(&folder, operator.as_ref())?;
-    remove_fixed_keys(&folder.paths)?;
+    operator.iter().try_for_each(|keys| folder.write_operator_keys(keys))?;
+    if !folder.cluster.keys_expire() {
+        set_guest_keys(&folder.paths, "expiring")?;
+    }
+    remove_fixed_keys(&folder.paths)
+        .context("the change is stored; run this again to finish it")?;
     drop(lock);
     servers::await_only_tickets(&Folder::open(&args.dir)?)?;
     if args.ssh {
-        remote::expire_keys(&folder).check(&folder)?;
+        remote::expire_keys(&folder, args.force).check(&folder)?;
     }
     let which = if args.ssh { "All servers".to_owned() } else { format!("The servers in {at}") };
     output::print(&format!(
-        "{which} accept only keys that expire, and their guests hold no others."
+        "{which} are set to accept only keys that expire. `difato status` warns of any that does not."
     ))
+}
+
+/// The servers that run in a folder, or will. An export leaves only a server's keys behind.
+fn servers_in(Folder { paths, cluster }: &Folder) -> impl Iterator<Item = ServerId> {
+    ServerId::all(cluster.n())
+        .filter(|id| paths.read_file(*id).exists() || paths.fresh(*id).exists())
 }
 
 /// If the folder's keys expire, removes all fixed keys that its guests could read.
@@ -113,7 +118,7 @@ fn new_operator_keys(Folder { paths, cluster }: &Folder) -> Result<Option<Operat
     }
     match client_0.exists() {
         true => Ok(Some(operator_keys(&load_keys::<ClientKeys>(&client_0)?.orders))),
-        false if cluster.keys_expire() => Ok(Some(load_keys(&operator)?)),
+        false if cluster.dials_with_tickets() => Ok(Some(load_keys(&operator)?)),
         false => Err(bad_input(format!(
             "the new {} derives from client 0's key, which is not in this folder; run `difato \
              keys prepare` where that key is, and copy cluster.toml and keys/operator.key from there",
@@ -122,40 +127,57 @@ fn new_operator_keys(Folder { paths, cluster }: &Folder) -> Result<Option<Operat
     }
 }
 
-/// Fails if a running server would not accept the operator's new keys. Returns the servers' reports.
+/// Fails if a running server cannot use tickets. Returns the servers' reports. `new` are the
+/// operator's keys for tickets, if this is its folder.
 fn check_servers(folder: &Folder, new: Option<&OperatorKeys>) -> Result<Vec<StatusReport>> {
-    let (Some(new), Folder { paths, cluster }) = (new, folder) else { return Ok(Vec::new()) };
-    let runtime = session::runtime()?;
-    let query = |cluster: &Cluster, keys: &OperatorKeys| {
-        runtime.block_on(client::query_status(cluster, keys, STATUS_TIMEOUT))
+    let (Folder { paths, cluster }, runtime) = (folder, session::runtime()?);
+    let with_tickets = cluster.clone().with_expiring_keys();
+    let query = |cluster: &Cluster, keys: &OperatorKeys, id| {
+        runtime.block_on(client::query_server(cluster, keys, id, STATUS_TIMEOUT))
     };
-    let before = query(cluster, &load_keys(&paths.operator_keys())?);
-    let running = before.iter().enumerate().filter_map(|(id, it)| Some((id, it.as_ref().ok()?)));
-    let running = Vec::from_iter(running.filter(|(_, it)| it.host_up && is_verified(it)));
-    // An older guest would take the query with a ticket for an attack.
-    if let Some((id, _)) = running.iter().find(|(_, it)| counter(it, fixed_keys::ACCEPTS).is_none())
-    {
-        return Err(bad_input(format!(
-            "guest {id} runs a release without expiring keys; upgrade all servers first"
-        )));
+    let old = new.map(|_| load_keys::<OperatorKeys>(&paths.operator_keys())).transpose()?;
+    let mut reports = Vec::new();
+    for id in ServerId::all(cluster.n()) {
+        // An older guest would take a query with a ticket for an attack, so ask without one first.
+        let before = old.as_ref().and_then(|keys| query(cluster, keys, id).ok());
+        let before = before.filter(|it| it.host_up && is_verified(it));
+        if before.as_ref().is_some_and(|it| counter(it, fixed_keys::ACCEPTS).is_none()) {
+            return Err(bad_input(format!(
+                "guest {id} runs a release without expiring keys; upgrade all servers first"
+            )));
+        }
+        let report = match new {
+            Some(keys) => query(&with_tickets, keys, id),
+            None if servers_in(folder).any(|it| it == id) && paths.host_keys(id).exists() => {
+                query(&with_tickets, &operator_keys_of_host(folder, id)?, id)
+            }
+            None => continue,
+        };
+        match &report {
+            Err(why) if before.is_some() || matches!(why, StatusError::Ended) => {
+                return Err(bad_input(format!(
+                    "server {id} does not accept a key that expires: {why}; upgrade and restart its \
+                     host agent and its guest, or use the current keys/client-0.key"
+                )));
+            }
+            _ => reports.push(report),
+        }
     }
-    let after = query(&cluster.clone().with_expiring_keys(), new);
-    match running.iter().find_map(|(id, _)| Some((id, after[*id].as_ref().err()?))) {
-        Some((id, why)) => Err(bad_input(format!(
-            "server {id} does not accept the operator's new key: {why}; upgrade and restart its \
-             host agent, or use the current keys/client-0.key"
-        ))),
-        None => Ok(after),
-    }
+    Ok(reports)
 }
 
-/// Makes the folder's programs use tickets. Returns whether they did not before.
-fn switch(folder: &Folder, operator: Option<&OperatorKeys>) -> Result<bool> {
-    operator.iter().try_for_each(|keys| folder.write_operator_keys(keys))?;
-    if !folder.cluster.keys_expire() {
-        let mut text = ClusterText::load(&folder.paths)?;
-        text.set_expiring_keys()?;
-        text.save(&folder.paths)?;
+/// Keys with which a host can ask its own guest. It has the key from which the operator's derives.
+fn operator_keys_of_host(folder: &Folder, id: ServerId) -> Result<OperatorKeys> {
+    let n = folder.cluster.n();
+    if let Some(rotated) = folder.list()?.and_then(|list| list.rotated_keys_of_client_0(n)) {
+        return Ok(operator_keys(&rotated));
     }
-    Ok(!folder.cluster.keys_expire())
+    let HostKeys { orders, .. } = load_keys(&folder.paths.host_keys(id))?;
+    Ok(operator_keys(&Vec::from_iter(orders.first().into_iter().cycle().take(n).cloned())))
+}
+
+fn set_guest_keys(paths: &Paths, mode: &str) -> Result<()> {
+    let mut text = ClusterText::load(paths)?;
+    text.set_guest_keys(mode)?;
+    text.save(paths)
 }

@@ -21,25 +21,28 @@ pub(super) struct Applied {
 /// Applies the folder's client list.
 pub(super) fn apply(folder: &Folder) -> Applied {
     let list = || File::open(folder.list_path()).context("cannot read the list");
-    run_everywhere(folder, ["client", "apply"], "-", list)
+    run_everywhere(folder, ["client", "apply"], Some("-"), list)
 }
 
 /// Turns the fixed keys off.
-pub(super) fn expire_keys(folder: &Folder) -> Applied {
-    run_everywhere(folder, ["keys", "expire"], "--force", || Ok(File::open("/dev/null")?))
+pub(super) fn expire_keys(folder: &Folder, force: bool) -> Applied {
+    run_everywhere(folder, ["keys", "expire"], force.then_some("--force"), || {
+        Ok(File::open("/dev/null")?)
+    })
 }
 
 /// Tries every server, also after a failure: a revocation takes effect with the first.
 fn run_everywhere(
     folder: &Folder,
     command: [&'static str; 2],
-    last_word: &str,
+    last_word: Option<&str>,
     input: impl Fn() -> Result<File>,
 ) -> Applied {
     let retired = Retired::load(&folder.paths).unwrap_or_default().retired;
     let mut applied = Applied { servers: Vec::new(), missed: Vec::new(), command };
     for server in &folder.cluster.servers {
-        let words = ["difato", command[0], command[1], "--dir", server::DIR, last_word];
+        let mut words = vec!["difato", command[0], command[1], "--dir", server::DIR];
+        words.extend(last_word);
         let Err(error) = input().and_then(|input| ssh::run(server, &words, input)) else {
             applied.servers.push(server.id);
             continue;

@@ -145,7 +145,7 @@ pub(super) fn changed(
             quote_path(paths.dir())
         ));
     }
-    if cluster.keys_expire() && ids.contains(&0) {
+    if cluster.dials_with_tickets() && ids.contains(&0) {
         output::eprint(&format!(
             "the operator's key derives from client 0's, so `difato status` and the exporter in \
              other folders need a new copy of {}",

@@ -22,9 +22,10 @@ const STEPS: &str = "\
 New clusters need none of this. For one with fixed keys, while it serves:
   1. Upgrade all servers.
   2. Rebuild your programs. Run `difato keys prepare` in each folder of clients, and restart them.
-  3. Run it in the operator's folder. `difato status` names the clients that are left.
-  4. Run `difato keys expire --ssh` there, or `difato keys expire` on each host.
-Programs that were not rebuilt work until step 4. See docs/client-keys.md.";
+  3. Run it in the operator's folder.
+  4. Wait until `difato status` names no client with fixed keys.
+  5. Run `difato keys expire --ssh` there, or `difato keys expire` on each host.
+Programs that were not rebuilt work until step 5. See docs/client-keys.md.";
 
 /// `difato keys prepare`.
 #[derive(Args)]
