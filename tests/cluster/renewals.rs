@@ -1,16 +1,20 @@
 //! Tests that nobody notices when connections are renewed (E4) and guests are replaced.
 
+use std::thread;
 use std::time::{Duration, Instant};
 
 use coordination_client::{Config, Coordination, Range, SpaceOptions, Who, key};
 use nix::sys::signal::Signal;
 use protocol::limits::TICKET_LIFETIME;
+use protocol::messages::ToClient;
 use testing::processes::clients::runtime;
 use testing::processes::command::Running;
+use testing::processes::peer::Peer;
 use testing::processes::permit::Permit;
 use testing::processes::{Builder, Folder, PATIENCE, counter, until};
 use tokio::time::timeout;
 
+use crate::attacker::RawClient;
 use crate::server_run::{await_status, start_all, stop};
 use crate::{DIFATO, difato};
 
@@ -55,12 +59,44 @@ fn work_for(folder: &Folder, time: Duration) -> u64 {
     rounds
 }
 
+/// No stall of the machine replaces its sequencer.
+fn patient() -> Builder {
+    Builder::new(DIFATO).set("change_ms", 20_000).set("host_down_ms", 20_000)
+}
+
+/// Both checks wait for keys to expire, so they run side by side.
 #[test]
-fn a_renewal_of_all_connections_leaves_no_trace() {
+fn renewals_leave_no_trace_and_a_connection_without_one_ends() {
+    let name = thread::current().name().unwrap_or_default().to_owned();
+    let other = thread::Builder::new().name(name).spawn(assert_guests_end_and_renew_connections);
+    assert_renewals_leave_no_trace();
+    other.unwrap().join().unwrap();
+}
+
+/// A client keeps its connection to a backup, which forwards its requests to the sequencer.
+fn assert_guests_end_and_renew_connections() {
+    let cluster = patient().start();
+    let (client, start) = (RawClient::new(&cluster, 1), Instant::now());
+    let (mut kept, mut count) = (client.dial(&cluster, 1), 0);
+    let mut forward = |peer: &mut Peer| {
+        count += 1;
+        peer.order(&client.order(&cluster, count, "forwarded"));
+        let is_reply = |it: ToClient| matches!(it, ToClient::Reply(reply) if reply.count == count);
+        std::iter::from_fn(|| peer.receive()).any(is_reply)
+    };
+    let lifetime = Duration::from_micros(TICKET_LIFETIME.0);
+    while forward(&mut kept) {
+        assert!(start.elapsed() < lifetime + PATIENCE, "the connection does not end");
+        thread::sleep(Duration::from_millis(100));
+    }
+    assert!(start.elapsed() >= lifetime);
+    let expired = [0, 1].map(|id| cluster.counter(id, "connections_expired"));
+    assert_eq!((expired, cluster.total("forwards_dropped"), cluster.term()), ([0, 1], 0, 0));
+}
+
+fn assert_renewals_leave_no_trace() {
     let _permit = Permit::wait();
-    // No stall of the machine may replace the sequencer.
-    let builder = Builder::new(DIFATO).set("change_ms", 20_000).set("host_down_ms", 20_000);
-    let folder = builder.application("coordination").init();
+    let folder = patient().application("coordination").init();
     let servers = start_all(&folder, &["--rejuvenate", "off"]);
     let before =
         [0, 1, 2].map(|id| await_status(&folder, id, |it| counter(it, "host_link_ups") == 2));
