@@ -15,7 +15,7 @@ use testing::processes::{Builder, Folder, PATIENCE, counter, until};
 use tokio::time::timeout;
 
 use crate::attacker::RawClient;
-use crate::server_run::{await_status, start_all, stop};
+use crate::server_run::{await_line, await_status, start_all, stop};
 use crate::{DIFATO, difato};
 
 fn spawn(folder: &Folder, line: &str) -> Running {
@@ -97,10 +97,11 @@ fn assert_guests_end_and_renew_connections() {
 fn assert_renewals_leave_no_trace() {
     let _permit = Permit::wait();
     let folder = patient().application("coordination").init();
-    let servers = start_all(&folder, &["--rejuvenate", "off"]);
+    let mut servers = start_all(&folder, &["--rejuvenate", "off"]);
     let before =
         [0, 1, 2].map(|id| await_status(&folder, id, |it| counter(it, "host_link_ups") == 2));
     spawn(&folder, "put first word --client 0").wait().done();
+    servers.iter_mut().for_each(|server| await_line(server, "is active again"));
     let logged = servers.each_ref().map(|server| server.stderr().len());
     work_for(&folder, Duration::from_micros(TICKET_LIFETIME.0) + Duration::from_secs(2));
     for (id, before) in (0..).zip(&before) {
