@@ -326,7 +326,7 @@ impl Driver {
             return None;
         };
         // E3: after the frame is read, and before it meets those of other servers.
-        if self.close_expired(now).contains(&server) {
+        if self.ticket_time().is_some_and(|time| self.close_expired(now, time).contains(&server)) {
             return Some(0);
         }
         let (connection, mut count) = (&mut self.connections[server.index()], 0);
@@ -565,7 +565,6 @@ impl Driver {
     }
 
     fn run_timers(&mut self, now: Instant) {
-        self.renew_connections(now);
         let core = self.micros_at(now);
         if self.session.next_deadline().is_some_and(|at| at <= core) {
             self.remove_dropped(now);
@@ -605,17 +604,12 @@ impl Driver {
 
     /// Sets the timer and returns whether it is already due. The timer may fire early, which is
     /// cheaper than resetting it for every request.
-    fn arm_timer(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
+    fn arm_timer(&mut self, cx: &mut Context<'_>, now: Instant, renewal: Option<Instant>) -> bool {
         let cores = [self.session.next_deadline(), self.listener_deadline()].into_iter().flatten();
         let cores = cores.map(|at| self.started + Duration::from_micros(at.0));
         let sockets = self.connections.iter().filter_map(Connection::next_deadline);
         let first = self.requests.first_key_value().map(|(_, request)| request.deadline);
-        let next = cores
-            .chain(sockets)
-            .chain(first)
-            .chain(self.renewal_deadline(now))
-            .min()
-            .unwrap_or(now + IDLE);
+        let next = cores.chain(sockets).chain(first).chain(renewal).min().unwrap_or(now + IDLE);
         if next < self.timer.deadline() || self.timer.is_elapsed() {
             self.timer.as_mut().reset(next);
         }
@@ -637,6 +631,7 @@ impl Future for Driver {
             this.take_commands(cx, now);
             this.submit(now);
             let more = this.read_servers(cx, now);
+            let renewal = this.renew_connections(now);
             this.run_timers(now);
             // Answers made room.
             this.submit(now);
@@ -646,7 +641,7 @@ impl Future for Driver {
             for connection in &mut this.connections {
                 connection.flush(cx);
             }
-            if !this.arm_timer(cx, now) {
+            if !this.arm_timer(cx, now, renewal) {
                 if more {
                     cx.waker().wake_by_ref();
                 }

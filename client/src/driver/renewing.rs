@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use protocol::tickets::{KeyKind, Renewals};
-use shared_registers::ids::ServerId;
+use shared_registers::ids::{Micros, ServerId};
 use shared_registers::ticket::boot_time;
 use tokio::time::Instant;
 
@@ -20,9 +20,13 @@ pub(super) fn schedule(config: &ClientConfig) -> Option<Renewals> {
 }
 
 impl Driver {
-    /// Closes the connections that have expired, and returns their servers.
-    pub(super) fn close_expired(&mut self, now: Instant) -> Vec<ServerId> {
-        let Some(time) = self.renewals.is_some().then(boot_time) else { return Vec::new() };
+    /// Reads the boot clock, unless this client uses fixed keys, which never expire.
+    pub(super) fn ticket_time(&self) -> Option<Micros> {
+        self.renewals.is_some().then(boot_time)
+    }
+
+    /// Closes the connections that have expired at `time`, and returns their servers.
+    pub(super) fn close_expired(&mut self, now: Instant, time: Micros) -> Vec<ServerId> {
         let all = ServerId::all(self.connections.len());
         let closed = all.filter(|it| self.connections[it.index()].close_if_expired(now, time));
         let closed = Vec::from_iter(closed);
@@ -30,19 +34,16 @@ impl Driver {
         closed
     }
 
-    /// Begins the renewal that is due, if one is.
-    pub(super) fn renew_connections(&mut self, now: Instant) {
-        self.close_expired(now);
-        if let Some(server) = self.renewals.as_mut().and_then(|it| it.take_due(boot_time())) {
+    /// Begins the renewal that is due, if one is. Returns when there is something to do next.
+    pub(super) fn renew_connections(&mut self, now: Instant) -> Option<Instant> {
+        let time = self.ticket_time()?;
+        self.close_expired(now, time);
+        let renewals = self.renewals.as_mut()?;
+        if let Some(server) = renewals.take_due(time) {
             self.connections[server.index()].renew(now);
         }
-    }
-
-    /// When [`Self::renew_connections`] has something to do next.
-    pub(super) fn renewal_deadline(&self, now: Instant) -> Option<Instant> {
-        let (due, time) = (self.renewals.as_ref()?.due(), boot_time());
         let expiries = self.connections.iter().filter_map(|it| it.expiry().left(time));
-        let left = expiries.fold(due.since(time), Ord::min);
+        let left = expiries.fold(renewals.due().since(time), Ord::min);
         Some(now + Duration::from_micros(left.0))
     }
 

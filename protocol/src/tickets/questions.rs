@@ -1,6 +1,8 @@
 //! Gets a guest its tickets from its host (E2). The questions of its handshakes go in, and tickets
 //! come out.
 
+use std::collections::BTreeMap;
+
 use shared_registers::channel::Party;
 use shared_registers::crypto::{Digest, Secret};
 use shared_registers::ticket::{self, QUESTION_BYTES, SLOTS};
@@ -41,9 +43,9 @@ impl Question {
     }
 }
 
-/// The questions that a guest has put into its slots.
+/// The questions that a guest has put into its slots, by slot. In most turns there is none.
 #[derive(Default)]
-pub struct Questions([Option<Question>; SLOTS]);
+pub struct Questions(BTreeMap<usize, Question>);
 
 impl Questions {
     /// Takes all questions that wait, each with its asker, and the most urgent first. Returns the
@@ -55,30 +57,26 @@ impl Questions {
         registers: &mut GuestRegisters<R, W>,
     ) -> Vec<(T, Secret)> {
         let mut tickets = Vec::new();
-        for (slot, asked) in self.0.iter_mut().enumerate().filter(|(_, asked)| asked.is_some()) {
-            let Some(at) = waiting.iter().position(|(_, question)| Some(*question) == *asked)
-            else {
-                *asked = None;
-                continue;
+        self.0.retain(|slot, asked| {
+            let Some(at) = waiting.iter().position(|(_, question)| question == asked) else {
+                return false;
             };
             let (asker, question) = waiting.remove(at);
-            if let Some(ticket) = question.ticket_in(slot, registers) {
-                tickets.push((asker, ticket));
-                *asked = None;
-            }
-        }
-        let free = self.0.iter_mut().enumerate().filter(|(_, asked)| asked.is_none());
-        for ((_, question), (slot, asked)) in waiting.into_iter().zip(free) {
+            let Some(ticket) = question.ticket_in(*slot, registers) else { return true };
+            tickets.push((asker, ticket));
+            false
+        });
+        let mut slots = 0..SLOTS;
+        for (_, question) in waiting {
+            let Some(slot) = slots.find(|slot| !self.0.contains_key(slot)) else { break };
             registers.ask(slot, &question.encode());
-            *asked = Some(question);
+            self.0.insert(slot, question);
         }
         tickets
     }
 
     /// Whether a ticket has arrived. A guest checks this after it has announced its sleep.
     pub fn has_tickets<R: Words, W: WordsMut>(&self, registers: &GuestRegisters<R, W>) -> bool {
-        let mut asked =
-            self.0.iter().enumerate().filter_map(|(slot, it)| Some((slot, it.as_ref()?)));
-        asked.any(|(slot, question)| question.ticket_in(slot, registers).is_some())
+        self.0.iter().any(|(slot, question)| question.ticket_in(*slot, registers).is_some())
     }
 }

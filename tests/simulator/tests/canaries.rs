@@ -5,9 +5,8 @@
 //! the seed that caught each canary. The search tries the seed in `canaries.txt` first, and then
 //! starts from seed 1.
 //!
-//! With `-- afresh`, the search always starts from seed 1, so the seed is also the number of seeds
-//! needed. Use that output to update `canaries.txt`. To run only some canaries, name them after
-//! `--`.
+//! With `-- afresh`, the search always starts from seed 1. Use that output to update
+//! `canaries.txt`. To run only some canaries, name them after `--`.
 
 #![forbid(unsafe_code)]
 
@@ -19,12 +18,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::Instant;
 
+use rand::SeedableRng;
+use rand_chacha::ChaCha8Rng;
 use simulator::canary::{self, Canary};
-use simulator::plan::{Durability, Overrides};
+use simulator::guest::strategies::{Attack, ClaimLie, Strategy};
+use simulator::plan::{Durability, Overrides, Plan};
 use simulator::{Options, break_ins, run};
 
 /// Seeds that a canary may survive.
-const SEEDS: u64 = 2500;
+const SEEDS: usize = 2500;
 /// One line per canary: its name and the seed that last caught it.
 const SEEN: &str = include_str!("canaries.txt");
 /// The number of seeds that must pass with no rule broken.
@@ -90,10 +92,21 @@ fn options(canary: Canary) -> Options {
     Options { overrides, ..Options::default() }
 }
 
+/// Whether a seed's plan has the attack that a canary needs. Drawing a plan costs almost nothing.
+fn can_catch(canary: Canary, seed: u64, options: &Options) -> bool {
+    if canary != Canary::S6Seen {
+        return true;
+    }
+    let plan = Plan::draw(&mut ChaCha8Rng::seed_from_u64(seed), &options.overrides);
+    let copies = |strategy: &Strategy| strategy.attack == Attack::Claim(ClaimLie::Told);
+    plan.guests.iter().flatten().filter(|guest| guest.iter().any(copies)).count() >= 2
+}
+
 fn find_failing_seed(canary: Canary, first: Option<u64>) -> Outcome {
     let options = options(canary);
     let run = if rule(canary).starts_with('E') { break_ins::run } else { run };
-    for seed in first.into_iter().chain(1..=SEEDS) {
+    let suited = (1..).filter(|seed| can_catch(canary, *seed, &options));
+    for seed in first.into_iter().chain(suited.take(SEEDS)) {
         let report = canary::with(canary, || run(seed, &options));
         // A seed that also fails with no rule broken proves nothing.
         if let Some(first) = report.failures.first()
