@@ -519,7 +519,10 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             Step::Ask(incarnation) => {
                 self.registers.set_floor(me, incarnation);
                 self.peers.reset_sessions();
-                self.advance_recovery();
+                // A host that the simulator has killed stores nothing, and would ask without end.
+                if self.registers.floor(me) == incarnation {
+                    self.advance_recovery();
+                }
             }
             Step::Done(incarnation) => {
                 self.registers.recovered(incarnation, recovery.lost_at(&registers.floors()));

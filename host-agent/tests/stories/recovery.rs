@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use host_agent::{Input, PeerFault};
 use shared_registers::host_side::{Counter, HostRegisters};
 use shared_registers::ids::{Seq, ServerId};
-use shared_registers::layout::{read, stream_word};
+use shared_registers::layout::{floor_word, read, stream_word};
 use shared_registers::record::Record;
 use testing::bodies::accept;
 use testing::hosts::{Hosts, Shape, id};
@@ -79,6 +79,19 @@ fn a_lost_file_comes_back_from_the_others_and_its_stream_goes_on() {
     assert!(world.host(2).registers().record(ServerId(0), Seq(6), &mut bytes));
     assert_eq!(Record::decode(&bytes, 3).unwrap().stamp.incarnation, 2);
     assert_one_history(&world);
+}
+
+/// The simulator kills a host by dropping its stores, and lets its step run to the end.
+#[test]
+fn a_step_ends_although_the_new_incarnation_is_not_stored() {
+    let mut world = Hosts::new(3);
+    world.crash(0);
+    world.lose(0);
+    let (read, _) = world.files(0);
+    read.kill_at_word(floor_word(id(0)), 0);
+    world.join(0);
+    world.exchanges(1);
+    assert!(read.has_lost() && incarnation(&mut world, 0, 0) == 0);
 }
 
 #[test]
