@@ -18,6 +18,27 @@ fn entries_are_written_read_and_watched() {
     side_by_side(&builder().start(), &scenarios);
 }
 
+#[test]
+fn a_key_of_etcd_that_is_typed_as_it_is_gets_a_hint() {
+    let cluster = builder().start();
+    let (default, other) = (Shell::new(&cluster), Shell::new(&cluster).create("pg", ""));
+    let etcd = Shell { space: "etcd".into(), ..Shell::new(&cluster) };
+    let stderr = |shell: &Shell, line: &str| shell.command(line).run().stderr;
+    for shell in [&etcd, &other] {
+        assert_eq!(stderr(shell, "put bytes:/x 1") + &stderr(shell, "get --prefix /y"), "");
+        shell.fails("get /x", 1, "; for etcd's keys, write bytes:/x\n");
+        assert!(stderr(shell, "delete /x").ends_with("write bytes:/x\n"));
+        for line in ["get --prefix /", "get --prefix / --count", "delete --prefix /"] {
+            assert!(stderr(shell, line).ends_with("write --prefix bytes:/\n"), "{line}");
+        }
+    }
+    default.fails("get /x", 1, "write --space etcd bytes:/x\n");
+    assert!(!stderr(&etcd, "get /y").contains("bytes:"));
+    for line in ["put /x 2", "watch /x --initial --count 1", "take /x"] {
+        assert!(stderr(&etcd, line).ends_with("write bytes:/x\n"), "{line}");
+    }
+}
+
 fn values(shell: &Shell) {
     assert_eq!([shell.ok("put k one"), shell.ok("put k -2 --client 50")], ["2", "3"]);
     assert_eq!([shell.ok("get k"), shell.ok("get k --revision 2")], ["-2", "one"]);

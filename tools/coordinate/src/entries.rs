@@ -14,6 +14,7 @@ use coordination_client::{
 use serde_json::json;
 
 use crate::args::{Conditions, DeleteArgs, ForgetArgs, GetArgs, InSpace, PutArgs, Selection};
+use crate::etcd_keys::EtcdKey;
 use crate::print::{self, Shown};
 use crate::{NO, keys, leases, lock};
 
@@ -31,6 +32,26 @@ impl Selection {
         };
         range.map_err(bad_input)
     }
+
+    fn etcd_key(&self) -> Option<EtcdKey> {
+        EtcdKey::new(self.key.as_deref().filter(|_| !self.pattern)?, self.prefix)
+    }
+
+    /// For a command that waits.
+    pub(super) fn warn_of_etcd_keys(&self, place: &InSpace) {
+        self.etcd_key().inspect(|key| key.warn(&place.name()));
+    }
+
+    /// For a command that has found nothing.
+    async fn etcd_hint(&self, space: &Space) -> Option<String> {
+        self.etcd_key()?.hint_if_found(space).await
+    }
+
+    async fn print_etcd_hint(&self, space: &Space) {
+        self.etcd_hint(space)
+            .await
+            .inspect(|hint| output::eprint(&format!("found nothing; {hint}")));
+    }
 }
 
 /// Runs `difato get`.
@@ -47,6 +68,9 @@ async fn read(space: &Space, range: &Range, args: &GetArgs) -> Result<()> {
     }
     if args.count {
         let count = list.count().await?;
+        if count == 0 {
+            args.selection.print_etcd_hint(space).await;
+        }
         return print::result(as_json, &json!({ "count": count }), &count.to_string());
     }
     if let Some(limit) = args.limit {
@@ -59,12 +83,16 @@ async fn read(space: &Space, range: &Range, args: &GetArgs) -> Result<()> {
         list = list.keys_only();
     }
     let (single, mut output) = (matches!(range, Range::Key(_)), Output::new());
+    let mut found = false;
     while let Some(page) = list.next_page().await? {
+        found |= !page.entries.is_empty();
         if let (Range::Key(key), []) = (range, &page.entries[..]) {
             let (key, name) = (keys::to_text(key), space.name());
             let when = args.revision.map(|at| format!(" at revision {at}")).unwrap_or_default();
             let is_range = key.ends_with('/') || key.contains('*');
-            let hint = if is_range { "; for several keys, give --prefix or --pattern" } else { "" };
+            let several = is_range.then(|| "for several keys, give --prefix or --pattern".into());
+            let hint = args.selection.etcd_hint(space).await.or(several);
+            let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
             let text = format!("there is no entry {key} in space {name:?}{when}{hint}");
             return Err(Exit::with(NO, text));
         }
@@ -85,6 +113,9 @@ async fn read(space: &Space, range: &Range, args: &GetArgs) -> Result<()> {
             }
         }
         output.flush()?;
+    }
+    if !found {
+        args.selection.print_etcd_hint(space).await;
     }
     Ok(())
 }
@@ -157,6 +188,7 @@ pub(super) async fn put(args: &PutArgs) -> Result<()> {
     }
     let guards =
         Guards::new(&args.place, &args.conditions, &Range::from(&args.key), args.if_absent)?;
+    EtcdKey::new(&keys::to_text(&args.key), false).inspect(|key| key.warn(&args.place.name()));
     // Before connecting, so that an earlier command of a pipeline can use the same client id.
     let value = args.value.as_ref().map_or_else(read_stdin, |value| Ok(value.as_bytes().into()))?;
     args.place.connected(async |space| write(space, value, guards, args).await).await
@@ -222,8 +254,17 @@ pub(super) async fn delete(args: &DeleteArgs) -> Result<()> {
     let range = args.selection.range()?;
     let guards = Guards::new(&args.place, &args.conditions, &range, false)?;
     let delete = Delete { range, limit: args.limit, old: false };
-    let done = args.place.connected(async |space| guards.run(space, delete.into()).await).await?;
-    let (revision, Outcome::Delete { deleted, .. }) = done else { Err(Error::WrongApplication)? };
+    let work = async |space: &Space| {
+        let done = guards.run(space, delete.into()).await?;
+        let (revision, Outcome::Delete { deleted, .. }) = done else {
+            Err(Error::WrongApplication)?
+        };
+        if deleted == 0 {
+            args.selection.print_etcd_hint(space).await;
+        }
+        Ok((revision, deleted))
+    };
+    let (revision, deleted) = args.place.connected(work).await?;
     let object = json!({ "deleted": deleted, "revision": revision });
     print::result(args.place.target.json, &object, &deleted.to_string())
 }

@@ -6,7 +6,7 @@
 //! | `entries` | `get`, `put`, `delete`, `forget` |
 //! | `take`, `watch`, `leases` | `take`, `watch`, `lease` |
 //! | [`spaces`] | `space`, `settings` |
-//! | [`etcd`] | `etcd` |
+//! | [`etcd`], `etcd_keys` | `etcd`, and the hint at its keys for the other commands |
 //! | [`databases`] | `coordinator` |
 //! | [`watchdog`] | the hidden `watchdog` and `watched` |
 //! | `print` | entries as text and JSON |
@@ -19,6 +19,7 @@ pub mod args;
 pub mod databases;
 mod entries;
 pub mod etcd;
+mod etcd_keys;
 mod leases;
 pub mod lock;
 mod print;

@@ -25,6 +25,7 @@ use crate::{NO, keys};
 /// Runs `difato take`.
 pub(super) async fn run(args: &TakeArgs) -> Result<()> {
     let (range, mut signals) = (args.selection.range()?, Signals::catch()?);
+    args.selection.warn_of_etcd_keys(&args.place);
     let work = async |space: &Space| {
         space.coordination().check_sealing_key()?;
         let (cancel, cancelled) = oneshot::channel();

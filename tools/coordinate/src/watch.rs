@@ -13,6 +13,7 @@ use crate::{keys, persist};
 /// Runs `difato watch`.
 pub(super) async fn run(args: &WatchArgs) -> Result<()> {
     let (range, mut interrupt) = (args.selection.range()?, Interrupt::new()?);
+    args.selection.warn_of_etcd_keys(&args.place);
     session::force_exit_after_interrupt();
     let work = async |space: &Space| {
         tokio::select! {
