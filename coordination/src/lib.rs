@@ -10,7 +10,7 @@
 //! | `reply`, `error` | what the service answers |
 //! | `codec`, `validation` | their bytes, and the checks that need no state |
 //! | `service` | the state machine that servers run |
-//! | [`usage`] | how full the spaces are, for the operator |
+//! | [`usage`], [`waiters`] | how full the spaces are and who waits for a lock, for the operator |
 //! | [`session`] | the state machine that clients run: renewals, news, ticks |
 
 #![forbid(unsafe_code)]
@@ -28,6 +28,7 @@ mod service;
 pub mod session;
 pub mod usage;
 mod validation;
+pub mod waiters;
 
 pub use batch::{Batch, Compare, Content, Delete, Get, LeaseChange, Operation, Put, Subject, Test};
 pub use bytes::Bytes;

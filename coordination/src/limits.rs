@@ -57,6 +57,8 @@ pub const SEGMENT_BYTES: usize = 256 << 10;
 pub const MAX_SPACES: usize = 1024;
 /// Spaces in a server's status: the fullest. No result depends on this.
 pub const REPORTED_SPACES: usize = 256;
+/// Waiting batches that a server examines for its status. No result depends on this.
+pub const REPORTED_WAITS: usize = 1024;
 /// Bytes of a space's name.
 pub const MAX_NAME_BYTES: usize = 128;
 /// What a space holds by default.

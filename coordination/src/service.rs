@@ -325,7 +325,8 @@ impl Application for Service {
 
     fn gauges(&self) -> Vec<(String, u64)> {
         let stored = (STORED_BYTES.to_owned(), self.store.bytes());
-        std::iter::once(stored).chain(self.spaces.gauges()).collect()
+        let waits = crate::waiters::to_gauges(self.waits_for_locks());
+        std::iter::once(stored).chain(self.spaces.gauges()).chain(waits).collect()
     }
 
     fn order_is_public(&self) -> bool {

@@ -11,6 +11,7 @@ mod disks;
 mod driver;
 mod report;
 mod tickets;
+mod timing;
 mod voters;
 mod waiting;
 mod wall;
@@ -48,6 +49,7 @@ use crate::registers::Registers;
 use crate::setup::{Setup, allow_connections};
 use crate::store::{Store, Writer, missing, owner};
 use crate::trace::Trace;
+pub use report::INVALID_PROPOSAL;
 use report::{Observations, Transfer};
 
 /// The core's monotonic clock. It starts at zero.

@@ -77,6 +77,7 @@ mod trace;
 pub mod vm;
 
 pub use error::GuestError;
+pub use guest::INVALID_PROPOSAL;
 pub use limits::{CONNECTIONS_PER_CLIENT, MAX_UNPROVEN, SLOW_WRITE_MS};
 pub use setup::{raise_open_files, replica_config};
 pub use store::offline;

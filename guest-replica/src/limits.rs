@@ -146,3 +146,5 @@ pub(crate) const OUTGROWN_TURN: Micros = Micros::from_ms(2_000);
 pub(crate) const BYTES_LOADED_PER_US: u64 = 50;
 /// How often a sandboxed guest reads its use of memory.
 pub(crate) const MEMORY_LOOK_EVERY: Micros = Micros::from_ms(1_000);
+/// After this time without its reply, a timed request makes room for another.
+pub(crate) const LONGEST_TIMED: Micros = Micros::from_ms(5_000);

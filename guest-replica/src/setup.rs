@@ -7,6 +7,7 @@ use std::net::TcpListener;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::time::Instant;
 
 use guard::opener::Request;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -34,6 +35,7 @@ use crate::supply::{Control, Supply};
 
 /// A guest's id, configuration and keys.
 pub(crate) struct Setup {
+    pub(crate) started: Instant,
     pub(crate) me: ServerId,
     /// A sandboxed guest has the paths only for its messages.
     pub(crate) paths: Paths,
@@ -67,6 +69,7 @@ impl Setup {
             false => with_fixed_keys(load_keys(&path)?),
         };
         let setup = Setup {
+            started: Instant::now(),
             me,
             publics,
             fixed_keys,
@@ -95,6 +98,7 @@ impl Setup {
         });
         let (publics, fixed_keys) = keys.map_err(wrong(path))?;
         let setup = Setup {
+            started: Instant::now(),
             me,
             publics,
             fixed_keys,

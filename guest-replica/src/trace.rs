@@ -136,7 +136,7 @@ impl Trace {
 }
 
 /// The request that a reply answers.
-fn replied(client: ClientId, answer: &ToClient) -> Option<OrderId> {
+pub(crate) fn replied(client: ClientId, answer: &ToClient) -> Option<OrderId> {
     match answer {
         ToClient::Reply(reply) => {
             Some(OrderId { client, session: reply.session, count: reply.count })

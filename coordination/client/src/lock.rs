@@ -20,7 +20,7 @@ use crate::{
 /// The key of the lock with this name. Read or watch it to learn who holds the lock. The holders
 /// of a semaphore are [under](Range::Under) it.
 pub fn lock_key(name: &str) -> Key {
-    key!["lock", name]
+    key![coordination::waiters::LOCK, name]
 }
 
 impl Space {

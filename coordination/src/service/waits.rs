@@ -16,7 +16,8 @@ use super::space::{Space, SpaceId};
 use super::store::ItemId;
 use super::tickets::{Handle, Pending, State, TOO_MANY_BYTES};
 use crate::codec::Encoded;
-use crate::limits::{BYTES_PER_EXAMINED, EXAMINED_IN_VAIN, EXAMINED_PER_READ};
+use crate::limits::{BYTES_PER_EXAMINED, EXAMINED_IN_VAIN, EXAMINED_PER_READ, REPORTED_WAITS};
+use crate::waiters::{LockId, Waits};
 use crate::{
     Answer, BatchOutcome, Error, Grant, Key, LeaseId, Measure, Operation, Subject, Test, codec,
 };
@@ -111,6 +112,28 @@ impl Service {
         self.admit(handle, Pending { space, lease, sent_at: 0, state: State::Waiting(wait) })
     }
 
+    /// The waits for locks, among the first [`REPORTED_WAITS`] of all waits.
+    pub(super) fn waits_for_locks(&self) -> Waits {
+        let (mut waits, mut room) = (Waits::new(), REPORTED_WAITS);
+        for members in self.queues.members.values() {
+            let Some(head) = members.values().next().filter(|_| room > 0) else { break };
+            let (space, wait) = self.waiting(*head);
+            let lock = LockId::awaited_by(space, &wait.tests);
+            for key in members.values().take(room).map_while(|one| Some((lock?, one.client))) {
+                *waits.entry(key).or_default() += 1;
+            }
+            room = room.saturating_sub(if lock.is_some() { members.len() } else { 1 });
+        }
+        waits
+    }
+
+    fn waiting(&self, handle: Handle) -> (SpaceId, &Wait) {
+        let Pending { space, state: State::Waiting(wait), .. } = self.tickets.get(handle) else {
+            unreachable!("only waiting batches are in queues")
+        };
+        (*space, wait)
+    }
+
     /// Refuses now what would certainly be refused after the wait.
     fn check_operations(&self, rights: Rights, operations: &[Operation]) -> Result<(), Error> {
         operations.iter().try_for_each(|operation| match operation {
@@ -150,17 +173,15 @@ impl Service {
         }
         let mut budgets = BTreeMap::new();
         while let Some((_, (queue, handle))) = self.queues.woken.pop_first() {
-            let Pending { space, state: State::Waiting(wait), .. } = self.tickets.get(handle)
-            else {
-                unreachable!("only waiting batches are in queues")
-            };
+            let (space, wait) = self.waiting(handle);
             let fresh = Budget::of(Measure::Examined, EXAMINED_IN_VAIN);
             let in_vain = budgets.entry(handle.client).or_insert(fresh);
-            match self.can_go_on((*space, queue), handle.client, &wait.tests, in_vain) {
+            match self.can_go_on((space, queue), handle.client, &wait.tests, in_vain) {
                 Ok(false) => {}
                 Ok(true) => {
+                    let then = wait.then.decode();
                     self.queues.passed.insert(queue);
-                    self.grant(handle, Ok(wait.then.decode()));
+                    self.grant(handle, Ok(then));
                 }
                 Err(error) => self.grant(handle, Err(error)),
             }

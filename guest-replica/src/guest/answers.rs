@@ -108,11 +108,12 @@ impl Guest<'_> {
     }
 
     fn handle_client(&mut self, token: Token, client: ClientId, message: ToServer) -> Receipt {
+        let mut request = None;
         match &message {
             ToServer::Order(order) => {
                 self.connections.route(client, token);
                 self.counters.orders_received += 1;
-                let id = order.id;
+                let id = *request.insert(order.id);
                 self.trace.note(|| Moment::Received(id));
                 self.rate.take(self.now, client.index());
             }
@@ -135,6 +136,9 @@ impl Guest<'_> {
         let receipt = self.receive(Event::Client(token, client, message));
         if matches!(receipt, Receipt::Useless | Receipt::Forged) {
             self.useless.take(self.now, client.index());
+        }
+        if let Some(id) = request.filter(|_| receipt == Receipt::Taken) {
+            self.observed.timing.on_request(id, self.now);
         }
         receipt
     }

@@ -11,7 +11,7 @@ use shared_registers::ids::{ClientId, Micros, Seq};
 use shared_registers::record::Record;
 use shared_registers::words::MappedReadWrite;
 
-use super::report::{Transfer, log_note};
+use super::report::{Observations, Transfer, log_note};
 use super::{Clock, Guest};
 use crate::bell::Doorbell;
 use crate::connections::Connections;
@@ -20,7 +20,7 @@ use crate::net::{Poll, Token};
 use crate::peers::Peers;
 use crate::registers::ReadFile;
 use crate::store::Store;
-use crate::trace::Trace;
+use crate::trace::{Trace, replied};
 
 /// The parts of a [`Guest`] that do its I/O.
 pub(super) struct Io<'g> {
@@ -30,6 +30,7 @@ pub(super) struct Io<'g> {
     store: &'g mut Store,
     doorbell: &'g mut Doorbell,
     counters: &'g mut Counters,
+    observed: &'g mut Observations,
     trace: &'g mut Trace,
     transfer: &'g mut Option<Transfer>,
     clock: &'g Clock,
@@ -49,6 +50,7 @@ impl<'a> Guest<'a> {
             store: &mut self.store,
             doorbell: &mut self.registers.doorbell,
             counters: &mut self.counters,
+            observed: &mut self.observed,
             trace: &mut self.trace,
             transfer: &mut self.transfer,
             clock: &self.clock,
@@ -94,6 +96,7 @@ impl Driver for Io<'_> {
                 if let Note::Active { fresh, .. } = note {
                     self.store.set_owner(self.application, fresh);
                 }
+                self.observed.on_note(&note, *self.now);
                 log_note(*self.now, &note, self.servers, self.transfer);
             }
         }
@@ -174,6 +177,9 @@ impl Io<'_> {
             index += 1;
         }
         self.counters.dropped_replies += u64::from(index == 0);
+        if let Some(id) = replied(client, message) {
+            self.observed.timing.on_reply(id, *self.now);
+        }
     }
 
     /// Returns whether the connection took the reply.

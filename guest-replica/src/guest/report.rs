@@ -17,6 +17,7 @@ use shared_registers::words::Words;
 
 use super::Guest;
 use super::disks::DiskWatch;
+use super::timing::Timing;
 use super::voters::{Voters, has_left};
 use super::wall::Wall;
 use crate::limits::{
@@ -25,6 +26,10 @@ use crate::limits::{
 use crate::setup::Setup;
 use crate::store::missing;
 
+/// With a server's id, the status counter of the milliseconds since that server's last invalid
+/// proposal.
+pub const INVALID_PROPOSAL: &str = "invalid_proposal_ms:";
+
 /// What this guest observes for the operator. The protocol uses none of it.
 pub(super) struct Observations {
     looked: Micros,
@@ -32,6 +37,9 @@ pub(super) struct Observations {
     own_disk: DiskWatch<1>,
     voters: Voters,
     pub(super) wall: Wall,
+    pub(super) timing: Timing,
+    /// By server: when this guest last left a term because of that server's invalid proposal.
+    invalid_proposals: Vec<Option<Micros>>,
 }
 
 impl Observations {
@@ -43,7 +51,23 @@ impl Observations {
             own_disk: DiskWatch::new(write, SLOW_WRITE_MS),
             voters: Voters::new(setup.cluster.n()),
             wall: Wall::new(setup),
+            timing: Timing::default(),
+            invalid_proposals: vec![None; setup.cluster.n()],
         }
+    }
+
+    pub(super) fn on_note(&mut self, note: &Note, now: Micros) {
+        if let Note::Left(term, Reason::Dead) = note {
+            let sequencer = term.sequencer(self.invalid_proposals.len());
+            self.invalid_proposals[sequencer.index()] = Some(now);
+        }
+    }
+
+    fn invalid_proposals(&self, now: Micros) -> impl Iterator<Item = (String, u64)> {
+        let all = self.invalid_proposals.iter().enumerate();
+        all.filter_map(move |(id, at)| {
+            Some((format!("{INVALID_PROPOSAL}{id}"), now.since((*at)?).0 / 1_000))
+        })
     }
 }
 
@@ -64,7 +88,7 @@ impl Guest<'_> {
         counters.list(&mut status.counters);
         status.counters.push(("connections".to_owned(), self.connections.len() as u64));
         status.counters.push(("client_list".to_owned(), self.clients.version().into()));
-        let Observations { host_disk, own_disk, voters, wall, .. } = &self.observed;
+        let Observations { host_disk, own_disk, voters, wall, timing, .. } = &self.observed;
         let left = self.core.replica().is_some_and(|own| has_left(own.reader(), self.setup.me));
         let observed = [
             ("host_sync_ms", host_disk.longest_ms()),
@@ -76,9 +100,12 @@ impl Guest<'_> {
             ("not_voting", voters.not_voting()),
             ("term_left", left.into()),
             ("accepts_fixed_keys", self.connections.keys().has_fixed().into()),
+            ("uptime_ms", self.setup.started.elapsed().as_millis() as u64),
         ];
-        let observed = observed.into_iter().chain(wall.counters(&self.store));
+        let observed =
+            observed.into_iter().chain(wall.counters(&self.store)).chain(timing.counters());
         status.counters.extend(observed.map(|(name, value)| (name.to_owned(), value)));
+        status.counters.extend(self.observed.invalid_proposals(self.now));
         #[cfg(feature = "faulty-guest")]
         status.counters.push(("wrong_proposals".to_owned(), self.connections.faulty.wrong()));
         status
@@ -102,7 +129,7 @@ impl Guest<'_> {
 
     /// Samples the disks, the votes and the memory.
     pub(super) fn observe(&mut self, now: Micros) {
-        let Observations { looked, host_disk, own_disk, voters, wall } = &mut self.observed;
+        let Observations { looked, host_disk, own_disk, voters, wall, .. } = &mut self.observed;
         wall.look(now);
         let passed = now.since(std::mem::replace(looked, now)).min(LOOK_GAP);
         let syncs = read::SYNCING.map(|word| self.registers.header.load(word, Ordering::Relaxed));
