@@ -1,4 +1,4 @@
-//! The normal case, counted (section 9 of docs/protocol.md): per request 1 ORDER, 1 PROPOSE,
+//! The normal case, counted (section 9 of docs/internals/protocol.md): per request 1 ORDER, 1 PROPOSE,
 //! n-1 ACCEPTs, n(n-1) record frames between hosts, n replies.
 
 use std::time::{Duration, Instant};

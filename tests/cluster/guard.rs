@@ -13,6 +13,7 @@ use shared_registers::ids::{ServerId, Term};
 use shared_registers::record::{Body, Change, Reason};
 
 use crate::attacker::{Attacker, FrameOutcome, RawClient, StoredRequest};
+use crate::monitoring::on_terminal;
 use crate::{DIFATO, difato};
 use testing::bodies::encoded;
 use testing::processes::clients::{Caller, Traffic, one_order};
@@ -200,6 +201,9 @@ fn a_sequencer_that_proposes_what_it_must_not_is_replaced_at_once() {
     cluster.ids().for_each(|id| cluster.await_delivered(id, last));
     assert_eq!(count(&cluster, 0, "is replaced"), 1, "{}", log(&cluster, 0));
     assert!((1..3).all(|id| count(&cluster, id, "is replaced") == 0));
+    let status = on_terminal(&cluster.folder, "");
+    assert!(status.contains("* the guest of server 0 made an invalid proposal"), "{status}");
+    assert_eq!(status.matches("invalid proposal").count(), 1, "{status}");
     cluster.assert_all_run();
 }
 

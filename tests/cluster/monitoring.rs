@@ -8,7 +8,7 @@ use std::net::TcpStream;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use testing::processes::clients::Caller;
-use testing::processes::command::Running;
+use testing::processes::command::{CommandLine, Running};
 use testing::processes::{Builder, Folder, PATIENCE, Role, until};
 
 use crate::{DIFATO, difato};
@@ -67,6 +67,13 @@ impl Web {
             value.is_some_and(|value| wanted(value.parse().unwrap()))
         });
     }
+}
+
+/// What `difato status` prints at a terminal.
+pub(crate) fn on_terminal(folder: &Folder, flags: &str) -> String {
+    let line = format!(r#""$DIFATO" status {flags}"#);
+    let script = CommandLine::new("script", ["-qec", &line, "/dev/null"]).env("DIFATO", DIFATO);
+    script.env("DIFATO_DIR", folder.paths().dir()).run().stdout.replace("\r\n", "\n")
 }
 
 fn metric_names(text: &str) -> BTreeSet<&str> {
@@ -135,5 +142,24 @@ fn watchers_start_without_servers_and_refuse_bad_arguments() {
     ] {
         let said = folder.command(command, &args);
         assert!(said.code == Some(2) && said.stderr.contains(words), "{said}");
+    }
+}
+
+#[test]
+fn a_terminal_gets_a_row_for_each_server_and_what_to_type() {
+    let mut cluster = Builder::new(DIFATO).start();
+    let status = on_terminal(&cluster.folder, "");
+    let rows = Vec::from_iter(status.lines().take_while(|line| !line.is_empty()).skip(1));
+    assert!(rows.len() == 3 && rows.iter().all(|row| row.contains(" ago ")), "{status}");
+    assert!(status.contains("\nthis cluster orders requests: 3 of 3 servers"), "{status}");
+    assert!(status.lines().count() < 15 && !status.contains("orders_received"), "{status}");
+    for long in [on_terminal(&cluster.folder, "-v"), cluster.folder.command("status", &[]).done()] {
+        assert!(long.contains("\norders_received "), "{long}");
+    }
+
+    cluster.kill(Role::Guest, 2);
+    let status = on_terminal(&cluster.folder, "");
+    for words in ["no answer", "no more may fail", "* server 2 does not answer", "\n    difato "] {
+        assert!(status.contains(words), "no `{words}`: {status}");
     }
 }

@@ -86,8 +86,12 @@ fn every_command_reads_the_folder_and_the_client_from_the_environment() {
             _ => true,
         })
     };
-    // Without flags, `bench` must start a temporary cluster, and `server install` the unit.
-    assert_eq!(commands_without(reads_them), ["bench", "bench load", "server install"]);
+    // Without flags, `bench` must start a temporary cluster, and `server install` the unit. The
+    // dashboard shows a client's view only on request.
+    assert_eq!(
+        commands_without(reads_them),
+        ["bench", "bench load", "dashboard", "server install"]
+    );
 }
 
 #[test]

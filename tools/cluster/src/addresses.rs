@@ -46,7 +46,7 @@ fn networks(servers: &[ServerAddresses]) -> [(&'static str, &'static str, Vec<So
 }
 
 /// Whether every machine takes the address for its own.
-fn is_local(address: &SocketAddr) -> bool {
+pub(crate) fn is_local(address: &SocketAddr) -> bool {
     let ip = address.ip().to_canonical();
     let name = names::name_of(address).unwrap_or_default();
     ip.is_loopback() || ip.is_unspecified() || format!(".{name}").contains(".localhost:")

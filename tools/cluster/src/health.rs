@@ -53,6 +53,31 @@ impl fmt::Display for Trouble {
     }
 }
 
+/// A server that is not healthy.
+#[derive(Debug)]
+pub(crate) struct Problem {
+    pub(crate) server: ServerId,
+    pub(crate) cause: Cause,
+    /// A clause that names the server.
+    pub(crate) why: String,
+}
+
+/// What is wrong with a server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    Silent,
+    WrongKey,
+    HostStopped,
+    HostStalled,
+    DiskHangs,
+    Recovering,
+    CatchingUp,
+    CutOff,
+    NoSnapshots,
+    NotVoting,
+    Retired,
+}
+
 /// Queries all servers, and decides whether the cluster can order. Each query takes at most
 /// `time_limit`.
 pub(crate) async fn check(
@@ -99,7 +124,7 @@ impl Verdicts {
 /// Whether the cluster can order now. `reports` is indexed by server id.
 pub(crate) fn can_order(f: usize, reports: &[StatusReport]) -> Result<(), Trouble> {
     let (n, needed) = (reports.len(), f + 1);
-    let away: Vec<String> = ServerId::all(n).filter_map(|id| why_inactive(id, reports)).collect();
+    let away = Vec::from_iter(ServerId::all(n).filter_map(|id| Some(why_inactive(id, reports)?.1)));
     let active: Vec<(ServerId, &Status)> = ServerId::all(n)
         .zip(reports)
         .filter(|(id, _)| why_inactive(*id, reports).is_none())
@@ -155,10 +180,10 @@ pub(crate) fn can_order(f: usize, reports: &[StatusReport]) -> Result<(), Troubl
 /// One sentence on whether the cluster can order, which names the [`problems`] and the warnings.
 pub(crate) fn verdict(
     orders: &Result<(), Trouble>,
-    problems: &[(ServerId, String)],
+    problems: &[Problem],
     warnings: &[Warning],
 ) -> String {
-    let missed: Vec<&str> = problems.iter().map(|(_, why)| why.as_str()).collect();
+    let missed: Vec<&str> = problems.iter().map(|problem| problem.why.as_str()).collect();
     let (verdict, joint) = match orders {
         Ok(()) if missed.is_empty() => ("this cluster orders requests".to_owned(), ", but "),
         Ok(()) => (degraded_message(&missed.join("; ")), "; "),
@@ -173,17 +198,19 @@ pub(crate) fn verdict(
 pub(crate) fn problems(
     reports: &[StatusReport],
     is_retired: impl Fn(ServerId) -> bool,
-) -> Vec<(ServerId, String)> {
+) -> Vec<Problem> {
     let mut missed = not_serving(reports);
-    for id in ServerId::all(reports.len()) {
-        if let Err(place) = missed.binary_search_by_key(&id, |(id, _)| *id)
-            && let Some(why) = why_not_voting(id, reports)
+    for server in ServerId::all(reports.len()) {
+        if let Err(place) = missed.binary_search_by_key(&server, |problem| problem.server)
+            && let Some(why) = why_not_voting(server, reports)
         {
-            missed.insert(place, (id, why));
+            missed.insert(place, Problem { server, cause: Cause::NotVoting, why });
         }
     }
-    for (id, why) in missed.iter_mut().filter(|(id, _)| is_retired(*id)) {
-        *why = format!("server {id} was retired (to bring it back, see `difato retire --help`)");
+    for Problem { server, cause, why } in missed.iter_mut().filter(|it| is_retired(it.server)) {
+        *cause = Cause::Retired;
+        *why =
+            format!("server {server} was retired (to bring it back, see `difato retire --help`)");
     }
     missed
 }
@@ -211,7 +238,7 @@ pub(crate) fn degraded_message(missed: &str) -> String {
 
 /// The servers that take no part in ordering, or soon will not, each with the reason. Each of them
 /// reduces the number of further faults that the cluster tolerates.
-pub(crate) fn not_serving(reports: &[StatusReport]) -> Vec<(ServerId, String)> {
+pub(crate) fn not_serving(reports: &[StatusReport]) -> Vec<Problem> {
     let all = || ServerId::all(reports.len()).zip(reports);
     let active = |id: ServerId| why_inactive(id, reports).is_none();
     let why = |(id, answer): (ServerId, &StatusReport)| {
@@ -223,16 +250,17 @@ pub(crate) fn not_serving(reports: &[StatusReport]) -> Vec<(ServerId, String)> {
                 others.clone().next().is_some() && !others.any(|other| reaches(status, other));
             if cut_off {
                 let why = "is connected with no other host (see its log)";
-                Some(format!("the host agent of server {id} {why}"))
+                Some((Cause::CutOff, format!("the host agent of server {id} {why}")))
             } else if counter(status, "snapshots_fail") == Some(1) {
-                Some(format!("server {id} cannot store snapshots (see its guest's log)"))
+                let why = format!("server {id} cannot store snapshots (see its guest's log)");
+                Some((Cause::NoSnapshots, why))
             } else if is_set(status, "host_sync_hangs") || is_set(status, "snapshot_write_hangs") {
                 Some(disk_hangs(id))
             } else {
                 None
             }
         });
-        Some((id, away?))
+        away.map(|(cause, why)| Problem { server: id, cause, why })
     };
     all().filter_map(why).collect()
 }
@@ -264,27 +292,33 @@ pub(crate) fn host_trouble(status: &Status) -> Option<String> {
 }
 
 /// Why a server takes no part in ordering, if it does not.
-fn why_inactive(id: ServerId, reports: &[StatusReport]) -> Option<String> {
+fn why_inactive(id: ServerId, reports: &[StatusReport]) -> Option<(Cause, String)> {
     let status = match &reports[id.index()] {
         Ok(status) => status,
-        Err(error) => return Some(format!("server {id} does not answer: {error}")),
+        Err(error) => {
+            let is_key = matches!(error, StatusError::WrongKey | StatusError::NoKey);
+            let cause = if is_key { Cause::WrongKey } else { Cause::Silent };
+            return Some((cause, format!("server {id} does not answer: {error}")));
+        }
     };
     if let Some(trouble) = host_trouble(status) {
-        Some(format!("the host agent of server {id} {trouble}"))
+        let cause = if status.host_up { Cause::HostStalled } else { Cause::HostStopped };
+        Some((cause, format!("the host agent of server {id} {trouble}")))
     } else if is_set(status, "host_sync_hangs") && is_set(status, "answers_wait_for_disk") {
         Some(disk_hangs(id))
     } else if counter(status, "host_recovers") == Some(1) {
         let whom = awaited(status, reports);
-        Some(format!("the host of server {id} is recovering and waiting for {whom}"))
+        let why = format!("the host of server {id} is recovering and waiting for {whom}");
+        Some((Cause::Recovering, why))
     } else if status.catching_up.is_some() {
-        Some(format!("server {id} is catching up"))
+        Some((Cause::CatchingUp, format!("server {id} is catching up")))
     } else {
         None
     }
 }
 
-fn disk_hangs(id: ServerId) -> String {
-    format!("the disk of server {id} does not respond")
+fn disk_hangs(id: ServerId) -> (Cause, String) {
+    (Cause::DiskHangs, format!("the disk of server {id} does not respond"))
 }
 
 /// Whether a bit mask of servers includes this one.
@@ -405,7 +439,7 @@ mod tests {
         set(&mut liar, "host_recovers", 1);
         set(&mut liar, "host_waits_for", !1);
         let reports = [Ok(liar), Ok(server(1)), Err(StatusError::TimedOut)];
-        let why = why_inactive(ServerId(0), &reports).unwrap();
+        let (_, why) = why_inactive(ServerId(0), &reports).unwrap();
         assert!(why.contains("hosts 1, 2 (") && why.contains("retire --dir DIR --id 2`"), "{why}");
         assert_eq!(why.matches("retire").count(), 1, "{why}");
     }
@@ -415,7 +449,7 @@ mod tests {
         let named = |masks: [u64; 3]| {
             let mut reports = all();
             reports.iter_mut().zip(masks).for_each(|(status, all)| set(status, "not_voting", all));
-            Vec::from_iter(problems(&reports.map(Ok), |_| false).iter().map(|(id, _)| id.0))
+            Vec::from_iter(problems(&reports.map(Ok), |_| false).iter().map(|it| it.server.0))
         };
         assert_eq!(named([0, 0, u64::MAX]), [2]);
         assert_eq!(named([0b010, 0, 0b010]), [1]);
@@ -471,7 +505,7 @@ mod tests {
         let mut reports = all();
         let named = |reports: &[Status; 3]| {
             let reports: Vec<StatusReport> = reports.iter().cloned().map(Ok).collect();
-            not_serving(&reports).into_iter().map(|(id, why)| (id.0, why)).collect::<Vec<_>>()
+            not_serving(&reports).into_iter().map(|it| (it.server.0, it.why)).collect::<Vec<_>>()
         };
         assert_eq!(named(&reports), []);
         set(&mut reports[1], "host_connected_to", 0);

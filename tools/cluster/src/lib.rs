@@ -19,6 +19,7 @@
 //! | [`session`] | the runtime, connections and Ctrl-C |
 //! | `health`, [`outages`], `lost` | whether a cluster can order, and warnings about it |
 //! | `usage`, `warnings` | how full the spaces are; what needs attention before it fails |
+//! | `snapshot`, `liars`, `attention` | one round of reports; who has lied; what to do |
 //! | `fixed_keys` | which servers accept fixed keys, and which clients use them |
 //! | `walls` | each guest's wall and limits, and who vouches for them |
 //! | `files`, `cluster_text`, [`registers`] | a cluster's files, its `cluster.toml`, a read file |
@@ -32,6 +33,7 @@
 #![allow(rustdoc::private_intra_doc_links)]
 
 mod addresses;
+mod attention;
 pub mod backup;
 mod bundle;
 mod cluster_text;
@@ -42,6 +44,7 @@ mod files;
 mod fixed_keys;
 mod health;
 pub mod init;
+mod liars;
 pub mod listen;
 pub mod load;
 mod lost;
@@ -58,6 +61,7 @@ pub mod server;
 mod server_settings;
 pub mod session;
 mod shell;
+mod snapshot;
 mod ssh;
 pub mod status;
 pub mod supervisor;

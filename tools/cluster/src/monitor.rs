@@ -10,7 +10,7 @@ pub mod dashboard;
 pub mod exporter;
 pub(crate) mod limits;
 mod metrics;
-mod snapshot;
+mod service;
 mod view;
 
 use std::path::{Path, PathBuf};
@@ -27,8 +27,8 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use self::limits::{RELOAD_INTERVAL, ROUND_WAIT};
-use self::snapshot::Snapshot;
 use crate::health::{self, StatusReport, Verdicts};
+use crate::snapshot::Snapshot;
 use crate::status::STATUS_TIMEOUT;
 use crate::{output, retire, walls};
 

@@ -1,16 +1,19 @@
-//! `difato status`: queries every server, and prints the reports as tables or JSON.
+//! `difato status`: queries every server, and prints the reports as tables or JSON. A terminal gets
+//! the [`brief`] form.
 //!
 //! A compromised guest can report anything. The output is for the operator, and no server acts on
 //! it.
 
 pub mod args;
+mod brief;
 mod guests;
 mod spaces;
 mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, IsTerminal};
 use std::path::Path;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use client::StatusError;
@@ -23,15 +26,14 @@ use shared_registers::layout::waits_in_words;
 
 use crate::error::{CheckFailed, OutputClosed};
 use crate::session::{self, Operator};
+use crate::snapshot::Snapshot;
 use crate::status::args::StatusArgs;
 use crate::table::columns;
 use crate::walls::{self, ServerWall};
-use crate::{health, lost, output, retire, usage, warnings};
+use crate::{health, output, retire, usage};
 
 /// The time limit for a status query.
 pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the warning about data loss is shown after a power failure.
-const LOSS_SHOWN_FOR: Duration = Duration::from_secs(24 * 60 * 60);
 /// Limits on the number of counters per server and the length of their names. A correct guest stays
 /// within both.
 const COUNTERS: usize = 256;
@@ -190,38 +192,44 @@ fn is_shown((name, _): &(String, u64)) -> bool {
 
 /// The result of asking all servers once.
 struct Check {
+    now: Snapshot,
     answers: Vec<Answer>,
-    orders: Result<(), health::Trouble>,
-    /// By server id.
-    walls: Vec<ServerWall>,
-    /// The table of the walls, and for the coordination service that of the spaces.
-    tables: String,
-    /// The last lines of the output.
-    verdict: String,
 }
 
 impl Check {
     async fn run(dir: &Path, operator: &Operator) -> Check {
-        let (reported, orders) = health::check(operator, STATUS_TIMEOUT).await;
-        let paths = Paths::new(dir);
-        let retired = |id| retire::is_retired(&paths, &operator.cluster, id);
+        let (reports, orders) = health::check(operator, STATUS_TIMEOUT).await;
+        let (paths, n) = (Paths::new(dir), reports.len());
+        let retired = ServerId::all(n).map(|id| retire::is_retired(&paths, &operator.cluster, id));
         let unset = unset_durability(&paths, &operator.cluster).is_some();
-        let walls = walls::find(&walls::enforced(&paths, reported.len()), &reported);
-        let warnings = warnings::find(&reported, &walls, unset);
-        let verdict = health::verdict(&orders, &health::problems(&reported, retired), &warnings);
-        let lost = SystemTime::now()
-            .checked_sub(LOSS_SHOWN_FOR)
-            .and_then(|then| lost::warning_since(then, &reported));
-        let lines = lost.into_iter().chain(warnings.iter().map(ToString::to_string));
-        let verdict = lines.chain([verdict]).collect::<Vec<_>>().join("\n");
-        let spaces = spaces::render(&usage::spaces(&reported));
-        let tables = append_table(guests::render(&walls, &reported), &spaces);
-        Check { answers: Answer::all(reported), orders, walls, tables, verdict }
+        let answers = Answer::all(reports.clone());
+        let enforced = walls::enforced(&paths, n);
+        Check { now: Snapshot::new(reports, orders, retired.collect(), &enforced, unset), answers }
     }
 
     fn json(&self) -> Vec<Server<'_>> {
-        let servers = self.answers.iter().zip(&self.walls);
+        let servers = self.answers.iter().zip(&self.now.walls);
         servers.map(|(answer, wall)| Server { answer, wall: *wall }).collect()
+    }
+
+    /// The warnings, and the verdict as the last line.
+    fn verdict(&self) -> String {
+        let warnings = self.now.warnings.iter().map(ToString::to_string);
+        let lines = self.now.loss().into_iter().chain(warnings).chain([self.now.verdict()]);
+        Vec::from_iter(lines).join("\n")
+    }
+
+    /// The text for people, without its last line break.
+    fn text(&self, args: &StatusArgs, operator: &Operator) -> String {
+        if io::stdout().is_terminal() && !args.verbose {
+            return brief::render(&self.now, &args.dir, &operator.cluster);
+        }
+        let Snapshot { reports, walls, .. } = &self.now;
+        let servers =
+            if args.watch { render_servers(&self.answers) } else { render(&self.answers) };
+        let spaces = spaces::render(&usage::spaces(reports));
+        let tables = append_table(guests::render(walls, reports), &spaces);
+        format!("{servers}\n\n{tables}\n\n{}", self.verdict())
     }
 }
 
@@ -232,14 +240,13 @@ pub fn run(args: StatusArgs) -> Result<()> {
         return watch::run(&args, operator);
     }
     let check = session::runtime()?.block_on(Check::run(&args.dir, &operator));
-    let Check { answers, orders, tables, verdict, .. } = &check;
     let printed = if args.json {
-        output::eprint(verdict);
+        output::eprint(&check.verdict());
         output::print(&serde_json::to_string_pretty(&check.json()).context("cannot write JSON")?)
     } else {
-        output::print(&format!("{}\n\n{tables}\n\n{verdict}", render(answers)))
+        output::print(&check.text(&args, &operator))
     };
-    match orders {
+    match check.now.orders {
         // The exit code must be right even if the reader closed stdout early.
         Err(_) if printed.as_ref().err().is_none_or(|error| error.is::<OutputClosed>()) => {
             Err(anyhow::Error::new(CheckFailed))

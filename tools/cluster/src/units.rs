@@ -28,6 +28,16 @@ pub fn seconds(time: Duration) -> String {
     format!("{}s", time.as_millis() as f64 / 1000.0)
 }
 
+/// Writes a time in its largest whole unit, such as "3 min".
+pub(crate) fn roughly(time: Duration) -> String {
+    match time.as_secs() {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7_200 => format!("{} min", seconds / 60),
+        seconds @ ..172_800 => format!("{} h", seconds / 3_600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
 /// Reads `all`, `none`, or client ids such as `1,4-6`.
 pub fn who(text: &str) -> Result<Who, String> {
     let id = |text: &str| text.trim().parse::<u32>().ok().filter(|id| *id < MAX_CLIENTS as u32);

@@ -206,8 +206,8 @@ fn state_of(supervisor: &Supervisor, f: usize, reports: &[StatusReport]) -> Stat
     }
     // Dead processes were already reported.
     let runs = |id| supervisor.runs(Role::GuestReplica, id) && supervisor.runs(Role::HostAgent, id);
-    let missed = health::not_serving(reports).into_iter().filter(|(id, _)| runs(*id));
-    let missed: Vec<String> = missed.map(|(_, why)| why).collect();
+    let missed = health::not_serving(reports).into_iter().filter(|problem| runs(problem.server));
+    let missed: Vec<String> = missed.map(|problem| problem.why).collect();
     if missed.is_empty() { State::Healthy } else { State::Degraded(missed.join("; ")) }
 }
 

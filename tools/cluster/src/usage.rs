@@ -1,11 +1,13 @@
-//! How full the coordination service is. Status reports go in, and the figures that `f + 1` servers
-//! vouch for come out. So `f` liars can neither invent a space nor make one look fuller than it is.
+//! How full the coordination service is, and who waits for its locks. Status reports go in, and the
+//! figures that `f + 1` servers vouch for come out. So `f` liars can invent neither a space nor a
+//! waiter, and cannot make a space look fuller than it is.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use coordination::limits::TOTAL_BYTES;
 use coordination::usage::{Fill, STORED_BYTES, Usage};
+use coordination::waiters::{self, Waits};
 use protocol::application::GAUGE_PREFIX;
 use protocol::messages::Status;
 
@@ -13,10 +15,7 @@ use crate::health::{StatusReport, counter};
 
 /// The spaces in one server's report, by name.
 pub(crate) fn reported_by(status: &Status) -> BTreeMap<&str, Usage> {
-    let counters = status.counters.iter();
-    Usage::from_gauges(
-        counters.filter_map(|(name, value)| Some((name.strip_prefix(GAUGE_PREFIX)?, *value))),
-    )
+    Usage::from_gauges(gauges(status))
 }
 
 /// The spaces with their names, the most urgent first. Empty for other applications.
@@ -46,6 +45,22 @@ pub(crate) fn service(reports: &[StatusReport]) -> Option<Fill> {
     let name = format!("{GAUGE_PREFIX}{STORED_BYTES}");
     let said = current(reports).filter_map(|status| counter(status, &name));
     Some(Fill { used: reached(reports.len() / 2, said)?, limit: TOTAL_BYTES })
+}
+
+/// The waits for locks.
+pub(crate) fn waits(reports: &[StatusReport]) -> Waits {
+    let mut said = BTreeMap::<_, Vec<u64>>::new();
+    for (wait, count) in current(reports).flat_map(|status| waiters::from_gauges(gauges(status))) {
+        said.entry(wait).or_default().push(count);
+    }
+    let believe =
+        |(wait, counts): (_, Vec<_>)| Some((wait, reached(reports.len() / 2, counts.into_iter())?));
+    said.into_iter().filter_map(believe).collect()
+}
+
+fn gauges(status: &Status) -> impl Iterator<Item = (&str, u64)> {
+    let counters = status.counters.iter();
+    counters.filter_map(|(name, value)| Some((name.strip_prefix(GAUGE_PREFIX)?, *value)))
 }
 
 fn current(reports: &[StatusReport]) -> impl Iterator<Item = &Status> {
@@ -86,6 +101,22 @@ mod tests {
         }
         let believed = spaces(&[correct(), correct(), Ok(report([("jobs", 0, u64::MAX)]))]);
         assert_eq!(believed[0].1.urgency(), 10);
+    }
+
+    #[test]
+    fn a_liar_invents_no_waiter() {
+        let waiting = |gauges: &[(&str, u64)]| Ok(crate::walls::tests::reporting(gauges));
+        let correct = || waiting(&[("application_waits:7:3", 2)]);
+        let lies = [
+            ("application_waits:7:3", 9),
+            ("application_waits:7:4", 1),
+            ("application_waits:7:4", 1),
+        ];
+        let believed = waits(&[correct(), correct(), waiting(&lies)]);
+        assert_eq!(
+            Vec::from_iter(believed.iter().map(|((_, client), count)| (*client, *count))),
+            [(3, 2)]
+        );
     }
 
     #[test]

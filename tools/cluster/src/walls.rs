@@ -13,6 +13,10 @@ use shared_registers::ids::ServerId;
 
 use crate::health::{StatusReport, counter};
 
+/// The advice for a server without a wall.
+pub(crate) const SET_WALL: &str = "whoever breaks into a guest can read its host's keys; set `wall = \
+    \"sandbox\"` in server.toml, and start with `difato server run`, which also takes `--guest`";
+
 /// What separates a guest from its host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(into = "&str")]
@@ -98,6 +102,16 @@ pub(crate) fn enforced(paths: &Paths, n: usize) -> Vec<Option<Wall>> {
 pub(crate) fn find(enforced: &[Option<Wall>], reports: &[StatusReport]) -> Vec<ServerWall> {
     let of = |(id, report)| ServerWall::new(enforced.get(id).copied().flatten(), report);
     reports.iter().enumerate().map(of).collect()
+}
+
+/// The servers without a wall, as "server 1 has" or "servers 1, 2 have".
+pub(crate) fn without_wall(walls: &[ServerWall]) -> Option<String> {
+    let open = walls.iter().enumerate().filter(|(_, wall)| wall.kind == WallKind::None);
+    match &Vec::from_iter(open.map(|(id, _)| id.to_string()))[..] {
+        [] => None,
+        [id] => Some(format!("server {id} has")),
+        ids => Some(format!("servers {} have", ids.join(", "))),
+    }
 }
 
 /// A guest's use of its memory or its disk, as it reports it.

@@ -26,7 +26,7 @@ pub(crate) struct Warning {
     /// A clause for the verdict.
     pub(crate) what: String,
     /// The details, and what to do.
-    advice: String,
+    pub(crate) advice: String,
 }
 
 impl fmt::Display for Warning {

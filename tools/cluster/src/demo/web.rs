@@ -1,4 +1,4 @@
-//! `difato demo --web`: the dashboard of a temporary cluster, with clients and with buttons.
+//! `difato demo --web`: a page that explains a temporary cluster, with clients and with buttons.
 
 use std::time::Duration;
 
@@ -16,10 +16,18 @@ use super::faults::{Action, Faults, GuestState};
 use super::traffic::{PAUSES_MS, Traffic};
 use crate::demo::args::DemoArgs;
 use crate::monitor::announce;
-use crate::monitor::dashboard::{self, Dashboard};
+use crate::monitor::dashboard::{self, Dashboard, Viewer};
 use crate::monitor::limits::DEMO_ACTIONS;
 use crate::temp_cluster::{Spec, TempCluster};
 
+const PAGE: [(&str, &str); 6] = [
+    ("/", include_str!("page/index.html")),
+    ("/style.css", include_str!("page/style.css")),
+    ("/main.js", include_str!("page/main.js")),
+    ("/servers.js", include_str!("page/servers.js")),
+    ("/streams.js", include_str!("page/streams.js")),
+    ("/demo.js", include_str!("page/demo.js")),
+];
 /// How often to look for processes that have ended.
 const SUPERVISE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -42,7 +50,7 @@ pub(super) async fn serve(args: &DemoArgs) -> Result<()> {
     let traffic = Traffic::start(cluster.dir())?;
     let measured = traffic.clone();
     let latency = Box::new(move || measured.take_slowest());
-    let mut dashboard = Dashboard::start(cluster.dir(), Some(latency)).await?;
+    let mut dashboard = Dashboard::start(cluster.dir(), Viewer::Demo(latency)).await?;
     let mut faults = Faults::new(cluster);
     let (publish, guests) = watch::channel(faults.states());
     let (presses, mut pressed) = mpsc::channel(DEMO_ACTIONS);
@@ -50,7 +58,8 @@ pub(super) async fn serve(args: &DemoArgs) -> Result<()> {
         .route("/demo.json", get(state))
         .route("/api/guests/{id}/{action}", post(press))
         .with_state(Shared { traffic, guests, presses })
-        .merge(dashboard.router());
+        .merge(dashboard.router())
+        .merge(local_web::files(&PAGE));
     announce("the demo", &site.url(), args.output.json);
     let refresh = async {
         loop {

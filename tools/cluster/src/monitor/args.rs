@@ -32,6 +32,10 @@ pub struct DashboardArgs {
     /// The cluster's folder, with cluster.toml and keys/operator.key.
     #[arg(long, env = "DIFATO_DIR")]
     pub(crate) dir: PathBuf,
+    /// Also show the spaces and locks that this client may read. The page then needs the token in
+    /// the printed address. DIFATO_CLIENT does not apply.
+    #[arg(long, value_name = "ID")]
+    pub(crate) client: Option<u32>,
     /// Where to listen, on loopback: HOST:PORT or PORT. Port 0 is any free port.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:9480")]
     pub(crate) listen: String,

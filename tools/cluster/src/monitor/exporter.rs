@@ -11,12 +11,11 @@ use prometheus_client::encoding::prometheus_text::CONTENT_TYPE;
 use tokio::sync::watch;
 
 use super::limits::EXPORTER_INTERVAL;
-use super::snapshot::Snapshot;
 use super::{Monitor, announce, metrics};
 use crate::error::bad_input;
-use crate::health;
 use crate::monitor::args::ExporterArgs;
 use crate::session::until_interrupted;
+use crate::snapshot::Snapshot;
 
 const INDEX: &str = "<!doctype html><title>DifATo exporter</title><h1>DifATo exporter</h1>\
     <p><a href=metrics>metrics</a>, <a href=healthz>healthz</a>, <a href=readyz>readyz</a>\n";
@@ -48,7 +47,7 @@ async fn scrape(latest: Latest) -> impl IntoResponse {
 }
 
 async fn readiness(latest: Latest) -> (StatusCode, String) {
-    let Snapshot { orders, problems, warnings, .. } = &*latest.borrow();
-    let code = if orders.is_ok() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    (code, health::verdict(orders, problems, warnings) + "\n")
+    let now = latest.borrow();
+    let code = if now.orders.is_ok() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    (code, now.verdict() + "\n")
 }

@@ -14,8 +14,8 @@ use protocol::messages::{Held, Status};
 use shared_registers::ids::ServerId;
 
 use super::counters::{self, DROPS, EVENTS, LEVELS, RECORDS, REFUSALS};
-use super::snapshot::Snapshot;
 use crate::health::{counter, is_verified};
+use crate::snapshot::Snapshot;
 use crate::usage;
 use crate::walls::ServerWall;
 
@@ -212,8 +212,8 @@ fn conventional(counter: &str) -> (String, f64) {
 mod tests {
     use std::collections::BTreeSet;
 
-    use super::super::snapshot::tests::{beside, lie};
     use super::*;
+    use crate::snapshot::tests::{beside, lie};
 
     #[test]
     fn a_liar_adds_no_series_and_repeats_none() {

@@ -1,7 +1,6 @@
 //! What the page shows. Snapshots go in, and the JSON of `/state.json` comes out.
 //!
-//! Only numbers and the checked names of spaces come from guests. Every text is made here, in
-//! [`crate::health`] or in [`crate::warnings`].
+//! Only numbers and the checked names of spaces come from guests. Every text is made in this crate.
 
 use std::collections::VecDeque;
 use std::time::{Duration, SystemTime};
@@ -14,14 +13,19 @@ use shared_registers::ids::ServerId;
 
 use super::counters::{self, DROPS, RECORDS, REFUSALS};
 use super::limits::{CHART_POINTS, EVENTS, RATE_POINTS};
-use super::snapshot::Snapshot;
+use crate::attention::Item;
 use crate::health::{counter, reaches};
-use crate::walls::ServerWall;
+use crate::liars::Lie;
+use crate::snapshot::Snapshot;
+use crate::units::roughly;
+use crate::walls::{Resource, ServerWall};
 
 /// The present state and the recent past.
 #[derive(Clone, Default, Serialize)]
 pub(super) struct View {
     demo: bool,
+    /// Whether `/api/service` is served.
+    has_client: bool,
     ready: bool,
     /// Why the cluster is not ready.
     trouble: Option<String>,
@@ -37,18 +41,26 @@ pub(super) struct View {
     addresses: Vec<(String, String)>,
     /// Oldest first, at most [`CHART_POINTS`].
     points: VecDeque<Point>,
-    /// The latency of the last round, whether it was shown or not.
+    /// The sequencer of the last round, with the number of its timed requests and their time.
     #[serde(skip)]
-    last_latency: Option<Duration>,
+    timed: Option<(ServerId, u64, u64)>,
     /// Newest first, at most [`EVENTS`].
     events: VecDeque<Event>,
+    /// How many servers are healthy, and how many more may fail.
+    margin: String,
+    attention: Vec<Item>,
+    lies: Vec<String>,
 }
 
 #[derive(Clone, Serialize)]
 struct Server {
     answers: bool,
     problem: Option<String>,
+    state: &'static str,
     wall: ServerWall,
+    /// How long ago the guest was started or replaced.
+    guest_age: Option<String>,
+    behind: Option<u64>,
     /// The last report, which is kept while the guest does not answer.
     report: Option<Report>,
 }
@@ -63,6 +75,8 @@ struct Report {
     /// Proposals, votes and changes in its stream.
     records: [u64; 3],
     stream_bytes: u64,
+    /// The use of its memory and of its disk, in percent of their limits.
+    percent_used: [Option<u64>; 2],
     refusals: Vec<Refusal>,
     /// Refusals that are no sign of an attack.
     drops: Vec<Refusal>,
@@ -119,6 +133,7 @@ impl Report {
             links: links.map(|peer| peer.0).collect(),
             records: RECORDS.map(|(name, _)| count(name)),
             stream_bytes: count("host_admitted_bytes"),
+            percent_used: Resource::reported_by(status).map(Resource::percent),
             refusals: counted(REFUSALS),
             drops: counted(DROPS),
         }
@@ -126,8 +141,12 @@ impl Report {
 }
 
 impl View {
-    pub(super) fn new(demo: bool) -> View {
-        View { demo, ..View::default() }
+    pub(super) fn new(demo: bool, has_client: bool) -> View {
+        View { demo, has_client, ..View::default() }
+    }
+
+    pub(super) fn set_findings(&mut self, attention: Vec<Item>, lies: Vec<Lie>) {
+        (self.attention, self.lies) = (attention, lies.into_iter().map(|lie| lie.what).collect());
     }
 
     pub(super) fn set_addresses(&mut self, cluster: &Cluster) {
@@ -135,15 +154,17 @@ impl View {
         self.addresses = cluster.payload_addresses().into_iter().zip(trusted).collect();
     }
 
-    /// Takes in the round that began `at` after the start.
+    /// Takes in the round that began `at` after the start. Only the demo knows its clients' `latency`.
     pub(super) fn update(&mut self, now: &Snapshot, at: Duration, latency: Option<Duration>) {
         for text in self.changes(now) {
             let at = format_rfc3339_seconds(SystemTime::now()).to_string();
             self.events.push_front(Event { at, text });
         }
         self.events.truncate(EVENTS);
+        let latency = if self.demo { latency } else { self.timed_since_last_round(now) };
         self.add_point(at.as_secs_f64(), now.delivered(), latency);
         self.ready = now.orders.is_ok();
+        self.margin = now.margin();
         self.trouble = now.orders.as_ref().err().map(ToString::to_string);
         self.warnings = now.warnings.iter().map(ToString::to_string).collect();
         (self.needed, self.healthy) = (now.f() + 1, now.healthy());
@@ -151,7 +172,10 @@ impl View {
         (self.term, self.sequencer) = (now.term(), now.sequencer().map(|id| id.0));
         let servers = now.servers().map(|(id, status)| Server {
             answers: status.is_some(),
-            problem: now.problem(id).map(str::to_owned),
+            problem: now.problem(id).map(|problem| problem.why.clone()),
+            state: now.state(id),
+            guest_age: now.guest_age(id).map(roughly),
+            behind: now.behind(id),
             wall: now.walls[id.index()],
             report: status
                 .map(|status| Report::new(id, now.reports.len(), status))
@@ -160,14 +184,21 @@ impl View {
         self.servers = servers.collect();
     }
 
+    /// The mean time of the requests that the sequencer has timed since the last round.
+    fn timed_since_last_round(&mut self, now: &Snapshot) -> Option<Duration> {
+        let timed = now.sequencer().and_then(|id| {
+            Some((id, now.counter(id, "requests_timed")?, now.counter(id, "requests_timed_us")?))
+        });
+        let (before, (id, count, us)) = (std::mem::replace(&mut self.timed, timed)?, timed?);
+        let mean = us.checked_sub(before.2)?.checked_div(count.checked_sub(before.1)?)?;
+        (id == before.0).then_some(Duration::from_micros(mean))
+    }
+
     fn add_point(&mut self, seconds: f64, delivered: Option<u64>, latency: Option<Duration>) {
         let since = |then: &Point| {
             Some(delivered?.saturating_sub(then.delivered?) as f64 / (seconds - then.seconds))
         };
         let rate = self.points.iter().rev().take(RATE_POINTS).rev().find_map(since).unwrap_or(0.0);
-        // Servers repeat their last measurement until they have a new one.
-        let is_new = std::mem::replace(&mut self.last_latency, latency) != latency;
-        let latency = latency.filter(|_| self.demo || (is_new && rate > 0.0));
         let latency_ms = latency.map(|time| time.as_secs_f64() * 1e3);
         if self.points.len() == CHART_POINTS {
             self.points.pop_front();
@@ -181,7 +212,7 @@ impl View {
         for (id, _) in now.servers() {
             let was_well = self.servers.get(id.index()).is_none_or(|was| was.problem.is_none());
             match now.problem(id) {
-                Some(why) if was_well => lines.push(why.to_owned()),
+                Some(problem) if was_well => lines.push(problem.why.clone()),
                 None if !was_well => lines.push(format!("server {id} is healthy again")),
                 _ => {}
             }
@@ -204,23 +235,24 @@ impl View {
 mod tests {
     use client::StatusError;
 
-    use super::super::snapshot::tests::{beside, lie};
     use super::*;
+    use crate::snapshot::tests::{beside, lie, of};
 
     #[test]
-    fn an_old_measurement_is_not_shown_as_new() {
-        let mut view = View::new(false);
-        for (round, seconds) in (0..).zip([1, 1, 2, 2]) {
-            let (at, latency) = (Duration::from_secs(round), Duration::from_secs(seconds));
-            view.update(&beside(Err(StatusError::Ended), round), at, Some(latency));
+    fn the_latency_is_that_of_the_requests_since_the_last_round() {
+        let mut view = View::new(false, false);
+        let sums = [(5, 9_000), (7, 13_000), (7, 13_000), (1, 500), (2, 1_500)];
+        for (round, (count, us)) in (0..).zip(sums) {
+            let timed = [("requests_timed", count), ("requests_timed_us", us)];
+            view.update(&of([&timed, &[], &[]]), Duration::from_secs(round), None);
         }
         let shown: Vec<_> = view.points.iter().map(|point| point.latency_ms).collect();
-        assert_eq!(shown, [None, None, Some(2000.0), None]);
+        assert_eq!(shown, [None, Some(2.0), None, None, Some(1.0)]);
     }
 
     #[test]
     fn a_flapping_liar_moves_no_headline_and_fills_no_memory() {
-        let mut view = View::new(false);
+        let mut view = View::new(false, false);
         for round in 0..2 * CHART_POINTS as u64 {
             let third = if round % 2 == 0 { Ok(lie(u64::MAX)) } else { Err(StatusError::Ended) };
             view.update(&beside(third, 10 * round), Duration::from_secs(round), None);
@@ -230,6 +262,9 @@ mod tests {
         assert_eq!((view.points.len(), view.events.len()), (CHART_POINTS, EVENTS));
         assert!(view.points.iter().all(|point| point.rate == 10.0));
         let json = serde_json::to_string(&view).unwrap();
-        assert!(json.contains("bad_frames") && !json.contains("lie"), "{json}");
+        assert!(
+            json.contains("bad_frames") && !json.contains("lie_1") && !json.contains(">lie"),
+            "{json}"
+        );
     }
 }

@@ -74,7 +74,7 @@ fn check_package(path: &Path) -> Result<()> {
 
 /// Why no server may be stopped now.
 fn trouble(f: usize, reports: &[StatusReport]) -> Option<String> {
-    let away = health::not_serving(reports).into_iter().next().map(|(_, why)| why);
+    let away = health::not_serving(reports).into_iter().next().map(|problem| problem.why);
     away.or_else(|| health::can_order(f, reports).err().map(|why| why.to_string()))
 }
 

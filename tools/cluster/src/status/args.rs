@@ -17,6 +17,9 @@ pub struct StatusArgs {
     /// Print a JSON array instead of tables.
     #[arg(long)]
     pub(crate) json: bool,
+    /// Print all tables and counters at a terminal too, as into a pipe.
+    #[arg(long, short)]
+    pub(crate) verbose: bool,
     /// Repeat until Ctrl-C, without the table of counters. With --json, print one array per line.
     #[arg(long, short)]
     pub(crate) watch: bool,
@@ -32,8 +35,9 @@ fn interval(text: &str) -> Result<Duration, &'static str> {
 }
 
 const STATUS_KEYS: &str = "\
-The exit code is 0 if the cluster can order requests now, and 1 if not. The last line gives this
-result and names any problem. Warnings precede it. With --json, these lines go to stderr.
+The exit code is 0 if the cluster can order requests now, and 1 if not. A terminal gets a row for
+each server, this verdict, and what to do. A pipe gets all tables, then the warnings, and in the
+last line the verdict with every problem. With --json, those lines go to stderr.
 
 --json prints one object per server, with these keys (see docs/status.md):
   id           the server id

@@ -3,7 +3,7 @@
 use super::mib;
 use crate::health::StatusReport;
 use crate::table::left_aligned;
-use crate::walls::{Resource, ServerWall, Source, WallKind};
+use crate::walls::{Resource, SET_WALL, ServerWall, Source, WallKind, without_wall};
 
 const CLAIMED: &str =
     "\n(claimed: only the guest says so; `systemctl status difato-server` on its machine tells)";
@@ -18,7 +18,8 @@ pub(super) fn render(walls: &[ServerWall], reports: &[StatusReport]) -> String {
     let is_claimed =
         |wall: &ServerWall| wall.source == Source::Guest && wall.kind != WallKind::None;
     let legend = if walls.iter().any(is_claimed) { CLAIMED } else { "" };
-    left_aligned(&lines) + legend + &unprotected(walls)
+    let open = without_wall(walls).map(|who| format!("\n{who} no wall: {SET_WALL}"));
+    left_aligned(&lines) + legend + &open.unwrap_or_default()
 }
 
 fn cell(resource: Resource) -> String {
@@ -30,19 +31,6 @@ fn cell(resource: Resource) -> String {
             format!("{} of {} ({percent}%)", mib(used), mib(limit))
         }
     }
-}
-
-fn unprotected(walls: &[ServerWall]) -> String {
-    let open = walls.iter().enumerate().filter(|(_, wall)| wall.kind == WallKind::None);
-    let who = match &Vec::from_iter(open.map(|(id, _)| id.to_string()))[..] {
-        [] => return String::new(),
-        [id] => format!("server {id} has"),
-        ids => format!("servers {} have", ids.join(", ")),
-    };
-    format!(
-        "\n{who} no wall: whoever breaks into a guest can read its host's keys; set `wall = \
-         \"sandbox\"` in server.toml, and start with `difato server run`, which also takes `--guest`"
-    )
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use anyhow::Result;
 use humantime::{format_duration, format_rfc3339_seconds};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::{Check, render_servers};
+use super::Check;
 use crate::output;
 use crate::session::{self, Operator, until_interrupted};
 use crate::status::args::StatusArgs;
@@ -35,19 +35,18 @@ async fn repeat(args: &StatusArgs, mut operator: Operator) -> Result<()> {
     loop {
         ticks.tick().await;
         let check = Check::run(&args.dir, &operator).await;
-        let Check { answers, tables, verdict, .. } = &check;
         if args.json {
-            if *verdict != last_verdict {
-                output::eprint(verdict);
+            let verdict = check.verdict();
+            if verdict != last_verdict {
+                output::eprint(&verdict);
             }
             output::print(&serde_json::to_string(&check.json())?)?;
+            last_verdict = verdict;
         } else {
             let now = format_rfc3339_seconds(SystemTime::now());
-            let servers = render_servers(answers);
             let head = format!("{clear}{now}, every {every} until Ctrl-C");
-            output::print(&format!("{head}\n\n{servers}\n\n{tables}\n\n{verdict}\n"))?;
+            output::print(&format!("{head}\n\n{}\n", check.text(args, &operator)))?;
         }
-        last_verdict = check.verdict;
         // A server may have moved. While the folder is unreadable, the old addresses stay.
         operator = Operator::load(&args.dir).unwrap_or(operator);
     }

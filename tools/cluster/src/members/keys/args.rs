@@ -25,7 +25,7 @@ New clusters need none of this. For one with fixed keys, while it serves:
   3. Run it in the operator's folder.
   4. Wait until `difato status` names no client with fixed keys.
   5. Run `difato keys expire --ssh` there, or `difato keys expire` on each host.
-Programs that were not rebuilt work until step 5. See docs/client-keys.md.";
+Programs that were not rebuilt work until step 5. See docs/upgrading.md.";
 
 /// `difato keys prepare`.
 #[derive(Args)]

@@ -40,3 +40,20 @@ export const rounded = (value) => value.toLocaleString("en", { maximumSignifican
 export const sum = (values) => values.reduce((total, value) => total + value, 0);
 export const sentence = (text) =>
   `${text.replace(/^(?!\w+\.\w)./, (first) => first.toUpperCase()).trim()}.`; // Not a file name.
+
+export function size(bytes) {
+  const units = ["bytes", "KiB", "MiB", "GiB", "TiB"];
+  const step = Math.min(units.length - 1, Math.floor(Math.log2(bytes || 1) / 10));
+  return `${rounded(bytes / 1024 ** step)} ${units[step]}`;
+}
+
+/** Fills a table's body. `cells` gives the contents of an item's cells, each as a list. */
+export function setRows(selector, items, cells) {
+  const heads = find(selector).closest("table").querySelectorAll("th");
+  const cell = (content, column) => {
+    const node = element("td", "", element("div", "", ...content));
+    node.dataset.label = heads[column].textContent;
+    return node;
+  };
+  setList(selector, items, (item) => element("tr", "", ...cells(item).map(cell)));
+}

@@ -1,8 +1,9 @@
-// The diagram of guests, hosts and networks, and the list of what they refused.
+// The diagram of guests, hosts and networks.
 
-import { copies, element, find, number, setList, setText, sum } from "./dom.js";
+import { wallText } from "./common.js";
+import { copies, find, number, setText, sum } from "./dom.js";
 
-/** A word and a tone. `process` is known only in the demo. */
+/** A word and a tone. */
 function guestState({ answers, problem, report }, process) {
   if (process === "killed") return [process, "bad"];
   if (process === "paused") return [process, "warn"];
@@ -17,20 +18,13 @@ function showBox(box, name, [word, tone]) {
   box.dataset.tone = tone;
 }
 
-function showWall(box, { kind, source }) {
-  const name = kind === "vm" ? "VM" : kind;
-  const proof = source === "guest" ? "claimed" : kind === "sandbox" && "enforced";
-  const text = proof ? `${name} (${proof})` : name;
-  setText(".wall", text, box).classList.toggle("some", kind === "none");
-}
-
 function showGuest(box, id, server, leads, process) {
   showBox(box, `Guest ${id}`, guestState(server, process));
   const follows = box.dataset.tone === "good" ? "Voter" : "Out of action";
   setText(".role", leads ? "★ Sequencer" : follows, box);
   setText(".delivered", number(server.report?.delivered), box);
   setText(".chain", server.report?.chain.slice(0, 6) ?? "–", box);
-  showWall(box, server.wall);
+  setText(".wall", wallText(server.wall), box).classList.toggle("some", server.wall.kind === "none");
 }
 
 function nameServers(ids) {
@@ -54,24 +48,11 @@ export function showServers({ servers, addresses, sequencer }, demo) {
     column.dataset.id = id;
     column.title = server.problem ?? "";
     column.classList.toggle("leads", id === sequencer);
-    showGuest(find(".guest", column), id, server, id === sequencer, demo?.guests[id]);
+    showGuest(find(".guest", column), id, server, id === sequencer, demo.guests[id]);
     const linked = showHost(find(".host", column), id, server);
     setText(".payload code", addresses[id][0], column);
     setText(".trusted code", addresses[id][1], column);
     find(".payload", column).classList.toggle("cut", !server.answers);
     find(".trusted", column).classList.toggle("cut", !linked);
   });
-}
-
-export function showRefusals({ servers }) {
-  const gather = (kind) => servers.flatMap(({ report }, id) =>
-    (report?.[kind] ?? []).map((refusal) => ({ id, ...refusal })));
-  const all = gather("refusals");
-  find("#nothing-refused").hidden = all.length > 0;
-  setList("#refusals", all, ({ id, by, why, count, counter }) => {
-    const who = element("p", "note", `Refused by ${by} ${id} · `, element("code", "", counter));
-    return element("li", "", element("b", "some", `${number(count)}×`), ` ${why}.`, who);
-  });
-  setList("#drops", gather("drops"), ({ id, by, why, count }) =>
-    element("li", "", `No alarm: ${by} ${id} dropped input ${number(count)}×. ${why}.`));
 }

@@ -1,33 +1,36 @@
 //! One round of status reports, and what they say about the cluster although `f` may be lies.
 
+use std::time::{Duration, SystemTime};
+
 use protocol::messages::Status;
-use protocol::percentile::percentile;
 use shared_registers::cluster::Wall;
 use shared_registers::ids::{ServerId, Term};
 
-use crate::health::{self, StatusReport, Trouble};
-use crate::usage;
+use crate::health::{self, Cause, Problem, StatusReport, Trouble};
 use crate::walls::{self, ServerWall};
 use crate::warnings::{self, Warning};
+use crate::{lost, usage};
+
+/// How long the warning about data loss is shown after a power failure.
+const LOSS_SHOWN_FOR: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The state of a cluster at one time.
 #[derive(Debug)]
-pub(super) struct Snapshot {
+pub(crate) struct Snapshot {
     /// By server id. The id inside a report is not used, because the guest chooses it.
-    pub(super) reports: Vec<StatusReport>,
+    pub(crate) reports: Vec<StatusReport>,
     /// Whether the cluster can order requests.
-    pub(super) orders: Result<(), Trouble>,
-    /// The servers that are not healthy, each with the reason.
-    pub(super) problems: Vec<(ServerId, String)>,
-    pub(super) warnings: Vec<Warning>,
+    pub(crate) orders: Result<(), Trouble>,
+    pub(crate) problems: Vec<Problem>,
+    pub(crate) warnings: Vec<Warning>,
     /// By server id.
-    pub(super) retired: Vec<bool>,
+    pub(crate) retired: Vec<bool>,
     /// By server id.
-    pub(super) walls: Vec<ServerWall>,
+    pub(crate) walls: Vec<ServerWall>,
 }
 
 impl Snapshot {
-    pub(super) fn new(
+    pub(crate) fn new(
         reports: Vec<StatusReport>,
         orders: Result<(), Trouble>,
         retired: Vec<bool>,
@@ -41,21 +44,21 @@ impl Snapshot {
     }
 
     /// How many faulty servers the cluster tolerates.
-    pub(super) fn f(&self) -> usize {
+    pub(crate) fn f(&self) -> usize {
         self.reports.len() / 2
     }
 
     /// Every server, with its status if it answered.
-    pub(super) fn servers(&self) -> impl Iterator<Item = (ServerId, Option<&Status>)> {
+    pub(crate) fn servers(&self) -> impl Iterator<Item = (ServerId, Option<&Status>)> {
         ServerId::all(self.reports.len()).zip(self.reports.iter().map(|got| got.as_ref().ok()))
     }
 
     /// Why a server is not healthy.
-    pub(super) fn problem(&self, id: ServerId) -> Option<&str> {
-        self.problems.iter().find(|(of, _)| *of == id).map(|(_, why)| why.as_str())
+    pub(crate) fn problem(&self, id: ServerId) -> Option<&Problem> {
+        self.problems.iter().find(|problem| problem.server == id)
     }
 
-    pub(super) fn healthy(&self) -> usize {
+    pub(crate) fn healthy(&self) -> usize {
         self.reports.len() - self.problems.len()
     }
 
@@ -66,33 +69,82 @@ impl Snapshot {
         usage::reached(self.f(), self.reports.iter().flatten().filter(is_current).map(value))
     }
 
-    pub(super) fn delivered(&self) -> Option<u64> {
+    pub(crate) fn delivered(&self) -> Option<u64> {
         self.reached(|status| status.delivered.0)
     }
 
-    pub(super) fn term(&self) -> Option<u64> {
+    pub(crate) fn term(&self) -> Option<u64> {
         self.reached(|status| status.term.0)
     }
 
-    pub(super) fn sequencer(&self) -> Option<ServerId> {
+    pub(crate) fn sequencer(&self) -> Option<ServerId> {
         self.term().map(|term| Term(term).sequencer(self.reports.len()))
     }
 
-    /// Microseconds from sending a request to its commit: the lower median of the servers that
-    /// have measured it. The sequencer measures nothing.
-    pub(super) fn latency_us(&self) -> Option<u64> {
-        let measured = |status| {
-            let round = health::counter(status, "register_round_us").filter(|us| *us > 0)?;
-            Some(round.saturating_add(health::counter(status, "order_wait_us")?))
+    /// One sentence on whether the cluster can order, with all problems and warnings.
+    pub(crate) fn verdict(&self) -> String {
+        health::verdict(&self.orders, &self.problems, &self.warnings)
+    }
+
+    /// How many servers are healthy, and how many more may fail.
+    pub(crate) fn margin(&self) -> String {
+        let (healthy, n, needed) = (self.healthy(), self.reports.len(), self.f() + 1);
+        let count =
+            format!("{healthy} of {n} servers {} healthy", if healthy == 1 { "is" } else { "are" });
+        match (&self.orders, healthy.saturating_sub(needed)) {
+            (Err(_), _) if healthy < needed => format!("{count}, but {needed} are needed"),
+            (Err(_), _) => count,
+            (Ok(()), 0) => format!("{count}; no more may fail"),
+            (Ok(()), spare) => format!("{count}; {spare} may fail"),
+        }
+    }
+
+    /// A warning if a recent power failure may have lost answered requests.
+    pub(crate) fn loss(&self) -> Option<String> {
+        lost::warning_since(SystemTime::now().checked_sub(LOSS_SHOWN_FOR)?, &self.reports)
+    }
+
+    /// A server's own word for one of its counters.
+    pub(crate) fn counter(&self, id: ServerId, name: &str) -> Option<u64> {
+        health::counter(self.reports[id.index()].as_ref().ok()?, name)
+    }
+
+    /// How long ago a guest was started or replaced, by its own word.
+    pub(crate) fn guest_age(&self, id: ServerId) -> Option<Duration> {
+        self.counter(id, "uptime_ms").map(Duration::from_millis)
+    }
+
+    /// How many requests a server is behind those that `f + 1` have delivered.
+    pub(crate) fn behind(&self, id: ServerId) -> Option<u64> {
+        let status = self.reports[id.index()].as_ref().ok().filter(|it| health::is_verified(it))?;
+        Some(self.delivered()?.saturating_sub(status.delivered.0))
+    }
+
+    /// A word or two for a server's state.
+    pub(crate) fn state(&self, id: ServerId) -> &'static str {
+        let Some(problem) = self.problem(id) else {
+            return self
+                .sequencer()
+                .map_or("runs", |it| if it == id { "leads" } else { "follows" });
         };
-        let mut times: Vec<u64> = self.reports.iter().flatten().filter_map(measured).collect();
-        times.sort_unstable();
-        percentile(&times, 50).copied()
+        match problem.cause {
+            Cause::Silent => "no answer",
+            Cause::WrongKey => "wrong key",
+            Cause::HostStopped => "host down",
+            Cause::HostStalled => "host stalled",
+            Cause::DiskHangs => "disk hangs",
+            Cause::Recovering => "recovering",
+            Cause::CatchingUp => "catching up",
+            Cause::CutOff => "cut off",
+            Cause::NoSnapshots => "disk full",
+            Cause::NotVoting => "not voting",
+            Cause::Retired => "retired",
+        }
     }
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use client::StatusError;
     use shared_registers::ids::OrderNumber;
 
@@ -103,6 +155,13 @@ pub(super) mod tests {
         let delivered = OrderNumber(delivered);
         let correct = Status { host_up: true, term: Term(4), delivered, ..Status::default() };
         let reports = vec![Ok(correct.clone()), Ok(correct), third];
+        let orders = health::can_order(1, &reports);
+        Snapshot::new(reports, orders, vec![false; 3], &[], false)
+    }
+
+    /// Three servers that report these counters.
+    pub(crate) fn of(counters: [&[(&str, u64)]; 3]) -> Snapshot {
+        let reports = counters.map(|said| Ok(walls::tests::reporting(said))).to_vec();
         let orders = health::can_order(1, &reports);
         Snapshot::new(reports, orders, vec![false; 3], &[], false)
     }
@@ -130,7 +189,7 @@ pub(super) mod tests {
             let snapshot = beside(third, 70);
             assert_eq!(snapshot.orders, Ok(()));
             assert_eq!((snapshot.delivered(), snapshot.sequencer()), (Some(70), Some(ServerId(1))));
-            assert!(snapshot.problems.iter().all(|(id, _)| id.0 == 2), "{:?}", snapshot.problems);
+            assert!(snapshot.problems.iter().all(|it| it.server.0 == 2), "{:?}", snapshot.problems);
         }
     }
 

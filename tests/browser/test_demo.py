@@ -1,14 +1,11 @@
-"""`difato dashboard` and `difato demo --web`, as a visitor uses them."""
-
-import shutil
-from pathlib import Path
+"""`difato demo --web`, as a visitor uses it."""
 
 from selenium.webdriver import ActionChains, Keys
 
 from support import BrowserTest, until
 
 
-class Dashboard(BrowserTest):
+class Demo(BrowserTest):
     def press(self, guest: int, action: str) -> None:
         self.find(f'[data-id="{guest}"] button[value={action}]:enabled').click()
 
@@ -83,31 +80,3 @@ class Dashboard(BrowserTest):
         self.browser.get(f"data:text/html,<form method=post action='{action}'><button>Go")
         self.find("button").click()
         self.wait_for_text("body", "other websites cannot use this page")
-
-    def test_what_needs_attention_is_shown_with_its_remedy(self) -> None:
-        cluster = self.cluster("--application", "coordination")
-        self.browser.get(self.start("dashboard", "--dir", cluster, "--listen", "0").url())
-        as_admin = ["--dir", cluster, "--client", "0"]
-        self.difato("space", "create", "jobs", *as_admin, "--bytes", "1000", "--per-client", "1M")
-        self.difato("put", "a", "v" * 850, *as_admin, "--space", "jobs")
-        self.wait_for_text("#problems", "`difato space change jobs --client 0 --bytes SIZE`")
-        self.assertTrue(self.find("#attention").is_displayed())
-        self.screenshot("attention")
-
-    def test_a_wall_is_a_claim_on_another_machine(self) -> None:
-        cluster, copy = Path(self.cluster()), self.folder / "copy"
-        shutil.copytree(cluster / "keys", copy / "keys")
-        shutil.copy(cluster / "cluster.toml", copy)
-        self.browser.get(self.start("dashboard", "--dir", copy, "--listen", "0").url())
-        self.wait_for_text(".wall", "\n".join(["sandbox (claimed)"] * 3))
-
-    def test_a_real_cluster_is_shown_without_buttons(self) -> None:
-        cluster = self.cluster("--f", "2")
-        self.browser.get(self.start("dashboard", "--dir", cluster, "--listen", "0").url())
-        self.wait_for_text("#detail", "5 of 5 servers are healthy, and 3 are enough")
-        self.difato("send", "--dir", cluster, "--client", "0", "hello")
-        self.wait_for_text("#delivered", "1")
-        self.wait_for_text("#rate .peak", "requests/s")
-        self.wait_for_text(".wall", "\n".join(["sandbox (enforced)"] * 5))
-        self.assertFalse(self.find("button").is_displayed())
-        self.screenshot("dashboard")

@@ -1,5 +1,6 @@
-// What only the demo has: its clients' answered requests, and the buttons.
+// The clients' answered requests, and the buttons.
 
+import { authorization } from "./common.js";
 import { element, find, number, sentence, setList, setText } from "./dom.js";
 
 /** For each action: its label, and what to look for afterwards. */
@@ -16,8 +17,7 @@ const ACTIONS = {
 };
 
 async function press(id, action) {
-  const token = encodeURIComponent(new URLSearchParams(location.hash.slice(1)).get("token"));
-  const request = { method: "POST", headers: { Authorization: `Bearer ${token}` } };
+  const request = { method: "POST", headers: authorization() };
   let failure = null;
   try {
     const response = await fetch(`api/guests/${id}/${action}`, request);

@@ -1,0 +1,59 @@
+// The operator's page: first what is wrong and what to type, then the servers and the load.
+
+import { showCharts } from "./charts.js";
+import { poll, setVerdict, showEvents, showRefusals, wallText } from "./common.js";
+import { element, find, number, sentence, setList, setRows, setText } from "./dom.js";
+import { followService } from "./service.js";
+
+const POLL_MS = 500;
+
+/** A sentence in which the words between backticks become code. */
+const withCode = (text) =>
+  sentence(text).split("`").map((part, index) => (index % 2 ? element("code", "", part) : part));
+
+function showAttention({ ready, margin, attention }) {
+  const tone = !ready ? "bad" : attention.length > 0 ? "warn" : "good";
+  setVerdict(tone, `The cluster ${ready ? "orders" : "cannot order"} requests`, sentence(margin));
+  Object.assign(find("#attention"), { hidden: attention.length === 0, className: `wide ${tone}` });
+  setList("#problems", attention, ({ what, advice, commands }) =>
+    element("li", "", element("b", "", ...withCode(what)),
+      element("p", "", ...(advice ? withCode(advice) : [])),
+      ...commands.map((command) => element("pre", "", command))));
+}
+
+function showServers({ servers, addresses }) {
+  const percent = (value) => [Number.isFinite(value) ? `${value}%` : "–"];
+  // Only what is shown goes in, so that the rows are rebuilt only if that changes.
+  const rows = servers.map(({ answers, problem, state, wall, guest_age, behind, report }, id) => ({
+    id, address: addresses[id][0], tone: problem ? "bad" : "good", state, wall, guest_age, behind,
+    used: answers ? report.percent_used : [null, null],
+  }));
+  setRows("#servers", rows, ({ id, address, tone, state, wall, guest_age, behind, used }) => [
+    [element("b", "", `${id}`), element("code", "note", address)],
+    [element("span", `state ${tone}`, state)],
+    [element("span", wall.kind === "none" ? "wall some" : "wall", wallText(wall))],
+    [element("span", "replaced", guest_age ? `${guest_age} ago` : "–")],
+    [number(behind)],
+    ...used.map(percent),
+  ]);
+}
+
+function showLies({ lies }) {
+  find("#no-lies").hidden = lies.length > 0;
+  setList("#lies", lies, (what) => element("li", "some", sentence(what)));
+}
+
+let followsService = false;
+
+poll(["state.json"], POLL_MS, (state) => {
+  document.body.dataset.client = state.has_client;
+  if (state.has_client && !followsService) followService();
+  followsService ||= state.has_client;
+  showAttention(state);
+  showServers(state);
+  showLies(state);
+  showCharts(state);
+  setText("#delivered", `${number(state.delivered)} in all.`);
+  showEvents(state);
+  showRefusals(state);
+});

@@ -1,0 +1,68 @@
+//! The status for a person at a terminal: a row for each server, the verdict, and what to do.
+
+use std::path::Path;
+
+use shared_registers::cluster::Cluster;
+
+use super::or_dash;
+use crate::attention::{self, Item};
+use crate::liars;
+use crate::snapshot::Snapshot;
+use crate::table::left_aligned;
+use crate::units::roughly;
+
+/// Sentences are wrapped to fit a terminal of 80 columns. Commands stay whole.
+const WIDTH: usize = 79;
+
+pub(super) fn render(now: &Snapshot, dir: &Path, cluster: &Cluster) -> String {
+    let head = ["server", "address", "state", "wall", "replaced", "behind"];
+    let mut rows = vec![head.map(str::to_owned).to_vec()];
+    for ((id, _), address) in now.servers().zip(cluster.payload_addresses()) {
+        let replaced = now.guest_age(id).map_or("-".into(), |age| format!("{} ago", roughly(age)));
+        let (state, wall) = (now.state(id).to_owned(), now.walls[id.index()].to_string());
+        rows.push(vec![id.to_string(), address, state, wall, replaced, or_dash(now.behind(id))]);
+    }
+    let can = if now.orders.is_ok() { "orders" } else { "cannot order" };
+    let verdict = format!("this cluster {can} requests: {}", now.margin());
+    let items = attention::find(now, &liars::find(now), dir, &cluster.servers);
+    let parts =
+        [left_aligned(&rows), wrap("", "", &verdict)].into_iter().chain(items.iter().map(item));
+    Vec::from_iter(parts).join("\n\n")
+}
+
+fn item(Item { what, advice, commands }: &Item) -> String {
+    let advice = (!advice.is_empty()).then(|| wrap("  ", "  ", advice));
+    let commands = commands.iter().map(|command| format!("    {command}"));
+    Vec::from_iter([wrap("* ", "  ", what)].into_iter().chain(advice).chain(commands)).join("\n")
+}
+
+/// Breaks lines between words, but not inside backticks, which hold words to type.
+fn wrap(first: &str, indent: &str, text: &str) -> String {
+    let mut is_quoted = false;
+    let mut words = text.split(|letter| {
+        is_quoted ^= letter == '`';
+        letter == ' ' && !is_quoted
+    });
+    let mut lines = vec![format!("{first}{}", words.next().unwrap_or_default())];
+    for word in words {
+        match lines.last_mut() {
+            Some(line) if line.len() + 1 + word.len() <= WIDTH => *line += &format!(" {word}"),
+            _ => lines.push(format!("{indent}{word}")),
+        }
+    }
+    lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn words_to_type_stay_on_one_line() {
+        let long = "x".repeat(WIDTH - 10);
+        assert_eq!(
+            wrap("* ", "  ", &format!("{long} run `a b c` now")),
+            format!("* {long} run\n  `a b c` now")
+        );
+    }
+}
