@@ -1,6 +1,7 @@
 //! The command line. `clap` parses the arguments into a [`Cli`]. The doc comments on the items
 //! below are the text of `--help`.
 
+mod groups;
 pub(crate) mod usage;
 
 use clap::{Parser, Subcommand};
@@ -25,9 +26,9 @@ use guest_replica::VERSION;
 use crate::manual::args::{CompletionsArgs, ManArgs};
 use crate::role::args::{GuardArgs, GuardedArgs, GuestArgs, RoleArgs};
 
-/// Puts clients' messages into one order on 2f+1 servers, even if f of them are compromised.
+/// DifATo provides locks, leader election and configuration like etcd, and survives a break-in.
 #[derive(Parser)]
-#[command(name = "difato", version = VERSION, after_help = environment::HELP)]
+#[command(name = "difato", version = VERSION, after_help = environment::HELP, verbatim_doc_comment)]
 pub(crate) struct Cli {
     /// What to do.
     #[command(subcommand)]

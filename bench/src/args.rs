@@ -28,7 +28,7 @@ const TEMPORARY_ONLY: [&str; 4] = ["f", "durability", "client_auth", "spin_us"];
 const WITHOUT_COMMAND: &str = "\
 `difato bench COMMAND --help` shows a command's options. Without a command, `load` runs. Each
 benchmark starts temporary clusters on this machine and removes them afterwards, except for
-`load --dir`. See docs/performance.md.";
+`load --dir`. See docs/internals/benchmarks.md.";
 
 /// `difato bench`.
 #[derive(Args)]

@@ -19,7 +19,7 @@
 //!
 //! # Where each rule is
 //!
-//! `docs/protocol.md` defines the rules. Paths are relative to `protocol/src`. The host enforces R1
+//! `docs/internals/protocol.md` defines the rules. Paths are relative to `protocol/src`. The host enforces R1
 //! to R9; the table shows only the guest's part in them.
 //!
 //! | rule | subject | module |

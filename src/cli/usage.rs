@@ -10,11 +10,12 @@ use cluster_tools::{environment, output};
 use coordination_client::escape::escape;
 
 use super::Cli;
+use super::groups::grouped;
 
 /// Parses this process's arguments. Otherwise prints the help or the mistake, and returns the exit
 /// code.
 pub(crate) fn parse() -> Result<Cli, ExitCode> {
-    let command = environment::use_installed_client(Cli::command());
+    let command = environment::use_installed_client(grouped(Cli::command()));
     let matches = environment::ignore_empty(command).try_get_matches();
     matches.and_then(|matches| Cli::from_arg_matches(&matches)).map_err(|error| {
         let is_help = error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Shared functions for the tests in this folder, which run the commands of docs/deploy.md.
+# Shared functions for the tests in this folder, which run the manual's commands for several machines.
 set -Eeuo pipefail
 top=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 PATH=$PATH:/usr/sbin:/sbin
@@ -38,10 +38,10 @@ isolate() {
     exit
 }
 
-# Prints the `sh` blocks under the heading $1 of the page.
+# Prints the blocks of kind `sh machines` or `crontab` that follow the heading $1 in the manual.
 commands_under() {
-    awk -v heading="## $1" '/^## / {here = $0 == heading} /^```$/ {code = 0} here && code {print; found = 1}
-        /^```sh$/ {code = 1} END {exit !found}' "$top/docs/deploy.md"
+    awk -v heading="$1" '/^#+ / && !code {sub(/^#+ /, ""); here = $0 == heading} /^```$/ {code = 0}
+        here && code {print; found = 1} /^```(sh machines|crontab)$/ {code = 1} END {exit !found}' "$top"/docs/*.md
 }
 
 # Runs a command until it succeeds. After 60 s it fails, with the command's last output.

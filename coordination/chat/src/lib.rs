@@ -1,6 +1,6 @@
 //! A chat that compromised servers can neither read, forge nor reorder: the command `difato chat`.
 //!
-//! It is a client of the coordination service. `docs/chat.md` describes its entries.
+//! It is a client of the coordination service. `docs/internals/chat.md` describes its entries.
 //!
 //! | module | purpose |
 //! |---|---|

@@ -1,0 +1,52 @@
+"""The links, the size and the code blocks of the README and the manual."""
+
+import re
+import subprocess
+import unittest
+
+from pages import MANUAL, README, ROOT, all_pages, anchors, blocks, links, prose
+
+# test_examples.py runs the first three kinds. tests/deploy runs most of the next two.
+SHELL = {"sh", "console", "sh checkout", "sh machines", "crontab"}
+OTHER = {"text", "rust", "rust,no_run", "python", "yaml", "toml"}
+
+
+def lines(page):
+    return len(page.read_text(encoding="utf-8").splitlines())
+
+
+class Pages(unittest.TestCase):
+    def assert_leads_somewhere(self, source, start, link):
+        name, _, anchor = link.partition("#")
+        target = start / name if name else source
+        with self.subTest(source=str(source.relative_to(ROOT)), link=link):
+            self.assertTrue(target.exists(), "there is no such file")
+            self.assertTrue(not anchor or anchor in anchors(target), "there is no such heading")
+
+    def test_every_link_leads_somewhere(self):
+        found = [(page, link) for page in all_pages() for link in links(page)]
+        self.assertGreater(len(found), 100)
+        for page, link in found:
+            self.assert_leads_somewhere(page, page.parent, link)
+
+    def test_every_page_that_code_names_exists(self):
+        search = ["git", "grep", "-oIE", r"docs/[a-z/-]+\.md(#[a-z-]+)?", "--", ":!*.md"]
+        for line in subprocess.check_output(search, cwd=ROOT, text=True).splitlines():
+            source, link = line.split(":")
+            self.assert_leads_somewhere(ROOT / source, ROOT, link)
+
+    def test_every_page_is_in_its_index(self):
+        for folder in [ROOT / "docs", ROOT / "docs/internals"]:
+            others = {page.name for page in folder.glob("*.md")} - {"README.md"}
+            self.assertEqual(others - set(links(folder / "README.md")), set())
+
+    def test_the_manual_stays_short(self):
+        self.assertLessEqual(lines(README), 120)
+        self.assertLessEqual(lines(ROOT / "docs/performance.md"), 200)
+        self.assertLessEqual(sum(map(lines, MANUAL)), 4000)
+
+    def test_no_example_escapes_its_test(self):
+        for page in [README, *MANUAL]:
+            with self.subTest(page=page.name):
+                self.assertLessEqual({block.kind for block in blocks(page)}, SHELL | OTHER)
+                self.assertEqual(re.findall(r"\n\n {4,}\S.*", prose(page)), [], "use a fence")
