@@ -2,6 +2,7 @@
 //!
 //! Left alone, the kernel wakes a host agent or guest on whichever core is idle. With few cores,
 //! that often puts all guests on one of them, so that they work one after the other.
+//! Pinning is optional and suits only an idle machine: a pinned server cannot leave a busy core.
 
 use std::fs;
 

@@ -26,6 +26,7 @@ pub(crate) const READ_BYTES_PER_TURN: usize = 64 << 10;
 pub(crate) const MESSAGES_PER_TURN: usize = 64;
 /// Request signatures checked per turn, at about 100 us each. The rest wait. A separate thread
 /// would gain at most 10%, because the single-threaded host checks each signature again.
+/// The limit is low, so that a flood of signed requests delays other clients only briefly.
 pub(crate) const SIGNATURES_PER_TURN: usize = 2;
 /// A rate-limited client may send the requests of this much time in one burst.
 pub(crate) const RATE_BURST: Micros = Micros::from_ms(100);

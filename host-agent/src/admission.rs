@@ -185,6 +185,7 @@ impl Admission {
             Proof::Mac(_) => Canary::R1OrderMac,
             Proof::Signature(_) => Canary::R1OrderSignature,
         };
+        // Signatures are verified in the event loop. More threads would enlarge the trusted code.
         let proven = known || key.verify(root, order.proof) || broken(unchecked);
         if named && proven { Ok(()) } else { Err(DropReason::OrderMac) }
     }

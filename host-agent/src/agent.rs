@@ -208,6 +208,7 @@ impl Agent {
             self.admit_frames(log);
             self.host.give_tickets(|peer| self.net.config.hosts.get(peer.index())?.1.clone());
             self.leftovers.take_if(|leftovers| !leftovers.excuse(&self.host));
+            // The rest of the iteration shares this time, which saves a clock read per record.
             let now = now(self.start);
             self.syncs.poll(now, &mut self.host, log);
             // A guest waits for its own records only if one of them completes a quorum.

@@ -2,6 +2,8 @@
 //! failure of all machines then loses only the last seconds, not a whole stream (R6). With
 //! durability `disk`, the guest asks for syncs and holds back its replies until they finish (R9).
 //! Also logs slow syncs, of this thread and of the main one.
+//!
+//! These syncs do not run in the event loop, because a slow disk would then stall the host.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -56,6 +58,8 @@ impl Syncs {
                 let _ = wake.write(1);
             }
         };
+        // The thread keeps the default time slice. A shorter one gains little, and would add a raw
+        // system call to the trusted code.
         thread::Builder::new().name("sync".to_owned()).spawn(work)?;
         let (under_way, began, failure_logged, slow_logged) = Default::default();
         Ok(Syncs { ask, done, under_way, began, failure_logged, path, slow, slow_logged })

@@ -46,6 +46,7 @@ pub const SIGNED_TOGETHER: usize = 1 << shared_registers::limits::MAX_PATH;
 pub const SIGN_ALONE_FOR: Micros = Micros::from_ms(5_000);
 /// Signatures per batch. The host verifies them all before it exposes the batch, and later
 /// requests wait for all checks in flight.
+/// The limit is low, so that a flood of signed requests delays other clients only briefly.
 pub const SIGNATURES_PER_BATCH: usize = 4;
 /// Payload bytes per client turn; one request is always allowed. Clients get another turn if the
 /// batch still has room after a round.
@@ -69,6 +70,8 @@ pub const ABANDONED_US: u64 = 60_000_000;
 /// `M`: deliveries within one term after which the change time-out halves.
 pub const HALVE_AFTER_DELIVERIES: u64 = 100;
 /// P7: the tolerated wait, as a multiple of the fair wait.
+/// It is strict because short delays do harm too. A sequencer that delays each proposal by a few
+/// milliseconds takes most of the clients' throughput.
 pub const WAITS_TOLERATED: u64 = 2;
 /// P7: a single client is starved if it waits this many times as long as others.
 pub const STARVED_TIMES: u64 = 4;
@@ -126,6 +129,7 @@ pub const OWN_END_KEPT: Micros = Micros::from_ms(300_000);
 /// The longest delay that a client attributes to its own rate limit.
 pub const READ_WITHIN: Micros = Micros::from_ms(10_000);
 /// The interval between a client's `SENT` reports. All clients together send at most 200 a second.
+/// More reports would cost throughput, and the backups do not need them.
 pub fn note_every(clients: usize) -> Micros {
     Micros(5_000 * clients as u64).max(Micros::from_ms(50))
 }

@@ -141,6 +141,7 @@ pub struct Timing {
     pub exchange_ms: u64,
     /// How long host agents and guests poll for work before they sleep, in microseconds. If each
     /// has its own core, polling is cheaper than waking up.
+    /// The default is 0, because polling on a shared core delays the process that has work.
     pub spin_us: u64,
 }
 

@@ -88,6 +88,7 @@ impl OrderKey {
     pub fn verify(&self, digest: &Digest, proof: Proof<'_>) -> bool {
         match proof {
             Proof::Mac(mac) => self.shared.verify(&[ORDER_MAC, &digest.0], mac),
+            // `ring` cannot verify signatures in batches. That would need another trusted library.
             Proof::Signature(signature) => self.public.verify(&to_sign(digest), signature),
         }
     }

@@ -192,6 +192,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             let ahead = 2 * self.geometry.limits.ring_bytes / SYNC_AHEAD;
             ServerId::all(self.geometry.n).for_each(|writer| self.reclaim(writer, ahead));
         }
+        // Each page makes a sync slower, and answers wait for it. So the sync skips the header,
+        // unless the start of a stream may have moved.
         let from = if self.header_changed { 0 } else { HEADER_BYTES };
         (self.starved, self.header_changed) = (false, false);
         let first = self.streams.iter().map(|stream| stream.places[0]).collect();
