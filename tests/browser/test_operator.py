@@ -121,6 +121,6 @@ class Operator(BrowserTest):
         liar = self.enterContext(subprocess.Popen(line, env=env, stderr=subprocess.DEVNULL))
         self.addCleanup(liar.kill)
         self.open(cluster, "--client", "9")
-        self.wait_for_text("#lies", "The guest of server 2 has sent this page's client")
+        self.wait_for_text("#lies", "The guest of server 2 gave this page's client a false answer")
         self.wait_for_text("#problems", "Assume a break-in")
         self.assertNotRegex(self.text("#lies"), "server [01]")

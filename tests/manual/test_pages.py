@@ -50,3 +50,7 @@ class Pages(unittest.TestCase):
             with self.subTest(page=page.name):
                 self.assertLessEqual({block.kind for block in blocks(page)}, SHELL | OTHER)
                 self.assertEqual(re.findall(r"\n\n {4,}\S.*", prose(page)), [], "use a fence")
+                for block in blocks(page):
+                    unquoted = re.sub(r"'.*'", "", block.text)
+                    hides = block.kind.startswith("sh") and "&&" in unquoted
+                    self.assertFalse(hides, "`set -e` ignores a failure before &&")

@@ -12,7 +12,7 @@ use crate::health::{Cause, Problem};
 use crate::liars::Lie;
 use crate::shell::{quote, quote_path};
 use crate::snapshot::Snapshot;
-use crate::walls::{Source, WallKind};
+use crate::walls::{SET_WALL, Source, WallKind, without_wall};
 
 /// One thing that needs the operator.
 #[derive(Clone, Debug, Serialize)]
@@ -26,9 +26,8 @@ pub(crate) struct Item {
 }
 
 impl Item {
-    fn new(what: &str, advice: &str, commands: impl IntoIterator<Item = Option<String>>) -> Item {
-        let commands = commands.into_iter().flatten().collect();
-        Item { what: what.to_owned(), advice: advice.to_owned(), commands }
+    fn without_commands(what: &str, advice: &str) -> Item {
+        Item { what: what.to_owned(), advice: advice.to_owned(), commands: Vec::new() }
     }
 }
 
@@ -48,18 +47,23 @@ pub(crate) fn find(
         && now.healthy() > now.f()
     {
         let advice = "if this lasts, read the logs, and restart the servers one at a time";
-        all.push(Item::new(&trouble.to_string(), advice, [machine(ServerId(0)).log()]));
+        let leader = machine(now.sequencer().unwrap_or_default());
+        all.push(leader.item(&trouble.to_string(), advice, [Step::Log]));
     }
-    for lie in lies.iter().filter(|lie| lie.is_recent) {
-        let advice = "assume a break-in: save its log, replace the guest unless that has happened \
-                      since, and find out how the attacker got in";
-        let machine = machine(lie.server);
-        all.push(Item::new(&lie.what, advice, [machine.log(), machine.restart()]));
+    for lie in lies.iter().filter(|lie| lie.is_recent()) {
+        let advice = "assume a break-in: read its log, and find out how the attacker got in; \
+                      unless the guest was replaced since, restart it while the others are healthy";
+        let is_safe = now.problems.iter().all(|problem| problem.server == lie.server);
+        let steps = [Step::Log].into_iter().chain(is_safe.then_some(Step::Restart));
+        all.push(machine(lie.server).item(&lie.to_string(), advice, steps));
     }
     let advice = "compare the data with what your clients know; durability `disk` prevents this";
-    all.extend(now.loss().map(|what| Item::new(&what, advice, [])));
-    all.extend(without_wall(now));
-    all.extend(now.warnings.iter().map(|warning| Item::new(&warning.what, &warning.advice, [])));
+    all.extend(now.loss().map(|what| Item::without_commands(&what, advice)));
+    let open = without_wall(&now.walls).map(|who| format!("{who} no wall"));
+    all.extend(open.map(|what| Item::without_commands(&what, SET_WALL)));
+    all.extend(
+        now.warnings.iter().map(|warning| Item::without_commands(&warning.what, &warning.advice)),
+    );
     all
 }
 
@@ -70,57 +74,58 @@ fn nothing_runs_here(now: &Snapshot, dir: &Path, servers: &[ServerAddresses]) ->
             && now.walls[id.index()].source != Source::Guard
             && now.problem(id).is_some_and(|problem| problem.cause == Cause::Silent)
     };
-    let start = format!("difato cluster up {}", quote_path(dir));
-    now.servers()
-        .all(is_off)
-        .then(|| Item::new("no server answers", "start the cluster", [Some(start)]))
+    let commands = vec![format!("difato cluster up {}", quote_path(dir))];
+    let item =
+        Item { commands, ..Item::without_commands("no server answers", "start the cluster") };
+    now.servers().all(is_off).then_some(item)
 }
 
 fn remedy(problem: &Problem, machine: &Machine) -> Item {
-    let (log, restart) = (machine.log(), machine.restart());
-    let (advice, commands) = match problem.cause {
-        Cause::Silent if matches!(machine.runner, Runner::Units(_)) => (
+    use Step::{Log, Restart, Run};
+    let (advice, steps): (_, &[Step]) = match problem.cause {
+        Cause::Silent if machine.runner == Runner::Unit => (
             "read its log, and start it again; if it runs, check the firewall; if the machine is \
              gone, see \"Replace a dead machine\" in docs/operations.md",
-            vec![log, restart],
+            &[Log, Restart],
         ),
-        Cause::Silent | Cause::HostStopped => {
-            ("read its log, and start it again", vec![log, restart])
+        Cause::Silent | Cause::HostStopped => ("read its log, and start it again", &[Log, Restart]),
+        Cause::WrongKey => ("use this cluster's current cluster.toml and keys/operator.key", &[]),
+        Cause::HostStalled | Cause::DiskHangs => {
+            ("look for disk errors, and for a suspended process", &[Run("dmesg -l err"), Log])
         }
-        Cause::WrongKey => {
-            ("use this cluster's current cluster.toml and keys/operator.key", vec![])
-        }
-        Cause::HostStalled | Cause::DiskHangs => (
-            "look for disk errors, and for a suspended process",
-            vec![machine.run("dmesg -l err"), log],
-        ),
-        Cause::Recovering => ("it goes on by itself once all other hosts run", vec![]),
-        Cause::CatchingUp => ("wait; `difato status --verbose` shows the progress", vec![]),
-        Cause::CutOff => ("check the network and the firewall between the hosts", vec![log]),
+        Cause::Recovering => ("it goes on by itself once all other hosts run", &[]),
+        Cause::CatchingUp => ("wait; `difato status --verbose` shows the progress", &[]),
+        Cause::CutOff => ("check the network and the firewall between the hosts", &[Log]),
         Cause::NoSnapshots => {
-            ("free disk space, or raise `disk` in its server.toml", vec![machine.run("df -h"), log])
+            ("free disk space, or raise `disk` in its server.toml", &[Run("df -h"), Log])
         }
         Cause::NotVoting => {
-            ("restart the server that leads, or this one if its log shows a fault", vec![log])
+            ("it votes again when it is needed, unless its log shows a fault", &[Log])
         }
-        Cause::Retired => ("", vec![]),
+        Cause::Retired => ("", &[]),
     };
-    Item::new(&problem.why, advice, commands)
+    machine.item(&problem.why, advice, steps.iter().copied())
 }
 
-fn without_wall(now: &Snapshot) -> Option<Item> {
-    let who = crate::walls::without_wall(&now.walls)?;
-    Some(Item::new(&format!("{who} no wall"), crate::walls::SET_WALL, []))
+/// Something to do on a server's machine.
+#[derive(Clone, Copy)]
+enum Step {
+    Log,
+    Restart,
+    Run(&'static str),
 }
 
 /// How a server seems to be run.
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Runner {
     /// `difato cluster up` on this machine, which writes log files.
     ClusterUp,
     /// `difato server run` on this machine, which logs to its terminal.
     ByHand,
-    /// These systemd units on another machine.
-    Units(Vec<String>),
+    /// The unit `difato-server` on another machine.
+    Unit,
+    /// The units of a host with a virtual machine. Only other hosts reach its address.
+    VirtualMachine,
 }
 
 /// Makes the commands for one server.
@@ -139,10 +144,8 @@ impl Machine {
         let runner = match addresses::is_local(&server.trusted) {
             true if Paths::new(dir).logs().is_dir() => Runner::ClusterUp,
             true => Runner::ByHand,
-            false if is_virtual => {
-                Runner::Units(vec![format!("difato-host-agent@{id}"), format!("difato-guest@{id}")])
-            }
-            false => Runner::Units(vec!["difato-server".to_owned()]),
+            false if is_virtual => Runner::VirtualMachine,
+            false => Runner::Unit,
         };
         Machine {
             id,
@@ -152,30 +155,31 @@ impl Machine {
         }
     }
 
-    fn run(&self, command: &str) -> Option<String> {
-        Some(match self.runner {
-            Runner::Units(_) => format!("ssh {} sudo {command}", self.host),
-            _ => command.to_owned(),
-        })
+    fn item(&self, what: &str, advice: &str, steps: impl IntoIterator<Item = Step>) -> Item {
+        let commands = Vec::from_iter(steps.into_iter().filter_map(|step| self.command(step)));
+        let place = match self.runner {
+            Runner::VirtualMachine if !commands.is_empty() => "; type this as root on its host",
+            _ => "",
+        };
+        Item { commands, ..Item::without_commands(what, &format!("{advice}{place}")) }
     }
 
-    fn log(&self) -> Option<String> {
-        match &self.runner {
-            Runner::ClusterUp => self.run(&format!("tail {}/logs/*-{}.log", self.dir, self.id)),
-            Runner::ByHand => None,
-            Runner::Units(units) => {
-                self.run(&format!("journalctl -n 30 -u {}", units.join(" -u ")))
+    fn command(&self, step: Step) -> Option<String> {
+        let Machine { id, runner, host, dir } = self;
+        let command = match (step, runner) {
+            (Step::Run(command), _) => command.to_owned(),
+            (Step::Log, Runner::ClusterUp) => format!("tail {dir}/logs/*-{id}.log"),
+            (Step::Log, Runner::Unit) => "journalctl -n 30 -u difato-server".to_owned(),
+            (Step::Log, Runner::VirtualMachine) => "journalctl -n 30 -u 'difato-*'".to_owned(),
+            (Step::Restart, Runner::ByHand) => format!("difato server run --dir {dir} --id {id}"),
+            (Step::Restart, Runner::Unit) => "systemctl restart difato-server".to_owned(),
+            (Step::Restart, Runner::VirtualMachine) => {
+                format!("systemctl restart difato-host-agent@{id} difato-guest@{id}")
             }
-        }
-    }
-
-    fn restart(&self) -> Option<String> {
-        let Machine { id, dir, .. } = self;
-        self.run(&match &self.runner {
-            Runner::ClusterUp => format!("difato cluster up {dir}    # stop it first if it runs"),
-            Runner::ByHand => format!("difato server run --dir {dir} --id {id}"),
-            Runner::Units(units) => format!("systemctl restart {}", units.join(" ")),
-        })
+            // `cluster up` restarts its processes by itself.
+            (Step::Log, Runner::ByHand) | (Step::Restart, Runner::ClusterUp) => return None,
+        };
+        Some(if *runner == Runner::Unit { format!("ssh {host} sudo {command}") } else { command })
     }
 }
 

@@ -221,15 +221,18 @@ impl Check {
 
     /// The text for people, without its last line break.
     fn text(&self, args: &StatusArgs, operator: &Operator) -> String {
-        if io::stdout().is_terminal() && !args.verbose {
-            return brief::render(&self.now, &args.dir, &operator.cluster);
+        let is_terminal = io::stdout().is_terminal();
+        let brief = || brief::render(&self.now, &args.dir, &operator.cluster);
+        let end = if is_terminal { brief() } else { self.verdict() };
+        if is_terminal && !args.verbose {
+            return end;
         }
         let Snapshot { reports, walls, .. } = &self.now;
         let servers =
             if args.watch { render_servers(&self.answers) } else { render(&self.answers) };
         let spaces = spaces::render(&usage::spaces(reports));
         let tables = append_table(guests::render(walls, reports), &spaces);
-        format!("{servers}\n\n{tables}\n\n{}", self.verdict())
+        format!("{servers}\n\n{tables}\n\n{end}")
     }
 }
 

@@ -76,6 +76,7 @@ pub(crate) struct Dashboard {
     monitor: Monitor,
     viewer: Viewer,
     began: Instant,
+    lies: liars::Memory,
     view: watch::Sender<View>,
     waits: watch::Sender<Waits>,
 }
@@ -87,7 +88,8 @@ impl Dashboard {
         let has_client = matches!(viewer, Viewer::Operator(Some(_)));
         let view = watch::Sender::new(View::new(matches!(viewer, Viewer::Demo(_)), has_client));
         let (began, waits) = (monitor.round_began, watch::Sender::default());
-        let mut dashboard = Dashboard { monitor, viewer, began, view, waits };
+        let lies = liars::Memory::default();
+        let mut dashboard = Dashboard { monitor, viewer, began, lies, view, waits };
         dashboard.publish(&first).await;
         Ok(dashboard)
     }
@@ -120,21 +122,18 @@ impl Dashboard {
         match &mut self.viewer {
             Viewer::Demo(measured) => seen_by_clients = measured(),
             Viewer::Operator(Some(client)) => {
-                let ignored = client.ignored().await.unwrap_or_default();
-                lies.extend(
-                    liars::told_to_client(&ignored)
-                        .take_while(|lie| lie.server.index() < now.reports.len()),
-                );
+                lies.extend(liars::told_to_client(&client.ignored().await.unwrap_or_default()));
                 self.waits.send_replace(usage::waits(&now.reports));
             }
             Viewer::Operator(None) => {}
         }
+        let lies = self.lies.update(now, lies, self.monitor.round_began.into_std());
         let cluster = &self.monitor.settings.cluster;
         let attention = attention::find(now, &lies, &self.monitor.dir, &cluster.servers);
         self.view.send_modify(|view| {
             view.update(now, self.monitor.round_began - self.began, seen_by_clients);
             view.set_addresses(cluster);
-            view.set_findings(attention, lies);
+            view.set_findings(attention, &lies);
         });
     }
 }

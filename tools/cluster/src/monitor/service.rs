@@ -9,11 +9,13 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::Result;
+use coordination::limits::REPORTED_WAITS;
 use coordination::usage::Fill;
 use coordination::waiters::{LOCK, LockId, Waits};
 use coordination_client::escape::escape;
 use coordination_client::{Coordination, Entry, Error, Field, Key, Range, SpaceInfo, key};
 use serde::Serialize;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use super::limits::{HOLDERS_SHOWN, LETTERS_SHOWN, SERVICE_INTERVAL, SERVICE_WAIT, SPACES_SHOWN};
@@ -27,6 +29,8 @@ pub(super) struct ServiceView {
     spaces: Vec<Space>,
     /// How many further spaces there are.
     more_spaces: usize,
+    /// Further clients may wait.
+    more_waits: bool,
 }
 
 #[derive(Clone, Serialize)]
@@ -113,7 +117,9 @@ impl Service {
             lock.waiters = own.map(|(&(_, client), &waits)| Waiter { client, waits }).collect();
         }
         let (client, error) = (self.client.client_id(), self.error.clone());
-        ServiceView { client, error, spaces, more_spaces: self.more_spaces }
+        let more_waits =
+            waits.values().fold(0, |all, count| count.saturating_add(all)) >= REPORTED_WAITS as u64;
+        ServiceView { client, error, spaces, more_spaces: self.more_spaces, more_waits }
     }
 
     async fn read(&mut self) -> Result<(), Error> {
@@ -122,55 +128,55 @@ impl Service {
             Reverse(Fill { used: it.used_bytes, limit: it.options.bytes }.percent())
         });
         let more_spaces = all.len().saturating_sub(SPACES_SHOWN);
-        let mut spaces = Vec::new();
+        let mut reads = JoinSet::new();
         for info in all.into_iter().take(SPACES_SHOWN) {
             let known =
                 self.spaces.iter().find(|it| (it.id, it.revision) == (info.id, info.revision));
-            let locks = match known.and_then(|space| space.locks.clone()) {
-                _ if !info.options.read.includes(self.client.client_id()) => None,
-                Some(locks) => Some(locks),
-                None => Some(self.read_locks(&info).await?),
-            };
-            let SpaceInfo { id, name, options, revision, entries, used_bytes, .. } = info;
-            let (bytes, drop_oldest) = (options.bytes, options.drop_oldest);
-            spaces.push(Space {
-                id,
-                revision,
-                name,
-                entries,
-                used_bytes,
-                bytes,
-                drop_oldest,
-                locks,
-            });
+            reads.spawn(read_space(self.client(), info, known.and_then(|it| it.locks.clone())));
         }
+        let mut spaces: Vec<Space> =
+            reads.join_all().await.into_iter().collect::<Result<_, _>>()?;
+        spaces.sort_by(|one, other| one.name.cmp(&other.name));
         (self.spaces, self.more_spaces) = (spaces, more_spaces);
         Ok(())
     }
+}
 
-    async fn read_locks(&self, space: &SpaceInfo) -> Result<Locks, Error> {
-        let list = self.client.space_unchecked(&space.name).list(Range::Under(key![LOCK]));
-        let entries = list.limit(HOLDERS_SHOWN as u64 + 1).await?.entries;
-        let mut held = BTreeMap::<Field, Vec<Holder>>::new();
-        for entry in entries.iter().take(HOLDERS_SHOWN) {
-            if let Some(name) = entry.key.fields().nth(1) {
-                held.entry(name).or_default().push(Holder::new(entry));
-            }
+/// `known` are the space's locks, if they were read at this revision.
+async fn read_space(
+    client: Coordination,
+    info: SpaceInfo,
+    known: Option<Locks>,
+) -> Result<Space, Error> {
+    let locks = match known {
+        _ if !info.options.read.includes(client.client_id()) => None,
+        Some(locks) => Some(locks),
+        None => Some(read_locks(&client, &info).await?),
+    };
+    let SpaceInfo { id, name, options, revision, entries, used_bytes, .. } = info;
+    let (bytes, drop_oldest) = (options.bytes, options.drop_oldest);
+    Ok(Space { id, revision, name, entries, used_bytes, bytes, drop_oldest, locks })
+}
+
+async fn read_locks(client: &Coordination, space: &SpaceInfo) -> Result<Locks, Error> {
+    let list = client.space_unchecked(&space.name).list(Range::Under(key![LOCK]));
+    let entries = list.limit(HOLDERS_SHOWN as u64 + 1).await?.entries;
+    let mut held = BTreeMap::<Field, Vec<Holder>>::new();
+    for entry in entries.iter().take(HOLDERS_SHOWN) {
+        if let Some(name) = entry.key.fields().nth(1) {
+            held.entry(name).or_default().push(Holder::new(entry));
         }
-        let lock = |(name, holders): (Field, _)| Lock {
-            id: LockId::new(space.id, &Key::new([LOCK.into(), name.clone()])),
-            name: match &name {
-                Field::Text(text) => shorten(text.as_bytes()),
-                other => shorten(other.to_string().as_bytes()),
-            },
-            holders,
-            waiters: Vec::new(),
-        };
-        Ok(Locks {
-            held: held.into_iter().map(lock).collect(),
-            more: entries.len() > HOLDERS_SHOWN,
-        })
     }
+    let lock = |(name, holders): (Field, _)| Lock {
+        id: LockId::new(space.id, &Key::new([LOCK.into(), name.clone()])),
+        name: match &name {
+            Field::Text(text) => shorten(text.as_bytes()),
+            other => shorten(other.to_string().as_bytes()),
+        },
+        holders,
+        waiters: Vec::new(),
+    };
+    Ok(Locks { held: held.into_iter().map(lock).collect(), more: entries.len() > HOLDERS_SHOWN })
 }
 
 impl Holder {

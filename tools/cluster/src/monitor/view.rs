@@ -145,8 +145,8 @@ impl View {
         View { demo, has_client, ..View::default() }
     }
 
-    pub(super) fn set_findings(&mut self, attention: Vec<Item>, lies: Vec<Lie>) {
-        (self.attention, self.lies) = (attention, lies.into_iter().map(|lie| lie.what).collect());
+    pub(super) fn set_findings(&mut self, attention: Vec<Item>, lies: &[Lie]) {
+        (self.attention, self.lies) = (attention, lies.iter().map(Lie::to_string).collect());
     }
 
     pub(super) fn set_addresses(&mut self, cluster: &Cluster) {

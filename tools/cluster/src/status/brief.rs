@@ -6,7 +6,7 @@ use shared_registers::cluster::Cluster;
 
 use super::or_dash;
 use crate::attention::{self, Item};
-use crate::liars;
+use crate::liars::{self, Lie};
 use crate::snapshot::Snapshot;
 use crate::table::left_aligned;
 use crate::units::roughly;
@@ -24,10 +24,12 @@ pub(super) fn render(now: &Snapshot, dir: &Path, cluster: &Cluster) -> String {
     }
     let can = if now.orders.is_ok() { "orders" } else { "cannot order" };
     let verdict = format!("this cluster {can} requests: {}", now.margin());
-    let items = attention::find(now, &liars::find(now), dir, &cluster.servers);
-    let parts =
-        [left_aligned(&rows), wrap("", "", &verdict)].into_iter().chain(items.iter().map(item));
-    Vec::from_iter(parts).join("\n\n")
+    let lies = liars::find(now);
+    let items = attention::find(now, &lies, dir, &cluster.servers);
+    let mut parts = vec![left_aligned(&rows), wrap("", "", &verdict)];
+    parts.extend(items.iter().map(item));
+    parts.extend(lies.iter().filter(|lie| !lie.is_recent()).map(Lie::to_string));
+    parts.join("\n\n")
 }
 
 fn item(Item { what, advice, commands }: &Item) -> String {

@@ -3,6 +3,8 @@
 import { find, rounded, setText } from "./dom.js";
 
 const SECONDS_SHOWN = 60;
+/** How long a sample stands as the present figure. */
+const SECONDS_CURRENT = 5;
 const [WIDTH, HEIGHT] = [600, 100];
 
 function showChart(section, points, key, format) {
@@ -14,7 +16,7 @@ function showChart(section, points, key, format) {
     return `M${x - 2} ${HEIGHT}v${-Math.max(3, (HEIGHT * point[key]) / peak)}`;
   };
   find("path", section).setAttribute("d", known.filter((point) => point[key]).map(bar).join(""));
-  const current = known.at(-1)?.[key];
+  const current = known.findLast((point) => now - point.seconds < SECONDS_CURRENT)?.[key];
   setText(".figure", Number.isFinite(current) ? format(current) : "–", section);
   setText(".peak", `Last minute: ${peak ? `up to ${format(peak)}` : "nothing measured"}.`, section);
 }

@@ -14,20 +14,21 @@ function holder({ client, token, value }) {
 
 const waiter = ({ client, waits }) => `client ${client}${waits > 1 ? ` (${waits} times)` : ""}`;
 
-function showLocks(spaces) {
+function showLocks(spaces, moreWaits) {
   const locks = spaces.flatMap(({ name, locks }) =>
     (locks?.held ?? []).map((lock) => ({ space: name, ...lock })));
   find("#lock-table").hidden = locks.length === 0;
   setRows("#locks", locks, ({ space, name, holders, waiters }) => [
     [element("b", "", element("bdi", "", name)), element("span", "note", space)],
     holders.map(holder),
-    [waiters.map(waiter).join(", ") || "nobody"],
+    [waiters.map(waiter).join(", ") || "–"],
   ]);
   const named = (words, test) => {
     const names = spaces.filter(test).map(({ name }) => name);
     return names.length > 0 ? `${words} ${names.join(", ")}. ` : "";
   };
-  setText("#locks-note", (locks.length === 0 ? "No lock is held. " : "") +
+  setText("#locks-note", (moreWaits ? "Not all waiters are shown. " : "") +
+    (spaces.length > 0 && locks.length === 0 ? "This client sees no lock in these spaces. " : "") +
     named("Only the first locks are shown of", ({ locks }) => locks?.more) +
     named("This client may not read", ({ locks }) => !locks));
 }
@@ -36,8 +37,10 @@ function showSpaces(spaces, more) {
   const rows = spaces.map(({ locks, ...space }) => space);
   setRows("#spaces", rows, ({ name, entries, used_bytes, bytes, drop_oldest }) => {
     const high = drop_oldest ? bytes : 0.8 * bytes;
-    const meter = Object.assign(element("meter", ""), { max: bytes, value: used_bytes, high, optimum: 0 });
-    return [[element("b", "", name)], [number(entries)], [meter, `${size(used_bytes)} of ${size(bytes)}`]];
+    const meter = element("meter", "");
+    Object.assign(meter, { max: bytes, value: used_bytes, high, optimum: 0 });
+    const use = `${size(used_bytes)} of ${size(bytes)}`;
+    return [[element("b", "", name)], [number(entries)], [meter, use]];
   });
   setText("#spaces-note", more > 0 ? `${number(more)} emptier spaces are not shown.` : "");
 }
@@ -46,10 +49,10 @@ function showSpaces(spaces, more) {
 export async function followService() {
   try {
     if (document.hidden) return;
-    const { client, error, spaces, more_spaces } = await load("api/service");
+    const { client, error, spaces, more_spaces, more_waits } = await load("api/service");
     setText("#reader", `as client ${client} may read them`);
     setText("#service-error", error ? sentence(`this may be out of date: ${error}`) : "");
-    showLocks(spaces);
+    showLocks(spaces, more_waits);
     showSpaces(spaces, more_spaces);
   } catch (error) {
     setText("#service-error", sentence(error.message));
