@@ -159,7 +159,8 @@ fn a_terminal_gets_a_row_for_each_server_and_what_to_type() {
 
     cluster.kill(Role::Guest, 2);
     let status = on_terminal(&cluster.folder, "");
-    for words in ["no answer", "no more may fail", "* server 2 does not answer", "\n    difato "] {
+    for words in ["no answer", "no more may fail", "* server 2 does not answer", "/logs/*-2.log\n"]
+    {
         assert!(status.contains(words), "no `{words}`: {status}");
     }
 }
