@@ -179,7 +179,8 @@ impl Setup {
 
 type KeyFile = (Vec<PublicKey>, RefCell<Option<GuestKeys>>);
 
-const NO_FIXED_KEYS: &str = "it has no fixed keys, because this server's keys expire; set `guest_keys = \"expiring\"` in cluster.toml";
+const NO_FIXED_KEYS: &str = "it has no fixed keys, because this server's keys expire; set \
+    `guest_keys = \"expiring\"` in cluster.toml";
 
 fn lacks_secrets(keys: GuestPublics) -> bool {
     !keys.has_secrets()

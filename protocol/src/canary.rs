@@ -1,9 +1,10 @@
 //! Breaks protocol rules on purpose, one at a time, to test the simulator's checkers.
 //!
-//! Code that enforces a rule of `docs/internals/protocol.md` passes a [`Canary`] to [`broken`], and skips the
-//! rule if the result is `true`. The simulator, built with the feature `canaries`, breaks each rule
-//! in turn and must detect a violation. Without the feature the result is the constant `false`, and
-//! the compiler removes the code. Binaries use [`BUILT_IN`] to refuse to compile with the feature.
+//! Code that enforces a rule of `docs/internals/protocol.md` passes a [`Canary`] to [`broken`], and
+//! skips the rule if the result is `true`. The simulator, built with the feature `canaries`, breaks
+//! each rule in turn and must detect a violation. Without the feature the result is the constant
+//! `false`, and the compiler removes the code. Binaries use [`BUILT_IN`] to refuse to compile with
+//! the feature.
 
 use shared_registers::canary as host;
 pub use shared_registers::canary::BUILT_IN;

@@ -19,8 +19,8 @@
 //!
 //! # Where each rule is
 //!
-//! `docs/internals/protocol.md` defines the rules. Paths are relative to `protocol/src`. The host enforces R1
-//! to R9; the table shows only the guest's part in them.
+//! `docs/internals/protocol.md` defines the rules. Paths are relative to `protocol/src`. The host
+//! enforces R1 to R9; the table shows only the guest's part in them.
 //!
 //! | rule | subject | module |
 //! |---|---|---|

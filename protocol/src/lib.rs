@@ -7,8 +7,9 @@
 //! deliveries. The replica contains both and decides what to write. On a client, a session sends
 //! requests and a listener receives deliveries in order.
 //!
-//! Rule and section numbers refer to `docs/internals/protocol.md`. In identifiers such as `OrderId` and
-//! `OrderMessage`, "order" means a request. An `OrderNumber` is its position in the total order.
+//! Rule and section numbers refer to `docs/internals/protocol.md`. In identifiers such as `OrderId`
+//! and `OrderMessage`, "order" means a request. An `OrderNumber` is its position in the total
+//! order.
 //!
 //! | module | purpose | rules |
 //! |---|---|---|

@@ -1,5 +1,5 @@
-//! The normal case, counted (section 9 of docs/internals/protocol.md): per request 1 ORDER, 1 PROPOSE,
-//! n-1 ACCEPTs, n(n-1) record frames between hosts, n replies.
+//! The normal case, counted (section 9 of docs/internals/protocol.md): per request 1 ORDER, 1
+//! PROPOSE, n-1 ACCEPTs, n(n-1) record frames between hosts, n replies.
 
 use std::time::{Duration, Instant};
 

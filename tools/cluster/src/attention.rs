@@ -41,7 +41,12 @@ pub(crate) fn find(
     let machine = |id: ServerId| Machine::new(now, id, dir, &servers[id.index()]);
     let mut all = Vec::from_iter(nothing_runs_here(now, dir, servers));
     if all.is_empty() {
-        all.extend(now.problems.iter().map(|problem| remedy(problem, &machine(problem.server))));
+        all.extend(
+            now.problems.iter().map(|problem| remedy(now, problem, &machine(problem.server))),
+        );
+        all.extend(
+            too_many_to_replace(now, dir).filter(|_| !addresses::is_local(&servers[0].trusted)),
+        );
     }
     if let Err(trouble) = &now.orders
         && now.healthy() > now.f()
@@ -80,12 +85,25 @@ fn nothing_runs_here(now: &Snapshot, dir: &Path, servers: &[ServerAddresses]) ->
     now.servers().all(is_off).then_some(item)
 }
 
-fn remedy(problem: &Problem, machine: &Machine) -> Item {
+fn silent_servers(now: &Snapshot) -> usize {
+    now.problems.iter().filter(|problem| problem.cause == Cause::Silent).count()
+}
+
+fn too_many_to_replace(now: &Snapshot, dir: &Path) -> Option<Item> {
+    let what = "too many servers are down to replace their machines safely";
+    let advice = "if their disks are lost, save what the others have, and see \"Restore a backup\" \
+                  in the manual's operations.md";
+    let save = format!("difato backup --dir {} --ssh --allow-stale last.backup", quote_path(dir));
+    let item = Item { commands: vec![save], ..Item::without_commands(what, advice) };
+    (silent_servers(now) > now.f()).then_some(item)
+}
+
+fn remedy(now: &Snapshot, problem: &Problem, machine: &Machine) -> Item {
     use Step::{Log, Restart, Run};
     let (advice, steps): (_, &[Step]) = match problem.cause {
-        Cause::Silent if machine.runner == Runner::Unit => (
+        Cause::Silent if machine.runner == Runner::Unit && silent_servers(now) <= now.f() => (
             "read its log, and start it again; if it runs, check the firewall; if the machine is \
-             gone, see \"Replace a dead machine\" in docs/operations.md",
+             gone, see \"Replace a dead machine\" in the manual's operations.md",
             &[Log, Restart],
         ),
         Cause::Silent | Cause::HostStopped => ("read its log, and start it again", &[Log, Restart]),
@@ -99,6 +117,7 @@ fn remedy(problem: &Problem, machine: &Machine) -> Item {
         Cause::NoSnapshots => {
             ("free disk space, or raise `disk` in its server.toml", &[Run("df -h"), Log])
         }
+        Cause::NotVoting if now.orders.is_err() => ("it waits for the others", &[]),
         Cause::NotVoting => {
             ("it votes again when it is needed, unless its log shows a fault", &[Log])
         }
@@ -211,6 +230,8 @@ mod tests {
             commands("127.0.1", [up(1), down(), up(1)]),
             ["difato server run --dir 'my c' --id 1"]
         );
+        let lost = commands("10.0.0", [up(1), down(), down()]);
+        assert_eq!(lost[4], "difato backup --dir 'my c' --ssh --allow-stale last.backup");
         let restart =
             |walls: [u64; 2]| commands("10.0.0", [up(walls[0]), down(), up(walls[1])])[1].clone();
         assert_eq!(restart([1, 2]), "ssh 10.0.0.2 sudo systemctl restart difato-server");

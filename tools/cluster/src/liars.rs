@@ -58,8 +58,8 @@ impl fmt::Display for Lie {
     }
 }
 
-/// All lies that the reports show. A witness forgets an invalid proposal when it is replaced. A host
-/// counts noise for as long as it has its register files.
+/// All lies that the reports show. A witness forgets an invalid proposal when it is replaced. A
+/// host counts noise for as long as it has its register files.
 pub(crate) fn find(now: &Snapshot) -> Vec<Lie> {
     let of = |(server, _)| {
         let name = format!("{INVALID_PROPOSAL}{server}");

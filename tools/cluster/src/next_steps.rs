@@ -37,7 +37,8 @@ pub(crate) fn on_machines(dir: &Path, cluster: &Cluster) -> String {
         "{text}  difato status --dir {at}\n\
          Give each client's machine ids of its own, one for each command that runs at a time:\n\
          \x20 difato client export --dir {at} --id {client} | ssh MACHINE difato client install -\n\
-         When all servers run, back up the folder {at}. Then remove the servers' keys from it:\n\
+         When all servers run, save the keys in a safe place, and remove the servers':\n\
+         \x20 (umask 077; tar -czf all-keys.tar.gz -C {at} keys)\n\
          \x20 rm {at}/keys/host-* {at}/keys/guest-*"
     )
 }

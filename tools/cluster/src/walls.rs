@@ -14,8 +14,9 @@ use shared_registers::ids::ServerId;
 use crate::health::{StatusReport, counter};
 
 /// The advice for a server without a wall.
-pub(crate) const SET_WALL: &str = "whoever breaks into a guest can read its host's keys; set `wall = \
-    \"sandbox\"` in server.toml, and start with `difato server run`, which also takes `--guest`";
+pub(crate) const SET_WALL: &str = "whoever breaks into a guest can read its host's keys; set \
+    `wall = \"sandbox\"` in server.toml, and start with `difato server run`, which also takes \
+    `--guest`";
 
 /// What separates a guest from its host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

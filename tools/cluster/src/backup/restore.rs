@@ -156,11 +156,12 @@ fn summary(args: &RestoreArgs, cluster: &Cluster, archive: &Archive) -> String {
         };
         text += &format!("  {what}. The backup lacks {}.\n", missing.join(", "));
     }
-    if header.clients.is_some() {
-        let place = if is_vm { "on each host" } else { "in the new folder" };
-        text +=
-            &format!("  Run `difato client apply` {place}, with the newest keys/clients.key.\n");
-    }
+    // The backup does not know of later changes.
+    let place = if is_vm { "on each host" } else { "in the new folder" };
+    text += &format!(
+        "  If clients were ever changed, run `difato client apply` {place}, with the newest \
+         keys/clients.key.\n"
+    );
     if is_vm {
         text + "  Copy cluster.toml, server.toml, registers/I and snapshots/I.disk to each host I, \
                 and start it."

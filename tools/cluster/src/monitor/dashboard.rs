@@ -1,5 +1,5 @@
 //! `difato dashboard`: serves the operator's page, the cluster's state as `/state.json`, and with
-//! `--client` the spaces and locks as `/api/service`. The demo has a page of its own for that state.
+//! `--client` the spaces and locks as `/api/service`. The demo shows that state on its own page.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::error::bad_input;
 use crate::monitor::args::DashboardArgs;
 use crate::session::until_interrupted;
 use crate::snapshot::Snapshot;
-use crate::{attention, liars, usage};
+use crate::{attention, environment, liars, output, usage};
 
 /// What both pages use.
 const SHARED: [(&str, &str); 4] = [
@@ -47,6 +47,13 @@ pub fn run(args: &DashboardArgs) -> Result<()> {
         let site = open(&args.listen).await?;
         let url = if service.is_some() { site.url() } else { site.origin() };
         announce("the dashboard", &url, args.json);
+        if let (Some(_), Some((_, port))) =
+            (environment::value("SSH_CONNECTION"), site.origin().rsplit_once(':'))
+        {
+            output::eprint_nonblocking(&format!(
+                "to open it from your own machine, log in with `ssh -L {port}:localhost:{port}`"
+            ));
+        }
         let service = service.map(|service| dashboard.service_router(service)).unwrap_or_default();
         tokio::spawn(
             site.serve(dashboard.router().merge(local_web::files(&OPERATOR)).merge(service)),

@@ -154,7 +154,7 @@ impl View {
         self.addresses = cluster.payload_addresses().into_iter().zip(trusted).collect();
     }
 
-    /// Takes in the round that began `at` after the start. Only the demo knows its clients' `latency`.
+    /// Takes in the round that began `at` after the start. Only the demo has a `latency`.
     pub(super) fn update(&mut self, now: &Snapshot, at: Duration, latency: Option<Duration>) {
         for text in self.changes(now) {
             let at = format_rfc3339_seconds(SystemTime::now()).to_string();

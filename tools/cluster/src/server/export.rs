@@ -30,8 +30,8 @@ pub(super) fn run(args: &ExportArgs) -> Result<()> {
     let mut keys = [paths.host_keys(id), paths.guest_keys(id)].into_iter();
     if let Some(missing) = keys.find(|key| matches!(key.try_exists(), Ok(false))) {
         return Err(bad_input(format!(
-            "there is no {}; put back this server's two key files, and nothing else, from your \
-             backup of the folder",
+            "there is no {}; put back keys/host-{id}.key and keys/guest-{id}.key, and nothing else, \
+             from your backup of the keys",
             missing.display()
         )));
     }

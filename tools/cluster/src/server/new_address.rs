@@ -63,7 +63,7 @@ fn summary(id: u16, moved: &[(&str, SocketAddr, SocketAddr)]) -> String {
         text += &format!("Server {id}: {process} moves from {old} to {new} when you restart it.\n");
     }
     format!(
-        "{text}First run this command on each other machine that has a copy of cluster.toml.\n\
+        "{text}Every copy of cluster.toml needs this change first: the servers' and the clients'.\n\
          Under the unit, `systemctl restart {UNIT}` then restarts both processes.\n\
          The other servers follow by themselves. Clients, and guests in virtual machines,\n\
          learn a new payload address at their next start."
