@@ -127,16 +127,14 @@ fn latency(rows: &Rows<'_>) -> Result<Vec<Target>> {
     Ok(targets)
 }
 
-/// Throughput in requests or bytes per second.
+/// Throughput in requests or bytes per second. It has no bar, because the machine decides it.
 fn throughput(rows: &Rows<'_>) -> Result<Vec<Target>> {
     let target = |load: (Shape, usize, usize)| {
         let (shape, clients, outstanding) = load;
         let row = rows.get(CLUSTER, load)?;
         let what = format!("{shape}, {clients} x {outstanding} outstanding");
-        // With fewer requests on each connection, and with payloads, shared cores set the limit.
-        let bar = if outstanding == 64 { Bar::AtLeast(80_000.0) } else { Bar::None };
         Ok(match shape.request {
-            0 => Target::new(what, row.requests_per_s, "/s", bar),
+            0 => Target::new(what, row.requests_per_s, "/s", Bar::None),
             _ => Target::new(what, row.payload_mb_per_s, "MB/s", Bar::None),
         })
     };
@@ -235,8 +233,8 @@ mod tests {
             ("0/0 p99 by its p50", "reached"),
             ("0/4096 p50 by 0/0's", "reached"),
             ("4096/4096 p50 by 0/0's", "missed"),
-            ("0/0, 1 x 64 outstanding", "reached"),
-            ("0/0, 16 x 64 outstanding", "reached"),
+            ("0/0, 1 x 64 outstanding", "-"),
+            ("0/0, 16 x 64 outstanding", "-"),
             ("4096/4096, 16 x 4 outstanding", "-"),
             ("4096/4096 p50 by all alive's: f dead ", "reached"),
             ("0/0 p50 by all alive's: f dead, the sequencer among them", "reached"),

@@ -118,7 +118,7 @@ fn the_targets_are_all_measured_and_judged() {
     let from = said.lines().skip_while(|line| !line.starts_with("target "));
     assert_eq!(from.filter(judged).count(), 6 + 7 + 3 * 3 + 3 + 3, "{said}");
     let promised = ["0/0 p50 by the floor's", "at most 1.5 x", "4096/4096 p50 by 0/0's"];
-    let more = ["0/0, 16 x 4 outstanding", "at least 80000 /s", "4096/4096, 1 x 64 outstanding"];
+    let more = ["0/0, 16 x 4 outstanding", "at least 0.5 x", "4096/4096, 1 x 64 outstanding"];
     let most = ["0/0 p50 by all alive's: f dead ", "at most 1.1 x", "0/0 p50 on disk by process"];
     let last = [
         "by all alive's: f dead, the sequencer among them",

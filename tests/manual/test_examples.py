@@ -87,7 +87,7 @@ class Examples(unittest.TestCase):
                 pattern = re.escape(output).replace(re.escape("..."), ".*")
                 self.assertRegex((folder / f"output-{number}").read_text(), rf"\A{pattern}\Z")
             if in_checkout:
-                print(log[-4000:])
+                print(log)
 
 
 def add_tests(page):
