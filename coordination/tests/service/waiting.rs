@@ -1,6 +1,7 @@
 //! Leases, waiting batches, watches and news.
 
 use coordination::SpaceRequest::{End, Keep};
+use coordination::waiters::{self, LockId};
 
 use crate::support::*;
 
@@ -197,4 +198,26 @@ fn waits_and_watches_need_a_lease_and_end_with_it_or_with_their_space() {
         assert_eq!(s.news(2), s.order);
         assert!(s.collect(2, 0).open.is_empty());
     }
+}
+
+#[test]
+fn the_gauges_count_the_waits_for_each_lock_up_to_their_bound() {
+    let (mut s, lock) = (Server::new(), key!["lock", "a"]);
+    s.ok(1, lease(1, 100));
+    s.ok(1, all([Put::new(lock.clone(), ""), put("other", "")]));
+    let id = LockId::new(inner!(Answer::Space, s.ok(1, SpaceRequest::Show)).id, &lock);
+    let waits = |s: &Server| {
+        let gauges = s.service.gauges();
+        waiters::from_gauges(gauges.iter().map(|(name, value)| (name.as_str(), *value)))
+    };
+    let alone = || when(Test::absent(Range::Under(lock.clone())));
+    s.ok(2, wait(1, 1, alone()));
+    s.ok(2, wait(2, 1, when(Test::absent(&lock))));
+    s.ok(3, wait(1, 1, when(Test::absent(key!["other"]))));
+    assert_eq!(Vec::from_iter(waits(&s)), [((id, 2), 2)]);
+    s.ok(3, cancel(1, false));
+    for number in 0..2 * REPORTED_WAITS as u64 {
+        s.ok(10 + number as u32 / 32, wait(number, 1, alone()));
+    }
+    assert_eq!(waits(&s).values().sum::<u64>(), REPORTED_WAITS as u64);
 }
