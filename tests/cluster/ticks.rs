@@ -10,7 +10,8 @@ use crate::DIFATO;
 pub(crate) fn let_a_lease_run_out(cluster: &Cluster) {
     let before = cluster.counter(0, "orders_skipped");
     cluster.folder.command("put", &["--client", "1", "--ttl", "8s", "leased", "here"]).done();
-    let delivered = cluster.status(0).delivered;
+    // Two other servers may have answered before server 0 has delivered.
+    let delivered = cluster.ids().map(|id| cluster.status(id).delivered).max().unwrap();
     let granted = Instant::now();
     // Each tick adds at least 2 s. After a stall of the machine, fewer than four are enough.
     until("the ticks add up to the lease", || {

@@ -82,12 +82,12 @@ class Examples(unittest.TestCase):
             except subprocess.TimeoutExpired:
                 code = "a time-out"
             log = (folder / "log").read_text(errors="replace")
+            if in_checkout:
+                print(log)
             self.assertEqual(code, 0, log[-4000:])
             for number, output in enumerate(expected):
                 pattern = re.escape(output).replace(re.escape("..."), ".*")
                 self.assertRegex((folder / f"output-{number}").read_text(), rf"\A{pattern}\Z")
-            if in_checkout:
-                print(log)
 
 
 def add_tests(page):
