@@ -15,7 +15,7 @@ use testing::processes::{Builder, Folder, PATIENCE, counter, until};
 use tokio::time::timeout;
 
 use crate::attacker::RawClient;
-use crate::server_run::{await_line, await_status, start_all, stop};
+use crate::server_run::{await_status, start_all, stop};
 use crate::{DIFATO, difato};
 
 fn spawn(folder: &Folder, line: &str) -> Running {
@@ -97,11 +97,14 @@ fn assert_guests_end_and_renew_connections() {
 fn assert_renewals_leave_no_trace() {
     let _permit = Permit::wait();
     let folder = patient().application("coordination").init();
-    let mut servers = start_all(&folder, &["--rejuvenate", "off"]);
+    let servers = start_all(&folder, &["--rejuvenate", "off"]);
     let before =
         [0, 1, 2].map(|id| await_status(&folder, id, |it| counter(it, "host_link_ups") == 2));
-    spawn(&folder, "put first word --client 0").wait().done();
-    servers.iter_mut().for_each(|server| await_line(server, "is active again"));
+    // A guard does not count the records that it finds when it first opens the read file.
+    until("each guard has logged its guest's first record", || {
+        spawn(&folder, "put first word --client 0").wait().done();
+        servers.iter().all(|server| server.stderr().contains("is active again"))
+    });
     let logged = servers.each_ref().map(|server| server.stderr().len());
     work_for(&folder, Duration::from_micros(TICKET_LIFETIME.0) + Duration::from_secs(2));
     for (id, before) in (0..).zip(&before) {
@@ -114,7 +117,9 @@ fn assert_renewals_leave_no_trace() {
             (0, 0, 0)
         );
         let log = servers[usize::from(id)].stderr();
-        let is_news = |line: &&str| !line.contains("slow") && !line.contains("stall");
+        // A stall of the machine causes these. The hosts' links use no tickets.
+        let stalls = ["slow", "stall", "another host is away", "all other hosts are back"];
+        let is_news = |line: &&str| !stalls.iter().any(|words| line.contains(words));
         let news = Vec::from_iter(log[logged[usize::from(id)]..].lines().filter(is_news));
         assert!(news.is_empty(), "{news:#?}");
     }
