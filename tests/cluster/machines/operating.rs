@@ -97,9 +97,10 @@ fn failed_exports_a_backup_over_ssh_and_its_restore_lose_nothing() {
         restored.contains("The backup lacks host-0.key, guest-0.key, host-1.key"),
         "{restored}"
     );
-    site.run("cp kept/* new/keys; difato server export --dir new --id 1 >/dev/null").done();
+    site.run("cp kept/* new/keys").done();
+    site.run("for id in 0 1; do difato server export --dir new --id $id >/dev/null; done").done();
     assert!(site.install("new").stderr.contains("another cluster"));
-    // That has used up the first bundle of server 0. Only server 2 gets the records.
+    // The first bundles of servers 0 and 1 are used up. Only server 2 gets the records.
     site.run("rm -r $M0 $M1 $M2").done();
     site.install("new").done();
     site.run("[ ! -e $M0/registers ] && [ ! -e $M1/registers ] && [ -e $M2/registers/2/read ]")
