@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::client_session::MAX_IN_FLIGHT;
+use protocol::client_session::{Fallback, MAX_IN_FLIGHT};
 use protocol::limits::{bytes_in_flight, note_every};
 use protocol::messages::ToClient;
 use protocol::tickets::KeyKind;
@@ -56,6 +56,8 @@ pub struct ClientConfig {
     pub(crate) key_file: String,
     /// The first request to resend, if this client resumes a session.
     pub(crate) resume: Option<OrderId>,
+    /// Set if this client shares its key.
+    pub(crate) lane: Option<Fallback>,
 }
 
 /// No session reaches this number of requests. Larger counts are typing errors.
@@ -119,7 +121,18 @@ impl ClientConfig {
             max_payload_bytes: cluster.limits.max_payload_bytes,
             key_file,
             resume: None,
+            lane: None,
         })
+    }
+
+    /// Lets other processes use the same key at the same time, on any machine. The client gets a
+    /// *lane*: a session that ends no other, and that no other ends. `fallback` applies if the
+    /// cluster does not share keys yet.
+    ///
+    /// A key has 256 lanes. While all are in use, requests wait until their deadline.
+    #[must_use]
+    pub fn in_lane(self, fallback: Fallback) -> ClientConfig {
+        ClientConfig { lane: Some(fallback), ..self }
     }
 
     /// Resumes the session of a client that exited or was closed while its request `first` had no
@@ -132,8 +145,9 @@ impl ClientConfig {
     /// twice. New requests may follow.
     ///
     /// This works until a later session of the same client is ordered. Every client that connects
-    /// without `resume` starts such a session. After that, each resumed request fails at once, and
-    /// its outcome stays unknown.
+    /// without `resume` or a [lane](Self::in_lane) starts such a session. After that, each resumed
+    /// request fails at once, and its outcome stays unknown. A lane can be resumed until it has been
+    /// idle for a minute, and after that until another process needs it.
     ///
     /// # Errors
     ///

@@ -247,6 +247,11 @@ impl Connection {
         }
     }
 
+    /// Like [`Self::flush`], for a task that ends. It works while the runtime shuts down.
+    pub(crate) fn flush_at_exit(&mut self) {
+        self.wire.iter_mut().for_each(|wire| wire.stream.flush_at_exit());
+    }
+
     /// Writes what is queued, as far as the socket takes it.
     pub(crate) fn flush(&mut self, cx: &mut Context<'_>) {
         if let Some(wire) = &mut self.wire {

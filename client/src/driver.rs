@@ -7,6 +7,8 @@
 //! the timers, steps the state machines, and writes their output together. A request costs one
 //! wake-up to send, and about one per server to receive the answers.
 
+mod lane;
+mod listening;
 mod news;
 mod outcomes;
 mod renewing;
@@ -22,23 +24,21 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use protocol::client_session::{self as session, ClientSession, SessionConfig, Ticket};
 use protocol::ignored::Ignored;
-use protocol::listener::{self, Listener, ListenerConfig, Start};
+use protocol::listener;
 use protocol::messages::{ToClient, ToServer, max_frame_bytes};
 use protocol::signing::SigningKey;
 use protocol::tickets::{Endpoint, Renewals};
 use shared_registers::channel::Party;
-use shared_registers::ids::{Micros, OrderId, OrderNumber, ServerId};
+use shared_registers::ids::{Micros, OrderId, ServerId};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::config::ClientConfig;
 use crate::connection::{Connection, Incoming, Peer};
 use crate::error::ClientError;
-use crate::limits::{
-    BYTES_PER_PASS, DROPPED_CALLS, MESSAGES_PER_PASS, WAITING_BYTES, WAITING_MESSAGES,
-};
-use crate::subscription::Message;
+use crate::limits::{BYTES_PER_PASS, DROPPED_CALLS, MESSAGES_PER_PASS};
 use crate::{Delivered, Reply};
+use listening::Listening;
 use news::NewsFeed;
 
 /// Bytes that one read takes from a socket.
@@ -71,27 +71,6 @@ pub(crate) struct Request {
     pub(crate) load: Arc<AtomicUsize>,
 }
 
-struct Listening {
-    listener: Listener,
-    /// The servers that have refused the subscription (N3).
-    refused: BTreeSet<ServerId>,
-    /// Receives the first order number of the subscription.
-    begun: Option<oneshot::Sender<OrderNumber>>,
-    sink: mpsc::UnboundedSender<Result<Message, ClientError>>,
-}
-
-impl Listening {
-    /// Tells the subscriber its first order number, once that is known.
-    fn report_start(&mut self) {
-        if self.listener.has_begun()
-            && let Some(begun) = self.begun.take()
-        {
-            // The caller may have stopped waiting.
-            let _ = begun.send(self.listener.next());
-        }
-    }
-}
-
 pub(crate) struct Driver {
     config: Arc<ClientConfig>,
     started: Instant,
@@ -106,6 +85,8 @@ pub(crate) struct Driver {
     /// The server that is read first in the next pass.
     first: usize,
     session: ClientSession,
+    /// The caller has learned the id of an unanswered request, so a lane must stay open.
+    pub(crate) may_be_resumed: bool,
     listening: Option<Listening>,
     pub(crate) news: NewsFeed,
     /// The queue: all unanswered requests, in call order. At most the first `max_in_flight` have a
@@ -154,9 +135,10 @@ impl Driver {
             max_in_flight: config.max_in_flight,
             max_payload_bytes: config.max_payload_bytes,
         };
-        let session = match config.resume {
-            Some(first) => ClientSession::resume(session, first.count),
-            None => ClientSession::new(session),
+        let session = match (config.resume, config.lane) {
+            (Some(first), _) => ClientSession::resume(session, first.count),
+            (None, Some(fallback)) => ClientSession::in_lane(session, lane::token(), fallback),
+            (None, None) => ClientSession::new(session),
         };
         Driver {
             started: now,
@@ -167,6 +149,7 @@ impl Driver {
             renewals: renewing::schedule(&config),
             first: 0,
             session,
+            may_be_resumed: false,
             listening: None,
             news: NewsFeed::new(config.servers.len()),
             requests: BTreeMap::new(),
@@ -220,48 +203,6 @@ impl Driver {
         }
     }
 
-    /// Starts a subscription. `begun` receives its first order number once that is known.
-    pub(crate) fn subscribe(
-        &mut self,
-        start: Start,
-        begun: Option<oneshot::Sender<OrderNumber>>,
-        sink: mpsc::UnboundedSender<Result<Message, ClientError>>,
-        now: Instant,
-    ) {
-        let n = self.connections.len();
-        let (f, cluster, fetch) = (self.config.f, self.config.cluster, micros(self.config.fetch));
-        let from = OrderNumber(1);
-        let config = ListenerConfig { n, f, cluster, from, fetch };
-        let listener = Listener::starting(config, start);
-        self.end_listening(Some(ClientError::Replaced));
-        self.listening = Some(Listening { listener, refused: BTreeSet::new(), begun, sink });
-        let room = listener::Input::Room { messages: WAITING_MESSAGES, bytes: WAITING_BYTES };
-        self.step_listener(room, now);
-        for server in ServerId::all(n) {
-            if self.connections[server.index()].is_open() {
-                self.step_listener(listener::Input::Connected(server), now);
-            }
-        }
-    }
-
-    /// Ends the subscription, if any. Passes `why` to the subscriber and unsubscribes at the
-    /// servers.
-    pub(crate) fn end_listening(&mut self, why: Option<ClientError>) {
-        // Handle the listener's pending output before unsubscribing.
-        self.apply_outputs();
-        let Some(listening) = self.listening.take() else { return };
-        if let Some(why) = why {
-            // The subscription may have been dropped.
-            let _ = listening.sink.send(Err(why));
-        }
-        for (server, connection) in
-            ServerId::all(self.config.servers.len()).zip(&mut self.connections)
-        {
-            connection.ignored += listening.listener.ignored(server);
-            connection.send(&ToServer::UNSUBSCRIBE);
-        }
-    }
-
     /// The number of useless messages from a server.
     fn useless(&self, server: ServerId) -> u64 {
         let in_listener =
@@ -304,14 +245,6 @@ impl Driver {
     fn step_session(&mut self, input: session::Input, now: Instant) {
         let now = self.micros_at(now);
         self.session.step(now, input, &mut self.session_outputs);
-    }
-
-    pub(crate) fn step_listener(&mut self, input: listener::Input, now: Instant) {
-        let now = self.micros_at(now);
-        if let Some(listening) = &mut self.listening {
-            listening.listener.step(now, input, &mut self.listener_outputs);
-            listening.report_start();
-        }
     }
 
     /// Handles one event from a server. Returns its size in bytes, or `None` if there is none.
@@ -390,15 +323,6 @@ impl Driver {
         }
     }
 
-    /// N3: ends the subscription once `f + 1` servers have refused it.
-    fn on_subscription_refused(&mut self, server: ServerId) {
-        let Some(listening) = &mut self.listening else { return };
-        listening.refused.insert(server);
-        if listening.refused.len() > self.config.f {
-            self.end_listening(Some(self.private_order()));
-        }
-    }
-
     fn on_message(&mut self, server: ServerId, message: ToClient, bytes: usize, now: Instant) {
         if let Some(witness) = &self.config.witness {
             witness(server, &message);
@@ -467,29 +391,6 @@ impl Driver {
         self.session_outputs = session_outputs;
     }
 
-    fn apply_listener_outputs(&mut self) {
-        let mut ended = None;
-        let mut listener_outputs = std::mem::take(&mut self.listener_outputs);
-        for output in listener_outputs.drain(..) {
-            let Some(listening) = &self.listening else { continue };
-            // Sending to a dropped subscription fails. It is about to be unsubscribed.
-            match output {
-                listener::Output::Send(server, message) => {
-                    self.connections[server.index()].send(&message);
-                }
-                listener::Output::Deliver(delivered) => {
-                    let _ = listening.sink.send(Ok(delivered.into()));
-                }
-                listener::Output::TooOld { first } => ended = Some(ClientError::TooOld { first }),
-                listener::Output::Lost { first } => ended = Some(self.lost_messages(first)),
-            }
-        }
-        self.listener_outputs = listener_outputs;
-        if ended.is_some() {
-            self.end_listening(ended);
-        }
-    }
-
     fn answer(&mut self, ticket: Ticket, answer: Result<Reply, ClientError>) {
         if let Some(caller) = self.remove(ticket) {
             // The caller may have stopped waiting.
@@ -543,6 +444,7 @@ impl Driver {
             if self.given == self.last_slotted {
                 return;
             }
+            self.want_room(now);
             let (at, mut dropped) = (self.micros_at(now), Vec::new());
             let slotted = (Excluded(self.given), Included(self.last_slotted));
             let next = self.requests.range_mut(slotted).filter_map(|(&ticket, next)| {
@@ -596,10 +498,6 @@ impl Driver {
             }
             self.end_listening(Some(error));
         }
-    }
-
-    fn listener_deadline(&self) -> Option<Micros> {
-        self.listening.as_ref()?.listener.next_deadline()
     }
 
     /// Sets the timer and returns whether it is already due. The timer may fire early, which is

@@ -6,13 +6,20 @@
 use std::fmt;
 use std::time::Duration;
 
+use protocol::client_session::NoLane;
 use protocol::ignored::Ignored;
+use protocol::lanes::is_lane;
+use protocol::limits::MAX_LANES;
 use protocol::messages::Refusal;
 use shared_registers::channel::ChannelError;
 use shared_registers::ids::OrderNumber;
 
 use crate::Delivered;
 use crate::outcome::Outcome;
+
+/// The advice for a process whose cluster does not share keys yet.
+pub const SHARE_KEYS: &str =
+    "to let processes share a key, upgrade all servers and run `difato keys share`";
 
 /// Why a request or a subscription failed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -120,6 +127,9 @@ pub struct NoAnswer {
     pub lost_messages: Option<OrderNumber>,
     /// Set if a subscription ended because the application lets no client read the requests.
     pub private_order: bool,
+    /// Set if the request was not sent because this process got no
+    /// [lane](crate::ClientConfig::in_lane).
+    pub no_lane: Option<NoLane>,
     /// The order number and id, if they are known and only the reply is missing.
     pub(crate) delivered: Option<Delivered>,
     pub(crate) key_file: String,
@@ -204,6 +214,25 @@ impl fmt::Display for NoAnswer {
                 "the servers refuse listeners, because this cluster's application keeps requests \
                  private; read its data with its own requests, such as `difato watch` for the \
                  coordination service",
+            );
+        }
+        match self.no_lane {
+            Some(NoLane::Full) => {
+                return write!(
+                    f,
+                    "{MAX_LANES} processes use {} already, which is the limit for one key; stop \
+                     some, or add a key with `difato client add` (one that was killed counts for a \
+                     minute)",
+                    self.key_file
+                );
+            }
+            Some(_) => return write!(f, "{} cannot be shared yet; {SHARE_KEYS}", self.key_file),
+            None => {}
+        }
+        if self.later_session.is_some_and(is_lane) {
+            return f.write_str(
+                "the servers have closed this process's lane after a minute without a request: \
+                 whether the request was ordered stays unknown",
             );
         }
         if let Some(later) = self.later_session {
@@ -332,6 +361,7 @@ mod tests {
             lost: false,
             lost_messages: None,
             private_order: false,
+            no_lane: None,
             delivered: None,
             key_file,
         };

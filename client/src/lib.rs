@@ -70,10 +70,10 @@ use tokio::time::Instant;
 use driver::{Command, Driver, Request};
 
 pub use config::{ClientConfig, Witness};
-pub use error::{ClientError, NoAnswer, Reach, ServerAccount, name_liars};
+pub use error::{ClientError, NoAnswer, Reach, SHARE_KEYS, ServerAccount, name_liars};
 pub use outcome::Outcome;
 pub use protocol::application::{Application, Bytes, Malformed};
-pub use protocol::client_session::MAX_IN_FLIGHT;
+pub use protocol::client_session::{Fallback, MAX_IN_FLIGHT, NoLane};
 pub use protocol::ignored::Ignored;
 pub use protocol::messages::{Refusal, Status};
 pub use protocol::news::News;
@@ -285,7 +285,12 @@ impl Client {
     ///
     /// [`ClientError::Closed`].
     pub async fn unanswered(&self) -> Result<Vec<OrderId>, ClientError> {
-        self.run_in_driver(|driver, _| driver.unanswered()).await
+        let ask = |driver: &mut Driver, _| {
+            let unanswered = driver.unanswered();
+            driver.may_be_resumed |= !unanswered.is_empty();
+            unanswered
+        };
+        self.run_in_driver(ask).await
     }
 
     /// Which servers are connected, and why the others are not.

@@ -73,10 +73,15 @@ pub const MAX_TTL_MS: u64 = 9_000_000_000_000;
 /// Leases in one page of a list.
 pub const LEASES_PER_PAGE: usize = 10_000;
 
-/// Waiting batches of one client, with the grants that it has not collected.
+/// Waiting batches of one process, with the grants that it has not collected. The processes of a
+/// client that have no lane count as one.
 pub const WAITS_PER_CLIENT: usize = 64;
-/// Watches of one client.
+/// Watches of one process, likewise.
 pub const WATCHES_PER_CLIENT: usize = 256;
+/// Waiting batches and grants of all processes that share a key.
+pub const WAITS_PER_KEY: usize = 1024;
+/// Watches of all processes that share a key.
+pub const WATCHES_PER_KEY: usize = 4096;
 /// Bytes of one client's waiting batches, grants and watches.
 pub const WAITING_BYTES_PER_CLIENT: usize = 8 << 20;
 /// The index of waits and watches tells their ranges apart by this many leading bytes.

@@ -9,7 +9,7 @@
 //! | `conditions`, `reading`, `execution` | the tests, reads and changes of a batch |
 //! | `leases` | leases and their end |
 //! | `tickets`, `waits`, `watches`, `interest` | clients that wait for something |
-//! | `collecting` | how they get it |
+//! | `collecting`, `lanes` | how they get it, and which of their processes does |
 //! | `restoring` | what changes when a backup is restored |
 
 mod budget;
@@ -19,6 +19,7 @@ mod entries;
 mod execution;
 mod interest;
 mod items;
+mod lanes;
 mod leases;
 mod reading;
 mod restoring;
@@ -38,6 +39,7 @@ use protocol::application::{Application, ClientId, Delivered, Malformed, Micros,
 use serde::{Deserialize, Serialize};
 
 use self::budget::Budget;
+use self::lanes::Lanes;
 use self::leases::Leases;
 use self::reading::View;
 use self::rights::{Rights, require};
@@ -104,9 +106,10 @@ pub struct Service {
     leases: Leases,
     tickets: Tickets,
     queues: Queues,
+    lanes: Lanes,
     /// The order number of the request that is being executed. Not part of the state.
     order: u64,
-    /// The clients whose news the server has not fetched. Not part of the state.
+    /// The clients and lanes whose news the server has not fetched. Not part of the state.
     announced: BTreeSet<u32>,
 }
 
@@ -141,6 +144,7 @@ impl Service {
             leases: Leases::default(),
             tickets: Tickets::default(),
             queues: Queues::default(),
+            lanes: Lanes::default(),
             order: 0,
             announced: BTreeSet::new(),
         }
@@ -272,10 +276,22 @@ impl Service {
         }
     }
 
-    /// Notes that the current request is news for a client.
-    fn announce(&mut self, client: u32) {
-        self.head.news.insert(client, self.order);
-        self.announced.insert(client);
+    fn execute_from(&mut self, lane: Option<u32>, message: &Delivered<'_>) -> Vec<u8> {
+        self.order = message.order.0;
+        self.expire_leases();
+        self.serve_waits();
+        let (client, request) = (message.id.client, Request::decode(message.payload));
+        if let (Some(lane), Ok(request)) = (lane, &request) {
+            self.follow_run(lane, client.0, request);
+        }
+        let (answer, revision) = match request {
+            Ok(request) => self.answer(client.0, request),
+            Err(error) => (Err(error), 0),
+        };
+        self.serve_waits();
+        let next_expiry_us = self.leases.next_end_us().map(|end| end - self.head.clock_us);
+        let news = lane.map_or_else(|| self.news(client).0, |lane| self.news_in_reply(lane));
+        Reply { revision, news, next_expiry_us, answer }.encode()
     }
 }
 
@@ -293,17 +309,19 @@ impl Application for Service {
     }
 
     fn execute(&mut self, message: &Delivered<'_>) -> Vec<u8> {
-        self.order = message.order.0;
-        self.expire_leases();
-        self.serve_waits();
-        let client = message.id.client;
-        let (answer, revision) = match Request::decode(message.payload) {
-            Ok(request) => self.answer(client.0, request),
-            Err(error) => (Err(error), 0),
-        };
-        self.serve_waits();
-        let next_expiry_us = self.leases.next_end_us().map(|end| end - self.head.clock_us);
-        Reply { revision, news: self.news(client).0, next_expiry_us, answer }.encode()
+        self.execute_from(None, message)
+    }
+
+    fn has_news_by_lane(&self) -> bool {
+        true
+    }
+
+    fn execute_in_lane(&mut self, lane: ClientId, message: &Delivered<'_>) -> Vec<u8> {
+        self.execute_from(Some(lane.0), message)
+    }
+
+    fn on_lane_closed(&mut self, lane: ClientId) {
+        self.lanes.remove(lane.0);
     }
 
     fn take_clients_with_news(&mut self) -> Vec<ClientId> {
@@ -311,11 +329,15 @@ impl Application for Service {
     }
 
     fn news(&self, client: ClientId) -> OrderNumber {
-        OrderNumber(self.head.news.get(&client.0).copied().unwrap_or(0))
+        let of_lane = || self.lanes.all.get(&client.0).map(|lane| lane.news);
+        OrderNumber(self.head.news.get(&client.0).copied().or_else(of_lane).unwrap_or(0))
     }
 
     fn news_preview(&self, client: ClientId) -> Vec<u8> {
-        let preview = self.preview(client.0);
+        let preview = match self.lanes.all.get(&client.0) {
+            Some(lane) => self.preview(self.tickets.of_run(lane.run)),
+            None => self.preview(self.outside_lanes(client.0)),
+        };
         if preview == Preview::default() { Vec::new() } else { preview.encode() }
     }
 

@@ -9,7 +9,9 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 
 use nix::errno::Errno;
-use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrStorage, connect, socket};
+use nix::sys::socket::{
+    AddressFamily, Backlog, SockFlag, SockType, SockaddrStorage, connect, listen, socket,
+};
 use shared_registers::bell;
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::ServerId;
@@ -118,6 +120,8 @@ impl Opener {
             }
             Request::Listener => {
                 let listener = TcpListener::bind(address(me)?)?;
+                // The standard library's queue is too short for all processes of one key.
+                listen(&listener, Backlog::MAXCONN)?;
                 listener.set_nonblocking(true)?;
                 Ok(Opened::socket(listener))
             }

@@ -8,7 +8,9 @@
 
 mod handshakes;
 mod keys;
+mod memory;
 mod news;
+mod routes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
@@ -27,6 +29,7 @@ use crate::keys::Keys;
 use crate::limits;
 use crate::net::{FIRST_CONNECTION, Poll, Socket, Token};
 use handshakes::Unproven;
+use routes::Route;
 
 /// Limits on the number of connections, and the handshake time-out.
 #[derive(Clone, Copy, Debug)]
@@ -106,7 +109,15 @@ struct Connection {
     party: Party,
     from: IpAddr,
     expiry: Expiry,
+    /// The lane that it has named last.
+    lane: Option<u64>,
+    /// It serves a process that has opened a lane, and does not only wait for one.
+    has_lane: bool,
     inbox: VecDeque<Message>,
+    /// What the inbox took when it was filled.
+    inbox_bytes: usize,
+    /// What its buffers took at the last look.
+    bytes: usize,
     watched: EpollFlags,
     /// In the list of those to flush.
     unflushed: bool,
@@ -114,17 +125,6 @@ struct Connection {
     is_throttled: bool,
     /// No more I/O happens, but the messages in the inbox are still handled.
     over: bool,
-}
-
-/// Where a client's replies go: to the connection on which it last sent or mentioned a request.
-/// Only the sequencer receives requests, so there may be none. Replies then go to all of the
-/// client's connections.
-#[derive(Clone, Default)]
-struct Route {
-    last: Option<Token>,
-    all: Vec<Token>,
-    /// Earlier connections may have begun their handshake with a key that is withdrawn.
-    first_valid: Token,
 }
 
 /// All accepted connections.
@@ -153,7 +153,11 @@ pub(crate) struct Connections {
     unflushed: Vec<Token>,
     /// By client, where its answers go.
     routes: Vec<Route>,
-    /// Clients that have gained a connection or lost their last one, until the core is told.
+    /// The connections that have named a lane, by the lane's recipient.
+    lanes: BTreeSet<(ClientId, Token)>,
+    /// A client's own news are not meant for its lanes.
+    pub(crate) has_news_by_lane: bool,
+    /// Clients and lanes that have gained a connection or lost their last one, until the core is told.
     came_or_left: BTreeSet<ClientId>,
     /// Clients with a connection that had no room for their news, until the core is told.
     missed_news: BTreeSet<ClientId>,
@@ -179,6 +183,8 @@ impl Connections {
             passed_over: Vec::new(),
             throttled: BTreeSet::new(),
             unflushed: Vec::new(),
+            lanes: BTreeSet::new(),
+            has_news_by_lane: false,
             came_or_left: BTreeSet::new(),
             missed_news: BTreeSet::new(),
             scratch: vec![0; limits::READ_BYTES_PER_TURN],
@@ -195,10 +201,10 @@ impl Connections {
         [handshake, rested].into_iter().flatten().min()
     }
 
-    /// Returns the client if the connection's next message is a client's request.
-    pub(crate) fn next_requester(&self, token: Token) -> Option<ClientId> {
+    /// The connection's next message, if that is a client's request.
+    pub(crate) fn next_request(&self, token: Token) -> Option<&OrderMessage> {
         match self.table.get(&token)?.inbox.front()? {
-            Message::Client(client, ToServer::Order(_)) => Some(*client),
+            Message::Client(_, ToServer::Order(order)) => Some(order),
             _ => None,
         }
     }
@@ -249,12 +255,16 @@ impl Connections {
         if connection.over || !connection.inbox.is_empty() {
             return;
         }
-        let Connection { link, party, inbox, .. } = connection;
+        let Connection { link, party, inbox, inbox_bytes, .. } = connection;
+        *inbox_bytes = 0;
         let (n, mut bad) = (self.keys.servers(), false);
         link.socket().reset_budget();
         let result = link.read(&mut self.scratch, &|_| None, |event| match event {
             Event::Frame(bytes) if !bad => match Message::decode(*party, bytes, n) {
-                Some(message) => inbox.push_back(message),
+                Some(message) => {
+                    *inbox_bytes += bytes.len();
+                    inbox.push_back(message);
+                }
                 None => bad = true,
             },
             _ => {}
@@ -286,10 +296,21 @@ impl Connections {
         if route.is_some_and(|it| token < it.first_valid) || is_fixed && !self.keys.has_fixed() {
             return counters.connections_dropped += 1;
         }
-        let (inbox, watched) = (VecDeque::new(), EpollFlags::EPOLLIN);
-        let [unflushed, is_throttled, over] = [false; 3];
-        let connection =
-            Connection { link, party, from, expiry, inbox, watched, unflushed, is_throttled, over };
+        let connection = Connection {
+            link,
+            party,
+            from,
+            expiry,
+            lane: None,
+            has_lane: false,
+            inbox: VecDeque::new(),
+            inbox_bytes: 0,
+            bytes: 0,
+            watched: EpollFlags::EPOLLIN,
+            unflushed: false,
+            is_throttled: false,
+            over: false,
+        };
         self.table.insert(token, connection);
         *self.addresses.entry(from).or_default() += 1;
         self.expiries.insert((expiry, token));
@@ -302,14 +323,15 @@ impl Connections {
             self.came_or_left.insert(client);
         }
         let client = matches!(party, Party::Client(_));
-        let bound = if client { self.bounds.per_client } else { self.bounds.per_peer };
-        let count = match party {
-            Party::Client(client) => self.routes[client.index()].all.len(),
-            _ => self.of(party).count(),
-        };
-        if count > bound {
-            let oldest = self.of(party).find(|t| *t != token);
-            self.evict(oldest.unwrap_or(token), counters);
+        match party {
+            Party::Client(id) if self.routes[id.index()].all.len() > self.bounds.per_client => {
+                self.evict(self.least_needed(id, token), counters);
+            }
+            _ if !client && self.of(party).count() > self.bounds.per_peer => {
+                let oldest = self.of(party).find(|t| *t != token);
+                self.evict(oldest.unwrap_or(token), counters);
+            }
+            _ => {}
         }
         if !client || self.table.len() <= self.bounds.of_clients {
             return;
@@ -323,7 +345,7 @@ impl Connections {
         if counts.values().sum::<usize>() > self.bounds.of_clients {
             // The client with the most connections loses one, so it cannot lock others out.
             let most = counts.into_iter().max_by_key(|(_, count)| *count).filter(|(_, c)| *c > 1);
-            let victim = most.and_then(|(c, _)| self.of(Party::Client(c)).find(|t| *t != token));
+            let victim = most.map(|(client, _)| self.least_needed(client, token));
             self.evict(victim.unwrap_or(token), counters);
         }
     }
@@ -338,7 +360,8 @@ impl Connections {
     }
 
     fn close(&mut self, token: Token) {
-        let Some(Connection { party, from, expiry, .. }) = self.table.remove(&token) else {
+        let Some(Connection { party, from, expiry, lane, bytes, .. }) = self.table.remove(&token)
+        else {
             return;
         };
         if let Some(others @ 1..) = self.addresses.remove(&from).map(|count| count - 1) {
@@ -346,7 +369,9 @@ impl Connections {
         }
         self.expiries.remove(&(expiry, token));
         if let Party::Client(client) = party {
+            self.leave_lane(client, lane, token);
             let route = &mut self.routes[client.index()];
+            route.bytes -= bytes;
             route.last = route.last.filter(|t| *t != token);
             route.all.retain(|t| *t != token);
             if route.all.is_empty() {
@@ -409,26 +434,6 @@ impl Connections {
         }
     }
 
-    /// From now on this client's answers go to this connection.
-    pub(crate) fn route(&mut self, client: ClientId, token: Token) {
-        self.routes[client.index()].last = Some(token);
-    }
-
-    /// Closes the connections that carry requests, so that their clients resend to all servers.
-    pub(crate) fn hang_up(&mut self) {
-        let last: Vec<_> = self.routes.iter().filter_map(|route| route.last).collect();
-        last.into_iter().for_each(|token| self.close(token));
-    }
-
-    /// Where a client's answers go, by index: `None` when there are no more.
-    pub(crate) fn route_of(&self, client: ClientId, index: usize) -> Option<Token> {
-        let Route { last, all, .. } = self.routes.get(client.index())?;
-        match last {
-            Some(token) => (index == 0).then_some(*token),
-            None => all.get(index).copied(),
-        }
-    }
-
     /// Whether the operator is at the other end.
     pub(crate) fn is_operator(&self, token: Token) -> bool {
         self.table.get(&token).is_some_and(|c| c.party == Party::Operator)
@@ -487,6 +492,10 @@ impl Connections {
             return None;
         }
         self.mark_unflushed(token);
+        if bytes > limits::READ_BYTES_PER_TURN as u64 {
+            // One batch may have a large reply for each lane.
+            self.limit_memory(token);
+        }
         Some(bytes)
     }
 
@@ -519,6 +528,7 @@ impl Connections {
             if failed && connection.inbox.is_empty() {
                 self.close(token);
             }
+            self.limit_memory(token);
         }
     }
 

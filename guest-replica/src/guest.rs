@@ -178,6 +178,9 @@ fn run_once(
         .map_err(GuestError::system("watch the store"))?;
     let mut core = port::start(setup.config(), Box::new(application), &registers.files);
     core.tick_every(setup.tick);
+    let mut connections = Connections::new(setup.endpoint(), setup.keys(), Bounds::default());
+    connections.has_news_by_lane = core.has_news_by_lane();
+    let client_rate = setup.cluster.limits.client_rate;
     let guest = Guest {
         clock,
         core,
@@ -186,9 +189,11 @@ fn run_once(
         name,
         setup,
         registers,
-        connections: Connections::new(setup.endpoint(), setup.keys(), Bounds::default()),
+        connections,
+        route: Vec::new(),
         clients: Clients::new(setup),
-        rate: Rate::new(setup.cluster.limits.client_rate, RATE_BURST, MAX_CLIENTS),
+        rate: Rate::new(client_rate, RATE_BURST, MAX_CLIENTS),
+        answered: Rate::new(client_rate - client_rate / 4, RATE_BURST, MAX_CLIENTS),
         useless: Rate::new(USELESS_RATE, USELESS_BURST, MAX_CLIENTS),
         forgeries: Rate::new(FORGERIES_RATE, FORGERIES_BURST, setup.cluster.n()),
         peers: Peers::new(setup),
@@ -225,9 +230,13 @@ struct Guest<'a> {
     setup: &'a Setup,
     registers: Registers,
     connections: Connections,
+    /// Empty between two answers. It saves an allocation for each.
+    route: Vec<Token>,
     clients: Clients<'a>,
     /// Limits the requests of each client.
     rate: Rate,
+    /// Runs empty for a client whose answers come at three quarters of that rate, or faster.
+    answered: Rate,
     /// Limits each client's duplicate and excess requests.
     useless: Rate,
     /// Limits the forged requests that each other guest forwards.

@@ -99,13 +99,33 @@ pub trait Application: Send {
         Vec::new()
     }
 
+    /// Whether each process of a client has news of its own (M8). Otherwise all get the client's.
+    ///
+    /// If so, the three methods for news also take and return the `lane` of
+    /// [`Self::execute_in_lane`], and the client's own news reach only its processes without a lane.
+    fn has_news_by_lane(&self) -> bool {
+        false
+    }
+
+    /// [`Self::execute`] for a process that shares its key. `lane` stands for that process until
+    /// [`Self::on_lane_closed`], and is no client's id.
+    fn execute_in_lane(&mut self, lane: ClientId, message: &Delivered<'_>) -> Vec<u8> {
+        let _ = lane;
+        self.execute(message)
+    }
+
+    /// A lane is closed. Its process has ended, or will go on in another lane.
+    fn on_lane_closed(&mut self, lane: ClientId) {
+        let _ = lane;
+    }
+
     /// Called when the cluster was created by `difato restore`: after the last request of the
     /// backup, and before the first new one. `time` is the time of the restore, in microseconds
     /// since 1970. It is the same at every replica. Only the built-in coordination service gets
     /// another clock.
     ///
     /// The old cluster may have run on after the backup. End here what it has granted, and move
-    /// counters past every value that it may have used.
+    /// counters past every value that it may have used. All lanes are closed, without a call.
     fn on_cluster_restored(&mut self, time: Micros) {
         let _ = time;
     }

@@ -239,6 +239,28 @@ canaries! {
     K4Blames,
     /// K5: a replica skips the committed requests of a client that it does not know.
     K5Skips,
+    /// M1: a replica has lanes before the switch.
+    M1Unswitched,
+    /// M2: a process believes a reply to `OPEN` that lacks its token.
+    M2WithoutToken,
+    /// M3: `OPEN` closes a lane that is busy.
+    M3TakesBusy,
+    /// M4: a replayed `OPEN` opens a lane that has ended lately.
+    M4Reopens,
+    /// M4: the floor does not rise when an ended lane is forgotten.
+    M4Forgets,
+    /// M5: a process sends its unanswered requests again in a new lane.
+    M5Resends,
+    /// M5: a process uses a lane that was idle for long, without `KEEP`.
+    M5Unchecked,
+    /// M6: a process has more requests in flight than its window.
+    M6Window,
+    /// M7: any delivery for a key restarts the timers of all its lanes.
+    M7TimedByKey,
+    /// M7: a key gets a turn for each of its lanes.
+    M7TurnByLane,
+    /// M8: the service gives a new lane no reason to collect.
+    M8NoNews,
 }
 
 #[cfg(not(feature = "canaries"))]

@@ -22,12 +22,15 @@
 //! A request that may have been delivered never gets a new id, because it could be delivered twice.
 //! The module `outcomes` handles such requests, and resumes the session of an ended process.
 //!
+//! **Lanes** (M1 to M8). A session [in a lane](ClientSession::in_lane) ends no other of its key.
+//!
 //! **Signatures** (section 7). Requests carry a MAC for every host. Once any server has asked for
 //! signatures, the session signs the requests that it sends to all servers because they were not
 //! answered in time. A faulty server cannot make it sign more than that.
 
 mod entry;
 mod ignoring;
+mod lane;
 mod lost;
 mod outcomes;
 mod own_end;
@@ -50,6 +53,8 @@ use crate::signing::SigningKey;
 
 pub use crate::limits::{HELD_BYTES_PER_SERVER, MAX_IN_FLIGHT};
 use entry::{Agreed, Entry, ResponseState, backoff};
+use lane::{CONTROL, Lane};
+pub use lane::{Fallback, NoLane};
 use lost::Lost;
 use outcomes::Resumed;
 use own_end::{Load, LocalDelay};
@@ -282,6 +287,12 @@ pub struct ClientSession {
     lost: Lost,
     /// Set if this session resumes that of an earlier process.
     resumed: Option<Resumed>,
+    /// Set if this process shares its key, or has yet to learn whether it can.
+    lane: Option<Lane>,
+    /// By server: the session's last count when that server said that the session is over.
+    doubted: Vec<Option<u64>>,
+    /// Why the last request failed that servers have refused.
+    refusal: Option<Failure>,
     no_bytes: Digest,
 }
 
@@ -322,6 +333,9 @@ impl ClientSession {
             session_delivered: false,
             lost: Lost::new(n),
             resumed: None,
+            lane: None,
+            refusal: None,
+            doubted: vec![None; n],
             no_bytes: Digest::of(&[]),
             config,
         }
@@ -370,7 +384,13 @@ impl ClientSession {
 
     /// When the next [`Input::Tick`] is due. The deadline may be early, but is never late.
     pub fn next_deadline(&self) -> Option<Micros> {
-        (!self.entries.is_empty()).then_some(self.quiet_until)
+        let probe = || self.lane.as_ref()?.next_deadline();
+        (!self.entries.is_empty()).then_some(self.quiet_until).or_else(probe)
+    }
+
+    /// The client's clock, as it was read for the first session.
+    fn clock(&self, now: Micros) -> u64 {
+        self.config.session.saturating_add(now.since(self.began.unwrap_or(now)).0)
     }
 
     /// The session's number.
@@ -390,7 +410,8 @@ impl ClientSession {
 
     /// What the servers said about each unanswered request, in their order.
     pub fn unanswered(&self) -> impl Iterator<Item = Unanswered> + '_ {
-        self.entries.values().filter(|e| !e.failed).map(|entry| self.summary(entry))
+        let open = self.entries.values().filter(|e| !e.failed && e.ticket != CONTROL);
+        open.map(|entry| self.summary(entry))
     }
 
     fn summary(&self, entry: &Entry) -> Unanswered {
@@ -428,7 +449,7 @@ impl ClientSession {
         if !self.has_room() {
             return out.push(Output::Failed { ticket, why: Failure::TooMany });
         }
-        if let Some(why) = self.refuse_next() {
+        if let Some(why) = self.refuse_next().or_else(|| self.lane.as_mut()?.take_failure()) {
             return out.push(Output::Failed { ticket, why });
         }
         self.counters.orders += 1;
@@ -448,6 +469,8 @@ impl ClientSession {
             |orders, bytes| Load { signatures: orders * usize::from(self.config.signs), bytes };
         let ahead = load(self.entries.len(), self.under_way);
         let left = self.own_end.estimate_departure(now, load(1, payload.len()), ahead);
+        // P7 finds a request by its order number.
+        let left = left.filter(|_| ticket != CONTROL);
         self.under_way += payload.len();
         self.last_count += 1;
         let id = OrderId { client: *client, session: self.session, count: self.last_count };
@@ -573,7 +596,10 @@ impl ClientSession {
         self.note_reply(key, len);
         self.lost.on_answer(key);
         self.record_answer(key, (value, len), &entry);
-        out.push(Output::Done { ticket, id, order: value.0, reply });
+        self.on_lane_answer(now, (ticket, reply.as_deref()), out);
+        if ticket != CONTROL {
+            out.push(Output::Done { ticket, id, order: value.0, reply });
+        }
         self.renew_after_refusal(now, out);
     }
 
@@ -602,6 +628,7 @@ impl ClientSession {
     }
 
     fn on_tick(&mut self, now: Micros, out: &mut Vec<Output>) {
+        self.lane.iter_mut().for_each(|lane| lane.on_tick(now));
         if now < self.quiet_until {
             return;
         }

@@ -159,6 +159,7 @@ pub struct Guest<'a> {
     claims: PendingClaims,
     subscriptions: Subscriptions,
     order_is_public: bool,
+    has_news_by_lane: bool,
     /// The clients that have a connection. A replica learns of them when it may act.
     connected: BTreeSet<ClientId>,
     pulse: Pulse,
@@ -182,7 +183,8 @@ impl<'a> Guest<'a> {
         reads_only: bool,
     ) -> Guest<'a> {
         let first = application();
-        let order_is_public = first.order_is_public();
+        let (order_is_public, has_news_by_lane) =
+            (first.order_is_public(), first.has_news_by_lane());
         let replica = Replica::new(config.replica.clone(), first);
         Guest {
             core: Core::reading(replica, config.stores),
@@ -196,6 +198,7 @@ impl<'a> Guest<'a> {
             claims: PendingClaims::default(),
             subscriptions: Subscriptions::default(),
             order_is_public,
+            has_news_by_lane,
             connected: BTreeSet::new(),
             pulse: Pulse::default(),
             ticks: TickSettings::default(),
@@ -283,6 +286,11 @@ impl<'a> Guest<'a> {
             self.held.hold_unsynced(replica, out, from);
         }
         receipt
+    }
+
+    /// See [`Application::has_news_by_lane`].
+    pub fn has_news_by_lane(&self) -> bool {
+        self.has_news_by_lane
     }
 
     /// The replica; `None` while the guest needs a snapshot.

@@ -17,6 +17,7 @@
 //! | [`replica`] | proposes, votes, changes terms, executes | P1-P8 |
 //! | [`reader`] | finds committed batches in the streams | V0-V3, B1, C1 |
 //! | [`ledger`] | delivers requests and caches replies | C2 |
+//! | [`lanes`] | lets processes share a key | M1-M8 |
 //! | [`pool`] | holds requests until delivery | P1, P3 |
 //! | [`history`] | retains deliveries for listeners | P5 |
 //! | [`application`] | defines the replicated state machine | |
@@ -46,6 +47,7 @@ pub mod client_session;
 pub mod guest;
 pub mod history;
 pub mod ignored;
+pub mod lanes;
 pub mod ledger;
 pub mod limits;
 pub mod listener;

@@ -268,6 +268,29 @@ pub const KV_BYTES: usize = 1 << 30;
 /// The largest reply that the application `echo-sized` gives.
 pub const ECHO_REPLY_BYTES: usize = 16 << 20;
 
+/// M3: the open lanes of one key.
+pub const MAX_LANES: usize = 256;
+/// M3: a lane may be closed for another's sake once it has had no request for this long.
+pub const LANE_IDLE: Micros = Micros::from_ms(60_000);
+/// M4: ended lanes of one key that are known by their session. The floor stands for the others.
+pub const ENDED_LANES_KEPT: usize = 256;
+/// M5: a process sends `KEEP` before it uses a lane that has been idle for this long.
+pub const LANE_DOUBTED: Micros = Micros::from_ms(20_000);
+/// M6: every lane may have this many requests in flight.
+pub const LANE_WINDOW: usize = 4;
+/// M6: the further requests in flight that the lanes of a key share.
+pub const SHARED_WINDOW: usize = 1024;
+/// M6: how long a process that got less than it asked for waits before it asks again.
+pub(crate) const WINDOW_PAUSE: Micros = Micros::from_ms(5_000);
+/// M2: the first pause after a refused `OPEN`. It doubles up to six times.
+pub(crate) const OPEN_PAUSE: Micros = Micros::from_ms(10);
+/// M7: a request is overdue after this many times `T_change`, even if other lanes of its key are
+/// served.
+pub const LANE_PATIENCE: u64 = 4;
+/// Requests held per key if keys can be shared: all that its lanes and its own session may have in
+/// flight. It replaces [`DIRECT_ORDERS`].
+pub const SHARED_KEY_ORDERS: usize = MAX_LANES * LANE_WINDOW + SHARED_WINDOW + DIRECT_ORDERS;
+
 /// N1: the pause between two NEWS frames for a client that sends no request.
 pub const NEWS_PAUSE: Micros = Micros::from_ms(50);
 /// N2: the NEWS frames that a client keeps of each server, to compare servers that are out of step.

@@ -1,7 +1,7 @@
 //! Holds requests until they are delivered.
 //!
 //! Copies go in with their [`Source`]: the client, or the server that forwarded them. A signed copy
-//! always counts as its client's (section 7). The pool returns each client's next request, for
+//! always counts as its client's (section 7). The pool returns each sender's next request, for
 //! proposals (P1) and time-outs (P3).
 //!
 //! Limits apply per source, so no source can displace another. One request id may have different
@@ -13,10 +13,11 @@ mod copies;
 use shared_registers::ids::{ClientId, Micros, OrderId, ServerId};
 
 use self::copies::{Copies, Limits};
-use crate::ledger::{Last, Verdict};
+use crate::lanes::{OVER, Sender};
+use crate::ledger::{Last, Ledger, Verdict};
 use crate::limits::{
     ABANDONED_US, DIRECT_BYTES, DIRECT_ORDERS, DIRECT_TOTAL_BYTES, FORWARDED_BYTES,
-    FORWARDED_ORDERS,
+    FORWARDED_ORDERS, SHARED_KEY_ORDERS,
 };
 use crate::messages::OrderMessage;
 
@@ -29,6 +30,14 @@ pub enum Source {
     Signed(ClientId),
     /// The server that forwarded it.
     Server(ServerId),
+}
+
+impl Source {
+    /// The source of a copy that its client has sent or signed.
+    pub(crate) fn own(message: &OrderMessage) -> Source {
+        let client = message.id.client;
+        if message.is_signed() { Source::Signed(client) } else { Source::Client(client) }
+    }
 }
 
 /// A copy of a request.
@@ -60,6 +69,8 @@ pub struct Pool {
     forwarded: Vec<Copies>,
     /// Clients with direct or signed copies.
     holding: std::collections::BTreeSet<ClientId>,
+    /// How many direct copies a client may have, and how many signed ones.
+    pub(crate) client_orders: usize,
 }
 
 impl Pool {
@@ -71,7 +82,29 @@ impl Pool {
             signed: (0..clients as usize).map(copies).collect(),
             forwarded: (0..n).map(copies).collect(),
             holding: Default::default(),
+            client_orders: DIRECT_ORDERS,
         }
+    }
+
+    /// From now on, a client has room for the requests of all its lanes.
+    pub(crate) fn share_keys(&mut self) {
+        self.client_orders = SHARED_KEY_ORDERS;
+    }
+
+    fn limits(&self, source: Source) -> Limits {
+        match source {
+            Source::Client(_) | Source::Signed(_) => {
+                let share = DIRECT_TOTAL_BYTES / self.direct.len().max(1);
+                Limits { orders: self.client_orders, bytes: DIRECT_BYTES.min(share) }
+            }
+            Source::Server(_) => Limits { orders: FORWARDED_ORDERS, bytes: FORWARDED_BYTES },
+        }
+    }
+
+    /// Whether a source's copies leave no room for this one.
+    pub(crate) fn is_full_for(&self, source: Source, message: &OrderMessage) -> bool {
+        let is_full = |copies: &Copies| copies.is_full(self.limits(source), message.payload.len());
+        self.copies(source).is_some_and(is_full) && self.get(source, message.id).is_none()
     }
 
     /// The number of clients that it has room for.
@@ -110,13 +143,7 @@ impl Pool {
         now: Micros,
         verdict: impl Fn(OrderId) -> Verdict,
     ) -> Offered {
-        let limits = match source {
-            Source::Client(_) | Source::Signed(_) => {
-                let share = DIRECT_TOTAL_BYTES / self.direct.len().max(1);
-                Limits { orders: DIRECT_ORDERS, bytes: DIRECT_BYTES.min(share) }
-            }
-            Source::Server(_) => Limits { orders: FORWARDED_ORDERS, bytes: FORWARDED_BYTES },
-        };
+        let limits = self.limits(source);
         let is_next = verdict(message.id) == Verdict::Next;
         let may_go = |other: &Held| {
             verdict(other.message.id) != Verdict::Next
@@ -156,11 +183,17 @@ impl Pool {
 
     /// Drops every copy of `client`'s requests up to `last`: they are delivered or void.
     pub fn forget(&mut self, client: ClientId, last: Last) {
+        self.forget_of(Sender::whole(client), last);
+    }
+
+    /// Like [`Self::forget`], for one sender.
+    pub(crate) fn forget_of(&mut self, sender: Sender, last: Last) {
+        let client = sender.client;
         for source in [Source::Client(client), Source::Signed(client)] {
-            self.copies_mut(source).into_iter().for_each(|copies| copies.forget(client, last));
+            self.copies_mut(source).into_iter().for_each(|copies| copies.forget(sender, last));
         }
         for copies in &mut self.forwarded {
-            copies.forget(client, last);
+            copies.forget(sender, last);
         }
         self.unlist_if_empty(client);
     }
@@ -174,7 +207,36 @@ impl Pool {
 
     /// The copy of `source` that C2 would deliver next for `client` after `last`.
     pub fn next_of(&self, source: Source, client: ClientId, last: Last) -> Option<&Held> {
-        self.copies(source)?.next_of(client, last)
+        self.next_of_sender(source, Sender::whole(client), last)
+    }
+
+    /// Like [`Self::next_of`], for one sender.
+    pub(crate) fn next_of_sender(&self, source: Source, of: Sender, last: Last) -> Option<&Held> {
+        self.copies(source)?.next_of(of, last)
+    }
+
+    /// The senders of a client of which `source` has copies.
+    pub(crate) fn senders<'a>(
+        &'a self,
+        source: Source,
+        client: ClientId,
+        ledger: &'a Ledger,
+    ) -> impl Iterator<Item = Sender> + 'a {
+        let from =
+            move |session| Some(ledger.sender(self.copies(source)?.first_from(client, session)?));
+        std::iter::successors(from(0), move |sender| from(sender.last_session.checked_add(1)?))
+    }
+
+    /// Drops the copies in those lanes of a client that are over.
+    pub(crate) fn forget_ended_lanes(&mut self, client: ClientId, ledger: &Ledger) {
+        let forwarders = ServerId::all(self.forwarded.len()).map(Source::Server);
+        let sources =
+            [Source::Client(client), Source::Signed(client)].into_iter().chain(forwarders);
+        let senders = sources.flat_map(|source| self.senders(source, client, ledger));
+        let is_over = |sender: &Sender| ledger.last_of(*sender).1 == OVER;
+        for sender in Vec::from_iter(senders.filter(is_over)) {
+            self.forget_of(sender, ledger.last_of(sender));
+        }
     }
 
     /// The client's next request after `last` (C2) among its signed and direct copies, with its
@@ -192,6 +254,13 @@ impl Pool {
     /// Clients of which direct or signed copies are held.
     pub fn holding(&self) -> impl Iterator<Item = ClientId> + '_ {
         self.holding.iter().copied()
+    }
+
+    /// Whether direct or signed copies of this sender are held.
+    pub(crate) fn holds_own(&self, Sender { client, first_session, last_session }: Sender) -> bool {
+        let own = [Source::Client(client), Source::Signed(client)];
+        let first = |source| self.copies(source)?.first_from(client, first_session);
+        own.into_iter().filter_map(first).any(|id| id.session <= last_session)
     }
 
     /// Clients with signed copies in the pool.

@@ -12,6 +12,7 @@
 //! | `answers` | sends replies and `STALE` | P1, P5 |
 //! | `news` | decides when a client gets `NEWS` | N1 |
 //! | `clients` | follows added, revoked and rotated clients | K3, K4 |
+//! | `lanes` | executes `OPEN`, `KEEP` and `CLOSE`, and answers for lanes | M1 to M7 |
 //! | `probation` | decides which clients must sign | section 7 |
 //! | `reading` | reads records and executes deliveries | V0, C2, P5, L2 |
 //! | `checkpoints` | takes snapshots, claims and prunes | section 6 |
@@ -28,6 +29,7 @@ mod checkpoints;
 mod clients;
 mod frames;
 mod intake;
+mod lanes;
 mod news;
 mod pace;
 mod probation;
@@ -50,6 +52,7 @@ use crate::canary::{Canary, broken};
 use crate::guest::Action;
 use crate::guest::registers::{DropNotice, HostHint};
 use crate::history::History;
+use crate::lanes::SHARES_KEYS;
 use crate::ledger::Ledger;
 use crate::messages::{self, Status, ToClient};
 use crate::pool::Pool;
@@ -193,11 +196,21 @@ pub struct Replica {
 impl Replica {
     /// A replica that has read nothing. A restarted one reads its own stream like all others (P6).
     pub fn new(config: Config, application: Box<dyn Application>) -> Replica {
+        let ledger = Ledger::new(config.clients);
+        Replica::with_ledger(config, application, ledger)
+    }
+
+    fn with_ledger(config: Config, application: Box<dyn Application>, ledger: Ledger) -> Replica {
+        let ledger = ledger.in_cluster(&config.cluster);
+        let mut pool = Pool::new(config.clients, config.n);
+        if ledger.shares_keys() {
+            pool.share_keys();
+        }
         Replica {
             reader: Reader::new(config.cluster, config.n, config.window, config.checkpoint_weight),
-            ledger: Ledger::new(config.clients),
+            ledger,
             history: History::new(config.retain_messages, config.retain_bytes),
-            pool: Pool::new(config.clients, config.n),
+            pool,
             standings: Arc::default(),
             application,
             frames: Frames::default(),
@@ -451,6 +464,8 @@ impl Replica {
             ("replies_too_large", c.replies_too_large),
             ("previews_too_large", c.previews_too_large),
             ("clients_on_probation", self.probation.len() as u64),
+            (SHARES_KEYS, u64::from(self.ledger.shares_keys())),
+            ("lanes_open", self.ledger.open_lanes() as u64),
             ("batches_proposed", c.batches_proposed),
             ("votes_written", c.votes_written),
             ("changes_written", c.changes_written),

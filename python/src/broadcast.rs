@@ -38,7 +38,7 @@ pub(crate) struct Broadcast(Owned<Arc<Client>>);
 impl Broadcast {
     #[new]
     fn new(dir: PathBuf, client: u32, timeout: f64) -> Result<Broadcast> {
-        let mut config = ClientConfig::load(&dir, client)?;
+        let mut config = ClientConfig::load(&dir, client)?.in_lane(client::Fallback::TakeOver);
         config.deadline = duration(timeout);
         let _context = runtime()?.enter();
         Ok(Broadcast(Owned::new(Arc::new(Client::connect(config)))))

@@ -120,7 +120,7 @@ pub struct Channel {
     state: State,
     sending: Option<(FrameKey, u64)>,
     receiving: Option<(FrameKey, u64)>,
-    buffer: Vec<u8>,
+    pub(crate) buffer: Vec<u8>,
     start: usize,
 }
 

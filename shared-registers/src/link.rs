@@ -89,6 +89,18 @@ impl<S: Read + Write> Link<S> {
         self.sent < self.out.len()
     }
 
+    /// The bytes that its buffers take, used or not.
+    pub fn capacity(&self) -> usize {
+        self.out.capacity() + self.channel.buffer.capacity()
+    }
+
+    /// Frees what its buffers do not use.
+    pub fn shrink(&mut self) {
+        self.channel.receive(&[]);
+        self.channel.buffer.shrink_to_fit();
+        self.out.shrink_to_fit();
+    }
+
     /// Queues a frame. `write` appends the frame's bytes to a buffer. Returns false, and queues
     /// nothing, if the channel is not open or the frame is over the limit.
     #[must_use]

@@ -8,6 +8,7 @@ mod entries;
 mod errors;
 mod hidden;
 mod locks;
+mod sharing;
 
 use std::path::PathBuf;
 use std::thread;

@@ -86,6 +86,7 @@ fn old_programs_work_until_the_last_step_of_a_change_over_to_expiring_keys() {
         cluster.restart(role, id);
         cluster.await_status(id, "takes part", |it| it.host_up && it.catching_up.is_none());
     };
+    fails(run(&admin, "keys share"), "server 1 runs a release that cannot share keys");
     fails(run(&admin, "keys prepare"), "guest 1 runs a release without expiring keys");
     upgrade(Role::Host, "host-agent", 1);
     let operator = dir.join("keys/operator.key");
@@ -95,6 +96,7 @@ fn old_programs_work_until_the_last_step_of_a_change_over_to_expiring_keys() {
     upgrade(Role::Guest, "guest-replica", 1);
     fails(run(&admin, "keys prepare"), "upgrade and restart its host agent");
     upgrade(Role::Host, "host-agent", 2);
+    run(&admin, "keys share").done();
     run(&admin, "keys prepare").done();
     assert!(run_old_program().status.success());
     assert!(run(&admin, "status").done().contains("still used by client 2"));

@@ -90,6 +90,38 @@ fn after_a_later_session_nobody_knows_and_the_command_says_so() {
 }
 
 #[test]
+fn sends_with_one_key_run_side_by_side_and_one_in_a_lane_is_resumed() {
+    let mut cluster = Builder::new(DIFATO).start();
+    let send = |flags: &[&str]| {
+        let args = ["send", "--dir", path(&cluster.folder.dir), "--client", "0", "--lines"];
+        difato(args).args(flags.iter().copied()).spawn_fed()
+    };
+    let mut all = Vec::new();
+    for flags in [&[][..], &[], &["--share"]] {
+        let (sending, mut input) = send(flags);
+        writeln!(input, "first").unwrap();
+        until("it is answered", || sending.stdout().contains('\n'));
+        all.push((sending, input));
+    }
+    let (last, mut input) = all.pop().unwrap();
+    for (sending, mut input) in all {
+        writeln!(input, "second").unwrap();
+        drop(input);
+        assert_eq!(sending.wait().done().lines().count(), 2);
+    }
+    [1, 2].into_iter().for_each(|id| cluster.kill(Role::Guest, id));
+    let before = cluster.counter(0, "orders_taken");
+    writeln!(input, "unanswered").unwrap();
+    until("the message is there", || cluster.counter(0, "orders_taken") > before);
+    let said = last.stop(Signal::SIGINT);
+    restore_quorum(&mut cluster);
+    cluster.folder.command("send", &["--client", "0", "later"]).done();
+    let again = [&["--client", "0", "first", "unanswered"], &resume_flags(&said)[..]].concat();
+    cluster.folder.command("send", &again).done();
+    assert_eq!(cluster.folder.command("send", &["--client", "1", "last"]).done(), "8\n");
+}
+
+#[test]
 fn the_library_tells_an_unknown_outcome_and_another_client_goes_on() {
     let mut cluster = without_quorum();
     let config = || ClientConfig::load(&cluster.folder.dir, 0).unwrap();

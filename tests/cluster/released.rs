@@ -89,6 +89,31 @@ fn a_coordination_cluster_of_937869b_and_its_backup_open_whole() {
     assert_eq!(read, std::fs::read_to_string(released("expected-937869b.txt")).unwrap());
 }
 
+#[test]
+fn a_cluster_of_937869b_shares_keys_after_one_command_and_after_its_restore() {
+    let _permit = Permit::wait();
+    let folder = stored_cluster("data-937869b.tar.zst");
+    let nested = || {
+        let inner =
+            [DIFATO, "put", "k", "v", "--fenced", "--client", "1", "--dir", path(&folder.dir)];
+        difato(["lock", "j", "--client", "1", "--dir", path(&folder.dir), "--"]).args(inner).run()
+    };
+    let running = up(&folder);
+    let said = nested();
+    assert!(said.code == Some(2) && said.stderr.contains("client 1 is in use: process"), "{said}");
+    assert!(said.stderr.contains("run `difato keys share`"), "{said}");
+    assert!(members::run(&folder.dir, "keys share").done().contains("from now on"));
+    assert!(members::run(&folder.dir, "keys share").done().contains("already"));
+    nested().done();
+    interrupt(running);
+    members::fails(members::run(&folder.dir, "keys share"), "server 0 does not answer");
+    restore(&folder, &[&back_up(&folder, "shared").0]);
+    folder.move_to_own_addresses();
+    let running = up(&folder);
+    nested().done();
+    interrupt(running);
+}
+
 /// That release may have restored its backup before, and the cluster may have run on since.
 #[test]
 fn tokens_after_a_backup_of_format_1_follow_the_microseconds_since_1970() {

@@ -1,6 +1,7 @@
 //! The bytes of one connection. Messages go in and are queued for the socket. Frames come out.
 
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write};
+use std::net;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -8,6 +9,7 @@ use protocol::messages::{self, ServerFrame, ToServer};
 use protocol::tickets::Expiry;
 use shared_registers::channel::{Channel, ChannelError, Event};
 use shared_registers::limits::LINK_SEND_BYTES;
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
@@ -103,6 +105,17 @@ impl Stream {
             Ok(()) => Ok(buffer.filled().len()),
             Err(error) => Err(read_error(&error)),
         })
+    }
+
+    pub(super) fn flush_at_exit(&mut self) {
+        let rest = &self.out[self.sent..];
+        if !rest.is_empty() {
+            // Nobody is left to learn of a failure.
+            let _ = SockRef::from(&self.socket)
+                .try_clone()
+                .map(net::TcpStream::from)
+                .and_then(|mut it| it.write(rest));
+        }
     }
 
     pub(super) fn flush(&mut self, cx: &mut Context<'_>) {

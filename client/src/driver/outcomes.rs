@@ -2,7 +2,7 @@
 //!
 //! The state of the session and the connections goes in. A [`ClientError`] or [`Reach`] comes out.
 
-use protocol::client_session::{Failure, ServerResponse, Ticket};
+use protocol::client_session::{Failure, NoLane, ServerResponse, Ticket};
 use shared_registers::ids::{OrderId, OrderNumber};
 use tokio::time::Instant;
 
@@ -46,13 +46,20 @@ impl Driver {
         ClientError::Deadline(Box::new(NoAnswer { private_order: true, ..self.no_answer(&[]) }))
     }
 
+    /// The error for requests that were not sent for lack of a lane.
+    pub(super) fn no_lane(&self, why: NoLane) -> ClientError {
+        ClientError::Deadline(Box::new(NoAnswer { no_lane: Some(why), ..self.no_answer(&[]) }))
+    }
+
     /// Fails a request with a deadline error that includes its outcome.
     pub(super) fn expire(&mut self, ticket: Ticket, now: Instant) {
         let order = self.session.unanswered().find(|order| order.ticket == ticket);
         let said = order.as_ref().map(|order| &order.said[..]).unwrap_or_default();
         let left = self.requests.get(&ticket).map(|request| request.deadline - now);
         let waited = self.config.deadline.saturating_sub(left.unwrap_or_default());
-        let no_answer = NoAnswer { waited, ..self.no_answer(said) };
+        let is_full = self.session.waits_for_a_lane() && self.reach().is_enough();
+        let no_lane = is_full.then_some(NoLane::Full);
+        let no_answer = NoAnswer { waited, no_lane, ..self.no_answer(said) };
         let place = order.as_ref().and_then(|order| Some((order.agreed?, order.id)));
         let delivered = place.map(|(order, id)| Delivered { order, id });
         let outcome = match order {
@@ -60,6 +67,7 @@ impl Driver {
             Some(order) if !self.withdraw(ticket, now) => Outcome::Unknown { id: Some(order.id) },
             _ => Outcome::NotOrdered,
         };
+        self.may_be_resumed |= outcome != Outcome::NotOrdered;
         let error = ClientError::Deadline(Box::new(NoAnswer { outcome, delivered, ..no_answer }));
         self.answer(ticket, Err(error));
     }
@@ -114,6 +122,7 @@ impl Driver {
             lost: false,
             lost_messages: None,
             private_order: false,
+            no_lane: None,
             delivered: None,
             key_file: self.config.key_file.clone(),
         }

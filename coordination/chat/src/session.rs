@@ -1,12 +1,13 @@
 //! One person in the chat. The terminal and the page share it.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder};
+use std::fs::{self, DirBuilder, File};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
+use nix::fcntl::{Flock, FlockArg};
 use serde::Serialize;
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -32,6 +33,8 @@ pub(crate) struct Session {
     marks: Mutex<BTreeMap<String, Place>>,
     marked: Notify,
     marks_file: PathBuf,
+    /// Processes may share a key, but not these files.
+    _lock: Flock<File>,
 }
 
 /// A message that has waited for long enough to be shown as waiting.
@@ -52,6 +55,13 @@ impl Session {
         let unusable = || format!("cannot use {} (--state names another folder)", folder.display());
         fs::create_dir_all(&state).with_context(unusable)?;
         DirBuilder::new().recursive(true).mode(0o700).create(&folder).with_context(unusable)?;
+        let lock = File::open(&folder).with_context(unusable)?;
+        let lock = Flock::lock(lock, FlockArg::LockExclusiveNonblock).map_err(|_| {
+            let (me, folder) = (service.me, folder.display());
+            anyhow!(
+                "client {me} is in use: another chat has its outbox in {folder}; close that one"
+            )
+        })?;
         let outbox = Outbox::open(folder.join("outbox"), service.home.clone());
         let marks_file = folder.join("read.json");
         let marks = serde_json::from_slice(&fs::read(&marks_file).unwrap_or_default());
@@ -65,6 +75,7 @@ impl Session {
             marks: Mutex::new(marks.unwrap_or_default()),
             marked: Notify::new(),
             marks_file,
+            _lock: lock,
         }))
     }
 

@@ -9,12 +9,12 @@ use coordination::session::shortest_lease;
 use shared_registers::cluster::{ClientKeys, Cluster, ConfigError, Paths, load_keys};
 use shared_registers::crypto::ClusterId;
 
-use crate::identity::{self, KeyLock};
+use crate::identity::Claim;
 use crate::limits::DEFAULT_LEASE;
 use crate::secrets::Keyring;
 use crate::{LeaseId, Result};
 
-/// The settings of a connection. It holds the lock on the client's key file.
+/// The settings of a connection. It holds a claim on the client's key file.
 pub struct Config {
     /// The settings of the underlying client. A request fails after its `deadline`, 15 s by
     /// default. With `max_in_flight` requests ahead, it may first wait as long for its turn.
@@ -26,12 +26,12 @@ pub struct Config {
     pub(crate) rate: u64,
     pub(crate) first_lease: Option<LeaseId>,
     pub(crate) keyring: Keyring,
-    pub(crate) key_lock: KeyLock,
+    pub(crate) claim: Claim,
 }
 
 impl Config {
-    /// Reads `DIR/cluster.toml`, and locks and reads the client's key file. Without an id, it takes
-    /// the smallest one above 0 whose key file is there and not locked.
+    /// Reads `DIR/cluster.toml`, and the client's key file. Without an id, it takes the smallest
+    /// one above 0 whose key file is there and not in use, or else shares the smallest.
     ///
     /// # Errors
     ///
@@ -53,16 +53,17 @@ impl Config {
         }
         let changes = directory::load(&paths)?;
         let find = |id| directory::find(&paths, &cluster, &changes, id);
-        let (client, key_lock) = match client.map(find).transpose()? {
-            Some(client) => (client, identity::claim(&paths, client)?),
-            None => identity::claim_any(&paths, &changes)?,
+        let claim = match client.map(find).transpose()? {
+            Some(client) => Claim::of(&paths, client)?,
+            None => Claim::any(&paths, &changes)?,
         };
+        let client = claim.client;
         cluster.clients = cluster.clients.max(changes.clients).max(client.0 + 1);
         let keys: ClientKeys = load_keys(&paths.client_keys(client))?;
         let first_id = first_id(&cluster)?;
         let shortest = shortest_lease(cluster.f, cluster.timing.change_cap_ms);
         Ok(Config {
-            transport: ClientConfig::new(&cluster, client, &keys)?,
+            transport: ClientConfig::new(&cluster, client, &keys)?.in_lane(claim.fallback()),
             client: client.0,
             shortest_lease: Duration::from_micros(shortest.0),
             default_lease: DEFAULT_LEASE,
@@ -70,7 +71,7 @@ impl Config {
             first_lease: None,
             keyring: Keyring::new(first_id, cluster.sealing_keys, client.0, &keys.signing)
                 .following(&paths)?,
-            key_lock,
+            claim,
         })
     }
 

@@ -53,9 +53,9 @@ impl Coordination {
             rate,
             first_lease,
             keyring,
-            key_lock,
+            claim,
         } = config;
-        let (transport, news) = Transport::connect(transport, rate, key_lock);
+        let (transport, news) = Transport::connect(transport, rate, claim);
         let driver = Driver::start(transport, news, shortest_lease, first_lease)?;
         Ok(Coordination(Arc::new(Connection {
             driver,

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use client::{ClientError, Outcome};
+use client::{ClientError, Outcome, SHARE_KEYS};
 use shared_registers::cluster::ConfigError;
 
 use crate::{Key, Loss, Refusal};
@@ -55,8 +55,9 @@ pub enum Error {
         /// The cause.
         why: &'static str,
     },
-    /// Another connection has this client id.
-    #[error("client {client} is in use: {holder} has locked {key_file}; use another client id")]
+    /// Another connection of this process has this client id. In a cluster that shares no keys, a
+    /// request also fails like this if another process has it.
+    #[error("client {client} is in use: {holder} has locked {key_file}; {}", advice(.holder))]
     InUse {
         /// The client id.
         client: u32,
@@ -83,6 +84,16 @@ pub enum Error {
     /// The program has closed the connection.
     #[error("the connection to the coordination service was closed")]
     Closed,
+}
+
+/// The holder of a key file that another connection of the same process has.
+pub(crate) const THIS_PROCESS: &str = "this process";
+
+fn advice(holder: &str) -> String {
+    match holder {
+        THIS_PROCESS => "use that connection, or another client id".to_owned(),
+        _ => format!("use another client id, or, {SHARE_KEYS}"),
+    }
 }
 
 impl Error {

@@ -1,10 +1,15 @@
-//! One process a client id. A cluster's folder goes in, and a lock on a key file comes out.
+//! Chooses a connection's key. A cluster's folder goes in, and a [`Claim`] on a key file comes out.
 //!
-//! `flock` works on a read-only file. The descriptor is closed on `exec`, so children lack it.
+//! The first process on a machine locks the file. Others share the key, and only that first one may
+//! use it in a cluster that shares no keys. `flock` works on a read-only file. The descriptor is
+//! closed on `exec`, so children lack it.
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::sync::Mutex;
 
+use client::Fallback;
 use client::directory::Directory;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
@@ -13,53 +18,122 @@ use shared_registers::cluster::{ClientKeys, ConfigError, Paths, load_keys};
 use shared_registers::ids::ClientId;
 use shared_registers::limits::MAX_CLIENTS;
 
-use crate::{Error, Result};
+use crate::error::THIS_PROCESS;
+use crate::{Error, Result, locked};
 
-pub(crate) type KeyLock = Flock<File>;
+/// A process id, and the device and inode of a key file. A forked child has another process id.
+type Use = (u32, u64, u64);
 
-/// Locks the key file of this client.
-pub(crate) fn claim(paths: &Paths, client: ClientId) -> Result<KeyLock> {
-    let key_file = paths.client_keys(client);
-    let at = key_file.display();
-    let file = File::open(&key_file).map_err(|error| {
-        // `load_keys` also explains whose file it is.
-        let explained = load_keys::<ClientKeys>(&key_file).err();
-        explained.unwrap_or_else(|| ConfigError(format!("cannot read the key file {at}: {error}")))
-    })?;
-    match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
-        Ok(lock) => Ok(lock),
-        Err((file, Errno::EWOULDBLOCK)) => {
-            let holder = holder(&file).unwrap_or_else(|| "another process".into());
-            Err(Error::InUse { client: client.0, holder, key_file })
-        }
-        Err((_, error)) => Err(Error::Config(ConfigError(format!(
-            "cannot lock the key file {at}: {error}; keep it on a local file system"
-        )))),
-    }
+/// One entry for each [`Claim`].
+static USES: Mutex<Vec<Use>> = Mutex::new(Vec::new());
+
+/// A connection's use of a key file.
+pub(crate) struct Claim {
+    pub(crate) client: ClientId,
+    key_file: PathBuf,
+    /// The lock, or else the file that another connection has locked.
+    lock: Result<Flock<File>, File>,
+    /// The program has named the client.
+    is_explicit: bool,
+    used: Use,
 }
 
-/// Locks the key file of the smallest free client above 0 that is not known to be revoked.
-pub(crate) fn claim_any(paths: &Paths, changes: &Directory) -> Result<(ClientId, KeyLock)> {
-    let mut first_problem = None;
-    for client in (1..MAX_CLIENTS as u32).filter(|id| !changes.revoked.contains(id)).map(ClientId) {
-        if paths.client_keys(client).try_exists().unwrap_or(true) {
-            match claim(paths, client) {
-                Ok(lock) => return Ok((client, lock)),
+impl Claim {
+    /// Claims the key file of this client, unless another connection of this process has it.
+    pub(crate) fn of(paths: &Paths, client: ClientId) -> Result<Claim> {
+        Claim::open(paths, client, true)
+    }
+
+    /// Claims the key file of the smallest free client above 0 that is not known to be revoked. If
+    /// none is free, shares the smallest.
+    pub(crate) fn any(paths: &Paths, changes: &Directory) -> Result<Claim> {
+        let (mut shared, mut first_problem) = (None, None);
+        for client in present(paths).into_iter().filter(|id| !changes.revoked.contains(&id.0)) {
+            match Claim::open(paths, client, false) {
+                Ok(claim) if claim.lock.is_ok() => return Ok(claim),
+                Ok(claim) => shared = shared.or(Some(claim)),
                 Err(error) => first_problem = first_problem.or(Some(error)),
             }
         }
+        shared.ok_or_else(|| {
+            first_problem.unwrap_or(Error::Config(ConfigError(format!(
+                "no client above 0 has a key file such as {}; copy one there, or choose client 0",
+                paths.client_keys(ClientId(1)).display()
+            ))))
+        })
     }
-    Err(Error::Config(ConfigError(match first_problem {
-        Some(Error::InUse { client, holder, .. }) => format!(
+
+    fn open(paths: &Paths, client: ClientId, is_explicit: bool) -> Result<Claim> {
+        let key_file = paths.client_keys(client);
+        let at = key_file.display();
+        let opened = File::open(&key_file).and_then(|file| Ok((file.metadata()?, file)));
+        let (about, file) = opened.map_err(|error| {
+            // `load_keys` also explains whose file it is.
+            let explained = load_keys::<ClientKeys>(&key_file).err();
+            explained
+                .unwrap_or_else(|| ConfigError(format!("cannot read the key file {at}: {error}")))
+        })?;
+        let (used, mut uses) = ((std::process::id(), about.dev(), about.ino()), locked(&USES));
+        if is_explicit && uses.contains(&used) {
+            return Err(Error::InUse { client: client.0, holder: THIS_PROCESS.into(), key_file });
+        }
+        let lock = match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
+            Ok(lock) => Ok(lock),
+            Err((file, Errno::EWOULDBLOCK)) => Err(file),
+            Err((_, error)) => Err(ConfigError(format!(
+                "cannot lock the key file {at}: {error}; keep it on a local file system"
+            )))?,
+        };
+        uses.push(used);
+        Ok(Claim { client, key_file, lock, is_explicit, used })
+    }
+
+    /// What the connection may do in a cluster that shares no keys.
+    pub(crate) fn fallback(&self) -> Fallback {
+        if self.lock.is_ok() { Fallback::TakeOver } else { Fallback::Refuse }
+    }
+
+    /// The error of a request in such a cluster.
+    pub(crate) fn in_use(&self) -> Error {
+        let holder = self.lock.as_ref().err().and_then(holder);
+        let (client, holder) = (self.client.0, holder.unwrap_or_else(|| "another process".into()));
+        if self.is_explicit {
+            return Error::InUse { client, holder, key_file: self.key_file.clone() };
+        }
+        Error::Config(ConfigError(format!(
             "every client id above 0 with a key file here is in use ({holder} has client \
-             {client}); stop a program, or add the key file of another client"
-        ),
-        Some(other) => return Err(other),
-        None => format!(
-            "no client above 0 has a key file such as {}; copy one there, or choose client 0",
-            paths.client_keys(ClientId(1)).display()
-        ),
-    })))
+             {client}); {}",
+            client::SHARE_KEYS
+        )))
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        let mut uses = locked(&USES);
+        if let Some(index) = uses.iter().position(|used| *used == self.used) {
+            uses.swap_remove(index);
+        }
+    }
+}
+
+/// The clients above 0 that may have a key file here, in order.
+fn present(paths: &Paths) -> Vec<ClientId> {
+    let id = |entry: fs::DirEntry| {
+        let name = entry.file_name();
+        name.to_str()?.strip_prefix("client-")?.strip_suffix(".key")?.parse().ok()
+    };
+    let mut ids = match fs::read_dir(paths.keys()) {
+        Ok(entries) => Vec::from_iter(entries.flatten().filter_map(id).map(ClientId)),
+        // A folder may let its files be opened, but not listed.
+        Err(_) => {
+            let all = (1..MAX_CLIENTS as u32).map(ClientId);
+            all.filter(|id| paths.client_keys(*id).try_exists().unwrap_or(true)).collect()
+        }
+    };
+    ids.retain(|id| (1..MAX_CLIENTS).contains(&id.index()));
+    ids.sort_unstable();
+    ids
 }
 
 /// Names the process that has locked the file, if this process can see it.

@@ -3,19 +3,19 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use client::{Client, ClientConfig, News};
+use client::{Client, ClientConfig, ClientError, News, NoLane};
 use protocol::limits::MAX_IN_FLIGHT;
 use shared_registers::ids::OrderNumber;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
-use crate::identity::KeyLock;
+use crate::identity::Claim;
 use crate::limits::{BYTES_PER_PLACE, MAX_MESSAGE_BYTES};
 use crate::{Error, Measure, Refusal, Reply, Request, Result, locked};
 
 pub(crate) struct Transport {
     /// `None` once it is closed.
-    open: Mutex<Option<(Arc<Client>, KeyLock)>>,
+    open: Mutex<Option<(Arc<Client>, Claim)>>,
     /// The program's requests queue here instead of in the client, so that renewals pass them.
     places: Semaphore,
     all_places: usize,
@@ -26,7 +26,7 @@ impl Transport {
     pub(crate) fn connect(
         config: ClientConfig,
         rate: u64,
-        key_lock: KeyLock,
+        claim: Claim,
     ) -> (Transport, watch::Receiver<News>) {
         // At a limited rate, a renewal waits half a second at most.
         let by_rate = if rate == 0 { usize::MAX } else { (rate / 2) as usize };
@@ -34,7 +34,7 @@ impl Transport {
         let deadline = config.deadline;
         let client = Client::connect(config);
         let news = client.news();
-        let open = Mutex::new(Some((Arc::new(client), key_lock)));
+        let open = Mutex::new(Some((Arc::new(client), claim)));
         (Transport { open, places: Semaphore::new(all_places), all_places, deadline }, news)
     }
 
@@ -53,20 +53,32 @@ impl Transport {
                 .map_err(|_| Error::Busy(self.deadline))?
                 .map_err(|_| Error::Closed)?,
         };
-        decode(&self.client()?.invoke(payload).await?)
+        decode(&self.client()?.invoke(payload).await.map_err(|error| self.explain(error))?)
     }
 
     /// Sends a request of the library. The first poll submits it.
     pub(crate) async fn urgent(&self, request: Request) -> Result<(OrderNumber, Reply)> {
         let payload = encode(&request)?;
-        let reply = self.client()?.invoke(payload).await?;
+        let reply = self.client()?.invoke(payload).await.map_err(|error| self.explain(error))?;
         Ok((reply.order, decode(&reply)?))
+    }
+
+    /// Names the process that has the key, if this cluster does not let others share it.
+    fn explain(&self, error: ClientError) -> Error {
+        match (&error, &*locked(&self.open)) {
+            (ClientError::Deadline(why), Some((_, claim)))
+                if why.no_lane == Some(NoLane::NotShared) =>
+            {
+                claim.in_use()
+            }
+            _ => error.into(),
+        }
     }
 
     /// Fails all requests, and frees the client id.
     pub(crate) async fn close(&self) {
         self.places.close();
-        let Some((client, _key_lock)) = locked(&self.open).take() else { return };
+        let Some((client, _claim)) = locked(&self.open).take() else { return };
         // An error means that the client has stopped already.
         let _ = client.give_up().await;
         if let Some(client) = Arc::into_inner(client) {

@@ -14,7 +14,7 @@ const PREVIEW_FRAMING_BYTES: usize = 8;
 
 impl Service {
     pub(super) fn collect(&mut self, client: u32, run: u64, after: u64) -> Collected {
-        let own = self.tickets.of_client(client).filter(|(handle, _)| handle.ticket.run == run);
+        let own = self.tickets.of_run((client, run));
         let mut own: Vec<_> = own.map(|(handle, pending)| (pending.sent_at, handle)).collect();
         let open = own.iter().map(|(_, handle)| handle.ticket.number).collect();
         // Only the very reply that held something acknowledges it. Earlier ones may have been lost.
@@ -95,11 +95,14 @@ impl Service {
 
     /// Servers may call this after different batches, and a client needs equal copies. So the
     /// preview avoids whatever changes without news for the client, such as the space's revision.
-    pub(super) fn preview(&self, client: u32) -> Preview {
+    pub(super) fn preview<'a>(
+        &self,
+        tickets: impl Iterator<Item = (Handle, &'a Pending)>,
+    ) -> Preview {
         let mut preview = Preview::default();
         let mut work = Budget::of(Measure::Examined, EXAMINED_PER_PREVIEW);
         let mut room = Budget::of(Measure::Reply, MAX_PREVIEW_BYTES - PREVIEW_FRAMING_BYTES);
-        for (handle, pending) in self.tickets.of_client(client) {
+        for (handle, pending) in tickets {
             match &pending.state {
                 State::Granted(grant) if pending.sent_at == 0 => {
                     if room.spend(grant.size()).is_err() {

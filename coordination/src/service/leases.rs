@@ -185,7 +185,7 @@ impl Service {
             if !(waits && broken(Canary::WaitWithoutLease)) {
                 self.give_back(id, handle);
                 self.close(handle);
-                self.announce(handle.client);
+                self.announce(handle);
             }
         }
         self.commit_if_changed(id);

@@ -10,7 +10,7 @@
 
 use protocol::application::Micros;
 
-use super::Service;
+use super::{Lanes, Service};
 use crate::{LeaseId, Revision};
 
 /// The start of 2026, in microseconds since 1970.
@@ -51,6 +51,7 @@ impl Service {
             space.forget(&mut self.store, space.head.revision);
         }
         self.head.news.clear();
+        self.lanes = Lanes::default();
         self.announced.clear();
     }
 }

@@ -10,13 +10,15 @@ use serde::{Deserialize, Serialize};
 use super::items::Item;
 use super::space::{Space, SpaceHead, Stored};
 use super::store::{ItemId, Layout, Store};
-use super::{Head, Service, Sizes};
+use super::{Head, Lanes, Service, Sizes};
 use crate::{Key, codec};
 
 /// A new layout gets a new number.
 const TAG: &[u8] = b"difato coordination 1\n";
 /// The layout in a restored cluster: the revision floor (`u64`, little-endian) follows the tag.
 const RESTORED_TAG: &[u8] = b"difato coordination 2\n";
+/// The layout while a lane follows a run: the floor comes first, and the lanes last.
+const LANES_TAG: &[u8] = b"difato coordination 3\n";
 
 #[derive(Serialize, Deserialize)]
 struct FirstChunk<'a> {
@@ -31,24 +33,32 @@ impl Service {
     pub(super) fn to_chunks(&self) -> Vec<Bytes> {
         let (layout, open_segment, sealed) = self.store.snapshot();
         let (head, spaces) = (self.head.clone(), self.spaces.heads());
-        let mut first = match self.revision_floor {
-            0 => TAG.to_vec(),
-            floor => [RESTORED_TAG, &floor.to_le_bytes()].concat(),
+        let (floor, lanes) = (self.revision_floor.to_le_bytes(), &self.lanes.all);
+        let mut first = match (self.revision_floor, lanes.is_empty()) {
+            (0, true) => TAG.to_vec(),
+            (_, true) => [RESTORED_TAG, &floor].concat(),
+            (_, false) => [LANES_TAG, &floor].concat(),
         };
         codec::append(&FirstChunk { head, spaces, layout, open_segment }, &mut first);
+        if !lanes.is_empty() {
+            codec::append(lanes, &mut first);
+        }
         std::iter::once(first.into()).chain(sealed).collect()
     }
 
     pub(super) fn from_chunks(sizes: Sizes, chunks: &[Bytes]) -> Option<Service> {
         let (first, sealed) = chunks.split_first()?;
-        let (floor, first) = match first.strip_prefix(TAG) {
-            Some(rest) => (&[0; 8], rest),
-            None => first.strip_prefix(RESTORED_TAG)?.split_first_chunk()?,
+        let (tag, rest) = first.split_at_checked(TAG.len())?;
+        let (floor, rest) = if tag == TAG { (&[0; 8], rest) } else { rest.split_first_chunk()? };
+        let (first, lanes): (FirstChunk<'_>, _) = match tag {
+            TAG | RESTORED_TAG => (codec::parse(rest)?, BTreeMap::new()),
+            LANES_TAG => codec::parse(rest)?,
+            _ => return None,
         };
-        let first: FirstChunk<'_> = codec::parse(first)?;
         let store = Store::restore(sizes.segment_bytes, &first.layout, first.open_segment, sealed)?;
         let mut service = Service::without_spaces(sizes, first.head);
         service.revision_floor = u64::from_le_bytes(*floor);
+        service.lanes = Lanes::new(lanes);
         // A space's options may be newer than its entries, so the spaces come first.
         let mut heads = BTreeMap::from_iter(first.spaces.into_iter().map(|head| (head.item, head)));
         for (id, item) in store.items() {

@@ -114,7 +114,7 @@ impl Service {
     pub(super) fn delete_space(&mut self, id: SpaceId, name: &str) -> Answer {
         for handle in self.tickets.of_leases(id, LeaseId::MIN..=LeaseId::MAX) {
             self.close(handle);
-            self.announce(handle.client);
+            self.announce(handle);
         }
         for (number, _) in Vec::from_iter(self.leases.of_space(id, None)) {
             self.leases.remove(&mut self.store, id, number);

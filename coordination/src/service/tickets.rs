@@ -11,12 +11,15 @@ use serde::{Deserialize, Serialize};
 use super::Service;
 use super::execution::check_total;
 use super::items::Item;
+use super::lanes::Run;
 use super::space::SpaceId;
 use super::store::{ItemId, Store};
 use super::waits::Wait;
 use super::watches::Watch;
 use crate::codec::Encoded;
-use crate::limits::{WAITING_BYTES_PER_CLIENT, WAITS_PER_CLIENT, WATCHES_PER_CLIENT};
+use crate::limits::{
+    WAITING_BYTES_PER_CLIENT, WAITS_PER_CLIENT, WAITS_PER_KEY, WATCHES_PER_CLIENT, WATCHES_PER_KEY,
+};
 use crate::{Answer, Capacity, Error, Grant, LeaseId, Taken, Ticket, codec};
 
 pub(super) const TOO_MANY_BYTES: Error =
@@ -73,6 +76,11 @@ impl Tickets {
         own.map(|(handle, (_, pending))| (*handle, pending))
     }
 
+    pub(super) fn of_run(&self, (client, run): Run) -> impl Iterator<Item = (Handle, &Pending)> {
+        let handle = |number| Handle { client, ticket: Ticket { run, number } };
+        self.all.range(handle(0)..=handle(u64::MAX)).map(|(handle, (_, it))| (*handle, it))
+    }
+
     pub(super) fn of_leases(&self, space: SpaceId, leases: RangeInclusive<LeaseId>) -> Vec<Handle> {
         let from = self.by_lease.range((space, *leases.start(), Handle::first_of(0))..);
         let inside = from.take_while(|(id, lease, _)| *id == space && leases.contains(lease));
@@ -100,6 +108,11 @@ impl Tickets {
 }
 
 impl Service {
+    /// The tickets of a client whose runs no lane follows.
+    pub(super) fn outside_lanes(&self, client: u32) -> impl Iterator<Item = (Handle, &Pending)> {
+        self.tickets.of_client(client).filter(|(handle, _)| self.lanes.of(*handle).is_none())
+    }
+
     /// Checks the ticket and the lease of a new wait or watch.
     pub(super) fn check_ticket(
         &self,
@@ -116,13 +129,19 @@ impl Service {
     pub(super) fn admit(&mut self, handle: Handle, new: Pending) -> Result<Answer, Error> {
         check_total(&self.store)?;
         let is_watch = |pending: &Pending| matches!(pending.state, State::Watching(_));
-        let (what, most) = match is_watch(&new) {
-            true => (Capacity::Watches, WATCHES_PER_CLIENT),
-            false => (Capacity::Waits, WAITS_PER_CLIENT),
+        let (what, of_process, of_key) = match is_watch(&new) {
+            true => (Capacity::Watches, WATCHES_PER_CLIENT, WATCHES_PER_KEY),
+            false => (Capacity::Waits, WAITS_PER_CLIENT, WAITS_PER_KEY),
         };
-        let own = self.tickets.of_client(handle.client);
-        if own.filter(|(_, other)| is_watch(other) == is_watch(&new)).count() >= most {
-            return Err(Error::Full(what, most as u64));
+        let check = |tickets: &mut dyn Iterator<Item = (Handle, &Pending)>, most| {
+            let alike = tickets.filter(|(_, other)| is_watch(other) == is_watch(&new));
+            if alike.count() < most { Ok(()) } else { Err(Error::Full(what, most as u64)) }
+        };
+        if self.lanes.of(handle).is_some() {
+            check(&mut self.tickets.of_run((handle.client, handle.ticket.run)), of_process)?;
+            check(&mut self.tickets.of_client(handle.client), of_key)?;
+        } else {
+            check(&mut self.outside_lanes(handle.client), of_process)?;
         }
         if codec::size(&new) > self.tickets.room(&self.store, handle.client) {
             return Err(TOO_MANY_BYTES);

@@ -201,7 +201,7 @@ impl Service {
         let revision = self.spaces.get(space).head.revision;
         let grant = Encoded::new(&Grant { ticket: handle.ticket, lease, revision, outcome });
         self.open(handle, Pending { space, lease, sent_at: 0, state: State::Granted(grant) });
-        self.announce(handle.client);
+        self.announce(handle);
     }
 
     /// Writes the entries that are held for a grant into the next revision, as they were.

@@ -46,7 +46,7 @@ impl Service {
         watch.unsent = behind.then_some(from);
         self.admit(handle, Pending { space, lease, sent_at: 0, state: State::Watching(watch) })?;
         if behind {
-            self.announce(handle.client);
+            self.announce(handle);
         }
         Ok(Answer::Pending)
     }
@@ -60,6 +60,6 @@ impl Service {
                 }
             });
         }
-        self.announce(handle.client);
+        self.announce(handle);
     }
 }

@@ -14,6 +14,7 @@ macro_rules! inner {
 mod batches;
 mod bounds;
 mod dice;
+mod lanes;
 mod model;
 mod random;
 mod ranges;

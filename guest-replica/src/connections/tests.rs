@@ -217,3 +217,16 @@ fn who_is_passed_over_has_its_turn_before_anybody_has_another() {
         .collect();
     assert_eq!(served.len(), 4);
 }
+
+#[test]
+fn the_buffers_of_a_client_that_does_not_read_are_bounded_together() {
+    let mut bench = Bench::new(Bounds::default());
+    let _links = Vec::from_iter((0..100).map(|_| bench.connect(1)));
+    let _other = bench.connect(2);
+    for token in Vec::from_iter(bench.connections.of(Party::Client(ClientId(1)))) {
+        while bench.connections.send_with(token, |out| out.extend([0; 1000])).is_some() {}
+        bench.turn();
+        assert!(bench.connections.routes[1].bytes <= limits::CLIENT_BUFFER_BYTES);
+    }
+    assert!((32..100).contains(&bench.count(1)) && bench.count(2) == 1, "{}", bench.count(1));
+}

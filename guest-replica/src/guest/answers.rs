@@ -2,6 +2,7 @@
 //! per-turn budgets. Also answers status and trace queries.
 
 use protocol::guest::{Event, Receipt};
+use protocol::lanes::is_lane;
 use protocol::messages::{OrderMessage, Status, ToClient, ToGuest, ToServer};
 use protocol::trace::Moment;
 use shared_registers::crypto::Digest;
@@ -9,7 +10,9 @@ use shared_registers::ids::{ClientId, Micros, ServerId};
 
 use super::Guest;
 use crate::connections::{Cost, Message};
-use crate::limits::{MESSAGES_PER_TURN, PIECES_PER_TURN, SIGNATURES_PER_TURN};
+use crate::limits::{
+    MESSAGES_PER_TURN, PIECES_PER_TURN, RATE_BURST, ROOM_PAUSE, SIGNATURES_PER_TURN,
+};
 use crate::net::Token;
 
 impl Guest<'_> {
@@ -23,8 +26,8 @@ impl Guest<'_> {
         for token in self.connections.take_ready() {
             let (before, mut passed_over, mut rests) = (left, false, None);
             for _ in 0..MESSAGES_PER_TURN {
-                if let Some(client) = self.connections.next_requester(token)
-                    && let Err(until) = self.check_rate(client)
+                if let Some(order) = self.connections.next_request(token)
+                    && let Err(until) = self.check_limits(order)
                 {
                     self.counters.rests += 1;
                     rests = Some(until);
@@ -55,10 +58,17 @@ impl Guest<'_> {
         }
     }
 
-    /// Checks the client's rate limits. The error is the time when its next request may be read.
-    fn check_rate(&self, client: ClientId) -> Result<(), Micros> {
-        self.rate.check(self.now, client.index())?;
-        self.useless.check(self.now, client.index())
+    /// Checks the rates and the room of a request's client. The error is when to try again.
+    fn check_limits(&self, order: &OrderMessage) -> Result<(), Micros> {
+        self.rate.check(self.now, order.id.client.index())?;
+        self.useless.check(self.now, order.id.client.index())?;
+        let waits = self.core.replica().is_some_and(|replica| replica.should_wait(order));
+        if waits { Err(self.now.plus(ROOM_PAUSE)) } else { Ok(()) }
+    }
+
+    /// M7: whether a client's lanes together may have reached `client_rate`. None of them can know.
+    fn is_near_its_rate(&self, client: ClientId) -> bool {
+        self.answered.check(self.now.since(Micros(RATE_BURST.0 / 2)), client.index()).is_err()
     }
 
     /// Whether signed forwards from this guest are accepted. Too many forgeries block them.
@@ -109,19 +119,20 @@ impl Guest<'_> {
 
     fn handle_client(&mut self, token: Token, client: ClientId, message: ToServer) -> Receipt {
         let mut request = None;
+        self.connections.route(client, token, &message);
         match &message {
             ToServer::Order(order) => {
-                self.connections.route(client, token);
                 self.counters.orders_received += 1;
                 let id = *request.insert(order.id);
                 self.trace.note(|| Moment::Received(id));
                 self.rate.take(self.now, client.index());
             }
-            ToServer::Sent { .. } => self.connections.route(client, token),
+            ToServer::Sent { session, .. }
+                if is_lane(*session) && self.is_near_its_rate(client) =>
+            {
+                return Receipt::Other;
+            }
             ToServer::FetchReply { .. } | ToServer::FetchDelivery { .. } => {
-                if matches!(message, ToServer::FetchReply { .. }) {
-                    self.connections.route(client, token);
-                }
                 // Queue nothing more for a client that does not read its replies.
                 if !self.connections.has_room(token) {
                     self.counters.dropped_replies += 1;

@@ -18,6 +18,7 @@ use crate::connections::Connections;
 use crate::counters::Counters;
 use crate::net::{Poll, Token};
 use crate::peers::Peers;
+use crate::rate::Rate;
 use crate::registers::ReadFile;
 use crate::store::Store;
 use crate::trace::{Trace, replied};
@@ -25,6 +26,8 @@ use crate::trace::{Trace, replied};
 /// The parts of a [`Guest`] that do its I/O.
 pub(super) struct Io<'g> {
     connections: &'g mut Connections,
+    route: &'g mut Vec<Token>,
+    answered: &'g mut Rate,
     peers: &'g mut Peers,
     poll: &'g Poll,
     store: &'g mut Store,
@@ -45,6 +48,8 @@ impl<'a> Guest<'a> {
         let port = Port::new(self.now, &mut self.core, &mut self.registers.files, &mut self.out);
         let io = Io {
             connections: &mut self.connections,
+            route: &mut self.route,
+            answered: &mut self.answered,
             peers: &mut self.peers,
             poll: &self.poll,
             store: &mut self.store,
@@ -169,16 +174,20 @@ impl port::Connections for Io<'_> {
 impl Io<'_> {
     /// Sends a reply on every connection of the client's route.
     fn reply_on_route(&mut self, client: ClientId, message: &ToClient) {
-        let mut index = 0;
-        while let Some(token) = self.connections.route_of(client, index) {
+        let mut tokens = std::mem::take(self.route);
+        self.connections.route_of(client, message, &mut tokens);
+        self.counters.dropped_replies += u64::from(tokens.is_empty());
+        for token in tokens.drain(..) {
             if self.reply(token, message) {
                 self.trace.on_sealed(client, message);
             }
-            index += 1;
         }
-        self.counters.dropped_replies += u64::from(index == 0);
+        *self.route = tokens;
         if let Some(id) = replied(client, message) {
             self.observed.timing.on_reply(id, *self.now);
+            if self.answered.check(*self.now, client.index()).is_ok() {
+                self.answered.take(*self.now, client.index());
+            }
         }
     }
 

@@ -3,7 +3,7 @@
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{OrderNumber, ServerId};
 
-use super::{ClientSession, Entry};
+use super::{ClientSession, Entry, Lane};
 use crate::ignored::Ignored;
 use crate::limits::TERMS_AHEAD;
 use crate::messages::{Body, Reply};
@@ -21,14 +21,33 @@ impl ClientSession {
         self.ignored[server.index()].useless()
     }
 
+    /// Whether no process can have sent this request. Another may have the same key, and may have
+    /// opened the lane that this one has asked for.
+    pub(super) fn is_unsent(&self, (session, count): (u64, u64)) -> bool {
+        session == self.session
+            && count > self.last_count
+            && self.resumed.is_none()
+            && self.lane.as_ref().is_none_or(Lane::is_own)
+    }
+
+    /// Notes that a server calls the session over. Another process may have ended it, so that is a
+    /// lie only if a request that is sent later gets an answer.
+    pub(super) fn doubt(&mut self, server: ServerId) {
+        self.ignored[server.index()].stray += 1;
+        self.doubted[server.index()].get_or_insert(self.last_count);
+    }
+
     /// Counts a reply that matches no pending request.
     pub(super) fn count_unexpected(&mut self, server: ServerId, reply: &Reply) {
+        let is_unsent = self.is_unsent((reply.session, reply.count));
         let (key, last) = ((reply.session, reply.count), &mut self.replied[server.index()]);
         let ignored = &mut self.ignored[server.index()];
         let answered = self.answered.of(key);
         let bytes = if let Body::Here(bytes) = &reply.body { bytes.len() } else { 0 };
-        if key > (self.session, self.last_count) {
+        if is_unsent {
             ignored.unknown += 1;
+        } else if key > (self.session, self.last_count) {
+            ignored.stray += 1;
         } else if answered.is_some_and(|(value, _)| *value != (reply.order, reply.digest)) {
             ignored.wrong += 1;
         } else if key > *last && bytes <= answered.map_or(self.replies.longest, |(_, bytes)| *bytes)
@@ -50,6 +69,10 @@ impl ClientSession {
         entry: &Entry,
     ) {
         self.answered.note(key, (value, bytes));
+        for (ignored, doubted) in self.ignored.iter_mut().zip(&mut self.doubted) {
+            let refuted = doubted.take_if(|count| key > (self.session, *count));
+            ignored.unconfirmed += u64::from(refuted.is_some());
+        }
         for (ignored, response) in self.ignored.iter_mut().zip(&entry.responses) {
             ignored.wrong += u64::from(response.vote.is_some_and(|vote| vote != value));
         }

@@ -18,7 +18,6 @@
 
 use shared_registers::ids::{Micros, ServerId};
 
-use super::outcomes::LAST;
 use super::{ClientSession, Connection, Failure, Output, backoff};
 use crate::limits::{DOUBT_EVERY, RESENDS_BEFORE_DOUBT, SAME_BEFORE_DOUBT};
 
@@ -124,16 +123,18 @@ impl ClientSession {
         self.quiet_until = self.quiet_until.min(next);
         for server in ServerId::all(self.config.n) {
             if self.connections[server.index()] == Connection::Up {
-                out.push(Output::Send(server, LAST));
+                out.push(Output::Send(server, self.query_for_last()));
             }
         }
     }
 
     fn give_up_session(&mut self, now: Micros, out: &mut Vec<Output>) {
+        if self.lane.is_some() {
+            return self.leave_lane(now, Some(&|id| Failure::Lost { id }), out);
+        }
         // This includes requests that lacked only the reply body.
         self.fail_sent(|_| true, |id| Failure::Lost { id }, out);
         // Use the current clock value, as a new process would.
-        let clock = self.config.session.saturating_add(now.since(self.began.unwrap_or(now)).0);
-        self.new_session(now, clock.max(self.session.saturating_add(1)), out);
+        self.new_session(now, self.clock(now).max(self.session.saturating_add(1)), out);
     }
 }

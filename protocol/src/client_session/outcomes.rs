@@ -14,11 +14,10 @@
 use shared_registers::ids::{Micros, OrderId, ServerId};
 
 use super::{ClientSession, Connection, Entry, Failure, Output, SessionConfig, Ticket, backoff};
+use super::{Fallback, Lane};
+use crate::lanes::{LAST, is_lane};
 use crate::limits::KEPT_REPLIES;
 use crate::messages::ToServer;
-
-/// Asks for the client's last delivered request.
-pub(super) const LAST: ToServer = ToServer::FetchReply { session: 0, count: 1 };
 
 /// The additional state of a resumed session.
 pub(super) struct Resumed {
@@ -46,7 +45,8 @@ impl ClientSession {
     pub fn resume(config: SessionConfig, first: u64) -> ClientSession {
         assert!(first > 0, "requests are counted from 1");
         let n = config.n;
-        let mut session = ClientSession::new(config);
+        let lane = is_lane(config.session).then(|| Lane::new(n, None, Fallback::Refuse));
+        let mut session = ClientSession { lane, ..ClientSession::new(config) };
         session.last_count = first - 1;
         let (last, asked) = (vec![None; n], vec![0; n]);
         let resumed = Resumed { last, asked, ask_at: Micros(0), times: 0, overtaken: None };
@@ -55,6 +55,14 @@ impl ClientSession {
         // and was cancelled, the next would take its count.
         session.replies.typical = 0;
         session
+    }
+
+    /// Asks for the last delivered request of the lane, or else of the client.
+    pub(super) fn query_for_last(&self) -> ToServer {
+        match self.lane {
+            Some(_) => ToServer::FetchReply { session: self.session, count: LAST },
+            None => ToServer::FetchReply { session: 0, count: 1 },
+        }
     }
 
     /// The `f + 1`-th highest `(session, count)` that servers report as last delivered. Only a
@@ -92,9 +100,7 @@ impl ClientSession {
     /// requests of this session may have been delivered. Otherwise `newest` began earlier and the
     /// clock has gone back, so none was delivered.
     pub(super) fn is_of_another_process(&self, now: Micros, newest: u64) -> bool {
-        let began = self.began.unwrap_or(now);
-        let clock = self.config.session.saturating_add(now.since(began).0);
-        self.session_delivered || newest <= clock
+        self.session_delivered || newest <= self.clock(now)
     }
 
     /// Fails the requests that were sent and are not agreed on, for a later session.
@@ -132,7 +138,7 @@ impl ClientSession {
     pub(super) fn ask_for_last_of(&mut self, server: ServerId, out: &mut Vec<Output>) {
         if let Some(resumed) = &mut self.resumed {
             resumed.asked[server.index()] += 1;
-            out.push(Output::Send(server, LAST));
+            out.push(Output::Send(server, self.query_for_last()));
         }
     }
 

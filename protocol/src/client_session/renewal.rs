@@ -5,7 +5,7 @@
 use shared_registers::ids::{Micros, ServerId};
 
 use super::lost::Lost;
-use super::{ClientSession, Failure, Output, ResponseState, ignoring};
+use super::{CONTROL, ClientSession, Failure, Output, ResponseState, ignoring};
 use crate::canary::{Canary, broken};
 use crate::messages::Refusal;
 
@@ -17,6 +17,11 @@ impl ClientSession {
         newest: (u64, u64),
         out: &mut Vec<Output>,
     ) {
+        let newest = match self.lane {
+            Some(_) => self.on_lane_stale(now, server, newest, out),
+            None => Some(newest),
+        };
+        let Some(newest) = newest else { return };
         let let_go = self.mark_replies_gone(now, server, newest.0, out);
         if self.resumed.is_some() {
             return self.on_last(server, newest, out);
@@ -33,13 +38,10 @@ impl ClientSession {
             ignored.stray += u64::from(!let_go);
             return;
         }
-        let before = self.stale[server.index()].replace(newest);
-        // Its count may rise while the requests of that session are still delivered.
-        ignored.unconfirmed += u64::from(before.is_none_or(|said| said.0 != newest.0));
+        self.stale[server.index()] = Some(newest);
+        self.doubt(server);
         let equal = self.stale.iter().filter(|s| **s == Some(newest)).count();
         if equal > self.config.f && newest.0 < u64::MAX {
-            let confirmed = |said: &Option<(u64, u64)>| said.is_some_and(|s| s.0 == newest.0);
-            ignoring::confirm(&mut self.ignored, self.stale.iter().map(confirmed));
             let leap = if broken(Canary::P1Leap) { 0 } else { self.config.leap };
             let leap = 1 + u64::from(leap);
             if self.is_of_another_process(now, newest.0) {
@@ -78,12 +80,13 @@ impl ClientSession {
         reason: Refusal,
         out: &mut Vec<Output>,
     ) {
-        let ignored = &mut self.ignored[server.index()];
         let Some(entry) = self.entries.get_mut(&key).filter(|e| !e.failed) else {
-            let sent = key <= (self.session, self.last_count);
-            *(if sent { &mut ignored.stray } else { &mut ignored.unknown }) += 1;
+            let is_unsent = self.is_unsent(key);
+            let ignored = &mut self.ignored[server.index()];
+            *(if is_unsent { &mut ignored.unknown } else { &mut ignored.stray }) += 1;
             return;
         };
+        let ignored = &mut self.ignored[server.index()];
         if entry.message.is_signed() && reason == Refusal::BadMac {
             ignored.stray += 1; // That was said of an earlier copy.
             return;
@@ -107,7 +110,10 @@ impl ClientSession {
         let confirmed = |response: &ResponseState| response.refused.is_some();
         ignoring::confirm(&mut self.ignored, entry.responses.iter().map(confirmed));
         let (ticket, why) = (entry.ticket, Failure::Refused { servers, reason });
-        out.push(Output::Failed { ticket, why });
+        if ticket != CONTROL {
+            out.push(Output::Failed { ticket, why });
+        }
+        self.refusal = Some(why);
         self.renew_after_refusal(now, out);
     }
 
@@ -118,8 +124,10 @@ impl ClientSession {
         if self.resumed.is_some() {
             return; // Later requests may be delivered under their ids if this one is resent.
         }
-        if oldest.is_some_and(|e| e.failed) {
-            self.new_session(now, self.session.saturating_add(1), out);
+        match self.refusal.filter(|_| oldest.is_some_and(|e| e.failed)) {
+            Some(why) if self.lane.is_some() => self.leave_lane(now, Some(&|_| why), out),
+            Some(_) => self.new_session(now, self.session.saturating_add(1), out),
+            None => {}
         }
     }
 
@@ -136,6 +144,7 @@ impl ClientSession {
         self.session_delivered = false;
         self.lost = Lost::new(self.config.n);
         self.stale.fill(None);
+        self.doubted.fill(None);
         self.counters.sessions += 1;
         let moved: Vec<_> = open.into_iter().filter_map(|key| self.remove(key)).collect();
         for entry in moved.into_iter().filter(|e| !e.failed) {

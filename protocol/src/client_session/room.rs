@@ -39,10 +39,13 @@ impl ClientSession {
     /// Whether another request can be taken.
     pub fn has_room(&self) -> bool {
         let open = self.entries.range((self.session, 0)..).next();
-        let Some(((_, first), oldest)) = open else {
+        let span = open.map_or(0, |((_, first), _)| self.last_count + 1 - first);
+        if self.lane.as_ref().is_some_and(|lane| !lane.has_room(span)) {
+            return false;
+        }
+        let Some((_, oldest)) = open else {
             return self.entries.len() < self.config.max_in_flight;
         };
-        let span = self.last_count + 1 - first;
         // Reply sizes are not known in advance. Servers keep unexpectedly large replies while they
         // have room.
         let expected = self.replies.typical * (self.entries.len() as u64 + 1);

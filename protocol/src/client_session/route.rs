@@ -3,7 +3,7 @@
 
 use shared_registers::ids::{OrderId, ServerId, Term};
 
-use super::{ClientSession, Connection, Entry, Output};
+use super::{CONTROL, ClientSession, Connection, Entry, Output};
 use crate::canary::{Canary, broken};
 use crate::messages::ToServer;
 
@@ -35,6 +35,7 @@ impl ClientSession {
         self.discard_responses_of(server);
         // It may have lost data, and be in an earlier term.
         self.terms[server.index()] = Term(0);
+        self.name_lane_to(server, out);
         self.ask_for_last_of(server, out);
         self.resend_due_to(server, out);
     }
@@ -43,12 +44,15 @@ impl ClientSession {
     /// have been under way on the old one. Unlike after a loss, no request goes to other servers.
     pub fn renewed(&mut self, server: ServerId, out: &mut Vec<Output>) {
         self.discard_responses_of(server);
+        self.name_lane_to(server, out);
         self.ask_for_last_of(server, out);
         self.resend_due_to(server, out);
         if server == self.sequencer {
             return;
         }
-        let awaited = |entry: &Entry| entry.left && !entry.spread && entry.open_to(server);
+        let awaited = |entry: &Entry| {
+            entry.left && !entry.spread && entry.open_to(server) && entry.ticket != CONTROL
+        };
         for entry in self.entries.values().filter(|entry| awaited(entry)) {
             let OrderId { session, count, .. } = entry.message.id;
             out.push(Output::Send(server, ToServer::FetchReply { session, count }));
@@ -64,6 +68,7 @@ impl ClientSession {
             self.held[i] -= said.bytes.map_or(0, |bytes| bytes.len());
         }
         self.stale[i] = None;
+        self.lane.iter_mut().for_each(|lane| lane.forget_server(server));
         self.forget_last_of(server);
         self.lost.forget_server(server);
         self.terms[i] = self.terms[i].min(self.agreed_term());

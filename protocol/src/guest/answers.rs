@@ -9,6 +9,7 @@ use std::sync::Arc;
 use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber, ServerId};
 
 use super::{Action, Connection, Core, Guest, Receipt};
+use crate::lanes::{LAST, PROBE};
 use crate::messages::{OrderMessage, Refusal, ToClient, ToGuest, ToServer};
 use crate::replica::{Input, Lookup};
 use crate::roster::slots::Standing;
@@ -70,6 +71,11 @@ impl Guest<'_> {
             ToServer::Order(order) => return self.on_order(now, on, order, out),
             // The client asks for its last request, but the streams may still be incomplete.
             ToServer::FetchReply { session: 0, .. } if self.reads_only => {}
+            ToServer::FetchReply { count: LAST, .. } if self.reads_only => {}
+            ToServer::FetchReply { .. } if message == PROBE => {
+                let answer = self.core.active_replica().map(|it| it.answer_probe(client));
+                out.extend(answer.map(|answer| Action::Reply(on, answer)));
+            }
             ToServer::FetchReply { session, count } => {
                 self.pass_message(now, Input::FetchReply(id(session, count)), out);
             }

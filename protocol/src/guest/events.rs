@@ -23,7 +23,8 @@ pub enum Event<'a> {
     Guest(Connection, ServerId, ToGuest),
     /// This connection is gone.
     Closed(Connection),
-    /// A client has authenticated a new connection. Only connected clients get news (N1).
+    /// A client has authenticated a new connection. Only connected clients get news (N1). Here and
+    /// in the other events and actions for news, the id may be a [lane's](crate::lanes::recipient).
     Connected(ClientId),
     /// A client's last connection is gone.
     Disconnected(ClientId),

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use shared_registers::ids::{ClientId, OrderId};
 
 use super::{Held, Offered};
+use crate::lanes::Sender;
 use crate::ledger::{Last, Verdict, judge};
 use crate::limits::SPARE_COPIES;
 
@@ -44,6 +45,11 @@ impl Copies {
         self.orders.get(self.find(id).ok()?)
     }
 
+    /// Whether there is no room for another copy with so many bytes.
+    pub(super) fn is_full(&self, limits: Limits, bytes: usize) -> bool {
+        self.orders.len() >= limits.orders || (self.bytes + bytes > limits.bytes && self.bytes > 0)
+    }
+
     /// Adds a copy. At the limit, a client's next request evicts copies that match `may_go`.
     pub(super) fn offer(
         &mut self,
@@ -60,8 +66,7 @@ impl Copies {
             }
             Err(index) => index,
         };
-        let Limits { orders, bytes: max_bytes } = limits;
-        while self.orders.len() >= orders || (self.bytes + bytes > max_bytes && self.bytes > 0) {
+        while self.is_full(limits, bytes) {
             let victim = is_next.then(|| self.orders.iter().rposition(&may_go)).flatten();
             let Some(victim) = victim else { return Offered::Full };
             self.remove_at(victim);
@@ -85,18 +90,31 @@ impl Copies {
         }
     }
 
-    /// The request of `client` that C2 would deliver next after `last`, if a copy is here.
-    pub(super) fn next_of(&self, client: ClientId, last: Last) -> Option<&Held> {
-        let after = OrderId { client, session: last.0, count: last.1 };
-        let later = self.orders.range(self.find(after).map_or_else(|next| next, |at| at + 1)..);
-        let mut own = later.take_while(|held| held.message.id.client == client);
+    /// The copies from this request id on.
+    fn from(&self, id: OrderId) -> impl Iterator<Item = &Held> {
+        let (Ok(first) | Err(first)) = self.find(id);
+        self.orders.range(first..)
+    }
+
+    /// The request of `sender` that C2 would deliver next after `last`, if a copy is here.
+    pub(super) fn next_of(&self, sender: Sender, last: Last) -> Option<&Held> {
+        let later = self.from(OrderId { client: sender.client, session: last.0, count: last.1 });
+        let end = (sender.client, sender.last_session);
+        let mut own = later.take_while(|it| (it.message.id.client, it.message.id.session) <= end);
         own.find(|held| judge(last, held.message.id) == Verdict::Next)
     }
 
-    /// Drops the copies of `client` up to `last`.
-    pub(super) fn forget(&mut self, client: ClientId, last: Last) {
-        let (Ok(first) | Err(first)) = self.find(OrderId { client, session: 0, count: 0 });
-        let end = OrderId { client, session: last.0, count: last.1 };
+    /// The id of the first copy of `client` in this session or a later one.
+    pub(super) fn first_from(&self, client: ClientId, session: u64) -> Option<OrderId> {
+        let first = self.from(OrderId { client, session, count: 0 }).next()?.message.id;
+        (first.client == client).then_some(first)
+    }
+
+    /// Drops the copies of `sender` up to `last`.
+    pub(super) fn forget(&mut self, sender: Sender, last: Last) {
+        let Sender { client, first_session: session, .. } = sender;
+        let (Ok(first) | Err(first)) = self.find(OrderId { client, session, count: 0 });
+        let end = OrderId { client, session: last.0.min(sender.last_session), count: last.1 };
         while self.orders.get(first).is_some_and(|held| held.message.id <= end) {
             self.remove_at(first);
         }
@@ -137,7 +155,7 @@ mod tests {
                         set.remove(&id);
                     }
                     1 => {
-                        copies.forget(client, last);
+                        copies.forget(Sender::whole(client), last);
                         set.retain(|other| other.client != client || *other > id);
                     }
                     _ => {
@@ -153,7 +171,7 @@ mod tests {
                 prop_assert_eq!(copies.bytes, set.len());
                 prop_assert_eq!(copies.get(id).is_some(), set.contains(&id));
                 let mut own = set.iter().filter(|id| id.client == client);
-                let next = copies.next_of(client, last).map(|held| &held.message.id);
+                let next = copies.next_of(Sender::whole(client), last).map(|held| &held.message.id);
                 prop_assert_eq!(next, own.find(|id| judge(last, **id) == Verdict::Next));
             }
         }

@@ -4,6 +4,7 @@
 use shared_registers::ids::{ClientId, OrderId, ServerId};
 
 use super::{Action, Config, Replica};
+use crate::lanes;
 use crate::ledger::Verdict;
 use crate::limits::{BATCHES_NEAR, UNASKED_BYTES, UNASKED_REPLY};
 use crate::messages::{Body, Reply, ToClient};
@@ -75,18 +76,21 @@ impl Replica {
         if verdict == Verdict::Unknown {
             return;
         }
-        let asks_for_last = id.session == 0;
+        let is_lane = self.ledger.sender(id).lane().is_some();
+        let asks_for_last = id.session == 0 || is_lane && id.count == lanes::LAST;
         if self.answer(id, true, out) {
-            self.unasked.0[id.client.index()] = UNASKED_BYTES;
+            // Each process asks for the reply to its `OPEN`, although no server withholds it.
+            if !is_lane || id.count > 1 {
+                self.unasked.0[id.client.index()] = UNASKED_BYTES;
+            }
         } else if verdict == Verdict::Stale || asks_for_last {
-            // Either another process of the client began a later session, so this reply is gone, or
-            // the client asks for its last request with session 0.
-            self.send_stale(id.client, out);
+            // The reply is gone with its session, or the client asks for its last request.
+            self.send_stale(id, out);
         }
     }
 
-    pub(super) fn send_stale(&self, client: ClientId, out: &mut Vec<Action>) {
-        let (session, count) = self.ledger.last(client);
-        out.push(Action::ToClient(client, ToClient::Stale { session, count }));
+    pub(super) fn send_stale(&self, id: OrderId, out: &mut Vec<Action>) {
+        let (session, count) = self.ledger.last_of(self.ledger.sender(id));
+        out.push(Action::ToClient(id.client, ToClient::Stale { session, count }));
     }
 }

@@ -383,8 +383,8 @@ impl Replica {
         checkpoints.settled = Some((checkpoint.term, checkpoint.batch));
         checkpoints.stable = Some(Arc::new(snapshot));
         let term = reader.entered();
-        let mut replica = Replica::new(config, application);
+        let mut replica = Replica::with_ledger(config, application, ledger);
         replica.sequencing.reset();
-        Ok(Replica { reader, history, ledger, checkpoints, term, ..replica })
+        Ok(Replica { reader, history, checkpoints, term, ..replica })
     }
 }

@@ -31,7 +31,7 @@ impl Replica {
     }
 
     fn is_far(&self, id: OrderId) -> bool {
-        let (session, count) = self.ledger.last(id.client);
+        let (session, count) = self.ledger.last_of(self.ledger.sender(id));
         let done = if id.session == session { count } else { 0 };
         id.count > done.saturating_add(EARLY_ORDERS)
     }
@@ -50,7 +50,7 @@ impl Replica {
                 // P1: a duplicate gets the kept reply.
                 self.counters.replies_repeated += u64::from(self.answer(id, false, out));
             }
-            Verdict::Stale => self.send_stale(client, out),
+            Verdict::Stale => self.send_stale(id, out),
             Verdict::Next | Verdict::Early => {
                 // A client on probation must sign what it sends to backups.
                 let backup = !self.is_sequencer();
@@ -71,9 +71,7 @@ impl Replica {
         order: OrderMessage,
         out: &mut Vec<Action>,
     ) -> Offered {
-        let client = order.id.client;
-        let source =
-            if order.is_signed() { Source::Signed(client) } else { Source::Client(client) };
+        let source = Source::own(&order);
         // P3: it goes on to the sequencer at once.
         let backup = !self.is_sequencer() && !broken(Canary::P3Forward);
         let forward = backup.then(|| order.clone());
@@ -99,7 +97,7 @@ impl Replica {
         out: &mut Vec<Action>,
     ) {
         match self.verdict(order.id) {
-            Verdict::Next | Verdict::Early if order.is_signed() => {
+            Verdict::Next | Verdict::Early if order.is_signed() && !self.is_crowded_out(&order) => {
                 self.hold_and_forward(now, order, out);
             }
             Verdict::Next | Verdict::Early => {

@@ -9,10 +9,11 @@ use shared_registers::ids::{ClientId, Micros, OrderNumber};
 
 use super::{Action, Replica};
 use crate::application::MAX_PREVIEW_BYTES;
+use crate::lanes;
 use crate::limits::NEWS_PAUSE;
 use crate::news::News;
 
-/// Who is owed a frame, and when. Each collection has at most one entry per client.
+/// Who is owed a frame, and when. Each collection has at most one entry per client or lane.
 #[derive(Default)]
 pub(super) struct NewsSchedule {
     /// Empty until the replica may act.
@@ -46,6 +47,9 @@ impl NewsSchedule {
 impl Replica {
     /// The client has a new connection, which is owed the client's number at once.
     pub(crate) fn on_connected(&mut self, client: ClientId) {
+        if lanes::client_of(client).is_some() && !self.application.has_news_by_lane() {
+            return;
+        }
         self.news.connected.insert(client);
         self.news.end_pause(client);
         self.repeat_news(client);

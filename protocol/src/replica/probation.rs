@@ -69,14 +69,33 @@ impl Probation {
 }
 
 impl Replica {
-    /// The request of a client that makes this replica suspect its sequencer if it is not
-    /// delivered.
-    pub(super) fn watched_request(&self, client: ClientId) -> Option<(Source, &Held)> {
-        if self.sequencer_lacks_key(client) {
-            return None;
-        }
-        let next = self.pool.own_next_of(client, self.ledger.last(client))?;
-        (matches!(next.0, Source::Signed(_)) || !self.probation.holds(client)).then_some(next)
+    /// The requests of a client that make this replica suspect its sequencer if they are not
+    /// delivered: the next one of each sender.
+    pub(super) fn watched_requests(
+        &self,
+        client: ClientId,
+    ) -> impl Iterator<Item = (Source, &Held)> {
+        let (signed, direct) = (Source::Signed(client), Source::Client(client));
+        let has_key = !self.sequencer_lacks_key(client);
+        let sources = [
+            has_key.then_some(signed),
+            (has_key && !self.probation.holds(client)).then_some(direct),
+        ];
+        sources.into_iter().flatten().flat_map(move |source| {
+            self.pool.senders(source, client, &self.ledger).filter_map(move |sender| {
+                let next = |of| self.pool.next_of_sender(of, sender, self.ledger.last_of(sender));
+                // A signed copy takes precedence.
+                Some((source, next(source).filter(|_| source == signed || next(signed).is_none())?))
+            })
+        })
+    }
+
+    /// The watched requests that are signed.
+    fn watched_signed(&self) -> impl Iterator<Item = &Held> {
+        self.pool.signing().flat_map(|client| {
+            let watched = self.watched_requests(client);
+            watched.map_while(|(source, held)| matches!(source, Source::Signed(_)).then_some(held))
+        })
     }
 
     /// Sends `SIGN` to a client that just went on probation. Its unsigned requests no longer cause
@@ -88,8 +107,7 @@ impl Replica {
 
     /// When to forward waiting signed requests again.
     pub(super) fn forward_again_deadline(&self) -> Option<Micros> {
-        let signed = |client| matches!(self.watched_request(client), Some((Source::Signed(_), _)));
-        let waits = !self.is_sequencer() && self.pool.signing().any(signed);
+        let waits = !self.is_sequencer() && self.watched_signed().next().is_some();
         waits.then_some(self.probation.remind_at)
     }
 
@@ -102,13 +120,8 @@ impl Replica {
         let every = Micros(self.config.change.0 / REMIND_PART);
         self.probation.remind_at = now.plus(every);
         let (sequencer, before) = (self.term.sequencer(self.config.n), out.len());
-        for client in self.pool.signing() {
-            if let Some((Source::Signed(_), held)) = self.watched_request(client)
-                && now.since(held.refreshed) >= every
-            {
-                out.push(Action::Forward(sequencer, held.message.clone()));
-            }
-        }
+        let due = self.watched_signed().filter(|held| now.since(held.refreshed) >= every);
+        out.extend(due.map(|held| Action::Forward(sequencer, held.message.clone())));
         self.counters.orders_forwarded += (out.len() - before) as u64;
     }
 }

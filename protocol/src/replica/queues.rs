@@ -4,8 +4,8 @@ use shared_registers::limits::CLAIMS_HELD;
 
 use super::Replica;
 use crate::limits::{
-    DIRECT_BYTES, DIRECT_ORDERS, FORWARDED_BYTES, FORWARDED_ORDERS, KEPT_REPLIES,
-    OWN_FRAMES_IN_FLIGHT, PENDING_SNAPSHOTS,
+    DIRECT_BYTES, FORWARDED_BYTES, FORWARDED_ORDERS, KEPT_REPLIES, OWN_FRAMES_IN_FLIGHT,
+    PENDING_SNAPSHOTS,
 };
 use crate::messages::Held;
 
@@ -41,9 +41,9 @@ impl Replica {
         let clients = self.pool.clients();
         let (left, may_leave) = self.probation.most_changes();
         [
-            queue("requests held for one client", direct.0, DIRECT_ORDERS),
+            queue("requests held for one client", direct.0, self.pool.client_orders),
             queue("bytes held for one client", direct.1, DIRECT_BYTES.max(largest)),
-            queue("signed requests held for one client", signed.0, DIRECT_ORDERS),
+            queue("signed requests held for one client", signed.0, self.pool.client_orders),
             queue("signed bytes held for one client", signed.1, DIRECT_BYTES.max(largest)),
             queue("requests held for one forwarder", forwarded.0, FORWARDED_ORDERS),
             queue("bytes held for one forwarder", forwarded.1, FORWARDED_BYTES.max(largest)),

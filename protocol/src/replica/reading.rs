@@ -91,24 +91,41 @@ impl Replica {
         if broken(Canary::K5Skips) && self.verdict(id) == Verdict::Unknown {
             return;
         }
+        if self.deliver_control(now, order, batch.time, out) {
+            return;
+        }
         let Some((number, time)) = self.ledger.deliver(id, batch.time) else { return };
         let message = Delivered { order: number, id, time, payload: &order.payload };
-        let mut reply = self.application.execute(&message);
+        let lane = self.lane_of(id);
+        let mut reply = match lane {
+            Some(lane) => self.application.execute_in_lane(lane, &message),
+            None => self.application.execute(&message),
+        };
         if reply.len() > self.config.max_payload_bytes {
             self.counters.replies_too_large += 1;
             reply = Vec::new();
         }
         let digest = Digest::of(&[&reply]);
-        self.ledger.keep(id.client, digest, reply.into_boxed_slice().into());
+        self.ledger.keep_for(self.ledger.sender(id), digest, reply.into_boxed_slice().into());
         let (payload, digest) = (order.payload.clone(), order.digest);
         self.history.push(Kept { id, digest, time, payload });
-        self.pool.forget(id.client, self.ledger.last(id.client));
-        self.sequencing.recheck_forwarded();
-        self.suspicion.on_delivery(now, id.client);
-        let work = (order.payload.len(), order.signed, order.shares_proof);
-        self.pace.on_delivery(id.client, number, work);
-        self.news.end_pause(id.client);
+        self.note_delivery(now, order);
+        let has_own_news = self.application.has_news_by_lane();
+        self.news.end_pause(lane.filter(|_| has_own_news).unwrap_or(id.client));
         self.answer(id, false, out);
+    }
+
+    /// Tells the pool and the timers of a request that the ledger has just taken.
+    pub(super) fn note_delivery(&mut self, now: Micros, order: &ReadOrder) {
+        let (client, sender) = (order.id.client, self.ledger.sender(order.id));
+        self.pool.forget_of(sender, self.ledger.last_of(sender));
+        self.sequencing.recheck_forwarded();
+        self.suspicion.on_delivery(now, client);
+        if self.shares_keys() {
+            self.suspicion.on_sender_served(now, sender, self.pool.holds_own(sender));
+        }
+        let work = (order.payload.len(), order.signed, order.shares_proof);
+        self.pace.on_delivery(client, self.ledger.delivered(), work);
     }
 }
 

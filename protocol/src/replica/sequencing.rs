@@ -1,7 +1,8 @@
 //! Builds the sequencer's PROPOSE frames from the requests in the pool (P1), including the opening
 //! of a term (P4).
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 
 use shared_registers::crypto::SIGNATURE_BYTES;
 use shared_registers::ids::{Batch, ClientId, OrderId, ServerId, Term};
@@ -11,18 +12,19 @@ use shared_registers::record::{Body, Propose};
 use super::frames::FrameSummary;
 use super::{Action, Replica};
 use crate::bodies::{EncodeBody, PATH_STEP_BYTES, encode_paths};
+use crate::canary::{Canary, broken};
+use crate::lanes::Sender;
 use crate::ledger::{Last, Ledger, Verdict, judge};
 use crate::limits::{
     BYTES_PER_CLIENT_TURN, DISTRUSTED_TURN, ORDERS_PER_CLIENT_TURN, PIPELINE, SIGNATURES_PER_BATCH,
 };
-use crate::messages::OrderMessage;
-use crate::pool::{Pool, Source};
+use crate::pool::{Held, Pool, Source};
 
 /// The sequencer's state. It can be rebuilt from the streams and the pool.
 #[derive(Default)]
 pub(super) struct Sequencing {
-    /// What the clients' last requests will be once everything proposed is delivered.
-    projected: BTreeMap<ClientId, Last>,
+    /// What the senders' last requests will be once everything proposed is delivered.
+    projected: BTreeMap<Sender, Last>,
     /// Clients that may have a request to propose, in the order of their turns.
     queue: VecDeque<ClientId>,
     queued: BTreeSet<ClientId>,
@@ -59,16 +61,32 @@ impl Sequencing {
         }
     }
 
-    fn last(&self, ledger: &Ledger, client: ClientId) -> Last {
-        let projected = self.projected.get(&client).copied().unwrap_or_default();
-        projected.max(ledger.last(client))
+    fn last(&self, ledger: &Ledger, sender: Sender) -> Last {
+        let projected = self.projected.get(&sender).copied().unwrap_or_default();
+        projected.max(ledger.last_of(sender))
     }
 
     /// Notes that a request is proposed, if C2 will deliver it.
     fn project(&mut self, ledger: &Ledger, id: OrderId) {
-        if judge(self.last(ledger, id.client), id) == Verdict::Next {
-            self.projected.insert(id.client, (id.session, id.count));
+        let sender = ledger.sender(id);
+        if judge(self.last(ledger, sender), id) == Verdict::Next {
+            self.projected.insert(sender, (id.session, id.count));
         }
+    }
+
+    /// Forgets the senders of a client that have nothing in flight. Lanes would pile up otherwise.
+    pub(super) fn forget_delivered(&mut self, client: ClientId, ledger: &Ledger) {
+        let from = self.projected.range(Sender::whole(client)..);
+        let own = from.take_while(|(sender, _)| sender.client == client);
+        let done = own.filter(|(sender, last)| **last <= ledger.last_of(**sender));
+        for sender in Vec::from_iter(done.map(|(sender, _)| *sender)) {
+            self.projected.remove(&sender);
+        }
+    }
+
+    /// The copy of `source` that is to be proposed next for a sender.
+    fn next<'a>(&self, held: (&'a Pool, &Ledger), source: Source, of: Sender) -> Option<&'a Held> {
+        held.0.next_of_sender(source, of, self.last(held.1, of))
     }
 }
 
@@ -93,10 +111,8 @@ impl BatchBuilder {
         self.orders.len() >= self.most || self.bytes >= self.soft_bytes
     }
 
-    /// Whether the batch is full for this source. Signatures are expensive and have their own
-    /// limit.
-    fn full_for(&self, source: Source) -> bool {
-        let signed = matches!(source, Source::Signed(_));
+    /// Whether the batch is full for a request. Signatures are expensive and have their own limit.
+    fn full_for(&self, signed: bool) -> bool {
         self.full() || (signed && self.signatures >= SIGNATURES_PER_BATCH)
     }
 }
@@ -238,20 +254,22 @@ impl Replica {
             }
             let Some(client) = self.sequencing.queue.pop_front() else { break };
             // Section 7: a signed copy is valid, whatever else its client sent.
-            let last = self.sequencing.last(&self.ledger, client);
-            let next = self.pool.own_next_of(client, last);
-            let source = next.map_or(Source::Client(client), |(source, _)| source);
+            let (held, signed) = ((&self.pool, &self.ledger), Source::Signed(client));
+            let mut senders = self.pool.senders(signed, client, &self.ledger);
+            let signs = senders.any(|sender| self.sequencing.next(held, signed, sender).is_some());
+            drop(senders);
+            let source = if signs { signed } else { Source::Client(client) };
             if (self.pool.failures(source) > 0) != distrusted {
                 self.sequencing.queue.push_back(client);
                 continue;
             }
-            if filling.full_for(source) {
+            if filling.full_for(signs) {
                 passed_over.push(client);
                 continue;
             }
             let more = self.fill_from(source, client, filling);
             // Behind the signed ones there may be others.
-            if more || source == Source::Signed(client) {
+            if more || signs {
                 self.sequencing.queue.push_back(client);
             } else {
                 self.sequencing.queued.remove(&client);
@@ -311,33 +329,36 @@ impl Replica {
         self.sequencing.forwarded = false;
     }
 
-    /// Takes a client's next requests, in its order, from one source. Returns whether its turn
-    /// ended before its requests did.
+    /// Takes a client's next requests from one source: those of each sender in their order, and
+    /// among senders the oldest first (M7). Returns whether its turn ended before its requests did.
     fn fill_from(&mut self, source: Source, client: ClientId, filling: &mut BatchBuilder) -> bool {
-        let Replica { sequencing, pool, ledger, .. } = self;
+        let (sequencing, held) = (&mut self.sequencing, (&self.pool, &self.ledger));
         let mut taken = filling.taken.get(&client).copied().unwrap_or(0);
         let before = filling.bytes;
-        while let Some(next) = next_of(pool, source, client, sequencing.last(ledger, client)) {
+        let waiting = |sequencing: &Sequencing, sender| {
+            Some(Reverse((sequencing.next(held, source, sender)?.arrived, sender)))
+        };
+        let senders = self.pool.senders(source, client, &self.ledger);
+        let mut queue = BinaryHeap::from_iter(senders.filter_map(|it| waiting(sequencing, it)));
+        while let Some(Reverse((_, sender))) = queue.pop()
+            && let Some(Held { message: next, .. }) = sequencing.next(held, source, sender)
+        {
             let spent = filling.bytes - before >= BYTES_PER_CLIENT_TURN;
             let signature = next.signature.map(|signature| *signature);
-            let shares = signature.is_some() && signature == filling.last_signature;
-            let full = if shares { filling.full() } else { filling.full_for(source) };
-            if full || taken >= ORDERS_PER_CLIENT_TURN || spent {
+            let costs = signature.is_some() && signature != filling.last_signature;
+            if filling.full_for(costs) || taken >= ORDERS_PER_CLIENT_TURN || spent {
                 filling.taken.insert(client, taken);
                 filling.unfinished |= spent && taken < ORDERS_PER_CLIENT_TURN;
                 return true;
             }
-            taken += 1;
+            taken += usize::from(queue.is_empty() || !broken(Canary::M7TurnByLane));
             filling.bytes += next.payload.len() + next.path().len() * PATH_STEP_BYTES;
             filling.orders.push((source, next.id));
-            filling.signatures += usize::from(source == Source::Signed(client) && !shares);
+            filling.signatures += usize::from(costs);
             filling.last_signature = signature;
-            sequencing.project(ledger, next.id);
+            sequencing.project(&self.ledger, next.id);
+            queue.extend(waiting(sequencing, sender));
         }
         false
     }
-}
-
-fn next_of(pool: &Pool, source: Source, client: ClientId, last: Last) -> Option<&OrderMessage> {
-    pool.next_of(source, client, last).map(|held| &held.message)
 }

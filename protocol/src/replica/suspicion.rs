@@ -3,7 +3,7 @@
 //! The input is host hints and the times of requests, proposals and deliveries. The output is the
 //! [`Reason`] for a CHANGE (P3). This module also adapts `T_change` (P4).
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::canary::{Canary, broken};
 use crate::guest::registers::HostHint;
@@ -12,7 +12,9 @@ use shared_registers::layout::LinkState;
 use shared_registers::record::Reason;
 
 use super::{Config, Replica};
-use crate::limits::{ABANDONED_US, FIRST_LINK, HALVE_AFTER_DELIVERIES};
+use crate::lanes::Sender;
+use crate::limits::{ABANDONED_US, FIRST_LINK, HALVE_AFTER_DELIVERIES, LANE_PATIENCE};
+use crate::pool::Held;
 
 /// How a host looks from here (R8).
 #[derive(Clone, Copy)]
@@ -38,6 +40,9 @@ pub(super) struct Suspicion {
     deliveries_in_term: u64,
     /// When each client's last request was delivered, so that another became its next.
     delivered_at: Vec<Micros>,
+    /// M7: the same for the senders of shared keys, if a further request of theirs was held then.
+    /// An entry goes with the delivery of the last of these, or with its lane.
+    served_at: BTreeMap<Sender, Micros>,
     /// Live batches of the term that are not committed, and when they were read.
     uncommitted: VecDeque<(Batch, Micros)>,
     /// No held request can be overdue before this.
@@ -63,6 +68,7 @@ impl Suspicion {
             new_term: false,
             deliveries_in_term: 0,
             delivered_at: vec![Micros(0); config.clients as usize],
+            served_at: BTreeMap::new(),
             uncommitted: VecDeque::new(),
             check_orders_at: Micros(0),
             window_full: false,
@@ -124,6 +130,15 @@ impl Suspicion {
         if let Some(at) = self.delivered_at.get_mut(client.index()) {
             *at = now;
         }
+    }
+
+    /// Notes a delivery for a sender of a shared key. Without `more`, its next request will be
+    /// timed from its arrival.
+    pub(super) fn on_sender_served(&mut self, now: Micros, sender: Sender, more: bool) {
+        match more {
+            true => self.served_at.insert(sender, now),
+            false => self.served_at.remove(&sender),
+        };
     }
 
     pub(super) fn on_proposal(&mut self, now: Micros, last: Batch) {
@@ -202,13 +217,24 @@ impl Replica {
 
     /// How long nothing has been delivered although a request was deliverable.
     pub fn stalled_for(&self, now: Micros) -> Micros {
-        let waits = |client| {
-            let (_, held) = self.watched_request(client)?;
-            (now.since(held.refreshed) <= Micros(ABANDONED_US)).then_some(held.arrived)
-        };
-        let Some(oldest) = self.pool.holding().filter_map(waits).min() else { return Micros(0) };
+        let watched = self.pool.holding().flat_map(|client| self.watched_requests(client));
+        let waiting = watched.filter(|(_, held)| now.since(held.refreshed) <= Micros(ABANDONED_US));
+        let Some(oldest) = waiting.map(|(_, held)| held.arrived).min() else { return Micros(0) };
         let last = self.suspicion.delivered_at.iter().copied().max();
         now.since(oldest.max(last.unwrap_or_default()))
+    }
+
+    /// When a watched request is overdue. Deliveries for its key excuse the wait, but those for
+    /// other lanes do so only for a while (M7).
+    fn deadline_of(&self, held: &Held) -> Micros {
+        let (Suspicion { term_timeout, served_at, .. }, id) = (&self.suspicion, held.message.id);
+        let since = held.arrived.max(self.suspicion.term_began).max(self.suspicion.window_opened);
+        let for_key = since.max(self.suspicion.delivered_at[id.client.index()]).plus(*term_timeout);
+        if !self.shares_keys() || broken(Canary::M7TimedByKey) {
+            return for_key;
+        }
+        let served = served_at.get(&self.ledger.sender(id)).copied().unwrap_or_default();
+        for_key.min(since.max(served).plus(Micros(term_timeout.0.saturating_mul(LANE_PATIENCE))))
     }
 
     /// A request that its client sent directly and that C2 would deliver next, not delivered
@@ -225,16 +251,12 @@ impl Replica {
         let (mut abandoned, mut overdue) = (Vec::new(), None);
         // A timer that starts after this check cannot expire within `T_change`.
         let mut earliest = now.plus(term_timeout);
-        for client in self.pool.holding() {
-            let Some((source, held)) = self.watched_request(client) else { continue };
+        for (source, held) in self.pool.holding().flat_map(|it| self.watched_requests(it)) {
             if now.since(held.refreshed) > Micros(ABANDONED_US) {
                 abandoned.push((source, held.message.id));
                 continue;
             }
-            let next_since = self.suspicion.delivered_at[client.index()];
-            let began = self.suspicion.term_began.max(self.suspicion.window_opened);
-            let since = held.arrived.max(next_since).max(began);
-            let deadline = since.plus(term_timeout);
+            let deadline = self.deadline_of(held);
             if now >= deadline {
                 overdue = Some((source, held.message.digest));
                 break;

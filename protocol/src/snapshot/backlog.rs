@@ -8,7 +8,8 @@
 //!
 //! ```text
 //! 0 (restore the application's parts) | 1, micros u64 | 3, time of the restore u64 |
-//! 2, order number u64, client u32, session u64, count u64, time u64, length u32, payload
+//! 2, order number u64, client u32, session u64, count u64, time u64, length u32, payload |
+//! 4, lane u32, and then as after 2 | 5 (the lane is closed), lane u32
 //! ```
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,6 +26,8 @@ const RESTORE: u8 = 0;
 const ADVANCE: u8 = 1;
 const EXECUTE: u8 = 2;
 const CLUSTER_RESTORED: u8 = 3;
+const EXECUTE_IN_LANE: u8 = 4;
+const LANE_CLOSED: u8 = 5;
 
 /// An application that only records its calls. Clones share the record.
 #[derive(Clone, Default)]
@@ -56,16 +59,20 @@ impl Recorder {
 
 impl Application for Recorder {
     fn execute(&mut self, message: &Delivered<'_>) -> Vec<u8> {
-        self.record(EXECUTE, |out| {
-            out.put_u64(message.order.0);
-            out.put_u32(message.id.client.0);
-            out.put_u64(message.id.session);
-            out.put_u64(message.id.count);
-            out.put_u64(message.time.0);
-            out.put_u32(message.payload.len() as u32);
-            out.extend_from_slice(message.payload);
+        self.record(EXECUTE, |out| encode_message(message, out));
+        Vec::new()
+    }
+
+    fn execute_in_lane(&mut self, lane: ClientId, message: &Delivered<'_>) -> Vec<u8> {
+        self.record(EXECUTE_IN_LANE, |out| {
+            out.put_u32(lane.0);
+            encode_message(message, out);
         });
         Vec::new()
+    }
+
+    fn on_lane_closed(&mut self, lane: ClientId) {
+        self.record(LANE_CLOSED, |out| out.put_u32(lane.0));
     }
 
     fn snapshot(&mut self) -> Vec<Bytes> {
@@ -108,12 +115,26 @@ pub fn restore_application(
                 ADVANCE => application.advance(from.u64()?),
                 EXECUTE => drop(application.execute(&decode_message(&mut from)?)),
                 CLUSTER_RESTORED => application.on_cluster_restored(Micros(from.u64()?)),
+                EXECUTE_IN_LANE => {
+                    application.execute_in_lane(ClientId(from.u32()?), &decode_message(&mut from)?);
+                }
+                LANE_CLOSED => application.on_lane_closed(ClientId(from.u32()?)),
                 _ => return Err(Malformed),
             }
         }
         application.take_clients_with_news();
     }
     Ok(())
+}
+
+fn encode_message(message: &Delivered<'_>, out: &mut Vec<u8>) {
+    out.put_u64(message.order.0);
+    out.put_u32(message.id.client.0);
+    out.put_u64(message.id.session);
+    out.put_u64(message.id.count);
+    out.put_u64(message.time.0);
+    out.put_u32(message.payload.len() as u32);
+    out.extend_from_slice(message.payload);
 }
 
 fn decode_message<'a>(from: &mut Reader<'a>) -> Result<Delivered<'a>, Malformed> {
@@ -133,6 +154,9 @@ mod tests {
         recorder.execute(&Delivered { order: OrderNumber(1), id, time: Micros(5), payload });
         recorder.advance(6);
         recorder.on_cluster_restored(Micros(7));
+        let message = Delivered { order: OrderNumber(2), id, time: Micros(8), payload: b"shared" };
+        recorder.execute_in_lane(ClientId(9), &message);
+        recorder.on_lane_closed(ClientId(9));
         recorder.take_parts()
     }
 
@@ -151,6 +175,6 @@ mod tests {
             let part = Arc::new(Part::new(Kind::Backlog, calls.slice(..*length), Vec::new()));
             restore_application(&mut Recorder::default(), &[part]).is_ok()
         });
-        assert_eq!(accepted.count(), 3);
+        assert_eq!(accepted.count(), 5);
     }
 }

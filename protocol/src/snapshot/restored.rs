@@ -34,16 +34,16 @@ impl Snapshot {
     }
 
     /// Turns the snapshot of a backup into the initial one of `cluster`, which is restored at
-    /// `now`. The kept replies are dropped, because no session outlives its cluster.
+    /// `now`. Kept replies and lanes are dropped, because no session outlives its cluster.
     pub fn restored_as(&self, cluster: &ClusterId, now: Micros) -> Result<Snapshot, Malformed> {
         let manifest = Manifest::decode(&self.manifest, &self.checkpoint)?;
         let (history, rest): (Vec<_>, Vec<_>) =
             self.parts.iter().cloned().partition(|part| part.entry.kind == Kind::History);
         let mut parts = rebind_history(&manifest, &history, cluster)?;
         for part in rest {
-            parts.push(match part.entry.kind {
-                Kind::Clients => Arc::new(ledger::without_replies(&part)?),
-                _ => part,
+            parts.extend(match part.entry.kind {
+                Kind::Clients => ledger::without_replies(&part)?,
+                _ => Some(part),
             });
         }
         let mut recorder = Recorder::default();

@@ -4,6 +4,7 @@ mod byzantine;
 mod checkpoints;
 mod clients;
 mod fairness;
+mod lanes;
 mod lease_clock;
 mod news;
 mod oracle;

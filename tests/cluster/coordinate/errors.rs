@@ -90,8 +90,8 @@ fn too_many_waits(shell: &Shell) {
     let lease = shell.ok("lease grant 1h --client 50").parse().unwrap();
     runtime().block_on(async {
         let service = Coordination::connect(&shell.dir, Some(50)).unwrap();
-        for number in 0..limits::WAITS_PER_CLIENT as u64 {
-            let ticket = coordination::Ticket { run: 1, number };
+        for wait in 0..limits::WAITS_PER_KEY as u64 {
+            let ticket = coordination::Ticket { run: wait, number: 1 };
             let tests = vec![Test::exists(key!["never"])];
             let wait = SpaceRequest::Wait { ticket, lease, tests, then: Vec::new() };
             service.request(Request::Space("default".into(), wait)).await.unwrap().answer.unwrap();
@@ -99,8 +99,7 @@ fn too_many_waits(shell: &Shell) {
         service.close().await;
     });
     let holder = shell.holder("x");
-    shell.fails("lock x --client 50 -- true", 2, "already has 64 waiting requests");
-    shell.fails("get k --client 1", 2, &format!("client 1 is in use: process {}", holder.pid()));
+    shell.fails("lock x --client 50 -- true", 2, "already has 1024 waiting requests");
     shell.ok("get k --client 50");
     release(shell.waiter("x"));
     release(holder);

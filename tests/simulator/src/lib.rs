@@ -19,6 +19,7 @@
 //! | [`service`] | clients and faults for the coordination service |
 //! | [`key_changes`] | changes of the client list, and renewals of connections |
 //! | [`break_ins`] | an attacker who moves from guest to guest, in a world of its own |
+//! | [`sharing`] | processes that share keys, in a world of their own |
 //! | [`history`], [`checkers`] | the events of a run and their verification |
 //! | [`recorded`] | histories of real processes, for the same checkers |
 //! | [`rivals`] | Streamlet and BFT2F under the same faults and checkers |
@@ -50,6 +51,7 @@ mod recovery;
 pub mod rivals;
 mod servers;
 pub mod service;
+pub mod sharing;
 mod sync_first;
 mod tampering;
 

@@ -18,7 +18,7 @@ use simulator::checkers::service::ServiceCounts;
 use simulator::engine::FaultCounts;
 use simulator::plan::{self, Overrides};
 use simulator::rivals::{self, Rival};
-use simulator::{DEFAULT_STEPS, Options, Report, Section6, break_ins, run};
+use simulator::{DEFAULT_STEPS, Options, Report, Section6, break_ins, run, sharing};
 
 /// Multiples of this seed number run twice.
 const TWICE_EVERY: u64 = 100;
@@ -64,6 +64,10 @@ struct Args {
     #[arg(long, conflicts_with_all =
         ["calm", "large_rings", "blackouts", "coordination", "key_changes", "rival", "verbose"])]
     break_ins: bool,
+    /// Run processes that share keys, over minutes in which they start, crash and collide
+    #[arg(long, conflicts_with_all = ["calm", "large_rings", "blackouts", "coordination",
+        "key_changes", "break_ins", "rival", "verbose"])]
+    sharing: bool,
     /// Run another protocol instead of DifATo
     #[arg(long, ignore_case = true,
         conflicts_with_all = ["large_rings", "blackouts", "coordination", "key_changes"])]
@@ -101,6 +105,7 @@ impl Args {
         match self.rival {
             Some(rival) => rivals::run(rival, seed, options),
             None if self.break_ins => break_ins::run(seed, options),
+            None if self.sharing => sharing::run(seed, options),
             None => run(seed, options),
         }
     }
@@ -110,6 +115,7 @@ impl Args {
         match self.rival {
             Some(rival) => rival.command(seed, &self.options()),
             None if self.break_ins => self.options().command(seed) + " --break-ins",
+            None if self.sharing => self.options().command(seed) + " --sharing",
             None => self.options().command(seed),
         }
     }

@@ -23,7 +23,7 @@ use rand_chacha::ChaCha8Rng;
 use simulator::canary::{self, Canary};
 use simulator::guest::strategies::{Attack, ClaimLie, Strategy};
 use simulator::plan::{Durability, Overrides, Plan};
-use simulator::{Options, break_ins, run};
+use simulator::{Options, break_ins, run, sharing};
 
 /// Seeds that a canary may survive.
 const SEEDS: usize = 2500;
@@ -104,7 +104,11 @@ fn can_catch(canary: Canary, seed: u64, options: &Options) -> bool {
 
 fn find_failing_seed(canary: Canary, first: Option<u64>) -> Outcome {
     let options = options(canary);
-    let run = if rule(canary).starts_with('E') { break_ins::run } else { run };
+    let run = match rule(canary).chars().next() {
+        Some('E') => break_ins::run,
+        Some('M') => sharing::run,
+        _ => run,
+    };
     let suited = (1..).filter(|seed| can_catch(canary, *seed, &options));
     for seed in first.into_iter().chain(suited.take(SEEDS)) {
         let report = canary::with(canary, || run(seed, &options));

@@ -98,6 +98,8 @@ pub struct Guests {
     pub news: BTreeMap<(ClientId, ServerId), Vec<News>>,
     /// The subscriptions and fetches that were refused because the order is private (N3).
     pub refused: Vec<(ClientId, ServerId)>,
+    /// A guest that ignores all requests of a session, as a compromised one may.
+    pub ignored: Option<(usize, u64)>,
     application: fn() -> Box<dyn Application>,
     config: Config,
     slots: Vec<GuestSlot>,
@@ -165,8 +167,9 @@ impl Guests {
     ) -> Guests {
         let hosts = Hosts::connected(shape);
         let slots = (0..shape.n).map(|_| GuestSlot::default()).collect();
-        let (received, news, refused) = Default::default();
-        let mut this = Guests { hosts, received, news, refused, application, config, slots };
+        let (received, news, refused, ignored) = Default::default();
+        let mut this =
+            Guests { hosts, received, news, refused, ignored, application, config, slots };
         (0..shape.n).for_each(|i| this.restart_guest(i));
         this.settle();
         this
@@ -368,6 +371,12 @@ impl Guests {
     /// Passes an event to a guest, if it is up, and finishes its turn. Returns whether the guest
     /// did anything.
     pub fn step(&mut self, i: usize, event: Event<'_>) -> bool {
+        if let Event::Client(_, _, ToServer::Order(order))
+        | Event::Guest(_, _, ToGuest::Forward(order)) = &event
+            && self.ignored == Some((i, order.id.session))
+        {
+            return false;
+        }
         self.drive(i, |port, driver| {
             port.receive(event, driver);
             port.finish_turn(driver)

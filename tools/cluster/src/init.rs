@@ -28,6 +28,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow};
+use protocol::lanes::sharing_from_the_start;
 use protocol::roster::GuestPublics;
 use protocol::signing::SigningKey;
 use serde::Serialize;
@@ -262,7 +263,9 @@ fn build_config(wanted: &ClusterSettings) -> Result<Cluster> {
         servers.map(|((trusted, payload), id)| ServerAddresses { id, trusted, payload }).collect();
     let mut id = [0; 32];
     random(&mut id)?;
-    let id = ClusterId(id);
+    // With fixed keys, the guests may be a user's programs of a release that knows no lanes.
+    let shares_keys = !wanted.fixed_keys || wanted.application == coordination::NAME;
+    let id = if shares_keys { sharing_from_the_start(ClusterId(id)) } else { ClusterId(id) };
     let mut cluster = Cluster::new(id, wanted.f, wanted.clients, wanted.application, servers);
     cluster.client_auth = wanted.client_auth;
     cluster.limits.durability = wanted.durability;

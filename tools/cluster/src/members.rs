@@ -13,6 +13,7 @@ mod machine;
 mod remote;
 mod report;
 mod servers;
+mod sharing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

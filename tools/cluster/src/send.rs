@@ -15,10 +15,13 @@ mod input;
 mod rest;
 
 use std::collections::VecDeque;
+use std::fs::File;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use client::{Client, ClientConfig, ClientError, Pending};
+use client::{Client, ClientConfig, ClientError, Fallback, Pending};
+use nix::errno::Errno;
+use nix::fcntl::{Flock, FlockArg};
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::{ClientId, OrderId};
 use tokio::sync::mpsc;
@@ -49,7 +52,11 @@ pub fn run(args: SendArgs) -> Result<()> {
             args.dir.display()
         )));
     }
-    let config = config(&args)?;
+    // The first process on a machine takes over the key's session. Others must not end that.
+    let key_file = File::open(Paths::new(&args.dir).client_keys(ClientId(args.client))).ok();
+    let lock = key_file.filter(|_| !args.share);
+    let lock = lock.map(|file| Flock::lock(file, FlockArg::LockExclusiveNonblock));
+    let config = config(&args, matches!(lock, Some(Err((_, Errno::EWOULDBLOCK)))))?;
     session::runtime()?.block_on(async {
         let mut interrupt = Interrupt::new()?;
         let mut messages = input::messages(&args, cluster.limits.max_payload_bytes);
@@ -76,13 +83,15 @@ pub fn run(args: SendArgs) -> Result<()> {
     })
 }
 
-fn config(args: &SendArgs) -> Result<ClientConfig> {
+fn config(args: &SendArgs, is_in_use: bool) -> Result<ClientConfig> {
     let mut config = ClientConfig::load(&args.dir, args.client)?;
     config.deadline = args.timeout;
     Ok(match args.resume {
         Some(Unanswered { session, first, .. }) => {
             config.resume(OrderId { client: ClientId(args.client), session, count: first })?
         }
+        None if args.share => config.in_lane(Fallback::Refuse),
+        None if is_in_use => config.in_lane(Fallback::TakeOver),
         None => config,
     })
 }

@@ -1,5 +1,7 @@
 //! Runs a few dozen seeds, and checks that a seed always gives the same run.
 
+use std::collections::BTreeSet;
+
 use simulator::checkers::service::ServiceCounts;
 use simulator::plan::{Durability, Overrides};
 use simulator::{Options, Report, Section6, break_ins, run};
@@ -64,6 +66,17 @@ fn an_attacker_who_moves_from_guest_to_guest_deceives_nobody() {
         assert!(report.failures.is_empty(), "seed {seed}: {:?}", report.failures);
         assert!(report.faults["guest broken into"] > 2 && report.delivered > 0, "seed {seed}");
     }
+}
+
+#[test]
+fn processes_that_share_keys_pass_and_everything_happened_to_them() {
+    let mut kinds = BTreeSet::new();
+    for seed in 1..=12 {
+        let report = simulator::sharing::run(seed, &Options::default());
+        assert!(report.failures.is_empty(), "seed {seed}: {:?}", report.failures);
+        kinds.extend(report.faults.into_keys());
+    }
+    assert_eq!(kinds.len(), 13, "{kinds:#?}");
 }
 
 fn coordination(blackouts: Option<Durability>) -> Options {

@@ -12,6 +12,7 @@ use std::path::Path;
 use anyhow::{Result, anyhow};
 use coordination::Service;
 use guest_replica::offline;
+use protocol::lanes::{shares_from_the_start, sharing_from_the_start};
 use protocol::snapshot::restore_application;
 use serde_json::json;
 use shared_registers::cluster::{Cluster, Paths};
@@ -93,7 +94,12 @@ fn reconfigure(config: &mut ClusterText, args: &RestoreArgs) -> Result<Cluster> 
     config.set_addresses(&servers)?;
     let mut id = [0; 32];
     getrandom::fill(&mut id).map_err(|error| anyhow!("cannot get random bytes: {error}"))?;
-    config.set_id(ClusterId(id))?;
+    let shares_keys = shares_from_the_start(&config.cluster()?.id());
+    config.set_id(if shares_keys {
+        sharing_from_the_start(ClusterId(id))
+    } else {
+        ClusterId(id)
+    })?;
     config.cluster()
 }
 

@@ -30,6 +30,7 @@ pub fn run(command: &KeysCommand) -> Result<()> {
             None => Err(bad_input("this user has no home folder; name a folder with --dir")),
         },
         KeysCommand::Expire(args) => expire(args),
+        KeysCommand::Share(args) => super::sharing::run(&args.dir),
     }
 }
 

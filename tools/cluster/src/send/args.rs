@@ -34,6 +34,10 @@ pub struct SendArgs {
     /// value that the earlier run printed.
     #[arg(long, value_name = "SESSION.FIRST-LAST", overrides_with = "resume")]
     pub(crate) resume: Option<Unanswered>,
+    /// Share the key with processes on other machines. Without this, the first `send` on a machine
+    /// takes over the key's session.
+    #[arg(long)]
+    pub(crate) share: bool,
     /// Give up if a message has no answer after this time, such as 5, 0.5, 30s or 2m.
     #[arg(long, value_name = "TIME", default_value = "15s", value_parser = timeout)]
     #[arg(env = environment::TIMEOUT, overrides_with = "timeout")]

@@ -16,6 +16,10 @@ pub enum KeysCommand {
     /// Take the fixed keys from the guests. This cannot be undone.
     #[command(after_help = STEPS)]
     Expire(ExpireArgs),
+    /// Let many processes use one key at the same time. This cannot be undone.
+    ///
+    /// New clusters allow that from the start. Upgrade all servers first; they keep serving.
+    Share(ShareArgs),
 }
 
 const STEPS: &str = "\
@@ -47,4 +51,12 @@ pub struct ExpireArgs {
     /// Go on although clients still use fixed keys, or a server seems to run an older release.
     #[arg(long)]
     pub(super) force: bool,
+}
+
+/// `difato keys share`.
+#[derive(Args)]
+pub struct ShareArgs {
+    /// The operator's folder, with the key of client 0.
+    #[arg(long, env = environment::DIR)]
+    pub(super) dir: PathBuf,
 }

@@ -1,0 +1,52 @@
+//! Tells a session in a lane what waits for it, and closes the lane at the end (M2, M4).
+
+use std::ops::Bound::{Excluded, Included};
+
+use protocol::client_session::NoLane;
+use protocol::lanes::Token;
+use tokio::time::Instant;
+
+use super::Driver;
+
+pub(super) fn token() -> Token {
+    let mut token = Token::default();
+    getrandom::fill(&mut token).expect("the kernel has random bytes, which connections need too");
+    token
+}
+
+impl Driver {
+    /// Lets the session get ready for the requests that have a slot. Fails them if it cannot.
+    pub(super) fn want_room(&mut self, now: Instant) {
+        if self.config.lane.is_none() {
+            return;
+        }
+        let waiting = self.requests.range((Excluded(self.given), Included(self.last_slotted)));
+        let (at, waiting) = (self.micros_at(now), waiting.count());
+        if let Err(why) = self.session.want_room(at, waiting, &mut self.session_outputs) {
+            self.fail_unsent(why);
+        }
+        self.apply_outputs();
+    }
+
+    fn fail_unsent(&mut self, why: NoLane) {
+        let error = self.no_lane(why);
+        while let Some((&ticket, _)) = self.requests.last_key_value() {
+            self.answer(ticket, Err(error.clone()));
+        }
+    }
+}
+
+impl Drop for Driver {
+    /// Writes `CLOSE` as far as the sockets take it at once. If it is lost, the lane becomes free
+    /// after a minute.
+    fn drop(&mut self) {
+        if self.may_be_resumed {
+            return;
+        }
+        self.session.close(self.micros_at(Instant::now()), &mut self.session_outputs);
+        self.apply_outputs();
+        for connection in &mut self.connections {
+            connection.flush_at_exit();
+        }
+    }
+}

@@ -1,0 +1,188 @@
+//! Many processes with one key file (M1 to M8).
+
+use std::time::Duration;
+
+use client::{Client, ClientConfig, Fallback};
+use coordination_client::{Config, Coordination, Error, key};
+use protocol::limits::MAX_LANES;
+use testing::processes::Role;
+use testing::processes::clients::runtime;
+
+use super::*;
+use crate::members::{change, machine};
+
+/// A cluster whose commands have only the key of client 1.
+fn cluster() -> Cluster {
+    guest_replica::raise_open_files(8192);
+    builder().clients(2).start()
+}
+
+#[track_caller]
+fn assert_quiet(said: &CommandOutput) {
+    assert!(said.code == Some(0) && said.stderr.is_empty(), "{said}");
+}
+
+fn await_lanes(cluster: &Cluster, open: usize) {
+    for id in cluster.ids() {
+        until("the lanes are as many", || cluster.counter(id, "lanes_open") == open as u64);
+    }
+}
+
+#[test]
+fn one_key_file_serves_a_whole_machine() {
+    let cluster = cluster();
+    let shell = Shell::new(&cluster);
+    assert_quiet(&shell.lock("job", "$DIFATO put last-run now --fenced").run());
+
+    let (holder, watcher) = (shell.holder("job"), shell.watcher("last-run"));
+    let mut front_end = shell.command("etcd --listen 127.0.0.1:0").spawn();
+    first_line(&front_end);
+    assert_eq!(shell.lock("cron", "echo ran").run().done(), "ran\n");
+    assert_eq!(shell.ok("get last-run"), "now");
+    shell.ok("put last-run later");
+    until("the watch reports it", || watcher.stdout().contains("later"));
+
+    let waiter = shell.waiter("job");
+    assert_eq!(waiter.stdout(), "", "processes with one key exclude each other");
+    let first = token(&holder);
+    release(holder);
+    assert!(token(&waiter) > first);
+
+    // Rights go by key.
+    shell.ok("space create private --client 0");
+    shell.fails("get k --space private", 2, "client 1");
+    let watchers = [watcher, shell.watcher("other")];
+    release(waiter);
+    change(&shell.dir, "revoke 1");
+    watchers.into_iter().for_each(|it| assert_ended(&it.wait(), 2, "revoked or rotated"));
+    front_end.kill();
+}
+
+#[test]
+fn three_hundred_commands_at_once_on_two_machines_all_succeed_and_accuse_nobody() {
+    let cluster = cluster();
+    let clone = machine(&cluster.folder, "clone", &["keys/client-1.key"]);
+    let shells = [Shell::new(&cluster), Shell { dir: clone, space: "default".into() }];
+    // They wait in their handshakes, so that these and the `OPEN`s come at once.
+    cluster.ids().for_each(|id| cluster.pause(Role::Guest, id));
+    let put = |i: usize| shells[i % 2].command(&format!("put k{i} v")).spawn();
+    let commands = Vec::from_iter((0..300).map(put));
+    cluster.ids().for_each(|id| cluster.resume(Role::Guest, id));
+    for said in commands.into_iter().map(Running::wait) {
+        assert!(said.code == Some(0) && !said.stderr.contains("ignored"), "{said}");
+    }
+    assert_eq!(cluster.total("connections_dropped"), 0);
+    assert_eq!(cluster.status(0).delivered.0, 300, "each took effect once, and nothing else did");
+    assert_eq!(shells[0].ok("get --all --keys-only").lines().count(), 300);
+    await_lanes(&cluster, 0);
+}
+
+#[test]
+fn beyond_the_limit_a_process_waits_its_turn_or_names_the_limit() {
+    let cluster = cluster();
+    let shell = Shell::new(&cluster);
+    // A query needs a runtime of its own.
+    let count = || cluster.total("news_sent");
+    let news_sent = || thread::scope(|scope| scope.spawn(count).join().unwrap());
+    runtime().block_on(async {
+        let mut all = Vec::new();
+        for i in 0..MAX_LANES as i64 {
+            let space = Coordination::connect(&shell.dir, None).unwrap().space_unchecked("default");
+            all.push((space.watch(key!["k", i]).await.unwrap(), space));
+        }
+        let hasty = Config::load(&shell.dir, None).unwrap().deadline(Duration::from_secs(2));
+        let hasty = Coordination::with_config(hasty).unwrap();
+        let error = loop {
+            // A stall of the machine gives another error.
+            let error = hasty.settings().await.unwrap_err();
+            if !error.to_string().starts_with("fewer than") {
+                break error;
+            }
+        };
+        assert!(error.to_string().starts_with("256 processes use keys/client-1.key"), "{error}");
+        assert!(!error.may_have_happened());
+        assert!(matches!(Coordination::connect(&shell.dir, Some(1)), Err(Error::InUse { .. })));
+
+        let patient = shell.command("put k/7 mine").spawn();
+        all.pop().unwrap().1.coordination().close().await;
+        assert_quiet(&tokio::task::spawn_blocking(|| patient.wait()).await.unwrap());
+
+        // News go only to the process that they concern.
+        let (watch, space) = &mut all[9];
+        let before = news_sent();
+        space.put(key!["k", 9], "v").await.unwrap();
+        watch.next().await.unwrap();
+        let after = news_sent();
+        assert!(after - before < MAX_LANES as u64 / 2, "{before} to {after}");
+    });
+}
+
+#[test]
+fn processes_with_many_large_requests_in_flight_keep_their_order_and_their_sequencer() {
+    let cluster = cluster();
+    runtime().block_on(async {
+        let mut tasks = tokio::task::JoinSet::new();
+        for process in 0..8i64 {
+            let service = Coordination::connect(&cluster.folder.dir, None).unwrap();
+            tasks.spawn(async move {
+                let space = service.space_unchecked("default");
+                let put = |_| space.put(key![process], vec![0; 60_000]).into_future();
+                let revisions =
+                    futures_util::future::try_join_all((0..100).map(put)).await.unwrap();
+                assert!(revisions.is_sorted_by_key(|written| written.revision));
+                assert_eq!(client::name_liars(&service.ignored().await.unwrap()), None);
+            });
+        }
+        tasks.join_all().await;
+    });
+    assert_eq!(cluster.total("orders_over_limit"), 0);
+}
+
+#[test]
+fn plain_clients_share_a_key_beside_one_without_a_lane_and_listeners_see_the_key() {
+    let cluster = Builder::new(DIFATO).start();
+    let config = || ClientConfig::load(&cluster.folder.dir, 1).unwrap();
+    runtime().block_on(async {
+        let lanes = [0, 1].map(|_| Client::connect(config().in_lane(Fallback::Refuse)));
+        let (own, listener) = (Client::connect(config()), Client::connect(config()));
+        let mut messages = listener.subscribe_oldest();
+        for round in 0..30u8 {
+            for (client, order) in [&lanes[0], &own, &lanes[1]].into_iter().zip(1..) {
+                let delivered = client.broadcast(vec![round]).await.unwrap();
+                assert_eq!(delivered.order.0, 3 * u64::from(round) + order);
+                let heard = messages.next().await.unwrap();
+                assert_eq!((heard.client.0, heard.session), (1, delivered.id.session));
+            }
+        }
+        // Two without a lane take the session from each other, and blame no server.
+        for client in [&listener, &own, &listener, &own] {
+            let _ = client.broadcast(Vec::new()).await;
+        }
+        for client in lanes.iter().chain([&own, &listener]) {
+            assert_eq!(client::name_liars(&client.ignored().await.unwrap()), None);
+        }
+    });
+    await_lanes(&cluster, 0);
+}
+
+#[test]
+#[ignore = "takes ten minutes: see CI_LONG in .ci/run"]
+fn a_hundred_thousand_short_commands_leave_memory_and_snapshots_flat() {
+    let cluster = cluster();
+    let shell = Shell::new(&cluster);
+    let mut sizes = Vec::new();
+    for _ in 0..5 {
+        let script = "seq 20000 | xargs -P 4 -n 500 sh -ec 'for i; do $DIFATO put k 1; done' sh";
+        let mut commands = shell.with_variables(CommandLine::new("sh", ["-c", script])).spawn();
+        while !commands.has_ended() {
+            thread::sleep(Duration::from_secs(1));
+        }
+        commands.wait().done();
+        let memory: u64 = cluster.private_memory().values().sum();
+        sizes.push((memory, cluster.status(0).held.snapshot));
+    }
+    println!("memory of all servers, and one snapshot, after each 20,000: {sizes:?}");
+    let ((memory, snapshot), (last_memory, last_snapshot)) = (sizes[1], sizes[4]);
+    assert!(last_memory <= memory * 11 / 10 && last_snapshot <= snapshot * 11 / 10);
+    await_lanes(&cluster, 0);
+}
