@@ -476,7 +476,7 @@ impl Connections {
         let connection = self.table.get_mut(&token)?;
         if !connection.over && !connection.link.has_room() {
             // The replies to one batch may exceed the queue, so flush now. If this fails, the next
-            // flush also fails and handles the error.
+            // read does too, and handles the error.
             let _ = connection.link.flush();
         }
         if connection.over || !connection.link.has_room() {
@@ -516,12 +516,15 @@ impl Connections {
             if connection.over {
                 continue;
             }
-            let mut failed = connection.link.flush().is_err();
+            // A socket that cannot be written fails to be read too, after the messages that its peer
+            // has left. One of those may be a `CLOSE`.
+            let _ = connection.link.flush();
+            let mut failed = false;
             let mut wanted = EpollFlags::empty();
             wanted.set(EpollFlags::EPOLLIN, !connection.is_throttled);
             wanted.set(EpollFlags::EPOLLOUT, connection.link.wants_write());
             if wanted != connection.watched {
-                failed |= poll.change(connection.link.socket(), token, wanted).is_err();
+                failed = poll.change(connection.link.socket(), token, wanted).is_err();
                 connection.watched = wanted;
             }
             connection.over = failed;

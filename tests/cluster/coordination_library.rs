@@ -351,17 +351,18 @@ fn watches_and_waits_outlive_an_outage_that_ends_their_lease() {
 }
 
 #[test]
-fn a_client_id_belongs_to_one_process() {
+fn a_process_prefers_a_free_key_and_names_an_id_only_once() {
     let folder = builder().clients(4).init();
     let load = |client| Config::load(&folder.dir, client).map_err(|error| error.to_string());
     let key_file = |client| folder.dir.join(format!("keys/client-{client}.key"));
     std::fs::set_permissions(key_file(1), PermissionsExt::from_mode(0o400)).unwrap();
     std::fs::remove_file(key_file(2)).unwrap();
     let (first, _third) = (load(None).unwrap(), load(None).unwrap());
-    for client in [Some(1), Some(3), None] {
+    for client in [Some(1), Some(3)] {
         let said = load(client).err().unwrap();
         assert!(said.contains(&format!("process {} (", std::process::id())), "{said}");
     }
+    load(None).expect("it shares one");
     let child = CommandLine::new("sleep", ["600"]).spawn();
     until("the child has no key file", || {
         let mut open = std::fs::read_dir(format!("/proc/{}/fd", child.pid())).unwrap().flatten();

@@ -41,7 +41,8 @@ fn send_unanswered(cluster: &Cluster, messages: &[&str]) -> CommandOutput {
 
 /// The flags that a command names to send the rest.
 fn resume_flags(said: &CommandOutput) -> Vec<&str> {
-    let advice = said.stderr.lines().find_map(|line| line.split_once("the same command with "));
+    let advice = said.stderr.lines().find_map(|line| line.split_once("the same command "));
+    let advice = advice.and_then(|(_, rest)| rest.split_once("with "));
     let (_, flags) = advice.unwrap_or_else(|| panic!("no advice: {said}"));
     flags.trim_end_matches(", and without --resume").split(' ').collect()
 }

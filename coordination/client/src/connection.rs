@@ -5,6 +5,9 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use client::{News, OrderNumber};
+use coordination::session::Input;
+use protocol::lanes::is_lane;
 use tokio::sync::Semaphore;
 
 use crate::driver::Driver;
@@ -71,6 +74,12 @@ impl Coordination {
     /// This client's id.
     pub fn client_id(&self) -> u32 {
         self.0.client
+    }
+
+    /// Whether other processes can use this client's key meanwhile. It is false before the first
+    /// reply.
+    pub fn shares_key(&self) -> bool {
+        is_lane(self.0.driver.transport.session())
     }
 
     /// The time to which shorter leases are raised.
@@ -160,8 +169,17 @@ impl Coordination {
 
     /// The second half of [`Self::request`].
     pub(crate) async fn send(&self, payload: Vec<u8>) -> Result<Reply> {
-        let driver = &self.0.driver;
-        driver.transport.request(payload).await.inspect_err(|error| driver.note_failure(error))
+        let (driver, session) = (&self.0.driver, self.0.driver.transport.session());
+        let reply = driver.transport.request(payload).await;
+        match &reply {
+            // M8: a new lane gets no news until the waits and watches have been collected in it.
+            Ok(reply) if is_lane(session) && session != driver.transport.session() => {
+                driver.step(Input::News(News { upto: OrderNumber(reply.news), ..News::default() }));
+            }
+            Ok(_) => {}
+            Err(error) => driver.note_failure(error),
+        }
+        reply
     }
 
     /// Like [`Self::request`], but gives [`Error::Unknown`] after `deadline`. The connection's

@@ -86,13 +86,10 @@ pub enum Error {
     Closed,
 }
 
-/// The holder of a key file that another connection of the same process has.
-pub(crate) const THIS_PROCESS: &str = "this process";
-
 fn advice(holder: &str) -> String {
-    match holder {
-        THIS_PROCESS => "use that connection, or another client id".to_owned(),
-        _ => format!("use another client id, or, {SHARE_KEYS}"),
+    match holder.split(' ').nth(1) == Some(&std::process::id().to_string()) {
+        true => "use this process's connection, or another client id".to_owned(),
+        false => format!("use another client id, or, {SHARE_KEYS}"),
     }
 }
 

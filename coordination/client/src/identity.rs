@@ -18,7 +18,6 @@ use shared_registers::cluster::{ClientKeys, ConfigError, Paths, load_keys};
 use shared_registers::ids::ClientId;
 use shared_registers::limits::MAX_CLIENTS;
 
-use crate::error::THIS_PROCESS;
 use crate::{Error, Result, locked};
 
 /// A process id, and the device and inode of a key file. A forked child has another process id.
@@ -75,7 +74,7 @@ impl Claim {
         })?;
         let (used, mut uses) = ((std::process::id(), about.dev(), about.ino()), locked(&USES));
         if is_explicit && uses.contains(&used) {
-            return Err(Error::InUse { client: client.0, holder: THIS_PROCESS.into(), key_file });
+            return Err(Error::InUse { client: client.0, holder: name(used.0), key_file });
         }
         let lock = match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
             Ok(lock) => Ok(lock),
@@ -149,8 +148,12 @@ fn holder(file: &File) -> Option<String> {
     });
     // On btrfs and overlayfs, the two device numbers can differ.
     let (_, pid) = holders.max().filter(|(_, pid)| *pid != 0)?;
-    Some(match fs::read_to_string(format!("/proc/{pid}/comm")) {
+    Some(name(pid))
+}
+
+fn name(pid: u32) -> String {
+    match fs::read_to_string(format!("/proc/{pid}/comm")) {
         Ok(name) => format!("process {pid} ({})", name.trim_end().escape_debug()),
         Err(_) => format!("process {pid}"),
-    })
+    }
 }

@@ -1,5 +1,6 @@
 //! Requests go in, and decoded replies come out. The caller's own task talks to the client.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -19,6 +20,8 @@ pub(crate) struct Transport {
     /// The program's requests queue here instead of in the client, so that renewals pass them.
     places: Semaphore,
     all_places: usize,
+    /// The session of the last reply, and 0 before the first.
+    session: AtomicU64,
     pub(crate) deadline: Duration,
 }
 
@@ -35,7 +38,8 @@ impl Transport {
         let client = Client::connect(config);
         let news = client.news();
         let open = Mutex::new(Some((Arc::new(client), claim)));
-        (Transport { open, places: Semaphore::new(all_places), all_places, deadline }, news)
+        let (places, session) = (Semaphore::new(all_places), AtomicU64::new(0));
+        (Transport { open, places, all_places, session, deadline }, news)
     }
 
     pub(crate) fn client(&self) -> Result<Arc<Client>> {
@@ -53,14 +57,23 @@ impl Transport {
                 .map_err(|_| Error::Busy(self.deadline))?
                 .map_err(|_| Error::Closed)?,
         };
-        decode(&self.client()?.invoke(payload).await.map_err(|error| self.explain(error))?)
+        Ok(self.invoke(payload).await?.1)
     }
 
     /// Sends a request of the library. The first poll submits it.
     pub(crate) async fn urgent(&self, request: Request) -> Result<(OrderNumber, Reply)> {
-        let payload = encode(&request)?;
+        self.invoke(encode(&request)?).await
+    }
+
+    async fn invoke(&self, payload: Vec<u8>) -> Result<(OrderNumber, Reply)> {
         let reply = self.client()?.invoke(payload).await.map_err(|error| self.explain(error))?;
-        Ok((reply.order, decode(&reply)?))
+        self.session.store(reply.id.session, Ordering::Relaxed);
+        Ok((reply.order, Reply::decode(&reply.bytes).map_err(|_| Error::WrongApplication)?))
+    }
+
+    /// The session of the last reply, and 0 before the first.
+    pub(crate) fn session(&self) -> u64 {
+        self.session.load(Ordering::Relaxed)
     }
 
     /// Names the process that has the key, if this cluster does not let others share it.
@@ -85,10 +98,6 @@ impl Transport {
             client.close().await;
         }
     }
-}
-
-fn decode(reply: &client::Reply) -> Result<Reply> {
-    Reply::decode(&reply.bytes).map_err(|_| Error::WrongApplication)
 }
 
 /// Checks a request, and returns its bytes.

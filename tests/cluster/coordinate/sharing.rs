@@ -49,7 +49,7 @@ fn one_key_file_serves_a_whole_machine() {
     assert!(token(&waiter) > first);
 
     // Rights go by key.
-    shell.ok("space create private --client 0");
+    shell.ok("space create private --client 0 --users 0");
     shell.fails("get k --space private", 2, "client 1");
     let watchers = [watcher, shell.watcher("other")];
     release(waiter);
@@ -62,18 +62,31 @@ fn one_key_file_serves_a_whole_machine() {
 fn three_hundred_commands_at_once_on_two_machines_all_succeed_and_accuse_nobody() {
     let cluster = cluster();
     let clone = machine(&cluster.folder, "clone", &["keys/client-1.key"]);
-    let shells = [Shell::new(&cluster), Shell { dir: clone, space: "default".into() }];
-    // They wait in their handshakes, so that these and the `OPEN`s come at once.
-    cluster.ids().for_each(|id| cluster.pause(Role::Guest, id));
-    let put = |i: usize| shells[i % 2].command(&format!("put k{i} v")).spawn();
-    let commands = Vec::from_iter((0..300).map(put));
-    cluster.ids().for_each(|id| cluster.resume(Role::Guest, id));
-    for said in commands.into_iter().map(Running::wait) {
-        assert!(said.code == Some(0) && !said.stderr.contains("ignored"), "{said}");
-    }
-    assert_eq!(cluster.total("connections_dropped"), 0);
+    let shell = Shell::new(&cluster);
+    let script = r#"for i in $(seq 150); do
+        $DIFATO put a$i v || echo failed >&2 &
+        $DIFATO put b$i v --dir "$CLONE" || echo failed >&2 &
+    done; wait"#;
+    let commands = CommandLine::new("sh", ["-c", script]).env("CLONE", clone);
+    let said = shell.with_variables(commands).run();
+    assert!(!said.stderr.contains("failed") && !said.stderr.contains("ignored"), "{said}");
+    cluster.await_delivered(0, 300);
     assert_eq!(cluster.status(0).delivered.0, 300, "each took effect once, and nothing else did");
-    assert_eq!(shells[0].ok("get --all --keys-only").lines().count(), 300);
+    assert_eq!(shell.ok("get --all --keys-only").lines().count(), 300);
+    await_lanes(&cluster, 0);
+}
+
+#[test]
+fn three_hundred_handshakes_at_once_all_succeed() {
+    guest_replica::raise_open_files(8192);
+    let cluster = Builder::new(DIFATO).start();
+    let config = ClientConfig::load(&cluster.folder.dir, 1).unwrap().in_lane(Fallback::Refuse);
+    runtime().block_on(async {
+        // One thread runs them all, so all dial before any answers its server.
+        let invoke = |_| async { Client::connect(config.clone()).invoke(Vec::new()).await };
+        futures_util::future::try_join_all((0..300).map(invoke)).await.unwrap();
+    });
+    assert_eq!(cluster.total("connections_dropped"), 0);
     await_lanes(&cluster, 0);
 }
 

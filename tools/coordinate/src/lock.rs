@@ -209,9 +209,10 @@ impl<'a> Contender<'a> {
             (SPACE_VARIABLE, self.space.name().into()),
             ("DIFATO_LEASE", lease.to_string()),
         ];
-        // This process occupies its client id, so the command has to take another.
+        // If this process occupies its client id, the command has to take another.
+        let service = self.space.coordination();
         let inherited = env::var(environment::CLIENT).ok().and_then(|id| id.parse::<u32>().ok());
-        if inherited == Some(self.space.coordination().client_id()) {
+        if inherited == Some(service.client_id()) && !service.shares_key() {
             variables.push((environment::CLIENT, String::new()));
         }
         let until = lock.lease().valid_until().unwrap_or_default();

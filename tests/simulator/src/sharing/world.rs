@@ -6,6 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::mem::take;
 
 use coordination::{Reply, Revision, Service};
+use protocol::application::Bytes;
 use protocol::client_session::Input;
 use protocol::guest::Event;
 use protocol::lanes::{self, Control, FIRST_LANE, OVER, Token, is_lane, recipient};
@@ -65,11 +66,11 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(seed: u64, f: usize, mut rng: ChaCha8Rng) -> World {
         let mut shape = guests::roomy(f);
-        (shape.limits.ring_bytes, shape.limits.write_ring_bytes) = (1 << 19, 1 << 19);
+        (shape.limits.ring_bytes, shape.limits.write_ring_bytes) = (1 << 17, 1 << 17);
         (shape.exchange, shape.lease_clock) = (Micros::from_ms(25), true);
         let mut config = guests::config(&shape);
         (config.replica.change, config.replica.change_cap) = (CHANGE, CHANGE);
-        config.replica.window = 4;
+        (config.replica.window, config.replica.orders_per_batch) = (4, 150);
         World {
             guests: Guests::running(shape, config, || Box::new(Service::default())),
             processes: Vec::new(),
@@ -192,16 +193,21 @@ impl World {
         let (session, payload) = (self.now().0, process::put(process::watched(), "last".into()));
         self.guests.send_all(&order(self.guests.n(), 0, session, 1, &payload));
         self.guests.settle();
-        let to_client_0 = self.guests.received.iter().filter(|((to, _), _)| *to == ClientId(0));
-        let revision = to_client_0.flat_map(|(_, said)| said).find_map(|said| match said {
+        let reply = self.reply_to(ClientId(0), session);
+        self.run_for(Micros::from_ms(100));
+        Some(Reply::decode(&reply?).ok()?.revision)
+    }
+
+    /// The reply to a session that a guest has just sent.
+    fn reply_to(&self, client: ClientId, session: u64) -> Option<Bytes> {
+        let to_it = self.guests.received.iter().filter(|((to, _), _)| *to == client);
+        to_it.flat_map(|(_, said)| said).find_map(|said| match said {
             ToClient::Reply(reply) if reply.session == session => match &reply.body {
-                Body::Here(bytes) => Reply::decode(bytes).ok().map(|reply| reply.revision),
+                Body::Here(bytes) => Some(bytes.clone()),
                 _ => None,
             },
             _ => None,
-        });
-        self.run_for(Micros::from_ms(100));
-        revision
+        })
     }
 
     pub(super) fn run_for(&mut self, time: Micros) {
@@ -276,7 +282,12 @@ impl World {
     fn maybe_collide(&mut self, OrderId { client, session, count }: OrderId) {
         if is_lane(session) && count == 1 && !self.is_calm && self.rng.random_bool(0.15) {
             self.count("two processes chose one session");
-            self.open_for_stranger(client, Some(session));
+            let (_, token) = self.open_for_stranger(client, Some(session));
+            self.guests.settle();
+            let is_its = |reply: Bytes| reply.starts_with(&token);
+            if !self.reply_to(client, session).is_some_and(is_its) {
+                return;
+            }
             let write = process::put(coordination::key!["other"], "a stranger's".into());
             self.send_to_sequencer(order(self.guests.n(), client.0, session, 2, &write));
         }

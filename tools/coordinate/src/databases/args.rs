@@ -48,7 +48,7 @@ pub struct CoordinatorArgs {
     /// The cluster's folder.
     #[arg(long, env = environment::DIR)]
     pub(crate) dir: PathBuf,
-    /// The client id [default: the smallest above 0 whose key file is there and not in use].
+    /// The client id [default: the smallest above 0 with a key file here, a free one first].
     #[arg(long, value_name = "C", env = environment::CLIENT)]
     pub(crate) client: Option<u32>,
     /// The space.
