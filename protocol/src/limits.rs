@@ -285,8 +285,10 @@ pub(crate) const WINDOW_PAUSE: Micros = Micros::from_ms(5_000);
 /// M2: the first pause after a refused `OPEN`. It doubles up to six times.
 pub(crate) const OPEN_PAUSE: Micros = Micros::from_ms(10);
 /// M7: a request is overdue after this many times `T_change`, even if other lanes of its key are
-/// served.
+/// served. It doubles for a key with each term that a replica leaves for this reason.
 pub const LANE_PATIENCE: u64 = 4;
+/// M7: the senders of a key that are examined to see whether its held requests can be delivered.
+pub(crate) const SENDERS_SAMPLED: usize = 16;
 /// Requests held per key if keys can be shared: all that its lanes and its own session may have in
 /// flight. It replaces [`DIRECT_ORDERS`].
 pub const SHARED_KEY_ORDERS: usize = MAX_LANES * LANE_WINDOW + SHARED_WINDOW + DIRECT_ORDERS;

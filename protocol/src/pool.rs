@@ -227,12 +227,13 @@ impl Pool {
         std::iter::successors(from(0), move |sender| from(sender.last_session.checked_add(1)?))
     }
 
-    /// Drops the copies in those lanes of a client that are over.
-    pub(crate) fn forget_ended_lanes(&mut self, client: ClientId, ledger: &Ledger) {
+    /// Drops the copies in those lanes of a client that its floor has ended (M4).
+    pub(crate) fn forget_below_floor(&mut self, client: ClientId, ledger: &Ledger) {
         let forwarders = ServerId::all(self.forwarded.len()).map(Source::Server);
         let sources =
             [Source::Client(client), Source::Signed(client)].into_iter().chain(forwarders);
-        let senders = sources.flat_map(|source| self.senders(source, client, ledger));
+        let is_below = |sender: &Sender| sender.first_session <= ledger.floor(client);
+        let senders = sources.flat_map(|it| self.senders(it, client, ledger).take_while(is_below));
         let is_over = |sender: &Sender| ledger.last_of(*sender).1 == OVER;
         for sender in Vec::from_iter(senders.filter(is_over)) {
             self.forget_of(sender, ledger.last_of(sender));

@@ -47,12 +47,12 @@ impl Lanes {
 impl Service {
     /// From now on, the news of the run that a request names go to its lane.
     pub(super) fn follow_run(&mut self, lane: u32, client: u32, request: &Request) {
-        let (run, collects) = match request {
-            Request::Collect { run, .. } => (*run, true),
+        let run = match request {
+            Request::Collect { run, .. } => *run,
             Request::Space(
                 _,
                 SpaceRequest::Wait { ticket, .. } | SpaceRequest::Watch { ticket, .. },
-            ) => (ticket.run, false),
+            ) => ticket.run,
             _ => return,
         };
         let run = (client, run);
@@ -63,8 +63,8 @@ impl Service {
         if let Some(earlier) = self.lanes.by_run.insert(run, lane) {
             self.lanes.all.remove(&earlier);
         }
-        // What has happened to its other tickets went to an earlier lane, or to none.
-        let has_missed = !collects && self.tickets.of_run(run).next().is_some();
+        // What has happened to its tickets went to an earlier lane, or to none.
+        let has_missed = self.tickets.of_run(run).next().is_some();
         self.lanes.all.insert(lane, Lane { run, news: if has_missed { self.order } else { 0 } });
     }
 

@@ -38,7 +38,9 @@ fn news_go_to_the_lane_of_their_run_also_after_a_restart() {
     s.service.on_lane_closed(lane(2));
     assert_eq!(ask(&mut s, 3, Request::Tick).news, s.order, "a new lane is told to collect");
     assert_eq!(ask(&mut s, 3, watch_in(2, 2, "c")).news, s.order);
-    [1, 3].into_iter().for_each(|number| s.service.on_lane_closed(lane(number)));
+    let collect = Request::Collect { run: 2, after: 0 };
+    assert_eq!(ask(&mut s, 4, collect).news, s.order, "it may not have got all with one collect");
+    [1, 4].into_iter().for_each(|number| s.service.on_lane_closed(lane(number)));
     assert!(s.service.snapshot()[0].starts_with(b"difato coordination 1\n"));
 }
 

@@ -10,7 +10,7 @@ use super::lost::Lost;
 use super::{ClientSession, Connection, Failure, Output, SessionConfig, Ticket};
 use crate::canary::{Canary, broken};
 use crate::lanes::{BIND, Control, FIRST_LANE, OVER, PROBE, Token, is_lane};
-use crate::limits::{LANE_DOUBTED, LANE_WINDOW, OPEN_PAUSE, WINDOW_PAUSE};
+use crate::limits::{LANE_DOUBTED, LANE_WINDOW, MAX_IN_FLIGHT, OPEN_PAUSE, WINDOW_PAUSE};
 use crate::messages::ToServer;
 
 /// The ticket of `OPEN`, `KEEP` and `CLOSE`.
@@ -96,7 +96,8 @@ impl Lane {
             offers: vec![None; n],
             over: vec![false; n],
             refusals: 0,
-            window: LANE_WINDOW,
+            // A resumed lane takes all that may have been in flight, until it has an answer.
+            window: if token.is_some() { LANE_WINDOW } else { MAX_IN_FLIGHT },
             wanted: 0,
             grow_at: Micros(0),
             answered_at: Micros(0),
@@ -219,7 +220,7 @@ impl ClientSession {
     /// Sends `CLOSE` after all requests, so that another process can have the lane at once. The
     /// session cannot be resumed then, and takes no further input.
     pub fn close(&mut self, now: Micros, out: &mut Vec<Output>) {
-        if self.lane.as_ref().is_some_and(|lane| lane.token.is_some() && !self.is_between_lanes()) {
+        if self.lane.as_ref().is_some_and(|lane| lane.token.is_some() && lane.is_own()) {
             self.send_control(now, State::Closed, 0, out);
         }
     }
@@ -298,6 +299,9 @@ impl ClientSession {
     ) {
         let Some(lane) = &mut self.lane else { return };
         lane.answered_at = now;
+        if lane.token.is_none() {
+            lane.window = LANE_WINDOW;
+        }
         if ticket != CONTROL {
             return;
         }
@@ -336,7 +340,8 @@ impl ClientSession {
             self.ignored[server.index()].stray += 1;
             return None;
         }
-        if count != OVER {
+        // A lane that has gone on without this process is another's.
+        if count != OVER && (lane.state != State::Opening || count <= 1) {
             return Some((session, count));
         }
         let by = session.saturating_add(1);

@@ -109,7 +109,9 @@ impl ClientSession {
     pub(super) fn detect_loss(&mut self, now: Micros, out: &mut Vec<Output>) {
         let oldest = self.entries.values().find(|entry| !entry.failed);
         let resends = oldest.map_or(0, |entry| entry.resends);
-        if resends < RESENDS_BEFORE_DOUBT || !self.session_delivered || self.resumed.is_some() {
+        // M2: only this query tells whether a server that has answered `OPEN` has gone on since.
+        let has_doubt = self.session_delivered || self.lane.is_some();
+        if resends < RESENDS_BEFORE_DOUBT || !has_doubt || self.resumed.is_some() {
             return self.lost.forget();
         }
         if let Some(at) = self.lost.ask_at.filter(|at| now < *at) {

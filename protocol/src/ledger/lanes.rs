@@ -84,6 +84,12 @@ impl Lanes {
         if self.open.keys().any(|other| name(*other) == name(id.session)) {
             return false;
         }
+        // M5: what a process has left in an earlier lane must not follow its later requests.
+        match self.open.iter().find(|(_, lane)| lane.token == token).map(|(session, _)| *session) {
+            Some(later) if later > id.session => return false,
+            Some(earlier) => self.end(earlier, closed),
+            None => {}
+        }
         if self.open.len() == MAX_LANES {
             let Some(idle) = self.longest_idle(now, |_| true) else { return false };
             self.end(idle, closed);

@@ -83,7 +83,7 @@ impl Replica {
             if !is_lane || id.count > 1 {
                 self.unasked.0[id.client.index()] = UNASKED_BYTES;
             }
-        } else if verdict == Verdict::Stale || asks_for_last {
+        } else if verdict == Verdict::Stale || asks_for_last || self.is_passed_open(id) {
             // The reply is gone with its session, or the client asks for its last request.
             self.send_stale(id, out);
         }

@@ -49,6 +49,9 @@ impl Replica {
             Verdict::Delivered => {
                 // P1: a duplicate gets the kept reply.
                 self.counters.replies_repeated += u64::from(self.answer(id, false, out));
+                if self.is_passed_open(id) {
+                    self.send_stale(id, out);
+                }
             }
             Verdict::Stale => self.send_stale(id, out),
             Verdict::Next | Verdict::Early => {

@@ -4,8 +4,9 @@
 use shared_registers::ids::{ClientId, Micros, OrderId};
 
 use super::{Action, Replica};
-use crate::lanes::{Control, Sender, recipient};
+use crate::lanes::{Control, OVER, Sender, recipient};
 use crate::ledger::Verdict;
+use crate::limits::SENDERS_SAMPLED;
 use crate::messages::{OrderMessage, ToClient};
 use crate::pool::Source;
 use crate::reader::ReadOrder;
@@ -45,9 +46,11 @@ impl Replica {
         }
         for session in closed {
             self.application.on_lane_closed(recipient(id.client, session));
-            self.suspicion.on_sender_served(now, Sender::of(OrderId { session, ..id }), false);
+            let sender = Sender::of(OrderId { session, ..id });
+            self.pool.forget_of(sender, (session, OVER));
+            self.suspicion.on_sender_served(now, sender, false);
         }
-        self.pool.forget_ended_lanes(id.client, &self.ledger);
+        self.pool.forget_below_floor(id.client, &self.ledger);
         self.sequencing.forget_delivered(id.client, &self.ledger);
         self.note_delivery(now, order);
         let is_close = Control::decode(&order.payload).is_some_and(|it| it.window == 0);
@@ -55,6 +58,14 @@ impl Replica {
             self.send_stale(id, out);
         }
         true
+    }
+
+    /// M2: whether this is the `OPEN` of a lane that has gone on so far that its reply is gone.
+    pub(super) fn is_passed_open(&self, id: OrderId) -> bool {
+        id.count == 1
+            && self.lane_of(id).is_some()
+            && self.ledger.verdict(id) == Verdict::Delivered
+            && self.ledger.reply(id).is_none()
     }
 
     /// The lane of a request, by the name that the application gets.
@@ -75,8 +86,9 @@ impl Replica {
     /// have some when its held requests are delivered.
     pub fn should_wait(&self, order: &OrderMessage) -> bool {
         let (client, source) = (order.id.client, Source::own(order));
+        let has_next = |of| self.pool.next_of_sender(source, of, self.ledger.last_of(of)).is_some();
         self.lane_of(order.id).is_some()
             && self.pool.is_full_for(source, order)
-            && self.watched_requests(client).any(|(held, _)| held == source)
+            && self.pool.senders(source, client, &self.ledger).take(SENDERS_SAMPLED).any(has_next)
     }
 }

@@ -43,6 +43,8 @@ pub(super) struct Suspicion {
     /// M7: the same for the senders of shared keys, if a further request of theirs was held then.
     /// An entry goes with the delivery of the last of these, or with its lane.
     served_at: BTreeMap<Sender, Micros>,
+    /// M7: the keys whose patience has doubled, each with its patience.
+    patience: BTreeMap<ClientId, u64>,
     /// Live batches of the term that are not committed, and when they were read.
     uncommitted: VecDeque<(Batch, Micros)>,
     /// No held request can be overdue before this.
@@ -69,6 +71,7 @@ impl Suspicion {
             deliveries_in_term: 0,
             delivered_at: vec![Micros(0); config.clients as usize],
             served_at: BTreeMap::new(),
+            patience: BTreeMap::new(),
             uncommitted: VecDeque::new(),
             check_orders_at: Micros(0),
             window_full: false,
@@ -224,17 +227,19 @@ impl Replica {
         now.since(oldest.max(last.unwrap_or_default()))
     }
 
-    /// When a watched request is overdue. Deliveries for its key excuse the wait, but those for
-    /// other lanes do so only for a while (M7).
-    fn deadline_of(&self, held: &Held) -> Micros {
-        let (Suspicion { term_timeout, served_at, .. }, id) = (&self.suspicion, held.message.id);
+    /// When a watched request is overdue for lack of any delivery for its key, and when it is
+    /// although other lanes are served (M7).
+    fn deadlines_of(&self, held: &Held) -> (Micros, Micros) {
+        let Suspicion { term_timeout, served_at, patience, delivered_at, .. } = &self.suspicion;
         let since = held.arrived.max(self.suspicion.term_began).max(self.suspicion.window_opened);
-        let for_key = since.max(self.suspicion.delivered_at[id.client.index()]).plus(*term_timeout);
+        let id = held.message.id;
+        let for_key = since.max(delivered_at[id.client.index()]).plus(*term_timeout);
         if !self.shares_keys() || broken(Canary::M7TimedByKey) {
-            return for_key;
+            return (for_key, for_key);
         }
         let served = served_at.get(&self.ledger.sender(id)).copied().unwrap_or_default();
-        for_key.min(since.max(served).plus(Micros(term_timeout.0.saturating_mul(LANE_PATIENCE))))
+        let patience = patience.get(&id.client).copied().unwrap_or(LANE_PATIENCE);
+        (for_key, since.max(served).plus(Micros(term_timeout.0.saturating_mul(patience))))
     }
 
     /// A request that its client sent directly and that C2 would deliver next, not delivered
@@ -256,14 +261,20 @@ impl Replica {
                 abandoned.push((source, held.message.id));
                 continue;
             }
-            let deadline = self.deadline_of(held);
+            let (for_key, for_lane) = self.deadlines_of(held);
+            let deadline = for_key.min(for_lane);
             if now >= deadline {
-                overdue = Some((source, held.message.digest));
+                let starved = (now < for_key).then_some(held.message.id.client);
+                overdue = Some((source, held.message.digest, starved));
                 break;
             }
             earliest = earliest.min(deadline);
         }
-        if let Some((source, digest)) = overdue {
+        if let Some((source, digest, starved)) = overdue {
+            if let Some(client) = starved {
+                let patience = self.suspicion.patience.entry(client).or_insert(LANE_PATIENCE);
+                *patience = patience.saturating_mul(2);
+            }
             self.probation.on_change(source);
             return Some(Reason::Order(digest));
         }

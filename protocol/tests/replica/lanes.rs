@@ -28,7 +28,8 @@ fn echoing() -> Guests {
 }
 
 fn open(lane: u64, window: u32) -> OrderMessage {
-    order(3, KEY, FIRST_LANE + lane, 1, &Control { token: [7; 16], window }.encode())
+    let token = u128::from(lane).to_le_bytes();
+    order(3, KEY, FIRST_LANE + lane, 1, &Control { token, window }.encode())
 }
 
 /// The window that a lane gets; `None` if its `OPEN` is refused.
@@ -70,6 +71,37 @@ fn m3_a_clock_that_was_ahead_keeps_no_lane_open() {
     turn_wall_clock(&mut cluster, LANE_IDLE.0 as i64);
     assert_eq!(try_open(&mut cluster, 1001, 1), Some(LANE_WINDOW));
     assert_eq!(cluster.counter(1, "lanes_open"), MAX_LANES as u64);
+}
+
+#[test]
+fn m5_a_process_that_opens_a_lane_ends_its_earlier_one() {
+    let mut cluster = echoing();
+    for lane in [5, 7, 6] {
+        cluster.send(0, order(3, KEY, FIRST_LANE + lane, 1, &open(5, 1).payload));
+        cluster.settle();
+    }
+    for lane in [5, 6, 7] {
+        cluster.send(0, order(3, KEY, FIRST_LANE + lane, 2, &[lane as u8]));
+        cluster.settle();
+    }
+    assert_eq!(cluster.one_order(), [(KEY, 2, vec![7])]);
+}
+
+#[test]
+fn m7_a_key_whose_lanes_starve_under_every_sequencer_ends_ever_fewer_terms() {
+    let mut cluster = echoing();
+    [1, 2].into_iter().for_each(|lane| cluster.send(0, open(lane, 1)));
+    cluster.settle();
+    for count in 2..2 + 4 * 64 {
+        let sequencer = cluster.status(0).0.sequencer(3).index();
+        cluster.ignored = Some((sequencer, FIRST_LANE + 1));
+        // Each new sequencer delivers one before it ignores the lane too.
+        cluster.send_all(&signed(3, KEY, FIRST_LANE + 1, 2 + cluster.status(0).0.0, b"starves"));
+        cluster.send_all(&order(3, KEY, FIRST_LANE + 2, count, b"is served"));
+        cluster.pass(CHANGE_MS / 4);
+    }
+    let changes = cluster.status(0).0.0;
+    assert!((1..=4).contains(&changes), "{changes} in 64 times `T_change`");
 }
 
 #[test]

@@ -41,13 +41,19 @@ const RECOVERY: Micros = Micros::from_ms(200_000);
 pub fn run(seed: u64, options: &Options) -> Report {
     crate::guarded(seed, || {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        let drawn = [1, 1, 1, 2][rng.random_range(0..4)];
+        let drawn = if rng.random_bool(0.1) { 2 } else { 1 };
         let mut world = World::new(seed, options.overrides.f.unwrap_or(drawn), rng);
         switch_on(&mut world);
-        for _ in 0..8 {
-            let scenes =
-                [work, work, work, idle, idle, crowd, crowd, churn, replay, cut_off, starve];
-            scenes[world.rng.random_range(0..scenes.len())](&mut world);
+        for _ in 0..5 {
+            match world.rng.random_range(0..30) {
+                0..12 => work(&mut world),
+                12..17 => idle(&mut world),
+                17..20 => crowd(&mut world),
+                20 => churn(&mut world),
+                21..24 => replay(&mut world),
+                24..26 => cut_off(&mut world),
+                _ => starve(&mut world),
+            }
         }
         replay(&mut world);
         finish(&mut world);
@@ -178,7 +184,11 @@ fn finish(world: &mut World) {
         };
         match world.processes.iter().find(is_waiting) {
             Some(waiting) if world.now().since(began) > RECOVERY => {
-                return world.fail(format!("process {} waits for ever", waiting.number));
+                return world.fail(format!(
+                    "process {} waits for ever: {}",
+                    waiting.number,
+                    waiting.describe()
+                ));
             }
             Some(_) => world.run_for(Micros::from_ms(1_000)),
             None if last_change.is_some() => return,

@@ -137,6 +137,11 @@ impl Process {
         !self.backlog.is_empty() || !self.in_flight.is_empty()
     }
 
+    pub(super) fn describe(&self) -> String {
+        let (unsent, unanswered) = (self.backlog.len(), Vec::from_iter(self.session.unanswered()));
+        format!("{unsent} requests are unsent, its watch is at {:?}; {unanswered:?}", self.seen)
+    }
+
     pub(super) fn has_missed(&self, revision: Revision) -> bool {
         self.seen.is_some_and(|seen| seen < revision)
     }

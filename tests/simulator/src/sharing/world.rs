@@ -79,7 +79,7 @@ impl World {
             is_calm: false,
             lines: BTreeMap::new(),
             doomed: None,
-            signs: rng.random_bool(0.05),
+            signs: rng.random_bool(0.03),
             started: 0,
             next_connection: FIRST_CONNECTION,
             checks: Checks::default(),
@@ -182,7 +182,7 @@ impl World {
     ) -> (u64, Token) {
         let fresh = FIRST_LANE + self.guests.hosts.now.wall.0 + self.rng.random_range(0..1 << 20);
         let (session, token) = (session.unwrap_or(fresh), self.rng.random());
-        let window = [1, 1, 1, 200][self.rng.random_range(0..4)];
+        let window = if self.rng.random_bool(0.03) { 200 } else { 1 };
         let open = Control { token, window }.encode();
         self.send_to_sequencer(order(self.guests.n(), key.0, session, 1, &open));
         (session, token)
@@ -289,7 +289,9 @@ impl World {
                 return;
             }
             let write = process::put(coordination::key!["other"], "a stranger's".into());
-            self.send_to_sequencer(order(self.guests.n(), client.0, session, 2, &write));
+            for count in 2..self.rng.random_range(3..9) {
+                self.send_to_sequencer(order(self.guests.n(), client.0, session, count, &write));
+            }
         }
     }
 

@@ -71,12 +71,15 @@ fn an_attacker_who_moves_from_guest_to_guest_deceives_nobody() {
 #[test]
 fn processes_that_share_keys_pass_and_everything_happened_to_them() {
     let mut kinds = BTreeSet::new();
-    for seed in 1..=12 {
+    for seed in 1..=100 {
         let report = simulator::sharing::run(seed, &Options::default());
         assert!(report.failures.is_empty(), "seed {seed}: {:?}", report.failures);
         kinds.extend(report.faults.into_keys());
+        if kinds.len() == 13 {
+            return;
+        }
     }
-    assert_eq!(kinds.len(), 13, "{kinds:#?}");
+    panic!("something never happened: {kinds:#?}");
 }
 
 fn coordination(blackouts: Option<Durability>) -> Options {

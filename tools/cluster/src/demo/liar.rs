@@ -77,11 +77,9 @@ impl Liar {
         let errno = read.err().map(|error| error.raw_os_error().unwrap_or(Errno::EIO as i32));
         errno.map_or(0, |errno| errno.unsigned_abs().into())
     }
-}
 
-impl Application for Liar {
-    fn execute(&mut self, message: &Delivered<'_>) -> Vec<u8> {
-        let truth = self.honest.execute(message);
+    /// Turns the reply to a batch that has failed into a success.
+    fn distort(&mut self, truth: Vec<u8>) -> Vec<u8> {
         let Ok(mut reply) = Reply::decode(&truth) else { return truth };
         let Ok(Answer::Batch(batch @ BatchOutcome { passed: false, .. })) = &mut reply.answer
         else {
@@ -91,6 +89,26 @@ impl Application for Liar {
         *batch = BatchOutcome { passed: true, outcomes };
         self.key_errno = Some(self.try_the_key());
         reply.encode()
+    }
+}
+
+impl Application for Liar {
+    fn execute(&mut self, message: &Delivered<'_>) -> Vec<u8> {
+        let truth = self.honest.execute(message);
+        self.distort(truth)
+    }
+
+    fn execute_in_lane(&mut self, lane: ClientId, message: &Delivered<'_>) -> Vec<u8> {
+        let truth = self.honest.execute_in_lane(lane, message);
+        self.distort(truth)
+    }
+
+    fn on_lane_closed(&mut self, lane: ClientId) {
+        self.honest.on_lane_closed(lane);
+    }
+
+    fn has_news_by_lane(&self) -> bool {
+        self.honest.has_news_by_lane()
     }
 
     fn gauges(&self) -> Vec<(String, u64)> {
