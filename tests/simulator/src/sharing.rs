@@ -72,6 +72,8 @@ fn switch_on(world: &mut World) {
         world.fail("a request before the switch was not delivered as it is without lanes".into());
     }
     world.send_to_sequencer(order(n, 0, 1, 1, &switch(&CLUSTER)));
+    // Nobody would send it again after a restart of the sequencer.
+    world.guests.settle();
     world.start(KEYS[0], Kind::Watcher);
     world.start(KEYS[0], Kind::WithoutLane);
     work(world);
