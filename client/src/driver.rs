@@ -87,6 +87,8 @@ pub(crate) struct Driver {
     session: ClientSession,
     /// The caller has learned the id of an unanswered request, so a lane must stay open.
     pub(crate) may_be_resumed: bool,
+    /// It wanted a lane, the cluster has none, and another process has taken its session over.
+    is_contested: bool,
     listening: Option<Listening>,
     pub(crate) news: NewsFeed,
     /// The queue: all unanswered requests, in call order. At most the first `max_in_flight` have a
@@ -150,6 +152,7 @@ impl Driver {
             first: 0,
             session,
             may_be_resumed: false,
+            is_contested: false,
             listening: None,
             news: NewsFeed::new(config.servers.len()),
             requests: BTreeMap::new(),
@@ -383,6 +386,7 @@ impl Driver {
                     self.answer(ticket, reply.ok_or_else(gone));
                 }
                 session::Output::Failed { ticket, why } => {
+                    self.note_takeover(&why);
                     let error = self.failure(why);
                     self.answer(ticket, Err(error));
                 }

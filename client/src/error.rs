@@ -207,6 +207,16 @@ impl ServerAccount {
     }
 }
 
+fn explain_no_lane(why: NoLane, key_file: &str) -> String {
+    match why {
+        NoLane::Full => format!(
+            "{MAX_LANES} processes use {key_file} already, which is the limit for one key; stop \
+             some, or add a key with `difato client add` (one that was killed counts for a minute)"
+        ),
+        _ => format!("another process uses {key_file}; {SHARE_KEYS}"),
+    }
+}
+
 impl fmt::Display for NoAnswer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.private_order {
@@ -216,18 +226,8 @@ impl fmt::Display for NoAnswer {
                  coordination service",
             );
         }
-        match self.no_lane {
-            Some(NoLane::Full) => {
-                return write!(
-                    f,
-                    "{MAX_LANES} processes use {} already, which is the limit for one key; stop \
-                     some, or add a key with `difato client add` (one that was killed counts for a \
-                     minute)",
-                    self.key_file
-                );
-            }
-            Some(_) => return write!(f, "{} cannot be shared yet; {SHARE_KEYS}", self.key_file),
-            None => {}
+        if let Some(why) = self.no_lane {
+            return f.write_str(&explain_no_lane(why, &self.key_file));
         }
         if self.later_session.is_some_and(is_lane) {
             return f.write_str(
@@ -239,7 +239,8 @@ impl fmt::Display for NoAnswer {
             return write!(
                 f,
                 "a later session of this client, {later}, was ordered before the request was \
-                 answered: whether the request was ordered stays unknown"
+                 answered: whether the request was ordered stays unknown (`send --share` shares a \
+                 key; an upgraded cluster needs `difato keys share` first)"
             );
         }
         if let Some(first) = self.lost_messages {
@@ -295,6 +296,7 @@ pub struct Reach {
     pub quorum: usize,
     /// By server, why it is not connected; `None` if it is.
     pub servers: Vec<Option<ServerAccount>>,
+    pub(crate) no_lane: Option<NoLane>,
     pub(crate) key_file: String,
 }
 
@@ -307,6 +309,11 @@ impl Reach {
     /// Whether a quorum of servers is connected.
     pub fn is_enough(&self) -> bool {
         self.connected() >= self.quorum
+    }
+
+    /// One sentence, if other processes with this key keep this one from being served.
+    pub fn key_trouble(&self) -> Option<String> {
+        Some(explain_no_lane(self.no_lane?, &self.key_file))
     }
 }
 
@@ -324,6 +331,10 @@ impl fmt::Display for Reach {
             f.write_str(separator)?;
             why.write(f, id, &self.key_file)?;
             separator = ", ";
+        }
+        let refusing = self.servers.iter().filter(|why| **why == Some(ServerAccount::WrongKey));
+        if refusing.count() >= self.quorum {
+            f.write_str("; the key may be revoked or rotated")?;
         }
         Ok(())
     }

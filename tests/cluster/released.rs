@@ -7,8 +7,10 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use coordination_client::Coordination;
 use ring::digest::{SHA256, digest};
 use ruzstd::decoding::StreamingDecoder;
+use testing::processes::clients::runtime;
 use testing::processes::permit::Permit;
 use testing::processes::{Builder, Folder, Role, path};
 
@@ -102,6 +104,25 @@ fn a_cluster_of_937869b_shares_keys_after_one_command_and_after_its_restore() {
     let said = nested();
     assert!(said.code == Some(2) && said.stderr.contains("client 1 is in use: process"), "{said}");
     assert!(said.stderr.contains("run `difato keys share`"), "{said}");
+    let clone = members::machine(&folder, "clone", &["keys/client-1.key"]);
+    let (error, trouble) = runtime().block_on(async {
+        let contend = async |dir: &Path| loop {
+            let service = Coordination::connect(dir, Some(1)).unwrap();
+            for _ in 0..10 {
+                if let Err(error) = service.settings().await {
+                    return (error, service.reach().await.unwrap().key_trouble());
+                }
+            }
+            service.close().await;
+        };
+        tokio::select! {
+            lost = contend(&folder.dir) => lost,
+            lost = contend(&clone) => lost,
+        }
+    });
+    for said in [error.to_string(), trouble.unwrap()] {
+        assert!(said.contains("`difato keys share`"), "{said}");
+    }
     assert!(members::run(&folder.dir, "keys share").done().contains("from now on"));
     assert!(members::run(&folder.dir, "keys share").done().contains("already"));
     nested().done();

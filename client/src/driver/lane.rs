@@ -2,8 +2,8 @@
 
 use std::ops::Bound::{Excluded, Included};
 
-use protocol::client_session::NoLane;
-use protocol::lanes::Token;
+use protocol::client_session::{Failure, NoLane};
+use protocol::lanes::{Token, is_lane};
 use tokio::time::Instant;
 
 use super::Driver;
@@ -26,6 +26,11 @@ impl Driver {
             self.fail_unsent(why);
         }
         self.apply_outputs();
+    }
+
+    pub(super) fn note_takeover(&mut self, why: &Failure) {
+        let is_taken = matches!(why, Failure::Overtaken { by, .. } if !is_lane(*by));
+        self.is_contested |= is_taken && self.config.lane.is_some();
     }
 
     fn fail_unsent(&mut self, why: NoLane) {

@@ -57,8 +57,7 @@ impl Driver {
         let said = order.as_ref().map(|order| &order.said[..]).unwrap_or_default();
         let left = self.requests.get(&ticket).map(|request| request.deadline - now);
         let waited = self.config.deadline.saturating_sub(left.unwrap_or_default());
-        let is_full = self.session.waits_for_a_lane() && self.reach().is_enough();
-        let no_lane = is_full.then_some(NoLane::Full);
+        let no_lane = self.reach().no_lane.filter(|why| *why == NoLane::Full);
         let no_answer = NoAnswer { waited, no_lane, ..self.no_answer(said) };
         let place = order.as_ref().and_then(|order| Some((order.agreed?, order.id)));
         let delivered = place.map(|(order, id)| Delivered { order, id });
@@ -96,11 +95,14 @@ impl Driver {
     pub(crate) fn reach(&self) -> Reach {
         let account =
             |connection: &Connection| (!connection.is_open()).then(|| connection.problem().clone());
-        Reach {
+        let reach = Reach {
             quorum: self.config.f + 1,
             servers: self.connections.iter().map(account).collect(),
+            no_lane: None,
             key_file: self.config.key_file.clone(),
-        }
+        };
+        let full = (reach.is_enough() && self.session.waits_for_a_lane()).then_some(NoLane::Full);
+        Reach { no_lane: full.or(self.is_contested.then_some(NoLane::NotShared)), ..reach }
     }
 
     /// Builds the error details from each server's response to a request.

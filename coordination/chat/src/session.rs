@@ -59,7 +59,8 @@ impl Session {
         let lock = Flock::lock(lock, FlockArg::LockExclusiveNonblock).map_err(|_| {
             let (me, folder) = (service.me, folder.display());
             anyhow!(
-                "client {me} is in use: another chat has its outbox in {folder}; close that one"
+                "client {me} is in use: another chat has its outbox in {folder}; close that one, \
+                 or give --state"
             )
         })?;
         let outbox = Outbox::open(folder.join("outbox"), service.home.clone());

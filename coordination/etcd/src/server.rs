@@ -20,7 +20,7 @@ use std::io::{self, ErrorKind};
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
-use coordination_client::{Config, Coordination, Error};
+use coordination_client::{ClientError, Config, Coordination, Error};
 use futures_util::FutureExt;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -81,6 +81,8 @@ impl Server {
         }
         match front.space.info().await {
             Err(error) if !error.is_transient() => return Err(error),
+            // The command reports that from `Coordination::reach`.
+            Err(Error::Unanswered(ClientError::Deadline(why))) if why.no_lane.is_some() => {}
             Err(_) => shared.warn("the cluster does not answer; requests time out until it does"),
             Ok(_) => {}
         }

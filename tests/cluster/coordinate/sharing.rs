@@ -5,8 +5,8 @@ use std::time::Duration;
 use client::{Client, ClientConfig, Fallback};
 use coordination_client::{Config, Coordination, Error, key};
 use protocol::limits::MAX_LANES;
-use testing::processes::Role;
 use testing::processes::clients::runtime;
+use testing::processes::path;
 
 use super::*;
 use crate::members::{change, machine};
@@ -33,6 +33,8 @@ fn one_key_file_serves_a_whole_machine() {
     let cluster = cluster();
     let shell = Shell::new(&cluster);
     assert_quiet(&shell.lock("job", "$DIFATO put last-run now --fenced").run());
+    let inner = [DIFATO, "put", "last-run", "now", "--fenced"];
+    assert_quiet(&difato(["lock", "--dir", path(&shell.dir), "job", "--"]).args(inner).run());
 
     let (holder, watcher) = (shell.holder("job"), shell.watcher("last-run"));
     let mut front_end = shell.command("etcd --listen 127.0.0.1:0").spawn();
@@ -115,6 +117,18 @@ fn beyond_the_limit_a_process_waits_its_turn_or_names_the_limit() {
         assert!(error.to_string().starts_with("256 processes use keys/client-1.key"), "{error}");
         assert!(!error.may_have_happened());
         assert!(matches!(Coordination::connect(&shell.dir, Some(1)), Err(Error::InUse { .. })));
+
+        let waiting = ["watch z", "take --prefix q/", "etcd --listen 127.0.0.1:0"];
+        let waiting = waiting.map(|line| shell.command(line).spawn());
+        let hasty = shell.lock("free -w 1", "true").spawn();
+        let names_the_limit = move || {
+            assert_ended(&hasty.wait(), 69, "did not get the lock \"free\": 256 processes use");
+            for mut command in waiting {
+                until("it names the limit", || command.stderr().contains("256 processes use"));
+                command.kill();
+            }
+        };
+        tokio::task::spawn_blocking(names_the_limit).await.unwrap();
 
         let patient = shell.command("put k/7 mine").spawn();
         all.pop().unwrap().1.coordination().close().await;

@@ -48,9 +48,18 @@ pub(crate) fn client_dir() -> Option<PathBuf> {
     Some(config.or_else(|| Some(PathBuf::from(value("HOME")?).join(".config")))?.join("difato"))
 }
 
+fn installed_client() -> Option<PathBuf> {
+    client_dir().filter(|dir| Paths::new(dir).cluster_toml().exists())
+}
+
+/// Whether a client's command has a folder without `--dir`.
+pub fn has_default_dir() -> bool {
+    value(DIR).is_some() || installed_client().is_some()
+}
+
 /// If a client is installed, makes its folder the default of all commands that have `--client`.
 pub fn use_installed_client(command: Command) -> Command {
-    match client_dir().filter(|dir| Paths::new(dir).cluster_toml().exists()) {
+    match installed_client() {
         Some(dir) => set_default_dir(command, &dir),
         None => command,
     }

@@ -1,7 +1,8 @@
 //! Reports outages while a client command waits.
 //!
 //! The client's connection state and the servers' status go in. A line on stderr comes out when too
-//! few servers are reachable, or when they answer but cannot order requests.
+//! few servers are reachable, when they answer but cannot order requests, or when other processes
+//! with the same key are in the way.
 
 use std::future::pending;
 use std::path::Path;
@@ -32,7 +33,11 @@ pub async fn report(client: &Client, dir: &Path) {
 pub async fn report_with<T>(reach: impl AsyncFn() -> Option<Reach>, dir: &Path) -> T {
     let mut orders = Operator::load(dir).ok().map(HealthMonitor::new);
     let (mut enough, mut reported) = (Instant::now(), false);
+    let mut key_trouble = None;
     while let Some(reach) = reach().await {
+        if let Some(trouble) = reach.key_trouble().filter(|it| key_trouble.as_ref() != Some(it)) {
+            output::eprint(&format!("{}; retrying", key_trouble.insert(trouble)));
+        }
         if reach.is_enough() {
             if std::mem::take(&mut reported) {
                 output::eprint(&format!("{reach}; that is enough again"));

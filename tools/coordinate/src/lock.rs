@@ -9,6 +9,7 @@ use std::time::Duration;
 use std::{env, fs};
 
 use anyhow::Result;
+use client::Reach;
 use cluster_tools::error::{Exit, bad_input};
 use cluster_tools::units::seconds;
 use cluster_tools::{environment, output};
@@ -147,8 +148,12 @@ impl<'a> Contender<'a> {
         let answered = timeout(patience, self.queued.notified()).await.is_ok();
         sleep_until(began + limit).await;
         let failed = format!("did not get the lock {:?}", self.args.name);
-        if let Some(reach) = service.reach().await.ok().filter(|reach| !reach.is_enough()) {
-            return Exit::with(UNAVAILABLE, format!("{failed}: {reach}"));
+        let obstacle = |reach: Reach| match reach.is_enough() {
+            true => reach.key_trouble().filter(|_| !answered),
+            false => Some(reach.to_string()),
+        };
+        if let Some(why) = service.reach().await.ok().and_then(obstacle) {
+            return Exit::with(UNAVAILABLE, format!("{failed}: {why}"));
         }
         let end = began + limit + service.answer_time();
         if answered && let Ok(Ok(holders)) = timeout_at(end, self.holders()).await {
@@ -214,6 +219,10 @@ impl<'a> Contender<'a> {
         let inherited = env::var(environment::CLIENT).ok().and_then(|id| id.parse::<u32>().ok());
         if inherited == Some(service.client_id()) && !service.shares_key() {
             variables.push((environment::CLIENT, String::new()));
+        }
+        if !environment::has_default_dir() {
+            let dir = std::path::absolute(self.args.place.target.dir()?)?;
+            variables.extend(dir.to_str().map(|dir| (environment::DIR, dir.to_owned())));
         }
         let until = lock.lease().valid_until().unwrap_or_default();
         let deadline = until.saturating_sub(KILL_MARGIN);

@@ -56,7 +56,7 @@ pub struct ExpireArgs {
 /// `difato keys share`.
 #[derive(Args)]
 pub struct ShareArgs {
-    /// The operator's folder, with the key of client 0.
+    /// The operator's folder, with the operator's key and that of client 0.
     #[arg(long, env = environment::DIR)]
     pub(super) dir: PathBuf,
 }
