@@ -1,4 +1,4 @@
-"""Ctrl-C, exit, fork and an outage."""
+"""Ctrl-C, exit, fork, a shared key and an outage."""
 
 import pickle
 import signal
@@ -70,6 +70,23 @@ def test_a_forked_child_leaves_the_parent_alone(space: Space) -> None:
         """
     with program(source) as child:
         assert child.communicate(timeout=PATIENCE)[0] == "True False\n0 child\nTrue\n"
+
+
+def test_processes_with_one_key_exclude_each_other(
+    space: Space, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    source = """
+        for _ in range(20):
+            with space.lock("l"):
+                space.put("k", str(int(space.get("k").text) + 1))
+        print(cluster.client_id)
+        """
+    space.put("k", "0")
+    monkeypatch.setenv("DIFATO_CLIENT", "7")
+    with program(source) as one, program(source) as other:
+        assert [child.communicate(timeout=PATIENCE)[0] for child in (one, other)] == ["7\n"] * 2
+    total = space.get("k")
+    assert total and total.text == "40"
 
 
 def test_an_outage_fails_requests_and_ends_leases(tmp_path: Path) -> None:
