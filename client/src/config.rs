@@ -146,8 +146,8 @@ impl ClientConfig {
     ///
     /// This works until a later session of the same client is ordered. Every client that connects
     /// without `resume` or a [lane](Self::in_lane) starts such a session. After that, each resumed
-    /// request fails at once, and its outcome stays unknown. A lane can be resumed until it has been
-    /// idle for a minute, and after that until another process needs it.
+    /// request fails at once, and its outcome stays unknown. A lane can be resumed until it has
+    /// been idle for a minute, and after that until another process needs it.
     ///
     /// # Errors
     ///

@@ -103,7 +103,8 @@ fn whatever_a_server_says_alone_is_ignored_and_counted() {
         (Lie::Order, |of| of.wrong > 0),
         (Lie::Digest, |of| of.wrong > 0),
         (Lie::Bytes, |of| of.wrong + of.stray > 0),
-        (Lie::Others, |of| of.unknown > 0),
+        // Another process with the same key may have that session.
+        (Lie::Others, |of| of.stray > 0),
         (Lie::NeverSent, |of| of.unknown > 0),
         (Lie::Stale, |of| of.unconfirmed > 0),
         (Lie::Refused, |of| of.unknown > 0),

@@ -157,7 +157,7 @@ pub(crate) struct Connections {
     lanes: BTreeSet<(ClientId, Token)>,
     /// A client's own news are not meant for its lanes.
     pub(crate) has_news_by_lane: bool,
-    /// Clients and lanes that have gained a connection or lost their last one, until the core is told.
+    /// Clients and lanes that have gained a connection or lost their last, until the core is told.
     came_or_left: BTreeSet<ClientId>,
     /// Clients with a connection that had no room for their news, until the core is told.
     missed_news: BTreeSet<ClientId>,
@@ -516,8 +516,8 @@ impl Connections {
             if connection.over {
                 continue;
             }
-            // A socket that cannot be written fails to be read too, after the messages that its peer
-            // has left. One of those may be a `CLOSE`.
+            // A socket that cannot be written fails to be read too, after the messages that its
+            // peer has left. One of those may be a `CLOSE`.
             let _ = connection.link.flush();
             let mut failed = false;
             let mut wanted = EpollFlags::empty();

@@ -102,7 +102,7 @@ pub trait Application: Send {
     /// Whether each process of a client has news of its own (M8). Otherwise all get the client's.
     ///
     /// If so, the three methods for news also take and return the `lane` of
-    /// [`Self::execute_in_lane`], and the client's own news reach only its processes without a lane.
+    /// [`Self::execute_in_lane`], and the client's own news reach only its processes without one.
     fn has_news_by_lane(&self) -> bool {
         false
     }

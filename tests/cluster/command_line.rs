@@ -62,11 +62,11 @@ fn an_own_application_replies_and_keeps_its_state() {
 }
 
 #[test]
-fn the_command_of_a_lock_does_not_inherit_the_occupied_client_id() {
+fn the_command_of_a_lock_inherits_the_client_id() {
     let cluster = Builder::new(DIFATO).application("coordination").clients(4).start();
     let run = |line| command(&cluster.folder, line);
     run("lock job --ttl 1h --").args([DIFATO, "put", "key", "value", "--fenced"]).run().done();
-    assert_eq!(json_of(run("get key --json"))["owner"], 2);
+    assert_eq!(json_of(run("get key --json"))["owner"], 1);
     assert_eq!(json_of(run("lease grant --json").env("DIFATO_CLIENT", "3"))["owner"], 3);
     assert_eq!(json_of(run("lease --client 3 grant --json"))["owner"], 3);
     assert_says(run("put key value --readers 2,99"), 2, "--readers: unknown client 99");

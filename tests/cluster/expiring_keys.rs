@@ -101,8 +101,11 @@ fn a_cluster_changes_over_while_it_serves() {
     cluster.restart(Role::Guest, 0);
     await_verdict(&cluster.folder, "fixed keys are accepted by servers 0-2");
     let new = Caller::new(&rebuilt, 4);
-    new.invoke("with a ticket");
-    await_advice("no client is known to use them");
+    // A caller runs only during a request, which may end before its third handshake.
+    until("all servers have seen the ticket", || {
+        new.invoke("with a ticket");
+        run(&dir, "status").stdout.contains("no client is known to use them")
+    });
 
     assert!(run(&dir, "keys expire").done().contains("accept only keys that expire"));
     cluster.ids().for_each(|id| assert_eq!(readable_by(&paths, id, &secrets), 0));

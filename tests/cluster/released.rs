@@ -123,6 +123,9 @@ fn a_cluster_of_937869b_shares_keys_after_one_command_and_after_its_restore() {
     for said in [error.to_string(), trouble.unwrap()] {
         assert!(said.contains("`difato keys share`"), "{said}");
     }
+    let named = difato(["lock", "j", "--", "sh", "-c", "echo \"[$DIFATO_CLIENT]\""]);
+    let named = named.env("DIFATO_DIR", &folder.dir).env("DIFATO_CLIENT", "1");
+    assert_eq!(named.run().done(), "[]\n", "the command must take another id");
     assert!(members::run(&folder.dir, "keys share").done().contains("from now on"));
     assert!(members::run(&folder.dir, "keys share").done().contains("already"));
     nested().done();

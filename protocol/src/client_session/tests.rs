@@ -231,7 +231,9 @@ fn replies_count_for_exactly_the_order_that_they_name() {
         story.say(server, ToClient::TooOld { from: OrderNumber(1), first: OrderNumber(2) });
     }
     assert_eq!(story.done(), []);
-    assert_eq!(story.ignored(|i| i.unknown), [3; 3]);
+    // The other session may be that of another process with this key.
+    assert_eq!(story.ignored(|i| i.stray), [1; 3]);
+    assert_eq!(story.ignored(|i| i.unknown), [2; 3]);
 }
 
 #[test]
@@ -444,7 +446,7 @@ fn what_too_few_say_is_counted_until_others_confirm_it() {
     }
     let far = Reply { term: Term(1 << 40), ..reply(1, 4, b"", Body::Elsewhere) };
     story.reply(2, far);
-    let wanted = Ignored { unconfirmed: 2, stray: 4, unknown: 3, ..Ignored::default() };
+    let wanted = Ignored { unconfirmed: 1, stray: 5, unknown: 3, ..Ignored::default() };
     assert_eq!(story.ignored(|i| i), [Ignored { term: Some(Term(1 << 40)), ..wanted }]);
     story.say(0, stale);
     assert_eq!(story.ignored(|i| i.unconfirmed), [1]);
@@ -454,6 +456,18 @@ fn what_too_few_say_is_counted_until_others_confirm_it() {
     assert_eq!(story.ignored(|i| i.unconfirmed), [1]);
     story.say(1, refused(1));
     assert_eq!(story.ignored(|i| i.unconfirmed), [0; 0]);
+}
+
+#[test]
+fn a_takeover_is_a_lie_only_if_a_request_that_is_sent_later_gets_an_answer() {
+    let mut story = story(1);
+    story.broadcast(1);
+    story.say(2, ToClient::Stale { session: SESSION + 5, count: 1 });
+    for (count, unconfirmed) in [(1, 0), (2, 1)] {
+        (0..2).for_each(|server| story.reply(server, reply(count, count, b"yes", here(b"yes"))));
+        assert_eq!(story.session.ignored(ServerId(2)).unconfirmed, unconfirmed);
+        story.broadcast(count + 1);
+    }
 }
 
 #[test]

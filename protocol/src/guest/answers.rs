@@ -73,7 +73,7 @@ impl Guest<'_> {
             ToServer::FetchReply { session: 0, .. } if self.reads_only => {}
             ToServer::FetchReply { count: LAST, .. } if self.reads_only => {}
             ToServer::FetchReply { .. } if message == PROBE => {
-                let answer = self.core.active_replica().map(|it| it.answer_probe(client));
+                let answer = self.core.active_replica().and_then(|it| it.answer_probe(client));
                 out.extend(answer.map(|answer| Action::Reply(on, answer)));
             }
             ToServer::FetchReply { session, count } => {

@@ -1,8 +1,8 @@
 //! Turns the ledger into parts of a snapshot, and back (section 6). Only parts that have changed
 //! are made anew.
 //!
-//! The groups of [`CLIENTS_PER_PART`] clients come first. After the switch or the first `OPEN`, a mark
-//! follows, and then the lanes of each key that has had any. Heads are little-endian:
+//! The groups of [`CLIENTS_PER_PART`] clients come first. After the switch or the first `OPEN`, a
+//! mark follows, and then the lanes of each key that has had any. Heads are little-endian:
 //!
 //! ```text
 //! group: first client u32 | clients u32 | per client: entry

@@ -18,12 +18,15 @@ impl Replica {
     }
 
     /// M2: the answer to a probe. Without lanes, it is that of earlier releases.
-    pub(crate) fn answer_probe(&self, client: ClientId) -> ToClient {
+    pub(crate) fn answer_probe(&self, client: ClientId) -> Option<ToClient> {
+        if self.verdict(OrderId { client, session: 0, count: 1 }) == Verdict::Unknown {
+            return None;
+        }
         let (session, count) = match self.shares_keys() {
             true => (self.ledger.floor(client), 0),
             false => self.ledger.last(client),
         };
-        ToClient::Stale { session, count }
+        Some(ToClient::Stale { session, count })
     }
 
     /// Executes a committed request if it concerns only the lanes. Returns whether it did.

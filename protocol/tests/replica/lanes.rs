@@ -9,6 +9,7 @@ use protocol::messages::{Body, OrderMessage, ToClient, ToGuest};
 use shared_registers::ids::{ClientId, Micros, ServerId};
 use testing::guests::{self, CHANGE_MS, Guests};
 use testing::keys::{CLUSTER, order, signed};
+use testing::streams::Random;
 
 const KEY: u32 = 1;
 const MIB: usize = 1 << 20;
@@ -157,4 +158,34 @@ fn m7_probation_goes_by_key() {
     }
     let changes = cluster.status(0).0.0;
     assert!((2..=3 * 3 / 2).contains(&changes), "{changes}");
+}
+
+#[test]
+fn arbitrary_requests_in_lanes_break_no_bound_and_servers_agree() {
+    let sessions = [0, 1, FIRST_LANE - 1, FIRST_LANE, FIRST_LANE + 1, u64::MAX - 1, u64::MAX];
+    for seed in 0..20 {
+        let (mut cluster, mut random) = (echoing(), Random(seed));
+        for _ in 0..300 {
+            let mut pick = |values: &[u64]| values[random.below(values.len())];
+            let (session, count) = (pick(&sessions), pick(&[0, 1, 1, 2, 2, 3, 4, 5, u64::MAX]));
+            let (token, window) = ([pick(&[0, 1, 2, 3]) as u8; 16], pick(&[0, 1, 5, u64::MAX]));
+            let mut payload = Control { token, window: window as u32 }.encode();
+            payload.truncate(pick(&[0, 19, 20, 20, 20]) as usize);
+            let request = order(3, pick(&[0, 1, 1, 99]) as u32, session, count, &payload);
+            match pick(&[0, 0, 1, 2]) {
+                0 => cluster.send_all(&request),
+                1 => cluster.fetch_reply(pick(&[0, 1, 2]) as usize, request.id),
+                _ => cluster.send_from_guest(1, 0, ToGuest::Forward(request)),
+            }
+            cluster.settle();
+        }
+        cluster.restart_guest(2);
+        cluster.settle();
+        for server in 0..3 {
+            let queues = cluster.guest(server).replica().unwrap().queues();
+            assert!(queues.iter().all(|queue| queue.length <= queue.bound), "{seed}: {queues:?}");
+            let state = |i| (cluster.report(i).chain, cluster.counter(i, "lanes_open"));
+            assert_eq!(state(server), state(0), "seed {seed}");
+        }
+    }
 }

@@ -68,6 +68,7 @@ fn every_command_with_results_has_json() {
         "host-agent",
         "keys expire",
         "keys prepare",
+        "keys share",
         "man",
         "server export",
         "server install",
