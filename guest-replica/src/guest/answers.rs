@@ -132,12 +132,12 @@ impl Guest<'_> {
             {
                 return Receipt::Other;
             }
-            ToServer::FetchReply { .. } | ToServer::FetchDelivery { .. } => {
-                // Queue nothing more for a client that does not read its replies.
-                if !self.connections.has_room(token) {
-                    self.counters.dropped_replies += 1;
-                    return Receipt::Other;
-                }
+            // Queue nothing more for a client that does not read its replies.
+            ToServer::FetchReply { .. } | ToServer::FetchDelivery { .. }
+                if !self.connections.has_room(token) =>
+            {
+                self.counters.dropped_replies += 1;
+                return Receipt::Other;
             }
             ToServer::Subscribe { from, messages, bytes } => {
                 tracing::debug!(%client, %from, messages, bytes, "a client subscribed");

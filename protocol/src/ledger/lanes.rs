@@ -108,7 +108,10 @@ impl Lanes {
     /// M6: the window for a lane that has the smallest now. It gets at most half of what is free.
     fn grant(&mut self, wanted: usize, now: Micros, closed: &mut Vec<u64>) -> usize {
         let wanted = wanted.clamp(LANE_WINDOW, MAX_IN_FLIGHT);
-        while wanted > LANE_WINDOW {
+        if wanted == LANE_WINDOW {
+            return wanted;
+        }
+        loop {
             let taken: usize = self.open.values().map(|lane| lane.window - LANE_WINDOW).sum();
             let most = LANE_WINDOW + SHARED_WINDOW.saturating_sub(taken) / 2;
             match self.longest_idle(now, |lane| lane.window > LANE_WINDOW) {
@@ -116,7 +119,6 @@ impl Lanes {
                 _ => return wanted.min(most),
             }
         }
-        wanted
     }
 
     /// M4: a session that is over stays so for ever.
