@@ -164,13 +164,15 @@ fn starve(world: &mut World) {
         return;
     }
     world.count("lane starved by the sequencer");
-    world.guests.ignored = Some((world.liar, world.processes[0].session.session()));
+    let starved = world.processes[0].session.session();
+    world.guests.ignored = Some((world.liar, starved));
     world.processes[0].write(1);
     for _ in 0..4 * (LANE_PATIENCE + 4) {
         world.processes[1].write(1);
         world.run_for(Micros(CHANGE.0 / 4));
     }
-    if world.processes[0].is_busy() {
+    // A process that had lost its lane before waits for a free one, under other sessions.
+    if world.processes[0].is_busy() && world.processes[0].session.session() == starved {
         world.fail("a lane starves, and its sequencer stays".into());
     }
     world.guests.ignored = None;
