@@ -96,8 +96,8 @@ fn old_programs_work_until_the_last_step_of_a_change_over_to_expiring_keys() {
     upgrade(Role::Guest, "guest-replica", 1);
     fails(run(&admin, "keys prepare"), "upgrade and restart its host agent");
     upgrade(Role::Host, "host-agent", 2);
-    run(&admin, "keys share").done();
     run(&admin, "keys prepare").done();
+    run(&admin, "keys share").done();
     assert!(run_old_program().status.success());
     assert!(run(&admin, "status").done().contains("still used by client 2"));
 
