@@ -193,7 +193,7 @@ fn plain_clients_share_a_key_beside_one_without_a_lane_and_listeners_see_the_key
 }
 
 #[test]
-#[ignore = "takes ten minutes: see CI_LONG in .ci/run"]
+#[ignore = "runs 100,000 commands: see CI_LONG in .ci/run"]
 fn a_hundred_thousand_short_commands_leave_memory_and_snapshots_flat() {
     let cluster = cluster();
     let shell = Shell::new(&cluster);
