@@ -64,6 +64,11 @@ pub struct ClientConfig {
 const MAX_COUNT: u64 = 1 << 62;
 
 impl ClientConfig {
+    /// The largest request or reply, as this client's `cluster.toml` has it.
+    pub fn max_payload_bytes(&self) -> usize {
+        self.max_payload_bytes
+    }
+
     /// Reads `DIR/cluster.toml` and the client's key file.
     ///
     /// # Errors

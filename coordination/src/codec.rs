@@ -7,11 +7,13 @@ use std::marker::PhantomData;
 use postcard::ser_flavors::Flavor;
 use serde::{Deserialize, Deserializer, Serialize, de};
 
-use crate::limits::{MAX_DECODED_PARTS, MAX_DEPTH, MAX_MESSAGE_BYTES, MAX_OPERATIONS};
+use crate::limits::{
+    LARGE_MESSAGE_BYTES, MAX_DECODED_PARTS, MAX_DEPTH, MAX_MESSAGE_BYTES, MAX_OPERATIONS,
+};
 use crate::{Error, Measure, Mistake, Preview, Reply, Request};
 
 /// UTF-8 never contains this byte, so text from `difato send` is never taken for a request.
-const FORMAT: u8 = 0xc1;
+pub(crate) const FORMAT: u8 = 0xc1;
 
 /// Appends the encoding of `value` to `out`.
 pub(crate) fn append(value: &impl Serialize, out: &mut Vec<u8>) {
@@ -108,9 +110,9 @@ where
     from.deserialize_seq(List(PhantomData))
 }
 
-fn parse_message<T: de::DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+pub(crate) fn parse_message<T: de::DeserializeOwned>(bytes: &[u8], format: u8) -> Option<T> {
     PARTS_LEFT.set(Some(MAX_DECODED_PARTS));
-    let message = bytes.strip_prefix(&[FORMAT]).and_then(parse);
+    let message = bytes.strip_prefix(&[format]).and_then(parse);
     PARTS_LEFT.set(None);
     message
 }
@@ -144,7 +146,7 @@ impl<'de, T: de::DeserializeOwned> Deserialize<'de> for Encoded<T> {
 }
 
 macro_rules! message {
-    ($($name:ident),+) => {$(
+    ($($name:ident: $most:ident),+) => {$(
         impl $name {
             /// Its bytes.
             pub fn encode(&self) -> Vec<u8> {
@@ -160,13 +162,13 @@ macro_rules! message {
             ///
             /// [`Error::Malformed`] or [`Error::TooLarge`].
             pub fn decode(bytes: &[u8]) -> Result<$name, Error> {
-                if bytes.len() > MAX_MESSAGE_BYTES {
-                    return Err(Error::TooLarge(Measure::Request, MAX_MESSAGE_BYTES as u64));
+                if bytes.len() > $most {
+                    return Err(Error::TooLarge(Measure::Request, $most as u64));
                 }
-                parse_message(bytes).ok_or(Mistake::Encoding.into())
+                parse_message(bytes, FORMAT).ok_or(Mistake::Encoding.into())
             }
         }
     )+};
 }
 
-message!(Request, Reply, Preview);
+message!(Request: MAX_MESSAGE_BYTES, Reply: LARGE_MESSAGE_BYTES, Preview: MAX_MESSAGE_BYTES);

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `key`, `range` | keys, and the ways to name several of them |
 //! | `batch`, `request`, `options` | what a client asks |
+//! | `large` | the options and requests of a cluster with large limits |
 //! | `reply`, `error` | what the service answers |
 //! | `codec`, `validation` | their bytes, and the checks that need no state |
 //! | `service` | the state machine that servers run |
@@ -19,6 +20,7 @@ mod batch;
 mod codec;
 mod error;
 mod key;
+mod large;
 pub mod limits;
 mod options;
 mod range;
@@ -34,6 +36,7 @@ pub use batch::{Batch, Compare, Content, Delete, Get, LeaseChange, Operation, Pu
 pub use bytes::Bytes;
 pub use error::{Action, Capacity, Error, Measure, Mistake, Taken};
 pub use key::{Field, Key};
+pub use large::{Compaction, LargeRequest, LimitsInfo, SpaceLimits};
 pub use options::{SpaceOptions, Who};
 pub use range::{FieldPattern, Range};
 pub use reply::{

@@ -45,9 +45,9 @@ pub const BYTES_PER_EXAMINED: usize = 512;
 /// Bytes that one read returns, unless its first entry is larger.
 pub const READ_BYTES: usize = 256 << 10;
 
-/// Changes in the history of a space.
+/// Changes in the history of a space, without large limits.
 pub const HISTORY_CHANGES: usize = 10_000;
-/// Bytes of keys and old versions in the history of a space.
+/// Bytes of keys and old versions in the history of a space, without large limits.
 pub const HISTORY_BYTES: u64 = 8 << 20;
 
 /// A segment of the state is closed at this size. Each is one chunk of a snapshot.
@@ -65,6 +65,33 @@ pub const MAX_NAME_BYTES: usize = 128;
 pub const DEFAULT_SPACE_BYTES: u64 = 64 << 20;
 /// Bytes of everything that the service stores: entries, history, leases, waits and watches.
 pub const TOTAL_BYTES: u64 = 4 << 30;
+
+/// The `max_payload_bytes` that a cluster with large limits needs.
+pub const LARGE_MESSAGE_BYTES: usize = 4 << 20;
+/// With large limits, the highest limit that a space can have for an entry. It is etcd's.
+pub const LARGE_ENTRY_BYTES: u64 = 3 << 19;
+/// With large limits, what the space `etcd` holds by default.
+pub const ETCD_SPACE_BYTES: u64 = 2 << 30;
+/// With large limits, the most that a space can hold, and the highest budget for its history.
+pub const MAX_SPACE_BYTES: u64 = 8 << 30;
+/// With large limits, this replaces [`TOTAL_BYTES`]. It does not include the history.
+pub const LARGE_TOTAL_BYTES: u64 = 12 << 30;
+/// With large limits, no history grows once all of them together have this size.
+pub const HISTORY_TOTAL_BYTES: u64 = 12 << 30;
+/// What a change costs of a history's budget, besides its key and the previous version.
+pub const CHANGE_COST_BYTES: u64 = 128;
+/// Dropped changes that are freed with one batch of requests. The rest follows with later ones.
+pub const SWEPT_PER_BATCH: usize = 2048;
+/// Moving this many bytes while changes are freed counts as one more change.
+pub const BYTES_PER_SWEPT: usize = 8 << 10;
+/// With large limits, one request ends no further lease once it has ended so many leases and keys.
+pub const EXPIRED_PER_REQUEST: usize = 1024;
+/// Changes that a read at an old revision examines to count its range, if it may count in pages.
+pub const CHANGES_PER_COUNT: usize = 100_000;
+/// A periodic compaction moves on in this many steps per period.
+pub const COMPACTIONS_PER_PERIOD: u64 = 10;
+/// The shortest time between two warnings that a budget has dropped history, in microseconds.
+pub const HISTORY_WARNING_US: u64 = 60_000_000;
 
 /// Leases that one client has created.
 pub const LEASES_PER_CLIENT: usize = 20_000;

@@ -4,7 +4,8 @@
 //! | module | purpose |
 //! |---|---|
 //! | `store`, `items`, `snapshot` | the state as bytes |
-//! | `spaces`, `space`, `entries` | spaces, their history and their indexes |
+//! | `spaces`, `space`, `entries`, `history` | spaces, their history and their indexes |
+//! | `large`, `retention` | the large limits, and how long history is kept with them |
 //! | `rights`, `budget` | what a client may do, and how much of it |
 //! | `conditions`, `reading`, `execution` | the tests, reads and changes of a batch |
 //! | `leases` | leases and their end |
@@ -17,12 +18,15 @@ mod collecting;
 mod conditions;
 mod entries;
 mod execution;
+mod history;
 mod interest;
 mod items;
 mod lanes;
+mod large;
 mod leases;
 mod reading;
 mod restoring;
+mod retention;
 mod rights;
 mod snapshot;
 mod space;
@@ -39,7 +43,9 @@ use protocol::application::{Application, ClientId, Delivered, Malformed, Micros,
 use serde::{Deserialize, Serialize};
 
 use self::budget::Budget;
+use self::execution::Run;
 use self::lanes::Lanes;
+use self::large::Room;
 use self::leases::Leases;
 use self::reading::View;
 use self::rights::{Rights, require};
@@ -50,12 +56,13 @@ use self::tickets::{Handle, Tickets};
 use self::waits::Queues;
 use self::watches::Watch;
 use crate::limits::{
-    DEFAULT_ENTRY_BYTES, HISTORY_CHANGES, MAX_REPLY_BYTES, READ_BYTES, SEGMENT_BYTES, TOTAL_BYTES,
+    DEFAULT_ENTRY_BYTES, HISTORY_CHANGES, MAX_REPLY_BYTES, MAX_SPACE_BYTES, READ_BYTES,
+    SEGMENT_BYTES, TOTAL_BYTES,
 };
-use crate::usage::STORED_BYTES;
+use crate::usage::{LARGE_LIMITS, STORED_BYTES};
 use crate::{
-    Action, Answer, DEFAULT_SPACE, ETCD_SPACE, Error, LeaseId, NAME, Position, Preview, Reply,
-    Request, Revision, Settings, SpaceOptions, SpaceRequest, Who,
+    Action, Answer, DEFAULT_SPACE, ETCD_SPACE, Error, LargeRequest, LeaseId, NAME, Position,
+    Preview, Reply, Request, Revision, Settings, SpaceOptions, SpaceRequest, Who, codec,
 };
 
 /// The limits that tests and simulations shrink, to reach them with little data. They must be the
@@ -95,7 +102,7 @@ struct Head {
     news: BTreeMap<u32, u64>,
 }
 
-/// The coordination service. The default is the state of a new cluster.
+/// The coordination service. The default is the first state of a cluster without large limits.
 pub struct Service {
     sizes: Sizes,
     head: Head,
@@ -111,6 +118,9 @@ pub struct Service {
     order: u64,
     /// The clients and lanes whose news the server has not fetched. Not part of the state.
     announced: BTreeSet<u32>,
+    /// Reports to the operator, and when it last did for each space. Not part of the state.
+    warn: fn(&str),
+    warned_us: BTreeMap<SpaceId, u64>,
 }
 
 impl Default for Service {
@@ -147,7 +157,21 @@ impl Service {
             lanes: Lanes::default(),
             order: 0,
             announced: BTreeSet::new(),
+            warn: |_| {},
+            warned_us: BTreeMap::new(),
         }
+    }
+
+    /// The first state of a cluster that has large limits from the start.
+    pub fn with_large_limits() -> Service {
+        let mut service = Service::default();
+        service.raise_limits();
+        service
+    }
+
+    /// Sets where it reports that a budget has dropped history.
+    pub fn warning_to(self, warn: fn(&str)) -> Service {
+        Service { warn, ..self }
     }
 
     /// The lease clock, in microseconds.
@@ -161,19 +185,27 @@ impl Service {
     }
 
     /// Returns the answer, and the revision of the space that the request names.
-    fn answer(&mut self, client: u32, request: Request) -> (Result<Answer, Error>, Revision) {
-        if let Err(error) = request.validate() {
+    fn answer(
+        &mut self,
+        client: u32,
+        request: Request,
+        room: Room,
+    ) -> (Result<Answer, Error>, Revision) {
+        let space_bytes = if self.store.is_large() { MAX_SPACE_BYTES } else { TOTAL_BYTES };
+        if let Err(error) = request.validate_within(space_bytes) {
             return (Err(error), 0);
         }
         let answer = match request {
             Request::Space(name, request) => {
-                let answer = self.answer_in_space(client, &name, request);
+                let answer = self.answer_in_space(client, &name, request, room);
                 let id = self.spaces.find(&name);
                 let id = id.filter(|&id| self.rights(id, client).to_use().is_ok());
                 return (answer, id.map_or(0, |id| self.spaces.get(id).head.revision));
             }
             Request::Tick => Answer::Done,
-            Request::Collect { run, after } => Answer::Collected(self.collect(client, run, after)),
+            Request::Collect { run, after } => {
+                Answer::Collected(self.collect(client, run, after, room))
+            }
             Request::Cancel { ticket, give_back } => {
                 self.cancel(Handle { client, ticket }, give_back)
             }
@@ -188,12 +220,13 @@ impl Service {
         client: u32,
         name: &str,
         request: SpaceRequest,
+        room: Room,
     ) -> Result<Answer, Error> {
         if let SpaceRequest::Create(options) = request {
             return self.create_space(client, name, options);
         }
         let id = self.spaces.find(name).ok_or_else(|| Error::NoSpace(name.to_owned()))?;
-        let (rights, mut run) = (self.rights(id, client), self.new_run(id, client));
+        let (rights, mut run) = (self.rights(id, client), Run::new(id, client, room));
         rights.to_use()?;
         match request {
             SpaceRequest::Batch(batch) => self.run_batch(run, &batch).map(Answer::Batch),
@@ -205,7 +238,7 @@ impl Service {
             }
             SpaceRequest::Changes { range, from, old } => {
                 let mut view = self.view(id, client, &mut run.work);
-                view.changes(&range, from, old, self.sizes.page_bytes).map(Answer::Changes)
+                view.changes(&range, from, old, room).map(Answer::Changes)
             }
             SpaceRequest::Forget(before) => {
                 rights.to_forget().and_then(|()| self.forget(id, before))
@@ -262,11 +295,13 @@ impl Service {
             keys.sort_unstable();
         }
         let at = Position::after(space.head.revision);
+        let added_changes = space.uncommitted().len();
         space.head.revision += 1;
-        space.trim(&mut self.store, self.sizes.history_changes);
+        self.retain_history(id, added_changes);
         if !is_observed {
             return;
         }
+        let space = self.spaces.get(id);
         self.queues.wake(space.queues.concerned(&keys));
         let mut watches = space.watches.concerned(&keys);
         // News would tell a client that has lost its right when the entries change.
@@ -280,18 +315,34 @@ impl Service {
         self.order = message.order.0;
         self.expire_leases();
         self.serve_waits();
-        let (client, request) = (message.id.client, Request::decode(message.payload));
-        if let (Some(lane), Ok(request)) = (lane, &request) {
-            self.follow_run(lane, client.0, request);
-        }
-        let (answer, revision) = match request {
-            Ok(request) => self.answer(client.0, request),
-            Err(error) => (Err(error), 0),
+        let (client, payload) = (message.id.client, message.payload);
+        let (mut limits, mut revision) = (None, 0);
+        let answer = match LargeRequest::decode(payload).filter(|it| self.knows(client.0, it)) {
+            Some(request) => self.answer_large(client.0, request).map(|(answer, at, info)| {
+                (revision, limits) = (at, info);
+                answer
+            }),
+            None => self.decode(payload).and_then(|(request, room)| {
+                lane.inspect(|&lane| self.follow_run(lane, client.0, &request));
+                let answer;
+                (answer, revision) = self.answer(client.0, request, room);
+                answer
+            }),
         };
         self.serve_waits();
-        let next_expiry_us = self.leases.next_end_us().map(|end| end - self.head.clock_us);
+        let next_expiry_us =
+            self.leases.next_end_us().map(|end| end.saturating_sub(self.head.clock_us));
         let news = lane.map_or_else(|| self.news(client).0, |lane| self.news_in_reply(lane));
-        Reply { revision, news, next_expiry_us, answer }.encode()
+        let mut reply = Reply { revision, news, next_expiry_us, answer }.encode();
+        limits.inspect(|limits| codec::append(limits, &mut reply));
+        reply
+    }
+
+    fn decode(&self, payload: &[u8]) -> Result<(Request, Room), Error> {
+        match self.store.is_large().then(|| Request::decode_marked(payload)).flatten() {
+            Some(request) => Ok((request, self.room(true))),
+            None => Ok((Request::decode(payload)?, self.room(false))),
+        }
     }
 }
 
@@ -302,10 +353,11 @@ impl Application for Service {
 
     fn advance(&mut self, micros: u64) {
         self.head.clock_us = self.head.clock_us.saturating_add(micros);
+        self.do_upkeep();
     }
 
     fn waits_for_lease_clock(&self) -> bool {
-        self.leases.last_end_us() > Some(self.head.clock_us)
+        self.leases.last_end_us() > Some(self.head.clock_us) || self.spaces.need_upkeep()
     }
 
     fn execute(&mut self, message: &Delivered<'_>) -> Vec<u8> {
@@ -346,9 +398,10 @@ impl Application for Service {
     }
 
     fn gauges(&self) -> Vec<(String, u64)> {
-        let stored = (STORED_BYTES.to_owned(), self.store.bytes());
+        let stored = (STORED_BYTES.to_owned(), self.store.counted_bytes());
+        let large = (LARGE_LIMITS.to_owned(), self.store.is_large().into());
         let waits = crate::waiters::to_gauges(self.waits_for_locks());
-        std::iter::once(stored).chain(self.spaces.gauges()).chain(waits).collect()
+        [stored, large].into_iter().chain(self.spaces.gauges()).chain(waits).collect()
     }
 
     fn order_is_public(&self) -> bool {
@@ -360,7 +413,7 @@ impl Application for Service {
     }
 
     fn restore(&mut self, chunks: &[Bytes]) -> Result<(), Malformed> {
-        *self = Service::from_chunks(self.sizes, chunks).ok_or(Malformed)?;
+        *self = Service::from_chunks(self.sizes, chunks).ok_or(Malformed)?.warning_to(self.warn);
         Ok(())
     }
 }

@@ -6,8 +6,11 @@ use std::collections::BTreeMap;
 use crate::limits::REPORTED_SPACES;
 use crate::validation::name;
 
-/// The gauge with the bytes that count against [`TOTAL_BYTES`](crate::limits::TOTAL_BYTES).
+/// The gauge with the bytes that count against [`TOTAL_BYTES`](crate::limits::TOTAL_BYTES), or
+/// against [`LARGE_TOTAL_BYTES`](crate::limits::LARGE_TOTAL_BYTES).
 pub const STORED_BYTES: &str = "stored_bytes";
+/// The gauge that is 1 in a cluster with large limits, and otherwise 0.
+pub const LARGE_LIMITS: &str = "large_limits";
 
 /// The gauges of a space are named `space:FIGURE:NAME`.
 const FIGURES: [&str; 5] = ["used", "limit", "share_used", "share_limit", "drops_oldest"];

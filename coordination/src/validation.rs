@@ -4,7 +4,7 @@ use std::mem::discriminant;
 
 use crate::limits::{
     MAX_DEPTH, MAX_ENTRY_BYTES, MAX_FIELDS, MAX_KEY_BYTES, MAX_LISTED_CLIENTS, MAX_NAME_BYTES,
-    MAX_OPERATIONS, MAX_STEPS, MAX_TESTS, MAX_TTL_MS, MIN_ENTRY_BYTES, TOTAL_BYTES,
+    MAX_OPERATIONS, MAX_SPACE_BYTES, MAX_STEPS, MAX_TESTS, MAX_TTL_MS, MIN_ENTRY_BYTES,
 };
 use crate::{
     Error, FieldPattern, Key, Measure, Mistake, Operation, Range, Request, SpaceRequest, Test, Who,
@@ -21,8 +21,15 @@ impl Request {
     ///
     /// [`Error::Malformed`] or [`Error::TooLarge`].
     pub fn validate(&self) -> Checked {
+        self.validate_within(MAX_SPACE_BYTES)
+    }
+
+    /// `space_bytes` is the most that a space may hold.
+    pub(crate) fn validate_within(&self, space_bytes: u64) -> Checked {
         match self {
-            Request::Space(space, request) => name(space).and_then(|()| in_space(request)),
+            Request::Space(space, request) => {
+                name(space).and_then(|()| in_space(request, space_bytes))
+            }
             Request::Settings(Some(settings)) => {
                 require(settings.max_entry_bytes >= MIN_ENTRY_BYTES, Mistake::EntryLimit)?;
                 at_most(settings.max_entry_bytes, MAX_ENTRY_BYTES, Measure::Setting)?;
@@ -33,11 +40,11 @@ impl Request {
     }
 }
 
-fn require(holds: bool, mistake: Mistake) -> Checked {
+pub(crate) fn require(holds: bool, mistake: Mistake) -> Checked {
     if holds { Ok(()) } else { Err(mistake.into()) }
 }
 
-fn at_most(actual: u64, most: u64, what: Measure) -> Checked {
+pub(crate) fn at_most(actual: u64, most: u64, what: Measure) -> Checked {
     if actual <= most { Ok(()) } else { Err(Error::TooLarge(what, most)) }
 }
 
@@ -58,7 +65,7 @@ fn clients(who: &Who) -> Checked {
     }
 }
 
-fn in_space(request: &SpaceRequest) -> Checked {
+fn in_space(request: &SpaceRequest, space_bytes: u64) -> Checked {
     match request {
         SpaceRequest::Batch(all) => batch(&all.tests, [&all.then, &all.otherwise], 1, &mut 0),
         SpaceRequest::Wait { tests, then, .. } => batch(tests, [then, &[]], 1, &mut 0),
@@ -70,7 +77,7 @@ fn in_space(request: &SpaceRequest) -> Checked {
             at_most(*ttl_ms, MAX_TTL_MS, Measure::Ttl)
         }
         SpaceRequest::Create(options) | SpaceRequest::Change(options) => {
-            at_most(options.bytes.max(options.share()), TOTAL_BYTES, Measure::Setting)?;
+            at_most(options.bytes.max(options.share()), space_bytes, Measure::Setting)?;
             let rights = [&options.read, &options.add, &options.take, &options.administer];
             rights.into_iter().try_for_each(clients)
         }

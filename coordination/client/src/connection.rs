@@ -15,8 +15,8 @@ use crate::limits::LOCK_WATCHES;
 use crate::secrets::Keyring;
 use crate::transport::{self, Transport};
 use crate::{
-    Answer, Config, Error, Ignored, Lease, Reach, Reply, Request, Result, Settings, Space,
-    SpaceInfo, SpaceOptions, SpaceRequest, locked,
+    Answer, Config, Error, Ignored, Lease, LimitsInfo, Reach, Reply, Request, Result, Settings,
+    Space, SpaceInfo, SpaceOptions, SpaceRequest, locked,
 };
 
 /// A connection to the coordination service. Its clones share it.
@@ -169,11 +169,16 @@ impl Coordination {
 
     /// The second half of [`Self::request`].
     pub(crate) async fn send(&self, payload: Vec<u8>) -> Result<Reply> {
+        Ok(self.exchange(payload).await?.0)
+    }
+
+    /// Like [`Self::send`], and also returns the limits that follow a reply.
+    pub(crate) async fn exchange(&self, payload: Vec<u8>) -> Result<(Reply, Option<LimitsInfo>)> {
         let (driver, session) = (&self.0.driver, self.0.driver.transport.session());
         let reply = driver.transport.request(payload).await;
         match &reply {
             // M8: a new lane gets no news until the waits and watches have been collected in it.
-            Ok(reply) if is_lane(session) && session != driver.transport.session() => {
+            Ok((reply, _)) if is_lane(session) && session != driver.transport.session() => {
                 driver.step(Input::News(News { upto: OrderNumber(reply.news), ..News::default() }));
             }
             Ok(_) => {}

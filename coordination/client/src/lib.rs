@@ -22,6 +22,7 @@
 //! | `config`, `identity` | the cluster's files, and one process for each client id |
 //! | `connection`, `space` | the two main handles |
 //! | `reading`, `writing`, `tuples`, `secrets` | entries |
+//! | `large` | the large limits |
 //! | `lease`, `wait`, `watch`, `lock` | what lasts longer than one request |
 //! | [`key_text`], [`escape`] | keys and bytes as the command `difato` reads and prints them |
 //! | `transport` | sending one request |
@@ -62,6 +63,7 @@ pub mod escape;
 mod identity;
 mod inbox;
 pub mod key_text;
+mod large;
 mod lease;
 pub mod limits;
 mod lock;
@@ -80,11 +82,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 pub use client::{ClientConfig, ClientError, Ignored, Reach};
 pub use coordination::session::{Executed, Loss};
 pub use coordination::{
-    Action, Answer, Batch, BatchOutcome, Bytes, Capacity, Changes, Compare, Content, DEFAULT_SPACE,
-    Delete, ETCD_SPACE, Entry, Error as Refusal, Event, Field, FieldPattern, Found, Get, Key,
-    LeaseChange, LeaseId, LeaseInfo, Measure, Mistake, Operation, Outcome, Position, Put, Range,
-    Reply, Request, Revision, Settings, SpaceInfo, SpaceOptions, SpaceRequest, Subject, Taken,
-    Test, Who, key, pattern,
+    Action, Answer, Batch, BatchOutcome, Bytes, Capacity, Changes, Compaction, Compare, Content,
+    DEFAULT_SPACE, Delete, ETCD_SPACE, Entry, Error as Refusal, Event, Field, FieldPattern, Found,
+    Get, Key, LeaseChange, LeaseId, LeaseInfo, LimitsInfo, Measure, Mistake, Operation, Outcome,
+    Position, Put, Range, Reply, Request, Revision, Settings, SpaceInfo, SpaceLimits, SpaceOptions,
+    SpaceRequest, Subject, Taken, Test, Who, key, pattern,
 };
 
 pub use clock::boot_time;

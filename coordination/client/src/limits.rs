@@ -22,3 +22,5 @@ pub(crate) const LEASE_ATTEMPTS: usize = 3;
 pub(crate) const LOCK_WATCH_DELAY: Duration = Duration::from_millis(100);
 /// How often a lock's key is tested if it is not watched.
 pub(crate) const LOCK_TEST_INTERVAL: Duration = Duration::from_secs(1);
+/// A read is kept for a second try with a large reply if it has at most this many bytes.
+pub(crate) const REPEATED_BYTES: usize = 64 << 10;

@@ -1,6 +1,6 @@
 //! Requests go in, and decoded replies come out. The caller's own task talks to the client.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -11,8 +11,14 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
 use crate::identity::Claim;
-use crate::limits::{BYTES_PER_PLACE, MAX_MESSAGE_BYTES};
-use crate::{Error, Measure, Refusal, Reply, Request, Result, locked};
+use crate::large::UNKNOWN;
+use crate::limits::{BYTES_PER_PLACE, LARGE_MESSAGE_BYTES, MAX_MESSAGE_BYTES, REPEATED_BYTES};
+use crate::{
+    Answer, Error, LimitsInfo, Measure, Operation, Refusal, Reply, Request, Result, SpaceRequest,
+    locked,
+};
+
+type Replied = (OrderNumber, Reply, Option<LimitsInfo>);
 
 pub(crate) struct Transport {
     /// `None` once it is closed.
@@ -22,6 +28,10 @@ pub(crate) struct Transport {
     all_places: usize,
     /// The session of the last reply, and 0 before the first.
     session: AtomicU64,
+    /// Whether this client's `cluster.toml` allows large replies.
+    takes_large: bool,
+    /// Whether requests are marked for them. Set once the cluster has shown that it knows marks.
+    marks: AtomicBool,
     pub(crate) deadline: Duration,
 }
 
@@ -35,11 +45,13 @@ impl Transport {
         let by_rate = if rate == 0 { usize::MAX } else { (rate / 2) as usize };
         let all_places = config.max_in_flight.min(by_rate).clamp(1, MAX_IN_FLIGHT);
         let deadline = config.deadline;
+        let (takes_large, marks) =
+            (config.max_payload_bytes() >= LARGE_MESSAGE_BYTES, false.into());
         let client = Client::connect(config);
         let news = client.news();
         let open = Mutex::new(Some((Arc::new(client), claim)));
         let (places, session) = (Semaphore::new(all_places), AtomicU64::new(0));
-        (Transport { open, places, all_places, session, deadline }, news)
+        (Transport { open, places, all_places, session, takes_large, marks, deadline }, news)
     }
 
     pub(crate) fn client(&self) -> Result<Arc<Client>> {
@@ -47,7 +59,7 @@ impl Transport {
     }
 
     /// Sends an [encoded](encode) request of the program, after those that wait already.
-    pub(crate) async fn request(&self, payload: Vec<u8>) -> Result<Reply> {
+    pub(crate) async fn request(&self, payload: Vec<u8>) -> Result<(Reply, Option<LimitsInfo>)> {
         let wanted = (1 + payload.len() / BYTES_PER_PLACE).min(self.all_places) as u32;
         let _places = match self.places.try_acquire_many(wanted) {
             Ok(places) => places,
@@ -57,18 +69,49 @@ impl Transport {
                 .map_err(|_| Error::Busy(self.deadline))?
                 .map_err(|_| Error::Closed)?,
         };
-        Ok(self.invoke(payload).await?.1)
+        self.invoke(payload).await.map(|(_, reply, limits)| (reply, limits))
     }
 
     /// Sends a request of the library. The first poll submits it.
     pub(crate) async fn urgent(&self, request: Request) -> Result<(OrderNumber, Reply)> {
-        self.invoke(encode(&request)?).await
+        self.invoke(encode(&request)?).await.map(|(order, reply, _)| (order, reply))
     }
 
-    async fn invoke(&self, payload: Vec<u8>) -> Result<(OrderNumber, Reply)> {
+    pub(crate) fn marks(&self) -> bool {
+        self.marks.load(Ordering::Relaxed)
+    }
+
+    /// A read whose reply does not fit is tried again with a mark. A write is not, because it would
+    /// then pass later ones.
+    async fn invoke(&self, mut payload: Vec<u8>) -> Result<Replied> {
+        let is_marked = self.marks();
+        if is_marked {
+            Request::mark(&mut payload);
+        }
+        let may_repeat = self.takes_large && !is_marked && payload.len() <= REPEATED_BYTES;
+        let copy = may_repeat.then(|| payload.clone());
+        let first = self.invoke_once(payload).await?;
+        if first.2.is_some() {
+            self.marks.store(self.takes_large, Ordering::Relaxed);
+        }
+        let Some(mut again) = copy.filter(|copy| lacks_room(&first.1) && only_reads(copy)) else {
+            return Ok(first);
+        };
+        Request::mark(&mut again);
+        let second = Box::pin(self.invoke_once(again)).await?;
+        if second.1.answer == Err(UNKNOWN) {
+            return Ok(first);
+        }
+        self.marks.store(true, Ordering::Relaxed);
+        Ok(second)
+    }
+
+    async fn invoke_once(&self, payload: Vec<u8>) -> Result<Replied> {
         let reply = self.client()?.invoke(payload).await.map_err(|error| self.explain(error))?;
         self.session.store(reply.id.session, Ordering::Relaxed);
-        Ok((reply.order, Reply::decode(&reply.bytes).map_err(|_| Error::WrongApplication)?))
+        let decoded = Reply::decode_with_limits(&reply.bytes);
+        let (decoded, limits) = decoded.map_err(|_| Error::WrongApplication)?;
+        Ok((reply.order, decoded, limits))
     }
 
     /// The session of the last reply, and 0 before the first.
@@ -108,4 +151,24 @@ pub(crate) fn encode(request: &Request) -> Result<Vec<u8>> {
         Err(Refusal::TooLarge(Measure::Request, MAX_MESSAGE_BYTES as u64))?;
     }
     Ok(payload)
+}
+
+fn lacks_room(reply: &Reply) -> bool {
+    let is_cause = |refusal: &Refusal| matches!(refusal, Refusal::TooLarge(Measure::Reply, _));
+    match &reply.answer {
+        Ok(Answer::Collected(collected)) => {
+            collected.updates.iter().any(|update| update.changes.as_ref().is_err_and(is_cause))
+        }
+        answer => answer.as_ref().is_err_and(is_cause),
+    }
+}
+
+fn only_reads(payload: &[u8]) -> bool {
+    match Request::decode(payload) {
+        Ok(Request::Collect { .. } | Request::Space(_, SpaceRequest::Changes { .. })) => true,
+        Ok(Request::Space(_, SpaceRequest::Batch(batch))) => {
+            batch.then.iter().chain(&batch.otherwise).all(|it| matches!(it, Operation::Get(_)))
+        }
+        _ => false,
+    }
 }

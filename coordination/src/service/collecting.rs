@@ -4,6 +4,7 @@ use protocol::application::MAX_PREVIEW_BYTES;
 
 use super::Service;
 use super::budget::Budget;
+use super::large::Room;
 use super::tickets::{Handle, Pending, State};
 use super::watches::Watch;
 use crate::limits::{EXAMINED_PER_PREVIEW, EXAMINED_PER_REQUEST};
@@ -13,7 +14,7 @@ use crate::{Collected, Measure, Position, Preview, Update, codec};
 const PREVIEW_FRAMING_BYTES: usize = 8;
 
 impl Service {
-    pub(super) fn collect(&mut self, client: u32, run: u64, after: u64) -> Collected {
+    pub(super) fn collect(&mut self, client: u32, run: u64, after: u64, room: Room) -> Collected {
         let own = self.tickets.of_run((client, run));
         let mut own: Vec<_> = own.map(|(handle, pending)| (pending.sent_at, handle)).collect();
         let open = own.iter().map(|(_, handle)| handle.ticket.number).collect();
@@ -27,14 +28,14 @@ impl Service {
         let (grants, updates) = (Vec::new(), Vec::new());
         let mut reply = Collected { covers: self.order, more: false, open, grants, updates };
         let (mut work, mut bytes) = (Budget::of(Measure::Examined, EXAMINED_PER_REQUEST), 0);
-        let most = self.sizes.reply_bytes;
+        let most = room.reply_bytes;
         let mut fits = |size: usize| {
             bytes += size;
             bytes == size || bytes <= most
         };
         for (_, handle) in own {
             let pending = self.tickets.get(handle);
-            let update = self.update(handle, pending, &mut work, self.sizes.page_bytes);
+            let update = self.update(handle, pending, &mut work, room);
             match (&pending.state, update) {
                 (State::Granted(grant), _) if fits(grant.size()) => {
                     reply.grants.push(grant.decode());
@@ -84,12 +85,12 @@ impl Service {
         handle: Handle,
         pending: &Pending,
         work: &mut Budget,
-        page_bytes: usize,
+        room: Room,
     ) -> Option<Update> {
         let State::Watching(watch) = &pending.state else { return None };
         let from = watch.start()?;
         let mut view = self.view(pending.space, handle.client, work);
-        let changes = view.changes(&watch.range, from, watch.old, page_bytes);
+        let changes = view.changes(&watch.range, from, watch.old, room);
         Some(Update { ticket: handle.ticket, changes })
     }
 
@@ -102,6 +103,11 @@ impl Service {
         let mut preview = Preview::default();
         let mut work = Budget::of(Measure::Examined, EXAMINED_PER_PREVIEW);
         let mut room = Budget::of(Measure::Reply, MAX_PREVIEW_BYTES - PREVIEW_FRAMING_BYTES);
+        let mut page = Room { page_bytes: MAX_PREVIEW_BYTES, ..self.room(false) };
+        if self.store.is_large() {
+            // A larger change would be copied in vain.
+            page.change_bytes = MAX_PREVIEW_BYTES;
+        }
         for (handle, pending) in tickets {
             match &pending.state {
                 State::Granted(grant) if pending.sent_at == 0 => {
@@ -114,7 +120,7 @@ impl Service {
                     if work.scan(codec::size(range)).is_err() {
                         continue;
                     }
-                    let update = self.update(handle, pending, &mut work, MAX_PREVIEW_BYTES);
+                    let update = self.update(handle, pending, &mut work, page);
                     let Some(update) = update.and_then(up_to_last_event) else { continue };
                     if room.spend(codec::size(&update)).is_err() {
                         break;

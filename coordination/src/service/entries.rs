@@ -3,7 +3,7 @@
 //! The entries themselves are in the store. Everything here is rebuilt from it after a restore.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound::{Excluded, Included};
+use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use super::items::{Summary, Version};
 use super::store::{ItemId, Store};
@@ -137,6 +137,12 @@ impl Entries {
         keys_of(&self.by_lease, lease)
     }
 
+    /// The keys of a lease that follow `after`.
+    pub(super) fn of_lease_after(&self, lease: LeaseId, after: Key) -> impl Iterator<Item = &Key> {
+        let from = self.by_lease.range((Excluded((lease, after)), Unbounded));
+        from.take_while(move |(other, _)| *other == lease).map(|(_, key)| key)
+    }
+
     pub(super) fn held(&self, key: &Key) -> Option<ItemId> {
         self.held.get(key).map(|(_, id)| *id)
     }
@@ -179,9 +185,15 @@ impl Entries {
         store.remove(id);
     }
 
+    /// Takes the last entry out of the indexes.
+    pub(super) fn pop(&mut self, store: &Store) -> Option<ItemId> {
+        let key = self.current.get_index(self.len().checked_sub(1)?)?.0.clone();
+        self.set(store, &key, None, None)
+    }
+
     /// Removes all entries from the store.
     pub(super) fn discard(self, store: &mut Store) {
         let current = self.current.iter().map(|(_, id)| id);
-        current.chain(self.held.values().map(|(_, id)| id)).for_each(|&id| store.remove(id));
+        current.chain(self.held.values().map(|(_, id)| id)).for_each(|&id| _ = store.remove(id));
     }
 }

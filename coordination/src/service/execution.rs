@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use super::Service;
 use super::budget::Budget;
 use super::items::{Item, Version};
+use super::large::Room;
 use super::leases::Leases;
 use super::reading::View;
 use super::rights::Rights;
 use super::space::{Space, SpaceId};
 use super::store::{ItemId, Store};
 use super::tickets::Handle;
-use crate::limits::{BYTES_PER_EXAMINED, EXAMINED_PER_REQUEST, TOTAL_BYTES};
+use crate::limits::{BYTES_PER_EXAMINED, EXAMINED_PER_REQUEST, LARGE_TOTAL_BYTES, TOTAL_BYTES};
 use crate::{
     Batch, BatchOutcome, Capacity, Content, Delete, Error, Key, LeaseChange, Measure, Mistake,
     Operation, Outcome, Put, Range, codec,
@@ -25,15 +26,18 @@ pub(super) struct Run {
     pub(super) grant: Option<Handle>,
     pub(super) work: Budget,
     pub(super) reply: Budget,
+    room: Room,
+}
+
+impl Run {
+    pub(super) fn new(space: SpaceId, client: u32, room: Room) -> Run {
+        let work = Budget::of(Measure::Examined, EXAMINED_PER_REQUEST);
+        let reply = Budget::of(Measure::Reply, room.reply_bytes);
+        Run { space, client, grant: None, work, reply, room }
+    }
 }
 
 impl Service {
-    pub(super) fn new_run(&self, space: SpaceId, client: u32) -> Run {
-        let work = Budget::of(Measure::Examined, EXAMINED_PER_REQUEST);
-        let reply = Budget::of(Measure::Reply, self.sizes.reply_bytes);
-        Run { space, client, grant: None, work, reply }
-    }
-
     pub(super) fn run_batch(&mut self, mut run: Run, batch: &Batch) -> Result<BatchOutcome, Error> {
         let passed = self.view(run.space, run.client, &mut run.work).passes(&batch.tests)?;
         let outcomes = self.run_branch(run, if passed { &batch.then } else { &batch.otherwise })?;
@@ -47,14 +51,14 @@ impl Service {
     ) -> Result<Vec<Outcome>, Error> {
         let (id, grant, mut verdicts) = (run.space, run.grant, Vec::new());
         self.view(id, run.client, &mut run.work).decide(branch, &mut verdicts)?;
+        let max_entry_bytes = self.max_entry_bytes(id);
         let space = self.spaces.get_mut(id);
         let head = space.head;
         let one_pass = space.entries.len() + space.entries.used(None) as usize / BYTES_PER_EXAMINED;
         let mut execution = Execution {
             rights: Rights::of(run.client, &space.options),
             deleting: Budget::of(Measure::Examined, EXAMINED_PER_REQUEST + one_pass),
-            max_entry_bytes: self.head.settings.max_entry_bytes,
-            page_bytes: self.sizes.page_bytes,
+            max_entry_bytes,
             first_item: self.store.next_id(),
             verdicts: verdicts.into_iter(),
             deleted: BTreeSet::new(),
@@ -87,8 +91,8 @@ pub(super) fn check_entry_size(put: &Put, most: u64) -> Result<(), Error> {
 }
 
 pub(super) fn check_total(store: &Store) -> Result<(), Error> {
-    let full = || Error::Full(Capacity::Service, TOTAL_BYTES);
-    if store.bytes() < TOTAL_BYTES { Ok(()) } else { Err(full()) }
+    let most = if store.is_large() { LARGE_TOTAL_BYTES } else { TOTAL_BYTES };
+    if store.counted_bytes() < most { Ok(()) } else { Err(Error::Full(Capacity::Service, most)) }
 }
 
 struct Execution<'a> {
@@ -100,7 +104,6 @@ struct Execution<'a> {
     /// The work of deletes. It allows one pass over the space, however large that is.
     deleting: Budget,
     max_entry_bytes: u64,
-    page_bytes: usize,
     /// The results of the nested batches' tests.
     verdicts: std::vec::IntoIter<bool>,
     /// This batch has written the items from here on.
@@ -165,7 +168,7 @@ impl Execution<'_> {
             Operation::Get(get) => {
                 let (store, space, rights) = (&*self.store, &*self.space, self.rights);
                 let mut view = View { store, space, rights, work: &mut self.run.work };
-                Outcome::Get(view.get(get, self.page_bytes)?)
+                Outcome::Get(view.get(get, self.run.room)?)
             }
             Operation::Put(put) => self.put(put)?,
             // These two pay for their parts of the reply as they go.

@@ -7,14 +7,14 @@ use protocol::canary::{Canary, broken};
 use serde::{Deserialize, Serialize};
 
 use super::Service;
-use super::execution::check_total;
+use super::execution::{Run, check_total};
 use super::items::Item;
 use super::rights::Rights;
 use super::space::SpaceId;
 use super::store::{ItemId, Store};
 use super::tickets::State;
-use crate::limits::{LEASES_PER_CLIENT, LEASES_PER_PAGE};
-use crate::{Answer, Capacity, Error, LeaseId, LeaseInfo, Taken, codec};
+use crate::limits::{EXPIRED_PER_REQUEST, LEASES_PER_CLIENT, LEASES_PER_PAGE};
+use crate::{Answer, Capacity, Error, Key, LeaseId, LeaseInfo, Taken, codec};
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Lease {
@@ -119,7 +119,7 @@ impl Service {
 
     fn lease_info(&self, (number, lease): (LeaseId, Lease)) -> LeaseInfo {
         let Lease { created, owner, ttl_ms, ends_us } = lease;
-        let left_ms = (ends_us - self.head.clock_us) / 1000;
+        let left_ms = ends_us.saturating_sub(self.head.clock_us) / 1000;
         LeaseInfo { number, created, owner, ttl_ms, left_ms, keys: Vec::new() }
     }
 
@@ -131,7 +131,7 @@ impl Service {
         with_keys: bool,
     ) -> Result<Answer, Error> {
         let mut info = self.lease_info((number, self.leases.get(space, number)?));
-        let mut run = self.new_run(space, client);
+        let mut run = Run::new(space, client, self.room(false));
         let mut view = self.view(space, client, &mut run.work);
         let (entries, rights) = (&view.space.entries, view.rights);
         for key in entries.of_lease(number).take_while(|_| with_keys) {
@@ -139,6 +139,31 @@ impl Service {
             if rights.reads(&view.load(entries.get(key).expect("a lease's keys exist"))?) {
                 run.reply.spend(codec::size(key))?;
                 info.keys.push(key.clone());
+            }
+        }
+        Ok(Answer::Lease(info))
+    }
+
+    /// Like [`Self::show_lease`], with one page of the keys that follow `after`.
+    pub(super) fn page_of_lease(
+        &self,
+        space: SpaceId,
+        client: u32,
+        number: LeaseId,
+        after: Option<Key>,
+    ) -> Result<Answer, Error> {
+        let mut info = self.lease_info((number, self.leases.get(space, number)?));
+        let (mut run, mut bytes) = (Run::new(space, client, self.room(false)), 0);
+        let mut view = self.view(space, client, &mut run.work);
+        let (entries, rights) = (&view.space.entries, view.rights);
+        for key in entries.of_lease_after(number, after.unwrap_or_default()) {
+            view.examine(key)?;
+            if rights.reads(&view.load(entries.get(key).expect("a lease's keys exist"))?) {
+                bytes += codec::size(key);
+                info.keys.push(key.clone());
+            }
+            if bytes >= self.sizes.page_bytes {
+                break;
             }
         }
         Ok(Answer::Lease(info))
@@ -164,10 +189,14 @@ impl Service {
         Ok(Answer::Done)
     }
 
+    /// With large limits, leases that run out together end with several requests.
     pub(super) fn expire_leases(&mut self) {
+        let mut ended = 0;
         while let Some(&(ends_us, space, number)) = self.leases.by_end.first()
             && ends_us <= self.head.clock_us
+            && !(self.store.is_large() && ended >= EXPIRED_PER_REQUEST)
         {
+            ended += 1 + self.spaces.get(space).entries.of_lease(number).count();
             self.end_lease(space, number);
         }
     }

@@ -1,17 +1,18 @@
 //! Reads a space as one client may see it: a page of entries, now or earlier, or of the history.
 
-use std::collections::BTreeMap;
-
 use super::budget::Budget;
+use super::history::Change;
 use super::items::Version;
+use super::large::Room;
 use super::rights::Rights;
-use super::space::{Change, Space};
+use super::space::Space;
 use super::store::{ItemId, Store};
-use crate::limits::EXAMINED_PER_READ;
+use crate::limits::{CHANGES_PER_COUNT, EXAMINED_PER_READ};
 use crate::range::Span;
-use crate::{Changes, Error, Event, Found, Get, Key, Position, Range, Revision, codec};
+use crate::{Changes, Error, Event, Found, Get, Key, Measure, Position, Range, Revision, codec};
 
-type Candidates<'a> = Box<dyn Iterator<Item = (&'a Key, ItemId)> + 'a>;
+/// Keys, each with its version at the revision that is read, if it had one.
+type Candidates<'a> = Box<dyn Iterator<Item = (&'a Key, Option<ItemId>)> + 'a>;
 
 /// A space, and the client that reads it.
 pub(super) struct View<'a> {
@@ -33,28 +34,27 @@ impl<'a> View<'a> {
         Ok(version)
     }
 
-    /// Reads at most `page_bytes`, or one larger entry.
-    pub(super) fn get(&mut self, get: &Get, page_bytes: usize) -> Result<Found, Error> {
+    /// Reads one page, or one larger entry.
+    pub(super) fn get(&mut self, get: &Get, room: Room) -> Result<Found, Error> {
         self.rights.to_read()?;
         let selection = get.range.selection();
-        let (candidates, total) = self.candidates(&remaining(&selection.span, get), get)?;
-        let count = if selection.filters() { 0 } else { total as u64 };
+        let span = remaining(&selection.span, get);
+        let total = self.count(&span, get.revision, selection.filters(), room)?;
+        let (counts, count) = (total.is_none(), total.unwrap_or(0) as u64);
         let mut found = Found { entries: Vec::new(), count, uncounted: None, next: None };
         let mut bytes = 0;
-        for (examined, (key, id)) in candidates.enumerate() {
-            if found.next.is_some() && !selection.filters() {
+        for (examined, (key, id)) in self.candidates(&span, get).enumerate() {
+            if found.next.is_some() && !counts {
                 break;
             }
             if examined == EXAMINED_PER_READ {
                 found.next.get_or_insert_with(|| key.clone());
-                found.uncounted = selection.filters().then(|| key.clone());
+                found.uncounted = counts.then(|| key.clone());
                 break;
             }
             self.examine(key)?;
-            if !selection.admits(key) {
-                continue;
-            }
-            found.count += u64::from(selection.filters());
+            let Some(id) = id.filter(|_| selection.admits(key)) else { continue };
+            found.count += u64::from(counts);
             if found.next.is_some() {
                 continue;
             }
@@ -69,7 +69,7 @@ impl<'a> View<'a> {
             }
             bytes += codec::size(&version);
             let taken = found.entries.len() as u64;
-            if get.limit == Some(taken) || (taken > 0 && bytes > page_bytes) {
+            if get.limit == Some(taken) || (taken > 0 && bytes > room.page_bytes) {
                 found.next = Some(key.clone());
             } else {
                 found.entries.push(version.into_entry(key));
@@ -78,65 +78,91 @@ impl<'a> View<'a> {
         Ok(found)
     }
 
-    /// The entries of a span at the revision and in the direction of `get`, and their number.
-    fn candidates(&mut self, span: &Span, get: &Get) -> Result<(Candidates<'a>, usize), Error> {
-        let (entries, backwards) = (&self.space.entries, get.backwards);
-        let current = entries.within(span);
-        let count = current.len();
-        let current = directed(current, backwards);
-        let Some(revision) = get.revision else { return Ok((current, count)) };
-        let changed = self.changed_since(revision, span)?;
-        let old: Vec<_> = changed.iter().filter_map(|(key, id)| Some((*key, (*id)?))).collect();
-        let count = count + old.len() - changed.keys().filter_map(|key| entries.get(key)).count();
-        let mut old = directed(old.into_iter(), backwards).peekable();
-        let mut same = current.filter(move |(key, _)| !changed.contains_key(key)).peekable();
-        let merged = std::iter::from_fn(move || match (old.peek(), same.peek()) {
-            (Some(a), Some(b)) if (a.0 < b.0) == backwards => same.next(),
-            _ => old.next().or_else(|| same.next()),
-        });
-        Ok((Box::new(merged), count))
-    }
-
-    /// The keys of a span that changed after `revision`, with their versions at that revision.
-    fn changed_since(
+    /// The number of entries in a span at a revision, or `None` if the read is to count those that
+    /// it visits. The number follows from the current one and the changes since.
+    fn count(
         &mut self,
-        revision: Revision,
         span: &Span,
-    ) -> Result<BTreeMap<&'a Key, Option<ItemId>>, Error> {
-        self.space.check_exists(revision)?;
-        if revision < self.space.head.revision {
-            self.space.check_kept(revision)?;
+        revision: Option<Revision>,
+        filters: bool,
+        room: Room,
+    ) -> Result<Option<usize>, Error> {
+        let (space, mut count) = (self.space, self.space.entries.within(span).len());
+        let Some(revision) = revision else { return Ok((!filters).then_some(count)) };
+        space.check_exists(revision)?;
+        if revision < space.head.revision {
+            space.check_kept(revision)?;
         }
-        let mut changed = BTreeMap::new();
-        for change in self.space.changes_from(Position::after(revision)) {
-            self.examine(&change.key)?;
-            if span.contains(change.key.as_bytes()) {
-                changed.entry(&change.key).or_insert(change.old);
+        let changes = space.history.from(Position::after(revision));
+        if self.store.is_large() {
+            let most = changes.len().min(EXAMINED_PER_READ).saturating_sub(count);
+            let is_narrow = space.history.versions_within(span).take(most).count() < most;
+            if filters || is_narrow || (room.counts_in_pages && changes.len() > CHANGES_PER_COUNT) {
+                return Ok(None);
             }
         }
-        Ok(changed)
+        for change in changes.rev() {
+            self.examine(&change.key)?;
+            let (was, is) = (change.old.is_some(), change.new_version().is_some());
+            if was != is && span.contains(change.key.as_bytes()) {
+                count = count + usize::from(was) - usize::from(is);
+            }
+        }
+        Ok((!filters).then_some(count))
     }
 
-    /// Reads at most `page_bytes` of the history, or one larger change. The page also ends when
-    /// the work budget is used up.
+    /// The keys of a span at the revision and in the direction of `get`.
+    fn candidates(&self, span: &Span, get: &Get) -> Candidates<'a> {
+        let (Space { entries, history, .. }, backwards) = (self.space, get.backwards);
+        let later = get.revision.and_then(|at| history.from(Position::after(at)).next());
+        let limit = later.map_or(ItemId::MAX, |change| change.item);
+        let current = entries.within(span).map(move |(key, id)| (key, (id < limit).then_some(id)));
+        let current = directed(current, backwards);
+        if later.is_none() {
+            return current;
+        }
+        let earlier = history.versions_within(span).map(move |(key, all)| (key, all.before(limit)));
+        let (mut earlier, mut current) =
+            (directed(earlier, backwards).peekable(), current.peekable());
+        let merged = std::iter::from_fn(move || match (earlier.peek(), current.peek()) {
+            (Some(a), Some(b)) if a.0 == b.0 => {
+                earlier.next().zip(current.next()).map(|((key, a), (_, b))| (key, a.or(b)))
+            }
+            (Some(a), Some(b)) if (a.0 < b.0) == backwards => current.next(),
+            _ => earlier.next().or_else(|| current.next()),
+        });
+        // In a long history, keys that did not exist then must count as examined too.
+        let keeps_absent = self.store.is_large();
+        Box::new(merged.filter(move |(_, id)| keeps_absent || id.is_some()))
+    }
+
+    /// Reads one page of the history, or one larger change. The page also ends when the work budget
+    /// is used up.
     pub(super) fn changes(
         &mut self,
         range: &Range,
         from: Position,
         old: bool,
-        page_bytes: usize,
+        room: Room,
     ) -> Result<Changes, Error> {
         self.rights.to_read()?;
         self.space.check_history(from)?;
         let (selection, mut events, mut bytes) = (range.selection(), Vec::new(), 0);
-        for change in self.space.changes_from(from) {
+        for change in self.space.history.from(from) {
             let event = self.examine(&change.key).and_then(|()| {
-                if selection.contains(&change.key) { self.event(change, old) } else { Ok(None) }
+                if selection.contains(&change.key) {
+                    self.event(change, old, room)
+                } else {
+                    Ok(None)
+                }
             });
             bytes += event.iter().flatten().map(codec::size).sum::<usize>();
             match event {
                 Ok(None) => {}
-                Ok(Some(event)) if events.is_empty() || bytes <= page_bytes => events.push(event),
+                Ok(Some(event)) if events.is_empty() || bytes <= room.page_bytes => {
+                    events.push(event)
+                }
+                Err(error @ Error::TooLarge(Measure::Reply, _)) if events.is_empty() => Err(error)?,
                 _ => return Ok(Changes { events, next: change.at, more: true }),
             }
         }
@@ -144,12 +170,19 @@ impl<'a> View<'a> {
     }
 
     /// The change as the client may see it, if at all.
-    fn event(&mut self, change: &Change, with_old: bool) -> Result<Option<Event>, Error> {
+    fn event(
+        &mut self,
+        change: &Change,
+        with_old: bool,
+        room: Room,
+    ) -> Result<Option<Event>, Error> {
         let mut visible = |id: Option<ItemId>| {
             let version = id.map(|id| self.load(id)).transpose()?;
             Ok::<_, Error>(version.filter(|version| self.rights.reads(version)))
         };
         let (new, old) = (visible(change.new_version())?, visible(change.old)?);
+        let sent = new.iter().chain(old.iter().filter(|_| with_old));
+        Budget::of(Measure::Reply, room.change_bytes).spend(sent.map(|it| it.value.len()).sum())?;
         Ok((new.is_some() || old.is_some()).then(|| Event {
             at: change.at,
             key: change.key.clone(),
@@ -170,7 +203,7 @@ fn remaining(span: &Span, get: &Get) -> Span {
 }
 
 fn directed<'a>(
-    ascending: impl DoubleEndedIterator<Item = (&'a Key, ItemId)> + 'a,
+    ascending: impl DoubleEndedIterator<Item = (&'a Key, Option<ItemId>)> + 'a,
     backwards: bool,
 ) -> Candidates<'a> {
     if backwards { Box::new(ascending.rev()) } else { Box::new(ascending) }

@@ -37,11 +37,12 @@ impl Service {
     }
 
     pub(super) fn begin_restored(&mut self, time: Micros) {
-        let heads = self.spaces.heads();
+        let living = self.spaces.all().filter(|space| !space.is_deleted());
+        let ids = Vec::from_iter(living.map(|space| space.head.id));
         self.revision_floor = time.0.max(self.highest_revision() + 1);
         // A program that still renews an old lease must not hit a new one.
         self.head.last_lease = self.head.last_lease.max(LeaseId::try_from(time.0).unwrap_or(0));
-        for id in heads.iter().map(|head| head.id) {
+        for id in ids {
             self.spaces.get_mut(id).head.revision = self.revision_floor;
             for (number, _) in Vec::from_iter(self.leases.of_space(id, None)) {
                 self.end_lease(id, number);
@@ -49,6 +50,7 @@ impl Service {
             // A watcher may have seen changes that the backup lacks, so it must read afresh.
             let space = self.spaces.get_mut(id);
             space.forget(&mut self.store, space.head.revision);
+            self.spaces.note_upkeep(id);
         }
         self.head.news.clear();
         self.lanes = Lanes::default();

@@ -8,7 +8,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::items::Item;
-use super::space::{Space, SpaceHead, Stored};
+use super::retention::Retention;
+use super::space::{Space, SpaceHead, SpaceId, Stored};
 use super::store::{ItemId, Layout, Store};
 use super::{Head, Lanes, Service, Sizes};
 use crate::{Key, codec};
@@ -19,6 +20,10 @@ const TAG: &[u8] = b"difato coordination 1\n";
 const RESTORED_TAG: &[u8] = b"difato coordination 2\n";
 /// The layout while a lane follows a run: the floor comes first, and the lanes last.
 const LANES_TAG: &[u8] = b"difato coordination 3\n";
+/// The layout with large limits: as the previous one, and then each space's retention.
+const LARGE_TAG: &[u8] = b"difato coordination 4\n";
+
+type Retentions = BTreeMap<SpaceId, Retention>;
 
 #[derive(Serialize, Deserialize)]
 struct FirstChunk<'a> {
@@ -34,14 +39,21 @@ impl Service {
         let (layout, open_segment, sealed) = self.store.snapshot();
         let (head, spaces) = (self.head.clone(), self.spaces.heads());
         let (floor, lanes) = (self.revision_floor.to_le_bytes(), &self.lanes.all);
+        let is_large = self.store.is_large();
         let mut first = match (self.revision_floor, lanes.is_empty()) {
+            _ if is_large => [LARGE_TAG, &floor].concat(),
             (0, true) => TAG.to_vec(),
             (_, true) => [RESTORED_TAG, &floor].concat(),
             (_, false) => [LANES_TAG, &floor].concat(),
         };
         codec::append(&FirstChunk { head, spaces, layout, open_segment }, &mut first);
-        if !lanes.is_empty() {
+        if is_large || !lanes.is_empty() {
             codec::append(lanes, &mut first);
+        }
+        if is_large {
+            let all =
+                self.spaces.all().map(|space| Some((space.head.id, space.retention.as_ref()?)));
+            codec::append(&BTreeMap::from_iter(all.flatten()), &mut first);
         }
         std::iter::once(first.into()).chain(sealed).collect()
     }
@@ -50,12 +62,17 @@ impl Service {
         let (first, sealed) = chunks.split_first()?;
         let (tag, rest) = first.split_at_checked(TAG.len())?;
         let (floor, rest) = if tag == TAG { (&[0; 8], rest) } else { rest.split_first_chunk()? };
-        let (first, lanes): (FirstChunk<'_>, _) = match tag {
-            TAG | RESTORED_TAG => (codec::parse(rest)?, BTreeMap::new()),
-            LANES_TAG => codec::parse(rest)?,
+        let ((first, lanes), mut retentions): ((FirstChunk<'_>, _), Retentions) = match tag {
+            TAG | RESTORED_TAG => ((codec::parse(rest)?, BTreeMap::new()), BTreeMap::new()),
+            LANES_TAG => (codec::parse(rest)?, BTreeMap::new()),
+            LARGE_TAG => codec::parse(rest)?,
             _ => return None,
         };
-        let store = Store::restore(sizes.segment_bytes, &first.layout, first.open_segment, sealed)?;
+        let mut store =
+            Store::restore(sizes.segment_bytes, &first.layout, first.open_segment, sealed)?;
+        if tag == LARGE_TAG {
+            store.enlarge();
+        }
         let mut service = Service::without_spaces(sizes, first.head);
         service.revision_floor = u64::from_le_bytes(*floor);
         service.lanes = Lanes::new(lanes);
@@ -64,23 +81,33 @@ impl Service {
         for (id, item) in store.items() {
             if let Some(head) = heads.remove(&id) {
                 let Item::Space(name, options) = codec::parse(item)? else { return None };
-                service.spaces.insert(name, Space::new(&store, head, options.into_owned()));
+                let retention = retentions.remove(&head.id);
+                (retention.is_some() == store.is_large()).then_some(())?;
+                let space = Space { retention, ..Space::new(&store, head, options.into_owned()) };
+                service.spaces.insert(name, space);
             }
         }
-        store.items().try_for_each(|(id, item)| service.index(&store, id, codec::parse(item)?))?;
+        let mut history = 0;
+        for (id, item) in store.items() {
+            history += service.index(&store, id, codec::parse(item)?)?;
+        }
+        store.history = history;
+        service.spaces.heads().iter().for_each(|head| service.spaces.note_upkeep(head.id));
         heads.is_empty().then_some(Service { store, ..service })
     }
 
-    fn index(&mut self, store: &Store, id: ItemId, item: Item<'_>) -> Option<()> {
+    /// Returns the bytes that the item adds to a history.
+    fn index(&mut self, store: &Store, id: ItemId, item: Item<'_>) -> Option<u64> {
         match item {
             Item::Space(..) => {}
             Item::Written(space, revision, version) => {
                 let key = Key::from_bytes(version.key)?;
                 let change = Stored::Written { new: version.summary(id), replaced: None };
-                self.spaces.try_get_mut(space)?.apply(store, revision, key, change);
+                return Some(self.spaces.try_get_mut(space)?.apply(store, revision, key, change));
             }
             Item::Deleted(space, revision, key) => {
-                self.spaces.try_get_mut(space)?.apply(store, revision, key, Stored::Deleted(id));
+                let change = Stored::Deleted(id);
+                return Some(self.spaces.try_get_mut(space)?.apply(store, revision, key, change));
             }
             Item::Held(space, grant, version) => {
                 let key = Key::from_bytes(version.key)?;
@@ -95,6 +122,6 @@ impl Service {
                 self.index_ticket(handle, id, pending.into_owned());
             }
         }
-        Some(())
+        Some(0)
     }
 }

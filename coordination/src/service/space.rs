@@ -3,17 +3,17 @@
 //! Writes and deletions go into the next revision, which is then committed or undone. The end of
 //! the history serves as the undo log.
 
-use std::collections::VecDeque;
-
 use serde::{Deserialize, Serialize};
 
 use super::entries::Entries;
+use super::history::{Change, History};
 use super::interest::Interest;
 use super::items::{Item, Summary, Version};
+use super::retention::Retention;
 use super::store::{ItemId, Store};
 use super::tickets::Handle;
 use super::waits::QueueId;
-use crate::limits::HISTORY_BYTES;
+use crate::limits::{BYTES_PER_SWEPT, HISTORY_BYTES};
 use crate::usage::{Fill, Usage};
 use crate::{Error, Key, Position, Revision, SpaceInfo, SpaceOptions};
 
@@ -27,27 +27,10 @@ pub(super) struct SpaceHead {
     /// The item with its name and options.
     pub(super) item: ItemId,
     pub(super) revision: Revision,
-    /// The history has all changes from this revision on, and no others. At most `revision + 1`.
+    /// The history has all changes from this revision on. At most `revision + 1`.
     pub(super) oldest: Revision,
     /// The last field that the service has filled in.
     pub(super) last_number: i64,
-}
-
-pub(super) struct Change {
-    pub(super) at: Position,
-    pub(super) key: Key,
-    /// The previous version. It leaves the store with this change.
-    pub(super) old: Option<ItemId>,
-    /// The new version, or the note of the deletion.
-    item: ItemId,
-    deleted: bool,
-    bytes: u64,
-}
-
-impl Change {
-    pub(super) fn new_version(&self) -> Option<ItemId> {
-        (!self.deleted).then_some(self.item)
-    }
 }
 
 /// A change that is in the store, and not yet in the indexes.
@@ -61,8 +44,10 @@ pub(super) struct Space {
     pub(super) head: SpaceHead,
     pub(super) options: SpaceOptions,
     pub(super) entries: Entries,
-    history: VecDeque<Change>,
-    history_bytes: u64,
+    /// With `retention`, it may begin with changes before `head.oldest` that are not freed yet.
+    pub(super) history: History,
+    /// Set in a cluster with large limits.
+    pub(super) retention: Option<Retention>,
     pub(super) queues: Interest<QueueId>,
     pub(super) watches: Interest<Handle>,
 }
@@ -76,8 +61,8 @@ impl Space {
             head,
             options,
             entries,
-            history: VecDeque::new(),
-            history_bytes: 0,
+            history: History::default(),
+            retention: None,
             queues,
             watches,
         }
@@ -117,68 +102,79 @@ impl Space {
     ) {
         let (revision, new) = (self.next_revision(), version.summary(store.next_id()));
         store.insert(&Item::Written(self.head.id, revision, version));
-        self.apply(store, revision, key.clone(), Stored::Written { new, replaced });
+        store.history +=
+            self.apply(store, revision, key.clone(), Stored::Written { new, replaced });
     }
 
     pub(super) fn delete(&mut self, store: &mut Store, key: Key) {
         let revision = self.next_revision();
         let item = store.insert(&Item::Deleted(self.head.id, revision, key.clone()));
-        self.apply(store, revision, key, Stored::Deleted(item));
+        store.history += self.apply(store, revision, key, Stored::Deleted(item));
     }
 
     /// Enters a stored change into the indexes. A restore calls this for each, oldest first.
-    pub(super) fn apply(&mut self, store: &Store, revision: Revision, key: Key, change: Stored) {
+    /// Returns the bytes of the store that only the history needs from now on.
+    pub(super) fn apply(
+        &mut self,
+        store: &Store,
+        revision: Revision,
+        key: Key,
+        change: Stored,
+    ) -> u64 {
         let (item, new, replaced) = match change {
             Stored::Written { new, replaced } => (new.id, Some(new), replaced),
             Stored::Deleted(item) => (item, None, None),
         };
         let (old, deleted) = (self.entries.set(store, &key, new, replaced), new.is_none());
-        if revision < self.head.oldest {
-            return;
-        }
-        let previous = self.history.back().filter(|last| last.at.revision == revision);
-        let at = Position { revision, index: previous.map_or(0, |last| last.at.index + 1) };
-        let bytes = (key.as_bytes().len() + old.map_or(0, |id| store.get(id).len())) as u64;
-        self.history_bytes += bytes;
-        self.history.push_back(Change { at, key, old, item, deleted, bytes });
-    }
-
-    /// The changes from `from` on, also those of the next revision.
-    pub(super) fn changes_from(&self, from: Position) -> impl ExactSizeIterator<Item = &Change> {
-        self.history.range(self.history.partition_point(|change| change.at < from)..)
+        let is_freed = match &self.retention {
+            Some(retention) => item < retention.swept,
+            None => revision < self.head.oldest,
+        };
+        if is_freed { 0 } else { self.history.push(store, (revision, key), old, (item, deleted)) }
     }
 
     pub(super) fn uncommitted(&self) -> impl ExactSizeIterator<Item = &Change> {
-        let newest = self.history.back().filter(|last| last.at.revision > self.head.revision);
-        let count = newest.map_or(0, |last| last.at.index as usize + 1);
-        self.history.range(self.history.len() - count..)
+        self.history.newest_after(self.head.revision)
     }
 
     pub(super) fn undo(&mut self, store: &mut Store) {
-        let committed = self.history.len() - self.uncommitted().len();
-        for change in self.history.drain(committed..).rev() {
+        let committed = self.head.revision;
+        while let Some(change) = self.history.pop_newest_if(|last| last.at.revision > committed) {
             let old = change.old.map(|id| Summary::load(store, id));
             self.entries.set(store, &change.key, old, None);
-            self.history_bytes -= change.bytes;
+            store.history -= u64::from(change.stored_bytes);
             store.remove(change.item);
         }
     }
 
-    /// Drops whole revisions until the history is within its limits.
+    /// Without large limits: drops whole revisions until the history is within its limits.
     pub(super) fn trim(&mut self, store: &mut Store, most_changes: usize) {
-        while self.history.len() > most_changes || self.history_bytes > HISTORY_BYTES {
-            self.forget(store, self.history[0].at.revision + 1);
+        while (self.history.len() > most_changes || self.history.bytes() > HISTORY_BYTES)
+            && let Some(first) = self.history.first()
+        {
+            self.forget(store, first.at.revision + 1);
         }
-        self.history.shrink_to(4 * most_changes);
     }
 
+    /// With large limits, the changes are freed later, in steps.
     pub(super) fn forget(&mut self, store: &mut Store, before: Revision) {
         self.head.oldest = before;
-        let count = self.history.iter().take_while(|change| change.at.revision < before).count();
-        for change in self.history.drain(..count) {
-            self.history_bytes -= change.bytes;
-            let note = change.deleted.then_some(change.item);
-            change.old.into_iter().chain(note).for_each(|id| store.remove(id));
+        if self.retention.is_none() {
+            self.sweep(store, &mut { usize::MAX });
+        }
+    }
+
+    /// Frees changes before `head.oldest`, until `work` is used up.
+    pub(super) fn sweep(&mut self, store: &mut Store, work: &mut usize) {
+        while *work > 0
+            && let Some(change) = self.history.pop_oldest_before(self.head.oldest)
+        {
+            store.history -= u64::from(change.stored_bytes);
+            let moved: usize = change.items().map(|id| store.remove(id)).sum();
+            *work = work.saturating_sub(1 + moved / BYTES_PER_SWEPT);
+            if let Some(retention) = &mut self.retention {
+                retention.swept = change.item + 1;
+            }
         }
     }
 

@@ -2,11 +2,12 @@
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
 use super::Service;
 use super::items::Item;
+use super::retention::Retention;
 use super::rights::require;
 use super::space::{Space, SpaceHead, SpaceId};
 use crate::limits::{MAX_SPACES, REPORTED_SPACES};
@@ -18,6 +19,8 @@ use crate::{
 pub(super) struct Spaces {
     by_id: BTreeMap<SpaceId, Space>,
     ids: BTreeMap<String, SpaceId>,
+    /// Has all spaces that [need upkeep](Space::needs_upkeep).
+    upkeep: BTreeSet<SpaceId>,
 }
 
 impl Spaces {
@@ -38,8 +41,35 @@ impl Spaces {
     }
 
     pub(super) fn insert(&mut self, name: &str, space: Space) {
-        self.ids.insert(name.to_owned(), space.head.id);
+        if !space.is_deleted() {
+            self.ids.insert(name.to_owned(), space.head.id);
+        }
         self.by_id.insert(space.head.id, space);
+    }
+
+    pub(super) fn name(&self, id: SpaceId) -> &str {
+        self.ids.iter().find(|(_, other)| **other == id).map_or("", |(name, _)| name)
+    }
+
+    /// All spaces by id, with the deleted ones that are not freed yet.
+    pub(super) fn all(&self) -> impl Iterator<Item = &Space> {
+        self.by_id.values()
+    }
+
+    pub(super) fn note_upkeep(&mut self, id: SpaceId) {
+        if self.get(id).needs_upkeep() {
+            self.upkeep.insert(id);
+        }
+    }
+
+    pub(super) fn take_upkeep(&mut self) -> BTreeSet<SpaceId> {
+        let mut ids = std::mem::take(&mut self.upkeep);
+        ids.retain(|&id| self.get(id).needs_upkeep());
+        ids
+    }
+
+    pub(super) fn need_upkeep(&self) -> bool {
+        self.upkeep.iter().any(|&id| self.get(id).needs_upkeep())
     }
 
     /// The gauges of the fullest spaces.
@@ -56,7 +86,7 @@ impl Spaces {
 }
 
 impl Service {
-    fn check_creator(&self, client: u32) -> Result<(), Error> {
+    pub(super) fn check_creator(&self, client: u32) -> Result<(), Error> {
         require(client, client == 0 || self.head.settings.creators.includes(client), Action::Create)
     }
 
@@ -70,7 +100,7 @@ impl Service {
         if self.spaces.find(name).is_some() {
             return Err(Error::Exists(Taken::Space(name.to_owned())));
         }
-        if self.spaces.ids.len() >= MAX_SPACES {
+        if self.spaces.by_id.len() >= MAX_SPACES {
             return Err(Error::Full(Capacity::Spaces, MAX_SPACES as u64));
         }
         if let Who::Only(administrators) = &mut options.administer {
@@ -81,7 +111,8 @@ impl Service {
         let item = self.store.insert(&Item::Space(name, Cow::Borrowed(&options)));
         let oldest = self.revision_floor;
         let head = SpaceHead { id, item, revision: oldest + 1, oldest, last_number: 0 };
-        self.spaces.insert(name, Space::new(&self.store, head, options));
+        let retention = self.store.is_large().then(Retention::default);
+        self.spaces.insert(name, Space { retention, ..Space::new(&self.store, head, options) });
         Ok(Answer::Space(self.spaces.get(id).info(name)))
     }
 
@@ -100,6 +131,8 @@ impl Service {
         space.head.item = self.store.insert(&Item::Space(name, Cow::Borrowed(&options)));
         space.entries.track_age(&self.store, options.drop_oldest);
         space.options = options;
+        self.retain_history(id, 0);
+        let space = self.spaces.get(id);
         // Clients that have lost a right learn it now, not with the next change.
         self.queues.wake(space.queues.all());
         let (info, now) = (space.info(name), Position::after(space.head.revision));
@@ -120,11 +153,24 @@ impl Service {
             self.leases.remove(&mut self.store, id, number);
         }
         self.spaces.ids.remove(name);
-        let mut space = self.spaces.by_id.remove(&id).expect("the space exists");
+        self.warned_us.remove(&id);
+        let space = self.spaces.get_mut(id);
         space.forget(&mut self.store, Revision::MAX);
+        match &mut space.retention {
+            Some(retention) => {
+                retention.is_deleted = true;
+                self.spaces.note_upkeep(id);
+            }
+            None => self.discard_space(id),
+        }
+        Answer::Done
+    }
+
+    /// Frees what is left of a deleted space that has no history.
+    pub(super) fn discard_space(&mut self, id: SpaceId) {
+        let space = self.spaces.by_id.remove(&id).expect("the space exists");
         space.entries.discard(&mut self.store);
         self.store.remove(space.head.item);
-        Answer::Done
     }
 
     pub(super) fn forget(&mut self, id: SpaceId, revision: Revision) -> Result<Answer, Error> {
@@ -132,6 +178,7 @@ impl Service {
         space.check_exists(revision)?;
         space.check_kept(revision.saturating_sub(1))?;
         space.forget(&mut self.store, revision);
+        self.spaces.note_upkeep(id);
         Ok(Answer::Done)
     }
 

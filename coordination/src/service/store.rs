@@ -20,7 +20,7 @@ use crate::codec;
 /// Later items have higher ids. An id is never used again.
 pub(super) type ItemId = u64;
 
-const HEADER_BYTES: usize = 12;
+pub(super) const HEADER_BYTES: usize = 12;
 
 /// What a snapshot needs besides the segments.
 #[derive(Serialize, Deserialize)]
@@ -147,21 +147,42 @@ pub(super) struct Store {
     next: ItemId,
     live: u64,
     segment_bytes: usize,
+    /// The part of `live` that only histories need. Their spaces keep it up to date.
+    pub(super) history: u64,
+    is_large: bool,
 }
 
 impl Store {
     pub(super) fn new(segment_bytes: usize) -> Store {
-        Store { sealed: BTreeMap::new(), open: Segment::default(), next: 1, live: 0, segment_bytes }
+        Store {
+            sealed: BTreeMap::new(),
+            open: Segment::default(),
+            next: 1,
+            live: 0,
+            segment_bytes,
+            history: 0,
+            is_large: false,
+        }
+    }
+
+    /// Switches to the large limits. Larger segments keep a snapshot's parts within their bound.
+    pub(super) fn enlarge(&mut self) {
+        self.is_large = true;
+        self.segment_bytes *= 4;
+    }
+
+    pub(super) fn is_large(&self) -> bool {
+        self.is_large
+    }
+
+    /// The bytes that count against the total of the service.
+    pub(super) fn counted_bytes(&self) -> u64 {
+        self.live - if self.is_large { self.history } else { 0 }
     }
 
     /// The id that the next item gets.
     pub(super) fn next_id(&self) -> ItemId {
         self.next
-    }
-
-    /// Bytes of all items.
-    pub(super) fn bytes(&self) -> u64 {
-        self.live
     }
 
     pub(super) fn insert(&mut self, item: &impl Serialize) -> ItemId {
@@ -188,21 +209,23 @@ impl Store {
         self.sealed.range(..=id).next_back().expect("the item exists").1.get(id)
     }
 
-    pub(super) fn remove(&mut self, id: ItemId) {
+    /// Returns the bytes that it had to move.
+    pub(super) fn remove(&mut self, id: ItemId) -> usize {
         if self.is_open(id) {
             self.live -= self.open.remove(id) as u64;
-            return;
+            return 0;
         }
         let (&first, segment) = self.sealed.range_mut(..=id).next_back().expect("the item exists");
         self.live -= segment.remove(id) as u64;
-        self.rewrite_if_sparse(first);
+        self.rewrite_if_sparse(first)
     }
 
-    /// Neighbours that fit are merged in, which bounds the number of segments.
-    fn rewrite_if_sparse(&mut self, first: ItemId) {
+    /// Neighbours that fit are merged in, which bounds the number of segments. Returns the bytes
+    /// that it has moved.
+    fn rewrite_if_sparse(&mut self, first: ItemId) -> usize {
         let Segment { live, data, .. } = &self.sealed[&first];
         if 2 * live >= data.len() {
-            return;
+            return 0;
         }
         let (mut sources, mut bytes) = (vec![first], *live);
         let before = self.sealed.range(..first).next_back();
@@ -222,6 +245,7 @@ impl Store {
         if bytes > 0 {
             self.sealed.insert(merged.first, merged.sealed());
         }
+        bytes
     }
 
     /// All items, oldest first.

@@ -102,10 +102,11 @@ impl Service {
         then: Vec<Operation>,
     ) -> Result<Answer, Error> {
         self.check_ticket(handle, space, lease)?;
-        self.check_operations(self.rights(space, handle.client), &then)?;
+        self.check_operations(space, self.rights(space, handle.client), &then)?;
         let mut work = Budget::of(Measure::Examined, EXAMINED_PER_READ);
         if self.view(space, handle.client, &mut work).is_ready(&tests)? {
-            let outcomes = self.run_branch(self.new_run(space, handle.client), &then)?;
+            let outcomes =
+                self.run_branch(Run::new(space, handle.client, self.room(false)), &then)?;
             return Ok(Answer::Batch(BatchOutcome { passed: true, outcomes }));
         }
         let wait = Wait { tests, then: Encoded::new(&then) };
@@ -135,13 +136,18 @@ impl Service {
     }
 
     /// Refuses now what would certainly be refused after the wait.
-    fn check_operations(&self, rights: Rights, operations: &[Operation]) -> Result<(), Error> {
+    fn check_operations(
+        &self,
+        space: SpaceId,
+        rights: Rights,
+        operations: &[Operation],
+    ) -> Result<(), Error> {
         operations.iter().try_for_each(|operation| match operation {
             Operation::Get(_) => rights.to_read(),
             Operation::Delete(_) => rights.to_take(),
             Operation::Put(put) => {
                 rights.to_take().or_else(|_| rights.to_add())?;
-                check_entry_size(put, self.head.settings.max_entry_bytes)
+                check_entry_size(put, self.max_entry_bytes(space))
             }
             Operation::Batch(_) => Ok(()),
         })
@@ -191,9 +197,10 @@ impl Service {
 
     fn grant(&mut self, handle: Handle, then: Result<Vec<Operation>, Error>) {
         let Pending { space, lease, .. } = self.close(handle);
-        let mut run = Run { grant: Some(handle), ..self.new_run(space, handle.client) };
+        let mut run = Run::new(space, handle.client, self.room(false));
+        run.grant = Some(handle);
         let room = self.tickets.room(&self.store, handle.client);
-        if room < self.sizes.reply_bytes {
+        if room < run.reply.left() {
             run.reply = Budget::new(room, TOO_MANY_BYTES);
         }
         let outcomes = then.and_then(|then| self.run_branch(run, &then));

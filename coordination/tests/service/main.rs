@@ -15,6 +15,7 @@ mod batches;
 mod bounds;
 mod dice;
 mod lanes;
+mod large;
 mod model;
 mod random;
 mod ranges;

@@ -65,6 +65,7 @@ pub(crate) struct Model {
     pub(crate) news: [u64; CLIENTS as usize],
     /// How many held entries have returned.
     pub(crate) returned: usize,
+    pub(crate) history_changes: usize,
 }
 
 impl Model {
@@ -74,7 +75,8 @@ impl Model {
         let space =
             Space { options, entries, held, leases, revision: 1, oldest, last_number, changes };
         let (events, open, order, clock_ms, news, returned) = Default::default();
-        Model { space, past: vec![Vec::new(); 2], events, open, order, clock_ms, news, returned }
+        let (past, history_changes) = (vec![Vec::new(); 2], SMALL.history_changes);
+        Model { space, past, events, open, order, clock_ms, news, returned, history_changes }
     }
 
     pub(crate) fn check(&mut self, client: u32, request: Request, reply: &Reply) {
@@ -199,7 +201,7 @@ impl Model {
             read.includes(who) && changes.iter().any(|c| contains(range, &c.key))
         });
         self.events.extend(changes);
-        if let Some(dropped) = self.events.iter().nth_back(SMALL.history_changes) {
+        if let Some(dropped) = self.events.iter().nth_back(self.history_changes) {
             self.space.oldest = self.space.oldest.max(dropped.at.revision + 1);
         }
     }

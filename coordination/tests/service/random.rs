@@ -39,6 +39,18 @@ impl Twins {
         (client, self.dice.request(self.covered[client as usize]))
     }
 
+    fn draw_large(&mut self) -> LargeRequest {
+        let (dice, space) = (&mut self.dice, DEFAULT_SPACE.to_owned());
+        let (ms, count) = (dice.below(50), dice.below(9));
+        let compaction =
+            [Compaction::Manual, Compaction::Periodic { ms }, Compaction::Revisions(count)];
+        match dice.below(4) {
+            0 | 1 => LargeRequest::Raise,
+            2 => limits(dice.pick(&[None, Some(0), Some(2000)]), dice.pick(&compaction)),
+            _ => LargeRequest::LeaseKeys { space, number: count as LeaseId, after: None },
+        }
+    }
+
     fn execute(&mut self, client: u32, payload: &[u8]) -> Reply {
         let micros = 1000 * self.dice.below(3);
         self.steady.service.advance(micros);
@@ -68,7 +80,15 @@ fn the_service_and_its_twin_answer_as_the_model_does() {
     let mut returned = 0;
     for seed in seeds() {
         let (mut twins, mut model) = (Twins::new(seed, sizes), Model::new());
-        for _ in 0..STEPS {
+        for step in 0..STEPS {
+            if seed % 2 == 1 && step == STEPS / 5 {
+                model.history_changes = usize::MAX;
+                for server in [&mut twins.steady, &mut twins.restored] {
+                    server.service.raise_limits();
+                    server.execute(0, &limits(Some(1 << 30), Compaction::Manual).encode());
+                    server.order -= 1;
+                }
+            }
             let (client, request) = twins.draw();
             let reply = twins.execute(client, &request.encode());
             model.clock_ms = twins.steady.service.clock_us() / 1000;
@@ -87,6 +107,11 @@ fn twins_agree_on_small_pages_and_damaged_requests_and_leave_nothing_behind() {
         for _ in 0..STEPS {
             let (client, request) = twins.draw();
             let mut bytes = request.encode();
+            match twins.dice.below(20) {
+                0 if seed % 2 == 1 => bytes = twins.draw_large().encode(),
+                1..5 => Request::mark(&mut bytes),
+                _ => {}
+            }
             if twins.dice.one_in(5) {
                 let at = twins.dice.below(bytes.len() as u64) as usize;
                 bytes[at] = twins.dice.pick(&[0, 1, 2, 3, 4, 127, 255]);
@@ -96,6 +121,8 @@ fn twins_agree_on_small_pages_and_damaged_requests_and_leave_nothing_behind() {
         for space in [DEFAULT_SPACE, ETCD_SPACE] {
             twins.execute(0, &to(space, SpaceRequest::Delete).encode());
         }
+        twins.execute(0, &Request::Tick.encode());
+        assert!(!twins.steady.service.waits_for_lease_clock());
         // A restore refuses an item whose space is gone.
         twins.steady.restart();
         assert_eq!(twins.steady.service.snapshot().len(), 1);

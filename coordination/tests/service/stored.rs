@@ -51,6 +51,20 @@ fn format_1_opens_and_gives_the_stored_replies() {
     assert!(s.order > ORDER + 100);
 }
 
+#[test]
+fn format_1_keeps_its_entries_and_history_through_the_switch_to_large_limits() {
+    let [mut old, mut new] = [Sizes::default(); 2].map(Server::empty);
+    for s in [&mut old, &mut new] {
+        s.service.restore(&chunks()).unwrap();
+    }
+    new.service.raise_limits();
+    new.restart();
+    assert!(new.service.snapshot()[0].starts_with(b"difato coordination 4"));
+    for request in [SpaceRequest::Batch(then(Get::new(Range::ALL))), changes(2), Show] {
+        assert_eq!(new.ok(1, request.clone()), old.ok(1, request));
+    }
+}
+
 /// A state with every kind of item.
 fn state() -> Server {
     let mut s = Server::sized(SIZES);

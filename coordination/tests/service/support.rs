@@ -49,10 +49,14 @@ impl Server {
     }
 
     pub(crate) fn execute(&mut self, client: u32, payload: &[u8]) -> Reply {
+        self.exchange(client, payload).0
+    }
+
+    pub(crate) fn exchange(&mut self, client: u32, payload: &[u8]) -> (Reply, Option<LimitsInfo>) {
         self.order += 1;
         let id = OrderId { client: ClientId(client), ..OrderId::default() };
         let message = Delivered { order: OrderNumber(self.order), id, time: Micros(0), payload };
-        Reply::decode(&self.service.execute(&message)).unwrap()
+        Reply::decode_with_limits(&self.service.execute(&message)).unwrap()
     }
 
     pub(crate) fn ask(&mut self, client: u32, request: impl IntoRequest) -> Reply {
@@ -152,6 +156,12 @@ into_request! {
 
 pub(crate) fn to(space: &str, request: SpaceRequest) -> Request {
     Request::Space(space.to_owned(), request)
+}
+
+pub(crate) fn limits(history_bytes: Option<u64>, compaction: Compaction) -> LargeRequest {
+    let mut limits = SpaceLimits::default();
+    (limits.history_bytes, limits.compaction) = (history_bytes, compaction);
+    LargeRequest::Limits(DEFAULT_SPACE.into(), Some(limits))
 }
 
 pub(crate) fn open() -> SpaceOptions {

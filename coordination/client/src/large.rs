@@ -1,0 +1,78 @@
+//! The requests that come with the large limits.
+
+use coordination::LargeRequest;
+
+use crate::{
+    Answer, Coordination, Error, Key, LeaseId, LimitsInfo, Mistake, Refusal, Result, Space,
+    SpaceLimits, SpaceRequest,
+};
+
+/// How a cluster without large limits answers these requests.
+pub(crate) const UNKNOWN: Refusal = Refusal::Malformed(Mistake::Encoding);
+
+impl Coordination {
+    /// Switches the cluster to the large limits, for good. Only client 0 may. All servers must be
+    /// ready for it, which only the command `difato settings` checks.
+    pub async fn raise_limits(&self) -> Result<()> {
+        match self.ask_large(LargeRequest::Raise).await {
+            Err(Error::Refused(UNKNOWN)) if self.client_id() != 0 => {
+                Err(Refusal::Denied { client: self.client_id(), action: crate::Action::Configure })?
+            }
+            answer => answer.map(drop),
+        }
+    }
+
+    /// Whether this connection takes large replies. It begins to once it has learnt that the
+    /// cluster has large limits, if its `cluster.toml` allows such replies.
+    pub fn has_large_replies(&self) -> bool {
+        self.0.driver.transport.marks()
+    }
+
+    async fn ask_large(&self, request: LargeRequest) -> Result<(Answer, Option<LimitsInfo>)> {
+        let (reply, limits) = self.exchange(request.encode()).await?;
+        Ok((reply.answer?, limits))
+    }
+}
+
+impl Space {
+    /// Its limits, or `None` in a cluster without large limits.
+    pub async fn limits(&self) -> Result<Option<LimitsInfo>> {
+        match self.coordination.ask_large(LargeRequest::Limits(self.name().into(), None)).await {
+            Err(Error::Refused(UNKNOWN)) => Ok(None),
+            answer => expect!(answer?, (_, Some(limits)) => Some(limits)),
+        }
+    }
+
+    /// Replaces its limits. The cluster must have large limits.
+    pub async fn set_limits(&self, limits: SpaceLimits) -> Result<LimitsInfo> {
+        limits.validate()?;
+        let request = LargeRequest::Limits(self.name().into(), Some(limits));
+        match self.coordination.ask_large(request).await {
+            Err(Error::Refused(UNKNOWN)) => Err(Error::Usage(
+                "this cluster does not have the large limits; see `difato settings --help`",
+            )),
+            answer => expect!(answer?, (_, Some(limits)) => limits),
+        }
+    }
+
+    /// The keys that are bound to a lease, as far as this client may read them. A long list comes
+    /// in pages, so it has those keys that were bound all the time, and may have others.
+    pub async fn lease_keys(&self, number: LeaseId) -> Result<Vec<Key>> {
+        let mut all: Vec<Key> = Vec::new();
+        loop {
+            let (space, after) = (self.name().into(), all.last().cloned());
+            let request = LargeRequest::LeaseKeys { space, number, after };
+            let page = match self.coordination.ask_large(request).await {
+                Err(Error::Refused(UNKNOWN)) => {
+                    let whole = self.ask(SpaceRequest::ShowLease { number, keys: true }).await?;
+                    return expect!(whole, (_, Answer::Lease(lease)) => lease.keys);
+                }
+                answer => expect!(answer?, (Answer::Lease(lease), _) => lease.keys)?,
+            };
+            if page.is_empty() {
+                return Ok(all);
+            }
+            all.extend(page);
+        }
+    }
+}

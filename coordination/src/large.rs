@@ -1,0 +1,136 @@
+//! The large limits: etcd's sizes and etcd's history. Their options and requests are apart from the
+//! others, so that programs of earlier releases neither see nor change them.
+//!
+//! A cluster gets them with [`LargeRequest::Raise`], for good. Until then it answers all else here
+//! as earlier releases do: with [`Mistake::Encoding`].
+
+use serde::{Deserialize, Serialize};
+
+use crate::codec::{self, FORMAT};
+use crate::limits::{LARGE_ENTRY_BYTES, MAX_MESSAGE_BYTES, MAX_SPACE_BYTES, MIN_ENTRY_BYTES};
+use crate::validation::{at_most, require};
+use crate::{Error, Key, LeaseId, Measure, Mistake, Reply, Request};
+
+/// Replaces the format byte of a request whose sender takes large replies.
+const MARKED: u8 = 0xc0;
+/// The format byte of a [`LargeRequest`]. UTF-8 contains neither byte.
+const LARGE: u8 = 0xf5;
+
+/// When a space drops history without being asked.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Compaction {
+    /// Only when the history exceeds its budget.
+    #[default]
+    Manual,
+    /// It keeps the changes of this time, on the lease clock.
+    Periodic {
+        /// The time in milliseconds.
+        ms: u64,
+    },
+    /// It keeps this many revisions before the current one.
+    Revisions(u64),
+}
+
+/// The options that a space has in a cluster with large limits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SpaceLimits {
+    /// The most bytes of a value with its key. `None` is the setting of the service.
+    pub max_entry_bytes: Option<u64>,
+    /// The budget of the history. `None` is as much as the space holds.
+    pub history_bytes: Option<u64>,
+    /// When history is dropped within that budget.
+    pub compaction: Compaction,
+}
+
+impl SpaceLimits {
+    /// Checks that the sizes are possible.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Malformed`] or [`Error::TooLarge`].
+    pub fn validate(&self) -> Result<(), Error> {
+        let entry = self.max_entry_bytes.unwrap_or(MIN_ENTRY_BYTES);
+        require(entry >= MIN_ENTRY_BYTES, Mistake::EntryLimit)?;
+        at_most(entry, LARGE_ENTRY_BYTES, Measure::Setting)?;
+        at_most(self.history_bytes.unwrap_or(0), MAX_SPACE_BYTES, Measure::Setting)
+    }
+}
+
+/// The limits of a space, and the values that follow from them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LimitsInfo {
+    /// What was set.
+    pub limits: SpaceLimits,
+    /// The most bytes of a value with its key.
+    pub max_entry_bytes: u64,
+    /// The budget of the history.
+    pub history_bytes: u64,
+    /// What the history takes of it.
+    pub history_used_bytes: u64,
+}
+
+/// A request that only a cluster with large limits knows. Variants and fields keep their order.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum LargeRequest {
+    /// Switches to the large limits (client 0 only). Answer: `Done`.
+    Raise,
+    /// Reads or replaces the limits of a space. Answer: `Done`, with a [`LimitsInfo`].
+    Limits(String, Option<SpaceLimits>),
+    /// Lists a page of the keys of a lease. Answer: `Lease`, whose keys are none after the last.
+    LeaseKeys {
+        /// The space's name.
+        space: String,
+        /// The lease.
+        number: LeaseId,
+        /// Continues after this key.
+        after: Option<Key>,
+    },
+}
+
+impl LargeRequest {
+    /// Its bytes.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = vec![LARGE];
+        codec::append(self, &mut out);
+        out
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<LargeRequest> {
+        bytes
+            .strip_prefix(&[LARGE])
+            .filter(|_| bytes.len() <= MAX_MESSAGE_BYTES)
+            .and_then(codec::parse)
+    }
+}
+
+impl Request {
+    /// Marks an [encoded](Self::encode) request: its sender takes replies of
+    /// [`LARGE_MESSAGE_BYTES`](crate::limits::LARGE_MESSAGE_BYTES), and counts in pages.
+    pub fn mark(encoded: &mut [u8]) {
+        if let Some(format @ &mut FORMAT) = encoded.first_mut() {
+            *format = MARKED;
+        }
+    }
+
+    /// Decodes a marked request. Returns `None` for any other.
+    pub(crate) fn decode_marked(bytes: &[u8]) -> Option<Request> {
+        codec::parse_message(bytes, MARKED).filter(|_| bytes.len() <= MAX_MESSAGE_BYTES)
+    }
+}
+
+impl Reply {
+    /// Decodes any reply, with the limits that follow the answer to [`LargeRequest::Limits`].
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Malformed`].
+    pub fn decode_with_limits(bytes: &[u8]) -> Result<(Reply, Option<LimitsInfo>), Error> {
+        let plain = codec::parse_message(bytes, FORMAT).map(|reply| (reply, None));
+        let with_limits = || codec::parse_message(bytes, FORMAT).map(|(all, of)| (all, Some(of)));
+        plain.or_else(with_limits).ok_or(Mistake::Encoding.into())
+    }
+}

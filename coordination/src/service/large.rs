@@ -1,0 +1,136 @@
+//! The switch to large limits, the requests that come with them, and the room in a reply.
+
+use super::Service;
+use super::retention::Retention;
+use super::rights::require;
+use super::space::SpaceId;
+use crate::limits::{DEFAULT_SPACE_BYTES, ETCD_SPACE_BYTES, LARGE_ENTRY_BYTES};
+use crate::{
+    Action, Answer, ETCD_SPACE, Error, LargeRequest, LimitsInfo, Revision, SpaceLimits,
+    SpaceOptions, validation,
+};
+
+/// How much one reply may hold.
+#[derive(Clone, Copy)]
+pub(super) struct Room {
+    /// Bytes of one page of entries or changes.
+    pub(super) page_bytes: usize,
+    /// Bytes of all entries.
+    pub(super) reply_bytes: usize,
+    /// Bytes of the values in one change. Without large limits every change fits.
+    pub(super) change_bytes: usize,
+    /// Whether the client expects that the count of any range may come in pages.
+    pub(super) counts_in_pages: bool,
+}
+
+impl Service {
+    /// The room for a request that is [marked](crate::Request::mark), or for another.
+    ///
+    /// With large limits, entries may take 15/16 of a message. That is enough for the largest
+    /// entry, and in a large message for its previous version too.
+    pub(super) fn room(&self, is_marked: bool) -> Room {
+        let (page, reply) = (self.sizes.page_bytes, self.sizes.reply_bytes);
+        let (page_bytes, reply_bytes) = match (self.store.is_large(), is_marked) {
+            (false, _) => (page, reply),
+            (true, false) => (page, reply / 4 * 5),
+            (true, true) => (4 * page, reply / 2 * 5),
+        };
+        let change_bytes = if self.store.is_large() { reply_bytes } else { usize::MAX };
+        Room { page_bytes, reply_bytes, change_bytes, counts_in_pages: is_marked }
+    }
+
+    /// Switches to the large limits, as [`LargeRequest::Raise`] does.
+    pub fn raise_limits(&mut self) {
+        if self.store.is_large() {
+            return;
+        }
+        self.store.enlarge();
+        for head in self.spaces.heads() {
+            let space = self.spaces.get_mut(head.id);
+            let swept = space.history.first().map_or(self.store.next_id(), |first| first.item);
+            space.retention = Some(Retention { swept, ..Retention::default() });
+        }
+        let Some(id) = self.spaces.find(ETCD_SPACE) else { return };
+        let space = self.spaces.get_mut(id);
+        space
+            .retention
+            .iter_mut()
+            .for_each(|it| it.limits.max_entry_bytes = Some(LARGE_ENTRY_BYTES));
+        // A size that the operator has chosen stays.
+        if space.options.bytes == DEFAULT_SPACE_BYTES {
+            let options = SpaceOptions { bytes: ETCD_SPACE_BYTES, ..space.options.clone() };
+            self.change_space(0, (id, ETCD_SPACE), options).expect("client 0 can change a space");
+        }
+    }
+
+    /// Whether this client's request exists here. Before the switch, servers of earlier releases
+    /// may be in the cluster, and must get the same result.
+    pub(super) fn knows(&self, client: u32, request: &LargeRequest) -> bool {
+        self.store.is_large() || (client == 0 && *request == LargeRequest::Raise)
+    }
+
+    /// Returns the answer, the revision of the space that the request names, and its limits.
+    pub(super) fn answer_large(
+        &mut self,
+        client: u32,
+        request: LargeRequest,
+    ) -> Result<(Answer, Revision, Option<LimitsInfo>), Error> {
+        let (id, answer, limits) = match request {
+            LargeRequest::Raise => {
+                require(client, client == 0, Action::Configure)?;
+                self.raise_limits();
+                return Ok((Answer::Done, 0, None));
+            }
+            LargeRequest::Limits(name, new) => {
+                let id = self.usable_space(client, &name)?;
+                new.map(|new| self.change_limits(client, id, new)).transpose()?;
+                (id, Answer::Done, Some(self.limits_info(id)))
+            }
+            LargeRequest::LeaseKeys { space, number, after } => {
+                let id = self.usable_space(client, &space)?;
+                (id, self.page_of_lease(id, client, number, after)?, None)
+            }
+        };
+        Ok((answer, self.spaces.get(id).head.revision, limits))
+    }
+
+    fn usable_space(&self, client: u32, name: &str) -> Result<SpaceId, Error> {
+        validation::name(name)?;
+        let id = self.spaces.find(name).ok_or_else(|| Error::NoSpace(name.to_owned()))?;
+        self.rights(id, client).to_use().map(|()| id)
+    }
+
+    fn change_limits(&mut self, client: u32, id: SpaceId, new: SpaceLimits) -> Result<(), Error> {
+        new.validate()?;
+        self.rights(id, client).to_administer()?;
+        let (old, space) = (self.limits_info(id), self.spaces.get(id));
+        let entry_bytes = new.max_entry_bytes.unwrap_or(self.head.settings.max_entry_bytes);
+        let allowed = old.max_entry_bytes.max(self.head.settings.max_entry_bytes);
+        let history = new.history_bytes.unwrap_or(0);
+        if entry_bytes > allowed || history > old.history_bytes.max(space.options.bytes) {
+            self.check_creator(client)?;
+        }
+        if let Some(retention) = &mut self.spaces.get_mut(id).retention {
+            if retention.limits.compaction != new.compaction {
+                retention.marks.clear();
+            }
+            retention.limits = new;
+        }
+        self.retain_history(id, 0);
+        Ok(())
+    }
+
+    pub(super) fn max_entry_bytes(&self, id: SpaceId) -> u64 {
+        self.spaces.get(id).limits().max_entry_bytes.unwrap_or(self.head.settings.max_entry_bytes)
+    }
+
+    fn limits_info(&self, id: SpaceId) -> LimitsInfo {
+        let space = self.spaces.get(id);
+        LimitsInfo {
+            limits: space.limits(),
+            max_entry_bytes: self.max_entry_bytes(id),
+            history_bytes: space.history_budget(),
+            history_used_bytes: space.history.cost_from(space.head.oldest),
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! How long a space keeps its history in a cluster with large limits: budgets and compaction.
+//!
+//! Dropping history only moves the space's oldest revision. The changes are freed in small steps
+//! with later batches of requests, and so are the entries of a deleted space.
+
+use std::collections::VecDeque;
+
+use serde::{Deserialize, Serialize};
+
+use super::Service;
+use super::space::{Space, SpaceId};
+use super::store::{ItemId, Store};
+use crate::limits::{
+    BYTES_PER_SWEPT, COMPACTIONS_PER_PERIOD, HISTORY_TOTAL_BYTES, HISTORY_WARNING_US,
+    SWEPT_PER_BATCH,
+};
+use crate::{Compaction, Revision, SpaceLimits};
+
+/// What a space has in addition with large limits. Every snapshot holds it anew.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Retention {
+    pub(super) limits: SpaceLimits,
+    /// The changes whose items are before this one are freed.
+    pub(super) swept: ItemId,
+    /// For periodic compaction: readings of the lease clock, with the revision at that time.
+    pub(super) marks: VecDeque<(u64, Revision)>,
+    /// The space has no name any more, and exists only to be freed.
+    pub(super) is_deleted: bool,
+}
+
+impl Space {
+    pub(super) fn limits(&self) -> SpaceLimits {
+        self.retention.as_ref().map(|retention| retention.limits).unwrap_or_default()
+    }
+
+    pub(super) fn history_budget(&self) -> u64 {
+        self.limits().history_bytes.unwrap_or(self.options.bytes)
+    }
+
+    pub(super) fn is_deleted(&self) -> bool {
+        self.retention.as_ref().is_some_and(|retention| retention.is_deleted)
+    }
+
+    /// Whether later batches have something to compact or to free.
+    pub(super) fn needs_upkeep(&self) -> bool {
+        let is_periodic = matches!(self.limits().compaction, Compaction::Periodic { .. });
+        self.is_deleted()
+            || self.history.first().is_some_and(|first| first.at.revision < self.head.oldest)
+            || (is_periodic && self.head.oldest < self.head.revision)
+    }
+
+    /// Drops history before this revision. The current revision's changes stay, so that a watch can
+    /// always begin there. Returns whether anything was dropped.
+    fn compact(&mut self, before: Revision) -> bool {
+        let oldest = self.head.oldest;
+        self.head.oldest = before.min(self.head.revision).max(oldest);
+        self.head.oldest > oldest
+    }
+
+    fn compact_by_time(&mut self, now_us: u64) {
+        let (revision, mut due) = (self.head.revision, 0);
+        let Some(Retention { limits, marks, .. }) = &mut self.retention else { return };
+        let Compaction::Periodic { ms } = limits.compaction else { return };
+        let period = ms.saturating_mul(1000);
+        let step = period / COMPACTIONS_PER_PERIOD;
+        let is_new = marks.back().is_none_or(|&(at, of)| of < revision && now_us - at >= step);
+        if is_new && self.head.oldest < revision {
+            marks.push_back((now_us, revision));
+        }
+        while let Some(&(_, revision)) = marks.front().filter(|(at, _)| now_us - at >= period) {
+            due = revision;
+            marks.pop_front();
+        }
+        self.compact(due);
+    }
+
+    /// Frees entries of a deleted space, until `work` is used up.
+    fn sweep_entries(&mut self, store: &mut Store, work: &mut usize) {
+        while *work > 0
+            && let Some(id) = self.entries.pop(store)
+        {
+            *work = work.saturating_sub(1 + store.remove(id) / BYTES_PER_SWEPT);
+        }
+    }
+}
+
+impl Service {
+    /// Applies a space's budget and compaction, after a commit or a change of its options.
+    pub(super) fn retain_history(&mut self, id: SpaceId, added_changes: usize) {
+        let space = self.spaces.get_mut(id);
+        if space.retention.is_none() {
+            return space.trim(&mut self.store, self.sizes.history_changes);
+        }
+        if let Compaction::Revisions(count) = space.limits().compaction {
+            space.compact(space.head.revision.saturating_sub(count));
+        }
+        let mut budget = space.history_budget();
+        if self.store.history > HISTORY_TOTAL_BYTES {
+            let [all, newest] =
+                [space.head.oldest, space.head.revision].map(|from| space.history.cost_from(from));
+            budget = budget.min(all.saturating_sub(newest));
+        }
+        let is_cut = space.history.first_within(budget).is_some_and(|first| space.compact(first));
+        space.sweep(&mut self.store, &mut (2 * added_changes).min(SWEPT_PER_BATCH));
+        self.spaces.note_upkeep(id);
+        if is_cut {
+            self.warn_of_budget(id, budget);
+        }
+    }
+
+    fn warn_of_budget(&mut self, id: SpaceId, budget: u64) {
+        let now = self.head.clock_us;
+        if self.warned_us.get(&id).is_some_and(|&at| now - at < HISTORY_WARNING_US) {
+            return;
+        }
+        self.warned_us.insert(id, now);
+        let (name, oldest) = (self.spaces.name(id), self.spaces.get(id).head.oldest);
+        (self.warn)(&format!(
+            "the history of the space {name} is over its budget of {budget} bytes, so the changes \
+             before revision {oldest} were dropped; compact it, or use `difato space change {name} \
+             --history SIZE` or `--auto-compaction`"
+        ));
+    }
+
+    /// Does one batch's share of compacting and freeing.
+    pub(super) fn do_upkeep(&mut self) {
+        let mut work = SWEPT_PER_BATCH;
+        for id in self.spaces.take_upkeep() {
+            let space = self.spaces.get_mut(id);
+            space.compact_by_time(self.head.clock_us);
+            space.sweep(&mut self.store, &mut work);
+            if space.is_deleted() {
+                space.sweep_entries(&mut self.store, &mut work);
+                if work > 0 {
+                    self.discard_space(id);
+                    continue;
+                }
+            }
+            self.spaces.note_upkeep(id);
+        }
+    }
+}
