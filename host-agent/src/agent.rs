@@ -94,6 +94,7 @@ pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), Ag
     let config = HostConfig { order_keys, exchange, lease_clock: cluster.lease_clock };
     let mut host = Host::new(config, opened.registers, now(start));
     host.registers().set_header(read::TAKES_PATHS, 1);
+    host.registers().set_header(read::MAX_PAYLOAD, cluster.limits.max_payload_bytes as u64);
     host.registers().set_header(read::ONLY_TICKETS, cluster.keys_expire().into());
     clients.refresh(&mut host, &mut net).map_err(AgentError::file(&clients.path))?;
     clients::publish(&mut net, &host, &opened.read).map_err(system("writing the client list"))?;

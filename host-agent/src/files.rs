@@ -74,6 +74,7 @@ pub(crate) fn close(registers: &MappedRegisters, read: &File) -> io::Result<()> 
     // The next agent may be of an older release.
     registers.set_header(read::TAKES_PATHS, 0);
     registers.set_header(read::TAKES_TICKS, 0);
+    registers.set_header(read::MAX_PAYLOAD, 0);
     registers.set_header(read::CLEAN, SET);
     read.sync_all()
 }

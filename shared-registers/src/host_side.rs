@@ -495,7 +495,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     pub fn set_header(&self, which: usize, value: u64) {
         let marks = [read::BOOT, read::CLEAN, read::DURABLE, read::RECOVERING, read::UNCONFIRMED];
         let offers = [read::CLIENT_SLOTS, read::TAKES_PATHS, read::TAKES_TICKS, read::ONLY_TICKETS];
-        let open = marks.contains(&which) || offers.contains(&which);
+        let open = marks.contains(&which) || offers.contains(&which) || which == read::MAX_PAYLOAD;
         assert!(open, "callers may not set this header word");
         self.read.store(which, value, Ordering::Release);
     }

@@ -95,6 +95,8 @@ pub mod read {
     pub const SLOW_SYNC: usize = 50;
     /// E6: 1 once the host's `cluster.toml` has `guest_keys = "expiring"`.
     pub const ONLY_TICKETS: usize = 51;
+    /// The `max_payload_bytes` with which the host was started. Older releases leave it 0.
+    pub const MAX_PAYLOAD: usize = 52;
     /// The host's counters: see [`crate::host_side::Counter`].
     pub const COUNTERS: usize = 64;
     /// Room for this many counters.
