@@ -7,6 +7,7 @@ mod bad_days;
 mod entries;
 mod errors;
 mod hidden;
+mod large_limits;
 mod locks;
 mod sharing;
 

@@ -40,9 +40,11 @@ fn start(builder: Builder, old: &[(&str, u16)]) -> Cluster {
 #[ignore = "needs the programs of 937869b: see .ci/released"]
 fn old_guests_vote_for_ticks_and_count_their_time() {
     let old = [("guest-replica", 1), ("guest-replica", 2), ("host-agent", 2)];
-    let mut cluster = start(patient(), &old);
+    let mut cluster = start(patient().old_limits().set("max_payload_bytes", 4 << 20), &old);
     let_a_lease_run_out(&cluster);
     assert_eq!(cluster.term(), 0, "they took no tick for an invalid proposal");
+    let switch = run(&cluster.folder.dir, "settings --client 0 --large-limits");
+    fails(switch, "server 1 runs a release without large limits");
     cluster.kill(Role::Guest, 0);
     assert_the_entry_is_gone(&cluster);
 }

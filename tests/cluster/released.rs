@@ -138,6 +138,24 @@ fn a_cluster_of_937869b_shares_keys_after_one_command_and_after_its_restore() {
     interrupt(running);
 }
 
+#[test]
+fn a_cluster_of_937869b_has_the_same_entries_with_large_limits() {
+    let _permit = Permit::wait();
+    let folder = stored_cluster("data-937869b.tar.zst");
+    // Its rings are too small for that payload.
+    let backup = back_up(&folder, "backup").0;
+    let odd = ["restore", &backup, "--ring-bytes", "50MiB", "--dir", &format!("{backup}.odd")];
+    members::fails(difato(odd).run(), "not a power of two");
+    restore(&folder, &[&backup, "--ring-bytes", "64MiB"]);
+    folder.set("max_payload_bytes", "4194304");
+    let running = up(&folder);
+    members::run(&folder.dir, "settings --client 0 --large-limits").done();
+    interrupt(running);
+    let expected = std::fs::read_to_string(released("expected-937869b.txt")).unwrap();
+    let read = read_coordination_state(&folder, "restored");
+    assert!(expected.ends_with(&read), "{read}");
+}
+
 /// That release may have restored its backup before, and the cluster may have run on since.
 #[test]
 fn tokens_after_a_backup_of_format_1_follow_the_microseconds_since_1970() {

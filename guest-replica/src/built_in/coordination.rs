@@ -1,20 +1,29 @@
 //! The coordination service as a built-in application.
 
+use std::ops::Range;
 use std::path::Path;
 
-use coordination::limits::MAX_MESSAGE_BYTES;
+use coordination::Service;
+use coordination::limits::{LARGE_MESSAGE_BYTES, MAX_MESSAGE_BYTES};
 use shared_registers::cluster::{Cluster, ConfigError};
 
 use super::Constructor;
 
+/// `difato cluster init` writes these bytes into the id of a cluster that has the large limits from
+/// its start. The first state must never change, because requests are replayed on it. So no setting
+/// selects it, and the id cannot be edited.
+const MARK: (Range<usize>, &[u8; 8]) = (16..24, b"large\0\0\x01");
+
 /// The service's constructor, if the settings in the file `path` suit it.
 pub(super) fn select(cluster: &Cluster, path: &Path) -> Result<Constructor, ConfigError> {
     let (path, payload) = (path.display(), cluster.limits.max_payload_bytes);
-    if payload < MAX_MESSAGE_BYTES {
+    let is_large = cluster.id().0[MARK.0] == *MARK.1;
+    let least = if is_large { LARGE_MESSAGE_BYTES } else { MAX_MESSAGE_BYTES };
+    if payload < least {
         return Err(ConfigError(format!(
-            "the coordination service needs max_payload_bytes of at least {MAX_MESSAGE_BYTES}, but \
-             {path} has {payload}; correct that value, or `application` if the cluster was made \
-             for another one"
+            "the coordination service needs max_payload_bytes of at least {least}, but {path} has \
+             {payload}; correct that value, or `application` if the cluster was made for another \
+             one"
         )));
     }
     if !cluster.lease_clock {
@@ -23,7 +32,14 @@ pub(super) fn select(cluster: &Cluster, path: &Path) -> Result<Constructor, Conf
              `lease_clock = true` above the first [table], and restart the host agent too"
         )));
     }
-    Ok(|| Box::new(coordination::Service::default()))
+    Ok(match is_large {
+        true => || Box::new(Service::with_large_limits().warning_to(warn)),
+        false => || Box::new(Service::default().warning_to(warn)),
+    })
+}
+
+fn warn(text: &str) {
+    tracing::warn!("{text}");
 }
 
 #[cfg(test)]
@@ -44,5 +60,20 @@ mod tests {
         assert!(refusal(&cluster).contains("lease_clock = true"));
         cluster.lease_clock = true;
         assert_eq!(select(&cluster, path).unwrap()().application_name(), coordination::NAME);
+    }
+
+    #[test]
+    fn only_the_id_selects_the_large_limits() {
+        let is_large = |id, payload| {
+            let mut cluster = Cluster::new(ClusterId(id), 1, 4, coordination::NAME, Vec::new());
+            (cluster.lease_clock, cluster.limits.max_payload_bytes) = (true, payload);
+            let gauges = select(&cluster, Path::new("cluster.toml")).ok()?().gauges();
+            Some(gauges.contains(&(coordination::usage::LARGE_LIMITS.to_owned(), 1)))
+        };
+        let mut id = [1; 32];
+        assert_eq!(is_large(id, LARGE_MESSAGE_BYTES), Some(false));
+        id[MARK.0].copy_from_slice(MARK.1);
+        assert_eq!(is_large(id, LARGE_MESSAGE_BYTES), Some(true));
+        assert_eq!(is_large(id, LARGE_MESSAGE_BYTES - 1), None);
     }
 }

@@ -90,7 +90,11 @@ impl Guest<'_> {
         status.counters.push(("client_list".to_owned(), self.clients.version().into()));
         let Observations { host_disk, own_disk, voters, wall, timing, .. } = &self.observed;
         let left = self.core.replica().is_some_and(|own| has_left(own.reader(), self.setup.me));
+        // A guest that is replaced reads `cluster.toml` again, but its host agent does not.
+        let host_payload = self.registers.header.load(read::MAX_PAYLOAD, Ordering::Relaxed);
         let observed = [
+            ("max_payload_bytes", self.setup.cluster.limits.max_payload_bytes as u64),
+            ("host_max_payload_bytes", host_payload),
             ("host_sync_ms", host_disk.longest_ms()),
             ("host_sync_hangs", host_disk.hangs().into()),
             ("snapshot_write_ms", own_disk.longest_ms()),

@@ -1,7 +1,7 @@
 //! A guest's wall and its limits. Its use of memory and disk goes in. Counters for its status come
 //! out, and the decision to ask for higher limits (W5).
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
@@ -26,6 +26,8 @@ pub(super) struct Wall {
     kind: Kind,
     /// The process's `/proc/PID/status` and its limit, in the sandbox.
     memory: Option<(File, u64)>,
+    /// The limit in the sandbox, and otherwise the machine's memory. 0 if it is unknown.
+    capacity: u64,
     /// The mapped register files do not count against that limit.
     registers: u64,
     used: u64,
@@ -45,11 +47,16 @@ impl Wall {
             (false, false) => Kind::None,
         };
         let memory = setup.supply.file(Request::Memory).ok().map(|(file, it)| (file, it.size));
+        let capacity = match kind {
+            Kind::Sandbox => memory.as_ref().map_or(0, |(_, limit)| *limit),
+            Kind::None | Kind::VirtualMachine => machine_memory(),
+        };
         let geometry = setup.cluster.geometry(setup.me);
         let registers = geometry.read_file_bytes() + geometry.write_file_bytes();
         Wall {
             kind,
             memory,
+            capacity,
             registers,
             used: 0,
             look_at: Micros(0),
@@ -67,9 +74,7 @@ impl Wall {
         let mut text = [0; 4096];
         let len = status.read_at(&mut text, 0).unwrap_or(0);
         let text = String::from_utf8_lossy(&text[..len]);
-        let kib = text.lines().find_map(|line| line.strip_prefix("VmSize:")?.strip_suffix("kB"));
-        let kib: u64 = kib.and_then(|kib| kib.trim().parse().ok()).unwrap_or(0);
-        self.used = (kib << 10).saturating_sub(self.registers);
+        self.used = bytes_of("VmSize:", &text).saturating_sub(self.registers);
     }
 
     /// Whether this guest is to make way for one with higher limits. `fetched` is the size of a
@@ -93,14 +98,28 @@ impl Wall {
     }
 
     /// A limit of 0 means that there is none.
-    pub(super) fn counters(&self, store: &Store) -> [(&'static str, u64); 5] {
+    pub(super) fn counters(&self, store: &Store) -> [(&'static str, u64); 6] {
         let (disk, disk_limit) = store.usage().unwrap_or_default();
         [
             ("wall", self.kind as u64),
             ("memory_bytes", self.used),
             ("memory_limit_bytes", self.memory.as_ref().map_or(0, |(_, limit)| *limit)),
+            ("memory_capacity_bytes", self.capacity),
             ("disk_bytes", disk),
             ("disk_limit_bytes", disk_limit),
         ]
     }
+}
+
+/// The memory of the machine, or of the container if that has less.
+fn machine_memory() -> u64 {
+    let read = |path| fs::read_to_string(path).unwrap_or_default();
+    let container = read("/sys/fs/cgroup/memory.max").trim().parse().unwrap_or(u64::MAX);
+    bytes_of("MemTotal:", &read("/proc/meminfo")).min(container)
+}
+
+/// The size in the line with this name of a file in `/proc`, or 0.
+fn bytes_of(name: &str, text: &str) -> u64 {
+    let kib = text.lines().find_map(|line| line.strip_prefix(name)?.strip_suffix("kB"));
+    kib.and_then(|kib| kib.trim().parse::<u64>().ok()).unwrap_or(0) << 10
 }

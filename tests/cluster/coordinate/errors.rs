@@ -70,7 +70,7 @@ fn rights(shell: &Shell) {
 fn sizes(shell: &Shell) {
     let put = |shell: &Shell, line, bytes| shell.command(line).stdin(&vec![b'v'; bytes]).run();
     assert_sentence(&put(shell, "put big", 64 << 10), 2, "more than 65536 bytes");
-    assert_sentence(&put(shell, "put big", 3 << 20), 2, "more than 524288 bytes");
+    assert_sentence(&put(shell, "put big", 3 << 20), 2, "more than 1572864 bytes");
     shell.ok("settings --client 0 --max-entry-bytes 512KiB");
     put(shell, "put big", 500 << 10).done();
     assert_eq!(shell.ok("get big").len(), 500 << 10);
@@ -135,6 +135,8 @@ fn bad_arguments_are_refused_without_a_running_cluster() {
         ("lock x --shared 0 -- true", "above 0"),
         ("lock x --ttl 10 --grace 5 -- true", "give --ttl 20s"),
         ("space change default", "nothing to change"),
+        ("space change default --history lots", "or `default`"),
+        ("space change default --auto-compaction 0.5", "a number of revisions"),
     ] {
         shell.fails(line, 2, cause);
     }

@@ -25,7 +25,13 @@ struct Spans {
     cluster_id: Spanned<String>,
     first_cluster_id: Option<String>,
     guest_keys: Option<Spanned<String>>,
+    limits: Option<LimitSpans>,
     server: Vec<ServerSpans>,
+}
+
+#[derive(Deserialize)]
+struct LimitSpans {
+    ring_bytes: Option<Spanned<u64>>,
 }
 
 #[derive(Deserialize)]
@@ -99,6 +105,15 @@ impl ClusterText {
         }
         self.0.replace_range(old.span(), &format!("{:?}", hex::encode(id.0)));
         Ok(())
+    }
+
+    /// Sets `ring_bytes`, for a cluster that has no register files yet.
+    pub(crate) fn set_ring_bytes(&mut self, bytes: u64) -> Result<()> {
+        let Spans { limits, .. } = toml::from_str(&self.0)?;
+        let missing = || bad_input("cluster.toml has no line `ring_bytes` to change");
+        let old = limits.and_then(|limits| limits.ring_bytes).ok_or_else(missing)?;
+        self.0.replace_range(old.span(), &bytes.to_string());
+        self.cluster().map(drop)
     }
 
     /// Sets `guest_keys`.

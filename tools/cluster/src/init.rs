@@ -47,7 +47,7 @@ use crate::files::sync_all;
 use crate::init::args::{ApplicationName, InitArgs};
 use crate::server_settings;
 use crate::shell::quote_path;
-use crate::{addresses, new_folder, next_steps, output};
+use crate::{addresses, large_limits, new_folder, next_steps, output};
 
 /// The comment at the top of a new `cluster.toml`.
 const EXPLANATION: &str = "\
@@ -110,7 +110,7 @@ const COORDINATION_EXPLANATION: &str = "\
 # lease_clock         Hosts measure the time by which leases end. It must stay `true`.
 # sealing_keys        The public keys for which clients encrypt secrets, by client id.
 # change_cap_ms       The shortest lease is 8 x f x this value, rounded up to seconds.
-# max_payload_bytes   It must be at least 2097152.
+# max_payload_bytes   It must be at least 4194304.
 # retain_*            Nobody can listen in this cluster, so guests need not keep messages.
 
 ";
@@ -266,6 +266,7 @@ fn build_config(wanted: &ClusterSettings) -> Result<Cluster> {
     // With fixed keys, the guests may be a user's programs of a release that knows no lanes.
     let shares_keys = !wanted.fixed_keys || wanted.application == coordination::NAME;
     let id = if shares_keys { sharing_from_the_start(ClusterId(id)) } else { ClusterId(id) };
+    let id = if wanted.application == coordination::NAME { large_limits::marked(id) } else { id };
     let mut cluster = Cluster::new(id, wanted.f, wanted.clients, wanted.application, servers);
     cluster.client_auth = wanted.client_auth;
     cluster.limits.durability = wanted.durability;
@@ -279,7 +280,7 @@ fn configure_coordination(cluster: &mut Cluster, signing: &[Secret]) {
     cluster.sealing_keys = signing.iter().map(coordination_client::sealing_key).collect();
     // The shortest lease is proportional to this.
     cluster.timing.change_cap_ms = 600;
-    cluster.limits.max_payload_bytes = coordination::limits::MAX_MESSAGE_BYTES;
+    cluster.limits.max_payload_bytes = coordination::limits::LARGE_MESSAGE_BYTES;
     // The order is private, so there are no listeners to keep messages for.
     cluster.limits.retain_messages = 16;
     cluster.limits.retain_bytes = 64 << 10;

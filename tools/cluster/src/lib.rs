@@ -20,6 +20,8 @@
 //! | `health`, [`outages`], `lost` | whether a cluster can order, and warnings about it |
 //! | `usage`, `warnings` | how full the spaces are; what needs attention before it fails |
 //! | `snapshot`, `liars`, `attention` | one round of reports; who has lied; what to do |
+//! | `readiness`, [`large_limits`] | whether all servers can switch; who has the large limits |
+//! | [`capacity`] | whether the guests can hold a space |
 //! | `fixed_keys` | which servers accept fixed keys, and which clients use them |
 //! | `walls` | each guest's wall and limits, and who vouches for them |
 //! | `files`, `cluster_text`, [`registers`] | a cluster's files, its `cluster.toml`, a read file |
@@ -36,6 +38,7 @@ mod addresses;
 mod attention;
 pub mod backup;
 mod bundle;
+pub mod capacity;
 mod cluster_text;
 pub mod demo;
 pub mod environment;
@@ -44,6 +47,7 @@ mod files;
 mod fixed_keys;
 mod health;
 pub mod init;
+pub mod large_limits;
 mod liars;
 pub mod listen;
 pub mod load;
@@ -54,6 +58,7 @@ mod new_folder;
 mod next_steps;
 pub mod outages;
 pub mod output;
+mod readiness;
 pub mod registers;
 pub mod retire;
 pub mod send;

@@ -10,8 +10,9 @@ use anyhow::{Context, Result, bail};
 use client::{Client, ClientConfig, Ignored, StatusError, name_liars};
 use protocol::messages::Status;
 use protocol::trace::Points;
-use shared_registers::cluster::{Cluster, ConfigError, OperatorKeys, Paths, load_keys};
-use shared_registers::ids::ServerId;
+use shared_registers::cluster::{ClientKeys, Cluster, ConfigError, OperatorKeys, Paths, load_keys};
+use shared_registers::ids::{ClientId, ServerId};
+use shared_registers::ticket::operator_key;
 use tokio::runtime;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
@@ -146,6 +147,20 @@ impl Operator {
             _ => error,
         })?;
         Ok(Operator { cluster, keys })
+    }
+
+    /// Like [`Operator::load`]. If keys expire, client 0's key serves too.
+    pub(crate) fn load_or_derive(dir: &Path) -> Result<Operator> {
+        Operator::load(dir).or_else(|error| {
+            let paths = Paths::new(dir);
+            let cluster = Cluster::load(&paths)?;
+            if !cluster.dials_with_tickets() {
+                return Err(error);
+            }
+            let ClientKeys { orders, .. } = load_keys(&paths.client_keys(ClientId(0)))?;
+            let replies = orders.iter().map(|key| operator_key(&key.mac_key())).collect();
+            Ok(Operator { cluster, keys: OperatorKeys { replies } })
+        })
     }
 
     /// Queries all servers in parallel, for at most `time_limit`. Returns the results by server id.

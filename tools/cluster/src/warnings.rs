@@ -4,6 +4,7 @@
 
 use std::fmt;
 
+use coordination::limits::LARGE_MESSAGE_BYTES;
 use coordination::usage::Usage;
 use guest_replica::SLOW_WRITE_MS;
 use protocol::messages::Status;
@@ -12,7 +13,7 @@ use shared_registers::limits::SLOW_SYNC_MS;
 
 use crate::health::{StatusReport, counter, is_set};
 use crate::walls::{Resource, ServerWall, WallKind};
-use crate::{fixed_keys, usage};
+use crate::{fixed_keys, large_limits, usage};
 
 /// A space, or a guest's memory or disk, is reported from this percentage on.
 /// `packaging/monitoring/alerts.yml` has the same.
@@ -55,6 +56,9 @@ pub(crate) fn find(
         let advice = "its limit is fixed; delete entries or spaces".to_owned();
         all.push(Warning { what, advice });
     }
+    if usage::has_large_limits(reports) {
+        all.extend(answers().filter_map(|(id, status)| low_payload_limit(id, status)));
+    }
     all.extend(accepts_fixed_keys(reports));
     let unset = answers().filter(|(_, status)| is_set(status, "durability_unset"));
     let what = match &Vec::from_iter(unset.map(|(id, _)| id.to_string()))[..] {
@@ -65,6 +69,17 @@ pub(crate) fn find(
     };
     all.push(Warning { what, advice: SET_DURABILITY.to_owned() });
     all
+}
+
+fn low_payload_limit(id: usize, status: &Status) -> Option<Warning> {
+    let (process, _) = large_limits::too_low(status).filter(|_| status.host_up)?;
+    Some(Warning {
+        what: format!("the {process} of server {id} cannot take the largest entries"),
+        advice: format!(
+            "the cluster has the large limits; set max_payload_bytes = {LARGE_MESSAGE_BYTES} in \
+             that server's cluster.toml, and restart it with this release"
+        ),
+    })
 }
 
 fn accepts_fixed_keys(reports: &[StatusReport]) -> Option<Warning> {

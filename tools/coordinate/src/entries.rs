@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use anyhow::Result;
 use cluster_tools::error::{Exit, bad_input};
 use cluster_tools::output::{self, Output};
-use coordination_client::limits::MAX_ENTRY_BYTES;
+use coordination_client::limits::LARGE_ENTRY_BYTES;
 use coordination_client::{
     Batch, Compare, Delete, Error, Executed, Operation, Outcome, Put, Range, Revision, Space,
     Subject, Test, Value, Who, secret,
@@ -16,6 +16,7 @@ use serde_json::json;
 use crate::args::{Conditions, DeleteArgs, ForgetArgs, GetArgs, InSpace, PutArgs, Selection};
 use crate::etcd_keys::EtcdKey;
 use crate::print::{self, Shown};
+use crate::spaces::limits::advise_on_entry;
 use crate::{NO, keys, leases, lock};
 
 impl Selection {
@@ -191,7 +192,9 @@ pub(super) async fn put(args: &PutArgs) -> Result<()> {
     EtcdKey::new(&keys::to_text(&args.key), false).inspect(|key| key.warn(&args.place.name()));
     // Before connecting, so that an earlier command of a pipeline can use the same client id.
     let value = args.value.as_ref().map_or_else(read_stdin, |value| Ok(value.as_bytes().into()))?;
-    args.place.connected(async |space| write(space, value, guards, args).await).await
+    let work =
+        async |space: &Space| advise_on_entry(space, write(space, value, guards, args).await).await;
+    args.place.connected(work).await
 }
 
 fn read_stdin() -> Result<Vec<u8>> {
@@ -199,11 +202,11 @@ fn read_stdin() -> Result<Vec<u8>> {
         output::eprint("reading the value from standard input; end it with Ctrl-D");
     }
     let mut value = Vec::new();
-    match io::stdin().take(MAX_ENTRY_BYTES + 1).read_to_end(&mut value) {
-        Ok(bytes) if bytes as u64 <= MAX_ENTRY_BYTES => Ok(value),
+    match io::stdin().take(LARGE_ENTRY_BYTES + 1).read_to_end(&mut value) {
+        Ok(bytes) if bytes as u64 <= LARGE_ENTRY_BYTES => Ok(value),
         Ok(_) => Err(bad_input(format!(
-            "standard input has more than {MAX_ENTRY_BYTES} bytes, which no entry can hold; \
-             `difato settings` shows this cluster's limit"
+            "standard input has more than {LARGE_ENTRY_BYTES} bytes, which no entry can hold; \
+             split the value"
         ))),
         Err(error) => Err(bad_input(format!("cannot read the value from standard input: {error}"))),
     }

@@ -44,9 +44,8 @@ pub(super) async fn run(args: &LeaseArgs) -> Result<()> {
             print::table(as_json, &leases, &COLUMNS)
         }
         LeaseCommand::Show { lease } => {
-            let lease = space.lease_info(lease, true).await?;
-            let mut object = to_json(&lease);
-            object["keys"] = lease.keys.iter().map(keys::to_text).collect();
+            let mut object = to_json(&space.lease_info(lease, false).await?);
+            object["keys"] = space.lease_keys(lease).await?.iter().map(keys::to_text).collect();
             print::members(as_json, &object, &[&COLUMNS[..], &["keys"]].concat())
         }
     };

@@ -1,14 +1,21 @@
 //! `difato space` and `difato settings`. Flags go in, and the resulting options come out.
 
 pub mod args;
+pub(crate) mod limits;
+
+use std::path::Path;
 
 use anyhow::Result;
 use cluster_tools::error::bad_input;
-use coordination_client::{Coordination, SpaceInfo, SpaceOptions, Who};
+use cluster_tools::{capacity, large_limits, output};
+use coordination_client::limits::{HISTORY_BYTES, MAX_SPACE_BYTES};
+use coordination_client::{
+    Coordination, Error, Refusal, Space, SpaceInfo, SpaceLimits, SpaceOptions, Who,
+};
 use serde_json::{Value, json};
 
 use crate::print;
-use crate::spaces::args::{OptionFlags, SettingsArgs, SpaceArgs, SpaceCommand};
+use crate::spaces::args::{LimitFlags, OptionFlags, SettingsArgs, SpaceArgs, SpaceCommand};
 
 const COLUMNS: [&str; 5] = ["name", "revision", "entries", "used_bytes", "bytes"];
 const DETAILS: [&str; 8] =
@@ -16,24 +23,23 @@ const DETAILS: [&str; 8] =
 
 /// Runs `difato space`.
 pub(super) async fn run(args: &SpaceArgs) -> Result<()> {
-    let as_json = args.target.json;
-    let show = |info| print::members(as_json, &to_json(&info), &[&COLUMNS[..], &DETAILS].concat());
+    let (as_json, dir) = (args.target.json, args.target.dir()?);
     let work = async |service: &Coordination| match &args.command {
         SpaceCommand::Create { name, flags } => {
-            // Who restricts one right does not want the others open to everybody.
-            let restricted = flags.read.is_some() || flags.add.is_some() || flags.take.is_some();
-            let users = if restricted { Who::only([service.client_id()]) } else { Who::All };
-            let options = apply(flags, SpaceOptions::open_to(users));
-            show(service.create_space(name, options).await?.info().await?)
+            let space = create(service, &dir, name, flags).await?;
+            show(as_json, &space, &space.info().await?).await
         }
         SpaceCommand::Change { flags, .. } if *flags == OptionFlags::default() => {
             Err(bad_input("nothing to change; give an option such as --bytes or --read"))
         }
         SpaceCommand::Change { name, flags } => {
             let space = service.space_unchecked(name);
-            show(space.set_options(apply(flags, space.info().await?.options)).await?)
+            show(as_json, &space, &change(&space, &dir, flags).await?).await
         }
-        SpaceCommand::Show { name } => show(service.space_unchecked(name).info().await?),
+        SpaceCommand::Show { name } => {
+            let space = service.space_unchecked(name);
+            show(as_json, &space, &space.info().await?).await
+        }
         SpaceCommand::List => {
             let spaces = Vec::from_iter(service.spaces().await?.iter().map(to_json));
             print::table(as_json, &spaces, &COLUMNS)
@@ -43,19 +49,109 @@ pub(super) async fn run(args: &SpaceArgs) -> Result<()> {
             print::result(as_json, &json!({ "deleted": name }), &format!("deleted space {name}"))
         }
     };
-    args.target.connected(work).await
+    limits::advise_on_size(args.target.connected(work).await)
+}
+
+async fn create(
+    service: &Coordination,
+    dir: &Path,
+    name: &str,
+    flags: &OptionFlags,
+) -> Result<Space> {
+    // Who restricts one right does not want the others open to everybody.
+    let restricted = flags.read.is_some() || flags.add.is_some() || flags.take.is_some();
+    let users = if restricted { Who::only([service.client_id()]) } else { Who::All };
+    let options = apply(flags, SpaceOptions::open_to(users));
+    let wanted = limits::apply(&flags.limits, SpaceLimits::default());
+    wanted.validate().map_err(Error::from)?;
+    check_capacity(dir, options.bytes, wanted.history_bytes).await?;
+    let space = service.create_space(name, options).await?;
+    if flags.limits == LimitFlags::default() {
+        return Ok(space);
+    }
+    let set = async {
+        space.limits().await?.ok_or_else(limits::not_switched)?;
+        Ok(space.set_limits(wanted).await?)
+    };
+    match set.await {
+        Ok(_) => Ok(space),
+        Err(error) => {
+            if service.delete_space(name).await.is_err() {
+                output::eprint(&format!("the space {name} may exist, without these limits"));
+            }
+            Err(error)
+        }
+    }
+}
+
+async fn change(space: &Space, dir: &Path, flags: &OptionFlags) -> Result<SpaceInfo> {
+    let (old, old_limits) = (space.info().await?.options, space.limits().await?);
+    let old_limits = old_limits.map(|info| info.limits);
+    if old_limits.is_none() && flags.limits != LimitFlags::default() {
+        return Err(limits::not_switched());
+    }
+    let new = apply(flags, old.clone());
+    let new_limits = old_limits.map(|old| limits::apply(&flags.limits, old));
+    let history = |options: &SpaceOptions, limits: Option<SpaceLimits>| {
+        limits.map_or(HISTORY_BYTES, |limits| limits.history_bytes.unwrap_or(options.bytes))
+    };
+    let (before, after) = (history(&old, old_limits), history(&new, new_limits));
+    if new.bytes.saturating_add(after) > old.bytes.saturating_add(before) {
+        check_capacity(dir, new.bytes, Some(after)).await?;
+    }
+    let Some(new_limits) = new_limits.filter(|new| Some(*new) != old_limits) else {
+        return Ok(space.set_options(new).await?);
+    };
+    new_limits.validate().map_err(Error::from)?;
+    // The default budget follows the size. It must not drop history between the two requests.
+    if new.bytes < old.bytes {
+        space.set_limits(new_limits).await?;
+        return Ok(space.set_options(new).await?);
+    }
+    // The new options may take away the right to set the limits.
+    let administer = old.administer.clone();
+    space.set_options(SpaceOptions { administer, ..new.clone() }).await?;
+    if let Err(error) = space.set_limits(new_limits).await {
+        if space.set_options(old).await.is_err() {
+            output::eprint("the other options were changed");
+        }
+        return Err(error.into());
+    }
+    Ok(space.set_options(new).await?)
+}
+
+/// The service itself refuses what no cluster allows, and names its limit.
+async fn check_capacity(dir: &Path, bytes: u64, history: Option<u64>) -> Result<()> {
+    if bytes > MAX_SPACE_BYTES { Ok(()) } else { capacity::check(dir, bytes, history).await }
+}
+
+async fn show(as_json: bool, space: &Space, info: &SpaceInfo) -> Result<()> {
+    let (mut object, mut names) = (to_json(info), [&COLUMNS[..], &DETAILS].concat());
+    let limits = match space.limits().await {
+        // The client has just given up its last right in the space.
+        Err(Error::Refused(Refusal::Denied { .. })) => None,
+        limits => limits?,
+    };
+    if let Some(limits) = limits {
+        limits::add_to_json(&mut object, &limits);
+        names.extend(limits::NAMES);
+    }
+    print::members(as_json, &object, &names)
 }
 
 fn apply(flags: &OptionFlags, old: SpaceOptions) -> SpaceOptions {
     let right = |flag: &Option<Who>, old| flag.clone().or(flags.users.clone()).unwrap_or(old);
+    let bytes = flags.bytes.unwrap_or(old.bytes);
+    // A space that is not divided stays so.
+    let share = old.per_client.map(|it| if it >= old.bytes { it.max(bytes) } else { it });
     SpaceOptions {
         read: right(&flags.read, old.read),
         add: right(&flags.add, old.add),
         take: right(&flags.take, old.take),
         administer: flags.administer.clone().unwrap_or(old.administer),
         owner_only: flags.owner_only.unwrap_or(old.owner_only),
-        bytes: flags.bytes.unwrap_or(old.bytes),
-        per_client: flags.per_client.or(old.per_client),
+        bytes,
+        per_client: flags.per_client.or(share),
         drop_oldest: flags.drop_oldest.unwrap_or(old.drop_oldest),
     }
 }
@@ -81,6 +177,14 @@ fn clients(who: &Who) -> Value {
 /// Runs `difato settings`.
 pub(super) async fn settings(args: &SettingsArgs) -> Result<()> {
     let work = async |service: &Coordination| {
+        if args.large_limits {
+            large_limits::check_servers(&args.target.dir()?).await?;
+            service.raise_limits().await?;
+            output::eprint(
+                "the cluster has the large limits; give each client the new cluster.toml, and \
+                 restart it",
+            );
+        }
         let mut settings = service.settings().await?;
         if args.creators.is_some() || args.max_entry_bytes.is_some() {
             settings.creators = args.creators.clone().unwrap_or(settings.creators);
@@ -95,5 +199,5 @@ pub(super) async fn settings(args: &SettingsArgs) -> Result<()> {
         let names = ["creators", "max_entry_bytes", "shortest_lease_ms"];
         print::members(args.target.json, &object, &names)
     };
-    args.target.connected(work).await
+    limits::advise_on_size(args.target.connected(work).await)
 }

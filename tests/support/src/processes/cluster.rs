@@ -57,6 +57,7 @@ pub struct Builder {
     clients: u32,
     guest: Option<Program>,
     fixed_keys: bool,
+    old_limits: bool,
 }
 
 /// Builds a command from a cluster folder and a server id, to replace a subcommand of `difato`.
@@ -68,12 +69,19 @@ impl Builder {
     pub fn new(program: &'static str) -> Builder {
         let settings = vec![("ring_bytes", RING_BYTES.to_string())];
         let (application, fixed_keys) = ("echo-sized", std::env::var_os(FIXED_KEYS).is_some());
-        Builder { program, f: 1, application, settings, clients: 4, guest: None, fixed_keys }
+        let (guest, old_limits) = (None, false);
+        Builder { program, f: 1, application, settings, clients: 4, guest, fixed_keys, old_limits }
     }
 
     /// Gives the guests fixed keys.
     pub fn fixed_keys(mut self) -> Builder {
         self.fixed_keys = true;
+        self
+    }
+
+    /// Gives the coordination service the limits that it has in a cluster of an earlier release.
+    pub fn old_limits(mut self) -> Builder {
+        self.old_limits = true;
         self
     }
 
@@ -100,7 +108,7 @@ impl Builder {
         self.application = name;
         if name == "coordination" {
             // A ring must hold eight of its largest requests.
-            self.settings[0].1 = (2 * RING_BYTES).to_string();
+            self.settings[0].1 = (4 * RING_BYTES).to_string();
         }
         self
     }
@@ -124,6 +132,14 @@ impl Builder {
             .args(self.fixed_keys.then_some("--fixed-keys"))
             .run();
         assert_eq!(said.code, Some(0), "{said}");
+        if self.old_limits {
+            // The mark of the large limits comes just before the last eight bytes of the id.
+            let mut id = folder.description().id().0;
+            id[16..24].fill(0);
+            let digits = String::from_iter(id.map(|byte| format!("{byte:02x}")));
+            folder.set("cluster_id", &format!("{digits:?}"));
+            folder.set("max_payload_bytes", "2097152");
+        }
         for (key, value) in &self.settings {
             folder.set(key, value);
         }

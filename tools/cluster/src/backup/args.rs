@@ -54,6 +54,9 @@ pub struct RestoreArgs {
     /// The address or name, with port, of each guest, by server id [default: as before].
     #[arg(long, value_name = "A:P,...", value_delimiter = ',', value_parser = names::from_text)]
     pub(crate) payload: Option<Vec<SocketAddr>>,
+    /// The new cluster's ring_bytes, such as 64MiB [default: as before].
+    #[arg(long, value_name = "SIZE", value_parser = crate::units::size)]
+    pub(crate) ring_bytes: Option<u64>,
     /// How the guests will run [default: as before].
     #[arg(long, value_enum, ignore_case = true)]
     pub(crate) guests: Option<Guests>,

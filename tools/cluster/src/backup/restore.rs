@@ -26,7 +26,10 @@ use crate::backup::args::{Guests, RestoreArgs};
 use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
 use crate::files::sync_all;
-use crate::{addresses, members, new_folder, next_steps, output, server, server_settings, shell};
+use crate::{
+    addresses, large_limits, members, new_folder, next_steps, output, server, server_settings,
+    shell,
+};
 
 /// Runs `difato restore`.
 pub fn run(args: &RestoreArgs) -> Result<()> {
@@ -72,12 +75,13 @@ fn clock(archive: &Archive, cluster: &Cluster, now: Micros) -> Micros {
     if archive.format == Format::One || !is_service {
         return now;
     }
-    let mut service = Service::default();
+    let is_large = large_limits::is_marked(&cluster.id());
+    let mut service = if is_large { Service::with_large_limits() } else { Service::default() };
     let loaded = restore_application(&mut service, archive.snapshot.parts());
     loaded.map_or(now, |()| service.restore_clock(now))
 }
 
-/// Sets a new cluster id and the given addresses.
+/// Sets a new cluster id, and what the flags give.
 fn reconfigure(config: &mut ClusterText, args: &RestoreArgs) -> Result<Cluster> {
     let mut servers = config.cluster()?.servers;
     let n = servers.len();
@@ -92,14 +96,13 @@ fn reconfigure(config: &mut ClusterText, args: &RestoreArgs) -> Result<Cluster> 
         server.payload = given("payload", &args.payload, index)?.unwrap_or(server.payload);
     }
     config.set_addresses(&servers)?;
+    args.ring_bytes.map(|bytes| config.set_ring_bytes(bytes)).transpose()?;
     let mut id = [0; 32];
     getrandom::fill(&mut id).map_err(|error| anyhow!("cannot get random bytes: {error}"))?;
-    let shares_keys = shares_from_the_start(&config.cluster()?.id());
-    config.set_id(if shares_keys {
-        sharing_from_the_start(ClusterId(id))
-    } else {
-        ClusterId(id)
-    })?;
+    // A backup without a snapshot is replayed on the first state, which the marks select.
+    let (old, id) = (config.cluster()?.id(), ClusterId(id));
+    let id = if shares_from_the_start(&old) { sharing_from_the_start(id) } else { id };
+    config.set_id(if large_limits::is_marked(&old) { large_limits::marked(id) } else { id })?;
     config.cluster()
 }
 

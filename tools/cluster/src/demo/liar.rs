@@ -51,7 +51,8 @@ pub fn run(LiarArgs { dir, id, sandbox: step }: LiarArgs) -> Result<()> {
     }
     log::start()?;
     let key = Paths::new(&dir).host_keys(ServerId(id));
-    let liar = move || Liar { honest: Service::default(), key: key.clone(), key_errno: None };
+    let liar =
+        move || Liar { honest: Service::with_large_limits(), key: key.clone(), key_errno: None };
     Ok(sandbox::run_with(Options { dir, id }, step, liar).map_err(ProgramError::from)?)
 }
 

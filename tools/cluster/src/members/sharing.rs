@@ -5,35 +5,16 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use protocol::lanes::{SHARES_KEYS, switch};
-use shared_registers::cluster::{Paths, Retired};
+use protocol::messages::Status;
 
-use crate::error::bad_input;
-use crate::health::{counter, is_verified};
-use crate::output;
+use crate::health::counter;
 use crate::session::{self, Operator};
-use crate::status::STATUS_TIMEOUT;
+use crate::{output, readiness};
 
 pub(super) fn run(dir: &Path) -> Result<()> {
-    let (operator, retired) = (Operator::load(dir)?, Retired::load(&Paths::new(dir))?.retired);
+    let operator = Operator::load(dir)?;
     session::runtime()?.block_on(async {
-        let mut all_share = true;
-        for (id, report) in (0..).zip(operator.query_status(STATUS_TIMEOUT).await) {
-            // A server of an older release would execute other requests than the rest from here on.
-            let why = match report.as_ref().map(|it| (is_verified(it), counter(it, SHARES_KEYS))) {
-                Ok((true, Some(shares))) => {
-                    all_share &= shares == 1;
-                    continue;
-                }
-                Ok((true, None)) => "runs a release that cannot share keys; upgrade".to_owned(),
-                _ if retired.iter().any(|it| it.id == id) => continue,
-                Ok((false, _)) => "has no host agent; start and upgrade".to_owned(),
-                Err(why) => format!("does not answer ({why}); start and upgrade"),
-            };
-            return Err(bad_input(format!(
-                "nothing was changed, because server {id} {why} all servers first"
-            )));
-        }
-        if all_share {
+        if readiness::all_have_switched(&operator, dir, shares_keys).await? {
             return output::print("Processes can share a key in this cluster already.");
         }
         let client = session::connect(dir, 0)?;
@@ -41,4 +22,9 @@ pub(super) fn run(dir: &Path) -> Result<()> {
         switched.context("the cluster may not have switched; run this again")?;
         output::print("Processes that start from now on can share a key.")
     })
+}
+
+fn shares_keys(status: &Status) -> Result<bool, String> {
+    let shares = counter(status, SHARES_KEYS).map(|shares| shares == 1);
+    shares.ok_or_else(|| "runs a release that cannot share keys; upgrade".to_owned())
 }

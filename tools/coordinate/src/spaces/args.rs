@@ -2,8 +2,8 @@
 
 use clap::builder::BoolishValueParser;
 use clap::{Args, Subcommand};
-use cluster_tools::units::{size, who};
-use coordination_client::Who;
+use cluster_tools::units::{size, time, who};
+use coordination_client::{Compaction, Who};
 
 use crate::args::Target;
 
@@ -34,7 +34,7 @@ pub(crate) enum SpaceCommand {
         #[command(flatten)]
         flags: OptionFlags,
     },
-    /// Show the options, revision and size of a space.
+    /// Show the options, limits, revision and size of a space.
     Show {
         /// The name of the space.
         name: String,
@@ -74,16 +74,60 @@ pub(crate) struct OptionFlags {
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = BoolishValueParser::new())]
     pub(crate) owner_only: Option<bool>,
-    /// What the space holds. A new space holds 64MiB.
+    /// What the space holds, up to 8GiB if the guests can hold that. A new space holds 64MiB.
     #[arg(long, value_name = "SIZE", value_parser = size)]
     pub(crate) bytes: Option<u64>,
-    /// What one client may store. Until it is set, it is an eighth of --bytes.
+    /// What one client may store. Until it is set, it is an eighth of --bytes. A share of the
+    /// whole space grows with --bytes.
     #[arg(long, value_name = "SIZE", value_parser = size)]
     pub(crate) per_client: Option<u64>,
     /// When the space or a share is full, drop the oldest entries that have no lease.
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = BoolishValueParser::new())]
     pub(crate) drop_oldest: Option<bool>,
+    #[command(flatten)]
+    pub(crate) limits: LimitFlags,
+}
+
+/// The limits of a space. They need a cluster with the large limits.
+#[derive(Args, Default, PartialEq)]
+pub(crate) struct LimitFlags {
+    /// The largest value with its key, from 1KiB to 1.5MiB, or `default` for that of `difato
+    /// settings`.
+    #[arg(long, value_name = "SIZE", value_parser = size_or_default)]
+    pub(crate) max_entry_bytes: Option<SizeOrDefault>,
+    /// What the history may take before its oldest changes go, or `default` for as much as --bytes.
+    #[arg(long, value_name = "SIZE", value_parser = size_or_default)]
+    pub(crate) history: Option<SizeOrDefault>,
+    /// Keep only the history of this time, such as 5m or 1h, or of this number of revisions. A new
+    /// space has `off`.
+    #[arg(long, value_name = "TIME|N|off", value_parser = compaction)]
+    pub(crate) auto_compaction: Option<Compaction>,
+}
+
+/// A size in bytes. `None` is `default`.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) struct SizeOrDefault(pub(crate) Option<u64>);
+
+fn size_or_default(text: &str) -> Result<SizeOrDefault, &'static str> {
+    if text.trim().eq_ignore_ascii_case("default") {
+        return Ok(SizeOrDefault(None));
+    }
+    let wrong = |_| "expected a size such as 64KiB or 1.5GiB, or `default`";
+    size(text).map(|bytes| SizeOrDefault(Some(bytes))).map_err(wrong)
+}
+
+/// As for etcd, 0 is `off`.
+fn compaction(text: &str) -> Result<Compaction, &'static str> {
+    let text = text.trim().to_ascii_lowercase();
+    let with_unit = time(&text).ok().filter(|_| text.parse::<f64>().is_err());
+    match (text.parse(), with_unit.map(|time| time.as_millis() as u64)) {
+        _ if text == "off" => Ok(Compaction::Manual),
+        (Ok(0), _) | (_, Some(0)) => Ok(Compaction::Manual),
+        (Ok(revisions), _) => Ok(Compaction::Revisions(revisions)),
+        (_, Some(ms)) => Ok(Compaction::Periodic { ms }),
+        _ => Err("expected a time such as 5m or 1h, a number of revisions, or `off`"),
+    }
 }
 
 /// `difato settings`.
@@ -94,7 +138,26 @@ pub struct SettingsArgs {
     /// Who may create spaces besides client 0: `all`, `none`, or client ids such as 1,4-6.
     #[arg(long, value_name = "CLIENTS", value_parser = who)]
     pub(crate) creators: Option<Who>,
-    /// The largest value with its key, from 1KiB to 512KiB.
+    /// The largest value with its key, from 1KiB to 512KiB, in spaces without a limit of their own.
     #[arg(long, value_name = "SIZE", value_parser = size)]
     pub(crate) max_entry_bytes: Option<u64>,
+    /// Switch a cluster of an earlier release to the large limits, for good. This needs
+    /// keys/operator.key, and all servers must run with max_payload_bytes = 4194304.
+    #[arg(long)]
+    pub(crate) large_limits: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_compaction_is_a_time_with_its_unit_or_a_number_of_revisions() {
+        assert_eq!(compaction("1H 30m"), Ok(Compaction::Periodic { ms: 5_400_000 }));
+        assert_eq!(compaction(" 1000"), Ok(Compaction::Revisions(1000)));
+        assert_eq!(["off", "OFF", "0", "0s"].map(compaction), [Ok(Compaction::Manual); 4]);
+        for text in ["", "0.5", "-1", "1e3", "soon", "18446744073709551616", "999999y"] {
+            assert!(compaction(text).is_err(), "{text}");
+        }
+    }
 }

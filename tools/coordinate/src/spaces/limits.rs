@@ -1,0 +1,95 @@
+//! The limits of one space, which only a cluster with the large limits has. Flags go in.
+//! [`SpaceLimits`], their JSON and advice for a refusal come out.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use cluster_tools::error::bad_input;
+use coordination_client::limits::{
+    LARGE_ENTRY_BYTES, MAX_ENTRY_BYTES, MAX_SPACE_BYTES, TOTAL_BYTES,
+};
+use coordination_client::{Compaction, Error, LimitsInfo, Measure, Refusal, Space, SpaceLimits};
+use serde_json::{Value, json};
+
+use super::args::{LimitFlags, SizeOrDefault};
+
+/// The members of [`add_to_json`].
+pub(super) const NAMES: [&str; 4] =
+    ["max_entry_bytes", "history_used_bytes", "history_bytes", "auto_compaction"];
+
+const SWITCH: &str = "switch the cluster with `difato settings --client 0 --large-limits`";
+
+/// The error for these flags in a cluster that has not switched.
+pub(super) fn not_switched() -> anyhow::Error {
+    bad_input(format!(
+        "--max-entry-bytes, --history and --auto-compaction of a space need the large limits; \
+         {SWITCH}"
+    ))
+}
+
+pub(super) fn apply(flags: &LimitFlags, mut limits: SpaceLimits) -> SpaceLimits {
+    let size = |flag: Option<SizeOrDefault>, old| flag.map_or(old, |SizeOrDefault(new)| new);
+    limits.max_entry_bytes = size(flags.max_entry_bytes, limits.max_entry_bytes);
+    limits.history_bytes = size(flags.history, limits.history_bytes);
+    limits.compaction = flags.auto_compaction.unwrap_or(limits.compaction);
+    limits
+}
+
+pub(super) fn add_to_json(object: &mut Value, info: &LimitsInfo) {
+    let compaction = match info.limits.compaction {
+        Compaction::Periodic { ms } => {
+            humantime::format_duration(Duration::from_millis(ms)).to_string()
+        }
+        Compaction::Revisions(revisions) => revisions.to_string(),
+        _ => "off".to_owned(),
+    };
+    object["max_entry_bytes"] = json!(info.max_entry_bytes);
+    object["history_used_bytes"] = json!(info.history_used_bytes);
+    object["history_bytes"] = json!(info.history_bytes);
+    object["auto_compaction"] = json!(compaction);
+}
+
+/// If an entry is too large for this space, adds how to allow it.
+pub(crate) async fn advise_on_entry<T>(space: &Space, done: Result<T>) -> Result<T> {
+    let Some(..LARGE_ENTRY_BYTES) = exceeded(&done, Measure::Entry) else { return done };
+    let change =
+        format!("`difato space change {} --client 0 --max-entry-bytes SIZE`", space.name());
+    match space.limits().await {
+        Ok(Some(_)) => advise(done, &format!("allow up to 1.5 MiB with {change}")),
+        Ok(None) => advise(
+            done,
+            &format!(
+                "allow up to 512 KiB with `difato settings --client 0 --max-entry-bytes SIZE`; for \
+                 1.5 MiB, {SWITCH}"
+            ),
+        ),
+        Err(_) => done,
+    }
+}
+
+/// If a size in the options or settings exceeds one of the old limits, adds how to get more.
+pub(super) fn advise_on_size<T>(done: Result<T>) -> Result<T> {
+    match exceeded(&done, Measure::Setting) {
+        Some(TOTAL_BYTES) => {
+            advise(done, &format!("{SWITCH}, for up to {} GiB", MAX_SPACE_BYTES >> 30))
+        }
+        Some(MAX_ENTRY_BYTES) => advise(
+            done,
+            "allow up to 1.5 MiB in one space with `difato space change NAME --max-entry-bytes \
+             SIZE`, after `difato settings --large-limits`",
+        ),
+        _ => done,
+    }
+}
+
+/// The limit, if the service has refused because this measure exceeds it.
+fn exceeded<T>(done: &Result<T>, measure: Measure) -> Option<u64> {
+    match done.as_ref().err()?.downcast_ref()? {
+        Error::Refused(Refusal::TooLarge(what, most)) if *what == measure => Some(*most),
+        _ => None,
+    }
+}
+
+fn advise<T>(done: Result<T>, advice: &str) -> Result<T> {
+    done.map_err(|error| bad_input(format!("{error}, or {advice}")))
+}
