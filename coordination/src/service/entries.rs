@@ -16,6 +16,8 @@ pub(super) struct Entries {
     current: indexset::BTreeMap<Key, ItemId>,
     /// Deletions since `current` was built. It never merges its nodes, so it is rebuilt at times.
     deletions: usize,
+    /// The rank of the last deletion. The next one of a range is there too.
+    deleted_at: usize,
     by_lease: BTreeSet<(LeaseId, Key)>,
     /// The entries without a lease, oldest first: under their owner, and again under `None`. Only
     /// a space with `drop_oldest` has this.
@@ -97,7 +99,12 @@ impl Entries {
             self.deletions = 0;
             self.current = std::mem::take(&mut self.current).into_iter().collect();
         }
-        self.current.remove(key)
+        let is_at = |rank| self.current.get_index(rank).is_some_and(|(other, _)| other == key);
+        if !is_at(self.deleted_at) {
+            let rank = self.current.rank(key);
+            self.deleted_at = is_at(rank).then_some(rank)?;
+        }
+        Some(self.current.pop_index(self.deleted_at).1)
     }
 
     fn account(&mut self, entry: Summary, apply: impl Fn(u64, u64) -> u64) {

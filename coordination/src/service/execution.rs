@@ -1,7 +1,5 @@
 //! Runs the operations of a batch. Either all their changes become one revision, or none does.
 
-use std::collections::BTreeSet;
-
 use super::Service;
 use super::budget::Budget;
 use super::items::{Item, Version};
@@ -61,7 +59,6 @@ impl Service {
             max_entry_bytes,
             first_item: self.store.next_id(),
             verdicts: verdicts.into_iter(),
-            deleted: BTreeSet::new(),
             to_hold: Vec::new(),
             to_release: Vec::new(),
             store: &mut self.store,
@@ -108,7 +105,6 @@ struct Execution<'a> {
     verdicts: std::vec::IntoIter<bool>,
     /// This batch has written the items from here on.
     first_item: ItemId,
-    deleted: BTreeSet<Key>,
     to_hold: Vec<(Key, ItemId)>,
     /// The held entries whose keys this batch has written. The commit discards them.
     to_release: Vec<ItemId>,
@@ -183,12 +179,18 @@ impl Execution<'_> {
         Ok(outcome)
     }
 
+    /// Whether this batch has deleted or overwritten an entry with this key.
+    fn has_replaced(&self, key: &Key) -> bool {
+        let has_changed_any = self.store.next_id() > self.first_item;
+        has_changed_any && self.space.history.last_replaced_by(key) >= Some(self.first_item)
+    }
+
     /// Passes over numbers that a client has written by hand.
     fn next_number(&mut self, prefix: &Key) -> Result<i64, Error> {
         loop {
             self.space.head.last_number += 1;
             let (key, entries) = (prefix.with(self.space.head.last_number), &self.space.entries);
-            if entries.get(&key).or(entries.held(&key)).is_none() && !self.deleted.contains(&key) {
+            if entries.get(&key).or(entries.held(&key)).is_none() && !self.has_replaced(&key) {
                 return Ok(self.space.head.last_number);
             }
             self.deleting.spend(1)?;
@@ -201,7 +203,7 @@ impl Execution<'_> {
         let number = put.numbered.then(|| self.next_number(&put.key)).transpose()?;
         let key = number.map_or_else(|| put.key.clone(), |number| put.key.with(number));
         let current = self.space.entries.get(&key);
-        if current.is_some_and(|id| id >= self.first_item) || self.deleted.contains(&key) {
+        if current.map_or_else(|| self.has_replaced(&key), |id| id >= self.first_item) {
             return Err(Mistake::ChangedTwice(key).into());
         }
         let old = current.map(|id| Version::load(self.store, id));
@@ -292,7 +294,6 @@ impl Execution<'_> {
         }
         let deleted = doomed.len() as u64;
         for (key, _) in &doomed {
-            self.deleted.insert(key.clone());
             self.space.delete(self.store, key.clone());
         }
         if self.run.grant.is_some() {

@@ -143,6 +143,11 @@ impl History {
         self.by_key.range::<[u8], _>((Included(start), Excluded(end.max(start))))
     }
 
+    /// The last item that has replaced or deleted a version of this key.
+    pub(super) fn last_replaced_by(&self, key: &Key) -> Option<ItemId> {
+        self.by_key.get(key)?.0.back().map(|&(_, replaced_by)| replaced_by)
+    }
+
     /// Bytes of all keys and previous versions.
     pub(super) fn bytes(&self) -> u64 {
         self.first().map_or(0, |first| self.total_bytes - first.bytes_before)
