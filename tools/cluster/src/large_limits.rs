@@ -15,8 +15,8 @@ use crate::health::counter;
 use crate::readiness;
 use crate::session::Operator;
 
-/// The guest looks for these bytes of the id, in `built_in/coordination.rs`. The mark of shared keys
-/// follows them.
+/// The guest looks for these bytes of the id, in `built_in/coordination.rs`. The mark of shared
+/// keys follows them.
 const MARK: (Range<usize>, &[u8; 8]) = (16..24, b"large\0\0\x01");
 
 /// Makes a random id into that of a cluster that has the large limits from its start.
@@ -56,7 +56,7 @@ fn has_switched(status: &Status) -> Result<bool, String> {
         (_, Some((process, 0))) => Err(format!("has a {process} of an older release; upgrade")),
         (_, Some((process, bytes))) => Err(format!(
             "has a {process} with max_payload_bytes = {bytes}; set it to {LARGE_MESSAGE_BYTES} in \
-             each cluster.toml, and restart, one at a time,"
+             each cluster.toml and, one at a time, restart"
         )),
         (Some(large), None) => Ok(large),
     }
