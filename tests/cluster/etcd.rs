@@ -5,6 +5,7 @@
 mod bad_days;
 mod http;
 mod keys;
+mod old_limits;
 mod ports;
 mod waiting;
 
@@ -50,6 +51,9 @@ fn the_api_answers_as_etcd_does() {
         place.command(&format!("space create s{index} --client 0 --per-client 64MiB")).run().done();
         scenario(&place.serve(""));
     }
+    keys::largest_values(
+        &Place { dir: cluster.folder.dir.clone(), space: "etcd".into() }.serve(""),
+    );
 }
 
 /// A space of a cluster.

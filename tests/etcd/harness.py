@@ -73,6 +73,8 @@ class Suite(unittest.TestCase):
     """Tests that run one after another on the endpoints `urls`, which are the `servers`."""
 
     maxDiff = None
+    # The space of the front ends, unless it is the suite's own.
+    space = None
     # The flags for TLS, if any.
     server_flags = ()
     etcdctl_flags = ()
@@ -83,12 +85,26 @@ class Suite(unittest.TestCase):
         cls.addClassCleanup(lambda: [server.close() for server in cls.servers])
         cls.urls = cls.start_etcd() if REAL_ETCD else [cls.start_front_end() for _ in range(2)]
         os.environ["ENDPOINTS"] = ",".join(cls.urls)
+        cls.until_healthy()
+
+    @classmethod
+    def until_healthy(cls):
         until(lambda: subprocess.run(cls.command("endpoint", "health", at=(0, 1)),
                                      capture_output=True).returncode == 0)
 
     @classmethod
+    def restart(cls, index):
+        """Kills a server, and starts it again on the same port."""
+        old = cls.servers[index]
+        old.close()
+        command = [word.replace(f"={HOST}:0", f"={cls.urls[index]}") for word in old.args]
+        cls.servers[index] = Process(*command, stderr=subprocess.DEVNULL if REAL_ETCD else None)
+        cls.until_healthy()
+
+    @classmethod
     def start_front_end(cls):
-        cls.servers.append(Process(os.environ["DIFATO"], "etcd", "--space", os.environ["SUITE"],
+        space = cls.space or os.environ["SUITE"]
+        cls.servers.append(Process(os.environ["DIFATO"], "etcd", "--space", space,
                                    f"--listen={HOST}:0", "--watch-progress-notify-interval=1s",
                                    *cls.server_flags))
         return cls.servers[-1].line().split()[-1]

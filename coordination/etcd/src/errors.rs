@@ -32,6 +32,7 @@ known! {
     LEASE_NOT_FOUND: NotFound, "etcdserver: requested lease not found";
     DENIED: PermissionDenied, "etcdserver: permission denied";
     SPACE_EXCEEDED: ResourceExhausted, "etcdserver: mvcc: database space exceeded";
+    TOO_LONG: ResourceExhausted, "the answer exceeds 4 GiB; ask for fewer keys";
     TOO_MANY_REQUESTS: ResourceExhausted, "etcdserver: too many requests";
     LEASE_EXISTS: FailedPrecondition, "etcdserver: lease already exists";
     NO_AUTHENTICATION: FailedPrecondition, "etcdserver: authentication is not enabled";

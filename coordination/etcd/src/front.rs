@@ -1,17 +1,20 @@
 //! What all calls share. Requests to the space go in, and replies or etcd's errors come out.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use coordination_client::{
-    Answer, Batch, BatchOutcome, Coordination, Operation, Outcome, Reply, Request, Revision, Space,
-    SpaceInfo, SpaceRequest,
+    Answer, Batch, BatchOutcome, Coordination, LimitsInfo, Measure, Operation, Outcome, Refusal,
+    Reply, Request, Revision, Space, SpaceInfo, SpaceRequest,
 };
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
 use crate::errors::{NO_QUORUM, Result, STOPPED, TIMED_OUT, UNEXPECTED, failed, refused};
-use crate::limits::{PROBE_INTERVAL, REQUEST_TIMEOUT, RETRY_PAUSE, UNSEEN_BYTES_PER_WRITE};
+use crate::limits::{
+    LIMITS_INTERVAL, PROBE_INTERVAL, REQUEST_TIMEOUT, RETRY_PAUSE, UNSEEN_BYTES_PER_WRITE,
+};
 use crate::messages::{Header, HeaderResponse};
 use crate::watch::Hub;
 use crate::{Options, locked};
@@ -22,11 +25,13 @@ pub(crate) const RAFT_TERM: u64 = 1;
 pub(crate) struct Front {
     pub(crate) options: Options,
     pub(crate) space: Space,
-    pub(crate) hub: Arc<Hub>,
+    pub(crate) hub: Hub,
     pub(crate) member_id: u64,
     /// Set when the front end stops. It then waits for all who hold a receiver.
     pub(crate) stopping: watch::Sender<bool>,
     cluster_id: u64,
+    /// Whether the cluster is known to have the large limits. It keeps them for good.
+    large_limits: AtomicBool,
     last_reply: Mutex<Instant>,
     /// False from when a request has timed out without any reply meanwhile, until the next reply.
     quorum: watch::Sender<bool>,
@@ -43,8 +48,9 @@ impl Front {
         Front {
             cluster_id: id(&[]),
             member_id: id(&service.client_id().to_be_bytes()),
-            hub: Arc::new(Hub::new(space.clone())),
+            hub: Hub::new(),
             stopping: watch::Sender::new(false),
+            large_limits: AtomicBool::new(false),
             last_reply: Mutex::new(Instant::now()),
             quorum: watch::Sender::new(true),
             space,
@@ -65,7 +71,9 @@ impl Front {
     pub(crate) async fn request(&self, request: SpaceRequest) -> Result<Reply> {
         let sent = Instant::now();
         let writes = match &request {
-            SpaceRequest::Batch(batch) if self.hub.follows() => written_bytes(batch),
+            SpaceRequest::Batch(batch) if !self.has_large_limits() && self.hub.follows() => {
+                written_bytes(batch)
+            }
             _ => 0,
         };
         let credit = if writes > 0 { self.hub.pace(writes).await } else { None };
@@ -108,6 +116,41 @@ impl Front {
         Ok(info)
     }
 
+    /// The limits of the space, if the cluster has the large ones. Once this has returned them, the
+    /// connection gets large replies.
+    pub(crate) async fn limits(&self) -> Result<Option<LimitsInfo>> {
+        let limits = timeout(REQUEST_TIMEOUT, self.space.limits()).await.map_err(|_| TIMED_OUT)?;
+        let limits = limits.map_err(failed)?;
+        if limits.is_some()
+            && !self.large_limits.swap(true, Ordering::Relaxed)
+            && !self.space.coordination().has_large_replies()
+        {
+            (self.options.warn)(
+                "the cluster has the large limits, but max_payload_bytes in this client's \
+                 cluster.toml is too low for them; copy the servers' value and restart",
+            );
+        }
+        Ok(limits)
+    }
+
+    fn has_large_limits(&self) -> bool {
+        self.large_limits.load(Ordering::Relaxed)
+    }
+
+    /// Returns once the cluster has the large limits. It can get them at any time.
+    pub(crate) async fn await_large_limits(self: Arc<Self>) {
+        while !matches!(persist(|| self.limits()).await, Ok(Some(_))) {
+            sleep(LIMITS_INTERVAL).await;
+        }
+    }
+
+    /// Whether the history has room for all entries, so that a write's old values can be read
+    /// after it.
+    pub(crate) async fn keeps_old_values(&self) -> Result<bool> {
+        let (info, limits) = tokio::try_join!(self.info(), self.limits())?;
+        Ok(limits.is_some_and(|limits| limits.history_bytes >= info.used_bytes))
+    }
+
     pub(crate) fn has_quorum(&self) -> bool {
         *self.quorum.borrow()
     }
@@ -147,6 +190,10 @@ fn written_bytes(batch: &Batch) -> usize {
         Operation::Batch(inner) => written_bytes(inner),
     };
     batch.then.iter().chain(&batch.otherwise).map(bytes).sum()
+}
+
+pub(crate) fn is_too_long(reply: &Reply) -> bool {
+    matches!(reply.answer, Err(Refusal::TooLarge(Measure::Reply, _)))
 }
 
 pub(crate) fn batch_outcome(reply: Reply) -> Result<(Revision, BatchOutcome)> {

@@ -5,20 +5,18 @@ mod pages;
 mod txn;
 
 use coordination_client::limits::EXAMINED_PER_READ;
-use coordination_client::{
-    Batch, Compare, Delete, Measure, Outcome, Refusal, Reply, Revision, SpaceRequest, Subject, Test,
-};
+use coordination_client::{Batch, Compare, Delete, Outcome, Revision, SpaceRequest, Subject, Test};
 use tokio::time::{sleep, timeout};
 
 use self::pages::Reader;
 pub(crate) use self::txn::txn;
 use crate::errors::{COMPACTED, OVERTAKEN, Result, UNEXPECTED};
-use crate::front::{Front, batch_outcome};
+use crate::front::{Front, batch_outcome, is_too_long};
 use crate::keys::{Keys, key_value};
 use crate::limits::{COMPACTION_DELAY, READ_ATTEMPTS, REQUEST_TIMEOUT};
 use crate::messages::{
     CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, Header, HeaderResponse, PutRequest,
-    PutResponse, RangeRequest, RangeResponse,
+    PutResponse, RangeRequest, RangeResponse, RequestOp, TxnRequest,
 };
 
 pub(crate) async fn range(front: &Front, request: RangeRequest) -> Result<RangeResponse> {
@@ -46,6 +44,9 @@ pub(crate) async fn delete(
     let delete = Batch::default().then(check::delete(&request)?);
     let reply = front.request(SpaceRequest::Batch(delete)).await?;
     if is_too_long(&reply) {
+        if front.keeps_old_values().await? {
+            return Box::pin(delete_and_read(front, request)).await;
+        }
         return Box::pin(read_and_delete(front, request)).await;
     }
     let (revision, mut done) = batch_outcome(reply)?;
@@ -54,7 +55,19 @@ pub(crate) async fn delete(
     Ok(DeleteRangeResponse { header: front.header(revision), deleted: deleted as i64, prev_kvs })
 }
 
-/// For previous entries that fit no reply: reads them, then deletes them if none has changed.
+/// For previous entries that fit no reply: deletes them, then reads them from the history.
+async fn delete_and_read(
+    front: &Front,
+    request: DeleteRangeRequest,
+) -> Result<DeleteRangeResponse> {
+    let success =
+        vec![RequestOp { request_delete_range: Some(request.into()), ..Default::default() }];
+    let mut done = txn(front, TxnRequest { success, ..TxnRequest::default() }).await?;
+    let answer = done.responses.pop().and_then(|op| op.response_delete_range).ok_or(UNEXPECTED)?;
+    Ok(DeleteRangeResponse { header: done.header, ..answer })
+}
+
+/// The same with a short history: reads them, then deletes them if none has changed.
 async fn read_and_delete(
     front: &Front,
     DeleteRangeRequest { key, range_end, .. }: DeleteRangeRequest,
@@ -87,7 +100,8 @@ async fn read_and_delete(
 pub(crate) async fn compact(front: &Front, request: CompactionRequest) -> Result<HeaderResponse> {
     let before = Revision::try_from(request.revision).map_err(|_| COMPACTED)?;
     // In etcd, a compaction never ends a watch that is up to date.
-    if before <= front.info().await?.revision {
+    let info = front.info().await?;
+    if info.oldest < before && before <= info.revision {
         sleep(COMPACTION_DELAY).await;
         let _ = timeout(REQUEST_TIMEOUT / 2, front.hub.reached(before)).await;
     }
@@ -96,8 +110,4 @@ pub(crate) async fn compact(front: &Front, request: CompactionRequest) -> Result
 
 pub(crate) fn revision_of(header: &Option<Header>) -> Revision {
     header.as_ref().map_or(0, |header| header.revision as Revision)
-}
-
-fn is_too_long(reply: &Reply) -> bool {
-    matches!(reply.answer, Err(Refusal::TooLarge(Measure::Reply, _)))
 }

@@ -3,11 +3,11 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use coordination_client::{Answer, Error, LeaseId, LeaseInfo, Refusal, SpaceRequest};
+use coordination_client::{Answer, Error, LeaseId, LeaseInfo, Refusal, Reply, SpaceRequest};
 use futures_util::StreamExt;
 
 use crate::errors::{Messages, Result, UNEXPECTED, failed, refused};
-use crate::front::Front;
+use crate::front::{Front, is_too_long};
 use crate::keys::visible;
 use crate::limits::RENEWALS_IN_FLIGHT;
 use crate::messages::{
@@ -34,12 +34,7 @@ fn seconds(milliseconds: u64) -> i64 {
 }
 
 /// Returns the beginning of the answer, and the lease unless it has ended.
-async fn ask(
-    front: &Front,
-    id: LeaseId,
-    request: SpaceRequest,
-) -> Result<(LeaseResponse, Option<LeaseInfo>)> {
-    let reply = front.request(request).await?;
+fn read(front: &Front, id: LeaseId, reply: Reply) -> Result<(LeaseResponse, Option<LeaseInfo>)> {
     let answer = LeaseResponse { header: front.header(reply.revision), id, ..Default::default() };
     match reply.answer {
         Ok(Answer::Lease(lease)) => Ok((answer, Some(lease))),
@@ -50,7 +45,7 @@ async fn ask(
 }
 
 async fn renew(front: &Front, id: LeaseId, request: SpaceRequest) -> Result<LeaseResponse> {
-    let (answer, lease) = ask(front, id, request).await?;
+    let (answer, lease) = read(front, id, front.request(request).await?)?;
     Ok(LeaseResponse { ttl: lease.map_or(0, |lease| seconds(lease.ttl_ms)), ..answer })
 }
 
@@ -83,9 +78,18 @@ pub(crate) async fn time_to_live(
     front: &Front,
     LeaseTimeToLiveRequest { id, keys }: LeaseTimeToLiveRequest,
 ) -> Result<LeaseResponse> {
-    let (answer, lease) = ask(front, id, SpaceRequest::ShowLease { number: id, keys }).await?;
+    let show = |keys| front.request(SpaceRequest::ShowLease { number: id, keys });
+    let (mut reply, mut many) = (show(keys).await?, Vec::new());
+    if is_too_long(&reply) {
+        many = match Box::pin(front.space.lease_keys(id)).await {
+            Err(Error::Refused(Refusal::Expired(_))) => Vec::new(),
+            all => all.map_err(failed)?,
+        };
+        reply = show(false).await?;
+    }
+    let (answer, lease) = read(front, id, reply)?;
     let Some(lease) = lease else { return Ok(LeaseResponse { ttl: -1, ..answer }) };
-    let keys = lease.keys.iter().filter_map(visible).collect();
+    let keys = lease.keys.into_iter().chain(many).filter_map(|key| visible(&key)).collect();
     let (ttl, granted_ttl) = (seconds(lease.left_ms), seconds(lease.ttl_ms));
     Ok(LeaseResponse { ttl, granted_ttl, keys, ..answer })
 }

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `server` | ports, TLS, HTTP, and the framing of gRPC and JSON |
 //! | `messages`, `json`, `errors` | etcd's messages and errors |
+//! | `encoding`, `bulk` | answers as bytes, and the memory of long ones |
 //! | `methods` | which function answers which path |
 //! | `kv`, `watch`, `leases`, `elections`, `maintenance` | etcd's services |
 //! | `keys` | etcd's keys and ranges as those of the service |
@@ -14,7 +15,9 @@
 
 #![forbid(unsafe_code)]
 
+mod bulk;
 mod elections;
+mod encoding;
 mod errors;
 mod front;
 mod json;

@@ -14,8 +14,16 @@ pub(crate) const MAX_REQUEST_BYTES: usize = 3 << 19;
 pub(crate) const MAX_JSON_BYTES: usize = 2 * MAX_REQUEST_BYTES;
 /// Bytes of a file with certificates or a key.
 pub(crate) const MAX_PEM_BYTES: usize = 1 << 20;
-/// Bytes of the entries that one request reads.
-pub(crate) const MAX_READ_BYTES: usize = 256 << 20;
+/// Bytes of the entries that one request reads. A message of gRPC cannot hold more.
+pub(crate) const MAX_READ_BYTES: u64 = u32::MAX as u64;
+/// Bytes of an answer that is encoded at once. The largest event with its old value fits.
+pub(crate) const WHOLE_ANSWER_BYTES: usize = 4 << 20;
+/// Bytes at which a piece of a longer answer ends.
+pub(crate) const PIECE_BYTES: usize = 128 << 10;
+/// Entries that the front end's own thread sorts or measures. Another thread takes more.
+pub(crate) const INLINE_ITEMS: usize = 4096;
+/// Bytes from which a page of a long read gets a memory mapping of its own.
+pub(crate) const MAPPED_BYTES: usize = 64 << 10;
 /// How often a request of several pages starts again because other changes have overtaken it.
 pub(crate) const READ_ATTEMPTS: usize = 3;
 /// Renewals of one stream that are ordered side by side.
@@ -24,10 +32,21 @@ pub(crate) const RENEWALS_IN_FLIGHT: usize = 64;
 /// Watches over all streams. A waiting lock has two.
 pub(crate) const MAX_WATCHES: usize = 100_000;
 /// Bytes of the events that wait for one stream. Beyond it, its watches continue from the history.
-pub(crate) const MAILBOX_BYTES: usize = 4 << 20;
+pub(crate) const MAILBOX_BYTES: usize = 8 << 20;
 /// Bytes of the latest events, from which a watch catches up without asking the cluster.
-pub(crate) const RECENT_BYTES: usize = 4 << 20;
-/// Bytes by which a front end's writes may be ahead of its watches. It is a quarter of the history.
+pub(crate) const RECENT_BYTES: usize = 8 << 20;
+/// Bytes of events after which the follower must have reached the revision that the space had.
+pub(crate) const LAG_BYTES: usize = 2 << 20;
+/// Groups of ranges in which a follower that has fallen behind reads what is watched.
+pub(crate) const WATCH_GROUPS: usize = 64;
+/// Those that are read side by side.
+pub(crate) const GROUPS_IN_FLIGHT: usize = 16;
+/// Bytes of events at which a group of different ranges is split.
+pub(crate) const GROUP_BYTES: usize = 128 << 10;
+/// Pages of the history of one range that are read side by side.
+pub(crate) const PAGES_IN_FLIGHT: u64 = 8;
+/// Bytes by which a front end's writes may be ahead of its watches, in a cluster without the large
+/// limits. It is a quarter of that history.
 pub(crate) const UNSEEN_BYTES: usize = 2 << 20;
 /// What each operation adds to that, because the history also limits the number of changes.
 pub(crate) const UNSEEN_BYTES_PER_WRITE: usize = 1 << 10;
@@ -56,10 +75,14 @@ pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the space is followed after the last watch has ended, at least.
 pub(crate) const FOLLOW_LINGER: Duration = Duration::from_millis(500);
+/// How long a large revision or a busy range may hold up the watches of other keys.
+pub(crate) const LAG_TIME: Duration = Duration::from_millis(200);
+/// How often a cluster without the large limits is asked whether it has them now.
+pub(crate) const LIMITS_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a write waits for the watches, at most.
 pub(crate) const PACING_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a compaction waits, so that other front ends have received what it drops.
-pub(crate) const COMPACTION_DELAY: Duration = Duration::from_millis(100);
+pub(crate) const COMPACTION_DELAY: Duration = Duration::from_millis(500);
 /// How long a front end that stops tries to end its own lease.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The shortest time between two warnings.

@@ -7,8 +7,8 @@ use crate::front::{Front, RAFT_TERM};
 use crate::messages::alarm_action::{ACTIVATE, DEACTIVATE, GET};
 use crate::messages::{AlarmRequest, Empty, Member, MemberListResponse, StatusResponse};
 
-/// The release of etcd whose behaviour clients may expect. Progress requests need this one.
-pub(crate) const SERVER_VERSION: &str = "3.5.13";
+/// The release of etcd whose behaviour clients may expect. kubeadm refuses older ones.
+pub(crate) const SERVER_VERSION: &str = "3.5.24";
 pub(crate) const CLUSTER_VERSION: &str = "3.5.0";
 
 pub(crate) fn members(front: &Front, client_urls: Vec<String>) -> MemberListResponse {
@@ -18,13 +18,15 @@ pub(crate) fn members(front: &Front, client_urls: Vec<String>) -> MemberListResp
 }
 
 pub(crate) async fn status(front: &Front, _: Empty) -> Result<StatusResponse> {
-    let info = front.info().await?;
+    let (info, limits) = tokio::try_join!(front.info(), front.limits())?;
+    let (history, budget) = limits.map_or((0, 0), |it| (it.history_used_bytes, it.history_bytes));
+    let db_size = (info.used_bytes + history).max(1);
     Ok(StatusResponse {
         header: front.header(info.revision),
         version: SERVER_VERSION.into(),
-        db_size: info.used_bytes.max(1),
-        db_size_in_use: info.used_bytes.max(1),
-        db_size_quota: info.options.bytes,
+        db_size,
+        db_size_in_use: db_size,
+        db_size_quota: info.options.bytes.saturating_add(budget),
         leader: front.member_id,
         raft_index: info.revision,
         raft_applied_index: info.revision,

@@ -5,25 +5,19 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use prost::Message;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 use tonic::Status;
 
+use crate::encoding::{Encoded, Format};
 use crate::errors::{Messages, NO_AUTHENTICATION, Result, SLOW_BODY, TOO_LARGE, require};
 use crate::front::Front;
 use crate::json::{self, Json};
 use crate::limits::{BODY_TIMEOUT, MAX_REQUEST_BYTES};
 use crate::messages::Empty;
 use crate::{elections, kv, leases, maintenance, watch};
-
-/// How messages are encoded.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Format {
-    Protobuf,
-    Json,
-}
 
 impl Format {
     fn decode<T: Message + Json + Default>(self, bytes: Bytes) -> Result<T> {
@@ -34,15 +28,6 @@ impl Format {
         };
         read.map_err(|why| Status::invalid_argument(format!("the request is invalid: {why}")))?;
         require(message.encoded_len() <= MAX_REQUEST_BYTES, TOO_LARGE).map(|()| message)
-    }
-
-    fn encode(self, message: &(impl Message + Json)) -> Bytes {
-        if self == Format::Protobuf {
-            return message.encode_to_vec().into();
-        }
-        let mut text = String::new();
-        message.write(&mut text, &[]);
-        text.into()
     }
 }
 
@@ -58,8 +43,8 @@ pub(crate) struct Call {
 }
 
 pub(crate) enum Answers {
-    One(Bytes),
-    Stream(Messages<Bytes>),
+    One(Encoded),
+    Stream(Messages<Encoded>),
 }
 
 type Answering = BoxFuture<'static, Result<Answers>>;
@@ -70,7 +55,7 @@ pub(crate) enum Method {
     /// It takes one request.
     Single(fn(Call, Bytes) -> Answering),
     /// It takes a stream of requests.
-    Duplex(fn(&Call, Messages<Bytes>) -> Messages<Bytes>),
+    Duplex(fn(&Call, Messages<Bytes>) -> Messages<Encoded>),
 }
 
 impl Call {
@@ -85,7 +70,7 @@ impl Call {
     }
 
     /// Ends a stream after its first error, or with an error when the front end interrupts it.
-    fn stream(&self, answers: Messages<Bytes>) -> Answers {
+    fn stream(&self, answers: Messages<Encoded>) -> Answers {
         let interrupted = Box::pin(self.front.clone().interrupted(self.needs_quorum));
         let mut open = Some((answers, interrupted, self.place.clone()));
         Answers::Stream(Box::pin(stream::poll_fn(move |context| {
@@ -123,7 +108,7 @@ macro_rules! unary {
             Box::pin(async move {
                 let $request = $call.format.decode(request)?;
                 let answer = $answer;
-                Ok(Answers::One($call.format.encode(&answer)))
+                Ok(Answers::One($call.format.encode(answer).await?))
             })
         })
     };
@@ -141,7 +126,7 @@ macro_rules! duplex {
     ($function:path) => {
         Method::Duplex(|&Call { ref front, format, .. }, requests| {
             let requests = requests.map(move |request| format.decode(request?)).boxed();
-            $function(front.clone(), requests).map(move |it| Ok(format.encode(&it?))).boxed()
+            $function(front.clone(), requests).and_then(move |it| format.encode(it)).boxed()
         })
     };
 }
@@ -150,7 +135,7 @@ fn observe(call: Call, request: Bytes) -> Answering {
     Box::pin(async move {
         let format = call.format;
         let leaders = elections::observe(call.front.clone(), format.decode(request)?).await?;
-        Ok(call.stream(leaders.map(move |leader| Ok(format.encode(&leader?))).boxed()))
+        Ok(call.stream(leaders.and_then(move |leader| format.encode(leader)).boxed()))
     })
 }
 

@@ -76,6 +76,7 @@ impl Server {
         });
         let mut tasks = JoinSet::new();
         tasks.spawn(front.clone().probe());
+        tasks.spawn(front.clone().await_large_limits());
         for (listener, tls) in ports.listeners {
             tasks.spawn(shared.clone().accept(listener, tls));
         }

@@ -4,10 +4,14 @@
 //!
 //! | module | purpose |
 //! |---|---|
-//! | `hub` | follows the space once, for all watches that are up to date |
+//! | `follower` | fetches the events once, for all watches that are up to date |
+//! | `hub` | hands them to the streams |
+//! | `history` | reads older events of a range |
 //! | `index` | finds the watches of a key |
 //! | `watches` | the watches of one stream; they catch up from the history |
 
+mod follower;
+mod history;
 mod hub;
 mod index;
 mod watches;
@@ -24,7 +28,7 @@ use tonic::Status;
 
 pub(crate) use self::hub::Hub;
 pub(crate) use self::watches::Watches;
-use crate::errors::{Messages, Result, TOO_LARGE, require};
+use crate::errors::{COMPACTED, Messages, Result, TOO_LARGE, require};
 use crate::front::{Front, persist};
 use crate::keys::Keys;
 use crate::limits::MAX_PROGRESS_REQUESTS;
@@ -71,7 +75,10 @@ impl Stream {
                 && let Some(complete) = self.watches.complete(revision)
             {
                 self.progress = None;
-                (0..count).for_each(|_| _ = self.watches.answer(NO_WATCH, complete));
+                // A client would resume a watch from this revision, before its start.
+                if self.watches.have_started(complete) {
+                    (0..count).for_each(|_| _ = self.watches.answer(NO_WATCH, complete));
+                }
             }
             if !self.watches.answers.is_empty() {
                 continue;
@@ -120,6 +127,7 @@ impl Stream {
 
     fn create(&mut self, mut request: WatchCreateRequest, info: &SpaceInfo) -> Result<()> {
         require(request.key.len().max(request.range_end.len()) <= MAX_KEY_BYTES, TOO_LARGE)?;
+        require(request.start_revision >= 0, COMPACTED)?;
         // Copies, so that the watch does not keep the buffer of the whole request.
         request.key =
             Bytes::copy_from_slice(if request.key.is_empty() { &[0] } else { &request.key });

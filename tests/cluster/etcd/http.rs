@@ -50,14 +50,22 @@ impl Exchange {
         line.trim_end().to_owned()
     }
 
-    fn read(&mut self, length: usize) -> Value {
+    fn read(&mut self, length: usize) -> Vec<u8> {
         let mut bytes = vec![0; length];
         self.stream.read_exact(&mut bytes).unwrap();
-        serde_json::from_slice(&bytes).unwrap()
+        bytes
     }
 
     /// The answer. For a stream: the next `result`, the line with its `error`, or null at its end.
     pub(super) fn next(&mut self) -> Value {
+        let text = self.text();
+        let mut line =
+            if text.is_empty() { Value::Null } else { serde_json::from_slice(&text).unwrap() };
+        line.get_mut("result").map(Value::take).unwrap_or(line)
+    }
+
+    /// The body, or the chunks up to the end of a line.
+    pub(super) fn text(&mut self) -> Vec<u8> {
         if self.status == 0 {
             self.status = self.line()[9..12].parse().unwrap();
             let headers = std::iter::repeat_with(|| self.line()).take_while(|it| !it.is_empty());
@@ -66,8 +74,14 @@ impl Exchange {
                 return self.read(length);
             }
         }
-        let length = usize::from_str_radix(&self.line(), 16).unwrap();
-        let mut line = if length == 0 { Value::Null } else { self.read(length + 2) };
-        line.get_mut("result").map(Value::take).unwrap_or(line)
+        let mut text = Vec::new();
+        while !text.ends_with(b"\n") {
+            let length = usize::from_str_radix(&self.line(), 16).unwrap();
+            if length == 0 {
+                break;
+            }
+            text.extend(&self.read(length + 2)[..length]);
+        }
+        text
     }
 }

@@ -1,5 +1,7 @@
 //! The requests that are answered at once.
 
+use testing::processes::until;
+
 use super::{ALL, COMPACTED, Etcd, Exchange, NO_LEASE, has, items, keys, number};
 
 const FUTURE: &str = "etcdserver: mvcc: required revision is a future revision";
@@ -116,6 +118,27 @@ pub(super) fn long_answers(etcd: &Etcd) {
     assert_eq!(items(&parts[0]["events"]).len() + items(&parts[1]["events"]).len(), 31);
 }
 
+/// Values of etcd's largest size, and answers that are sent in pieces.
+pub(super) fn largest_values(etcd: &Etcd) {
+    let value = "x".repeat((3 << 19) - 200);
+    let mut watch = etcd.watch("'key': <a>, 'prev_kv': true");
+    ["a", "a", "b", "c"].iter().for_each(|key| _ = etcd.put(key, &value));
+    let mut events =
+        std::iter::repeat_with(|| watch.next()).flat_map(|it| items(&it["events"]).to_vec());
+    has(
+        &events.nth(1).unwrap(),
+        &format!("'kv': {{'value': <{value}>}}, 'prev_kv': {{'value': <{value}>}}"),
+    );
+    let all =
+        ["a", "b", "c"].map(|key| format!("{{'key': <{key}>, 'value': <{value}>}}")).join(",");
+    let read = etcd.ask("kv/txn", &format!("'success': [{{'request_range': {{{ALL}}}}}]"));
+    has(&read["responses"][0]["response_range"], &format!("'count': '3', 'kvs': [{all}]"));
+    let mut watch = etcd.watch(&format!("{ALL}, 'prev_kv': true"));
+    let deleted = etcd.ask("kv/deleterange", &format!("{ALL}, 'prev_kv': true"));
+    has(&deleted, &format!("'deleted': '3', 'prev_kvs': [{all}]"));
+    has(&watch.next(), "'events': [{}, {}, {'prev_kv': {'key': <c>}}]");
+}
+
 pub(super) fn bad_input(etcd: &Etcd) {
     for (path, members, text) in [
         ("kv/range", "", "key is not provided"),
@@ -154,8 +177,19 @@ pub(super) fn bad_input(etcd: &Etcd) {
 }
 
 pub(super) fn maintenance_and_rights(etcd: &Etcd) {
-    has(&etcd.get("/version"), "'etcdserver': '3.5.13', 'etcdcluster': '3.5.0'");
+    has(&etcd.get("/version"), "'etcdserver': '3.5.24', 'etcdcluster': '3.5.0'");
     has(&etcd.get("/health"), "'health': 'true'");
+    for path in ["/livez", "/readyz"] {
+        assert_eq!(
+            Exchange::open(&etcd.address, &format!("GET {path}"), "").last("").text(),
+            b"ok\n"
+        );
+    }
+    (0..3).for_each(|_| _ = etcd.put("b", &"x".repeat(100)));
+    let size = || number(&etcd.ask("maintenance/status", "")["dbSize"]);
+    let with_history = size();
+    etcd.ask("kv/compaction", "'revision': 4");
+    until("the compaction has freed the history", || size() < with_history);
     let status = etcd.ask("maintenance/status", "");
     assert!(number(&status["dbSize"]) > 0 && status["leader"] == status["header"]["member_id"]);
     let member = format!("'ID': {}, 'clientURLs': ['http://{}']", status["leader"], etcd.address);

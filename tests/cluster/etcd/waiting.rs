@@ -1,6 +1,6 @@
 //! Watches, locks and elections.
 
-use super::{ALL, Etcd, Exchange, NO_LEASE, assert_reports, has, object, revision};
+use super::{ALL, COMPACTED, Etcd, Exchange, NO_LEASE, assert_reports, has, object, revision};
 
 pub(super) fn watches(etcd: &Etcd) {
     let mut stream = Exchange::open(&etcd.address, "POST /v3/watch", "");
@@ -27,18 +27,22 @@ pub(super) fn watches(etcd: &Etcd) {
     stream.send(r#"{"cancel_request": {"watch_id": 9}} {"cancel_request": {}}"#);
     has(&stream.next(), "'watch_id': null, 'canceled': true");
     etcd.put("a", "3");
+    // It gets no answer, because one watch starts in the future.
     stream.send(&object("'progress_request': {}"));
-    has(&stream.next(), "'watch_id': '-1', 'header': {'revision': '6'}");
 
     assert_reports(&mut etcd.watch(&format!("{ALL}, 'start_revision': 3")), 3..=6);
     etcd.ask("kv/compaction", "'revision': 6");
     for start in [5, -1] {
         stream.send(&object(&format!("'create_request': {{{ALL}, 'start_revision': {start}}}")));
-        has(&stream.next(), "'created': true");
-        has(&stream.next(), "'canceled': true, 'compact_revision': '6', 'cancel_reason': null");
     }
+    has(&stream.next(), "'created': true");
+    has(&stream.next(), "'canceled': true, 'compact_revision': '6', 'cancel_reason': null");
+    let refused = format!("'created': true, 'canceled': true, 'cancel_reason': '{COMPACTED}'");
+    has(&stream.next(), &refused);
     etcd.put("a", "4");
     has(&stream.next(), "'watch_id': '2', 'events': [{'kv': {'mod_revision': '7'}}]");
+    stream.send(&object("'progress_request': {}"));
+    has(&stream.next(), "'watch_id': '-1', 'header': {'revision': '7'}");
     has(&etcd.ask("lease/leases", ""), "'leases': null");
 
     let eager = etcd.place.serve("--watch-progress-notify-interval 100ms");
@@ -49,7 +53,7 @@ pub(super) fn watches(etcd: &Etcd) {
 /// Writes more than the sockets and the front end hold for a watch that is not read.
 pub(super) fn a_slow_reader_misses_nothing(etcd: &Etcd) {
     let (mut slow, mut slower, value) = (etcd.watch(ALL), etcd.watch(ALL), "x".repeat(60_000));
-    let last = (0..300).map(|key| etcd.put(&key.to_string(), &value)).max().unwrap();
+    let last = (0..400).map(|key| etcd.put(&key.to_string(), &value)).max().unwrap();
     assert_reports(&mut slow, 2..=last);
     etcd.ask("kv/compaction", &format!("'revision': {last}"));
     let end = std::iter::repeat_with(|| slower.next())

@@ -105,24 +105,39 @@ impl Op<'_> {
     }
 }
 
-/// With `only_count`, the ranges return no entries, which leaves all of them to later pages.
-pub(super) fn txn(request: &TxnRequest, only_count: bool) -> Result<Batch> {
-    let batch = batch(request, only_count, &mut 0)?;
+/// What a transaction leaves to later requests, because it does not fit the reply.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Deferred {
+    Nothing,
+    /// The entries of its ranges.
+    Ranges,
+    /// Those, and its previous entries.
+    All,
+}
+
+pub(super) fn txn(request: &TxnRequest, deferred: Deferred) -> Result<Batch> {
+    let batch = batch(request, deferred, &mut 0)?;
     Writes::of_txn(request).map(|_| batch)
 }
 
-fn batch(request: &TxnRequest, only_count: bool, steps: &mut usize) -> Result<Batch> {
+fn batch(request: &TxnRequest, deferred: Deferred, steps: &mut usize) -> Result<Batch> {
     for length in [request.compare.len(), request.success.len(), request.failure.len()] {
         *steps += length;
         require(length <= MAX_OPERATIONS && *steps <= MAX_STEPS, TOO_MANY_OPERATIONS)?;
     }
     let mut operation = |op| -> Result<Operation> {
         Ok(match Op::of(op)? {
-            Op::Range(request) if only_count => Get { limit: Some(0), ..range(request)? }.into(),
-            Op::Range(request) => range(request)?.into(),
+            Op::Range(request) if deferred == Deferred::Nothing => range(request)?.into(),
+            Op::Range(request) => Get { limit: Some(0), ..range(request)? }.into(),
+            Op::Put(request) if deferred == Deferred::All => {
+                Put { old: false, ..put(request)? }.into()
+            }
+            Op::Delete(request) if deferred == Deferred::All => {
+                Delete { old: false, ..delete(request)? }.into()
+            }
             Op::Put(request) => put(request)?.into(),
             Op::Delete(request) => delete(request)?.into(),
-            Op::Txn(request) => batch(request, only_count, steps)?.into(),
+            Op::Txn(request) => batch(request, deferred, steps)?.into(),
         })
     };
     Ok(Batch {

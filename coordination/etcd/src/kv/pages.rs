@@ -2,20 +2,21 @@
 
 use bytes::Bytes;
 use coordination_client::{Batch, Entry, Found, Get, Outcome, Revision};
-use tonic::Status;
+use tokio::task::yield_now;
 
 use super::check::{self, Writes};
-use crate::errors::{COMPACTED, OVERTAKEN, Result, UNEXPECTED};
+use crate::bulk::{self, Bulk};
+use crate::errors::{COMPACTED, OVERTAKEN, Result, TOO_LONG, UNEXPECTED, require};
 use crate::front::Front;
 use crate::keys::key_value;
-use crate::limits::MAX_READ_BYTES;
+use crate::limits::{INLINE_ITEMS, MAX_READ_BYTES, WHOLE_ANSWER_BYTES};
 use crate::messages::{KeyValue, RangeRequest, RangeResponse, sort_order, sort_target};
 
 /// Reads the further pages for one request.
 pub(super) struct Reader<'a> {
     front: &'a Front,
     /// At most [`MAX_READ_BYTES`] and one page.
-    bytes: usize,
+    bytes: u64,
 }
 
 impl Reader<'_> {
@@ -35,61 +36,125 @@ impl Reader<'_> {
         written: Option<&Writes<'_>>,
     ) -> Result<RangeResponse> {
         let mut answer = RangeResponse { count: first.count as i64, ..RangeResponse::default() };
-        self.append(request, first.entries, &mut answer);
+        self.append(request, first.entries, &mut answer, |_| true)?;
+        let mut uncounted = first.uncounted;
+        while uncounted.is_some() {
+            let rest = Get { resume: uncounted, limit: Some(0), ..check::range(request)? };
+            let page = Box::pin(page(self.front, request, rest, revision)).await?;
+            answer.count += page.count as i64;
+            uncounted = page.uncounted;
+        }
         if first.next.is_some() && !request.is_satisfied(&answer) {
             let rest = Get { resume: first.next, ..check::range(request)? };
             if let Some(written) = written.filter(|_| rest.revision.is_none()) {
-                let unlimited = RangeRequest { limit: 0, ..request.clone() };
+                let (unlimited, count) =
+                    (RangeRequest { limit: 0, ..request.clone() }, answer.count);
                 for (revision, is_new) in [(revision - 1, false), (revision, true)] {
-                    let (rest, mut all) = (Get { limit: None, ..rest.clone() }, Default::default());
-                    Box::pin(self.read(&unlimited, rest, revision, &mut all)).await?;
-                    all.kvs.retain(|kv| written.contains(&kv.key) == is_new);
-                    answer.kvs.append(&mut all.kvs);
+                    let rest = Get { limit: None, ..rest.clone() };
+                    let wanted = |key: &[u8]| written.contains(key) == is_new;
+                    answer =
+                        Box::pin(self.read(&unlimited, rest, revision, answer, wanted)).await?;
                 }
+                answer.count = count;
             } else {
-                Box::pin(self.read(request, rest, revision, &mut answer)).await?;
+                answer = Box::pin(self.read(request, rest, revision, answer, |_| true)).await?;
             }
         }
-        request.arrange(&mut answer);
-        Ok(answer)
+        if answer.kvs.len() > INLINE_ITEMS || self.is_long() {
+            let request = request.clone();
+            return bulk::in_background(move || request.arrange(answer)).await;
+        }
+        Ok(request.arrange(answer))
     }
 
+    /// Reads a range at its revision, without the keys in `written`.
+    pub(super) async fn unwritten(
+        &mut self,
+        request: &RangeRequest,
+        written: &Writes<'_>,
+    ) -> Result<Vec<KeyValue>> {
+        let (all, wanted) = (check::range(request)?, |key: &[u8]| !written.contains(key));
+        Ok(self.read(request, all, 0, RangeResponse::default(), wanted).await?.kvs)
+    }
+
+    /// Appends the wanted keys of all pages from `rest` on.
     async fn read(
         &mut self,
         request: &RangeRequest,
         mut rest: Get,
         revision: Revision,
-        answer: &mut RangeResponse,
-    ) -> Result<()> {
-        rest.revision.get_or_insert(revision);
-        while rest.resume.is_some() && !request.is_satisfied(answer) {
-            if self.bytes > MAX_READ_BYTES {
-                let why = format!("the answer exceeds {MAX_READ_BYTES} bytes; ask for fewer keys");
-                return Err(Status::resource_exhausted(why));
+        answer: RangeResponse,
+        wanted: impl Fn(&[u8]) -> bool + Copy,
+    ) -> Result<RangeResponse> {
+        let (front, limit, mut answer) = (self.front, rest.limit, Bulk::new(answer));
+        let mut entries = Vec::new();
+        loop {
+            // With a limit, each visible entry is part of the answer.
+            rest.limit =
+                limit.map(|all| all.saturating_sub((answer.kvs.len() + entries.len()) as u64));
+            if rest.limit == Some(0) && !entries.is_empty() {
+                self.append(request, std::mem::take(&mut entries), &mut answer, wanted)?;
+                if request.is_satisfied(&answer) {
+                    return Ok(answer.into_inner());
+                }
+                continue;
             }
-            let page = match self.front.single(Batch::default().then(rest.clone())).await {
-                Ok((_, Outcome::Get(page))) => page,
-                Ok(_) => Err(UNEXPECTED)?,
-                Err(error) if COMPACTED.is(&error) && request.revision <= 0 => Err(OVERTAKEN)?,
-                Err(error) => return Err(error),
+            // The cluster works on this page while the previous one is stored.
+            let store = async {
+                yield_now().await;
+                self.append(request, entries, &mut answer, wanted)
             };
-            self.append(request, page.entries, answer);
-            rest.resume = page.next;
+            let (page, ()) = tokio::try_join!(page(front, request, rest.clone(), revision), store)?;
+            (entries, rest.resume) = (page.entries, page.next);
+            if rest.resume.is_none() || request.is_satisfied(&answer) {
+                self.append(request, entries, &mut answer, wanted)?;
+                return Ok(answer.into_inner());
+            }
         }
-        Ok(())
     }
 
-    fn append(&mut self, request: &RangeRequest, page: Vec<Entry>, answer: &mut RangeResponse) {
+    fn is_long(&self) -> bool {
+        self.bytes > WHOLE_ANSWER_BYTES as u64
+    }
+
+    fn append(
+        &mut self,
+        request: &RangeRequest,
+        page: Vec<Entry>,
+        answer: &mut RangeResponse,
+        wanted: impl Fn(&[u8]) -> bool,
+    ) -> Result<()> {
+        let before = answer.kvs.len();
         for entry in page {
             match key_value(entry) {
-                Some(kv) if request.admits(&kv) => {
-                    self.bytes += size_of::<KeyValue>() + kv.key.len() + kv.value.len();
+                Some(kv) if request.admits(&kv) && wanted(&kv.key) => {
+                    self.bytes += (size_of::<KeyValue>() + kv.key.len() + kv.value.len()) as u64;
                     answer.kvs.push(kv);
                 }
                 Some(_) => {}
                 None => answer.count -= 1,
             }
         }
+        if self.is_long() {
+            bulk::pack(&mut answer.kvs[before..]);
+        }
+        require(self.bytes <= MAX_READ_BYTES, TOO_LONG)
+    }
+}
+
+/// Reads one page, at `revision` unless the request names one.
+async fn page(
+    front: &Front,
+    request: &RangeRequest,
+    mut get: Get,
+    revision: Revision,
+) -> Result<Found> {
+    get.revision.get_or_insert(revision);
+    match front.single(Batch::default().then(get)).await {
+        Ok((_, Outcome::Get(page))) => Ok(page),
+        Ok(_) => Err(UNEXPECTED.into()),
+        Err(error) if COMPACTED.is(&error) && request.revision <= 0 => Err(OVERTAKEN.into()),
+        Err(error) => Err(error),
     }
 }
 
@@ -114,7 +179,7 @@ impl RangeRequest {
         self.count_only || (self.sort_target == sort_target::KEY && self.cuts(answer))
     }
 
-    fn arrange(&self, answer: &mut RangeResponse) {
+    fn arrange(&self, mut answer: RangeResponse) -> RangeResponse {
         answer.kvs.sort_unstable_by(|a, b| {
             let order = match self.sort_target {
                 sort_target::VERSION => a.version.cmp(&b.version),
@@ -126,12 +191,13 @@ impl RangeRequest {
             let descends = self.sort_order == sort_order::DESCEND;
             (if descends { order.reverse() } else { order }).then_with(|| a.key.cmp(&b.key))
         });
-        answer.more = self.cuts(answer);
+        answer.more = self.cuts(&answer);
         if answer.more {
             answer.kvs.truncate(self.limit as usize);
         }
         if self.keys_only {
             answer.kvs.iter_mut().for_each(|kv| kv.value = Bytes::new());
         }
+        answer
     }
 }

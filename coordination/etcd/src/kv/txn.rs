@@ -1,29 +1,36 @@
 //! Runs a transaction as one batch, and turns each outcome into an answer with its own revision.
 
+use bytes::Bytes;
 use coordination_client::{BatchOutcome, Outcome, Revision, SpaceRequest};
 use futures_util::future::BoxFuture;
 use tonic::Status;
 
-use super::check::{self, Op, Writes};
-use super::is_too_long;
+use super::check::{self, Deferred, Op, Writes};
 use super::pages::Reader;
 use crate::errors::{OVERTAKEN, Result, TIMED_OUT, UNEXPECTED};
-use crate::front::{Front, batch_outcome};
+use crate::front::{Front, batch_outcome, is_too_long};
 use crate::keys::{Keys, key_value};
 use crate::limits::READ_ATTEMPTS;
 use crate::messages::{
-    DeleteRangeResponse, Header, PutResponse, RangeResponse, ResponseOp, TxnRequest, TxnResponse,
+    DeleteRangeResponse, Header, KeyValue, PutResponse, RangeRequest, RangeResponse, ResponseOp,
+    TxnRequest, TxnResponse,
 };
 
 pub(crate) async fn txn(front: &Front, request: TxnRequest) -> Result<TxnResponse> {
     for _ in 0..READ_ATTEMPTS {
-        let mut reply = front.request(SpaceRequest::Batch(check::txn(&request, false)?)).await?;
-        if is_too_long(&reply) {
-            reply = front.request(SpaceRequest::Batch(check::txn(&request, true)?)).await?;
-        }
+        let mut deferred = Deferred::Nothing;
+        let reply = loop {
+            let reply = front.request(SpaceRequest::Batch(check::txn(&request, deferred)?)).await?;
+            deferred = match deferred {
+                _ if !is_too_long(&reply) => break reply,
+                Deferred::Nothing => Deferred::Ranges,
+                Deferred::Ranges if Box::pin(front.keeps_old_values()).await? => Deferred::All,
+                _ => break reply,
+            };
+        };
         let (revision, outcome) = batch_outcome(reply)?;
         let (reader, changes) = (Reader::new(front), count_changes(&outcome));
-        let mut walk = Walk { reader, revision, changes, written: Writes::default() };
+        let mut walk = Walk { reader, deferred, revision, changes, written: Writes::default() };
         match walk.answer(&request, outcome).await {
             Err(error) if changes > 0 && !TIMED_OUT.is(&error) => {
                 return Err(Status::unknown(format!(
@@ -51,6 +58,7 @@ fn count_changes(batch: &BatchOutcome) -> usize {
 /// Goes through the operations that have run, in their order.
 struct Walk<'a> {
     reader: Reader<'a>,
+    deferred: Deferred,
     /// The revision after the transaction.
     revision: Revision,
     /// How many operations have changed something.
@@ -70,6 +78,14 @@ impl<'a> Walk<'a> {
 
     fn header(&self) -> Option<Header> {
         Some(Header { revision: self.revision_here() as i64, ..Header::default() })
+    }
+
+    /// Reads the entries that a write has replaced. No key changes twice, so they are those of the
+    /// revision before, without the keys of earlier operations.
+    async fn previous(&mut self, key: &Bytes, range_end: &Bytes) -> Result<Vec<KeyValue>> {
+        let (key, range_end, revision) = (key.clone(), range_end.clone(), self.revision as i64 - 1);
+        let request = RangeRequest { key, range_end, revision, ..RangeRequest::default() };
+        Box::pin(self.reader.unwritten(&request, &self.written)).await
     }
 
     fn answer(
@@ -97,18 +113,25 @@ impl<'a> Walk<'a> {
                 response.response_range = Some(RangeResponse { header: self.header(), ..answer });
             }
             (Op::Put(request), Outcome::Put { old, .. }) => {
+                let mut prev_kv = old.and_then(key_value);
+                if request.prev_kv && self.deferred == Deferred::All {
+                    prev_kv = self.previous(&request.key, &Bytes::new()).await?.pop();
+                }
                 self.written.puts.insert(&request.key);
-                let prev_kv = old.and_then(key_value);
                 response.response_put = Some(PutResponse { header: self.header(), prev_kv });
             }
             (Op::Delete(request), Outcome::Delete { deleted, old }) => {
+                let mut prev_kvs = old.into_iter().filter_map(key_value).collect();
                 if deleted > 0 {
+                    if request.prev_kv && self.deferred == Deferred::All {
+                        prev_kvs = self.previous(&request.key, &request.range_end).await?;
+                    }
                     self.written.deletes.push(Keys::new(&request.key, &request.range_end));
                 }
                 response.response_delete_range = Some(DeleteRangeResponse {
                     header: self.header(),
                     deleted: deleted as i64,
-                    prev_kvs: old.into_iter().filter_map(key_value).collect(),
+                    prev_kvs,
                 });
             }
             (Op::Txn(request), Outcome::Batch(outcome)) => {

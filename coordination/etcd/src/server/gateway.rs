@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::fmt::Display;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, stream};
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::{Body as HttpBody, Frame, Incoming};
@@ -14,6 +15,7 @@ use tokio::time::timeout;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
+use crate::encoding::Encoded;
 use crate::errors::{Result, TOO_LARGE};
 use crate::limits::{MAX_JSON_BYTES, REQUEST_TIMEOUT};
 use crate::methods::{Answers, Call, Method};
@@ -24,19 +26,29 @@ pub(super) async fn answer(call: Call, method: Method, body: Incoming) -> Respon
     let objects = Objects::new(body);
     let mut answers = match call.run(method, stream::try_unfold(objects, next).boxed()).await {
         Ok(Answers::Stream(answers)) => answers,
-        Ok(Answers::One(answer)) => return whole(StatusCode::OK, answer),
+        Ok(Answers::One(Encoded::Whole(answer))) => return whole(StatusCode::OK, answer),
+        Ok(Answers::One(Encoded::Long(_, pieces))) => return chunked(StatusCode::OK, pieces),
         Err(error) => return failure(&error),
     };
     // With status 200, Patroni would take a renewal that timed out for a lease that has ended.
     let first = answers.next().await;
     let status = if let Some(Err(error)) = &first { http_status(error) } else { StatusCode::OK };
-    let frame = |answer| Ok::<_, Infallible>(Frame::data(line(answer)));
-    respond(status, Body::new(StreamBody::new(stream::iter(first).chain(answers).map(frame))))
+    chunked(status, stream::iter(first).chain(answers).flat_map(line).boxed())
 }
 
-fn line(answer: Result<Bytes>) -> Bytes {
-    match answer {
-        Ok(result) => [b"{\"result\":", &result[..], b"}\n"].concat().into(),
+fn chunked(status: StatusCode, chunks: BoxStream<'static, Bytes>) -> Response<Body> {
+    let frames = chunks.map(|chunk| Ok::<_, Infallible>(Frame::data(chunk)));
+    respond(status, Body::new(StreamBody::new(frames)))
+}
+
+/// Some clients take each chunk for a line, so only a long answer has several.
+fn line(answer: Result<Encoded>) -> BoxStream<'static, Bytes> {
+    let [start, end] = ["{\"result\":", "}\n"].map(Bytes::from);
+    let chunk = match answer {
+        Ok(Encoded::Whole(result)) => [start, result, end].concat().into(),
+        Ok(Encoded::Long(_, pieces)) => {
+            return stream::iter([start]).chain(pieces).chain(stream::iter([end])).boxed();
+        }
         Err(error) => {
             let error = json!({
                 "grpc_code": error.code() as i32,
@@ -46,7 +58,8 @@ fn line(answer: Result<Bytes>) -> Bytes {
             });
             format!("{{\"error\":{error}}}\n").into()
         }
-    }
+    };
+    stream::iter([chunk]).boxed()
 }
 
 pub(super) fn failure(error: &Status) -> Response<Body> {
@@ -57,6 +70,13 @@ pub(super) fn failure(error: &Status) -> Response<Body> {
 
 pub(super) fn whole(status: StatusCode, body: Bytes) -> Response<Body> {
     respond(status, Body::new(Full::new(body)))
+}
+
+pub(super) fn plain(status: StatusCode, line: &str) -> Response<Body> {
+    let mut response = whole(status, format!("{line}\n").into());
+    let text = HeaderValue::from_static("text/plain; charset=utf-8");
+    response.headers_mut().insert(CONTENT_TYPE, text);
+    response
 }
 
 /// Returns the response once the request's body is discarded.

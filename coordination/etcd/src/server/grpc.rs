@@ -1,91 +1,90 @@
-//! Serves a call as gRPC. All methods pass through tonic as streams of bytes, which is the same on
-//! the wire and compiles its code only once.
+//! Serves a call as gRPC. tonic cuts the requests into messages. The answers are framed here,
+//! because tonic would copy each into one buffer.
 
+use std::convert::Infallible;
 use std::future::ready;
 
-use bytes::{Buf, BufMut, Bytes};
-use futures_util::future::BoxFuture;
+use bytes::{Buf, Bytes};
+use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use hyper::body::Incoming;
+use http_body_util::StreamBody;
+use hyper::body::{Frame, Incoming};
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::{HeaderMap, Request, Response};
 use tonic::body::Body;
-use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
-use tonic::server::{Grpc, StreamingService};
-use tonic::{Code, Request, Response, Status, Streaming};
+use tonic::codec::{BufferSettings, DecodeBuf, Decoder};
+use tonic::{Code, Status, Streaming};
 
-use crate::errors::{Messages, Result, TOO_LARGE};
+use crate::encoding::Encoded;
+use crate::errors::{Messages, Result, TOO_LARGE, TOO_LONG};
 use crate::limits::MAX_REQUEST_BYTES;
 use crate::methods::{Answers, Call, Method};
 
-/// The size at which the buffers of a call begin. Most messages are smaller.
+/// The size at which the buffer of a call begins. Most requests are smaller.
 const BUFFER_BYTES: usize = 512;
-/// Answers that are ready are joined up to this size.
-const JOINED_BYTES: usize = 32 << 10;
 
 pub(super) async fn answer(
     admitted: Result<(Call, Method)>,
-    request: hyper::Request<Incoming>,
-) -> hyper::Response<Body> {
-    let mut grpc = Grpc::new(Unchanged).max_decoding_message_size(MAX_REQUEST_BYTES);
-    match admitted {
-        Ok(admitted) => grpc.streaming(Service(Some(admitted)), request).await,
-        Err(error) => error.into_http(),
-    }
+    request: Request<Incoming>,
+) -> Response<Body> {
+    let answers = match run(admitted, request).await {
+        Ok(Answers::One(answer)) => stream::once(ready(Ok(answer))).boxed(),
+        Ok(Answers::Stream(answers)) => answers,
+        Err(error) => return error.into_http(),
+    };
+    let frames = stream::unfold(Some((answers, None)), next_frame).map(Ok::<_, Infallible>);
+    let mut response = Response::new(Body::new(StreamBody::new(frames)));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    response
 }
 
-struct Service(Option<(Call, Method)>);
-
-impl StreamingService<Bytes> for Service {
-    type Response = Bytes;
-    type ResponseStream = Messages<Bytes>;
-    type Future = BoxFuture<'static, Result<Response<Messages<Bytes>>>>;
-
-    fn call(&mut self, request: Request<Streaming<Bytes>>) -> Self::Future {
-        let (call, method) = self.0.take().expect("tonic calls a service once");
-        let requests = request.into_inner().map_err(|error| match error.code() {
-            Code::OutOfRange => TOO_LARGE.into(),
-            _ => error,
-        });
-        let requests = requests.boxed();
-        Box::pin(async move {
-            Ok(Response::new(match call.run(method, requests).await? {
-                Answers::One(answer) => stream::once(ready(Ok(answer))).boxed(),
-                Answers::Stream(answers) => answers,
-            }))
-        })
+async fn run(admitted: Result<(Call, Method)>, request: Request<Incoming>) -> Result<Answers> {
+    let (call, method) = admitted?;
+    if request.headers().get("grpc-encoding").is_some_and(|name| name != "identity") {
+        return Err(Status::unimplemented("the request is compressed; turn compression off"));
     }
+    let requests =
+        Streaming::new_request(Unchanged, request.into_body(), None, Some(MAX_REQUEST_BYTES));
+    let requests = requests.map_err(|error| match error.code() {
+        Code::OutOfRange => TOO_LARGE.into(),
+        _ => error,
+    });
+    call.run(method, requests.boxed()).await
 }
 
-/// The codec for messages that are encoded already.
+/// The answers of a call that has not ended, and the rest of a long one.
+type Open = Option<(Messages<Encoded>, Option<BoxStream<'static, Bytes>>)>;
+
+async fn next_frame(open: Open) -> Option<(Frame<Bytes>, Open)> {
+    let (mut answers, rest) = open?;
+    if let Some(mut rest) = rest
+        && let Some(piece) = rest.next().await
+    {
+        return Some((Frame::data(piece), Some((answers, Some(rest)))));
+    }
+    let end = match answers.next().await.map(|answer| framed(answer?)) {
+        Some(Ok((start, rest))) => return Some((Frame::data(start), Some((answers, rest)))),
+        Some(Err(error)) => error,
+        None => Status::ok(""),
+    };
+    let mut trailers = HeaderMap::new();
+    // It escapes the text, so it cannot fail.
+    let _ = end.add_header(&mut trailers);
+    Some((Frame::trailers(trailers), None))
+}
+
+/// The beginning of a message on the wire, and its rest.
+fn framed(answer: Encoded) -> Result<(Bytes, Option<BoxStream<'static, Bytes>>)> {
+    let (length, start, rest) = match answer {
+        Encoded::Whole(bytes) => (bytes.len(), bytes, None),
+        Encoded::Long(length, pieces) => (length, Bytes::new(), Some(pieces)),
+    };
+    let length = u32::try_from(length).map_err(|_| TOO_LONG)?.to_be_bytes();
+    Ok(([&[0], &length[..], &start].concat().into(), rest))
+}
+
+/// Leaves decoding a message to its method.
 struct Unchanged;
-
-impl Codec for Unchanged {
-    type Encode = Bytes;
-    type Decode = Bytes;
-    type Encoder = Unchanged;
-    type Decoder = Unchanged;
-
-    fn encoder(&mut self) -> Unchanged {
-        Unchanged
-    }
-
-    fn decoder(&mut self) -> Unchanged {
-        Unchanged
-    }
-}
-
-impl Encoder for Unchanged {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn encode(&mut self, message: Bytes, out: &mut EncodeBuf<'_>) -> Result<()> {
-        out.put_slice(&message);
-        Ok(())
-    }
-
-    fn buffer_settings(&self) -> BufferSettings {
-        BufferSettings::new(BUFFER_BYTES, JOINED_BYTES)
-    }
-}
 
 impl Decoder for Unchanged {
     type Item = Bytes;
@@ -96,6 +95,6 @@ impl Decoder for Unchanged {
     }
 
     fn buffer_settings(&self) -> BufferSettings {
-        BufferSettings::new(BUFFER_BYTES, JOINED_BYTES)
+        BufferSettings::new(BUFFER_BYTES, BUFFER_BYTES)
     }
 }

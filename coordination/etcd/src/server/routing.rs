@@ -12,9 +12,10 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::{Shared, gateway, grpc};
+use crate::encoding::Format;
 use crate::errors::{INVALID_TOKEN, NO_QUORUM, Result, TOO_MANY_REQUESTS, require};
 use crate::maintenance::{CLUSTER_VERSION, SERVER_VERSION};
-use crate::methods::{self, Call, Format, MEMBER_LIST, Method};
+use crate::methods::{self, Call, MEMBER_LIST, Method};
 
 impl Shared {
     pub(super) async fn answer(
@@ -48,6 +49,11 @@ impl Shared {
                     let health = json!({"health": "false", "reason": error.message()});
                     gateway::whole(StatusCode::SERVICE_UNAVAILABLE, health.to_string().into())
                 }
+            },
+            "/livez" => gateway::plain(StatusCode::OK, "ok"),
+            "/readyz" => match self.front.info().await {
+                Ok(_) => gateway::plain(StatusCode::OK, "ok"),
+                Err(error) => gateway::plain(StatusCode::SERVICE_UNAVAILABLE, error.message()),
             },
             _ => match self.admit(&head, versioned.unwrap_or_default(), Format::Json) {
                 Ok((call, method)) if head.method == hyper::Method::POST => {

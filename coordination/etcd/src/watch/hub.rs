@@ -1,21 +1,23 @@
-//! Follows the space while any watch needs it, and puts each event into the mailboxes it concerns.
+//! The follower's events go in, and each goes into the mailboxes that it concerns.
 //!
 //! A watch is *attached* while it gets its events from here. The hub detaches it when its mailbox
 //! is full, or when following fails. The watch then reads the history, and attaches again.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use coordination_client::{Error, Range, Revision, Revisions, Space};
+use coordination_client::{Revision, Revisions};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
+use super::follower;
 use super::index::Index;
+use crate::front::Front;
 use crate::keys::{self, Keys};
 use crate::limits::{
-    FOLLOW_LINGER, MAILBOX_BYTES, MAX_WATCHES, PACING_TIMEOUT, RECENT_BYTES, RETRY_PAUSE,
-    UNSEEN_BYTES,
+    FOLLOW_LINGER, MAILBOX_BYTES, MAX_WATCHES, PACING_TIMEOUT, RECENT_BYTES, UNSEEN_BYTES,
 };
 use crate::locked;
 use crate::messages::Event;
@@ -29,6 +31,7 @@ pub(super) struct Interest {
     pub(super) kinds: [bool; 2],
     /// The first revision.
     pub(super) from: Revision,
+    pub(super) prev_kv: bool,
 }
 
 impl Interest {
@@ -66,13 +69,37 @@ struct Attached {
     id: i64,
     interest: Interest,
     mailbox: Arc<Mailbox>,
+    /// It has everything up to this revision, even if the hub has not come so far.
+    ahead: Revision,
+    /// The stride with which the follower last read its history.
+    stride: u64,
+}
+
+/// A copy of an attached watch, for a follower that has fallen behind.
+pub(super) struct Lagging {
+    pub(super) serial: u64,
+    pub(super) interest: Interest,
+    /// It lacks nothing up to this revision.
+    pub(super) complete: Revision,
+    pub(super) stride: u64,
+}
+
+impl Lagging {
+    pub(super) fn range(&self) -> [&[u8]; 2] {
+        [&self.interest.key, &self.interest.range_end]
+    }
 }
 
 impl Attached {
+    /// Up to where it lacks nothing, if all watches have everything up to `all`.
+    fn complete(&self, all: Revision) -> Revision {
+        all.max(self.ahead).max(self.interest.from - 1)
+    }
+
     fn deliver(&self, events: Option<Vec<Arc<Event>>>, complete: Revision) {
         let (deliveries, bytes) = &mut *locked(&self.mailbox.deliveries);
         *bytes += events.iter().flatten().map(|event| event.size()).sum::<usize>();
-        deliveries.push(Delivery { id: self.id, events, complete });
+        deliveries.push(Delivery { id: self.id, events, complete: complete.max(self.ahead) });
         self.mailbox.filled.notify_one();
     }
 }
@@ -96,6 +123,33 @@ impl State {
         self.attached.remove(&serial).inspect(|it| self.index.remove(it.interest.keys(), serial))
     }
 
+    /// Hands the events after `revisions.start` and up to `revisions.end` to the chosen watches.
+    fn deliver(
+        &mut self,
+        events: &[Arc<Event>],
+        revisions: Range<Revision>,
+        chosen: impl Fn(u64) -> bool,
+    ) {
+        let mut concerned: BTreeMap<u64, Vec<Arc<Event>>> = BTreeMap::new();
+        for event in events {
+            for serial in self.index.candidates(event.key()).filter(|serial| chosen(*serial)) {
+                let watch = &self.attached[&serial];
+                if event.revision() > watch.ahead && watch.interest.wants(event) {
+                    concerned.entry(serial).or_default().push(event.clone());
+                }
+            }
+        }
+        for (serial, events) in concerned {
+            let watch = &self.attached[&serial];
+            if locked(&watch.mailbox.deliveries).1 <= MAILBOX_BYTES {
+                watch.deliver(Some(events), revisions.end);
+            } else {
+                watch.deliver(None, revisions.start);
+                self.remove(serial);
+            }
+        }
+    }
+
     fn remember(&mut self, event: Arc<Event>) {
         self.recent_bytes += event.size();
         self.recent.push_back(event);
@@ -109,7 +163,6 @@ impl State {
 }
 
 pub(crate) struct Hub {
-    space: Space,
     state: Mutex<State>,
     /// The revision up to which all is delivered, or `None` while the space is not followed. It
     /// changes only while `state` is locked.
@@ -121,41 +174,9 @@ pub(crate) struct Hub {
 }
 
 impl Hub {
-    pub(crate) fn new(space: Space) -> Hub {
+    pub(crate) fn new() -> Hub {
         let [places, credit] = [MAX_WATCHES, UNSEEN_BYTES].map(Semaphore::new).map(Arc::new);
-        Hub { space, state: Mutex::default(), complete: watch::Sender::new(None), credit, places }
-    }
-
-    /// Attaches a watch, unless it is too far behind, and returns its serial number. `current` is
-    /// a recent revision of the space.
-    pub(super) fn attach(
-        self: &Arc<Self>,
-        (id, interest): (i64, &Interest),
-        mailbox: &Arc<Mailbox>,
-        current: Revision,
-    ) -> Option<u64> {
-        let state = &mut *locked(&self.state);
-        let complete = *self.complete.borrow();
-        let complete = complete.unwrap_or_else(|| {
-            state.forgotten = current;
-            self.complete.send_replace(Some(current));
-            tokio::spawn(self.clone().run(current));
-            current
-        });
-        if interest.from <= state.forgotten {
-            return None;
-        }
-        let watch = Attached { id, interest: interest.clone(), mailbox: mailbox.clone() };
-        let first = state.recent.partition_point(|event| event.revision() < interest.from);
-        let missed = state.recent.range(first..).filter(|event| interest.wants(event));
-        let missed: Vec<_> = missed.cloned().collect();
-        if !missed.is_empty() {
-            watch.deliver(Some(missed), complete);
-        }
-        state.last_serial += 1;
-        state.index.insert(interest.keys(), state.last_serial);
-        state.attached.insert(state.last_serial, watch);
-        Some(state.last_serial)
+        Hub { state: Mutex::default(), complete: watch::Sender::new(None), credit, places }
     }
 
     /// Delays a write that would push events out of the history before they have arrived here.
@@ -192,18 +213,10 @@ impl Hub {
         drop(self.complete.subscribe().wait_for(|at| at.is_none_or(|at| at >= revision)).await);
     }
 
-    async fn run(self: Arc<Self>, after: Revision) {
-        let mut failure = None;
-        tokio::select! {
-            end = self.follow(after) => match end {
-                Err(error @ Error::SpaceReplaced(_)) => failure = Some(error.to_string()),
-                // Each watch finds the cause when it reads the history.
-                _ => sleep(RETRY_PAUSE).await,
-            },
-            () = self.unused() => {}
-        }
+    /// Detaches all watches, because the follower has ended.
+    pub(super) fn stop(&self, failure: Option<String>) {
         let state = &mut *locked(&self.state);
-        let complete = self.complete.send_replace(None).unwrap_or(after);
+        let complete = self.complete.send_replace(None).unwrap_or(0);
         for watch in state.attached.values() {
             locked(&watch.mailbox.failure).clone_from(&failure);
             watch.deliver(None, complete);
@@ -211,14 +224,8 @@ impl Hub {
         *state = State { last_serial: state.last_serial, ..State::default() };
     }
 
-    async fn follow(&self, after: Revision) -> Result<(), Error> {
-        let mut changes = self.space.watch(Range::ALL).after(after).old().await?;
-        loop {
-            self.distribute(changes.next_revisions().await?);
-        }
-    }
-
-    async fn unused(&self) {
+    /// Returns once no watch has been attached for a while.
+    pub(super) async fn unused(&self) {
         let idle_since = || {
             let state = locked(&self.state);
             state.attached.is_empty().then_some(state.last_serial)
@@ -232,27 +239,105 @@ impl Hub {
         }
     }
 
-    fn distribute(&self, Revisions { events, complete, .. }: Revisions) {
+    /// Delivers the next revisions of the whole space. Returns their bytes.
+    pub(super) fn distribute(&self, Revisions { events, complete, .. }: Revisions) -> usize {
         let state = &mut *locked(&self.state);
         let before = self.complete.send_replace(Some(complete)).unwrap_or(0);
         state.unseen.retain(|(revision, _)| *revision > complete);
-        let mut concerned: BTreeMap<u64, Vec<Arc<Event>>> = BTreeMap::new();
-        for event in events.into_iter().filter_map(keys::event).map(Arc::new) {
-            for serial in state.index.candidates(event.key()) {
-                if state.attached[&serial].interest.wants(&event) {
-                    concerned.entry(serial).or_default().push(event.clone());
-                }
-            }
-            state.remember(event);
-        }
-        for (serial, events) in concerned {
-            let watch = &state.attached[&serial];
-            if locked(&watch.mailbox.deliveries).1 <= MAILBOX_BYTES {
-                watch.deliver(Some(events), complete);
-            } else {
-                watch.deliver(None, before);
-                state.remove(serial);
+        let bytes = events.iter().map(change_bytes).sum();
+        let events = Vec::from_iter(events.into_iter().filter_map(keys::event).map(Arc::new));
+        state.deliver(&events, before..complete, |_| true);
+        events.into_iter().for_each(|event| state.remember(event));
+        bytes
+    }
+
+    /// The attached watches that lack revisions up to `current`.
+    pub(super) fn lagging(&self, current: Revision) -> Vec<Lagging> {
+        let state = locked(&self.state);
+        let all = self.complete.borrow().unwrap_or(0);
+        let behind = state.attached.iter().filter(|(_, watch)| watch.complete(all) < current);
+        let lagging = |(&serial, watch): (&u64, &Attached)| {
+            let (interest, stride) = (watch.interest.clone(), watch.stride);
+            Lagging { serial, interest, complete: watch.complete(all), stride }
+        };
+        behind.map(lagging).collect()
+    }
+
+    /// Delivers all that these watches lack up to `complete`, ahead of the others.
+    pub(super) fn distribute_to(
+        &self,
+        group: &[Lagging],
+        events: Vec<Event>,
+        complete: Revision,
+        stride: u64,
+    ) {
+        let state = &mut *locked(&self.state);
+        let serials = HashSet::<u64>::from_iter(group.iter().map(|watch| watch.serial));
+        let events = Vec::from_iter(events.into_iter().map(Arc::new));
+        let before = self.complete.borrow().unwrap_or(0);
+        state.deliver(&events, before..complete, |serial| serials.contains(&serial));
+        for serial in &serials {
+            if let Some(watch) = state.attached.get_mut(serial) {
+                (watch.ahead, watch.stride) = (watch.ahead.max(complete), stride);
             }
         }
     }
+
+    /// Leaves it to a watch to read the history.
+    pub(super) fn release(&self, serial: u64) {
+        let state = &mut *locked(&self.state);
+        if let Some(watch) = state.remove(serial) {
+            watch.deliver(None, self.complete.borrow().unwrap_or(0));
+        }
+    }
+
+    /// Passes over the revisions up to `current` that no watch lacks. Returns how far it has come.
+    pub(super) fn skip_towards(&self, current: Revision) -> Revision {
+        let state = &mut *locked(&self.state);
+        let before = self.complete.borrow().unwrap_or(0);
+        let each = state.attached.values().map(|watch| watch.complete(before));
+        let complete = each.fold(current, Revision::min).max(before);
+        (state.recent, state.recent_bytes, state.forgotten) = (VecDeque::new(), 0, complete);
+        state.unseen.retain(|(revision, _)| *revision > complete);
+        self.complete.send_replace(Some(complete));
+        complete
+    }
+}
+
+fn change_bytes(change: &coordination_client::Event) -> usize {
+    let values = change.new.iter().chain(&change.old).map(|entry| entry.value.len());
+    size_of::<Event>() + change.key.as_bytes().len() + values.sum::<usize>()
+}
+
+/// Attaches a watch, unless it is too far behind, and returns its serial number. `current` is a
+/// recent revision of the space.
+pub(super) fn attach(
+    front: &Arc<Front>,
+    (id, interest): (i64, &Interest),
+    mailbox: &Arc<Mailbox>,
+    current: Revision,
+) -> Option<u64> {
+    let state = &mut *locked(&front.hub.state);
+    let complete = *front.hub.complete.borrow();
+    let complete = complete.unwrap_or_else(|| {
+        state.forgotten = current;
+        front.hub.complete.send_replace(Some(current));
+        tokio::spawn(follower::run(front.clone(), current));
+        current
+    });
+    if interest.from <= state.forgotten {
+        return None;
+    }
+    let (interest, mailbox) = (interest.clone(), mailbox.clone());
+    let first = state.recent.partition_point(|event| event.revision() < interest.from);
+    let missed = state.recent.range(first..).filter(|event| interest.wants(event));
+    let missed: Vec<_> = missed.cloned().collect();
+    let watch = Attached { id, interest, mailbox, ahead: 0, stride: 0 };
+    if !missed.is_empty() {
+        watch.deliver(Some(missed), complete);
+    }
+    state.last_serial += 1;
+    state.index.insert(watch.interest.keys(), state.last_serial);
+    state.attached.insert(state.last_serial, watch);
+    Some(state.last_serial)
 }

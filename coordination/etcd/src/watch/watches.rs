@@ -3,22 +3,26 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use coordination_client::{Answer, Position, Refusal, Revision, SpaceRequest};
+use coordination_client::{Refusal, Revision};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::hub::{Delivery, Interest, Mailbox};
-use crate::errors::{Result, TOO_MANY_REQUESTS, UNEXPECTED, refused};
-use crate::front::{Front, persist};
+use super::history::History;
+use super::hub::{self, Delivery, Interest, Mailbox};
+use crate::errors::{Result, TOO_MANY_REQUESTS, refused};
+use crate::front::Front;
 use crate::limits::WATCH_ANSWER_BYTES;
+use crate::locked;
 use crate::messages::{Event, WatchCreateRequest, WatchResponse, filter};
-use crate::{keys, locked};
 
 struct Watch {
     /// Everything before its `from` has become answers.
     interest: Interest,
     /// The hub's name for it while it is attached.
     serial: Option<u64>,
-    prev_kv: bool,
+    /// The revision that the client has named, or 0.
+    start: Revision,
+    /// [`History::stride`] of its last read.
+    stride: u64,
     fragment: bool,
     progress_notify: bool,
     /// It has had no event since the last round of notifications.
@@ -64,13 +68,14 @@ impl Watches {
         let place = self.front.hub.places.clone().try_acquire_owned();
         let _place = place.map_err(|_| TOO_MANY_REQUESTS)?;
         let kinds = [filter::NOPUT, filter::NODELETE].map(|it| !request.filters.contains(&it));
-        let start = request.start_revision;
-        let from = if start > 0 { start as Revision } else { current + 1 };
-        let (interest, serial) = (Interest { key, range_end, kinds, from }, None);
+        let start = request.start_revision.max(0) as Revision;
+        let from = if start > 0 { start } else { current + 1 };
+        let interest = Interest { key, range_end, kinds, from, prev_kv };
+        let (serial, stride, idle) = (None, 0, true);
         self.newest = if self.is_empty() { current } else { self.newest.max(current) };
         self.all.insert(
             request.watch_id,
-            Watch { interest, serial, prev_kv, fragment, progress_notify, idle: true, _place },
+            Watch { interest, serial, start, stride, fragment, progress_notify, idle, _place },
         );
         if from <= current || !self.attach(request.watch_id) {
             self.behind.push_back(request.watch_id);
@@ -80,7 +85,8 @@ impl Watches {
 
     fn attach(&mut self, id: i64) -> bool {
         self.all.get_mut(&id).is_none_or(|watch| {
-            watch.serial = self.front.hub.attach((id, &watch.interest), &self.mailbox, self.newest);
+            watch.serial =
+                hub::attach(&self.front, (id, &watch.interest), &self.mailbox, self.newest);
             watch.serial.is_some()
         })
     }
@@ -167,21 +173,16 @@ impl Watches {
 
     /// Reads the history up to the end of a revision.
     async fn catch_up(&mut self, id: i64) -> Result<()> {
-        let Watch { interest, prev_kv: old, .. } = &self.all[&id];
-        let (mut from, mut events) = (Position::after(interest.from - 1), Vec::new());
-        while from.revision == interest.from {
-            let read = || SpaceRequest::Changes { range: interest.keys().exact(), from, old: *old };
-            let reply = persist(|| self.front.request(read())).await?;
-            self.newest = self.newest.max(reply.revision);
-            match reply.answer {
-                Ok(Answer::Changes(page)) => {
-                    events.extend(page.events.into_iter().filter_map(keys::event));
-                    from = page.next;
-                    if !page.more {
-                        break;
-                    }
-                }
-                Ok(_) => Err(UNEXPECTED)?,
+        let Watch { interest, stride, .. } = &self.all[&id];
+        let (range, after) = (interest.keys().exact(), interest.from - 1);
+        let mut history = History::new(range, interest.prev_kv, after, self.newest);
+        history.stride = *stride;
+        loop {
+            let read = history.read(&self.front).await?;
+            self.newest = history.newest;
+            match read {
+                Ok(()) if history.complete() > after || history.complete() >= self.newest => break,
+                Ok(()) => {}
                 // The watch starts in the future. Otherwise the space has lost revisions.
                 Err(Refusal::FutureRevision { current, .. }) if current == self.newest => break,
                 Err(Refusal::TooOld { oldest }) => {
@@ -191,8 +192,10 @@ impl Watches {
                 Err(refusal) => return Err(refused(refusal)),
             }
         }
-        events.retain(|event| event.revision() < from.revision && interest.wants(event));
-        self.send(id, events, self.newest.min(from.revision - 1));
+        let mut events = history.take();
+        events.retain(|event| interest.wants(event));
+        self.all.entry(id).and_modify(|watch| watch.stride = history.stride);
+        self.send(id, events, self.newest.min(history.complete()));
         if !self.attach(id) {
             self.behind.push_back(id);
         }
@@ -205,7 +208,7 @@ impl Watches {
         watch.interest.from = watch.interest.from.max(complete + 1);
         watch.idle &= events.is_empty();
         self.newest = self.newest.max(complete);
-        if !watch.prev_kv {
+        if !watch.interest.prev_kv {
             events.iter_mut().for_each(|event| event.prev_kv = None);
         }
         let fragment = watch.fragment;
@@ -227,11 +230,16 @@ impl Watches {
         (self.is_empty() || (self.behind.is_empty() && complete >= wanted)).then_some(wanted)
     }
 
+    pub(super) fn have_started(&self, revision: Revision) -> bool {
+        self.all.values().all(|watch| watch.start <= revision)
+    }
+
     /// Tells the idle watches with `progress_notify` how far they have come.
     pub(super) fn notify_idle(&mut self) {
         let (complete, mut due) = (self.collect(), Vec::new());
         for (id, watch) in &mut self.all {
-            let current = watch.serial.is_some() && watch.interest.from <= complete + 1;
+            let started = watch.start <= complete && watch.interest.from <= complete + 1;
+            let current = watch.serial.is_some() && started;
             if std::mem::replace(&mut watch.idle, true) && watch.progress_notify && current {
                 due.push(*id);
             }

@@ -1,0 +1,203 @@
+//! Answers go in, and their bytes come out, as protobuf or as JSON.
+//!
+//! A long answer comes out in pieces. Each is encoded when the connection takes it, and frees its
+//! entries. So the answer is in memory only once, and other requests run between the pieces.
+
+use std::iter::once;
+
+use bytes::Bytes;
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, stream};
+use prost::Message;
+use prost::encoding::{self as wire, WireType};
+use tokio::task::yield_now;
+
+use crate::bulk::{self, Bulk};
+use crate::errors::Result;
+use crate::json::Json;
+use crate::limits::{INLINE_ITEMS, PIECE_BYTES, WHOLE_ANSWER_BYTES};
+use crate::messages::*;
+
+/// How messages are encoded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Format {
+    Protobuf,
+    Json,
+}
+
+pub(crate) enum Encoded {
+    Whole(Bytes),
+    /// With the bytes of the answer as protobuf.
+    Long(usize, BoxStream<'static, Bytes>),
+}
+
+type Pieces = Box<dyn Iterator<Item = Vec<u8>> + Send>;
+/// The number and the name of a field.
+type Field = (u32, &'static str);
+
+/// A message that the front end sends.
+pub(crate) trait Answer: Message + Json + Sized + 'static {
+    /// How many entries its lists have.
+    fn items(&self) -> usize {
+        0
+    }
+
+    fn pieces(self, format: Format) -> Pieces {
+        Box::new(once(format.whole(&self)))
+    }
+}
+
+impl Format {
+    pub(crate) async fn encode(self, answer: impl Answer) -> Result<Encoded> {
+        if answer.items() > INLINE_ITEMS {
+            return bulk::in_background(move || self.begin(answer)).await;
+        }
+        Ok(self.begin(answer))
+    }
+
+    fn begin(self, answer: impl Answer) -> Encoded {
+        let length = answer.encoded_len();
+        if length <= WHOLE_ANSWER_BYTES {
+            return Encoded::Whole(self.whole(&answer).into());
+        }
+        let next = |mut pieces: Bulk<Option<Pieces>>| async move {
+            yield_now().await;
+            Some((pieces.as_mut()?.next()?.into(), pieces))
+        };
+        Encoded::Long(length, stream::unfold(Bulk::new(Some(answer.pieces(self))), next).boxed())
+    }
+
+    fn whole(self, message: &(impl Message + Json)) -> Vec<u8> {
+        if self == Format::Protobuf {
+            return message.encode_to_vec();
+        }
+        let mut text = String::new();
+        message.write(&mut text, &[]);
+        text.into()
+    }
+
+    /// A message, followed by the field that was taken out of it. Fields may come in any order.
+    fn join(self, rest: &(impl Message + Json), name: &str, field: Pieces) -> Pieces {
+        let mut start = self.whole(rest);
+        if self == Format::Protobuf {
+            return Box::new(once(start).chain(field));
+        }
+        start.pop();
+        let comma = if start.len() > 1 { "," } else { "" };
+        start.extend(format!("{comma}\"{name}\":").bytes());
+        Box::new(once(start).chain(field).chain(once(b"}".into())))
+    }
+
+    fn brackets(self, items: impl Iterator<Item = Vec<u8>> + Send + 'static) -> Pieces {
+        match self {
+            Format::Protobuf => Box::new(items),
+            Format::Json => Box::new(once(b"[".into()).chain(items).chain(once(b"]".into()))),
+        }
+    }
+
+    /// A message with a list of items that are encoded whole.
+    fn with_list<T: Json + Send + 'static>(
+        self,
+        rest: &(impl Message + Json),
+        (tag, name): Field,
+        items: Vec<T>,
+        encode: fn(u32, &T, &mut Vec<u8>),
+    ) -> Pieces {
+        if items.is_empty() {
+            return Box::new(once(self.whole(rest)));
+        }
+        let mut items = items.into_iter().enumerate();
+        let piece = move || {
+            let (mut bytes, mut text) = (Vec::new(), String::new());
+            while bytes.len() + text.len() < PIECE_BYTES
+                && let Some((index, item)) = items.next()
+            {
+                if self == Format::Protobuf {
+                    encode(tag, &item, &mut bytes);
+                } else {
+                    text.push_str(if index == 0 { "" } else { "," });
+                    item.write(&mut text, &[]);
+                }
+            }
+            [bytes, text.into()].into_iter().find(|piece| !piece.is_empty())
+        };
+        self.join(rest, name, self.brackets(std::iter::from_fn(piece)))
+    }
+
+    /// A message as the value of a field. In JSON, `before` comes first.
+    fn nested(self, tag: u32, before: &str, inner: impl Answer) -> Pieces {
+        let mut start = Vec::new();
+        if self == Format::Protobuf {
+            wire::encode_key(tag, WireType::LengthDelimited, &mut start);
+            wire::encode_varint(inner.encoded_len() as u64, &mut start);
+        } else {
+            start.extend(before.bytes());
+        }
+        Box::new(once(start).chain(inner.pieces(self)).filter(|piece| !piece.is_empty()))
+    }
+}
+
+macro_rules! answers {
+    ($($name:ident),+) => { $(impl Answer for $name {})+ };
+    ($($name:ident: $tag:literal $list:ident of $kind:ident;)+) => {$(
+        impl Answer for $name {
+            fn items(&self) -> usize {
+                self.$list.len()
+            }
+
+            fn pieces(mut self, format: Format) -> Pieces {
+                let items = std::mem::take(&mut self.$list);
+                format.with_list(&self, ($tag, stringify!($list)), items, wire::$kind::encode)
+            }
+        }
+    )+};
+}
+
+answers!(Empty, HeaderResponse, PutResponse, MemberListResponse, StatusResponse);
+answers!(LeaseLeasesResponse, LockResponse, CampaignResponse, LeaderResponse);
+answers! {
+    RangeResponse: 2 kvs of message;
+    DeleteRangeResponse: 3 prev_kvs of message;
+    WatchResponse: 11 events of message;
+    LeaseResponse: 5 keys of bytes;
+}
+
+impl Answer for TxnResponse {
+    fn items(&self) -> usize {
+        self.responses.iter().map(Answer::items).sum()
+    }
+
+    fn pieces(mut self, format: Format) -> Pieces {
+        let all = std::mem::take(&mut self.responses).into_iter().enumerate();
+        let nested = |(index, op)| format.nested(3, if index == 0 { "" } else { "," }, op);
+        let all = Vec::from_iter(all.map(nested));
+        if all.is_empty() {
+            return Box::new(once(format.whole(&self)));
+        }
+        format.join(&self, "responses", format.brackets(all.into_iter().flatten()))
+    }
+}
+
+impl Answer for ResponseOp {
+    fn items(&self) -> usize {
+        self.response_range.as_ref().map_or(0, Answer::items)
+            + self.response_delete_range.as_ref().map_or(0, Answer::items)
+            + self.response_txn.as_ref().map_or(0, Answer::items)
+    }
+
+    fn pieces(mut self, format: Format) -> Pieces {
+        let (name, inner) = if let Some(range) = self.response_range.take() {
+            ("response_range", format.nested(1, "", range))
+        } else if let Some(delete) = self.response_delete_range.take() {
+            ("response_delete_range", format.nested(3, "", delete))
+        } else if let Some(txn) = self.response_txn.take() {
+            ("response_txn", format.nested(4, "", txn))
+        } else {
+            return Box::new(once(format.whole(&self)));
+        };
+        format.join(&self, name, inner)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,153 @@
+//! Fetches the events for the hub.
+//!
+//! While it keeps up, it follows the whole space with one watch of the service. When it falls
+//! behind, it reads only the watched ranges from the history, each at its own pace. So no watch
+//! falls behind because of other keys.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use coordination_client::{Error, Range, Revision};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::history::History;
+use super::hub::Lagging;
+use crate::front::{Front, persist};
+use crate::keys::Keys;
+use crate::limits::{
+    GROUP_BYTES, GROUPS_IN_FLIGHT, LAG_BYTES, LAG_TIME, RETRY_PAUSE, WATCH_GROUPS,
+};
+
+/// Feeds the hub from a revision on, until no watch needs it or it fails.
+pub(super) async fn run(front: Arc<Front>, after: Revision) {
+    let mut failure = None;
+    tokio::select! {
+        end = feed(&front, after) => match end {
+            Some(error @ Error::SpaceReplaced(_)) => failure = Some(error.to_string()),
+            // Each watch finds the cause when it reads the history.
+            _ => sleep(RETRY_PAUSE).await,
+        },
+        () = front.hub.unused() => {}
+    }
+    front.hub.stop(failure);
+}
+
+async fn feed(front: &Arc<Front>, mut after: Revision) -> Option<Error> {
+    let info = || persist(|| front.info());
+    let id = match tokio::try_join!(follow(front, after), info().map(Ok)) {
+        Ok(((), first)) => first.ok()?.id,
+        Err(error) => return Some(error),
+    };
+    loop {
+        let now = info().await.ok()?;
+        if now.id != id {
+            return Some(Error::SpaceReplaced(now.name));
+        }
+        // Only a space that has lost revisions is behind its follower.
+        now.revision.checked_sub(after)?;
+        read_watched(front, now.revision).await;
+        after = front.hub.skip_towards(now.revision);
+        if after >= now.revision
+            && let Err(error) = follow(front, after).await
+        {
+            return Some(error);
+        }
+    }
+}
+
+/// Follows the whole space. Returns when that has fallen behind.
+async fn follow(front: &Arc<Front>, after: Revision) -> Result<(), Error> {
+    let mut changes = front.space.watch(Range::ALL).after(after).old().await?;
+    let (mut bytes, mut asked) = (0, JoinSet::new());
+    loop {
+        let Ok(next) = timeout(LAG_TIME, changes.next_revisions()).await else {
+            // An event without the end of its revision is the beginning of a large one.
+            match changes.next().now_or_never() {
+                Some(event) => return event.map(drop),
+                None => continue,
+            }
+        };
+        let next = next?;
+        let complete = next.complete;
+        bytes += front.hub.distribute(next);
+        if bytes >= LAG_BYTES {
+            bytes = 0;
+            if matches!(asked.try_join_next(), Some(Ok(Some(earlier))) if complete < earlier) {
+                return Ok(());
+            }
+            if asked.is_empty() {
+                let front = front.clone();
+                asked.spawn(async move { front.info().await.ok().map(|info| info.revision) });
+            }
+        }
+    }
+}
+
+/// Brings each watch up to `current`, or as far as it gets in [`LAG_TIME`].
+async fn read_watched(front: &Front, current: Revision) {
+    let mut all = front.hub.lagging(current);
+    all.sort_unstable_by(|a, b| a.range().cmp(&b.range()));
+    let (mut waiting, mut reading) = (split(&all), FuturesUnordered::new());
+    let deadline = Instant::now() + LAG_TIME;
+    loop {
+        while reading.len() < GROUPS_IN_FLIGHT
+            && let Some(group) = waiting.pop()
+        {
+            reading.push(read_group(front, group, current, deadline));
+        }
+        let Some(parts) = reading.next().await else { return };
+        waiting.extend(parts);
+    }
+}
+
+/// Cuts sorted watches into at most [`WATCH_GROUPS`] groups. Equal ranges stay together.
+fn split(mut watches: &[Lagging]) -> Vec<&[Lagging]> {
+    let ranges = Vec::from_iter(watches.chunk_by(|a, b| a.range() == b.range()).map(<[_]>::len));
+    let groups = ranges.chunks(ranges.len().div_ceil(WATCH_GROUPS).max(1));
+    groups.filter_map(|group| watches.split_off(..group.iter().sum())).collect()
+}
+
+/// Reads one range that covers the group. If that is too much at once, returns the group's parts.
+async fn read_group<'a>(
+    front: &Front,
+    group: &'a [Lagging],
+    current: Revision,
+    deadline: Instant,
+) -> Vec<&'a [Lagging]> {
+    let [first, last] = [&group[0], &group[group.len() - 1]];
+    let alike = first.range() == last.range();
+    let range = if alike { first.interest.keys().exact() } else { cover(group) };
+    let after = group.iter().map(|watch| watch.complete).min().unwrap_or(current);
+    let old = group.iter().any(|watch| watch.interest.prev_kv);
+    let mut history = History::new(range, old, after, current);
+    history.stride = if alike { first.stride } else { 0 };
+    loop {
+        let read = matches!(history.read(front).await, Ok(Ok(())));
+        let complete = history.complete();
+        if !alike && (!read || (complete < current && history.bytes > GROUP_BYTES)) {
+            return split(group);
+        }
+        if !read {
+            let last = group.iter().filter(|watch| watch.complete == after);
+            last.for_each(|watch| front.hub.release(watch.serial));
+            return Vec::new();
+        }
+        front.hub.distribute_to(group, history.take(), complete, history.stride);
+        if complete >= current || (complete > after && deadline <= Instant::now()) {
+            return Vec::new();
+        }
+    }
+}
+
+/// The smallest span with all keys of a sorted group.
+fn cover(group: &[Lagging]) -> Range {
+    let end = |watch: &Lagging| match watch.interest.keys() {
+        Keys::One(key) => Some(Bytes::from([key, &[0]].concat())),
+        Keys::Span(_, end) => end.map(Bytes::copy_from_slice),
+    };
+    let end = group.iter().map(end).try_fold(Bytes::new(), |most, end| Some(most.max(end?)));
+    Keys::Span(&group[0].interest.key, end.as_deref()).exact()
+}

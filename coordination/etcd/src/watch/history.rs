@@ -1,0 +1,87 @@
+//! Reads the history of a range. Pages go in, and the events of whole revisions come out.
+
+use coordination_client::{Answer, Position, Range, Refusal, Revision, SpaceRequest};
+use futures_util::future::join_all;
+
+use crate::errors::{Result, UNEXPECTED};
+use crate::front::{Front, persist};
+use crate::limits::PAGES_IN_FLIGHT;
+use crate::messages::Event;
+use crate::{bulk, keys};
+
+pub(super) struct History {
+    range: Range,
+    old: bool,
+    /// All changes before this place were read.
+    next: Position,
+    /// Those that were not taken: at most [`PAGES_IN_FLIGHT`] pages and one revision.
+    events: Vec<Event>,
+    /// The bytes of all events so far.
+    pub(super) bytes: usize,
+    /// The highest revision that the space is known to have.
+    pub(super) newest: Revision,
+    /// How many revisions a page is expected to hold. 0 if that is unknown.
+    pub(super) stride: u64,
+}
+
+impl History {
+    pub(super) fn new(range: Range, old: bool, after: Revision, newest: Revision) -> History {
+        let next = Position::after(after);
+        History { range, old, next, events: Vec::new(), bytes: 0, newest, stride: 0 }
+    }
+
+    /// The revision up to which it has read everything.
+    pub(super) fn complete(&self) -> Revision {
+        self.next.revision - 1
+    }
+
+    /// Reads on, and waits out an outage.
+    ///
+    /// Many writers add more than one page in the time of one request. So this also asks for the
+    /// next pages, from where they probably begin, and uses them up to the first gap.
+    pub(super) async fn read(&mut self, front: &Front) -> Result<Result<(), Refusal>> {
+        let guesses = (1..PAGES_IN_FLIGHT).map(|page| self.complete() + page * self.stride);
+        let guesses = guesses.take_while(|after| self.stride > 0 && *after < self.newest);
+        let starts = Vec::from_iter([self.next].into_iter().chain(guesses.map(Position::after)));
+        let (range, old) = (&self.range, self.old);
+        let page = |from| {
+            let request = move || SpaceRequest::Changes { range: range.clone(), from, old };
+            persist(move || front.request(request()))
+        };
+        let replies = join_all(starts.iter().copied().map(page)).await;
+        let mut strides = Vec::new();
+        for (from, reply) in starts.into_iter().zip(replies) {
+            let reply = reply?;
+            self.newest = self.newest.max(reply.revision);
+            let page = match reply.answer {
+                Ok(Answer::Changes(page)) => page,
+                Ok(_) => Err(UNEXPECTED)?,
+                Err(_) if from > self.next => break,
+                Err(refusal) => return Ok(Err(refusal)),
+            };
+            strides.extend(page.more.then(|| page.next.revision.saturating_sub(from.revision)));
+            if from <= self.next {
+                let before = self.events.len();
+                let new = page.events.into_iter().filter(|event| event.at >= self.next);
+                for event in new.filter_map(keys::event) {
+                    self.bytes += event.size();
+                    self.events.push(event);
+                }
+                if page.next.revision == from.revision {
+                    // One revision can be as large as the space.
+                    let new = self.events[before..].iter_mut();
+                    bulk::pack(new.flat_map(|event| event.kv.iter_mut().chain(&mut event.prev_kv)));
+                }
+                self.next = self.next.max(page.next);
+            }
+        }
+        self.stride = strides.into_iter().min().unwrap_or(0);
+        Ok(Ok(()))
+    }
+
+    /// Takes the events up to [`Self::complete`].
+    pub(super) fn take(&mut self) -> Vec<Event> {
+        let whole = self.events.partition_point(|event| event.revision() < self.next.revision);
+        self.events.drain(..whole).collect()
+    }
+}
