@@ -245,7 +245,8 @@ pub const FRAME_BYTES_QUEUED: usize = 64 << 20;
 pub const RECORDS_PER_PASS: usize = 64;
 /// Actions that accumulate during reading before the driver carries them out.
 pub const ACTIONS_HELD: usize = 256;
-/// Bytes that a guest loads from its own store at a time, give or take a part.
+/// Bytes that a guest loads from its own store at a time, give or take a part. It asks for more
+/// while the store has none of them.
 pub const LOADED_AT_ONCE: u64 = 8 << 20;
 /// P3: the least time for the first link to the sequencer's host. It covers that host's pause
 /// between dials, and the second after which TCP repeats a lost first packet.

@@ -217,7 +217,9 @@ impl Fetch {
             (entry.digest, Some(*entry))
         };
         let (total, deadline) = (entry.map(|entry| entry.size), now.plus(self.config.silence));
-        let download = Download { digest, entry, got: Vec::new(), total, asked: 0, deadline };
+        // The buffer becomes the part, so spare room in it would stay allocated.
+        let got = Vec::with_capacity(total.unwrap_or(0) as usize);
+        let download = Download { digest, entry, got, total, asked: 0, deadline };
         self.downloads.insert(source, download);
         true
     }

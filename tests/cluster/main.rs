@@ -33,6 +33,7 @@ mod flood;
 mod full_disk;
 mod guard;
 mod health;
+mod large_state;
 mod liars;
 mod limits;
 mod listening;

@@ -38,6 +38,24 @@ struct Loading {
     awaited: BTreeMap<Digest, Option<Entry>>,
     /// The parts that remain to be requested. `None` until the manifest is loaded.
     left: Option<Vec<Entry>>,
+    /// The rounds since the store last had a part.
+    empty_rounds: u32,
+}
+
+impl Loading {
+    /// Asks for some MiB of the parts that are left. A round without a find doubles the next one.
+    /// Otherwise a large snapshot is outdated before an empty store has been asked for all of it.
+    fn ask_for_round(&mut self, out: &mut Vec<Action>) {
+        let mut room = LOADED_AT_ONCE.saturating_mul(2u64.saturating_pow(self.empty_rounds));
+        self.empty_rounds = self.empty_rounds.saturating_add(1);
+        while room > 0
+            && let Some(entry) = self.left.as_mut().and_then(Vec::pop)
+        {
+            room = room.saturating_sub(entry.size);
+            self.awaited.insert(entry.digest, Some(entry));
+            out.push(Action::Load { digest: entry.digest, size: Some(entry.size) });
+        }
+    }
 }
 
 impl CatchUp {
@@ -83,7 +101,7 @@ impl CatchUp {
             out.push(Action::Note(Note::Wants(Box::new(stable.clone()))));
             if let Some(loading) = &mut self.loading {
                 let awaited = BTreeMap::from([(stable.digest, None)]);
-                *loading = Loading { awaited, left: None };
+                *loading = Loading { awaited, ..Loading::default() };
                 out.push(Action::Load { digest: stable.digest, size: None });
             }
         }
@@ -98,15 +116,8 @@ impl CatchUp {
         if !loading.awaited.is_empty() || !fetch.has_manifest() {
             return;
         }
-        let left = loading.left.get_or_insert_with(|| fetch.missing().copied().collect());
-        let mut bytes = 0;
-        while bytes < LOADED_AT_ONCE
-            && let Some(entry) = left.pop()
-        {
-            bytes += entry.size;
-            loading.awaited.insert(entry.digest, Some(entry));
-            out.push(Action::Load { digest: entry.digest, size: Some(entry.size) });
-        }
+        loading.left.get_or_insert_with(|| fetch.missing().copied().collect());
+        loading.ask_for_round(out);
     }
 
     /// Handles the result of an [`Action::Load`].
@@ -116,9 +127,16 @@ impl CatchUp {
         bytes: Option<Bytes>,
         out: &mut Vec<Action>,
     ) {
-        let Some(entry) = self.loading.as_mut().and_then(|l| l.awaited.remove(&digest)) else {
+        let Some(loading) = &mut self.loading else { return };
+        let Some(entry) = loading.awaited.remove(&digest) else {
             return; // Another snapshot is wanted by now.
         };
+        if bytes.is_some() {
+            loading.empty_rounds = 0;
+        } else if loading.awaited.is_empty() && loading.left.is_some() {
+            // Without an action, the guest would sleep before the next round.
+            loading.ask_for_round(out);
+        }
         if let (Some(fetch), Some(found)) = (self.wanted.fetch_mut(), bytes) {
             let bytes = found.len() as u64;
             let whole = match entry {
@@ -183,4 +201,25 @@ impl CatchUp {
 
 fn rewind_all(n: usize, out: &mut Vec<Action>) {
     out.extend(ServerId::all(n).map(|writer| Action::Port(Command::Rewind(writer))));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::snapshot::Kind;
+
+    #[test]
+    fn an_empty_store_is_asked_for_8_gib_in_a_few_rounds() {
+        let part = |number: u32| {
+            let digest = Digest::of(&[&number.to_le_bytes()]);
+            Entry { kind: Kind::Application, size: 1 << 20, digest }
+        };
+        let mut loading =
+            Loading { left: Some((0..8192).map(part).collect()), ..Loading::default() };
+        let mut asked = Vec::new();
+        loading.ask_for_round(&mut asked);
+        assert_eq!(asked.len() as u64, LOADED_AT_ONCE >> 20);
+        (0..10).for_each(|_| loading.ask_for_round(&mut asked));
+        assert_eq!(asked.len(), 8192);
+    }
 }

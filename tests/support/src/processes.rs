@@ -55,7 +55,7 @@ pub fn until(what: &str, mut condition: impl FnMut() -> bool) {
 
 /// Calls `look` at the interval `every` until it returns a value. Panics after `patience`.
 #[track_caller]
-fn poll<T>(
+pub fn poll<T>(
     what: &str,
     patience: Duration,
     every: Duration,
