@@ -16,6 +16,21 @@ const MARKED: u8 = 0xc0;
 /// The format byte of a [`LargeRequest`]. UTF-8 contains neither byte.
 const LARGE: u8 = 0xf5;
 
+/// These bytes of a cluster's id say that it has the large limits from its start. The first state
+/// must never change, because requests are replayed on it. So no setting selects it.
+const ID_MARK: (std::ops::Range<usize>, &[u8; 8]) = (16..24, b"large\0\0\x01");
+
+/// Makes a random id into that of a cluster that has the large limits from its start.
+pub fn with_large_mark(mut cluster_id: [u8; 32]) -> [u8; 32] {
+    cluster_id[ID_MARK.0].copy_from_slice(ID_MARK.1);
+    cluster_id
+}
+
+/// Whether the cluster with this id has the large limits from its start.
+pub fn has_large_mark(cluster_id: &[u8; 32]) -> bool {
+    cluster_id[ID_MARK.0] == *ID_MARK.1
+}
+
 /// When a space drops history without being asked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

@@ -36,7 +36,9 @@ pub use batch::{Batch, Compare, Content, Delete, Get, LeaseChange, Operation, Pu
 pub use bytes::Bytes;
 pub use error::{Action, Capacity, Error, Measure, Mistake, Taken};
 pub use key::{Field, Key};
-pub use large::{Compaction, LargeRequest, LimitsInfo, SpaceLimits};
+pub use large::{
+    Compaction, LargeRequest, LimitsInfo, SpaceLimits, has_large_mark, with_large_mark,
+};
 pub use options::{SpaceOptions, Who};
 pub use range::{FieldPattern, Range};
 pub use reply::{

@@ -1,6 +1,5 @@
 //! The coordination service as a built-in application.
 
-use std::ops::Range;
 use std::path::Path;
 
 use coordination::Service;
@@ -9,15 +8,10 @@ use shared_registers::cluster::{Cluster, ConfigError};
 
 use super::Constructor;
 
-/// `difato cluster init` writes these bytes into the id of a cluster that has the large limits from
-/// its start. The first state must never change, because requests are replayed on it. So no setting
-/// selects it, and the id cannot be edited.
-const MARK: (Range<usize>, &[u8; 8]) = (16..24, b"large\0\0\x01");
-
 /// The service's constructor, if the settings in the file `path` suit it.
 pub(super) fn select(cluster: &Cluster, path: &Path) -> Result<Constructor, ConfigError> {
     let (path, payload) = (path.display(), cluster.limits.max_payload_bytes);
-    let is_large = cluster.id().0[MARK.0] == *MARK.1;
+    let is_large = coordination::has_large_mark(&cluster.id().0);
     let least = if is_large { LARGE_MESSAGE_BYTES } else { MAX_MESSAGE_BYTES };
     if payload < least {
         return Err(ConfigError(format!(
@@ -70,9 +64,9 @@ mod tests {
             let gauges = select(&cluster, Path::new("cluster.toml")).ok()?().gauges();
             Some(gauges.contains(&(coordination::usage::LARGE_LIMITS.to_owned(), 1)))
         };
-        let mut id = [1; 32];
+        let id = [1; 32];
         assert_eq!(is_large(id, LARGE_MESSAGE_BYTES), Some(false));
-        id[MARK.0].copy_from_slice(MARK.1);
+        let id = coordination::with_large_mark(id);
         assert_eq!(is_large(id, LARGE_MESSAGE_BYTES), Some(true));
         assert_eq!(is_large(id, LARGE_MESSAGE_BYTES - 1), None);
     }

@@ -47,7 +47,7 @@ use crate::files::sync_all;
 use crate::init::args::{ApplicationName, InitArgs};
 use crate::server_settings;
 use crate::shell::quote_path;
-use crate::{addresses, large_limits, new_folder, next_steps, output};
+use crate::{addresses, new_folder, next_steps, output};
 
 /// The comment at the top of a new `cluster.toml`.
 const EXPLANATION: &str = "\
@@ -266,7 +266,8 @@ fn build_config(wanted: &ClusterSettings) -> Result<Cluster> {
     // With fixed keys, the guests may be a user's programs of a release that knows no lanes.
     let shares_keys = !wanted.fixed_keys || wanted.application == coordination::NAME;
     let id = if shares_keys { sharing_from_the_start(ClusterId(id)) } else { ClusterId(id) };
-    let id = if wanted.application == coordination::NAME { large_limits::marked(id) } else { id };
+    let is_large = wanted.application == coordination::NAME;
+    let id = if is_large { ClusterId(coordination::with_large_mark(id.0)) } else { id };
     let mut cluster = Cluster::new(id, wanted.f, wanted.clients, wanted.application, servers);
     cluster.client_auth = wanted.client_auth;
     cluster.limits.durability = wanted.durability;

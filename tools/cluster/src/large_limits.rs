@@ -1,7 +1,6 @@
-//! The large limits of the coordination service. A new cluster has them from its first request, by
-//! a mark in its id. An existing cluster switches to them once all servers are ready.
+//! Finds out from the servers' status whether a cluster has the large limits of the coordination
+//! service, and whether it is ready to switch to them.
 
-use std::ops::Range;
 use std::path::Path;
 
 use anyhow::Result;
@@ -9,26 +8,10 @@ use coordination::limits::LARGE_MESSAGE_BYTES;
 use coordination::usage::LARGE_LIMITS;
 use protocol::application::GAUGE_PREFIX;
 use protocol::messages::Status;
-use shared_registers::crypto::ClusterId;
 
 use crate::health::counter;
 use crate::readiness;
 use crate::session::Operator;
-
-/// The guest looks for these bytes of the id, in `built_in/coordination.rs`. The mark of shared
-/// keys follows them.
-const MARK: (Range<usize>, &[u8; 8]) = (16..24, b"large\0\0\x01");
-
-/// Makes a random id into that of a cluster that has the large limits from its start.
-pub(crate) fn marked(ClusterId(mut id): ClusterId) -> ClusterId {
-    id[MARK.0].copy_from_slice(MARK.1);
-    ClusterId(id)
-}
-
-/// Whether the cluster with this id has the large limits from its start.
-pub(crate) fn is_marked(cluster: &ClusterId) -> bool {
-    cluster.0[MARK.0] == *MARK.1
-}
 
 /// Whether a server says that it has the large limits. `None` if its service does not know them.
 pub(crate) fn reported_by(status: &Status) -> Option<bool> {

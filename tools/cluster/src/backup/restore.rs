@@ -10,7 +10,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
 use anyhow::{Result, anyhow};
-use coordination::Service;
+use coordination::{Service, has_large_mark, with_large_mark};
 use guest_replica::offline;
 use protocol::lanes::{shares_from_the_start, sharing_from_the_start};
 use protocol::snapshot::restore_application;
@@ -26,10 +26,7 @@ use crate::backup::args::{Guests, RestoreArgs};
 use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
 use crate::files::sync_all;
-use crate::{
-    addresses, large_limits, members, new_folder, next_steps, output, server, server_settings,
-    shell,
-};
+use crate::{addresses, members, new_folder, next_steps, output, server, server_settings, shell};
 
 /// Runs `difato restore`.
 pub fn run(args: &RestoreArgs) -> Result<()> {
@@ -75,7 +72,7 @@ fn clock(archive: &Archive, cluster: &Cluster, now: Micros) -> Micros {
     if archive.format == Format::One || !is_service {
         return now;
     }
-    let is_large = large_limits::is_marked(&cluster.id());
+    let is_large = has_large_mark(&cluster.id().0);
     let mut service = if is_large { Service::with_large_limits() } else { Service::default() };
     let loaded = restore_application(&mut service, archive.snapshot.parts());
     loaded.map_or(now, |()| service.restore_clock(now))
@@ -102,7 +99,7 @@ fn reconfigure(config: &mut ClusterText, args: &RestoreArgs) -> Result<Cluster> 
     // A backup without a snapshot is replayed on the first state, which the marks select.
     let (old, id) = (config.cluster()?.id(), ClusterId(id));
     let id = if shares_from_the_start(&old) { sharing_from_the_start(id) } else { id };
-    config.set_id(if large_limits::is_marked(&old) { large_limits::marked(id) } else { id })?;
+    config.set_id(if has_large_mark(&old.0) { ClusterId(with_large_mark(id.0)) } else { id })?;
     config.cluster()
 }
 
