@@ -4,7 +4,8 @@
 //!
 //! The input is a sequence of steps: a control byte, a length byte, and a message of that length.
 //! Bits 0 and 1 of the control byte name the client. Bit 2 restores the twin first. The other bits
-//! advance the clock by that many milliseconds; their highest value advances it to its end.
+//! advance the clock by that many milliseconds; their highest value advances it to its end. Their
+//! second highest also switches to the large limits.
 
 use coordination::{Preview, Reply, Request, Service, Sizes};
 use protocol::application::{
@@ -29,9 +30,12 @@ pub(crate) fn run(mut bytes: &[u8]) {
         let micros = if control >> 3 == 31 { u64::MAX } else { 1000 * u64::from(control >> 3) };
         let id = OrderId { client: ClientId(u32::from(control & 3)), ..OrderId::default() };
         let [first, second] = [&mut steady, &mut twin].map(|service| {
+            if control >> 3 == 30 {
+                service.raise_limits();
+            }
             service.advance(micros);
             let reply = service.execute(&Delivered { order, id, time: Micros(0), payload });
-            let reply = Reply::decode(&reply).expect("clients can decode every reply");
+            let reply = Reply::decode_with_limits(&reply).expect("clients can decode every reply");
             (reply, previews(service, order), service.snapshot())
         });
         assert_eq!(first, second);
@@ -46,7 +50,7 @@ fn decode(bytes: &[u8]) {
     if let Ok(preview) = Preview::decode(bytes) {
         assert_eq!(Preview::decode(&preview.encode()), Ok(preview));
     }
-    if let Ok(reply) = Reply::decode(bytes) {
+    if let Ok((reply, _)) = Reply::decode_with_limits(bytes) {
         if let Err(error) = &reply.answer {
             assert!(!error.to_string().contains(char::is_control), "{error:?}");
         }
