@@ -1,8 +1,9 @@
 //! The bounds of the service. Results depend on them, so a change here is a new data format.
 
-/// Bytes of a request or a reply. The cluster's `max_payload_bytes` must be at least this.
+/// Bytes of a request, and of its reply unless it is marked. The cluster's `max_payload_bytes` must
+/// be at least this.
 pub const MAX_MESSAGE_BYTES: usize = 2 << 20;
-/// Bytes of the entries in one reply. The old and the new version of the largest entry fit.
+/// Bytes of the entries in one reply, without large limits. Two versions of an entry fit.
 pub const MAX_REPLY_BYTES: usize = 3 << 19;
 
 /// Fields of a key.

@@ -159,6 +159,8 @@ fn lacks_room(reply: &Reply) -> bool {
         Ok(Answer::Collected(collected)) => {
             collected.updates.iter().any(|update| update.changes.as_ref().is_err_and(is_cause))
         }
+        // Only a marked read counts a long history in pages.
+        Err(Refusal::TooLarge(Measure::Examined, _)) => true,
         answer => answer.as_ref().is_err_and(is_cause),
     }
 }

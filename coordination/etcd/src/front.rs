@@ -3,9 +3,10 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
+use coordination_client::limits::CHANGE_COST_BYTES;
 use coordination_client::{
-    Answer, Batch, BatchOutcome, Coordination, LimitsInfo, Measure, Operation, Outcome, Refusal,
-    Reply, Request, Revision, Space, SpaceInfo, SpaceRequest,
+    Answer, Batch, BatchOutcome, Compaction, Coordination, LimitsInfo, Measure, Operation, Outcome,
+    Refusal, Reply, Request, Revision, Space, SpaceInfo, SpaceRequest,
 };
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -148,7 +149,12 @@ impl Front {
     /// after it.
     pub(crate) async fn keeps_old_values(&self) -> Result<bool> {
         let (info, limits) = tokio::try_join!(self.info(), self.limits())?;
-        Ok(limits.is_some_and(|limits| limits.history_bytes >= info.used_bytes))
+        // A change holds its key twice, and costs more than its entry.
+        let needed = 2 * info.used_bytes + CHANGE_COST_BYTES * info.entries;
+        let keeps = |it: LimitsInfo| {
+            it.limits.compaction != Compaction::Revisions(0) && it.history_bytes >= needed
+        };
+        Ok(limits.is_some_and(keeps))
     }
 
     pub(crate) fn has_quorum(&self) -> bool {

@@ -164,10 +164,15 @@ impl History {
         self.cost_from_index(self.index_of(Position { revision, index: 0 }))
     }
 
+    /// The same for all changes, also those that only wait to be freed.
+    pub(super) fn cost(&self) -> u64 {
+        self.cost_from_index(0)
+    }
+
     /// The first revision from which the changes fit into `budget`, unless all do.
     pub(super) fn first_within(&self, budget: u64) -> Option<Revision> {
         let (mut fitting, mut below) = (self.len(), 0);
-        if self.cost_from_index(0) <= budget {
+        if self.cost() <= budget {
             return None;
         }
         while below + 1 < fitting {

@@ -17,7 +17,7 @@ pub(super) struct Room {
     pub(super) page_bytes: usize,
     /// Bytes of all entries.
     pub(super) reply_bytes: usize,
-    /// Bytes of the values in one change. Without large limits every change fits.
+    /// Bytes of one change. Without large limits every change fits.
     pub(super) change_bytes: usize,
     /// Whether the client expects that the count of any range may come in pages.
     pub(super) counts_in_pages: bool,

@@ -182,7 +182,8 @@ impl<'a> View<'a> {
         };
         let (new, old) = (visible(change.new_version())?, visible(change.old)?);
         let sent = new.iter().chain(old.iter().filter(|_| with_old));
-        Budget::of(Measure::Reply, room.change_bytes).spend(sent.map(|it| it.value.len()).sum())?;
+        let bytes = codec::size(&change.key) + sent.map(codec::size).sum::<usize>();
+        Budget::of(Measure::Reply, room.change_bytes).spend(bytes)?;
         Ok((new.is_some() || old.is_some()).then(|| Event {
             at: change.at,
             key: change.key.clone(),

@@ -102,6 +102,13 @@ impl Service {
         }
         let is_cut = space.history.first_within(budget).is_some_and(|first| space.compact(first));
         space.sweep(&mut self.store, &mut (2 * added_changes).min(SWEPT_PER_BATCH));
+        // Large revisions in a row must not add more than the steps free.
+        for _ in 0..2 * added_changes {
+            if space.history.cost() <= 2 * budget {
+                break;
+            }
+            space.sweep(&mut self.store, &mut 1);
+        }
         self.spaces.note_upkeep(id);
         if is_cut {
             self.warn_of_budget(id, budget);

@@ -255,3 +255,30 @@ fn the_keys_of_a_lease_come_in_pages() {
     }
     assert!(listed == keys);
 }
+
+#[test]
+fn large_revisions_in_a_row_free_as_much_as_they_add() {
+    let mut s = switched();
+    set(&mut s, Some(MIB as u64), Compaction::Manual);
+    s.fill(0..20_000, 100);
+    let mut sizes = Vec::new();
+    for _ in 0..8 {
+        s.ok(1, wait(1, LONG, when(Test::exists(key!["go"])).then(Delete::new(Range::ALL))));
+        s.ok(1, put("go", ""));
+        s.ok(1, cancel(1, true));
+        s.ok(1, delete("go"));
+        sizes.push(snapshot_bytes(&mut s));
+    }
+    assert!(sizes[7] < 2 * sizes[0], "{sizes:?}");
+}
+
+#[test]
+fn keys_and_readers_count_against_the_size_of_a_change() {
+    let mut s = switched();
+    let readers = Some(Vec::from_iter((0..MAX_LISTED_CLIENTS as u32).map(|id| u32::MAX - id)));
+    let content = Some(Content { value: vec![1; 983_040].into(), readers, secret: false });
+    let put = Put { content, ..Put::new(key![&[0; MAX_KEY_BYTES][..]], "") };
+    (0..2).for_each(|_| _ = s.ok(1, in_etcd(then(put.clone()))));
+    let refusal = s.refused(1, to(ETCD_SPACE, changes(2)));
+    assert!(matches!(refusal, Error::TooLarge(Measure::Reply, _)));
+}

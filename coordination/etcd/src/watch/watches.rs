@@ -23,6 +23,8 @@ struct Watch {
     start: Revision,
     /// [`History::stride`] of its last read.
     stride: u64,
+    /// The hub has let it go. Only the history shows whether it can go on.
+    was_detached: bool,
     fragment: bool,
     progress_notify: bool,
     /// It has had no event since the last round of notifications.
@@ -75,7 +77,17 @@ impl Watches {
         self.newest = if self.is_empty() { current } else { self.newest.max(current) };
         self.all.insert(
             request.watch_id,
-            Watch { interest, serial, start, stride, fragment, progress_notify, idle, _place },
+            Watch {
+                interest,
+                serial,
+                start,
+                stride,
+                was_detached: false,
+                fragment,
+                progress_notify,
+                idle,
+                _place,
+            },
         );
         if from <= current || !self.attach(request.watch_id) {
             self.behind.push_back(request.watch_id);
@@ -87,6 +99,7 @@ impl Watches {
         self.all.get_mut(&id).is_none_or(|watch| {
             watch.serial =
                 hub::attach(&self.front, (id, &watch.interest), &self.mailbox, self.newest);
+            watch.was_detached &= watch.serial.is_none();
             watch.serial.is_some()
         })
     }
@@ -148,7 +161,7 @@ impl Watches {
             self.cancel(id, why);
         }
         if let Some(id) = self.behind.pop_front()
-            && !(self.front.hub.follows() && self.attach(id))
+            && !(self.may_attach_at_once(id) && self.attach(id))
             && let Err(error) = Box::pin(self.catch_up(id)).await
         {
             self.cancel(id, error.message());
@@ -156,12 +169,16 @@ impl Watches {
         self.collect();
     }
 
+    fn may_attach_at_once(&self, id: i64) -> bool {
+        self.front.hub.follows() && self.all.get(&id).is_none_or(|watch| !watch.was_detached)
+    }
+
     /// Returns the revision up to which the attached watches have everything.
     fn collect(&mut self) -> Revision {
         let (deliveries, complete) = self.front.hub.take(&self.mailbox);
         for Delivery { id, events, complete } in deliveries {
             if let Some(watch) = self.all.get_mut(&id).filter(|_| events.is_none()) {
-                watch.serial = None;
+                (watch.serial, watch.was_detached) = (None, true);
                 self.behind.push_back(id);
             }
             let events = events.into_iter().flatten().map(Arc::unwrap_or_clone);
