@@ -29,7 +29,8 @@ launch_store() {
 }
 start_store() { launch_store && await_front 1 && await_front 2; }
 
-all_are_healthy() {
-    must "$DIFATO" status --dir "$W/c" && [[ $out != *'not all of its servers are healthy'* ]]
+# It does not ask for votes. A guest that alone has left its term votes again in the next one.
+all_are_active() {
+    "$DIFATO" status --dir "$W/c" --json | jq -e 'all(.up and .catching_up == null)'
 }
-await_servers() { within 120 'all servers are healthy' all_are_healthy; }
+await_servers() { within 120 'all servers are active' all_are_active; }
