@@ -6,7 +6,7 @@ use client::{Client, ClientConfig, Fallback};
 use coordination_client::{Config, Coordination, Error, key};
 use protocol::limits::MAX_LANES;
 use testing::processes::clients::runtime;
-use testing::processes::path;
+use testing::processes::{Role, path};
 
 use super::*;
 use crate::members::{change, machine};
@@ -197,19 +197,29 @@ fn plain_clients_share_a_key_beside_one_without_a_lane_and_listeners_see_the_key
 fn a_hundred_thousand_short_commands_leave_memory_and_snapshots_flat() {
     let cluster = cluster();
     let shell = Shell::new(&cluster);
-    let mut sizes = Vec::new();
-    for _ in 0..5 {
-        let script = "seq 20000 | xargs -P 4 -n 500 sh -ec 'for i; do $DIFATO put k 1; done' sh";
+    // Reads, because writes add to the history of their space.
+    shell.ok("put k 1");
+    let script =
+        "seq 5000 | xargs -P 4 -n 250 sh -ec 'for i; do $DIFATO get k >/dev/null; done' sh";
+    let round = |_| {
         let mut commands = shell.with_variables(CommandLine::new("sh", ["-c", script])).spawn();
         while !commands.has_ended() {
             thread::sleep(Duration::from_secs(1));
         }
         commands.wait().done();
-        let memory: u64 = cluster.private_memory().values().sum();
-        sizes.push((memory, cluster.status(0).held.snapshot));
-    }
-    println!("memory of all servers, and one snapshot, after each 20,000: {sizes:?}");
-    let ((memory, snapshot), (last_memory, last_snapshot)) = (sizes[1], sizes[4]);
-    assert!(last_memory <= memory * 11 / 10 && last_snapshot <= snapshot * 11 / 10);
+        let memory = cluster.private_memory();
+        let [guest, host] = [Role::Guest, Role::Host].map(|role| memory[&(role, 0)] << 10);
+        let sizes = [guest, cluster.status(0).held.snapshot, host];
+        println!("bytes of a guest, a snapshot and a host agent: {sizes:?}");
+        sizes
+    };
+    let rounds = Vec::from_iter((0..20).map(round));
+    let peak = |half: &[[u64; 3]], of: usize| half.iter().map(|sizes| sizes[of]).max().unwrap();
+    let [guest, snapshot, host] =
+        [0, 1, 2].map(|of| (peak(&rounds[..10], of), peak(&rounds[10..], of)));
+    assert!(guest.1 <= guest.0 * 11 / 10 && snapshot.1 <= snapshot.0 * 11 / 10);
+    // Until its rings are full, a host notes 8 bytes for each record, whoever has sent the request.
+    // A command makes three requests, and each request at most one record in each stream.
+    assert!(host.1 <= host.0 + 50_000 * 3 * 3 * 8);
     await_lanes(&cluster, 0);
 }
