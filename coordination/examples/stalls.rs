@@ -1,6 +1,6 @@
 //! Measures how long a compaction, a delete and an expiry hold up the state machine.
 //!
-//!     cargo run --profile dist -p coordination --example stalls -- KEYS VALUE_BYTES
+//!     cargo run --release -p coordination --example stalls -- KEYS VALUE_BYTES
 
 use std::time::{Duration, Instant};
 
