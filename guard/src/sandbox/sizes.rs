@@ -44,7 +44,7 @@ impl Limits {
 }
 
 /// The memory of the machine, or of the container if that has less.
-fn machine_memory() -> u64 {
+pub fn machine_memory() -> u64 {
     let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let kib = text.lines().find_map(|line| line.strip_prefix("MemTotal:")?.strip_suffix("kB"));
     let machine = kib.and_then(|kib| kib.trim().parse::<u64>().ok()).unwrap_or(0) << 10;

@@ -1,12 +1,13 @@
 //! A guest's wall and its limits. Its use of memory and disk goes in. Counters for its status come
 //! out, and the decision to ask for higher limits (W5).
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use guard::limits::{BASE_DISK, BASE_MEMORY, STATE_FACTOR};
 use guard::opener::Request;
+use guard::sandbox::machine_memory;
 use shared_registers::ids::Micros;
 
 use crate::limits::{BYTES_LOADED_PER_US, MEMORY_LOOK_EVERY, OUTGROWN_PERCENT, OUTGROWN_TURN};
@@ -74,7 +75,9 @@ impl Wall {
         let mut text = [0; 4096];
         let len = status.read_at(&mut text, 0).unwrap_or(0);
         let text = String::from_utf8_lossy(&text[..len]);
-        self.used = bytes_of("VmSize:", &text).saturating_sub(self.registers);
+        let kib = text.lines().find_map(|line| line.strip_prefix("VmSize:")?.strip_suffix("kB"));
+        let kib: u64 = kib.and_then(|kib| kib.trim().parse().ok()).unwrap_or(0);
+        self.used = (kib << 10).saturating_sub(self.registers);
     }
 
     /// Whether this guest is to make way for one with higher limits. `fetched` is the size of a
@@ -109,17 +112,4 @@ impl Wall {
             ("disk_limit_bytes", disk_limit),
         ]
     }
-}
-
-/// The memory of the machine, or of the container if that has less.
-fn machine_memory() -> u64 {
-    let read = |path| fs::read_to_string(path).unwrap_or_default();
-    let container = read("/sys/fs/cgroup/memory.max").trim().parse().unwrap_or(u64::MAX);
-    bytes_of("MemTotal:", &read("/proc/meminfo")).min(container)
-}
-
-/// The size in the line with this name of a file in `/proc`, or 0.
-fn bytes_of(name: &str, text: &str) -> u64 {
-    let kib = text.lines().find_map(|line| line.strip_prefix(name)?.strip_suffix("kB"));
-    kib.and_then(|kib| kib.trim().parse::<u64>().ok()).unwrap_or(0) << 10
 }
