@@ -192,19 +192,16 @@ fn plain_clients_share_a_key_beside_one_without_a_lane_and_listeners_see_the_key
     await_lanes(&cluster, 0);
 }
 
-#[test]
-#[ignore = "runs 100,000 commands: see CI_LONG in .ci/run"]
-fn a_hundred_thousand_short_commands_leave_memory_and_snapshots_flat() {
-    let cluster = cluster();
-    let shell = Shell::new(&cluster);
-    // Reads, because writes add to the history of their space.
-    shell.ok("put k 1");
-    let script =
-        "seq 5000 | xargs -P 4 -n 250 sh -ec 'for i; do $DIFATO get k >/dev/null; done' sh";
+/// Runs a command 100,000 times. Returns the peak bytes of a guest, a snapshot and a host agent,
+/// each in the first and in the second half.
+fn peaks_over_100_000(cluster: &Cluster, command: &str) -> [(u64, u64); 3] {
+    let shell = Shell::new(cluster);
+    let each = format!("for i; do $DIFATO {command} >/dev/null; done");
+    let script = format!("seq 5000 | xargs -P 4 -n 250 sh -ec '{each}' sh");
     let round = |_| {
-        let mut commands = shell.with_variables(CommandLine::new("sh", ["-c", script])).spawn();
+        let mut commands = shell.with_variables(CommandLine::new("sh", ["-c", &script])).spawn();
         while !commands.has_ended() {
-            thread::sleep(Duration::from_secs(1));
+            thread::sleep(Duration::from_millis(100));
         }
         commands.wait().done();
         let memory = cluster.private_memory();
@@ -214,12 +211,34 @@ fn a_hundred_thousand_short_commands_leave_memory_and_snapshots_flat() {
         sizes
     };
     let rounds = Vec::from_iter((0..20).map(round));
+    await_lanes(cluster, 0);
     let peak = |half: &[[u64; 3]], of: usize| half.iter().map(|sizes| sizes[of]).max().unwrap();
-    let [guest, snapshot, host] =
-        [0, 1, 2].map(|of| (peak(&rounds[..10], of), peak(&rounds[10..], of)));
-    assert!(guest.1 <= guest.0 * 11 / 10 && snapshot.1 <= snapshot.0 * 11 / 10);
-    // Until its rings are full, a host notes 8 bytes for each record, whoever has sent the request.
-    // A command makes three requests, and each request at most one record in each stream.
-    assert!(host.1 <= host.0 + 50_000 * 3 * 3 * 8);
-    await_lanes(&cluster, 0);
+    [0, 1, 2].map(|of| (peak(&rounds[..10], of), peak(&rounds[10..], of)))
+}
+
+fn is_flat((first, second): (u64, u64)) -> bool {
+    second <= first * 11 / 10
+}
+
+#[test]
+#[ignore = "runs 100,000 commands: see CI_LONG in .ci/run"]
+fn a_hundred_thousand_short_commands_leave_memory_and_snapshots_flat() {
+    // A host notes each record in its rings, so its memory is flat only once they are full.
+    let small = Builder::new(DIFATO).set("ring_bytes", 2 << 20).set("max_payload_bytes", 8 << 10);
+    let cluster = small.set("retain_messages", 16).clients(2).start();
+    let peaks = peaks_over_100_000(&cluster, "send --client 1 --share hello");
+    assert!(peaks.into_iter().all(is_flat), "{peaks:?}");
+}
+
+#[test]
+#[ignore = "runs 100,000 commands: see CI_LONG in .ci/run"]
+fn a_hundred_thousand_short_commands_leave_nothing_in_the_coordination_service() {
+    let cluster = cluster();
+    // Reads, because writes add to the history of their space.
+    Shell::new(&cluster).ok("put k 1");
+    let [guest, snapshot, host] = peaks_over_100_000(&cluster, "get k");
+    assert!(is_flat(guest) && is_flat(snapshot), "{guest:?} {snapshot:?}");
+    // These rings do not fill. A command makes three requests, and each request at most one record
+    // in each of three streams. A record costs a host 8 bytes.
+    assert!(host.1 <= host.0 + 50_000 * 3 * 3 * 8, "{host:?}");
 }
