@@ -87,6 +87,13 @@ pub const SWEPT_PER_BATCH: usize = 2048;
 pub const BYTES_PER_SWEPT: usize = 8 << 10;
 /// With large limits, one request ends no further lease once it has ended so many leases and keys.
 pub const EXPIRED_PER_REQUEST: usize = 1024;
+/// With large limits, a delete or the end of a lease takes this many keys or more from the indexes
+/// in one pass, and not one by one.
+pub const MASS_DELETION_KEYS: usize = 1000;
+/// In a batch that has changed that many keys, this part of the number is enough.
+pub const SMALLEST_MASS_PART: usize = 16;
+/// Passing over this many entries takes about as long as deleting one.
+pub const PASSED_PER_DELETED: usize = 256;
 /// Changes that a read at an old revision examines to count its range, if it may count in pages.
 pub const CHANGES_PER_COUNT: usize = 100_000;
 /// A periodic compaction moves on in this many steps per period.

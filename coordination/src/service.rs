@@ -4,7 +4,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `store`, `items`, `snapshot` | the state as bytes |
-//! | `spaces`, `space`, `entries`, `history` | spaces, their history and their indexes |
+//! | `spaces`, `space`, `entries`, `history`, `sorted` | spaces, their history and their indexes |
 //! | `large`, `retention` | the large limits, and how long history is kept with them |
 //! | `rights`, `budget` | what a client may do, and how much of it |
 //! | `conditions`, `reading`, `execution` | the tests, reads and changes of a batch |
@@ -29,6 +29,7 @@ mod restoring;
 mod retention;
 mod rights;
 mod snapshot;
+mod sorted;
 mod space;
 mod spaces;
 mod store;
@@ -56,8 +57,8 @@ use self::tickets::{Handle, Tickets};
 use self::waits::Queues;
 use self::watches::Watch;
 use crate::limits::{
-    DEFAULT_ENTRY_BYTES, HISTORY_CHANGES, MAX_REPLY_BYTES, MAX_SPACE_BYTES, READ_BYTES,
-    SEGMENT_BYTES, TOTAL_BYTES,
+    DEFAULT_ENTRY_BYTES, HISTORY_CHANGES, MASS_DELETION_KEYS, MAX_REPLY_BYTES, MAX_SPACE_BYTES,
+    PASSED_PER_DELETED, READ_BYTES, SEGMENT_BYTES, TOTAL_BYTES,
 };
 use crate::usage::{LARGE_LIMITS, STORED_BYTES};
 use crate::{
@@ -71,7 +72,7 @@ use crate::{
 pub struct Sizes {
     /// See [`SEGMENT_BYTES`].
     pub segment_bytes: usize,
-    /// See [`HISTORY_CHANGES`].
+    /// See [`HISTORY_CHANGES`]. [`MASS_DELETION_KEYS`] shrinks with it.
     pub history_changes: usize,
     /// See [`READ_BYTES`].
     pub page_bytes: usize,
@@ -272,8 +273,16 @@ impl Service {
         View { store: &self.store, space: self.spaces.get(space), rights, work }
     }
 
+    /// With large limits, the number of keys from which a deletion is a mass deletion. That may
+    /// pass over the whole space, so the number grows with the space.
+    fn mass_deletion_keys(&self, id: SpaceId) -> Option<usize> {
+        let least = MASS_DELETION_KEYS * self.sizes.history_changes.min(HISTORY_CHANGES);
+        let for_space = self.spaces.get(id).entries.len() / PASSED_PER_DELETED;
+        self.store.is_large().then(|| least.div_ceil(HISTORY_CHANGES).max(for_space).max(1))
+    }
+
     fn commit_if_changed(&mut self, id: SpaceId) {
-        if self.spaces.get(id).uncommitted().len() > 0 {
+        if self.spaces.get(id).count_uncommitted() > 0 {
             self.commit(id);
         }
     }
@@ -283,27 +292,19 @@ impl Service {
         let space = self.spaces.get_mut(id);
         if space.entries.holds_any() {
             // A key that was written again has no room for its held entry to return to.
-            let written = space.uncommitted().filter(|change| change.new_version().is_some());
+            let written = space.uncommitted().filter(|change| change.new.is_some());
             for key in Vec::from_iter(written.map(|change| change.key.clone())) {
                 space.entries.release(&mut self.store, &key);
             }
         }
-        let mut keys = Vec::new();
-        let is_observed = !(space.queues.is_empty() && space.watches.is_empty());
-        if is_observed {
-            keys.extend(space.uncommitted().map(|change| change.key.clone()));
-            keys.sort_unstable();
-        }
+        let (queues, mut watches) = space.concerned();
         let at = Position::after(space.head.revision);
-        let added_changes = space.uncommitted().len();
+        // A mass deletion adds nothing to the memory, so it need not free anything.
+        let added_changes = space.uncommitted().count();
         space.head.revision += 1;
         self.retain_history(id, added_changes);
-        if !is_observed {
-            return;
-        }
         let space = self.spaces.get(id);
-        self.queues.wake(space.queues.concerned(&keys));
-        let mut watches = space.watches.concerned(&keys);
+        self.queues.wake(queues);
         // News would tell a client that has lost its right when the entries change.
         watches.retain(|watch| space.options.read.includes(watch.client));
         for watch in watches {

@@ -77,12 +77,12 @@ impl View<'_> {
         let (selection, entries) = (range.selection(), &self.space.entries);
         let (mut current, mut count) = (Some(entries.within(&selection.span)), 0);
         if matches!(subject, Count(_)) && !selection.filters() {
-            count = current.take().map_or(0, |all| all.len() as u64);
+            (current, count) = (None, entries.count(&selection.span) as u64);
         }
         let with_held = held == HeldEntries::Count && !needs_entry;
         let held = entries.held_within(&selection.span).take_while(|_| with_held);
         let mut examined = Budget::of(Measure::Examined, EXAMINED_PER_READ);
-        for (key, id) in current.into_iter().flatten().chain(held) {
+        for (key, id) in current.into_iter().flatten().map(|(key, it)| (key, it.id)).chain(held) {
             if matches!(subject, Count(n) | Readable(n) | Takeable(n) if count > *n) {
                 break;
             }

@@ -3,25 +3,55 @@
 //! The entries themselves are in the store. Everything here is rebuilt from it after a restore.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::ops::Bound::{Excluded, Included};
+use std::ops::Range;
 
-use super::items::{Summary, Version};
+use itertools::Itertools;
+
+use super::items::{Doomed, Summary};
+use super::sorted::{Place, Sorted};
 use super::store::{ItemId, Store};
 use super::tickets::Handle;
 use crate::range::Span;
 use crate::{Key, LeaseId};
 
+pub(super) type ByKey = Sorted<Key, Summary>;
+/// The values are the owners.
+type ByLease = Sorted<(LeaseId, Key), u32>;
+/// Each entry is under its owner, and again under `None`.
+type Age = (Option<u32>, ItemId);
+/// The values are the keys and owners.
+type ByAge = Sorted<Age, (Key, u32)>;
+
+impl ByKey {
+    pub(super) fn places(&self, span: &Span) -> Range<Place> {
+        let place = |bound: &[u8]| self.place(|key| key.as_bytes() < bound);
+        place(&span.start)..place(&span.end)
+    }
+}
+
+/// Entries that were deleted at once, with their parts of the other indexes. Freeing those parts
+/// takes longer than the deletion may.
+pub(super) struct Removed {
+    pub(super) by_key: ByKey,
+    by_lease: ByLease,
+    by_age: ByAge,
+}
+
+impl Removed {
+    /// Takes out the last entry, and frees its share of the other indexes.
+    pub(super) fn pop(&mut self) -> Option<(Key, Summary)> {
+        drop((self.by_lease.pop_last(), self.by_age.pop_last(), self.by_age.pop_last()));
+        self.by_key.pop_last()
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Entries {
-    current: indexset::BTreeMap<Key, ItemId>,
-    /// Deletions since `current` was built. It never merges its nodes, so it is rebuilt at times.
-    deletions: usize,
-    /// The rank of the last deletion. The next one of a range is there too.
-    deleted_at: usize,
-    by_lease: BTreeSet<(LeaseId, Key)>,
-    /// The entries without a lease, oldest first: under their owner, and again under `None`. Only
-    /// a space with `drop_oldest` has this.
-    by_age: Option<BTreeMap<(Option<u32>, ItemId), Key>>,
+    current: ByKey,
+    by_lease: ByLease,
+    /// The entries without a lease, oldest first. Only a space with `drop_oldest` has this.
+    by_age: Option<ByAge>,
     /// What grants have deleted and clients have not collected. Between requests, no key is both
     /// here and in `current`.
     held: BTreeMap<Key, (Handle, ItemId)>,
@@ -38,78 +68,104 @@ fn keys_of<T: Copy + Ord>(index: &BTreeSet<(T, Key)>, of: T) -> impl Iterator<It
     from.take_while(move |(other, _)| *other == of).map(|(_, key)| key)
 }
 
+fn ages(key: &Key, entry: Summary) -> [(Age, (Key, u32)); 2] {
+    [None, Some(entry.owner)].map(|of| ((of, entry.id), (key.clone(), entry.owner)))
+}
+
 impl Entries {
     pub(super) fn len(&self) -> usize {
         self.current.len()
     }
 
     pub(super) fn get(&self, key: &Key) -> Option<ItemId> {
-        self.current.get(key).copied()
+        self.current.get(key).map(|entry| entry.id)
     }
 
-    /// The entries of a span. Their number is known without visiting them.
     pub(super) fn within<'a>(
         &'a self,
         span: &Span,
-    ) -> impl DoubleEndedIterator<Item = (&'a Key, ItemId)> + ExactSizeIterator + use<'a> {
-        (self.current.rank(&span.start[..])..self.current.rank(&span.end[..])).map(|index| {
-            let (key, id) = self.current.get_index(index).expect("the index is below a rank");
-            (key, *id)
-        })
+    ) -> impl DoubleEndedIterator<Item = &'a (Key, Summary)> + use<'a> {
+        self.current.between(self.current.places(span))
     }
 
-    /// Makes `new` the entry of `key`, and returns the previous one. A caller that has already
-    /// decoded the previous entry passes it as `replaced`.
-    pub(super) fn set(
-        &mut self,
-        store: &Store,
-        key: &Key,
-        new: Option<Summary>,
-        replaced: Option<Summary>,
-    ) -> Option<ItemId> {
+    /// Counts the entries of a span without visiting them.
+    pub(super) fn count(&self, span: &Span) -> usize {
+        self.current.count(self.current.places(span))
+    }
+
+    /// Makes `new` the entry of `key`, and returns the previous one.
+    pub(super) fn set(&mut self, key: &Key, new: Option<Summary>) -> Option<Summary> {
         let old = match new {
-            Some(new) => self.current.insert(key.clone(), new.id),
-            None => self.remove(key),
+            Some(new) => self.current.insert(key.clone(), new),
+            None => self.current.remove(key),
         };
-        if let Some(id) = old {
-            let old =
-                replaced.filter(|old| old.id == id).unwrap_or_else(|| Summary::load(store, id));
-            self.account(old, |used, cost| used - cost);
+        if let Some(old) = old {
+            self.account(old.owner, |used| used - u64::from(old.cost));
             if let Some(lease) = old.lease {
                 self.by_lease.remove(&(lease, key.clone()));
             } else if let Some(by_age) = &mut self.by_age {
-                by_age.remove(&(None, id));
-                by_age.remove(&(Some(old.owner), id));
+                by_age.remove(&(None, old.id));
+                by_age.remove(&(Some(old.owner), old.id));
             }
         }
         if let Some(new) = new {
-            self.account(new, |used, cost| used + cost);
+            self.account(new.owner, |used| used + u64::from(new.cost));
             if let Some(lease) = new.lease {
-                self.by_lease.insert((lease, key.clone()));
+                self.by_lease.insert((lease, key.clone()), new.owner);
             } else if let Some(by_age) = &mut self.by_age {
-                by_age.extend([None, Some(new.owner)].map(|of| ((of, new.id), key.clone())));
+                ages(key, new).into_iter().for_each(|(age, entry)| _ = by_age.insert(age, entry));
             }
         }
         old
     }
 
-    fn remove(&mut self, key: &Key) -> Option<ItemId> {
-        self.deletions += 1;
-        if self.deletions > 4 * (self.len() + 1024) {
-            self.deletions = 0;
-            self.current = std::mem::take(&mut self.current).into_iter().collect();
-        }
-        let is_at = |rank| self.current.get_index(rank).is_some_and(|(other, _)| other == key);
-        if !is_at(self.deleted_at) {
-            let rank = self.current.rank(key);
-            self.deleted_at = is_at(rank).then_some(rank)?;
-        }
-        Some(self.current.pop_index(self.deleted_at).1)
+    /// Takes many entries out of the indexes, with at most one pass over each.
+    pub(super) fn remove_all(&mut self, doomed: &Doomed) -> Removed {
+        let removed = match doomed {
+            Doomed::Lease(lease) => self.extract_lease(*lease),
+            Doomed::Range { range, last, owner } => {
+                let mut selection = range.selection();
+                selection.span.end = [last.as_bytes(), &[0]].concat();
+                let is_own = |of: u32| owner.is_none_or(|owner| owner == of);
+                let places = self.current.places(&selection.span);
+                let by_key = self
+                    .current
+                    .extract(places, |key, it| is_own(it.owner) && selection.admits(key));
+                let is_doomed = |key: &Key, of: u32| is_own(of) && selection.contains(key);
+                let leases = by_key.between(by_key.all()).filter_map(|(_, entry)| entry.lease);
+                let (first, last) = leases.fold((LeaseId::MAX, LeaseId::MIN), |(min, max), it| {
+                    (min.min(it), max.max(it))
+                });
+                let places = self.places_of_lease(first).start..self.places_of_lease(last).end;
+                let by_lease = self.by_lease.extract(places, |(_, key), of| is_doomed(key, *of));
+                let by_age = self
+                    .by_age
+                    .as_mut()
+                    .map(|by_age| by_age.extract(by_age.all(), |_, (key, of)| is_doomed(key, *of)));
+                Removed { by_key, by_lease, by_age: by_age.unwrap_or_default() }
+            }
+        };
+        let entries = removed.by_key.between(removed.by_key.all());
+        let costs = entries.map(|(_, entry)| (entry.owner, u64::from(entry.cost)));
+        let summed =
+            costs.coalesce(|a, b| if a.0 == b.0 { Ok((a.0, a.1 + b.1)) } else { Err((a, b)) });
+        summed.for_each(|(owner, cost)| self.account(owner, |used| used - cost));
+        removed
     }
 
-    fn account(&mut self, entry: Summary, apply: impl Fn(u64, u64) -> u64) {
-        for used in [&mut self.used, self.used_by.entry(entry.owner).or_default()] {
-            *used = apply(*used, entry.cost);
+    fn extract_lease(&mut self, lease: LeaseId) -> Removed {
+        let by_lease = self.by_lease.extract(self.places_of_lease(lease), |_, _| true);
+        let [first, last] = [by_lease.between(by_lease.all()).next(), by_lease.last()]
+            .map(|entry| entry.map(|((_, key), _)| key));
+        let places = self.current.place(|key| Some(key) < first)
+            ..self.current.place(|key| Some(key) <= last);
+        let by_key = self.current.extract(places, |_, entry| entry.lease == Some(lease));
+        Removed { by_key, by_lease, by_age: ByAge::default() }
+    }
+
+    fn account(&mut self, owner: u32, apply: impl Fn(u64) -> u64) {
+        for used in [&mut self.used, self.used_by.entry(owner).or_default()] {
+            *used = apply(*used);
         }
     }
 
@@ -124,30 +180,39 @@ impl Entries {
     }
 
     /// Builds or drops the index that [`Self::oldest`] needs.
-    pub(super) fn track_age(&mut self, store: &Store, wanted: bool) {
+    pub(super) fn track_age(&mut self, wanted: bool) {
         if wanted == self.by_age.is_some() {
             return;
         }
-        let all = self.current.iter().map(|(key, &id)| (key, id, Version::load(store, id)));
-        let aged = all
-            .filter(|(.., version)| version.lease.is_none())
-            .flat_map(|(key, id, v)| [None, Some(v.owner)].map(|of| ((of, id), key.clone())));
+        let all = self.current.between(self.current.all());
+        let aged = all.filter(|(_, it)| it.lease.is_none()).flat_map(|(key, it)| ages(key, *it));
         self.by_age = wanted.then(|| aged.collect());
     }
 
     /// The oldest entry without a lease that was written before `before`, of one owner or of all.
     pub(super) fn oldest(&self, owner: Option<u32>, before: ItemId) -> Option<Key> {
-        self.by_age.as_ref()?.range((owner, 0)..(owner, before)).next().map(|(_, key)| key.clone())
+        let by_age = self.by_age.as_ref()?;
+        let [start, end] = [0, before].map(|id| by_age.place(|age| *age < (owner, id)));
+        by_age.between(start..end).next().map(|(_, (key, _))| key.clone())
     }
 
-    pub(super) fn of_lease(&self, lease: LeaseId) -> impl Iterator<Item = &Key> {
-        keys_of(&self.by_lease, lease)
+    fn places_of_lease(&self, lease: LeaseId) -> Range<Place> {
+        self.by_lease.place(|(of, _)| *of < lease)..self.by_lease.place(|(of, _)| *of <= lease)
+    }
+
+    pub(super) fn count_of_lease(&self, lease: LeaseId) -> usize {
+        self.by_lease.count(self.places_of_lease(lease))
     }
 
     /// The keys of a lease that follow `after`.
-    pub(super) fn of_lease_after(&self, lease: LeaseId, after: Key) -> impl Iterator<Item = &Key> {
-        let from = self.by_lease.range((Excluded((lease, after)), Unbounded));
-        from.take_while(move |(other, _)| *other == lease).map(|(_, key)| key)
+    pub(super) fn of_lease(
+        &self,
+        lease: LeaseId,
+        after: Option<Key>,
+    ) -> impl Iterator<Item = &Key> {
+        let after = (lease, after.unwrap_or_default());
+        let places = self.by_lease.place(|other| *other <= after)..self.places_of_lease(lease).end;
+        self.by_lease.between(places).map(|((_, key), _)| key)
     }
 
     pub(super) fn held(&self, key: &Key) -> Option<ItemId> {
@@ -174,7 +239,7 @@ impl Entries {
 
     pub(super) fn hold(&mut self, store: &Store, key: Key, grant: Handle, id: ItemId) {
         let entry = Summary::load(store, id);
-        self.account(entry, |used, cost| used + cost);
+        self.account(entry.owner, |used| used + u64::from(entry.cost));
         self.held_by_lease.extend(entry.lease.map(|lease| (lease, key.clone())));
         self.held_by_grant.insert((grant, key.clone()));
         self.held.insert(key, (grant, id));
@@ -184,7 +249,7 @@ impl Entries {
     pub(super) fn release(&mut self, store: &mut Store, key: &Key) {
         let Some((grant, id)) = self.held.remove(key) else { return };
         let entry = Summary::load(store, id);
-        self.account(entry, |used, cost| used - cost);
+        self.account(entry.owner, |used| used - u64::from(entry.cost));
         if let Some(lease) = entry.lease {
             self.held_by_lease.remove(&(lease, key.clone()));
         }
@@ -193,14 +258,14 @@ impl Entries {
     }
 
     /// Takes the last entry out of the indexes.
-    pub(super) fn pop(&mut self, store: &Store) -> Option<ItemId> {
-        let key = self.current.get_index(self.len().checked_sub(1)?)?.0.clone();
-        self.set(store, &key, None, None)
+    pub(super) fn pop(&mut self) -> Option<ItemId> {
+        let key = self.current.last()?.0.clone();
+        self.set(&key, None).map(|entry| entry.id)
     }
 
     /// Removes all entries from the store.
     pub(super) fn discard(self, store: &mut Store) {
-        let current = self.current.iter().map(|(_, id)| id);
-        current.chain(self.held.values().map(|(_, id)| id)).for_each(|&id| _ = store.remove(id));
+        let current = self.current.between(self.current.all()).map(|(_, entry)| entry.id);
+        current.chain(self.held.values().map(|(_, id)| *id)).for_each(|id| _ = store.remove(id));
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Service;
 use super::budget::Budget;
-use super::items::{Item, Version};
+use super::items::{Doomed, Item, Version};
 use super::large::Room;
 use super::leases::Leases;
 use super::reading::View;
@@ -10,7 +10,9 @@ use super::rights::Rights;
 use super::space::{Space, SpaceId};
 use super::store::{ItemId, Store};
 use super::tickets::Handle;
-use crate::limits::{BYTES_PER_EXAMINED, EXAMINED_PER_REQUEST, LARGE_TOTAL_BYTES, TOTAL_BYTES};
+use crate::limits::{
+    BYTES_PER_EXAMINED, EXAMINED_PER_REQUEST, LARGE_TOTAL_BYTES, SMALLEST_MASS_PART, TOTAL_BYTES,
+};
 use crate::{
     Batch, BatchOutcome, Capacity, Content, Delete, Error, Key, LeaseChange, Measure, Mistake,
     Operation, Outcome, Put, Range, codec,
@@ -50,6 +52,8 @@ impl Service {
         let (id, grant, mut verdicts) = (run.space, run.grant, Vec::new());
         self.view(id, run.client, &mut run.work).decide(branch, &mut verdicts)?;
         let max_entry_bytes = self.max_entry_bytes(id);
+        // What a grant deletes is held for it, entry by entry.
+        let mass_deletion_keys = self.mass_deletion_keys(id).filter(|_| grant.is_none());
         let space = self.spaces.get_mut(id);
         let head = space.head;
         let one_pass = space.entries.len() + space.entries.used(None) as usize / BYTES_PER_EXAMINED;
@@ -57,6 +61,7 @@ impl Service {
             rights: Rights::of(run.client, &space.options),
             deleting: Budget::of(Measure::Examined, EXAMINED_PER_REQUEST + one_pass),
             max_entry_bytes,
+            mass_deletion_keys,
             first_item: self.store.next_id(),
             verdicts: verdicts.into_iter(),
             to_hold: Vec::new(),
@@ -101,6 +106,7 @@ struct Execution<'a> {
     /// The work of deletes. It allows one pass over the space, however large that is.
     deleting: Budget,
     max_entry_bytes: u64,
+    mass_deletion_keys: Option<usize>,
     /// The results of the nested batches' tests.
     verdicts: std::vec::IntoIter<bool>,
     /// This batch has written the items from here on.
@@ -182,7 +188,7 @@ impl Execution<'_> {
     /// Whether this batch has deleted or overwritten an entry with this key.
     fn has_replaced(&self, key: &Key) -> bool {
         let has_changed_any = self.store.next_id() > self.first_item;
-        has_changed_any && self.space.history.last_replaced_by(key) >= Some(self.first_item)
+        has_changed_any && self.space.history.is_replaced_from(self.first_item, key)
     }
 
     /// Passes over numbers that a client has written by hand.
@@ -228,7 +234,6 @@ impl Execution<'_> {
         };
         let changed = self.space.next_revision();
         let (created, version) = old.as_ref().map_or((changed, 1), |o| (o.created, o.version + 1));
-        let replaced = current.zip(old.as_ref()).map(|(id, old)| old.summary(id));
         let old = old.filter(|_| put.old).map(|old| old.into_entry(&key));
         let new = Version {
             key: key.as_bytes(),
@@ -242,7 +247,7 @@ impl Execution<'_> {
             secret: *secret,
         };
         self.to_release.extend(self.space.entries.held(&key));
-        self.space.write(self.store, &key, new, replaced);
+        self.space.write(self.store, &key, new);
         Ok(Outcome::Put { number, old })
     }
 
@@ -270,29 +275,52 @@ impl Execution<'_> {
             rights.to_read()?;
         }
         let mut view = View { store, space, rights, work: &mut self.deleting };
+        // Many small deletes in one batch must not add up either.
+        let mass = self.mass_deletion_keys.map_or(usize::MAX, |least| {
+            least.saturating_sub(space.count_uncommitted()).max(least.div_ceil(SMALLEST_MASS_PART))
+        });
         let (selection, mut doomed, mut old) = (delete.range.selection(), Vec::new(), Vec::new());
-        for (key, id) in space.entries.within(&selection.span) {
-            if delete.limit == Some(doomed.len() as u64) {
+        let (mut deleted, mut last, mut keeps_unreadable) = (0, None, false);
+        let is_one_key = matches!(delete.range, Range::Key(_));
+        for (key, entry) in space.entries.within(&selection.span) {
+            if delete.limit == Some(deleted) {
                 break;
             }
             view.examine(key)?;
             if !selection.admits(key) {
                 continue;
             }
-            let entry = view.load(id)?;
-            let readable = if delete.old { rights.to_read_entry(key, &entry) } else { Ok(()) };
-            match rights.to_take_from(entry.owner).and(readable) {
-                Err(denied) if matches!(delete.range, Range::Key(_)) => return Err(denied),
-                Err(_) => continue,
-                Ok(()) if id >= self.first_item => Err(Mistake::ChangedTwice(key.clone()))?,
-                Ok(()) => doomed.push((key.clone(), id)),
+            // Without large limits, the length of its readers counts against the budget.
+            let version =
+                (delete.old || !store.is_large()).then(|| view.load(entry.id)).transpose()?;
+            let version = version.filter(|_| delete.old);
+            let is_takeable = rights.only_owner().is_none_or(|owner| owner == entry.owner);
+            let is_readable = version.as_ref().is_none_or(|version| rights.reads(version));
+            if !(is_takeable && is_readable) {
+                if is_one_key {
+                    rights.to_take_from(entry.owner)?;
+                    version.iter().try_for_each(|version| rights.to_read_entry(key, version))?;
+                }
+                keeps_unreadable |= is_takeable;
+                continue;
             }
-            if delete.old {
-                self.run.reply.spend(codec::size(&entry))?;
-                old.push(entry.into_entry(key));
+            if entry.id >= self.first_item {
+                return Err(Mistake::ChangedTwice(key.clone()).into());
+            }
+            if doomed.len() < mass || delete.old {
+                doomed.push((key.clone(), entry.id));
+            }
+            (deleted, last) = (deleted + 1, Some(key));
+            if let Some(version) = version {
+                self.run.reply.spend(codec::size(&version))?;
+                old.push(version.into_entry(key));
             }
         }
-        let deleted = doomed.len() as u64;
+        if let Some(last) = last.filter(|_| doomed.len() >= mass && !keeps_unreadable).cloned() {
+            let (range, owner) = (delete.range.clone(), rights.only_owner());
+            self.space.delete_all(self.store, &Doomed::Range { range, last, owner });
+            return Ok(Outcome::Delete { deleted, old });
+        }
         for (key, _) in &doomed {
             self.space.delete(self.store, key.clone());
         }

@@ -1,41 +1,67 @@
 //! The changes of one space, in their order and by key. The versions themselves are in the store.
 //!
 //! Item ids grow with time. So an id tells whether a version is older than a revision.
+//!
+//! A *mass deletion* is one record for many changes. The entries that it took from the space's
+//! index are sorted by key, so they serve as its list of changes and as its index.
 
-use std::collections::{BTreeMap, VecDeque, vec_deque};
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{Excluded, Included};
 
+use itertools::Either;
+
+use super::entries::{ByKey, Removed};
+use super::items::Summary;
 use super::store::{HEADER_BYTES, ItemId, Store};
 use crate::limits::CHANGE_COST_BYTES;
 use crate::range::Span;
 use crate::{Key, Position, Revision};
 
-/// A history never shrinks its buffer below this many changes.
-const SPARE_CHANGES: usize = 1024;
+/// A history never shrinks its buffer below this many records.
+const SPARE_RECORDS: usize = 1024;
 
-pub(super) struct Change {
+/// One change of one key.
+#[derive(Clone, Copy)]
+pub(super) struct Change<'a> {
     pub(super) at: Position,
-    pub(super) key: Key,
-    /// The previous version. It leaves the store with this change.
+    pub(super) key: &'a Key,
     pub(super) old: Option<ItemId>,
-    /// The new version, or the note of the deletion.
-    pub(super) item: ItemId,
-    deleted: bool,
-    /// What the store holds for this change alone.
-    pub(super) stored_bytes: u32,
-    /// The value of [`History::total_bytes`] before this change.
-    bytes_before: u64,
+    pub(super) new: Option<ItemId>,
 }
 
-impl Change {
-    pub(super) fn new_version(&self) -> Option<ItemId> {
-        (!self.deleted).then_some(self.item)
-    }
+/// A change that has left the history.
+pub(super) struct Popped {
+    pub(super) key: Key,
+    pub(super) old: Option<ItemId>,
+    /// The new version or the note of the deletion. A mass deletion gives it with its last change.
+    pub(super) item: Option<ItemId>,
+    pub(super) deleted: bool,
+    /// What the store held for this change alone.
+    pub(super) stored_bytes: u64,
+}
 
-    /// The items that leave the store with this change.
-    pub(super) fn items(&self) -> impl Iterator<Item = ItemId> {
-        self.old.into_iter().chain(self.deleted.then_some(self.item))
-    }
+/// A sum over changes. Only differences have a meaning.
+#[derive(Clone, Copy, Default)]
+struct Totals {
+    changes: u64,
+    /// Bytes of keys and previous versions.
+    bytes: u64,
+}
+
+enum Kind {
+    One { key: Key, old: Option<ItemId>, deleted: bool },
+    Mass,
+}
+
+struct Record {
+    /// The position of its first change.
+    at: Position,
+    /// The new version, or the note of the deletion.
+    item: ItemId,
+    kind: Kind,
+    /// What the store holds for it alone, without the entries of a mass deletion.
+    stored_bytes: u32,
+    before: Totals,
 }
 
 /// The earlier versions of one key, oldest first, each with the item that has replaced it.
@@ -52,89 +78,211 @@ impl Versions {
 
 #[derive(Default)]
 pub(super) struct History {
-    changes: VecDeque<Change>,
-    /// Has only keys with an earlier version.
+    records: VecDeque<Record>,
+    /// Has only keys with an earlier version outside the mass deletions.
     by_key: BTreeMap<Key, Versions>,
-    /// Bytes of keys and previous versions so far. Only differences have a meaning.
-    total_bytes: u64,
+    /// By the items of their records. None is empty.
+    mass_deletions: BTreeMap<ItemId, Removed>,
+    totals: Totals,
+}
+
+fn bytes_of(key: &Key, entry: &Summary) -> u64 {
+    key.as_bytes().len() as u64 + u64::from(entry.item_bytes)
+}
+
+fn stored_bytes_of(entry: &Summary) -> u64 {
+    HEADER_BYTES as u64 + u64::from(entry.item_bytes)
 }
 
 impl History {
-    pub(super) fn len(&self) -> usize {
-        self.changes.len()
+    /// The revision and the item of the oldest change.
+    pub(super) fn first(&self) -> Option<(Revision, ItemId)> {
+        self.records.front().map(|first| (first.at.revision, first.item))
     }
 
-    pub(super) fn first(&self) -> Option<&Change> {
-        self.changes.front()
+    fn append(&mut self, revision: Revision, item: ItemId, kind: Kind, stored_bytes: usize) {
+        let at = Position { revision, index: self.count_of_newest(revision) as u32 };
+        let (stored_bytes, before) = (stored_bytes as u32, self.totals);
+        self.records.push_back(Record { at, item, kind, stored_bytes, before });
     }
 
-    /// Appends a change, and returns its [`Change::stored_bytes`].
+    /// Appends a change, and returns what the store holds for it alone.
     pub(super) fn push(
         &mut self,
         store: &Store,
         (revision, key): (Revision, Key),
-        old: Option<ItemId>,
+        old: Option<Summary>,
         (item, deleted): (ItemId, bool),
     ) -> u64 {
-        let previous = self.changes.back().filter(|last| last.at.revision == revision);
-        let at = Position { revision, index: previous.map_or(0, |last| last.at.index + 1) };
-        let [old_bytes, note_bytes] =
-            [old, deleted.then_some(item)].map(|id| id.map(|id| store.get(id).len()));
-        let stored = old_bytes.into_iter().chain(note_bytes).map(|bytes| HEADER_BYTES + bytes);
-        let (stored_bytes, bytes_before) = (stored.sum::<usize>() as u32, self.total_bytes);
-        self.total_bytes += (key.as_bytes().len() + old_bytes.unwrap_or(0)) as u64;
+        let note_bytes = if deleted { HEADER_BYTES + store.get(item).len() } else { 0 };
+        let stored = note_bytes + old.as_ref().map_or(0, stored_bytes_of) as usize;
+        let bytes = old.map_or(key.as_bytes().len() as u64, |old| bytes_of(&key, &old));
+        let old = old.map(|old| old.id);
         if let Some(old) = old {
             // Most keys have one earlier version.
             let new = || Versions(VecDeque::with_capacity(1));
             self.by_key.entry(key.clone()).or_insert_with(new).0.push_back((old, item));
         }
-        self.changes.push_back(Change { at, key, old, item, deleted, stored_bytes, bytes_before });
-        stored_bytes.into()
+        self.append(revision, item, Kind::One { key, old, deleted }, stored);
+        self.totals.changes += 1;
+        self.totals.bytes += bytes;
+        stored as u64
     }
 
-    pub(super) fn pop_newest_if(&mut self, wanted: impl Fn(&Change) -> bool) -> Option<Change> {
-        let change = self.changes.back().is_some_and(wanted).then(|| self.changes.pop_back())??;
-        self.total_bytes = change.bytes_before;
-        self.unindex(&change, VecDeque::pop_back);
-        Some(change)
+    /// Like [`Self::push`], for a mass deletion of at least one entry.
+    pub(super) fn push_mass(
+        &mut self,
+        store: &Store,
+        (revision, note): (Revision, ItemId),
+        removed: Removed,
+    ) -> u64 {
+        let note_bytes = HEADER_BYTES + store.get(note).len();
+        self.append(revision, note, Kind::Mass, note_bytes);
+        let mut stored = note_bytes as u64;
+        removed.by_key.between(removed.by_key.all()).for_each(|(key, entry)| {
+            self.totals.bytes += bytes_of(key, entry);
+            stored += stored_bytes_of(entry);
+        });
+        self.totals.changes += removed.by_key.len() as u64;
+        self.mass_deletions.insert(note, removed);
+        stored
     }
 
-    pub(super) fn pop_oldest_before(&mut self, revision: Revision) -> Option<Change> {
-        self.first().filter(|first| first.at.revision < revision)?;
-        let change = self.changes.pop_front()?;
-        self.unindex(&change, VecDeque::pop_front);
-        shrink(&mut self.changes, SPARE_CHANGES);
-        Some(change)
+    /// Takes one change from the mass deletion with this note, unless that is its last.
+    fn pop_from_mass(&mut self, note: ItemId) -> Option<(Popped, u64)> {
+        let removed = self.mass_deletions.get_mut(&note).filter(|it| it.by_key.len() > 1)?;
+        let (key, entry) = removed.pop()?;
+        let (bytes, stored_bytes) = (bytes_of(&key, &entry), stored_bytes_of(&entry));
+        Some((Popped { key, old: Some(entry.id), item: None, deleted: true, stored_bytes }, bytes))
     }
 
-    fn unindex<T>(&mut self, change: &Change, pop: fn(&mut VecDeque<(ItemId, ItemId)>) -> T) {
-        let Some(Versions(all)) = change.old.and_then(|_| self.by_key.get_mut(&change.key)) else {
-            return;
-        };
-        pop(all);
-        shrink(all, 1);
-        if all.is_empty() {
-            self.by_key.remove(&change.key);
+    pub(super) fn pop_newest_after(&mut self, revision: Revision) -> Option<Popped> {
+        let item = self.records.back().filter(|last| last.at.revision > revision)?.item;
+        if let Some((popped, bytes)) = self.pop_from_mass(item) {
+            self.totals.changes -= 1;
+            self.totals.bytes -= bytes;
+            return Some(popped);
         }
+        let record = self.records.pop_back()?;
+        self.totals = record.before;
+        self.unindex(record, VecDeque::pop_back)
     }
 
-    fn index_of(&self, from: Position) -> usize {
-        self.changes.partition_point(|change| change.at < from)
+    pub(super) fn pop_oldest_before(&mut self, revision: Revision) -> Option<Popped> {
+        let (_, item) = self.first().filter(|(first, _)| *first < revision)?;
+        if let Some((popped, bytes)) = self.pop_from_mass(item) {
+            self.records[0].before.changes += 1;
+            self.records[0].before.bytes += bytes;
+            return Some(popped);
+        }
+        let record = self.records.pop_front()?;
+        shrink(&mut self.records, SPARE_RECORDS);
+        self.unindex(record, VecDeque::pop_front)
     }
 
-    /// The changes from `from` on, also those of the next revision.
-    pub(super) fn from(&self, from: Position) -> vec_deque::Iter<'_, Change> {
-        self.changes.range(self.index_of(from)..)
+    /// Takes the last change of a record out of the indexes.
+    fn unindex<T>(
+        &mut self,
+        record: Record,
+        pop: fn(&mut VecDeque<(ItemId, ItemId)>) -> T,
+    ) -> Option<Popped> {
+        let (item, stored_bytes) = (Some(record.item), u64::from(record.stored_bytes));
+        let Kind::One { key, old, deleted } = record.kind else {
+            let (key, entry) = self.mass_deletions.remove(&record.item)?.pop()?;
+            let stored_bytes = stored_bytes + stored_bytes_of(&entry);
+            return Some(Popped { key, old: Some(entry.id), item, deleted: true, stored_bytes });
+        };
+        if let Some(Versions(all)) = old.and_then(|_| self.by_key.get_mut(&key)) {
+            pop(all);
+            shrink(all, 1);
+            if all.is_empty() {
+                self.by_key.remove(&key);
+            }
+        }
+        Some(Popped { key, old, item, deleted, stored_bytes })
     }
 
-    /// The changes of the newest revision, if that is later than `revision`.
-    pub(super) fn newest_after(&self, revision: Revision) -> vec_deque::Iter<'_, Change> {
-        let newest = self.changes.back().filter(|last| last.at.revision > revision);
-        let count = newest.map_or(0, |last| last.at.index as usize + 1);
-        self.changes.range(self.len() - count..)
+    fn index_of(&self, revision: Revision) -> usize {
+        self.records.partition_point(|record| record.at.revision < revision)
     }
 
-    /// The keys of a span that have earlier versions.
+    fn totals_from_index(&self, index: usize) -> Totals {
+        let before = self.records.get(index).map_or(self.totals, |first| first.before);
+        let Totals { changes, bytes } = self.totals;
+        Totals { changes: changes - before.changes, bytes: bytes - before.bytes }
+    }
+
+    /// The number of changes from this revision on.
+    pub(super) fn count_from(&self, revision: Revision) -> usize {
+        self.totals_from_index(self.index_of(revision)).changes as usize
+    }
+
+    /// The number of changes in this revision, if there is no later one.
+    pub(super) fn count_of_newest(&self, revision: Revision) -> usize {
+        let last = self.records.back().filter(|last| last.at.revision == revision);
+        last.map_or(0, |last| {
+            last.at.index as usize + (self.totals.changes - last.before.changes) as usize
+        })
+    }
+
+    /// The item of the first change from this revision on.
+    pub(super) fn first_item_from(&self, revision: Revision) -> Option<ItemId> {
+        self.records.get(self.index_of(revision)).map(|record| record.item)
+    }
+
+    /// The changes from `from` on, also those of the next revision. Of a mass deletion it has those
+    /// in `span`, and the first, so that the reader pays for each record.
+    pub(super) fn from<'a>(
+        &'a self,
+        from: Position,
+        span: &Span,
+    ) -> impl Iterator<Item = Change<'a>> {
+        // The record before may be a mass deletion that reaches `from`.
+        let next = self.records.partition_point(|record| record.at <= from);
+        self.records.range(next.saturating_sub(1)..).flat_map(move |record| {
+            if let Some(change) = record.single() {
+                return Either::Left(Some(change).filter(|_| change.at >= from).into_iter());
+            }
+            let (entries, Position { revision, index }) =
+                (&self.mass_deletions[&record.item].by_key, record.at);
+            let skipped = match from.revision.cmp(&revision) {
+                std::cmp::Ordering::Less => 0,
+                std::cmp::Ordering::Equal => from.index.saturating_sub(index) as usize,
+                std::cmp::Ordering::Greater => entries.len(),
+            };
+            let (places, second) = (entries.places(span), entries.at_rank(skipped + 1));
+            let parts = [entries.at_rank(skipped)..second, places.start.max(second)..places.end];
+            Either::Right(parts.into_iter().flat_map(move |places| {
+                let indexes = index + entries.rank(places.start) as u32..;
+                entries.between(places).zip(indexes).map(move |((key, entry), index)| Change {
+                    at: Position { revision, index },
+                    key,
+                    old: Some(entry.id),
+                    new: None,
+                })
+            }))
+        })
+    }
+
+    /// The changes after this revision that are no part of a mass deletion, newest first.
+    pub(super) fn singles_after(&self, revision: Revision) -> impl Iterator<Item = Change<'_>> {
+        let later = self.records.iter().rev().take_while(move |it| it.at.revision > revision);
+        later.filter_map(Record::single)
+    }
+
+    /// What the mass deletions from this item on have removed.
+    pub(super) fn mass_deletions_from(&self, item: ItemId) -> impl Iterator<Item = &ByKey> {
+        self.mass_deletions.range(item..).map(|(_, removed)| &removed.by_key)
+    }
+
+    /// What the mass deletions after this revision have removed.
+    pub(super) fn mass_deletions_after(&self, revision: Revision) -> impl Iterator<Item = &ByKey> {
+        let any = self.mass_deletions.first_key_value();
+        let first = any.and_then(|_| self.first_item_from(revision + 1));
+        self.mass_deletions_from(first.unwrap_or(ItemId::MAX))
+    }
+
+    /// The keys of a span that have earlier versions outside the mass deletions.
     pub(super) fn versions_within<'a>(
         &'a self,
         span: &Span,
@@ -143,25 +291,27 @@ impl History {
         self.by_key.range::<[u8], _>((Included(start), Excluded(end.max(start))))
     }
 
-    /// The last item that has replaced or deleted a version of this key.
-    pub(super) fn last_replaced_by(&self, key: &Key) -> Option<ItemId> {
-        self.by_key.get(key)?.0.back().map(|&(_, replaced_by)| replaced_by)
+    /// Whether this item or a later one has replaced or deleted a version of the key.
+    pub(super) fn is_replaced_from(&self, item: ItemId, key: &Key) -> bool {
+        let last = self.by_key.get(key).and_then(|versions| versions.0.back());
+        last.is_some_and(|&(_, replaced_by)| replaced_by >= item)
+            || self.mass_deletions_from(item).any(|removed| removed.get(key).is_some())
     }
 
-    /// Bytes of all keys and previous versions.
-    pub(super) fn bytes(&self) -> u64 {
-        self.first().map_or(0, |first| self.total_bytes - first.bytes_before)
+    /// Whether it has more changes than this, or more bytes of keys and previous versions.
+    pub(super) fn exceeds(&self, changes: usize, bytes: u64) -> bool {
+        let all = self.totals_from_index(0);
+        all.changes > changes as u64 || all.bytes > bytes
     }
 
     fn cost_from_index(&self, index: usize) -> u64 {
-        let bytes =
-            self.changes.get(index).map_or(0, |first| self.total_bytes - first.bytes_before);
-        bytes + (self.len() - index) as u64 * CHANGE_COST_BYTES
+        let Totals { changes, bytes } = self.totals_from_index(index);
+        bytes + changes * CHANGE_COST_BYTES
     }
 
     /// What the changes from this revision on take of a budget.
     pub(super) fn cost_from(&self, revision: Revision) -> u64 {
-        self.cost_from_index(self.index_of(Position { revision, index: 0 }))
+        self.cost_from_index(self.index_of(revision))
     }
 
     /// The same for all changes, also those that only wait to be freed.
@@ -171,7 +321,7 @@ impl History {
 
     /// The first revision from which the changes fit into `budget`, unless all do.
     pub(super) fn first_within(&self, budget: u64) -> Option<Revision> {
-        let (mut fitting, mut below) = (self.len(), 0);
+        let (mut fitting, mut below) = (self.records.len(), 0);
         if self.cost() <= budget {
             return None;
         }
@@ -180,7 +330,14 @@ impl History {
             *(if self.cost_from_index(middle) <= budget { &mut fitting } else { &mut below }) =
                 middle;
         }
-        Some(self.changes[below].at.revision + 1)
+        Some(self.records[below].at.revision + 1)
+    }
+}
+
+impl Record {
+    fn single(&self) -> Option<Change<'_>> {
+        let Kind::One { key, old, deleted } = &self.kind else { return None };
+        Some(Change { at: self.at, key, old: *old, new: (!deleted).then_some(self.item) })
     }
 }
 

@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::entries::ByKey;
 use crate::limits::{BYTES_PER_EXAMINED, FILTERED_PER_CHANGE, INDEXED_PREFIX_BYTES};
-use crate::range::Selection;
+use crate::range::{Selection, Span};
 use crate::{Key, Range};
 
 type Group<T> = BTreeMap<T, Vec<Selection>>;
@@ -20,16 +21,24 @@ fn prefix(selection: &Selection) -> Vec<u8> {
     selection.span.common_prefix().iter().copied().take(INDEXED_PREFIX_BYTES).collect()
 }
 
-/// In a large revision, this may say yes for a pattern that matches no key.
-fn touches(ranges: &[Selection], sorted: &[Key]) -> bool {
+/// `within` gives the changed keys of a span. In a large revision, this may say yes for a pattern
+/// that matches no key.
+fn touches<'a, Keys: Iterator<Item = &'a Key>>(
+    ranges: &'a [Selection],
+    within: impl Fn(&'a Span) -> Keys,
+) -> bool {
     let mut filtered = 0;
     ranges.iter().any(|range| {
-        let first = sorted.partition_point(|key| key.as_bytes() < &range.span.start[..]);
-        sorted[first..].iter().take_while(|key| range.span.contains(key.as_bytes())).any(|key| {
+        within(&range.span).any(|key| {
             filtered += 1 + key.as_bytes().len() / BYTES_PER_EXAMINED;
             filtered > FILTERED_PER_CHANGE || range.admits(key)
         })
     })
+}
+
+fn within<'a>(sorted: &'a [Key], span: &'a Span) -> impl Iterator<Item = &'a Key> {
+    let first = sorted.partition_point(|key| key.as_bytes() < &span.start[..]);
+    sorted[first..].iter().take_while(|key| span.contains(key.as_bytes()))
 }
 
 impl<T: Clone + Ord> Interest<T> {
@@ -72,12 +81,22 @@ impl<T: Clone + Ord> Interest<T> {
             for keys in sorted.chunk_by(|a, b| a.as_bytes().get(..len) == b.as_bytes().get(..len)) {
                 let group = keys[0].as_bytes().get(..len).and_then(|prefix| groups.get(prefix));
                 for (who, ranges) in group.into_iter().flatten() {
-                    if !found.contains(who) && touches(ranges, keys) {
+                    if !found.contains(who) && touches(ranges, |span| within(keys, span)) {
                         found.insert(who.clone());
                     }
                 }
             }
         }
         found
+    }
+
+    /// Adds those that a mass deletion concerns. It has more keys than there are ranges, as a rule.
+    pub(super) fn add_concerned(&self, removed: &ByKey, found: &mut BTreeSet<T>) {
+        let within = |span| removed.between(removed.places(span)).map(|(key, _)| key);
+        for (who, ranges) in self.groups.values().flat_map(BTreeMap::values).flatten() {
+            if touches(ranges, within) {
+                found.insert(who.clone());
+            }
+        }
     }
 }

@@ -10,7 +10,7 @@ use super::space::SpaceId;
 use super::store::{ItemId, Store};
 use super::tickets::{Handle, Pending};
 use crate::limits::ENTRY_COST_BYTES;
-use crate::{Entry, Key, LeaseId, Revision, SpaceOptions, codec};
+use crate::{Entry, Key, LeaseId, Range, Revision, SpaceOptions, codec};
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Item<'a> {
@@ -23,6 +23,20 @@ pub(super) enum Item<'a> {
     Space(&'a str, Cow<'a, SpaceOptions>),
     Lease(SpaceId, LeaseId, Lease),
     Ticket(Handle, Cow<'a, Pending>),
+    /// A mass deletion in the history.
+    DeletedAll(SpaceId, Revision, Cow<'a, Doomed>),
+}
+
+/// The entries of a mass deletion, among those that are current before it.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) enum Doomed {
+    Lease(LeaseId),
+    /// Those in the range up to the key `last`, of one owner or of all.
+    Range {
+        range: Range,
+        last: Key,
+        owner: Option<u32>,
+    },
 }
 
 /// An [`Entry`] whose key and value are borrowed.
@@ -41,19 +55,21 @@ pub(super) struct Version<'a> {
     pub(super) secret: bool,
 }
 
-/// What the indexes need to know of a stored entry. Passing it on saves decoding the entry again.
+/// What the indexes need to know of a stored entry.
 #[derive(Clone, Copy)]
 pub(super) struct Summary {
     pub(super) id: ItemId,
     pub(super) owner: u32,
     pub(super) lease: Option<LeaseId>,
     /// See [`Version::cost`].
-    pub(super) cost: u64,
+    pub(super) cost: u32,
+    /// The length of its item.
+    pub(super) item_bytes: u32,
 }
 
 impl Summary {
     pub(super) fn load(store: &Store, id: ItemId) -> Summary {
-        Version::load(store, id).summary(id)
+        Version::load(store, id).summary(id, store.get(id).len())
     }
 }
 
@@ -78,8 +94,9 @@ impl<'a> Version<'a> {
     }
 
     /// Its summary, if it is stored as the item `id`.
-    pub(super) fn summary(&self, id: ItemId) -> Summary {
-        Summary { id, owner: self.owner, lease: self.lease, cost: self.cost() }
+    pub(super) fn summary(&self, id: ItemId, item_bytes: usize) -> Summary {
+        let (cost, item_bytes) = (self.cost() as u32, item_bytes as u32);
+        Summary { id, owner: self.owner, lease: self.lease, cost, item_bytes }
     }
 
     pub(super) fn readers_bytes(&self) -> usize {

@@ -47,7 +47,7 @@ impl Service {
         self.store.enlarge();
         for head in self.spaces.heads() {
             let space = self.spaces.get_mut(head.id);
-            let swept = space.history.first().map_or(self.store.next_id(), |first| first.item);
+            let swept = space.history.first().map_or(self.store.next_id(), |(_, item)| item);
             space.retention = Some(Retention { swept, ..Retention::default() });
         }
         let Some(id) = self.spaces.find(ETCD_SPACE) else { return };

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Service;
 use super::execution::{Run, check_total};
-use super::items::Item;
+use super::items::{Doomed, Item};
 use super::rights::Rights;
 use super::space::SpaceId;
 use super::store::{ItemId, Store};
@@ -134,7 +134,7 @@ impl Service {
         let mut run = Run::new(space, client, self.room(false));
         let mut view = self.view(space, client, &mut run.work);
         let (entries, rights) = (&view.space.entries, view.rights);
-        for key in entries.of_lease(number).take_while(|_| with_keys) {
+        for key in entries.of_lease(number, None).take_while(|_| with_keys) {
             view.examine(key)?;
             if rights.reads(&view.load(entries.get(key).expect("a lease's keys exist"))?) {
                 run.reply.spend(codec::size(key))?;
@@ -156,7 +156,7 @@ impl Service {
         let (mut run, mut bytes) = (Run::new(space, client, self.room(false)), 0);
         let mut view = self.view(space, client, &mut run.work);
         let (entries, rights) = (&view.space.entries, view.rights);
-        for key in entries.of_lease_after(number, after.unwrap_or_default()) {
+        for key in entries.of_lease(number, after) {
             view.examine(key)?;
             if rights.reads(&view.load(entries.get(key).expect("a lease's keys exist"))?) {
                 bytes += codec::size(key);
@@ -196,7 +196,7 @@ impl Service {
             && ends_us <= self.head.clock_us
             && !(self.store.is_large() && ended >= EXPIRED_PER_REQUEST)
         {
-            ended += 1 + self.spaces.get(space).entries.of_lease(number).count();
+            ended += 1 + self.spaces.get(space).entries.count_of_lease(number);
             self.end_lease(space, number);
         }
     }
@@ -205,8 +205,11 @@ impl Service {
     pub(super) fn end_lease(&mut self, id: SpaceId, number: LeaseId) {
         self.leases.remove(&mut self.store, id, number);
         self.release_held(id, &self.spaces.get(id).entries.held_of_lease(number));
-        let space = self.spaces.get_mut(id);
-        for key in Vec::from_iter(space.entries.of_lease(number).cloned()) {
+        let (mass, space) = (self.mass_deletion_keys(id), self.spaces.get_mut(id));
+        if mass.is_some_and(|least| space.entries.count_of_lease(number) >= least) {
+            space.delete_all(&mut self.store, &Doomed::Lease(number));
+        }
+        for key in Vec::from_iter(space.entries.of_lease(number, None).cloned()) {
             space.delete(&mut self.store, key);
         }
         for handle in self.tickets.of_leases(id, number..=number) {

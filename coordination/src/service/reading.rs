@@ -1,8 +1,10 @@
 //! Reads a space as one client may see it: a page of entries, now or earlier, or of the history.
 
+use itertools::Itertools;
+
 use super::budget::Budget;
 use super::history::Change;
-use super::items::Version;
+use super::items::{Summary, Version};
 use super::large::Room;
 use super::rights::Rights;
 use super::space::Space;
@@ -11,8 +13,16 @@ use crate::limits::{CHANGES_PER_COUNT, EXAMINED_PER_READ};
 use crate::range::Span;
 use crate::{Changes, Error, Event, Found, Get, Key, Measure, Position, Range, Revision, codec};
 
-/// Keys, each with its version at the revision that is read, if it had one.
-type Candidates<'a> = Box<dyn Iterator<Item = (&'a Key, Option<ItemId>)> + 'a>;
+/// A key that a read examines.
+struct Candidate<'a> {
+    key: &'a Key,
+    /// Its version at the revision that is read, if it had one.
+    id: Option<ItemId>,
+    /// In how many mass deletions it was looked at.
+    mass_deletions: usize,
+}
+
+type Candidates<'a> = Box<dyn Iterator<Item = Candidate<'a>> + 'a>;
 
 /// A space, and the client that reads it.
 pub(super) struct View<'a> {
@@ -42,16 +52,18 @@ impl<'a> View<'a> {
         let total = self.count(&span, get.revision, selection.filters(), room)?;
         let (counts, count) = (total.is_none(), total.unwrap_or(0) as u64);
         let mut found = Found { entries: Vec::new(), count, uncounted: None, next: None };
-        let mut bytes = 0;
-        for (examined, (key, id)) in self.candidates(&span, get).enumerate() {
+        let (mut bytes, mut examined) = (0, 0);
+        for Candidate { key, id, mass_deletions } in self.candidates(&span, get) {
             if found.next.is_some() && !counts {
                 break;
             }
-            if examined == EXAMINED_PER_READ {
+            if examined >= EXAMINED_PER_READ {
                 found.next.get_or_insert_with(|| key.clone());
                 found.uncounted = counts.then(|| key.clone());
                 break;
             }
+            examined += mass_deletions.max(1);
+            self.work.spend(mass_deletions.saturating_sub(1))?;
             self.examine(key)?;
             let Some(id) = id.filter(|_| selection.admits(key)) else { continue };
             found.count += u64::from(counts);
@@ -87,23 +99,28 @@ impl<'a> View<'a> {
         filters: bool,
         room: Room,
     ) -> Result<Option<usize>, Error> {
-        let (space, mut count) = (self.space, self.space.entries.within(span).len());
+        let (space, mut count) = (self.space, self.space.entries.count(span));
         let Some(revision) = revision else { return Ok((!filters).then_some(count)) };
         space.check_exists(revision)?;
         if revision < space.head.revision {
             space.check_kept(revision)?;
         }
-        let changes = space.history.from(Position::after(revision));
+        let mut singles = space.history.count_from(revision + 1);
+        for removed in space.history.mass_deletions_after(revision) {
+            self.work.spend(1)?;
+            count += removed.count(removed.places(span));
+            singles -= removed.len();
+        }
         if self.store.is_large() {
-            let most = changes.len().min(EXAMINED_PER_READ).saturating_sub(count);
+            let most = singles.min(EXAMINED_PER_READ).saturating_sub(count);
             let is_narrow = space.history.versions_within(span).take(most).count() < most;
-            if filters || is_narrow || (room.counts_in_pages && changes.len() > CHANGES_PER_COUNT) {
+            if filters || is_narrow || (room.counts_in_pages && singles > CHANGES_PER_COUNT) {
                 return Ok(None);
             }
         }
-        for change in changes.rev() {
-            self.examine(&change.key)?;
-            let (was, is) = (change.old.is_some(), change.new_version().is_some());
+        for change in space.history.singles_after(revision) {
+            self.examine(change.key)?;
+            let (was, is) = (change.old.is_some(), change.new.is_some());
             if was != is && span.contains(change.key.as_bytes()) {
                 count = count + usize::from(was) - usize::from(is);
             }
@@ -114,26 +131,37 @@ impl<'a> View<'a> {
     /// The keys of a span at the revision and in the direction of `get`.
     fn candidates(&self, span: &Span, get: &Get) -> Candidates<'a> {
         let (Space { entries, history, .. }, backwards) = (self.space, get.backwards);
-        let later = get.revision.and_then(|at| history.from(Position::after(at)).next());
-        let limit = later.map_or(ItemId::MAX, |change| change.item);
-        let current = entries.within(span).map(move |(key, id)| (key, (id < limit).then_some(id)));
-        let current = directed(current, backwards);
+        let later = get.revision.and_then(|at| history.first_item_from(at + 1));
+        let limit = later.unwrap_or(ItemId::MAX);
+        let unchanged = move |mass_deletions| {
+            move |(key, entry): &'a (Key, Summary)| Candidate {
+                key,
+                id: (entry.id < limit).then_some(entry.id),
+                mass_deletions,
+            }
+        };
+        let current = directed(entries.within(span).map(unchanged(0)), backwards);
         if later.is_none() {
             return current;
         }
-        let earlier = history.versions_within(span).map(move |(key, all)| (key, all.before(limit)));
-        let (mut earlier, mut current) =
-            (directed(earlier, backwards).peekable(), current.peekable());
-        let merged = std::iter::from_fn(move || match (earlier.peek(), current.peek()) {
-            (Some(a), Some(b)) if a.0 == b.0 => {
-                earlier.next().zip(current.next()).map(|((key, a), (_, b))| (key, a.or(b)))
-            }
-            (Some(a), Some(b)) if (a.0 < b.0) == backwards => current.next(),
-            _ => earlier.next().or_else(|| current.next()),
+        let earlier = history.versions_within(span).map(move |(key, all)| Candidate {
+            key,
+            id: all.before(limit),
+            mass_deletions: 0,
         });
+        let deleted = history.mass_deletions_from(limit).map(|removed| {
+            directed(removed.between(removed.places(span)).map(unchanged(1)), backwards)
+        });
+        let sources = [current, directed(earlier, backwards)].into_iter().chain(deleted);
+        let merged = sources
+            .kmerge_by(move |a, b| if backwards { a.key > b.key } else { a.key < b.key })
+            .coalesce(|a, b| {
+                let (id, mass_deletions) = (a.id.or(b.id), a.mass_deletions + b.mass_deletions);
+                if a.key == b.key { Ok(Candidate { id, mass_deletions, ..a }) } else { Err((a, b)) }
+            });
         // In a long history, keys that did not exist then must count as examined too.
         let keeps_absent = self.store.is_large();
-        Box::new(merged.filter(move |(_, id)| keeps_absent || id.is_some()))
+        Box::new(merged.filter(move |candidate| keeps_absent || candidate.id.is_some()))
     }
 
     /// Reads one page of the history, or one larger change. The page also ends when the work budget
@@ -148,9 +176,9 @@ impl<'a> View<'a> {
         self.rights.to_read()?;
         self.space.check_history(from)?;
         let (selection, mut events, mut bytes) = (range.selection(), Vec::new(), 0);
-        for change in self.space.history.from(from) {
-            let event = self.examine(&change.key).and_then(|()| {
-                if selection.contains(&change.key) {
+        for change in self.space.history.from(from, &selection.span) {
+            let event = self.examine(change.key).and_then(|()| {
+                if selection.contains(change.key) {
                     self.event(change, old, room)
                 } else {
                     Ok(None)
@@ -172,7 +200,7 @@ impl<'a> View<'a> {
     /// The change as the client may see it, if at all.
     fn event(
         &mut self,
-        change: &Change,
+        change: Change<'_>,
         with_old: bool,
         room: Room,
     ) -> Result<Option<Event>, Error> {
@@ -180,15 +208,15 @@ impl<'a> View<'a> {
             let version = id.map(|id| self.load(id)).transpose()?;
             Ok::<_, Error>(version.filter(|version| self.rights.reads(version)))
         };
-        let (new, old) = (visible(change.new_version())?, visible(change.old)?);
+        let (new, old) = (visible(change.new)?, visible(change.old)?);
         let sent = new.iter().chain(old.iter().filter(|_| with_old));
-        let bytes = codec::size(&change.key) + sent.map(codec::size).sum::<usize>();
+        let bytes = codec::size(change.key) + sent.map(codec::size).sum::<usize>();
         Budget::of(Measure::Reply, room.change_bytes).spend(bytes)?;
         Ok((new.is_some() || old.is_some()).then(|| Event {
             at: change.at,
             key: change.key.clone(),
-            new: new.map(|version| version.into_entry(&change.key)),
-            old: old.filter(|_| with_old).map(|version| version.into_entry(&change.key)),
+            new: new.map(|version| version.into_entry(change.key)),
+            old: old.filter(|_| with_old).map(|version| version.into_entry(change.key)),
         }))
     }
 }
@@ -204,7 +232,7 @@ fn remaining(span: &Span, get: &Get) -> Span {
 }
 
 fn directed<'a>(
-    ascending: impl DoubleEndedIterator<Item = (&'a Key, Option<ItemId>)> + 'a,
+    ascending: impl DoubleEndedIterator<Item = Candidate<'a>> + 'a,
     backwards: bool,
 ) -> Candidates<'a> {
     if backwards { Box::new(ascending.rev()) } else { Box::new(ascending) }

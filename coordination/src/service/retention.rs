@@ -45,7 +45,7 @@ impl Space {
     pub(super) fn needs_upkeep(&self) -> bool {
         let is_periodic = matches!(self.limits().compaction, Compaction::Periodic { .. });
         self.is_deleted()
-            || self.history.first().is_some_and(|first| first.at.revision < self.head.oldest)
+            || self.history.first().is_some_and(|(first, _)| first < self.head.oldest)
             || (is_periodic && self.head.oldest < self.head.revision)
     }
 
@@ -77,7 +77,7 @@ impl Space {
     /// Frees entries of a deleted space, until `work` is used up.
     fn sweep_entries(&mut self, store: &mut Store, work: &mut usize) {
         while *work > 0
-            && let Some(id) = self.entries.pop(store)
+            && let Some(id) = self.entries.pop()
         {
             *work = work.saturating_sub(1 + store.remove(id) / BYTES_PER_SWEPT);
         }

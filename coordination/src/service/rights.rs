@@ -57,6 +57,11 @@ impl Rights {
         if self.take && !self.own_only { Ok(()) } else { self.to_administer() }
     }
 
+    /// The one owner whose entries `take` reaches, unless it reaches all.
+    pub(super) fn only_owner(self) -> Option<u32> {
+        self.own_only.then_some(self.client)
+    }
+
     pub(super) fn to_take_from(self, owner: u32) -> Result<(), Error> {
         self.to_take()?;
         require(self.client, !self.own_only || owner == self.client, Action::TakeFrom(owner))

@@ -83,13 +83,13 @@ impl Service {
                 let Item::Space(name, options) = codec::parse(item)? else { return None };
                 let retention = retentions.remove(&head.id);
                 (retention.is_some() == store.is_large()).then_some(())?;
-                let space = Space { retention, ..Space::new(&store, head, options.into_owned()) };
+                let space = Space { retention, ..Space::new(head, options.into_owned()) };
                 service.spaces.insert(name, space);
             }
         }
         let mut history = 0;
         for (id, item) in store.items() {
-            history += service.index(&store, id, codec::parse(item)?)?;
+            history += service.index(&store, id, item)?;
         }
         store.history = history;
         service.spaces.heads().iter().for_each(|head| service.spaces.note_upkeep(head.id));
@@ -97,17 +97,23 @@ impl Service {
     }
 
     /// Returns the bytes that the item adds to a history.
-    fn index(&mut self, store: &Store, id: ItemId, item: Item<'_>) -> Option<u64> {
-        match item {
+    fn index(&mut self, store: &Store, id: ItemId, item: &[u8]) -> Option<u64> {
+        match codec::parse(item)? {
             Item::Space(..) => {}
             Item::Written(space, revision, version) => {
                 let key = Key::from_bytes(version.key)?;
-                let change = Stored::Written { new: version.summary(id), replaced: None };
-                return Some(self.spaces.try_get_mut(space)?.apply(store, revision, key, change));
+                let change = Stored::Written(key, version.summary(id, item.len()));
+                return Some(self.spaces.try_get_mut(space)?.apply(store, revision, change));
             }
             Item::Deleted(space, revision, key) => {
-                let change = Stored::Deleted(id);
-                return Some(self.spaces.try_get_mut(space)?.apply(store, revision, key, change));
+                let change = Stored::Deleted(key, id);
+                return Some(self.spaces.try_get_mut(space)?.apply(store, revision, change));
+            }
+            Item::DeletedAll(space, revision, doomed) => {
+                let space = self.spaces.try_get_mut(space)?;
+                let before = space.entries.len();
+                let bytes = space.apply(store, revision, Stored::DeletedAll(&doomed, id));
+                return (space.entries.len() < before).then_some(bytes);
             }
             Item::Held(space, grant, version) => {
                 let key = Key::from_bytes(version.key)?;

@@ -3,12 +3,15 @@
 //! Writes and deletions go into the next revision, which is then committed or undone. The end of
 //! the history serves as the undo log.
 
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::entries::Entries;
 use super::history::{Change, History};
 use super::interest::Interest;
-use super::items::{Item, Summary, Version};
+use super::items::{Doomed, Item, Summary, Version};
 use super::retention::Retention;
 use super::store::{ItemId, Store};
 use super::tickets::Handle;
@@ -34,10 +37,10 @@ pub(super) struct SpaceHead {
 }
 
 /// A change that is in the store, and not yet in the indexes.
-#[derive(Clone, Copy)]
-pub(super) enum Stored {
-    Written { new: Summary, replaced: Option<Summary> },
-    Deleted(ItemId),
+pub(super) enum Stored<'a> {
+    Written(Key, Summary),
+    Deleted(Key, ItemId),
+    DeletedAll(&'a Doomed, ItemId),
 }
 
 pub(super) struct Space {
@@ -53,9 +56,9 @@ pub(super) struct Space {
 }
 
 impl Space {
-    pub(super) fn new(store: &Store, head: SpaceHead, options: SpaceOptions) -> Space {
+    pub(super) fn new(head: SpaceHead, options: SpaceOptions) -> Space {
         let mut entries = Entries::default();
-        entries.track_age(store, options.drop_oldest);
+        entries.track_age(options.drop_oldest);
         let (queues, watches) = (Interest::new(), Interest::new());
         Space {
             head,
@@ -92,40 +95,38 @@ impl Space {
         self.head.revision + 1
     }
 
-    /// Writes the entry of `key`. For `replaced`, see [`Entries::set`].
-    pub(super) fn write(
-        &mut self,
-        store: &mut Store,
-        key: &Key,
-        version: Version<'_>,
-        replaced: Option<Summary>,
-    ) {
-        let (revision, new) = (self.next_revision(), version.summary(store.next_id()));
+    pub(super) fn write(&mut self, store: &mut Store, key: &Key, version: Version<'_>) {
+        let (revision, new) = (self.next_revision(), version.summary(store.next_id(), 0));
         store.insert(&Item::Written(self.head.id, revision, version));
-        store.history +=
-            self.apply(store, revision, key.clone(), Stored::Written { new, replaced });
+        let new = Summary { item_bytes: store.get(new.id).len() as u32, ..new };
+        store.history += self.apply(store, revision, Stored::Written(key.clone(), new));
     }
 
     pub(super) fn delete(&mut self, store: &mut Store, key: Key) {
         let revision = self.next_revision();
-        let item = store.insert(&Item::Deleted(self.head.id, revision, key.clone()));
-        store.history += self.apply(store, revision, key, Stored::Deleted(item));
+        let note = store.insert(&Item::Deleted(self.head.id, revision, key.clone()));
+        store.history += self.apply(store, revision, Stored::Deleted(key, note));
+    }
+
+    /// Deletes many entries, and at least one, with a single item.
+    pub(super) fn delete_all(&mut self, store: &mut Store, doomed: &Doomed) {
+        let revision = self.next_revision();
+        let note = store.insert(&Item::DeletedAll(self.head.id, revision, Cow::Borrowed(doomed)));
+        store.history += self.apply(store, revision, Stored::DeletedAll(doomed, note));
     }
 
     /// Enters a stored change into the indexes. A restore calls this for each, oldest first.
     /// Returns the bytes of the store that only the history needs from now on.
-    pub(super) fn apply(
-        &mut self,
-        store: &Store,
-        revision: Revision,
-        key: Key,
-        change: Stored,
-    ) -> u64 {
-        let (item, new, replaced) = match change {
-            Stored::Written { new, replaced } => (new.id, Some(new), replaced),
-            Stored::Deleted(item) => (item, None, None),
+    pub(super) fn apply(&mut self, store: &Store, revision: Revision, change: Stored<'_>) -> u64 {
+        let (key, item, new) = match change {
+            Stored::Written(key, new) => (key, new.id, Some(new)),
+            Stored::Deleted(key, note) => (key, note, None),
+            Stored::DeletedAll(doomed, note) => {
+                let removed = self.entries.remove_all(doomed);
+                return self.history.push_mass(store, (revision, note), removed);
+            }
         };
-        let (old, deleted) = (self.entries.set(store, &key, new, replaced), new.is_none());
+        let (old, deleted) = (self.entries.set(&key, new), new.is_none());
         let is_freed = match &self.retention {
             Some(retention) => item < retention.swept,
             None => revision < self.head.oldest,
@@ -133,26 +134,46 @@ impl Space {
         if is_freed { 0 } else { self.history.push(store, (revision, key), old, (item, deleted)) }
     }
 
-    pub(super) fn uncommitted(&self) -> impl ExactSizeIterator<Item = &Change> {
-        self.history.newest_after(self.head.revision)
+    /// The changes of the next revision, without its mass deletions.
+    pub(super) fn uncommitted(&self) -> impl Iterator<Item = Change<'_>> {
+        self.history.singles_after(self.head.revision)
+    }
+
+    /// The number of all changes in the next revision.
+    pub(super) fn count_uncommitted(&self) -> usize {
+        self.history.count_of_newest(self.next_revision())
+    }
+
+    /// The waits and watches that the next revision concerns.
+    pub(super) fn concerned(&self) -> (BTreeSet<QueueId>, BTreeSet<Handle>) {
+        if self.queues.is_empty() && self.watches.is_empty() {
+            return Default::default();
+        }
+        let mut keys = Vec::from_iter(self.uncommitted().map(|change| change.key.clone()));
+        keys.sort_unstable();
+        let (mut queues, mut watches) =
+            (self.queues.concerned(&keys), self.watches.concerned(&keys));
+        for removed in self.history.mass_deletions_after(self.head.revision) {
+            self.queues.add_concerned(removed, &mut queues);
+            self.watches.add_concerned(removed, &mut watches);
+        }
+        (queues, watches)
     }
 
     pub(super) fn undo(&mut self, store: &mut Store) {
-        let committed = self.head.revision;
-        while let Some(change) = self.history.pop_newest_if(|last| last.at.revision > committed) {
-            let old = change.old.map(|id| Summary::load(store, id));
-            self.entries.set(store, &change.key, old, None);
-            store.history -= u64::from(change.stored_bytes);
-            store.remove(change.item);
+        while let Some(change) = self.history.pop_newest_after(self.head.revision) {
+            self.entries.set(&change.key, change.old.map(|id| Summary::load(store, id)));
+            store.history -= change.stored_bytes;
+            change.item.inspect(|&item| _ = store.remove(item));
         }
     }
 
     /// Without large limits: drops whole revisions until the history is within its limits.
     pub(super) fn trim(&mut self, store: &mut Store, most_changes: usize) {
-        while (self.history.len() > most_changes || self.history.bytes() > HISTORY_BYTES)
-            && let Some(first) = self.history.first()
+        while self.history.exceeds(most_changes, HISTORY_BYTES)
+            && let Some((first, _)) = self.history.first()
         {
-            self.forget(store, first.at.revision + 1);
+            self.forget(store, first + 1);
         }
     }
 
@@ -169,11 +190,12 @@ impl Space {
         while *work > 0
             && let Some(change) = self.history.pop_oldest_before(self.head.oldest)
         {
-            store.history -= u64::from(change.stored_bytes);
-            let moved: usize = change.items().map(|id| store.remove(id)).sum();
+            store.history -= change.stored_bytes;
+            let items = change.old.into_iter().chain(change.item.filter(|_| change.deleted));
+            let moved: usize = items.map(|id| store.remove(id)).sum();
             *work = work.saturating_sub(1 + moved / BYTES_PER_SWEPT);
-            if let Some(retention) = &mut self.retention {
-                retention.swept = change.item + 1;
+            if let (Some(retention), Some(item)) = (&mut self.retention, change.item) {
+                retention.swept = item + 1;
             }
         }
     }

@@ -112,7 +112,7 @@ impl Service {
         let oldest = self.revision_floor;
         let head = SpaceHead { id, item, revision: oldest + 1, oldest, last_number: 0 };
         let retention = self.store.is_large().then(Retention::default);
-        self.spaces.insert(name, Space { retention, ..Space::new(&self.store, head, options) });
+        self.spaces.insert(name, Space { retention, ..Space::new(head, options) });
         Ok(Answer::Space(self.spaces.get(id).info(name)))
     }
 
@@ -129,7 +129,7 @@ impl Service {
         let space = self.spaces.get_mut(id);
         self.store.remove(space.head.item);
         space.head.item = self.store.insert(&Item::Space(name, Cow::Borrowed(&options)));
-        space.entries.track_age(&self.store, options.drop_oldest);
+        space.entries.track_age(options.drop_oldest);
         space.options = options;
         self.retain_history(id, 0);
         let space = self.spaces.get(id);

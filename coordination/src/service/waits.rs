@@ -217,7 +217,7 @@ impl Service {
         for key in space.entries.held_for(grant) {
             let id = space.entries.held(&key).expect("the indexes of held entries agree");
             let entry = Version::load(&self.store, id).into_entry(&key);
-            space.write(&mut self.store, &entry.key, Version::of(&entry), None);
+            space.write(&mut self.store, &entry.key, Version::of(&entry));
         }
     }
 

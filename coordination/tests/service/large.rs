@@ -41,7 +41,7 @@ fn snapshot_bytes(s: &mut Server) -> usize {
 }
 
 /// Lets batches pass until all is freed, each on a restored state too. Returns their number.
-fn finish_upkeep(s: &mut Server) -> usize {
+pub(crate) fn finish_upkeep(s: &mut Server) -> usize {
     s.ask(0, SpaceRequest::End(LONG));
     let mut batches = 0;
     while s.service.waits_for_lease_clock() {

@@ -16,6 +16,7 @@ mod bounds;
 mod dice;
 mod lanes;
 mod large;
+mod mass_deletions;
 mod model;
 mod random;
 mod ranges;
