@@ -187,6 +187,22 @@ class Large(Suite):
         self.assertEqual(found, by_watch)
         self.assert_reports_a_put(events, b"behind/last")
 
+    def test_an_old_revision_is_counted_after_100_000_changes(self):
+        """DifATo then counts in pages of 10,000 keys, which include those that came later."""
+        keys = numbered(b"counted/", 51_000)
+        old = keys[::50]
+        self.fill(old)
+        revision = self.put(b"counted").header.revision
+        with ThreadPoolExecutor(4) as pool:
+            list(pool.map(self.fill, (keys[first::50] for first in range(1, 50))))
+        self.assertEqual(self.delete(b"counted/").deleted, len(keys))
+        for options, wanted in [({"count_only": True}, []), ({"limit": 3}, old[:3]), ({}, old),
+                                ({"limit": 3, "sort_order": "DESCEND"}, old[:-4:-1])]:
+            request = rpc.RangeRequest(**under(b"counted/"), revision=revision, **options)
+            found = self.kv.Range(request, PATIENCE_S)
+            self.assertEqual(found.count, len(old), options)
+            self.assertEqual([entry.key for entry in found.kvs], wanted, options)
+
     def test_a_long_read_sees_one_revision_while_writes_go_on(self):
         self.read_during_writes(b"long/", 12)
 

@@ -280,3 +280,6 @@ fn fitting(events: &[Event], fragment: bool) -> usize {
         earlier => earlier,
     }
 }
+
+#[cfg(test)]
+mod tests;
