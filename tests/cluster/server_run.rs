@@ -13,7 +13,7 @@ use shared_registers::ids::ServerId;
 use testing::processes::clients::{Caller, Traffic, one_order};
 use testing::processes::command::{CommandLine, Running, children_of, runs};
 use testing::processes::permit::Permit;
-use testing::processes::{Builder, Folder, PATIENCE, counter, path, until};
+use testing::processes::{Builder, Folder, PATIENCE, counter, path, until, until_ok};
 
 use crate::{DIFATO, difato};
 
@@ -47,14 +47,14 @@ pub(crate) fn stop(server: Running) -> String {
 }
 
 /// Waits until the server is active, and its status is `wanted`.
+#[track_caller]
 pub(crate) fn await_status(folder: &Folder, id: u16, wanted: impl Fn(&Status) -> bool) -> Status {
-    let mut found = None;
-    until(&format!("server {id} has the wanted status"), || {
-        let said = folder.query_status().swap_remove(id.into()).ok();
-        found = said.filter(|said| said.host_up && said.catching_up.is_none() && wanted(said));
-        found.is_some()
-    });
-    found.unwrap()
+    until_ok(&format!("server {id} has the wanted status"), || {
+        match folder.query_status().swap_remove(id.into()) {
+            Ok(said) if said.host_up && said.catching_up.is_none() && wanted(&said) => Ok(said),
+            other => Err(format!("{other:?}")),
+        }
+    })
 }
 
 /// The child whose arguments have this word.

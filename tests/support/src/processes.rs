@@ -53,6 +53,24 @@ pub fn until(what: &str, mut condition: impl FnMut() -> bool) {
     poll(what, PATIENCE, POLL_INTERVAL, || condition().then_some(()));
 }
 
+/// Waits until `look` succeeds.
+///
+/// # Panics
+///
+/// After [`PATIENCE`], with what the last look has seen instead.
+#[track_caller]
+pub fn until_ok<T>(what: &str, mut look: impl FnMut() -> Result<T, String>) -> T {
+    let start = Instant::now();
+    loop {
+        let seen = match look() {
+            Ok(found) => return found,
+            Err(seen) => seen,
+        };
+        assert!(start.elapsed() < PATIENCE, "waited {PATIENCE:?} in vain: {what}; last: {seen}");
+        thread::sleep(POLL_INTERVAL);
+    }
+}
+
 /// Calls `look` at the interval `every` until it returns a value. Panics after `patience`.
 #[track_caller]
 pub fn poll<T>(

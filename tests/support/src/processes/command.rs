@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::{SigSet, SigmaskHow, Signal};
 
+use super::folder::print_end_of_log;
 use super::{PATIENCE, POLL_INTERVAL, poll, print_reproduction_on_failure};
 
 /// The timeout for a command.
@@ -141,7 +142,7 @@ impl CommandLine {
     }
 }
 
-/// A running command. It is killed on drop.
+/// A running command. It is killed on drop, and a failing test prints the end of its stderr.
 pub struct Running {
     child: Process,
     output: File,
@@ -197,6 +198,14 @@ impl Running {
         let code = self.child.wait().code();
         let command = std::mem::take(&mut self.command);
         CommandOutput { code, stdout: self.stdout(), stderr: self.stderr(), command }
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            print_end_of_log(&self.command, &self.stderr());
+        }
     }
 }
 

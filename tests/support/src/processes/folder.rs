@@ -177,11 +177,15 @@ pub(super) fn read_log(file: &Path) -> String {
 pub(super) fn print_logs_on_failure(logs: &Path) {
     let (true, Ok(logs)) = (thread::panicking(), fs::read_dir(logs)) else { return };
     for log in logs.flatten().map(|entry| entry.path()).collect::<BTreeSet<_>>() {
-        let all = read_log(&log);
-        let lines: Vec<_> = all.lines().collect();
-        let tail = &lines[lines.len().saturating_sub(LOG_LINES)..];
-        eprintln!("--- {}\n{}", path(&log), tail.join("\n"));
+        print_end_of_log(path(&log), &read_log(&log));
     }
+}
+
+/// Prints the last lines of a log under its name.
+pub(super) fn print_end_of_log(name: &str, log: &str) {
+    let lines: Vec<_> = log.lines().collect();
+    let tail = &lines[lines.len().saturating_sub(LOG_LINES)..];
+    eprintln!("--- {name}\n{}", tail.join("\n"));
 }
 
 impl Drop for Folder {
