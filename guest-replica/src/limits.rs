@@ -148,8 +148,11 @@ pub(crate) const DISK_TOO_SMALL_TRIES: u64 = 3;
 /// A sandboxed guest asks for higher limits when it uses this much of one. `difato status` warns
 /// before that.
 pub(crate) const OUTGROWN_PERCENT: u64 = 85;
-/// All guests get there together, so they ask in turn. A turn lasts this long, and a microsecond
-/// more for each [`BYTES_LOADED_PER_US`] of the state.
+/// It also asks when the state alone takes this much. The rest leaves time for the turns while the
+/// state grows fast, and the next guest gets twice the limit.
+pub(crate) const OUTGROWN_STATE_PERCENT: u64 = 50;
+/// All guests get there together, so they ask in turn. A turn lasts at most this long, and a
+/// microsecond more for each [`BYTES_LOADED_PER_US`] of the state.
 pub(crate) const OUTGROWN_TURN: Micros = Micros::from_ms(2_000);
 /// A slow guest loads its state at this rate.
 pub(crate) const BYTES_LOADED_PER_US: u64 = 50;

@@ -1,5 +1,6 @@
 //! Fills the space `etcd` behind sandboxes with default limits, and lets a guest that has lost its
-//! snapshots catch up while writes go on. `LARGE_MIB` and `LARGE_VALUE_BYTES` change the sizes.
+//! snapshots catch up while writes go on. `LARGE_MIB` and `LARGE_VALUE_BYTES` change the sizes, and
+//! `LARGE_MEMORY` gives the servers a `--memory`.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -25,6 +26,7 @@ fn setting(name: &str, default: u64) -> u64 {
 #[derive(Default)]
 struct Load {
     written: AtomicU64,
+    longest_ms: AtomicU64,
     ends: AtomicBool,
 }
 
@@ -34,7 +36,9 @@ impl Load {
             let name =
                 format!("/registry/pods/web-{:08x}", self.written.fetch_add(1, Relaxed) % keys);
             let put = || space.put(key![name.as_bytes()], value.to_vec()).into_future();
+            let began = Instant::now();
             persist(put).await.unwrap();
+            self.longest_ms.fetch_max(began.elapsed().as_millis() as u64, Relaxed);
         }
     }
 }
@@ -47,7 +51,8 @@ fn await_long(what: &str, mut holds: impl FnMut() -> bool) {
 fn keeps_up(folder: &Folder, before: &Cell<u64>) -> bool {
     let all = folder.query_status();
     let [Ok(ahead), _, Ok(behind)] = &all[..] else { return false };
-    behind.delivered.0 >= before.replace(ahead.delivered.0).max(1)
+    // Guest 0 may be starting again, with higher limits.
+    ahead.catching_up.is_none() && behind.delivered.0 >= before.replace(ahead.delivered.0).max(1)
 }
 
 #[test]
@@ -56,7 +61,9 @@ fn a_guest_without_snapshots_catches_up_with_2_gib_under_load() {
     let value = Bytes::from(vec![7; setting("LARGE_VALUE_BYTES", 16 << 10) as usize]);
     let keys = (setting("LARGE_MIB", 2048) << 20) / (value.len() as u64 + 100);
     let folder = Builder::new(DIFATO).application("coordination").init();
-    let [first, second, third] = start_all(&folder, &[]);
+    let memory = std::env::var("LARGE_MEMORY").ok();
+    let flags = Vec::from_iter(memory.iter().flat_map(|size| ["--memory", size]));
+    let [first, second, third] = start_all(&folder, &flags);
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let (runtime, load) = (runtime.unwrap(), Arc::new(Load::default()));
@@ -71,12 +78,13 @@ fn a_guest_without_snapshots_catches_up_with_2_gib_under_load() {
         let rate = (load.written.load(Relaxed) - before) as f64 / seconds;
         let mib = rate * value.len() as f64 / f64::from(1 << 20);
         println!("{what} after {seconds:.1} s, with {rate:.0} writes/s ({mib:.1} MiB/s)");
+        println!("the slowest write took {} ms", load.longest_ms.swap(0, Relaxed));
     };
     phase("the space is full", &|| load.written.load(Relaxed) >= keys);
 
-    stop(third);
+    let earlier_log = stop(third);
     std::fs::remove_file(folder.paths().snapshot_disk(ServerId(2))).unwrap();
-    let third = command(&folder, 2, &[]).spawn();
+    let third = command(&folder, 2, &flags).spawn();
     let before = Cell::new(u64::MAX);
     let shown = Cell::new(0);
     phase("server 2 keeps up", &|| {
@@ -93,7 +101,9 @@ fn a_guest_without_snapshots_catches_up_with_2_gib_under_load() {
     // The answer needs server 2 now.
     let log = stop(first);
     assert_eq!(runtime.block_on(persist(|| space.list(Range::ALL).count())).unwrap(), keys);
-    let logs = [log, stop(second)].concat();
+    let logs = [log, stop(second), earlier_log].concat();
     stop(third);
+    let is_turn = |line: &&str| line.contains("outgrows") || line.contains("now active");
+    logs.lines().filter(is_turn).for_each(|line| println!("{line}"));
     assert!(!logs.contains("ended by itself"), "{logs}");
 }

@@ -175,8 +175,7 @@ fn w5_limits_grow_with_the_state() {
     let first = ["memory_limit_bytes", "disk_limit_bytes"].map(|name| figure(0, name));
     let (caller, mut state) = (Caller::new(&folder, 0), 0);
     // The guests ask in turn, before any disk is full.
-    while figure(2, "disk_bytes") < first[1] / 100 * 86 && figure(2, "disk_limit_bytes") == first[1]
-    {
+    while figure(0, "disk_limit_bytes") == first[1] {
         state += 60_000 * caller.invoke_many((0..16).map(|i| vec![i; 60_000])).len() as u64;
     }
     for id in 0..3 {

@@ -1,6 +1,8 @@
 //! A guest's wall and its limits. Its use of memory and disk goes in. Counters for its status come
 //! out, and the decision to ask for higher limits (W5).
 
+mod turn;
+
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -10,10 +12,11 @@ use guard::opener::Request;
 use guard::sandbox::machine_memory;
 use shared_registers::ids::Micros;
 
-use crate::limits::{BYTES_LOADED_PER_US, MEMORY_LOOK_EVERY, OUTGROWN_PERCENT, OUTGROWN_TURN};
+use crate::limits::MEMORY_LOOK_EVERY;
 use crate::setup::Setup;
 use crate::store::Store;
 use crate::vm;
+use turn::{Turn, Usage};
 
 /// The values of the counter `wall`.
 #[derive(Clone, Copy)]
@@ -33,10 +36,7 @@ pub(super) struct Wall {
     registers: u64,
     used: u64,
     look_at: Micros,
-    /// The server's place in the turns.
-    turn: u64,
-    /// When this guest asks for higher limits.
-    asks_at: Option<Micros>,
+    turn: Turn,
 }
 
 impl Wall {
@@ -61,8 +61,7 @@ impl Wall {
             registers,
             used: 0,
             look_at: Micros(0),
-            turn: setup.me.0.into(),
-            asks_at: None,
+            turn: Turn::new(setup.me.0.into(), setup.cluster.n() as u64),
         }
     }
 
@@ -84,20 +83,10 @@ impl Wall {
     /// snapshot that it needs, or 0.
     pub(super) fn is_outgrown(&mut self, now: Micros, store: &Store, fetched: u64) -> bool {
         let (Some((_, memory)), Some(disk)) = (&self.memory, store.usage()) else { return false };
-        let state = store.newest_bytes();
-        for ((used, limit), base) in [((self.used, *memory), BASE_MEMORY), (disk, BASE_DISK)] {
-            let exceeds =
-                |bytes: u64, factor| bytes.saturating_mul(factor) > limit.saturating_sub(base);
-            if exceeds(fetched, STATE_FACTOR / 2) {
-                return true;
-            }
-            // Otherwise the next guest would get the same limit.
-            if used / OUTGROWN_PERCENT >= limit / 100 && exceeds(state, STATE_FACTOR) {
-                let wait = self.turn * (OUTGROWN_TURN.0 + state / BYTES_LOADED_PER_US);
-                self.asks_at.get_or_insert(now.plus(Micros(wait)));
-            }
-        }
-        self.asks_at.is_some_and(|at| now >= at)
+        let memory = Usage { used: self.used, limit: *memory, base: BASE_MEMORY };
+        let disk = Usage { used: disk.0, limit: disk.1, base: BASE_DISK };
+        [memory, disk].iter().any(|usage| usage.is_below(fetched, STATE_FACTOR / 2))
+            || self.turn.has_come(now, store.newest_bytes(), [memory, disk])
     }
 
     /// A limit of 0 means that there is none.
