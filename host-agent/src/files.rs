@@ -101,9 +101,9 @@ pub(crate) fn open(
     let path = paths.write_file(geometry.server);
     let write = || {
         let file = open_write_file(&path, geometry).map_err(AgentError::file(&path))?;
-        let write = MappedReadOnly::map(&file).map_err(AgentError::file(&path))?;
-        geometry.check_write(&write).map_err(|why| AgentError::registers(&path, why.into()))?;
-        Ok::<_, AgentError>(write)
+        // The guest may have enlarged the file again by now.
+        let write = MappedReadOnly::map_sized(&file, geometry.write_file_bytes());
+        write.map_err(AgentError::file(&path))
     };
     let boot = boot_id().map_err(AgentError::file(Path::new(BOOT_ID)))?;
     let (read, fresh) = (paths.read_file(geometry.server), paths.fresh(geometry.server));

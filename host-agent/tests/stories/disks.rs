@@ -5,6 +5,7 @@ use std::fs::{self, OpenOptions};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::Command;
+use std::time::Duration;
 
 use shared_registers::host_side::{HostRegisters, ReopenError};
 use shared_registers::ids::ServerId;
@@ -12,7 +13,7 @@ use shared_registers::layout::{HEADER_BYTES, SYNC_FAILED, read};
 use testing::bodies::accept;
 use testing::hosts::{Hosts, Shape};
 use testing::processes::command::CommandLine;
-use testing::processes::{Folder, path};
+use testing::processes::{Folder, PATIENCE, path, poll};
 
 use crate::processes::{AGENT, Guest, folder, host, refusal, stops};
 
@@ -160,6 +161,23 @@ fn a_write_file_of_another_size_is_given_its_own_again() {
     let said = refusal(host(&folder, 1).run());
     assert!(said.contains("belongs to another server, cluster or configuration"), "{said}");
     assert_eq!(fs::metadata(&other).unwrap().len(), 5);
+}
+
+/// A guest keeps its descriptor while its host agent starts.
+#[test]
+fn a_write_file_that_grows_during_the_start_does_not_stop_the_agent() {
+    let folder = folder();
+    let bytes = folder.description().geometry(ServerId(0)).write_file_bytes();
+    let file = fs::File::create(folder.paths().write_file(ServerId(0))).unwrap();
+    for _ in 0..20 {
+        let mut agent = host(&folder, 0).spawn();
+        poll("the agent starts or ends", PATIENCE, Duration::ZERO, || {
+            (0..100).for_each(|_| file.write_all_at(b"x", 2 * bytes).unwrap());
+            (agent.has_ended() || agent.stderr().contains("started")).then_some(())
+        });
+        assert!(!agent.has_ended(), "{}", agent.stderr());
+        stops(agent);
+    }
 }
 
 /// R6: what was not synced reached nobody, and is not gone on with after a start on the same boot,
