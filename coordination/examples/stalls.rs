@@ -79,8 +79,12 @@ fn main() {
 
     (0..2).for_each(|_| s.fill(keys, value_bytes, |_| None));
     s.report("compaction of two changes per key", keys, 0, SpaceRequest::Forget(s.revision));
-    let delete = SpaceRequest::Batch(Batch::default().then(Delete::new(Range::ALL)));
-    s.report("one delete of all keys", keys, 0, delete);
+    // The etcd front end names its ranges like this.
+    let pods = Range::Pattern(vec![(b"/registry/pods/"..b"/registry/pods0").into()]);
+    let delete = SpaceRequest::Batch(Batch::default().then(Delete::new(pods)));
+    s.report("one delete of all keys", keys, 0, delete.clone());
+    s.fill(keys, value_bytes, |_| Some(-1));
+    s.report("the same, if they have a lease", keys, 0, delete);
 
     let leases = keys.div_ceil(1000);
     (1..=leases).for_each(|number| s.lease(number as LeaseId, 1));

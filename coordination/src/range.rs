@@ -100,7 +100,7 @@ impl Range {
             Range::Prefix(key) => Span::beginning_with(key.open_ended()),
             Range::Pattern(fields) => return Selection::of_pattern(fields),
         };
-        Selection { span, fields: None }
+        Selection { span, fields: None, only_counts_fields: false }
     }
 }
 
@@ -159,6 +159,8 @@ pub(crate) struct Selection {
     pub(crate) span: Span,
     /// What a pattern asks of each field.
     fields: Option<Vec<Span>>,
+    /// Whether the span settles all that, so that only the number of fields is left to check.
+    only_counts_fields: bool,
 }
 
 impl Selection {
@@ -172,7 +174,7 @@ impl Selection {
             None => (&[][..], &[0][..]),
         };
         let span = Span { start: [&prefix, start].concat(), end: [&prefix, end].concat() };
-        Selection { span, fields: Some(fields) }
+        Selection { span, only_counts_fields: given + 1 >= fields.len(), fields: Some(fields) }
     }
 
     /// Whether the span may hold keys that are not in the range.
@@ -186,6 +188,14 @@ impl Selection {
         let mut fields = key::split(key.as_bytes());
         wanted.iter().all(|span| fields.next().is_some_and(|field| span.contains(field)))
             && fields.next().is_none()
+    }
+
+    /// The same for a key whose number of fields is known. It seldom has to read the key.
+    pub(crate) fn admits_counted(&self, key: &Key, field_count: u8) -> bool {
+        self.fields.as_ref().is_none_or(|wanted| {
+            wanted.len() == usize::from(field_count)
+                && (self.only_counts_fields || self.admits(key))
+        })
     }
 
     pub(crate) fn contains(&self, key: &Key) -> bool {

@@ -12,16 +12,14 @@ use super::items::{Doomed, Summary};
 use super::sorted::{Place, Sorted};
 use super::store::{ItemId, Store};
 use super::tickets::Handle;
-use crate::range::Span;
+use crate::range::{Selection, Span};
 use crate::{Key, LeaseId};
 
 pub(super) type ByKey = Sorted<Key, Summary>;
-/// The values are the owners.
-type ByLease = Sorted<(LeaseId, Key), u32>;
+type ByLease = Sorted<(LeaseId, Key), Summary>;
 /// Each entry is under its owner, and again under `None`.
 type Age = (Option<u32>, ItemId);
-/// The values are the keys and owners.
-type ByAge = Sorted<Age, (Key, u32)>;
+type ByAge = Sorted<Age, (Key, Summary)>;
 
 impl ByKey {
     pub(super) fn places(&self, span: &Span) -> Range<Place> {
@@ -32,8 +30,12 @@ impl ByKey {
 
 /// Entries that were deleted at once, with their parts of the other indexes. Freeing those parts
 /// takes longer than the deletion may.
+#[derive(Default)]
 pub(super) struct Removed {
     pub(super) by_key: ByKey,
+    /// Bytes of the keys, and of the items, at the time of the deletion.
+    pub(super) key_bytes: u64,
+    pub(super) item_bytes: u64,
     by_lease: ByLease,
     by_age: ByAge,
 }
@@ -44,6 +46,13 @@ impl Removed {
         drop((self.by_lease.pop_last(), self.by_age.pop_last(), self.by_age.pop_last()));
         self.by_key.pop_last()
     }
+}
+
+/// How many of some entries have a lease, and the lowest and highest of those leases.
+struct Leased {
+    entries: usize,
+    lowest: LeaseId,
+    highest: LeaseId,
 }
 
 #[derive(Default)]
@@ -68,8 +77,8 @@ fn keys_of<T: Copy + Ord>(index: &BTreeSet<(T, Key)>, of: T) -> impl Iterator<It
     from.take_while(move |(other, _)| *other == of).map(|(_, key)| key)
 }
 
-fn ages(key: &Key, entry: Summary) -> [(Age, (Key, u32)); 2] {
-    [None, Some(entry.owner)].map(|of| ((of, entry.id), (key.clone(), entry.owner)))
+fn ages(key: &Key, entry: Summary) -> [(Age, (Key, Summary)); 2] {
+    [None, Some(entry.owner)].map(|of| ((of, entry.id), (key.clone(), entry)))
 }
 
 impl Entries {
@@ -111,7 +120,7 @@ impl Entries {
         if let Some(new) = new {
             self.account(new.owner, |used| used + u64::from(new.cost));
             if let Some(lease) = new.lease {
-                self.by_lease.insert((lease, key.clone()), new.owner);
+                self.by_lease.insert((lease, key.clone()), new);
             } else if let Some(by_age) = &mut self.by_age {
                 ages(key, new).into_iter().for_each(|(age, entry)| _ = by_age.insert(age, entry));
             }
@@ -121,46 +130,65 @@ impl Entries {
 
     /// Takes many entries out of the indexes, with at most one pass over each.
     pub(super) fn remove_all(&mut self, doomed: &Doomed) -> Removed {
-        let removed = match doomed {
+        match doomed {
             Doomed::Lease(lease) => self.extract_lease(*lease),
             Doomed::Range { range, last, owner } => {
                 let mut selection = range.selection();
                 selection.span.end = [last.as_bytes(), &[0]].concat();
-                let is_own = |of: u32| owner.is_none_or(|owner| owner == of);
-                let places = self.current.places(&selection.span);
-                let by_key = self
-                    .current
-                    .extract(places, |key, it| is_own(it.owner) && selection.admits(key));
-                let is_doomed = |key: &Key, of: u32| is_own(of) && selection.contains(key);
-                let leases = by_key.between(by_key.all()).filter_map(|(_, entry)| entry.lease);
-                let (first, last) = leases.fold((LeaseId::MAX, LeaseId::MIN), |(min, max), it| {
-                    (min.min(it), max.max(it))
-                });
-                let places = self.places_of_lease(first).start..self.places_of_lease(last).end;
-                let by_lease = self.by_lease.extract(places, |(_, key), of| is_doomed(key, *of));
-                let by_age = self
-                    .by_age
-                    .as_mut()
-                    .map(|by_age| by_age.extract(by_age.all(), |_, (key, of)| is_doomed(key, *of)));
-                Removed { by_key, by_lease, by_age: by_age.unwrap_or_default() }
+                self.extract_range(&selection, *owner)
             }
+        }
+    }
+
+    /// Accounts for entries that have left `current`.
+    fn add_up(&mut self, by_key: ByKey) -> (Removed, Leased) {
+        let mut leased = Leased { entries: 0, lowest: LeaseId::MAX, highest: LeaseId::MIN };
+        let mut removed = Removed::default();
+        let costs = by_key.iter().map(|(key, entry)| {
+            removed.key_bytes += key.as_bytes().len() as u64;
+            removed.item_bytes += u64::from(entry.item_bytes);
+            if let Some(lease) = entry.lease {
+                leased.entries += 1;
+                leased.lowest = lease.min(leased.lowest);
+                leased.highest = lease.max(leased.highest);
+            }
+            (entry.owner, u64::from(entry.cost))
+        });
+        costs
+            .coalesce(|a, b| if a.0 == b.0 { Ok((a.0, a.1 + b.1)) } else { Err((a, b)) })
+            .for_each(|(owner, cost)| self.account(owner, |used| used - cost));
+        (Removed { by_key, ..removed }, leased)
+    }
+
+    fn extract_range(&mut self, selection: &Selection, owner: Option<u32>) -> Removed {
+        let is_admitted = |key: &Key, entry: &Summary| {
+            owner.is_none_or(|owner| owner == entry.owner)
+                && selection.admits_counted(key, entry.fields)
         };
-        let entries = removed.by_key.between(removed.by_key.all());
-        let costs = entries.map(|(_, entry)| (entry.owner, u64::from(entry.cost)));
-        let summed =
-            costs.coalesce(|a, b| if a.0 == b.0 { Ok((a.0, a.1 + b.1)) } else { Err((a, b)) });
-        summed.for_each(|(owner, cost)| self.account(owner, |used| used - cost));
+        let is_doomed = |key: &Key, entry: &Summary| {
+            selection.span.contains(key.as_bytes()) && is_admitted(key, entry)
+        };
+        let by_key = self.current.extract(self.current.places(&selection.span), is_admitted);
+        let (mut removed, Leased { entries, lowest, highest }) = self.add_up(by_key);
+        let places = self.places_of_lease(lowest).start..self.places_of_lease(highest).end;
+        // Reading the keys is the slowest part.
+        let takes_all = self.by_lease.count(places.clone()) == entries;
+        removed.by_lease =
+            self.by_lease.extract(places, |(_, key), it| takes_all || is_doomed(key, it));
+        if let Some(by_age) = &mut self.by_age {
+            removed.by_age = by_age.extract(by_age.all(), |_, (key, it)| is_doomed(key, it));
+        }
         removed
     }
 
     fn extract_lease(&mut self, lease: LeaseId) -> Removed {
         let by_lease = self.by_lease.extract(self.places_of_lease(lease), |_, _| true);
-        let [first, last] = [by_lease.between(by_lease.all()).next(), by_lease.last()]
-            .map(|entry| entry.map(|((_, key), _)| key));
+        let [first, last] =
+            [by_lease.iter().next(), by_lease.last()].map(|entry| entry.map(|((_, key), _)| key));
         let places = self.current.place(|key| Some(key) < first)
             ..self.current.place(|key| Some(key) <= last);
         let by_key = self.current.extract(places, |_, entry| entry.lease == Some(lease));
-        Removed { by_key, by_lease, by_age: ByAge::default() }
+        Removed { by_lease, ..self.add_up(by_key).0 }
     }
 
     fn account(&mut self, owner: u32, apply: impl Fn(u64) -> u64) {
@@ -184,7 +212,7 @@ impl Entries {
         if wanted == self.by_age.is_some() {
             return;
         }
-        let all = self.current.between(self.current.all());
+        let all = self.current.iter();
         let aged = all.filter(|(_, it)| it.lease.is_none()).flat_map(|(key, it)| ages(key, *it));
         self.by_age = wanted.then(|| aged.collect());
     }
@@ -265,7 +293,7 @@ impl Entries {
 
     /// Removes all entries from the store.
     pub(super) fn discard(self, store: &mut Store) {
-        let current = self.current.between(self.current.all()).map(|(_, entry)| entry.id);
+        let current = self.current.iter().map(|(_, entry)| entry.id);
         current.chain(self.held.values().map(|(_, id)| *id)).for_each(|id| _ = store.remove(id));
     }
 }

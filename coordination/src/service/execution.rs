@@ -51,6 +51,9 @@ impl Service {
     ) -> Result<Vec<Outcome>, Error> {
         let (id, grant, mut verdicts) = (run.space, run.grant, Vec::new());
         self.view(id, run.client, &mut run.work).decide(branch, &mut verdicts)?;
+        if let [Operation::Get(_)] = branch {
+            run.room = run.room.for_lone_read();
+        }
         let max_entry_bytes = self.max_entry_bytes(id);
         // What a grant deletes is held for it, entry by entry.
         let mass_deletion_keys = self.mass_deletion_keys(id).filter(|_| grant.is_none());
@@ -287,7 +290,7 @@ impl Execution<'_> {
                 break;
             }
             view.examine(key)?;
-            if !selection.admits(key) {
+            if !selection.admits_counted(key, entry.fields) {
                 continue;
             }
             // Without large limits, the length of its readers counts against the budget.

@@ -5,6 +5,7 @@
 //! A *mass deletion* is one record for many changes. The entries that it took from the space's
 //! index are sorted by key, so they serve as its list of changes and as its index.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{Excluded, Included};
 
@@ -12,13 +13,11 @@ use itertools::Either;
 
 use super::entries::{ByKey, Removed};
 use super::items::Summary;
+use super::sorted::Sorted;
 use super::store::{HEADER_BYTES, ItemId, Store};
 use crate::limits::CHANGE_COST_BYTES;
 use crate::range::Span;
 use crate::{Key, Position, Revision};
-
-/// A history never shrinks its buffer below this many records.
-const SPARE_RECORDS: usize = 1024;
 
 /// One change of one key.
 #[derive(Clone, Copy)]
@@ -48,14 +47,19 @@ struct Totals {
     bytes: u64,
 }
 
+impl Totals {
+    /// What the changes take of a budget.
+    fn cost(self) -> u64 {
+        self.bytes + self.changes * CHANGE_COST_BYTES
+    }
+}
+
 enum Kind {
     One { key: Key, old: Option<ItemId>, deleted: bool },
     Mass,
 }
 
 struct Record {
-    /// The position of its first change.
-    at: Position,
     /// The new version, or the note of the deletion.
     item: ItemId,
     kind: Kind,
@@ -78,7 +82,8 @@ impl Versions {
 
 #[derive(Default)]
 pub(super) struct History {
-    records: VecDeque<Record>,
+    /// By the position of their first change.
+    records: Sorted<Position, Record>,
     /// Has only keys with an earlier version outside the mass deletions.
     by_key: BTreeMap<Key, Versions>,
     /// By the items of their records. None is empty.
@@ -97,13 +102,13 @@ fn stored_bytes_of(entry: &Summary) -> u64 {
 impl History {
     /// The revision and the item of the oldest change.
     pub(super) fn first(&self) -> Option<(Revision, ItemId)> {
-        self.records.front().map(|first| (first.at.revision, first.item))
+        self.records.iter().next().map(|(at, first)| (at.revision, first.item))
     }
 
     fn append(&mut self, revision: Revision, item: ItemId, kind: Kind, stored_bytes: usize) {
         let at = Position { revision, index: self.count_of_newest(revision) as u32 };
         let (stored_bytes, before) = (stored_bytes as u32, self.totals);
-        self.records.push_back(Record { at, item, kind, stored_bytes, before });
+        self.records.insert(at, Record { item, kind, stored_bytes, before });
     }
 
     /// Appends a change, and returns what the store holds for it alone.
@@ -138,12 +143,10 @@ impl History {
     ) -> u64 {
         let note_bytes = HEADER_BYTES + store.get(note).len();
         self.append(revision, note, Kind::Mass, note_bytes);
-        let mut stored = note_bytes as u64;
-        removed.by_key.between(removed.by_key.all()).for_each(|(key, entry)| {
-            self.totals.bytes += bytes_of(key, entry);
-            stored += stored_bytes_of(entry);
-        });
-        self.totals.changes += removed.by_key.len() as u64;
+        let count = removed.by_key.len() as u64;
+        let stored = note_bytes as u64 + count * HEADER_BYTES as u64 + removed.item_bytes;
+        self.totals.changes += count;
+        self.totals.bytes += removed.key_bytes + removed.item_bytes;
         self.mass_deletions.insert(note, removed);
         stored
     }
@@ -157,13 +160,13 @@ impl History {
     }
 
     pub(super) fn pop_newest_after(&mut self, revision: Revision) -> Option<Popped> {
-        let item = self.records.back().filter(|last| last.at.revision > revision)?.item;
+        let item = self.records.last().filter(|(at, _)| at.revision > revision)?.1.item;
         if let Some((popped, bytes)) = self.pop_from_mass(item) {
             self.totals.changes -= 1;
             self.totals.bytes -= bytes;
             return Some(popped);
         }
-        let record = self.records.pop_back()?;
+        let (_, record) = self.records.pop_last()?;
         self.totals = record.before;
         self.unindex(record, VecDeque::pop_back)
     }
@@ -171,12 +174,12 @@ impl History {
     pub(super) fn pop_oldest_before(&mut self, revision: Revision) -> Option<Popped> {
         let (_, item) = self.first().filter(|(first, _)| *first < revision)?;
         if let Some((popped, bytes)) = self.pop_from_mass(item) {
-            self.records[0].before.changes += 1;
-            self.records[0].before.bytes += bytes;
+            let before = &mut self.records.first_value_mut()?.before;
+            before.changes += 1;
+            before.bytes += bytes;
             return Some(popped);
         }
-        let record = self.records.pop_front()?;
-        shrink(&mut self.records, SPARE_RECORDS);
+        let (_, record) = self.records.pop_first()?;
         self.unindex(record, VecDeque::pop_front)
     }
 
@@ -194,7 +197,9 @@ impl History {
         };
         if let Some(Versions(all)) = old.and_then(|_| self.by_key.get_mut(&key)) {
             pop(all);
-            shrink(all, 1);
+            if all.capacity() > 4 * all.len().max(1) {
+                all.shrink_to(2 * all.len());
+            }
             if all.is_empty() {
                 self.by_key.remove(&key);
             }
@@ -202,32 +207,39 @@ impl History {
         Some(Popped { key, old, item, deleted, stored_bytes })
     }
 
-    fn index_of(&self, revision: Revision) -> usize {
-        self.records.partition_point(|record| record.at.revision < revision)
+    /// The first record from this revision on.
+    fn record_from(&self, revision: Revision) -> Option<&Record> {
+        let place = self.records.place(|at| at.revision < revision);
+        self.records.from(place).next().map(|(_, record)| record)
     }
 
-    fn totals_from_index(&self, index: usize) -> Totals {
-        let before = self.records.get(index).map_or(self.totals, |first| first.before);
+    /// The sums over this record and all later ones.
+    fn totals_from(&self, record: Option<&Record>) -> Totals {
+        let before = record.map_or(self.totals, |first| first.before);
         let Totals { changes, bytes } = self.totals;
         Totals { changes: changes - before.changes, bytes: bytes - before.bytes }
     }
 
+    fn totals_of_all(&self) -> Totals {
+        self.totals_from(self.records.iter().next().map(|(_, first)| first))
+    }
+
     /// The number of changes from this revision on.
     pub(super) fn count_from(&self, revision: Revision) -> usize {
-        self.totals_from_index(self.index_of(revision)).changes as usize
+        self.totals_from(self.record_from(revision)).changes as usize
     }
 
     /// The number of changes in this revision, if there is no later one.
     pub(super) fn count_of_newest(&self, revision: Revision) -> usize {
-        let last = self.records.back().filter(|last| last.at.revision == revision);
-        last.map_or(0, |last| {
-            last.at.index as usize + (self.totals.changes - last.before.changes) as usize
+        let last = self.records.last().filter(|(at, _)| at.revision == revision);
+        last.map_or(0, |(at, last)| {
+            at.index as usize + self.totals_from(Some(last)).changes as usize
         })
     }
 
     /// The item of the first change from this revision on.
     pub(super) fn first_item_from(&self, revision: Revision) -> Option<ItemId> {
-        self.records.get(self.index_of(revision)).map(|record| record.item)
+        self.record_from(revision).map(|record| record.item)
     }
 
     /// The changes from `from` on, also those of the next revision. Of a mass deletion it has those
@@ -238,17 +250,18 @@ impl History {
         span: &Span,
     ) -> impl Iterator<Item = Change<'a>> {
         // The record before may be a mass deletion that reaches `from`.
-        let next = self.records.partition_point(|record| record.at <= from);
-        self.records.range(next.saturating_sub(1)..).flat_map(move |record| {
-            if let Some(change) = record.single() {
-                return Either::Left(Some(change).filter(|_| change.at >= from).into_iter());
+        let next = self.records.place(|at| *at <= from);
+        let records = self.records.before(next).into_iter().chain(self.records.from(next));
+        records.flat_map(move |&(at, ref record)| {
+            if let Some(change) = record.single(at) {
+                return Either::Left((at >= from).then_some(change).into_iter());
             }
             let (entries, Position { revision, index }) =
-                (&self.mass_deletions[&record.item].by_key, record.at);
+                (&self.mass_deletions[&record.item].by_key, at);
             let skipped = match from.revision.cmp(&revision) {
-                std::cmp::Ordering::Less => 0,
-                std::cmp::Ordering::Equal => from.index.saturating_sub(index) as usize,
-                std::cmp::Ordering::Greater => entries.len(),
+                Ordering::Less => 0,
+                Ordering::Equal => from.index.saturating_sub(index) as usize,
+                Ordering::Greater => entries.len(),
             };
             let (places, second) = (entries.places(span), entries.at_rank(skipped + 1));
             let parts = [entries.at_rank(skipped)..second, places.start.max(second)..places.end];
@@ -266,8 +279,8 @@ impl History {
 
     /// The changes after this revision that are no part of a mass deletion, newest first.
     pub(super) fn singles_after(&self, revision: Revision) -> impl Iterator<Item = Change<'_>> {
-        let later = self.records.iter().rev().take_while(move |it| it.at.revision > revision);
-        later.filter_map(Record::single)
+        let later = self.records.iter().rev().take_while(move |(at, _)| at.revision > revision);
+        later.filter_map(|(at, record)| record.single(*at))
     }
 
     /// What the mass deletions from this item on have removed.
@@ -300,51 +313,33 @@ impl History {
 
     /// Whether it has more changes than this, or more bytes of keys and previous versions.
     pub(super) fn exceeds(&self, changes: usize, bytes: u64) -> bool {
-        let all = self.totals_from_index(0);
+        let all = self.totals_of_all();
         all.changes > changes as u64 || all.bytes > bytes
-    }
-
-    fn cost_from_index(&self, index: usize) -> u64 {
-        let Totals { changes, bytes } = self.totals_from_index(index);
-        bytes + changes * CHANGE_COST_BYTES
     }
 
     /// What the changes from this revision on take of a budget.
     pub(super) fn cost_from(&self, revision: Revision) -> u64 {
-        self.cost_from_index(self.index_of(revision))
+        self.totals_from(self.record_from(revision)).cost()
     }
 
     /// The same for all changes, also those that only wait to be freed.
     pub(super) fn cost(&self) -> u64 {
-        self.cost_from_index(0)
+        self.totals_of_all().cost()
     }
 
     /// The first revision from which the changes fit into `budget`, unless all do.
     pub(super) fn first_within(&self, budget: u64) -> Option<Revision> {
-        let (mut fitting, mut below) = (self.records.len(), 0);
         if self.cost() <= budget {
             return None;
         }
-        while below + 1 < fitting {
-            let middle = below.midpoint(fitting);
-            *(if self.cost_from_index(middle) <= budget { &mut fitting } else { &mut below }) =
-                middle;
-        }
-        Some(self.records[below].at.revision + 1)
+        let is_beyond = |(_, it): &(Position, Record)| self.totals_from(Some(it)).cost() > budget;
+        self.records.before(self.records.place_of_entry(is_beyond)).map(|(at, _)| at.revision + 1)
     }
 }
 
 impl Record {
-    fn single(&self) -> Option<Change<'_>> {
+    fn single(&self, at: Position) -> Option<Change<'_>> {
         let Kind::One { key, old, deleted } = &self.kind else { return None };
-        Some(Change { at: self.at, key, old: *old, new: (!deleted).then_some(self.item) })
-    }
-}
-
-/// Gives memory back once three quarters of it are unused.
-fn shrink<T>(queue: &mut VecDeque<T>, spare: usize) {
-    let wanted = 2 * queue.len().max(spare);
-    if queue.capacity() > 2 * wanted {
-        queue.shrink_to(wanted);
+        Some(Change { at, key, old: *old, new: (!deleted).then_some(self.item) })
     }
 }

@@ -10,7 +10,7 @@ use super::space::SpaceId;
 use super::store::{ItemId, Store};
 use super::tickets::{Handle, Pending};
 use crate::limits::ENTRY_COST_BYTES;
-use crate::{Entry, Key, LeaseId, Range, Revision, SpaceOptions, codec};
+use crate::{Entry, Key, LeaseId, Range, Revision, SpaceOptions, codec, key};
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Item<'a> {
@@ -65,6 +65,8 @@ pub(super) struct Summary {
     pub(super) cost: u32,
     /// The length of its item.
     pub(super) item_bytes: u32,
+    /// The number of fields in its key.
+    pub(super) fields: u8,
 }
 
 impl Summary {
@@ -96,7 +98,8 @@ impl<'a> Version<'a> {
     /// Its summary, if it is stored as the item `id`.
     pub(super) fn summary(&self, id: ItemId, item_bytes: usize) -> Summary {
         let (cost, item_bytes) = (self.cost() as u32, item_bytes as u32);
-        Summary { id, owner: self.owner, lease: self.lease, cost, item_bytes }
+        let fields = key::split(self.key).count() as u8;
+        Summary { id, owner: self.owner, lease: self.lease, cost, item_bytes, fields }
     }
 
     pub(super) fn readers_bytes(&self) -> usize {

@@ -23,6 +23,14 @@ pub(super) struct Room {
     pub(super) counts_in_pages: bool,
 }
 
+impl Room {
+    /// The room for a read that has the reply to itself. Fewer pages make a long read quicker.
+    pub(super) fn for_lone_read(self) -> Room {
+        let page_bytes = if self.counts_in_pages { self.reply_bytes / 5 * 4 } else { 0 };
+        Room { page_bytes: page_bytes.max(self.page_bytes), ..self }
+    }
+}
+
 impl Service {
     /// The room for a request that is [marked](crate::Request::mark), or for another.
     ///

@@ -35,9 +35,27 @@ impl<K: Ord, V> Sorted<K, V> {
 
     /// The place of the first key that is not `before`.
     pub(super) fn place(&self, before: impl Fn(&K) -> bool) -> Place {
-        let chunk = self.chunks.partition_point(|chunk| before(&chunk[chunk.len() - 1].0));
-        let entries = self.chunks.get(chunk);
-        Place { chunk, index: entries.map_or(0, |it| it.partition_point(|(key, _)| before(key))) }
+        self.place_of_entry(|(key, _)| before(key))
+    }
+
+    /// The same for a test of whole entries. Those that pass must come first.
+    pub(super) fn place_of_entry(&self, before: impl Fn(&(K, V)) -> bool) -> Place {
+        let chunk = self.chunks.partition_point(|chunk| before(&chunk[chunk.len() - 1]));
+        Place { chunk, index: self.chunks.get(chunk).map_or(0, |it| it.partition_point(before)) }
+    }
+
+    /// The entries from a place on.
+    pub(super) fn from(&self, place: Place) -> impl DoubleEndedIterator<Item = &(K, V)> {
+        self.between(place..self.all().end)
+    }
+
+    /// The last entry before a place.
+    pub(super) fn before(&self, place: Place) -> Option<&(K, V)> {
+        self.between(START..place).next_back()
+    }
+
+    pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = &(K, V)> {
+        self.chunks.iter().flatten()
     }
 
     pub(super) fn all(&self) -> Range<Place> {
@@ -46,9 +64,11 @@ impl<K: Ord, V> Sorted<K, V> {
 
     /// The place of this key, or else the place where it belongs.
     fn find(&self, key: &K) -> Result<Place, Place> {
+        if self.last().is_none_or(|(last, _)| last < key) {
+            return Err(self.all().end);
+        }
         let at = self.place(|other| other < key);
-        let is_there = self.chunks.get(at.chunk).is_some_and(|chunk| chunk[at.index].0 == *key);
-        if is_there { Ok(at) } else { Err(at) }
+        if self.chunks[at.chunk][at.index].0 == *key { Ok(at) } else { Err(at) }
     }
 
     pub(super) fn get(&self, key: &K) -> Option<&V> {
@@ -92,6 +112,19 @@ impl<K: Ord, V> Sorted<K, V> {
             self.tidy(at.chunk..at.chunk + 1);
         }
         Some(value)
+    }
+
+    pub(super) fn first_value_mut(&mut self) -> Option<&mut V> {
+        Some(&mut self.chunks.first_mut()?[0].1)
+    }
+
+    pub(super) fn pop_first(&mut self) -> Option<(K, V)> {
+        let entry = self.chunks.first_mut()?.remove(0);
+        if self.chunks[0].is_empty() {
+            self.chunks.remove(0);
+        }
+        self.len -= 1;
+        Some(entry)
     }
 
     pub(super) fn last(&self) -> Option<&(K, V)> {
@@ -201,7 +234,7 @@ mod tests {
     use super::*;
 
     fn assert_same(sorted: &Sorted<u32, u32>, model: &BTreeMap<u32, u32>) {
-        assert!(sorted.between(sorted.all()).map(|(k, v)| (k, v)).eq(model));
+        assert!(sorted.iter().map(|(k, v)| (k, v)).eq(model));
         assert_eq!(sorted.len(), model.len());
         assert!(sorted.chunks.iter().all(|chunk| (1..=CHUNK_ENTRIES).contains(&chunk.len())));
         assert!(sorted.chunks.len() <= 2 + 8 * model.len() / CHUNK_ENTRIES);
@@ -222,6 +255,7 @@ mod tests {
                 }
             }
             assert_eq!(sorted.pop_last(), model.pop_last());
+            assert_eq!(sorted.pop_first(), model.pop_first());
             let places = sorted.place(|key| *key < start)..sorted.place(|key| *key < end);
             let inside = Vec::from_iter(model.range(start..end.max(start)).map(|(k, v)| (*k, *v)));
             assert!(sorted.between(places.clone()).rev().eq(inside.iter().rev()));
