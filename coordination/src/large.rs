@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec::{self, FORMAT};
 use crate::limits::{LARGE_ENTRY_BYTES, MAX_MESSAGE_BYTES, MAX_SPACE_BYTES, MIN_ENTRY_BYTES};
 use crate::validation::{at_most, require};
-use crate::{Error, Key, LeaseId, Measure, Mistake, Reply, Request};
+use crate::{Error, ImportStep, Key, LeaseId, Measure, Mistake, Reply, Request};
 
 /// Replaces the format byte of a request whose sender takes large replies.
 const MARKED: u8 = 0xc0;
@@ -104,6 +104,20 @@ pub enum LargeRequest {
         /// Continues after this key.
         after: Option<Key>,
     },
+    /// One step of an import (right `administer`). Answer: `Done`.
+    ///
+    /// It is refused with `Exists` while the space has entries, and with `Expired` if it is not the
+    /// next step of the running import.
+    Import {
+        /// The space's name.
+        space: String,
+        /// A random number that all steps of this import have.
+        run: u64,
+        /// How many steps have come before.
+        index: u64,
+        /// The step.
+        step: ImportStep,
+    },
 }
 
 impl LargeRequest {
@@ -115,10 +129,7 @@ impl LargeRequest {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<LargeRequest> {
-        bytes
-            .strip_prefix(&[LARGE])
-            .filter(|_| bytes.len() <= MAX_MESSAGE_BYTES)
-            .and_then(codec::parse)
+        codec::parse_message(bytes, LARGE).filter(|_| bytes.len() <= MAX_MESSAGE_BYTES)
     }
 }
 

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `key`, `range` | keys, and the ways to name several of them |
 //! | `batch`, `request`, `options` | what a client asks |
-//! | `large` | the options and requests of a cluster with large limits |
+//! | `large`, `import` | the options and requests of a cluster with large limits |
 //! | `reply`, `error` | what the service answers |
 //! | `codec`, `validation` | their bytes, and the checks that need no state |
 //! | `service` | the state machine that servers run |
@@ -19,6 +19,7 @@
 mod batch;
 mod codec;
 mod error;
+mod import;
 mod key;
 mod large;
 pub mod limits;
@@ -35,6 +36,7 @@ pub mod waiters;
 pub use batch::{Batch, Compare, Content, Delete, Get, LeaseChange, Operation, Put, Subject, Test};
 pub use bytes::Bytes;
 pub use error::{Action, Capacity, Error, Measure, Mistake, Taken};
+pub use import::{ImportStep, ImportedChange, ImportedVersion};
 pub use key::{Field, Key};
 pub use large::{
     Compaction, LargeRequest, LimitsInfo, SpaceLimits, has_large_mark, with_large_mark,

@@ -101,6 +101,11 @@ pub const COMPACTIONS_PER_PERIOD: u64 = 10;
 /// The shortest time between two warnings that a budget has dropped history, in microseconds.
 pub const HISTORY_WARNING_US: u64 = 60_000_000;
 
+/// An import ends if it takes no step for this many microseconds of the lease clock.
+pub const IMPORT_PAUSE_US: u64 = 60_000_000;
+/// The highest revision or version that an import brings. JSON holds such a number exactly.
+pub const MAX_IMPORTED_NUMBER: u64 = 1 << 53;
+
 /// Leases that one client has created.
 pub const LEASES_PER_CLIENT: usize = 20_000;
 /// The longest lease, in milliseconds. It is the same as etcd's.

@@ -11,7 +11,7 @@
 //! | `leases` | leases and their end |
 //! | `tickets`, `waits`, `watches`, `interest` | clients that wait for something |
 //! | `collecting`, `lanes` | how they get it, and which of their processes does |
-//! | `restoring` | what changes when a backup is restored |
+//! | `restoring`, `importing` | a restored backup, and entries from elsewhere |
 
 mod budget;
 mod collecting;
@@ -19,6 +19,7 @@ mod conditions;
 mod entries;
 mod execution;
 mod history;
+mod importing;
 mod interest;
 mod items;
 mod lanes;

@@ -110,7 +110,7 @@ fn fields(count: usize) -> Checked {
     require((1..=MAX_FIELDS).contains(&count), Mistake::Fields(count as u64))
 }
 
-fn key(key: &Key) -> Checked {
+pub(crate) fn key(key: &Key) -> Checked {
     fields(key.field_count())?;
     key_fits(key, MAX_KEY_BYTES)
 }

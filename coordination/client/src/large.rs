@@ -10,6 +10,9 @@ use crate::{
 /// How a cluster without large limits answers these requests.
 pub(crate) const UNKNOWN: Refusal = Refusal::Malformed(Mistake::Encoding);
 
+pub(crate) const NO_LARGE_LIMITS: Error =
+    Error::Usage("this cluster does not have the large limits; see `difato settings --help`");
+
 impl Coordination {
     /// Switches the cluster to the large limits, for good. Only client 0 may. All servers must be
     /// ready for it, which only the command `difato settings` checks.
@@ -28,7 +31,10 @@ impl Coordination {
         self.0.driver.transport.marks()
     }
 
-    async fn ask_large(&self, request: LargeRequest) -> Result<(Answer, Option<LimitsInfo>)> {
+    pub(crate) async fn ask_large(
+        &self,
+        request: LargeRequest,
+    ) -> Result<(Answer, Option<LimitsInfo>)> {
         let (reply, limits) = self.exchange(request.encode()).await?;
         Ok((reply.answer?, limits))
     }
@@ -48,9 +54,7 @@ impl Space {
         limits.validate()?;
         let request = LargeRequest::Limits(self.name().into(), Some(limits));
         match self.coordination.ask_large(request).await {
-            Err(Error::Refused(UNKNOWN)) => Err(Error::Usage(
-                "this cluster does not have the large limits; see `difato settings --help`",
-            )),
+            Err(Error::Refused(UNKNOWN)) => Err(NO_LARGE_LIMITS),
             answer => expect!(answer?, (_, Some(limits)) => limits),
         }
     }

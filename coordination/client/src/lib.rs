@@ -22,7 +22,7 @@
 //! | `config`, `identity` | the cluster's files, and one process for each client id |
 //! | `connection`, `space` | the two main handles |
 //! | `reading`, `writing`, `tuples`, `secrets` | entries |
-//! | `large` | the large limits |
+//! | `large`, `import` | the large limits, and entries from elsewhere |
 //! | `lease`, `wait`, `watch`, `lock` | what lasts longer than one request |
 //! | [`key_text`], [`escape`] | keys and bytes as the command `difato` reads and prints them |
 //! | `transport` | sending one request |
@@ -61,6 +61,7 @@ mod driver;
 mod error;
 pub mod escape;
 mod identity;
+mod import;
 mod inbox;
 pub mod key_text;
 mod large;
@@ -84,15 +85,16 @@ pub use coordination::session::{Executed, Loss};
 pub use coordination::{
     Action, Answer, Batch, BatchOutcome, Bytes, Capacity, Changes, Compaction, Compare, Content,
     DEFAULT_SPACE, Delete, ETCD_SPACE, Entry, Error as Refusal, Event, Field, FieldPattern, Found,
-    Get, Key, LeaseChange, LeaseId, LeaseInfo, LimitsInfo, Measure, Mistake, Operation, Outcome,
-    Position, Put, Range, Reply, Request, Revision, Settings, SpaceInfo, SpaceLimits, SpaceOptions,
-    SpaceRequest, Subject, Taken, Test, Who, key, pattern,
+    Get, ImportedChange, ImportedVersion, Key, LeaseChange, LeaseId, LeaseInfo, LimitsInfo,
+    Measure, Mistake, Operation, Outcome, Position, Put, Range, Reply, Request, Revision, Settings,
+    SpaceInfo, SpaceLimits, SpaceOptions, SpaceRequest, Subject, Taken, Test, Who, key, pattern,
 };
 
 pub use clock::boot_time;
 pub use config::Config;
 pub use connection::Coordination;
 pub use error::{Error, Result};
+pub use import::Import;
 pub use lease::Lease;
 pub use lock::{Lock, LockBuilder, lock_key};
 pub use reading::{ListBuilder, Listing};

@@ -24,3 +24,9 @@ pub(crate) const LOCK_WATCH_DELAY: Duration = Duration::from_millis(100);
 pub(crate) const LOCK_TEST_INTERVAL: Duration = Duration::from_secs(1);
 /// A read is kept for a second try with a large reply if it has at most this many bytes.
 pub(crate) const REPEATED_BYTES: usize = 64 << 10;
+/// Bytes at which a step of an import ends. One larger change is a step of its own.
+pub(crate) const IMPORT_STEP_BYTES: usize = 1 << 20;
+/// What a change adds to those bytes at most, besides its key and value.
+pub(crate) const IMPORT_BYTES_PER_CHANGE: usize = 64;
+/// Steps of an import that are sent ahead of their answers.
+pub(crate) const IMPORT_STEPS_IN_FLIGHT: usize = 4;

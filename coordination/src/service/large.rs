@@ -94,6 +94,11 @@ impl Service {
                 new.map(|new| self.change_limits(client, id, new)).transpose()?;
                 (id, Answer::Done, Some(self.limits_info(id)))
             }
+            LargeRequest::Import { space, run, index, step } => {
+                let id = self.usable_space(client, &space)?;
+                self.import_step(client, (id, &space), (run, index), step)?;
+                (self.spaces.find(&space).unwrap_or(id), Answer::Done, None)
+            }
             LargeRequest::LeaseKeys { space, number, after } => {
                 let id = self.usable_space(client, &space)?;
                 (id, self.page_of_lease(id, client, number, after)?, None)

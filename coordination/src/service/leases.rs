@@ -37,6 +37,12 @@ impl Leases {
         self.all.get(&(space, number)).map(|(_, lease)| *lease).ok_or(Error::Expired(number))
     }
 
+    /// Checks that a client may have this many more leases.
+    pub(super) fn check_room(&self, owner: u32, more: usize) -> Result<(), Error> {
+        let fits = self.per_owner.get(&owner).unwrap_or(&0) + more <= LEASES_PER_CLIENT;
+        if fits { Ok(()) } else { Err(Error::Full(Capacity::Leases, LEASES_PER_CLIENT as u64)) }
+    }
+
     /// Enters a stored lease into the indexes.
     pub(super) fn index(&mut self, space: SpaceId, number: LeaseId, item: ItemId, lease: Lease) {
         self.all.insert((space, number), (item, lease));
@@ -79,9 +85,7 @@ impl Service {
         ttl_ms: u64,
     ) -> Result<Answer, Error> {
         check_total(&self.store)?;
-        if self.leases.per_owner.get(&owner).is_some_and(|&count| count >= LEASES_PER_CLIENT) {
-            return Err(Error::Full(Capacity::Leases, LEASES_PER_CLIENT as u64));
-        }
+        self.leases.check_room(owner, 1)?;
         let taken = |number| self.leases.get(space, number).is_ok();
         let number = match number {
             Some(number) if taken(number) => return Err(Error::Exists(Taken::Lease(number))),
@@ -93,7 +97,17 @@ impl Service {
                 }
             },
         };
-        Ok(self.renew(space, number, Lease { created: self.order, owner, ttl_ms, ends_us: 0 }))
+        Ok(self.start_lease(space, owner, number, ttl_ms))
+    }
+
+    pub(super) fn start_lease(
+        &mut self,
+        space: SpaceId,
+        owner: u32,
+        number: LeaseId,
+        ttl_ms: u64,
+    ) -> Answer {
+        self.renew(space, number, Lease { created: self.order, owner, ttl_ms, ends_us: 0 })
     }
 
     pub(super) fn keep_lease(

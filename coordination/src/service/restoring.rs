@@ -37,6 +37,10 @@ impl Service {
     }
 
     pub(super) fn begin_restored(&mut self, time: Micros) {
+        let importing = self.spaces.all().filter(|space| space.import().is_some());
+        for id in Vec::from_iter(importing.map(|space| space.head.id)) {
+            self.abandon(id);
+        }
         let living = self.spaces.all().filter(|space| !space.is_deleted());
         let ids = Vec::from_iter(living.map(|space| space.head.id));
         self.revision_floor = time.0.max(self.highest_revision() + 1);

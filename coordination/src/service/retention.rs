@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 
 use super::Service;
+use super::importing::Import;
 use super::space::{Space, SpaceId};
 use super::store::{ItemId, Store};
 use crate::limits::{
@@ -26,6 +27,8 @@ pub(super) struct Retention {
     pub(super) marks: VecDeque<(u64, Revision)>,
     /// The space has no name any more, and exists only to be freed.
     pub(super) is_deleted: bool,
+    /// The space has no name yet, because this import is filling it.
+    pub(super) import: Option<Import>,
 }
 
 impl Space {
@@ -41,17 +44,22 @@ impl Space {
         self.retention.as_ref().is_some_and(|retention| retention.is_deleted)
     }
 
+    /// Whether no name leads to it.
+    pub(super) fn is_hidden(&self) -> bool {
+        self.is_deleted() || self.import().is_some()
+    }
+
     /// Whether later batches have something to compact or to free.
     pub(super) fn needs_upkeep(&self) -> bool {
         let is_periodic = matches!(self.limits().compaction, Compaction::Periodic { .. });
-        self.is_deleted()
+        self.is_hidden()
             || self.history.first().is_some_and(|(first, _)| first < self.head.oldest)
             || (is_periodic && self.head.oldest < self.head.revision)
     }
 
     /// Drops history before this revision. The current revision's changes stay, so that a watch can
     /// always begin there. Returns whether anything was dropped.
-    fn compact(&mut self, before: Revision) -> bool {
+    pub(super) fn compact(&mut self, before: Revision) -> bool {
         let oldest = self.head.oldest;
         self.head.oldest = before.min(self.head.revision).max(oldest);
         self.head.oldest > oldest
@@ -109,8 +117,9 @@ impl Service {
             }
             space.sweep(&mut self.store, &mut 1);
         }
+        let is_hidden = space.is_hidden();
         self.spaces.note_upkeep(id);
-        if is_cut {
+        if is_cut && !is_hidden {
             self.warn_of_budget(id, budget);
         }
     }
@@ -133,6 +142,9 @@ impl Service {
     pub(super) fn do_upkeep(&mut self) {
         let mut work = SWEPT_PER_BATCH;
         for id in self.spaces.take_upkeep() {
+            if self.spaces.get(id).has_stalled_import(self.head.clock_us) {
+                self.abandon(id);
+            }
             let space = self.spaces.get_mut(id);
             space.compact_by_time(self.head.clock_us);
             space.sweep(&mut self.store, &mut work);

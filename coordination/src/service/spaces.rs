@@ -41,17 +41,22 @@ impl Spaces {
     }
 
     pub(super) fn insert(&mut self, name: &str, space: Space) {
-        if !space.is_deleted() {
+        if !space.is_hidden() {
             self.ids.insert(name.to_owned(), space.head.id);
         }
         self.by_id.insert(space.head.id, space);
+    }
+
+    /// Gives a hidden space a name that is free.
+    pub(super) fn reveal(&mut self, name: &str, id: SpaceId) {
+        self.ids.insert(name.to_owned(), id);
     }
 
     pub(super) fn name(&self, id: SpaceId) -> &str {
         self.ids.iter().find(|(_, other)| **other == id).map_or("", |(name, _)| name)
     }
 
-    /// All spaces by id, with the deleted ones that are not freed yet.
+    /// All spaces by id, with the hidden ones.
     pub(super) fn all(&self) -> impl Iterator<Item = &Space> {
         self.by_id.values()
     }
@@ -100,20 +105,29 @@ impl Service {
         if self.spaces.find(name).is_some() {
             return Err(Error::Exists(Taken::Space(name.to_owned())));
         }
-        if self.spaces.by_id.len() >= MAX_SPACES {
-            return Err(Error::Full(Capacity::Spaces, MAX_SPACES as u64));
-        }
         if let Who::Only(administrators) = &mut options.administer {
             administrators.insert(client);
+        }
+        let id = self.add_space(name, options, self.store.is_large().then(Retention::default))?;
+        Ok(Answer::Space(self.spaces.get(id).info(name)))
+    }
+
+    pub(super) fn add_space(
+        &mut self,
+        name: &str,
+        options: SpaceOptions,
+        retention: Option<Retention>,
+    ) -> Result<SpaceId, Error> {
+        if self.spaces.by_id.len() >= MAX_SPACES {
+            return Err(Error::Full(Capacity::Spaces, MAX_SPACES as u64));
         }
         self.head.last_space += 1;
         let id = self.head.last_space;
         let item = self.store.insert(&Item::Space(name, Cow::Borrowed(&options)));
         let oldest = self.revision_floor;
         let head = SpaceHead { id, item, revision: oldest + 1, oldest, last_number: 0 };
-        let retention = self.store.is_large().then(Retention::default);
         self.spaces.insert(name, Space { retention, ..Space::new(head, options) });
-        Ok(Answer::Space(self.spaces.get(id).info(name)))
+        Ok(id)
     }
 
     pub(super) fn change_space(
@@ -126,12 +140,7 @@ impl Service {
         if options.bytes > self.spaces.get(id).options.bytes {
             self.check_creator(client)?;
         }
-        let space = self.spaces.get_mut(id);
-        self.store.remove(space.head.item);
-        space.head.item = self.store.insert(&Item::Space(name, Cow::Borrowed(&options)));
-        space.entries.track_age(options.drop_oldest);
-        space.options = options;
-        self.retain_history(id, 0);
+        self.replace_options((id, name), options);
         let space = self.spaces.get(id);
         // Clients that have lost a right learn it now, not with the next change.
         self.queues.wake(space.queues.all());
@@ -144,6 +153,15 @@ impl Service {
         Ok(Answer::Space(info))
     }
 
+    pub(super) fn replace_options(&mut self, (id, name): (SpaceId, &str), options: SpaceOptions) {
+        let space = self.spaces.get_mut(id);
+        self.store.remove(space.head.item);
+        space.head.item = self.store.insert(&Item::Space(name, Cow::Borrowed(&options)));
+        space.entries.track_age(options.drop_oldest);
+        space.options = options;
+        self.retain_history(id, 0);
+    }
+
     pub(super) fn delete_space(&mut self, id: SpaceId, name: &str) -> Answer {
         for handle in self.tickets.of_leases(id, LeaseId::MIN..=LeaseId::MAX) {
             self.close(handle);
@@ -154,6 +172,12 @@ impl Service {
         }
         self.spaces.ids.remove(name);
         self.warned_us.remove(&id);
+        self.retire(id);
+        Answer::Done
+    }
+
+    /// Frees a space that has no name, leases or tickets. With large limits, that takes steps.
+    pub(super) fn retire(&mut self, id: SpaceId) {
         let space = self.spaces.get_mut(id);
         space.forget(&mut self.store, Revision::MAX);
         match &mut space.retention {
@@ -163,12 +187,12 @@ impl Service {
             }
             None => self.discard_space(id),
         }
-        Answer::Done
     }
 
     /// Frees what is left of a deleted space that has no history.
     pub(super) fn discard_space(&mut self, id: SpaceId) {
         let space = self.spaces.by_id.remove(&id).expect("the space exists");
+        self.spaces.upkeep.remove(&id);
         space.entries.discard(&mut self.store);
         self.store.remove(space.head.item);
     }

@@ -14,6 +14,7 @@ macro_rules! inner {
 mod batches;
 mod bounds;
 mod dice;
+mod imports;
 mod lanes;
 mod large;
 mod mass_deletions;

@@ -51,6 +51,32 @@ impl Twins {
         }
     }
 
+    /// Empties the space and imports into it, with other requests in between at times.
+    fn import(&mut self) {
+        self.execute(0, &Delete::new(Range::ALL).into_request().encode());
+        let (mut revision, steps) = (1, 1 + self.dice.below(4));
+        for index in 0..=steps {
+            let dice = &mut self.dice;
+            let mut change = || {
+                revision += dice.below(3);
+                let lease = dice.pick(&[None, Some(1), Some(2)]);
+                let new =
+                    ImportedVersion { value: "imported".into(), created: 1, version: 2, lease };
+                ImportedChange { key: dice.key(), revision, new: (!dice.one_in(4)).then_some(new) }
+            };
+            let step = match index {
+                0 => ImportStep::Begin { oldest: dice.below(6) },
+                _ if index < steps => ImportStep::Changes(Vec::from_iter((0..4).map(|_| change()))),
+                _ => ImportStep::Finish { revision: dice.below(20), leases: vec![(1, 30)] },
+            };
+            self.execute(0, &crate::imports::request(RUN, index, step).encode());
+            if self.dice.one_in(4) {
+                let (client, request) = self.draw();
+                self.execute(client, &request.encode());
+            }
+        }
+    }
+
     fn execute(&mut self, client: u32, payload: &[u8]) -> Reply {
         let micros = 1000 * self.dice.below(3);
         self.steady.service.advance(micros);
@@ -110,6 +136,7 @@ fn twins_agree_on_small_pages_and_damaged_requests_and_leave_nothing_behind() {
             match twins.dice.below(20) {
                 0 if seed % 2 == 1 => bytes = twins.draw_large().encode(),
                 1..5 => Request::mark(&mut bytes),
+                5 if seed % 4 == 1 => twins.import(),
                 _ => {}
             }
             if twins.dice.one_in(5) {

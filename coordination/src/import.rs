@@ -1,0 +1,94 @@
+//! An import: entries from elsewhere enter an empty space with their revisions, all at once.
+//!
+//! Its steps build a hidden space, and the last one puts that in the place of the empty one. A step
+//! that is refused ends the import, and so does a pause of [`IMPORT_PAUSE_US`].
+//!
+//! [`IMPORT_PAUSE_US`]: crate::limits::IMPORT_PAUSE_US
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::limits::{LEASES_PER_CLIENT, MAX_IMPORTED_NUMBER, MAX_STEPS, MAX_TTL_MS};
+use crate::validation::{self, at_most, require};
+use crate::{Capacity, Error, Key, LeaseId, Measure, Mistake, Revision};
+
+/// One step of an import. Variants and fields keep their order.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum ImportStep {
+    /// Begins it, and ends any other import into this space.
+    Begin {
+        /// The changes before this revision are incomplete, so they do not enter the history.
+        oldest: Revision,
+    },
+    /// Up to [`MAX_STEPS`] changes, by their revisions. The last one of a key gives its entry.
+    Changes(#[serde(deserialize_with = "crate::codec::counted")] Vec<ImportedChange>),
+    /// Makes it take effect. The space's leases, waits and watches end.
+    Finish {
+        /// The space continues from here, unless it or a change is further on.
+        revision: Revision,
+        /// The numbers of the leases, each with its time in milliseconds. They begin now.
+        leases: Vec<(LeaseId, u64)>,
+    },
+    /// Ends it without effect.
+    Abort,
+}
+
+/// A write or a deletion.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImportedChange {
+    /// The key.
+    pub key: Key,
+    /// The revision of the change.
+    pub revision: Revision,
+    /// `None` deletes the key.
+    pub new: Option<ImportedVersion>,
+}
+
+/// What a write has made of an entry. Its owner is the client that imports it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImportedVersion {
+    /// The value.
+    pub value: Bytes,
+    /// The revision that created the entry.
+    pub created: Revision,
+    /// How often it has been written.
+    pub version: u64,
+    /// Its lease.
+    pub lease: Option<LeaseId>,
+}
+
+impl ImportStep {
+    /// Checks the limits that do not depend on the state.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Malformed`], [`Error::TooLarge`], or [`Error::Full`] for too many leases.
+    pub fn validate(&self) -> Result<(), Error> {
+        let number = |number| at_most(number, MAX_IMPORTED_NUMBER, Measure::Setting);
+        match self {
+            ImportStep::Begin { oldest } => number(*oldest),
+            ImportStep::Changes(changes) if changes.len() > MAX_STEPS => {
+                Err(Error::TooLarge(Measure::Steps, MAX_STEPS as u64))
+            }
+            ImportStep::Changes(changes) => changes.iter().try_for_each(|change| {
+                validation::key(&change.key)?;
+                number(change.revision)?;
+                let Some(new) = &change.new else { return Ok(()) };
+                number(new.created.max(new.version))?;
+                require(new.lease != Some(0), Mistake::ZeroLease)
+            }),
+            ImportStep::Finish { leases, .. } if leases.len() > LEASES_PER_CLIENT => {
+                Err(Error::Full(Capacity::Leases, LEASES_PER_CLIENT as u64))
+            }
+            ImportStep::Finish { revision, leases } => {
+                number(*revision)?;
+                leases.iter().try_for_each(|&(number, ttl_ms)| {
+                    require(number != 0 && ttl_ms != 0, Mistake::ZeroLease)?;
+                    at_most(ttl_ms, MAX_TTL_MS, Measure::Ttl)
+                })
+            }
+            ImportStep::Abort => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! Runs the steps of an import in a hidden space, and puts that in the place of the empty one.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::Service;
+use super::execution::check_total;
+use super::items::Version;
+use super::retention::Retention;
+use super::space::{Space, SpaceId};
+use crate::limits::IMPORT_PAUSE_US;
+use crate::{Capacity, Error, ImportStep, ImportedChange, LeaseId, Measure, Revision, Taken};
+
+/// What the hidden space of a running import has in addition.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Import {
+    /// The space whose place it is to take.
+    target: SpaceId,
+    client: u32,
+    run: u64,
+    next_index: u64,
+    /// See [`ImportStep::Begin`].
+    oldest: Revision,
+    /// It ends when the lease clock reaches this.
+    ends_us: u64,
+}
+
+impl Space {
+    pub(super) fn import(&self) -> Option<Import> {
+        self.retention.as_ref()?.import
+    }
+
+    fn set_import(&mut self, import: Option<Import>) {
+        self.retention.iter_mut().for_each(|retention| retention.import = import);
+    }
+
+    pub(super) fn has_stalled_import(&self, now_us: u64) -> bool {
+        self.import().is_some_and(|import| import.ends_us <= now_us)
+    }
+}
+
+impl Service {
+    pub(super) fn import_step(
+        &mut self,
+        client: u32,
+        (target, name): (SpaceId, &str),
+        (run, index): (u64, u64),
+        step: ImportStep,
+    ) -> Result<(), Error> {
+        self.rights(target, client).to_administer()?;
+        let of_target = |space: &Space| Some((space.head.id, space.import()?));
+        let running = self.spaces.all().filter_map(of_target).find(|(_, it)| it.target == target);
+        let ends_us = self.head.clock_us.saturating_add(IMPORT_PAUSE_US);
+        if let ImportStep::Begin { oldest } = step {
+            step.validate().and_then(|()| self.check_empty(target, name))?;
+            let import = Import { target, client, run, next_index: 1, oldest, ends_us };
+            self.begin_import(import, name)?;
+            running.inspect(|&(hidden, _)| self.abandon(hidden));
+            return Ok(());
+        }
+        let gone = Error::Expired(run as LeaseId);
+        let own = running.filter(|(_, import)| (import.client, import.run) == (client, run));
+        let (hidden, import) = own.ok_or(gone.clone())?;
+        let next = Import { next_index: import.next_index + 1, ends_us, ..import };
+        self.spaces.get_mut(hidden).set_import(Some(next));
+        let checked = step.validate().and_then(|()| self.check_empty(target, name));
+        let done = match step {
+            ImportStep::Abort => {
+                self.abandon(hidden);
+                return Ok(());
+            }
+            _ if index != import.next_index => Err(gone),
+            ImportStep::Changes(changes) => {
+                checked.and_then(|()| self.import_changes(hidden, import, changes))
+            }
+            ImportStep::Finish { revision, leases } => {
+                checked.and_then(|()| self.finish_import((hidden, name), import, revision, &leases))
+            }
+            ImportStep::Begin { .. } => unreachable!("handled above"),
+        };
+        done.inspect_err(|_| self.abandon(hidden))
+    }
+
+    fn check_empty(&self, target: SpaceId, name: &str) -> Result<(), Error> {
+        match self.spaces.get(target).entries.used(None) {
+            0 => Ok(()),
+            _ => Err(Error::Exists(Taken::Space(name.to_owned()))),
+        }
+    }
+
+    fn begin_import(&mut self, import: Import, name: &str) -> Result<(), Error> {
+        let target = self.spaces.get(import.target);
+        let retention =
+            Retention { limits: target.limits(), import: Some(import), ..Retention::default() };
+        let id = self.add_space(name, target.options.clone(), Some(retention))?;
+        let head = &mut self.spaces.get_mut(id).head;
+        (head.revision, head.oldest) = (1, 0);
+        self.spaces.note_upkeep(id);
+        Ok(())
+    }
+
+    /// Ends an import without effect. Its space is freed in steps.
+    pub(super) fn abandon(&mut self, hidden: SpaceId) {
+        self.spaces.get_mut(hidden).set_import(None);
+        self.retire(hidden);
+    }
+
+    fn import_changes(
+        &mut self,
+        hidden: SpaceId,
+        Import { target, client, oldest, .. }: Import,
+        changes: Vec<ImportedChange>,
+    ) -> Result<(), Error> {
+        check_total(&self.store)?;
+        let (max_entry_bytes, count) = (self.max_entry_bytes(target), changes.len());
+        let space = self.spaces.get_mut(hidden);
+        for ImportedChange { key, revision, new } in changes {
+            let value_bytes = new.as_ref().map_or(0, |new| new.value.len());
+            let for_key = (max_entry_bytes as usize).checked_sub(value_bytes);
+            if !for_key.is_some_and(|for_key| key.fits(for_key)) {
+                return Err(Error::TooLarge(Measure::Entry, max_entry_bytes));
+            }
+            if revision < space.head.revision {
+                return Err(Error::TooOld { oldest: space.head.revision });
+            }
+            // A space writes into its next revision.
+            space.head.revision = revision - 1;
+            if let Some(new) = &new {
+                let version = Version {
+                    key: key.as_bytes(),
+                    value: &new.value,
+                    created: new.created,
+                    changed: revision,
+                    version: new.version,
+                    owner: client,
+                    readers: None,
+                    lease: new.lease,
+                    secret: false,
+                };
+                space.write(&mut self.store, &key, version);
+            } else if space.entries.get(&key).is_some() {
+                space.delete(&mut self.store, key);
+            }
+            space.head.revision = revision;
+        }
+        space.compact(oldest);
+        self.retain_history(hidden, count);
+        self.check_room(hidden, target)
+    }
+
+    fn check_room(&self, hidden: SpaceId, target: SpaceId) -> Result<(), Error> {
+        let used = self.spaces.get(hidden).entries.used(None);
+        let options = &self.spaces.get(target).options;
+        let quotas = [(Capacity::Space, options.bytes), (Capacity::Share, options.share())];
+        let exceeded = quotas.into_iter().find(|&(_, most)| used > most);
+        exceeded.map_or(Ok(()), |(what, most)| Err(Error::Full(what, most)))
+    }
+
+    fn finish_import(
+        &mut self,
+        (hidden, name): (SpaceId, &str),
+        Import { target, client, oldest, .. }: Import,
+        revision: Revision,
+        leases: &[(LeaseId, u64)],
+    ) -> Result<(), Error> {
+        self.check_room(hidden, target)?;
+        let mut numbers = BTreeSet::new();
+        if let Some(&(twice, _)) = leases.iter().find(|(number, _)| !numbers.insert(*number)) {
+            return Err(Error::Exists(Taken::Lease(twice)));
+        }
+        self.leases.check_room(client, leases.len())?;
+
+        let old = self.spaces.get(target);
+        let (before, options, limits) = (old.head, old.options.clone(), old.limits());
+        self.delete_space(target, name);
+        let space = self.spaces.get_mut(hidden);
+        space.set_import(None);
+        space.retention.iter_mut().for_each(|retention| retention.limits = limits);
+        space.head.last_number = before.last_number;
+        // Clients may know revisions of the empty space. A watch from one of those would miss
+        // entries, so it must find its history gone.
+        let floor = if before.revision > 1 { before.revision + 2 } else { 0 };
+        space.head.revision = space.head.revision.max(revision).max(floor);
+        space.compact(oldest.max(floor));
+        self.spaces.reveal(name, hidden);
+        self.replace_options((hidden, name), options);
+        for &(number, ttl_ms) in leases {
+            self.start_lease(hidden, client, number, ttl_ms);
+        }
+        Ok(())
+    }
+}
