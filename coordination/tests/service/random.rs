@@ -103,7 +103,7 @@ impl Twins {
 #[test]
 fn the_service_and_its_twin_answer_as_the_model_does() {
     let sizes = Sizes { page_bytes: READ_BYTES, reply_bytes: MAX_REPLY_BYTES, ..SMALL };
-    let mut returned = 0;
+    let (mut returned, mut mass_deletions) = (0, 0);
     for seed in seeds() {
         let (mut twins, mut model) = (Twins::new(seed, sizes), Model::new());
         for step in 0..STEPS {
@@ -119,11 +119,18 @@ fn the_service_and_its_twin_answer_as_the_model_does() {
             let reply = twins.execute(client, &request.encode());
             model.clock_ms = twins.steady.service.clock_us() / 1000;
             model.check(client, request, &reply);
+            if let Ok(Answer::Batch(batch)) = &reply.answer
+                && model.history_changes == usize::MAX
+            {
+                let is_mass = |it: &&Outcome| matches!(it, Outcome::Delete { deleted: 3.., .. });
+                mass_deletions += batch.outcomes.iter().filter(is_mass).count();
+            }
             assert_eq!(Vec::from_iter((0..CLIENTS).map(|c| twins.steady.news(c))), model.news);
         }
         returned += model.returned;
     }
     assert!(2 * returned >= seeds().count(), "the runs rarely reach held entries: {returned}");
+    assert!(2 * mass_deletions >= seeds().count(), "they rarely delete many: {mass_deletions}");
 }
 
 #[test]

@@ -1,25 +1,30 @@
 //! A stored snapshot, and stored requests with their replies. Every release must open the first and
 //! answer the others the same, or servers would disagree during an upgrade.
 //!
-//! Never rewrite `format-1.txt`. A new format gets a new file: [`record`] prints one.
+//! Never rewrite a `format-N.txt`. A new format gets a new file: [`record`] prints one.
 
 use coordination::SpaceRequest::{Change, Create, End, Forget, Keep, Leases, Show, ShowLease};
 
 use crate::dice::Dice;
 use crate::support::*;
 
-const STORED: &str = include_str!("format-1.txt");
+const FORMAT_1: &str = include_str!("format-1.txt");
+const FORMAT_4: &str = include_str!("format-4.txt");
 const SIZES: Sizes =
     Sizes { segment_bytes: 256, history_changes: 24, page_bytes: 200, reply_bytes: 2000 };
 /// The requests get the order numbers after this one.
 const ORDER: u64 = 100;
 
-fn lines(kind: &str) -> impl Iterator<Item = &'static str> {
-    STORED.lines().filter_map(move |line| line.strip_prefix(kind))
+fn lines(file: &'static str, kind: &str) -> impl Iterator<Item = &'static str> {
+    file.lines().filter_map(move |line| line.strip_prefix(kind))
+}
+
+fn chunks_of(file: &'static str) -> Vec<Bytes> {
+    lines(file, "chunk ").map(|line| hex::decode(line).unwrap().into()).collect()
 }
 
 pub(crate) fn chunks() -> Vec<Bytes> {
-    lines("chunk ").map(|line| hex::decode(line).unwrap().into()).collect()
+    chunks_of(FORMAT_1)
 }
 
 /// Executes a request a millisecond after the previous one. Returns the reply, and a digest of the
@@ -35,20 +40,29 @@ fn step(s: &mut Server, client: u32, payload: &[u8]) -> String {
     format!("{reply} {}", &digest.finalize().to_hex()[..8])
 }
 
-#[test]
-fn format_1_opens_and_gives_the_stored_replies() {
+/// `first` is the state in which a server without a snapshot starts.
+fn assert_replays(file: &'static str, mut first: Service) {
+    assert_eq!(Vec::from_iter(lines(file, "new ")), [hex::encode(first.snapshot().concat())]);
     let mut s = Server::empty(SIZES);
-    let new = hex::encode(s.service.snapshot().concat());
-    assert_eq!(Vec::from_iter(lines("new ")), [new], "a server without a snapshot starts here");
-    s.service.restore(&chunks()).unwrap();
+    s.service.restore(&chunks_of(file)).unwrap();
     s.order = ORDER;
-    for (request, reply) in lines("request ").zip(lines("reply ")) {
+    for (request, reply) in lines(file, "request ").zip(lines(file, "reply ")) {
         let (client, payload) = request.split_once(' ').unwrap();
         let payload = hex::decode(payload).unwrap();
         let request = Request::decode(&payload);
         assert_eq!(step(&mut s, client.parse().unwrap(), &payload), reply, "{request:?}");
     }
     assert!(s.order > ORDER + 100);
+}
+
+#[test]
+fn format_1_opens_and_gives_the_stored_replies() {
+    assert_replays(FORMAT_1, Service::with_sizes(SIZES));
+}
+
+#[test]
+fn format_4_opens_and_gives_the_stored_replies() {
+    assert_replays(FORMAT_4, Service::with_large_limits());
 }
 
 #[test]
@@ -63,6 +77,10 @@ fn format_1_keeps_its_entries_and_history_through_the_switch_to_large_limits() {
     for request in [SpaceRequest::Batch(then(Get::new(Range::ALL))), changes(2), Show] {
         assert_eq!(new.ok(1, request.clone()), old.ok(1, request));
     }
+}
+
+fn import(index: u64, step: ImportStep) -> Vec<u8> {
+    LargeRequest::Import { space: ETCD_SPACE.into(), run: RUN, index, step }.encode()
 }
 
 /// A state with every kind of item.
@@ -80,12 +98,23 @@ fn state() -> Server {
     s.ok(1, all([put("job", "x"), put("old", "2"), put_for("secret", &[2], true)]));
     s.collect(4, 0);
     s.ok(1, delete("gone"));
+    s.service.raise_limits();
+    s.execute(0, &limits(Some(4000), Compaction::Periodic { ms: 150 }).encode());
+    s.fill(0..8, 1);
+    s.ok(1, Delete::new(Range::Between(Some(nth(1)), Some(nth(6)))));
+    s.ok(1, lease(3, 10));
+    s.ok(1, all((10..14).map(|i| Put::new(nth(i), "").leased(3))));
+    s.ok(1, End(3));
+    let new = ImportedVersion { value: "v".into(), created: 2, version: 3, lease: Some(1) };
+    let change = ImportedChange { key: key!["k"], revision: 9, new: Some(new) };
+    s.execute(0, &import(0, ImportStep::Begin { oldest: 2 }));
+    s.execute(0, &import(1, ImportStep::Changes(vec![change])));
     s.order = ORDER;
     s
 }
 
 /// Every kind of request and error that random requests may miss.
-fn requests() -> Vec<(u32, Request)> {
+fn requests() -> Vec<(u32, Vec<u8>)> {
     let settings = Settings { creators: Who::only([1]), max_entry_bytes: 2000 };
     let in_default = [
         SpaceRequest::Batch(then(Get::new(Range::ALL))),
@@ -118,23 +147,33 @@ fn requests() -> Vec<(u32, Request)> {
         (1, to("other", Show)),
         (1, to("other", Create(open()))),
     ]);
-    all
+    let mut marked = then(Get::new(Range::ALL)).into_request().encode();
+    Request::mark(&mut marked);
+    let large = [
+        marked,
+        LargeRequest::Raise.encode(),
+        LargeRequest::LeaseKeys { space: DEFAULT_SPACE.into(), number: LONG, after: None }.encode(),
+        import(2, ImportStep::Finish { revision: 12, leases: vec![(1, 50)] }),
+        import(3, ImportStep::Abort),
+    ];
+    let plain = all.into_iter().map(|(client, request)| (client, request.encode()));
+    large.into_iter().map(|payload| (0, payload)).chain(plain).collect()
 }
 
 #[test]
 #[ignore = "prints the file for a new format"]
 fn record() {
-    println!("\nnew {}", hex::encode(Service::with_sizes(SIZES).snapshot().concat()));
+    println!("\nnew {}", hex::encode(Service::with_large_limits().snapshot().concat()));
     let (mut s, mut dice) = (state(), Dice { revision: 25, ..Dice::new(1) });
     s.service.snapshot().iter().for_each(|chunk| println!("chunk {}", hex::encode(chunk)));
     let (mut fixed, mut covered) = (requests().into_iter(), [0; 6]);
     for _ in 0..200 {
         let client = dice.client();
-        let random = (client, dice.request(covered[client as usize]));
+        let random = (client, dice.request(covered[client as usize]).encode());
         let (client, request) = fixed.next().unwrap_or(random);
-        println!("request {client} {}", hex::encode(request.encode()));
-        println!("reply {}", step(&mut s, client, &request.encode()));
-        if matches!(request, Request::Collect { .. }) {
+        println!("request {client} {}", hex::encode(&request));
+        println!("reply {}", step(&mut s, client, &request));
+        if matches!(Request::decode(&request), Ok(Request::Collect { .. })) {
             covered[client as usize] = s.order;
         }
     }
