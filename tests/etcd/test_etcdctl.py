@@ -126,6 +126,5 @@ class Etcdctl(Suite):
 
     @unittest.skipIf(REAL_ETCD, "etcd supports these")
     def test_what_is_not_supported_says_so(self):
-        for line in ["user list", "auth enable", "member remove 1", "endpoint hashkv",
-                     f"snapshot save {tempfile.mkdtemp()}/snapshot"]:
+        for line in ["user list", "auth enable", "member remove 1", "endpoint hashkv"]:
             self.assertIn("Unimplemented desc = difato etcd", self.etcdctl(line, fails=True))

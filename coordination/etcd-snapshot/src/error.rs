@@ -1,0 +1,77 @@
+//! Why a file is refused. Each text follows the file's name, and says what to do.
+
+use std::io;
+
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Why a file cannot be read as a snapshot.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// It has no bytes.
+    #[error("is empty; save it again with `etcdctl snapshot save`")]
+    Empty,
+    /// It is something else.
+    #[error("is not a snapshot of etcd; make one with `etcdctl snapshot save`")]
+    Foreign,
+    /// It was compressed or packed with this program.
+    #[error("is a {0} file; unpack it, and import the snapshot that is in it")]
+    Packed(&'static str),
+    /// It is what `difato backup` writes.
+    #[error("is a backup of DifATo, not a snapshot of etcd; use `difato restore` for it")]
+    Backup,
+    /// Its numbers have the other byte order.
+    #[error("is from a big-endian machine; copy the keys with `etcdctl make-mirror` instead")]
+    BigEndian,
+    /// Its end is missing.
+    #[error("is truncated: it has {0} of at least {1} bytes; copy or save it again")]
+    Truncated(u64, u64),
+    /// It is a database without the hash.
+    #[error(
+        "has no hash at its end, like a copy of etcd's member/snap/db; make a snapshot with \
+         `etcdctl snapshot save`"
+    )]
+    NoHash,
+    /// This is wrong with it.
+    #[error("is damaged: {0}; copy or save it again")]
+    Damaged(&'static str),
+    /// A later etcd has written it.
+    #[error(
+        "has the storage version {0:?}, and only those of etcd up to 3.6 are known; downgrade \
+         etcd to 3.6, and save it again"
+    )]
+    UnknownVersion(String),
+    /// A leaf exceeds the reader's bound.
+    #[error(
+        "has a page of {0} bytes, so a value is far too large or the file is damaged; delete such \
+         values, compact etcd, and save it again"
+    )]
+    HugePage(u64),
+    /// The system has refused a read.
+    #[error("cannot be read: {0}")]
+    Unreadable(#[from] io::Error),
+}
+
+pub(crate) fn intact(holds: bool, otherwise: &'static str) -> Result<()> {
+    if holds { Ok(()) } else { Err(Error::Damaged(otherwise)) }
+}
+
+/// The error for a file that begins with these bytes instead of a database.
+pub(crate) fn foreign(start: &[u8]) -> Error {
+    let has = |offset, mark: &[u8]| start.get(offset..).is_some_and(|it| it.starts_with(mark));
+    let packers: [(usize, &[u8], &str); 6] = [
+        (0, b"\x1f\x8b", "gzip"),
+        (0, b"PK\x03\x04", "zip"),
+        (0, b"\x28\xb5\x2f\xfd", "zstd"),
+        (0, b"\xfd7zXZ", "xz"),
+        (0, b"BZh", "bzip2"),
+        (257, b"ustar", "tar"),
+    ];
+    match packers.into_iter().find(|(offset, mark, _)| has(*offset, mark)) {
+        Some((_, _, program)) => Error::Packed(program),
+        None if start.is_empty() => Error::Empty,
+        None if has(0, b"difato backup ") => Error::Backup,
+        None if has(16, &crate::bolt::MAGIC.to_be_bytes()) => Error::BigEndian,
+        None => Error::Foreign,
+    }
+}

@@ -1,0 +1,219 @@
+//! `Maintenance/Snapshot`. The keys of one revision go in, and a file that etcd restores comes out.
+//!
+//! The keys first go to a temporary file without a name. So a slow receiver does not need the
+//! history of the space, and the front end does not hold the space in memory. Other threads do the
+//! work on that file.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, ErrorKind, Write};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use coordination_client::{
+    Answer, Batch, Entry, Get, LeaseId, Outcome, Position, Range, Revision, SpaceRequest,
+};
+use etcd_snapshot::{Change, Lease, Output, Version, Writer};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
+use tokio::task::{JoinHandle, spawn_blocking};
+use tonic::Status;
+
+use crate::bulk::in_background;
+use crate::errors::{COMPACTED, Messages, Result, TIMED_OUT, UNEXPECTED};
+use crate::front::Front;
+use crate::keys::visible;
+use crate::leases::OWN_LEASES;
+use crate::limits::{
+    MAX_SNAPSHOTS, READ_ATTEMPTS, SNAPSHOT_PAGE_ATTEMPTS, SNAPSHOT_PIECE_BYTES, SNAPSHOT_STALL,
+};
+use crate::messages::SnapshotResponse;
+
+/// The snapshots of a process share its temporary folder.
+static PLACES: Semaphore = Semaphore::const_new(MAX_SNAPSHOTS);
+
+pub(crate) fn snapshot(front: Arc<Front>) -> Messages<SnapshotResponse> {
+    let start = async move {
+        let place = PLACES.acquire().await.expect("nothing closes it");
+        for _ in 0..READ_ATTEMPTS {
+            match collect(&front).await {
+                Err(error) if COMPACTED.is(&error) => {}
+                Err(error) => return Err(error),
+                Ok((revision, output)) => return Ok(send(front, revision, output, place)),
+            }
+        }
+        Err(Status::unavailable(
+            "the history was dropped faster than the snapshot was read; keep more of it with \
+             `difato space change NAME --client 0 --history SIZE`",
+        ))
+    };
+    stream::once(start).try_flatten().boxed()
+}
+
+/// Reads the space at its current revision.
+async fn collect(front: &Front) -> Result<(Revision, Output)> {
+    let revision = patiently(|| front.info()).await?.revision;
+    let mut leases = leases(front).await?;
+    let mut writer = on_disk(|| tempfile::tempfile().map(Writer::new)).await?;
+    let mut get = Get { revision: Some(revision), ..Get::new(Range::ALL) };
+    let mut writes = Vec::new();
+    loop {
+        // The cluster works on this page while the previous one is stored.
+        let page = patiently(|| front.single(Batch::default().then(get.clone())));
+        let ((_, page), stored) = tokio::try_join!(page, store(writer, writes))?;
+        let Outcome::Get(page) = page else { Err(UNEXPECTED)? };
+        for id in page.entries.iter().filter_map(|entry| entry.lease) {
+            // If it is not listed, it has ended since the revision. Its keys must end in etcd too.
+            leases.entry(id).or_insert(1);
+        }
+        (writer, writes) = (stored, page.entries.into_iter().filter_map(write).collect());
+        get.resume = page.next;
+        if get.resume.is_none() {
+            break;
+        }
+    }
+    let writer = store_deletions(front, store(writer, writes).await?, revision).await?;
+    let leases = Vec::from_iter(leases.into_iter().map(|(id, ttl_s)| Lease { id, ttl_s }));
+    Ok((revision, on_disk(move || writer.finish(revision, &leases)).await?))
+}
+
+/// The seconds of each lease.
+async fn leases(front: &Front) -> Result<BTreeMap<LeaseId, u64>> {
+    let mut all = BTreeMap::new();
+    loop {
+        let after = all.keys().next_back().copied();
+        let page = patiently(|| front.ask(SpaceRequest::Leases { after })).await?;
+        let (_, Answer::Leases { leases, more }) = page else { Err(UNEXPECTED)? };
+        all.extend(leases.iter().map(|lease| (lease.number, lease.ttl_ms.div_ceil(1000))));
+        if !more {
+            all.retain(|id, _| !OWN_LEASES.contains(id));
+            return Ok(all);
+        }
+    }
+}
+
+fn write(entry: Entry) -> Option<Change> {
+    let Entry { key, value, created, changed, version, lease, .. } = entry;
+    let new = Some(Version { value, created, version, lease });
+    Some(Change { key: visible(&key)?, revision: changed, new })
+}
+
+/// Adds what the revision itself has deleted, because etcd lets a watch start at that revision.
+async fn store_deletions(
+    front: &Front,
+    mut writer: Writer<File>,
+    revision: Revision,
+) -> Result<Writer<File>> {
+    let mut from = Position { revision, index: 0 };
+    while from.revision == revision {
+        let request = || front.ask(SpaceRequest::Changes { range: Range::ALL, from, old: false });
+        let page = match patiently(request).await {
+            Ok((_, Answer::Changes(page))) => page,
+            Ok(_) => Err(UNEXPECTED)?,
+            // The space was compacted at this revision, and nobody can watch it here either.
+            Err(error) if COMPACTED.is(&error) => break,
+            Err(error) => return Err(error),
+        };
+        let deleted =
+            page.events.iter().filter(|it| it.at.revision == revision && it.new.is_none());
+        let keys = deleted.filter_map(|event| visible(&event.key));
+        writer =
+            store(writer, keys.map(|key| Change { key, revision, new: None }).collect()).await?;
+        if !page.more {
+            break;
+        }
+        from = page.next;
+    }
+    Ok(writer)
+}
+
+async fn store(mut writer: Writer<File>, changes: Vec<Change>) -> Result<Writer<File>> {
+    on_disk(move || writer.add(changes).map(|()| writer)).await
+}
+
+/// Repeats a read that has timed out, so that a change of the sequencer fails no snapshot.
+async fn patiently<T, F: Future<Output = Result<T>>>(read: impl Fn() -> F) -> Result<T> {
+    for _ in 1..SNAPSHOT_PAGE_ATTEMPTS {
+        match read().await {
+            Err(error) if TIMED_OUT.is(&error) => {}
+            result => return result,
+        }
+    }
+    read().await
+}
+
+async fn on_disk<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> Result<T> {
+    in_background(work).await?.map_err(unwritable)
+}
+
+fn unwritable(error: io::Error) -> Status {
+    Status::resource_exhausted(format!(
+        "difato etcd cannot keep the snapshot in {}: {error}; set its TMPDIR to a folder with room \
+         for all keys",
+        std::env::temp_dir().display()
+    ))
+}
+
+/// The pieces, the thread that makes them, and the bytes that are still to come.
+type Sending = (mpsc::Receiver<Bytes>, JoinHandle<io::Result<()>>, u64);
+
+/// A thread writes the file for as long as the receiver takes it.
+fn send(
+    front: Arc<Front>,
+    revision: Revision,
+    output: Output,
+    place: SemaphorePermit<'static>,
+) -> Messages<SnapshotResponse> {
+    let (sender, receiver) = mpsc::channel(2);
+    let mut pieces = Pieces { unsent: Vec::new(), sender, runtime: Handle::current() };
+    let size = output.size();
+    let thread = spawn_blocking(move || {
+        let _place = place;
+        output.write(&mut pieces)
+    });
+    let header = front.header(revision);
+    let next = move |(mut receiver, thread, left): Sending| {
+        let header = header.clone();
+        async move {
+            if let Some(blob) = receiver.recv().await {
+                let remaining_bytes = left - blob.len() as u64;
+                let answer = SnapshotResponse { header, remaining_bytes, blob };
+                return Ok(Some((answer, (receiver, thread, remaining_bytes))));
+            }
+            match thread.await {
+                Ok(Ok(())) => Ok(None),
+                Ok(Err(error)) if error.kind() != ErrorKind::BrokenPipe => Err(unwritable(error)),
+                _ => Err(Status::aborted("the snapshot was not received in time; ask again")),
+            }
+        }
+    };
+    stream::try_unfold((receiver, thread, size), next).boxed()
+}
+
+/// Cuts the file into messages.
+struct Pieces {
+    /// At most [`SNAPSHOT_PIECE_BYTES`].
+    unsent: Vec<u8>,
+    sender: mpsc::Sender<Bytes>,
+    runtime: Handle,
+}
+
+impl Write for Pieces {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.unsent.len() == SNAPSHOT_PIECE_BYTES {
+            self.flush()?;
+        }
+        let taken = bytes.len().min(SNAPSHOT_PIECE_BYTES - self.unsent.len());
+        self.unsent.extend_from_slice(&bytes[..taken]);
+        Ok(taken)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        let piece = std::mem::take(&mut self.unsent).into();
+        let sent = self.runtime.block_on(self.sender.send_timeout(piece, SNAPSHOT_STALL));
+        sent.map_err(|_| ErrorKind::BrokenPipe.into())
+    }
+}

@@ -1,0 +1,200 @@
+//! `difato etcd import`: a snapshot of etcd goes in, and an empty space gets its keys and leases.
+//!
+//! Everything that can be checked is checked before the first key is sent, the quick things first.
+
+mod checks;
+mod progress;
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use cluster_tools::error::{Exit, bad_input};
+use cluster_tools::output;
+use cluster_tools::session::Interrupt;
+use coordination_client::limits::{LEASES_PER_CLIENT, MAX_TTL_MS};
+use coordination_client::{Error, Import, ImportedChange, ImportedVersion, Space, key};
+use etcd_snapshot::{Change, Lease, Snapshot, Version};
+use serde_json::json;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use self::checks::{Contents, Room};
+use self::progress::Progress;
+use crate::UNAVAILABLE;
+use crate::args::Target;
+
+/// The exit code after SIGINT or SIGTERM.
+const INTERRUPTED: u8 = 130;
+/// How long the cluster is asked to drop an import. It also does so by itself, after a minute.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+const DETAILS: &str = "\
+Keys keep their revisions, versions and leases, and the revision continues. The import takes effect
+whole or not at all. It needs the right administer, which client 0 has. Snapshots of etcd 3.4 are
+tested; those of 3.5 and 3.6 are read, but untested.";
+
+/// The subcommands of `difato etcd`.
+#[derive(Subcommand)]
+pub enum EtcdCommand {
+    /// Fill an empty space from a snapshot of etcd.
+    Import(ImportArgs),
+}
+
+/// `difato etcd import`.
+#[derive(Args)]
+#[command(after_help = DETAILS)]
+pub struct ImportArgs {
+    /// What `etcdctl snapshot save` has written.
+    file: PathBuf,
+    /// Import a snapshot that has users or roles, although they are not enforced here.
+    #[arg(long)]
+    ignore_users: bool,
+}
+
+/// The open file.
+struct Input {
+    path: PathBuf,
+    snapshot: Snapshot<File>,
+    /// To notice a write between the check of the hash and the end.
+    opened: (File, fs::Metadata),
+}
+
+impl Input {
+    fn open(path: &Path) -> Result<Input> {
+        let unreadable = |error: io::Error| refuse(path, etcd_snapshot::Error::from(error));
+        // Opening a pipe would wait for its writer.
+        let kind = fs::metadata(path).map_err(unreadable)?.file_type();
+        if kind.is_dir() {
+            return Err(refuse(path, "is a folder; give the file from `etcdctl snapshot save`"));
+        }
+        if !kind.is_file() {
+            return Err(refuse(path, "is a pipe or a device; save the snapshot to a file first"));
+        }
+        let file = File::open(path).map_err(unreadable)?;
+        let opened = (file.try_clone()?, file.metadata()?);
+        let snapshot = Snapshot::open(file).map_err(|why| refuse(path, why))?;
+        Ok(Input { path: path.into(), snapshot, opened })
+    }
+
+    fn refuse(&self, why: impl std::fmt::Display) -> anyhow::Error {
+        refuse(&self.path, why)
+    }
+
+    fn check_unchanged(&self) -> Result<()> {
+        let (now, before) = (self.opened.0.metadata()?, &self.opened.1);
+        if (now.len(), now.modified()?) == (before.len(), before.modified()?) {
+            return Ok(());
+        }
+        Err(self.refuse("has changed during the import; import it again once it is complete"))
+    }
+}
+
+fn refuse(path: &Path, why: impl std::fmt::Display) -> anyhow::Error {
+    bad_input(format!("{} {why}", path.display()))
+}
+
+pub(super) async fn run(target: &Target, space: &str, args: &ImportArgs) -> Result<()> {
+    let input = Arc::new(Input::open(&args.file)?);
+    checks::check_summary(&input, args.ignore_users)?;
+    let contents = target.connected(async |service| {
+        let space = service.space_unchecked(space);
+        let contents = import(&input, &space).await?;
+        // The import has taken effect, whatever becomes of this request.
+        let revision = space.info().await.map_or(contents.revision, |info| info.revision);
+        Ok(Contents { revision, ..contents })
+    });
+    let Contents { changes, revision, leases } = contents.await?;
+    let (summary, leases) = (input.snapshot.summary(), leases.len());
+    output::print(&if target.json {
+        json!({
+            "space": space, "revision": revision, "changes": changes, "leases": leases,
+            "etcd_version": summary.etcd_version,
+            "ignored_users": summary.users, "ignored_roles": summary.roles,
+        })
+        .to_string()
+    } else {
+        format!(
+            "imported {} and {} into space {space}, which is now at revision {revision}",
+            counted(changes, "change"),
+            counted(leases as u64, "lease"),
+        )
+    })
+}
+
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+async fn import(input: &Arc<Input>, space: &Space) -> Result<Contents> {
+    let (progress, mut interrupt) = (Arc::new(Progress::new()), Interrupt::new()?);
+    let mut running = None;
+    let prepare = async {
+        let room = Room::of_empty(space).await?;
+        let (checked, shown) = (input.clone(), progress.clone());
+        let contents = spawn_blocking(move || room.check(&checked, &shown)).await??;
+        let import = running.insert(space.import(input.snapshot.summary().compacted).await?);
+        progress.begin("importing", contents.changes);
+        send(input, import, &progress).await?;
+        input.check_unchanged().map(|()| contents)
+    };
+    let prepared = tokio::select! {
+        prepared = prepare => prepared,
+        () = interrupt.wait() => {
+            Err(Exit::with(INTERRUPTED, "the import was interrupted; nothing has changed".into()))
+        }
+    };
+    progress.end();
+    let contents = match prepared {
+        Ok(contents) => contents,
+        Err(error) => {
+            if let Some(import) = running {
+                let _ = timeout(ABORT_TIMEOUT, import.abort()).await;
+            }
+            return Err(checks::explain(error, space));
+        }
+    };
+    let import = running.expect("the changes were sent with it");
+    // No signal ends this short step, so that the outcome is known.
+    finish(import, &contents, space).await.map(|()| contents)
+}
+
+async fn send(input: &Input, import: &mut Import, progress: &Progress) -> Result<()> {
+    let mut changes = input.snapshot.changes().map_err(|why| input.refuse(why))?;
+    let mut sent = 0;
+    while let Some(change) = changes.next_change().map_err(|why| input.refuse(why))? {
+        let Change { key, revision, new } = change;
+        let new = new.map(|Version { value, created, version, lease }| ImportedVersion {
+            value,
+            created,
+            version,
+            lease,
+        });
+        import.add(ImportedChange { key: key![&key[..]], revision, new }).await?;
+        sent += 1;
+        progress.set(sent);
+    }
+    Ok(())
+}
+
+async fn finish(import: Import, contents: &Contents, space: &Space) -> Result<()> {
+    assert!(contents.leases.len() <= LEASES_PER_CLIENT);
+    let shortest_ms = space.coordination().shortest_lease().as_millis() as u64;
+    let ttl_ms = |lease: &Lease| lease.ttl_s.saturating_mul(1000).max(shortest_ms).min(MAX_TTL_MS);
+    let leases = contents.leases.iter().map(|lease| (lease.id, ttl_ms(lease))).collect();
+    import.finish(contents.revision, leases).await.map_err(|error: Error| {
+        if !error.may_have_happened() {
+            return checks::explain(error.into(), space);
+        }
+        let text = format!(
+            "the last step of the import got no answer ({error}); it has taken effect if `difato \
+             space show {}` shows entries",
+            space.name()
+        );
+        Exit::with(UNAVAILABLE, text)
+    })
+}

@@ -1,0 +1,223 @@
+//! Whether a snapshot can go into a space. Each refusal names its cause and the remedy.
+
+use anyhow::Result;
+use cluster_tools::error::bad_input;
+use cluster_tools::output;
+use coordination_client::limits::{
+    ENTRY_COST_BYTES, LARGE_ENTRY_BYTES, LEASES_PER_CLIENT, MAX_IMPORTED_NUMBER, MAX_KEY_BYTES,
+    MAX_SPACE_BYTES,
+};
+use coordination_client::{Action, Capacity, Error, Refusal, Space, SpaceOptions, Taken, key};
+use etcd_snapshot::{Change, Lease, Sizes, Summary};
+use indicatif::HumanBytes;
+
+use super::progress::Progress;
+use super::{Input, counted};
+
+/// Bytes of a key that a message shows.
+const SHOWN_KEY_BYTES: usize = 200;
+const SHRINK: &str = "compact etcd at its current revision, and save it again";
+
+/// What a snapshot has, once it is known to be intact.
+pub(super) struct Contents {
+    pub(super) changes: u64,
+    pub(super) revision: u64,
+    /// At most [`LEASES_PER_CLIENT`].
+    pub(super) leases: Vec<Lease>,
+}
+
+/// What needs neither the cluster nor the whole file.
+pub(super) fn check_summary(input: &Input, ignore_users: bool) -> Result<()> {
+    let Summary { leases, users, roles, ref etcd_version, .. } = *input.snapshot.summary();
+    if leases > LEASES_PER_CLIENT as u64 {
+        return Err(input.refuse(format!(
+            "has {leases} leases, and an import takes at most {LEASES_PER_CLIENT}; let some end, \
+             and save it again"
+        )));
+    }
+    if users + roles > 0 {
+        let fact = format!(
+            "has {} and {}, which are not enforced here: whoever can connect can use all keys",
+            counted(users, "user"),
+            counted(roles, "role"),
+        );
+        if !ignore_users {
+            return Err(input.refuse(format!("{fact}; give --ignore-users to accept that")));
+        }
+        output::eprint(&format!("{} {fact}", input.path.display()));
+    }
+    if let Some(version) = etcd_version.as_ref().filter(|version| !version.starts_with("3.4.")) {
+        output::eprint(&format!(
+            "{} is from etcd {version}, and only 3.4 is tested; compare the keys afterwards",
+            input.path.display()
+        ));
+    }
+    Ok(())
+}
+
+/// The limits of a space that this client can import into.
+pub(super) struct Room {
+    space: String,
+    options: SpaceOptions,
+    max_entry_bytes: u64,
+}
+
+impl Room {
+    /// The service checks the same. But to ask it would end an import that is running.
+    pub(super) async fn of_empty(space: &Space) -> Result<Room> {
+        let (info, limits) = tokio::try_join!(space.info(), space.limits())?;
+        let client = space.coordination().client_id();
+        if client != 0 && !info.options.administer.includes(client) {
+            return Err(Error::from(Refusal::Denied { client, action: Action::Administer }).into());
+        }
+        if info.entries > 0 {
+            return Err(Error::from(Refusal::Exists(Taken::Space(info.name))).into());
+        }
+        let limits = limits.ok_or_else(|| {
+            bad_input(
+                "an import needs the large limits; switch the cluster with `difato settings \
+                 --client 0 --large-limits`",
+            )
+        })?;
+        Ok(Room {
+            space: info.name,
+            options: info.options,
+            max_entry_bytes: limits.max_entry_bytes,
+        })
+    }
+
+    /// Reads the whole file, and blocks meanwhile.
+    pub(super) fn check(&self, input: &Input, progress: &Progress) -> Result<Contents> {
+        let (snapshot, bad) = (&input.snapshot, |why: etcd_snapshot::Error| input.refuse(why));
+        let file_bytes = snapshot.summary().bytes;
+        progress.begin("checking the hash", file_bytes);
+        snapshot.check_hash(|done| progress.set(done)).map_err(bad)?;
+
+        progress.begin("checking the keys", file_bytes);
+        let mut changes = snapshot.changes().map_err(bad)?;
+        let (mut count, mut all_costs, mut highest) = (0, 0, 0);
+        // The size and the key of the largest entry. One refusal then names a limit that is enough.
+        let mut largest = (0, Vec::new());
+        while let Some(change) = changes.next_change().map_err(bad)? {
+            check_key(input, &change.key)?;
+            if entry_bytes(&change) > largest.0 {
+                largest = (entry_bytes(&change), change.key.to_vec());
+            }
+            highest = highest.max(change.new.as_ref().map_or(0, |new| new.version));
+            (count, all_costs) = (count + 1, all_costs + cost(&change));
+            progress.set(all_costs);
+        }
+        if changes.revision().max(highest) > MAX_IMPORTED_NUMBER {
+            let why = format!("has a revision or a version above {MAX_IMPORTED_NUMBER}");
+            return Err(input.refuse(format!("{why}; copy the keys with `etcdctl make-mirror`")));
+        }
+        self.check_entry(input, largest.0, &largest.1)?;
+        if all_costs > self.bytes() {
+            self.check_sizes(input, snapshot.sizes(count, cost).map_err(bad)?)?;
+        }
+        let leases = snapshot.leases(LEASES_PER_CLIENT).map_err(bad)?;
+        Ok(Contents { changes: count, revision: changes.revision(), leases })
+    }
+
+    /// All entries belong to the importing client, so its share counts too.
+    fn bytes(&self) -> u64 {
+        self.options.bytes.min(self.options.share())
+    }
+
+    fn check_entry(&self, input: &Input, bytes: u64, key: &[u8]) -> Result<()> {
+        let Room { space, max_entry_bytes, .. } = self;
+        if bytes <= *max_entry_bytes {
+            return Ok(());
+        }
+        let remedy = if bytes <= LARGE_ENTRY_BYTES {
+            format!(
+                "allow it with `difato space change {space} --client 0 --max-entry-bytes {}KiB`",
+                bytes.div_ceil(1 << 10)
+            )
+        } else {
+            format!("shrink or delete it, {SHRINK}")
+        };
+        Err(input.refuse(format!(
+            "has {bytes} bytes under the key {}, and space {space} takes {max_entry_bytes}; \
+             {remedy}",
+            shown(key)
+        )))
+    }
+
+    fn check_sizes(&self, input: &Input, Sizes { last, peak }: Sizes) -> Result<()> {
+        let (space, room) = (&self.space, self.bytes());
+        if peak <= room {
+            return Ok(());
+        }
+        // With an eighth more, the space is not full at once.
+        let wanted = (peak + peak / 8).min(MAX_SPACE_BYTES).div_ceil(1 << 20);
+        let mut flags = String::new();
+        if self.options.bytes < wanted << 20 {
+            flags += &format!(" --bytes {wanted}MiB");
+        }
+        if self.options.share() < wanted << 20 {
+            flags += &format!(" --per-client {wanted}MiB");
+        }
+        let enlarge = format!("enlarge it with `difato space change {space} --client 0{flags}`");
+        let (when, remedy) = match (last <= room, peak <= MAX_SPACE_BYTES) {
+            (true, _) => (" at some point of its history", SHRINK.to_owned()),
+            (false, true) => ("", enlarge),
+            (false, false) => ("", format!("no space is that large, so delete keys, {SHRINK}")),
+        };
+        Err(input.refuse(format!(
+            "needs {} for its keys{when}, and space {space} holds {} for one client; {remedy}",
+            HumanBytes(peak),
+            HumanBytes(room),
+        )))
+    }
+}
+
+fn check_key(input: &Input, key: &[u8]) -> Result<()> {
+    if key.len() <= MAX_KEY_BYTES {
+        return Ok(());
+    }
+    Err(input.refuse(format!(
+        "has the key {} of {} bytes, and a key has at most {MAX_KEY_BYTES}; delete it, {SHRINK}",
+        shown(key),
+        key.len()
+    )))
+}
+
+fn shown(key: &[u8]) -> String {
+    let more = if key.len() > SHOWN_KEY_BYTES { "..." } else { "" };
+    format!("\"{}{more}\"", key[..key.len().min(SHOWN_KEY_BYTES)].escape_ascii())
+}
+
+fn value_bytes(change: &Change) -> u64 {
+    change.new.as_ref().map_or(0, |new| new.value.len() as u64)
+}
+
+fn entry_bytes(change: &Change) -> u64 {
+    change.key.len() as u64 + value_bytes(change)
+}
+
+/// What it takes of a space.
+fn cost(change: &Change) -> u64 {
+    ENTRY_COST_BYTES + key![&change.key[..]].as_bytes().len() as u64 + value_bytes(change)
+}
+
+/// Rewords the refusals whose own texts are meant for other requests.
+pub(super) fn explain(error: anyhow::Error, space: &Space) -> anyhow::Error {
+    let Some(Error::Refused(refusal)) = error.downcast_ref() else { return error };
+    let name = space.name();
+    bad_input(match refusal {
+        Refusal::Denied { client, .. } => format!(
+            "an import needs the right administer in space {name}, which client {client} lacks; \
+             give --client 0"
+        ),
+        Refusal::Exists(Taken::Space(_)) => format!(
+            "space {name} is not empty; stop its programs and run `difato delete --all --space \
+             {name} --client 0`, or give another --space"
+        ),
+        Refusal::Full(Capacity::Space | Capacity::Share, most) => format!(
+            "the keys exceed the {} of space {name} at some point of their history; {SHRINK}",
+            HumanBytes(*most)
+        ),
+        _ => return error,
+    })
+}
