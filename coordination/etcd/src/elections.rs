@@ -14,6 +14,7 @@ use futures_util::{StreamExt, stream};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
+use crate::deadline::Deadline;
 use crate::errors::{
     LEASE_NOT_FOUND, Messages, NO_LEADER, NO_LEADER_KEY, NOT_LEADER, Result, SESSION_EXPIRED,
     STOPPED, UNEXPECTED, require,
@@ -95,7 +96,8 @@ pub(crate) async fn campaign(
     let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
     let read = RangeRequest { keys_only: true, ..candidates(&name) };
     // The task finishes even if the caller gives up meanwhile, and then drops the candidate.
-    let entered = tokio::spawn(enter(front.clone(), place, put, read.clone()));
+    let entering = enter(front.clone(), place, put, read.clone());
+    let entered = tokio::spawn(Deadline::current().apply(entering));
     let (mut candidate, mut queue) = entered.await.map_err(|_| STOPPED)??;
     let rev = queue.kvs.iter().find(|kv| kv.key == key).ok_or(UNEXPECTED)?.create_revision;
     let revision = loop {

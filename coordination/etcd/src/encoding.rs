@@ -154,7 +154,8 @@ macro_rules! answers {
 }
 
 answers!(Empty, HeaderResponse, PutResponse, MemberListResponse, StatusResponse);
-answers!(LeaseLeasesResponse, LockResponse, CampaignResponse, LeaderResponse);
+answers!(LeaseLeasesResponse, LockResponse, CampaignResponse, LeaderResponse, SnapshotResponse);
+answers!(AlarmResponse, HealthCheckResponse);
 answers! {
     RangeResponse: 2 kvs of message;
     DeleteRangeResponse: 3 prev_kvs of message;

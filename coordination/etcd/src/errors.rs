@@ -5,6 +5,9 @@ use futures_util::stream::BoxStream;
 use tonic::Code;
 use tonic::Status;
 
+use crate::limits::MAX_REQUEST_BYTES;
+use crate::refusals::Limit;
+
 pub(crate) type Result<T, E = Status> = std::result::Result<T, E>;
 /// The requests or the answers of a call. The first error ends the call.
 pub(crate) type Messages<T> = BoxStream<'static, Result<T>>;
@@ -43,7 +46,6 @@ known! {
     NO_QUORUM: Unavailable, "etcdserver: no leader";
     STOPPED: Unavailable, "etcdserver: server stopped";
     OVERTAKEN: Unavailable, "the keys changed faster than they were read; ask for fewer at a time";
-    INVALID_TOKEN: Unauthenticated, "etcdserver: invalid auth token";
     SESSION_EXPIRED: Unknown, "mutex: session is expired";
     NOT_LEADER: Unknown, "election: not leader";
     NO_LEADER: Unknown, "election: no leader";
@@ -68,7 +70,24 @@ pub(crate) fn require(holds: bool, error: Known) -> Result<()> {
     if holds { Ok(()) } else { Err(error.into()) }
 }
 
+/// Fails as the service would if `size` exceeds `most`.
+pub(crate) fn at_most(size: usize, most: usize, what: Measure) -> Result<()> {
+    if size <= most { Ok(()) } else { Err(refused(Refusal::TooLarge(what, most as u64))) }
+}
+
+pub(crate) fn too_large() -> Status {
+    refused(Refusal::TooLarge(Measure::Request, MAX_REQUEST_BYTES as u64))
+}
+
 pub(crate) fn refused(refusal: Refusal) -> Status {
+    match refusal {
+        Refusal::TooLarge(what, most) => Limit::Size(what, most).causes(translate(refusal)),
+        Refusal::Full(what, most) => Limit::Full(what, most).causes(translate(refusal)),
+        _ => translate(refusal),
+    }
+}
+
+fn translate(refusal: Refusal) -> Status {
     use Measure::{Depth, Entry, Key, Operations, Request, Steps, Ttl};
     Status::from(match refusal {
         Refusal::Denied { .. } => DENIED,

@@ -1,33 +1,58 @@
 //! What all calls share. Requests to the space go in, and replies or etcd's errors come out.
 
+use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use coordination_client::limits::CHANGE_COST_BYTES;
 use coordination_client::{
-    Answer, Batch, BatchOutcome, Compaction, Coordination, LimitsInfo, Measure, Operation, Outcome,
-    Refusal, Reply, Request, Revision, Space, SpaceInfo, SpaceRequest,
+    Answer, Batch, BatchOutcome, Capacity, Compaction, Coordination, Error, LimitsInfo, Measure,
+    Operation, Outcome, Refusal, Reply, Request, Revision, Space, SpaceInfo, SpaceRequest,
 };
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tonic::Status;
 
+use crate::alarms::Alarms;
+use crate::deadline::Deadline;
 use crate::errors::{NO_QUORUM, Result, STOPPED, TIMED_OUT, UNEXPECTED, failed, refused};
 use crate::limits::{
     LIMITS_INTERVAL, PROBE_INTERVAL, REQUEST_TIMEOUT, RETRY_PAUSE, UNSEEN_BYTES_PER_WRITE,
+    USAGE_TIMEOUT,
 };
 use crate::messages::{Header, HeaderResponse};
+use crate::metrics::Metrics;
+use crate::refusals::Refusals;
 use crate::watch::Hub;
 use crate::{Options, locked};
 
 /// Clients only need a term that never falls, at any front end.
 pub(crate) const RAFT_TERM: u64 = 1;
 
+/// How full the space is.
+#[derive(Clone)]
+pub(crate) struct Usage {
+    pub(crate) info: SpaceInfo,
+    pub(crate) limits: Option<LimitsInfo>,
+}
+
+impl Usage {
+    /// The entries with their history.
+    pub(crate) fn db_size(&self) -> u64 {
+        (self.info.used_bytes + self.limits.map_or(0, |it| it.history_used_bytes)).max(1)
+    }
+}
+
 pub(crate) struct Front {
     pub(crate) options: Options,
     pub(crate) space: Space,
     pub(crate) hub: Hub,
+    pub(crate) alarms: Alarms,
+    pub(crate) metrics: Metrics,
+    pub(crate) refusals: Refusals,
     pub(crate) member_id: u64,
+    /// The name in the member list, if the operator has chosen one.
+    pub(crate) member_name: OnceLock<String>,
     /// Set when the front end stops. It then waits for all who hold a receiver.
     pub(crate) stopping: watch::Sender<bool>,
     cluster_id: u64,
@@ -36,6 +61,10 @@ pub(crate) struct Front {
     last_reply: Mutex<Instant>,
     /// False from when a request has timed out without any reply meanwhile, until the next reply.
     quorum: watch::Sender<bool>,
+    /// What [`Self::recent_usage`] has read last. `None` if that failed.
+    last_usage: Mutex<Option<Usage>>,
+    /// Held while it reads.
+    usage_turn: Semaphore,
 }
 
 impl Front {
@@ -49,7 +78,13 @@ impl Front {
         Front {
             cluster_id: id(&[]),
             member_id: id(&service.client_id().to_be_bytes()),
+            member_name: OnceLock::new(),
             hub: Hub::new(),
+            alarms: Alarms::default(),
+            metrics: Metrics::new(),
+            refusals: Refusals::new(&options),
+            last_usage: Mutex::default(),
+            usage_turn: Semaphore::new(1),
             stopping: watch::Sender::new(false),
             large_limits: AtomicBool::new(false),
             last_reply: Mutex::new(Instant::now()),
@@ -79,20 +114,106 @@ impl Front {
         };
         let credit = if writes > 0 { self.hub.pace(writes).await } else { None };
         let request = Request::Space(self.space.name().into(), request);
-        let time_left = REQUEST_TIMEOUT.saturating_sub(sent.elapsed());
-        let reply = self.space.coordination().request_within(request, time_left).await;
-        let mut last_reply = locked(&self.last_reply);
-        let quorum = match &reply {
-            Ok(reply) => {
-                self.hub.await_write(reply.revision, credit);
-                *last_reply = Instant::now();
-                true
+        let reply = self.await_answer(sent, pin!(self.space.coordination().request(request))).await;
+        let reply = reply.map_err(failed)?;
+        self.hub.await_write(reply.revision, credit);
+        *locked(&self.last_reply) = Instant::now();
+        self.set_quorum(true);
+        if matches!(reply.answer, Err(Refusal::Full(Capacity::Share, _))) {
+            self.note_full_share().await;
+        }
+        Ok(reply)
+    }
+
+    /// Boxed, because it makes a request itself.
+    fn note_full_share(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        Box::pin(async {
+            if let Ok(info) = self.info().await {
+                self.alarms.raise_for_share(&info);
             }
-            Err(_) if *last_reply <= sent && sent.elapsed() >= REQUEST_TIMEOUT => false,
-            Err(_) => self.has_quorum(),
-        };
+        })
+    }
+
+    /// Waits for [`REQUEST_TIMEOUT`], or until the caller's deadline if that is later. The deadline
+    /// does not delay finding out that the quorum is lost.
+    async fn await_answer<T>(
+        &self,
+        sent: Instant,
+        mut answer: Pin<&mut impl Future<Output = Result<T, Error>>>,
+    ) -> Result<T, Error> {
+        if let Ok(answer) = timeout_at(sent + REQUEST_TIMEOUT, &mut answer).await {
+            return answer;
+        }
+        if *locked(&self.last_reply) <= sent {
+            self.set_quorum(false);
+        }
+        let deadline = Deadline::current();
+        // Boxed, so that this does not enlarge the future of every request.
+        Box::pin(async {
+            tokio::select! {
+                biased;
+                answer = answer => answer,
+                () = sleep_until(deadline.end(sent)) => Err(Error::Unknown),
+                _ = self.interruption(deadline.needs_quorum) => Err(Error::Unknown),
+            }
+        })
+        .await
+    }
+
+    /// Runs work of several requests, until the quorum is lost and the caller's deadline is over.
+    pub(crate) async fn while_answered<T>(
+        &self,
+        work: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let (deadline, began) = (Deadline::current(), Instant::now());
+        tokio::select! {
+            result = work => result,
+            _ = self.interruption(deadline.needs_quorum) => Err(Error::Unknown),
+            _ = async {
+                sleep_until(deadline.end(began)).await;
+                self.interruption(true).await
+            } => Err(Error::Unknown),
+        }
+    }
+
+    fn set_quorum(&self, quorum: bool) {
         self.quorum.send_if_modified(|had| std::mem::replace(had, quorum) != quorum);
-        reply.map_err(failed)
+    }
+
+    /// Whether the servers are there, but too many processes use this client's key.
+    pub(crate) async fn waits_for_a_lane(&self) -> bool {
+        self.space.coordination().reach().await.is_ok_and(|reach| reach.key_trouble().is_some())
+    }
+
+    /// Logs an error if a limit has caused it.
+    pub(crate) fn log_refusal(
+        &self,
+        error: &Status,
+        method: &str,
+        key: impl FnOnce() -> Option<Vec<u8>>,
+    ) {
+        self.refusals.note(error, method, key, self.has_large_limits());
+    }
+
+    pub(crate) async fn usage(&self) -> Result<Usage> {
+        let (info, limits) = tokio::try_join!(self.info(), self.limits())?;
+        Ok(Usage { info, limits })
+    }
+
+    /// Like [`Self::usage`], but waits only briefly. `None` while there is no quorum.
+    pub(crate) async fn recent_usage(self: &Arc<Self>) -> Option<Usage> {
+        let front = self.clone();
+        // It goes on after the wait, and so finds out if the quorum is lost.
+        let reading = tokio::spawn(async move {
+            if let Ok(Ok(_turn)) = timeout(USAGE_TIMEOUT, front.usage_turn.acquire()).await {
+                let usage = front.usage().await.ok();
+                *locked(&front.last_usage) = usage;
+            }
+        });
+        if self.has_quorum() {
+            let _ = timeout(USAGE_TIMEOUT, reading).await;
+        }
+        locked(&self.last_usage).clone().filter(|_| self.has_quorum())
     }
 
     pub(crate) async fn ask(&self, request: SpaceRequest) -> Result<(Revision, Answer)> {
@@ -120,7 +241,7 @@ impl Front {
     /// The limits of the space, if the cluster has the large ones. Once this has returned them, the
     /// connection gets large replies.
     pub(crate) async fn limits(&self) -> Result<Option<LimitsInfo>> {
-        let limits = timeout(REQUEST_TIMEOUT, self.space.limits()).await.map_err(|_| TIMED_OUT)?;
+        let limits = self.await_answer(Instant::now(), pin!(self.space.limits())).await;
         let limits = limits.map_err(failed)?;
         if limits.is_some()
             && !self.large_limits.swap(true, Ordering::Relaxed)
@@ -163,6 +284,10 @@ impl Front {
 
     /// Waits until a stream or a waiting call has to end, and returns its error.
     pub(crate) async fn interrupted(self: Arc<Self>, needs_quorum: bool) -> Status {
+        self.interruption(needs_quorum).await
+    }
+
+    async fn interruption(&self, needs_quorum: bool) -> Status {
         let lost = async { drop(self.quorum.subscribe().wait_for(|has| !has).await) };
         let mut stopping = self.stopping.subscribe();
         tokio::select! {
@@ -175,6 +300,7 @@ impl Front {
     pub(crate) async fn probe(self: Arc<Self>) {
         loop {
             sleep(if self.has_quorum() { PROBE_INTERVAL } else { RETRY_PAUSE }).await;
+            self.refusals.end_intervals(Instant::now());
             let silent = locked(&self.last_reply).elapsed() >= PROBE_INTERVAL;
             if silent && (self.quorum.receiver_count() > 0 || !self.has_quorum()) {
                 // `request` takes note of the result.

@@ -113,7 +113,7 @@ fn digits(value: &Value) -> String {
 }
 
 /// Accepts both alphabets, missing padding, and the line breaks that `base64` prints.
-fn from_base64(text: &str) -> Option<Bytes> {
+pub(crate) fn from_base64(text: &str) -> Option<Bytes> {
     let lenient = |_| {
         let text = text.replace(['\r', '\n'], "");
         let text = text.trim_end_matches('=');

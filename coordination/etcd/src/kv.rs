@@ -25,7 +25,10 @@ pub(crate) async fn range(front: &Front, request: RangeRequest) -> Result<RangeR
         let (revision, Outcome::Get(found)) = front.single(first).await? else { Err(UNEXPECTED)? };
         match Reader::new(front).complete(&request, found, revision, None).await {
             Err(error) if OVERTAKEN.is(&error) => {}
-            answer => return Ok(RangeResponse { header: front.header(revision), ..answer? }),
+            answer => {
+                front.metrics.ranges.inc();
+                return Ok(RangeResponse { header: front.header(revision), ..answer? });
+            }
         }
     }
     Err(OVERTAKEN.into())
@@ -34,6 +37,7 @@ pub(crate) async fn range(front: &Front, request: RangeRequest) -> Result<RangeR
 pub(crate) async fn put(front: &Front, request: PutRequest) -> Result<PutResponse> {
     let put = Batch::default().then(check::put(&request)?);
     let (revision, Outcome::Put { old, .. }) = front.single(put).await? else { Err(UNEXPECTED)? };
+    front.metrics.puts.inc();
     Ok(PutResponse { header: front.header(revision), prev_kv: old.and_then(key_value) })
 }
 
@@ -51,6 +55,7 @@ pub(crate) async fn delete(
     }
     let (revision, mut done) = batch_outcome(reply)?;
     let Some(Outcome::Delete { deleted, old }) = done.outcomes.pop() else { Err(UNEXPECTED)? };
+    front.metrics.deletes.inc();
     let prev_kvs = old.into_iter().filter_map(key_value).collect();
     Ok(DeleteRangeResponse { header: front.header(revision), deleted: deleted as i64, prev_kvs })
 }
@@ -90,6 +95,7 @@ async fn read_and_delete(
         }
         let (revision, done) = front.batch(batch).await?;
         if let [Outcome::Delete { deleted, .. }] = done.outcomes[..] {
+            front.metrics.deletes.inc();
             let (header, deleted) = (front.header(revision), deleted as i64);
             return Ok(DeleteRangeResponse { header, deleted, prev_kvs: kvs });
         }
@@ -106,6 +112,11 @@ pub(crate) async fn compact(front: &Front, request: CompactionRequest) -> Result
         let _ = timeout(REQUEST_TIMEOUT / 2, front.hub.reached(before)).await;
     }
     Ok(front.done(front.ask(SpaceRequest::Forget(before)).await?.0))
+}
+
+#[cfg(feature = "fuzzing")]
+pub(crate) fn check_for_fuzzing(request: &TxnRequest) {
+    let _ = check::txn(request, check::Deferred::Nothing);
 }
 
 pub(crate) fn revision_of(header: &Option<Header>) -> Revision {

@@ -16,7 +16,7 @@ use crate::messages::{
 };
 
 /// The leases under which front ends follow the space. Lists leave them out.
-const OWN_LEASES: Range<LeaseId> = -(3 << 61)..-(3 << 61) + (1 << 48);
+pub(crate) const OWN_LEASES: Range<LeaseId> = -(3 << 61)..-(3 << 61) + (1 << 48);
 
 /// Positive, and unlike the small numbers that programs choose themselves.
 fn random_id() -> Result<LeaseId, Error> {
@@ -81,7 +81,7 @@ pub(crate) async fn time_to_live(
     let show = |keys| front.request(SpaceRequest::ShowLease { number: id, keys });
     let (mut reply, mut many) = (show(keys).await?, Vec::new());
     if is_too_long(&reply) {
-        many = match Box::pin(front.space.lease_keys(id)).await {
+        many = match Box::pin(front.while_answered(front.space.lease_keys(id))).await {
             Err(Error::Refused(Refusal::Expired(_))) => Vec::new(),
             all => all.map_err(failed)?,
         };

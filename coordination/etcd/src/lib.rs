@@ -10,16 +10,22 @@
 //! | `encoding`, `bulk` | answers as bytes, and the memory of long ones |
 //! | `methods` | which function answers which path |
 //! | `kv`, `watch`, `leases`, `elections`, `maintenance` | etcd's services |
+//! | `snapshot` | the space as a file that etcd restores |
+//! | `health`, `metrics`, `alarms`, `refusals` | what the operator sees |
+//! | `deadline` | how long a caller waits |
 //! | `keys` | etcd's keys and ranges as those of the service |
 //! | `front` | what all calls share: the connection to the cluster, and whether it answers |
 
 #![forbid(unsafe_code)]
 
+mod alarms;
 mod bulk;
+mod deadline;
 mod elections;
 mod encoding;
 mod errors;
 mod front;
+mod health;
 mod json;
 mod keys;
 mod kv;
@@ -28,16 +34,21 @@ mod limits;
 mod maintenance;
 mod messages;
 mod methods;
+mod metrics;
+mod refusals;
 #[cfg(test)]
 mod samples;
 mod server;
+mod snapshot;
 mod watch;
 
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-pub use server::{Address, Ports, Server};
+#[cfg(feature = "fuzzing")]
+pub use server::fuzzing;
+pub use server::{Address, PortSettings, Ports, Server, Tls, TlsPolicy, TlsVersion};
 
 /// The settings of a front end.
 pub struct Options {

@@ -4,6 +4,10 @@ use std::time::Duration;
 
 /// Open connections. Further ones wait until one is closed.
 pub(crate) const MAX_CONNECTIONS: usize = 4096;
+/// The same for each port that serves only monitoring. Strangers may reach it, so it has its own.
+pub(crate) const MAX_MONITORING_CONNECTIONS: usize = 256;
+/// Unfinished requests on one of those connections.
+pub(crate) const MAX_MONITORING_STREAMS: u32 = 4;
 /// Unfinished requests and open streams, over all connections.
 pub(crate) const MAX_CALLS: usize = 16_384;
 /// Bytes of a request's HTTP headers.
@@ -28,6 +32,23 @@ pub(crate) const MAPPED_BYTES: usize = 64 << 10;
 pub(crate) const READ_ATTEMPTS: usize = 3;
 /// Renewals of one stream that are ordered side by side.
 pub(crate) const RENEWALS_IN_FLIGHT: usize = 64;
+/// Snapshots that are made or sent at a time. Further ones wait.
+pub(crate) const MAX_SNAPSHOTS: usize = 2;
+/// Bytes of a snapshot in one message.
+pub(crate) const SNAPSHOT_PIECE_BYTES: usize = 64 << 10;
+/// How often a read for a snapshot is sent if it times out.
+pub(crate) const SNAPSHOT_PAGE_ATTEMPTS: usize = 10;
+/// How long the receiver of a snapshot may take nothing.
+pub(crate) const SNAPSHOT_STALL: Duration = Duration::from_secs(60);
+
+/// A small space counts as full when less than one part in so many is free.
+pub(crate) const FULL_PART: u64 = 16;
+/// Lines that the refusals by one limit get in a [`WARNING_INTERVAL`]. Further ones are counted.
+pub(crate) const LOGGED_REFUSALS: u64 = 5;
+/// Bytes of a key in such a line.
+pub(crate) const LOGGED_KEY_BYTES: usize = 200;
+/// Levels of a transaction in which that key is looked for.
+pub(crate) const LOGGED_KEY_DEPTH: usize = 32;
 
 /// Watches over all streams. A waiting lock has two.
 pub(crate) const MAX_WATCHES: usize = 100_000;
@@ -59,8 +80,14 @@ pub(crate) const INDEXED_BYTES: usize = 256;
 
 /// How long a program waits for an ordered request. Patroni gives up after 3.3 s.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_millis(2800);
-/// How long an unanswered request is sent again.
-pub(crate) const CLUSTER_DEADLINE: Duration = Duration::from_secs(5);
+/// How long it waits for one at most, if it has named a later deadline.
+pub(crate) const MAX_CALLER_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the library keeps an unanswered request. No caller waits longer.
+pub(crate) const CLUSTER_DEADLINE: Duration = MAX_CALLER_TIMEOUT;
+/// How long a front end that starts waits for the cluster.
+pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long `/metrics` waits for the use of the space, before it takes the last one known.
+pub(crate) const USAGE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a program may take for the TLS handshake.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a program may take to send the body of a request that is no stream.

@@ -1,26 +1,34 @@
 //! The services `Cluster` and `Maintenance`. A front end appears as the only member and the leader.
 
+use coordination_client::Capacity;
 use tonic::Status;
 
-use crate::errors::Result;
+use crate::alarms::is_space_full;
+use crate::errors::{Result, SPACE_EXCEEDED};
 use crate::front::{Front, RAFT_TERM};
 use crate::messages::alarm_action::{ACTIVATE, DEACTIVATE, GET};
-use crate::messages::{AlarmRequest, Empty, Member, MemberListResponse, StatusResponse};
+use crate::messages::alarm_type::{NONE, NOSPACE};
+use crate::messages::{
+    AlarmMember, AlarmRequest, AlarmResponse, Empty, Member, MemberListResponse, StatusResponse,
+};
+use crate::refusals::Limit;
 
 /// The release of etcd whose behaviour clients may expect. kubeadm refuses older ones.
 pub(crate) const SERVER_VERSION: &str = "3.5.24";
 pub(crate) const CLUSTER_VERSION: &str = "3.5.0";
 
 pub(crate) fn members(front: &Front, client_urls: Vec<String>) -> MemberListResponse {
-    let name = format!("difato-{}", front.space.coordination().client_id());
+    let by_client = || format!("difato-{}", front.space.coordination().client_id());
+    let name = front.member_name.get().cloned().unwrap_or_else(by_client);
     let members = vec![Member { id: front.member_id, name, client_urls }];
     MemberListResponse { header: front.header(0), members }
 }
 
 pub(crate) async fn status(front: &Front, _: Empty) -> Result<StatusResponse> {
-    let (info, limits) = tokio::try_join!(front.info(), front.limits())?;
-    let (history, budget) = limits.map_or((0, 0), |it| (it.history_used_bytes, it.history_bytes));
-    let db_size = (info.used_bytes + history).max(1);
+    let usage = front.usage().await?;
+    let (info, db_size) = (&usage.info, usage.db_size());
+    let budget = usage.limits.map_or(0, |limits| limits.history_bytes);
+    let alarm = || format!("memberID:{} alarm:NOSPACE ", front.member_id);
     Ok(StatusResponse {
         header: front.header(info.revision),
         version: SERVER_VERSION.into(),
@@ -31,15 +39,30 @@ pub(crate) async fn status(front: &Front, _: Empty) -> Result<StatusResponse> {
         raft_index: info.revision,
         raft_applied_index: info.revision,
         term: RAFT_TERM,
+        errors: front.alarms.no_space(info).then(alarm).into_iter().collect(),
     })
 }
 
-pub(crate) async fn alarm(_: &Front, request: AlarmRequest) -> Result<Empty> {
+/// Answers with the alarms that are on, or with those that it has disarmed.
+pub(crate) async fn alarm(front: &Front, request: AlarmRequest) -> Result<AlarmResponse> {
     match request.action {
-        GET | DEACTIVATE => Ok(Empty {}),
-        ACTIVATE => Err(Status::unimplemented("difato etcd has no alarms to activate")),
-        _ => Err(Status::invalid_argument("the alarm request has an unknown action")),
+        GET | DEACTIVATE => {}
+        ACTIVATE => Err(Status::unimplemented("difato etcd raises its alarm only by itself"))?,
+        _ => Err(Status::invalid_argument("the alarm request has an unknown action"))?,
     }
+    let info = front.info().await?;
+    let mut listed = matches!(request.alarm, NONE | NOSPACE) && front.alarms.no_space(&info);
+    if listed && request.action == DEACTIVATE {
+        front.alarms.disarm();
+        if is_space_full(&info) {
+            let full = Limit::Full(Capacity::Space, info.options.bytes);
+            front.log_refusal(&full.causes(SPACE_EXCEEDED), "to disarm NOSPACE", || None);
+            listed = false;
+        }
+    }
+    let alarms =
+        Vec::from_iter(listed.then_some(AlarmMember { member: front.member_id, alarm: NOSPACE }));
+    Ok(AlarmResponse { header: front.header(info.revision), alarms })
 }
 
 pub(crate) async fn defragment(_: &Front, _: Empty) -> Result<Empty> {

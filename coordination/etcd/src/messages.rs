@@ -56,7 +56,8 @@ macro_rules! enums {
     ($($name:ident { $($number:literal $value:ident),+ })+) => {$(
         pub(crate) mod $name {
             pub(super) const NAMES: super::Names = &[$(stringify!($value)),+];
-            $(pub(crate) const $value: i32 = $number;)+
+            $(#[allow(dead_code, reason = "JSON needs every name")]
+            pub(crate) const $value: i32 = $number;)+
         }
     )+};
 }
@@ -69,6 +70,8 @@ enums! {
     compare_target { 0 VERSION, 1 CREATE, 2 MOD, 3 VALUE, 4 LEASE }
     filter { 0 NOPUT, 1 NODELETE }
     alarm_action { 0 GET, 1 ACTIVATE, 2 DEACTIVATE }
+    alarm_type { 0 NONE, 1 NOSPACE, 2 CORRUPT }
+    serving_status { 0 UNKNOWN, 1 SERVING, 2 NOT_SERVING, 3 SERVICE_UNKNOWN }
 }
 
 messages! {
@@ -134,10 +137,16 @@ messages! {
 
     Member { 1 id: u64, 2 name: String, 4 client_urls: [String], }
     MemberListResponse { 1 header: Header, 2 members: [Member], }
-    AlarmRequest { 1 action: (enum alarm_action), }
+    AlarmRequest { 1 action: (enum alarm_action), 3 alarm: (enum alarm_type), }
+    AlarmMember { 1 member: u64, 2 alarm: (enum alarm_type), }
+    AlarmResponse { 1 header: Header, 2 alarms: [AlarmMember], }
+    HealthCheckRequest { 1 service: String, }
+    HealthCheckResponse { 1 status: (enum serving_status), }
+    SnapshotResponse { 1 header: Header, 2 remaining_bytes: u64, 3 blob: Bytes, }
     StatusResponse {
         1 header: Header, 2 version: String, 3 db_size: u64, 4 leader: u64, 5 raft_index: u64,
-        6 term: u64, 7 raft_applied_index: u64, 9 db_size_in_use: u64, 12 db_size_quota: u64,
+        6 term: u64, 7 raft_applied_index: u64, 8 errors: [String], 9 db_size_in_use: u64,
+        12 db_size_quota: u64,
     }
 
     LockRequest { 1 name: Bytes, 2 lease: i64, }
@@ -157,6 +166,7 @@ pub(crate) fn json_name(field: &str) -> &str {
     match field {
         "kind" => "type",
         "id" => "ID",
+        "member" => "memberID",
         "ttl" => "TTL",
         "granted_ttl" => "grantedTTL",
         "client_urls" => "clientURLs",

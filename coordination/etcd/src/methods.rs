@@ -12,22 +12,22 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use crate::encoding::{Encoded, Format};
-use crate::errors::{Messages, NO_AUTHENTICATION, Result, SLOW_BODY, TOO_LARGE, require};
+use crate::errors::{Messages, NO_AUTHENTICATION, Result, SLOW_BODY, too_large};
 use crate::front::Front;
 use crate::json::{self, Json};
 use crate::limits::{BODY_TIMEOUT, MAX_REQUEST_BYTES};
 use crate::messages::Empty;
-use crate::{elections, kv, leases, maintenance, watch};
+use crate::{elections, health, kv, leases, maintenance, snapshot, watch};
 
 impl Format {
-    fn decode<T: Message + Json + Default>(self, bytes: Bytes) -> Result<T> {
+    pub(crate) fn decode<T: Message + Json + Default>(self, bytes: Bytes) -> Result<T> {
         let mut message = T::default();
         let read = match self {
             Format::Protobuf => message.merge(bytes).map_err(|why| why.to_string()),
             Format::Json => json::parse(&bytes, &mut message),
         };
         read.map_err(|why| Status::invalid_argument(format!("the request is invalid: {why}")))?;
-        require(message.encoded_len() <= MAX_REQUEST_BYTES, TOO_LARGE).map(|()| message)
+        if message.encoded_len() > MAX_REQUEST_BYTES { Err(too_large()) } else { Ok(message) }
     }
 }
 
@@ -139,6 +139,23 @@ fn observe(call: Call, request: Bytes) -> Answering {
     })
 }
 
+fn save_snapshot(call: Call, request: Bytes) -> Answering {
+    Box::pin(async move {
+        let format = call.format;
+        let Empty {} = format.decode(request)?;
+        let pieces = snapshot::snapshot(call.front.clone());
+        Ok(call.stream(pieces.and_then(move |piece| format.encode(piece)).boxed()))
+    })
+}
+
+fn watch_health(call: Call, request: Bytes) -> Answering {
+    Box::pin(async move {
+        let format = call.format;
+        let states = health::watch(&format.decode(request)?);
+        Ok(call.stream(states.and_then(move |state| format.encode(state)).boxed()))
+    })
+}
+
 pub(crate) const MEMBER_LIST: [&str; 2] =
     ["/etcdserverpb.Cluster/MemberList", "cluster/member/list"];
 
@@ -170,6 +187,9 @@ pub(crate) fn find(path: &str) -> Result<Option<Method>> {
         "Maintenance/Status" | "maintenance/status" => unary!(maintenance::status),
         "Maintenance/Alarm" | "maintenance/alarm" => unary!(maintenance::alarm),
         "Maintenance/Defragment" | "maintenance/defragment" => unary!(maintenance::defragment),
+        "Maintenance/Snapshot" | "maintenance/snapshot" => Method::Single(save_snapshot),
+        "/grpc.health.v1.Health/Check" => unary!(health::check),
+        "/grpc.health.v1.Health/Watch" => Method::Single(watch_health),
         "Auth/Authenticate" | "auth/authenticate" => Err(NO_AUTHENTICATION)?,
         _ if MEMBER_LIST.contains(&path) => {
             unary!(|call, Empty {}| maintenance::members(&call.front, call.urls))
@@ -187,8 +207,8 @@ fn unsupported(path: &str) -> Option<&'static str> {
             "difato etcd does not change members; start or stop front ends instead"
         }
         ("Maintenance", _)
-        | ("maintenance", "snapshot" | "hash" | "hashkv" | "transfer-leadership" | "downgrade") => {
-            "difato etcd has no snapshots, hashes or leader of its own; see `difato status`"
+        | ("maintenance", "hash" | "hashkv" | "transfer-leadership" | "downgrade") => {
+            "difato etcd has no hashes or leader of its own; see `difato status`"
         }
         _ => return None,
     })

@@ -5,10 +5,14 @@
 //! | `address`, `ports`, `tls` | where and how the front end listens |
 //! | `authority` | repairs a header that Go clients get wrong |
 //! | `routing` | which requests are admitted, and who answers them |
+//! | `admitted` | the deadline, the counts and the log of a call |
 //! | `grpc`, `gateway` | the framing of gRPC and of JSON |
 
 mod address;
+mod admitted;
 mod authority;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod gateway;
 mod grpc;
 mod ports;
@@ -27,19 +31,20 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
 pub use self::address::Address;
-use self::ports::Names;
-pub use self::ports::Ports;
+use self::ports::{Listener, Names};
+pub use self::ports::{PortSettings, Ports};
+pub use self::tls::{Tls, TlsPolicy, TlsVersion};
 use crate::front::Front;
 use crate::limits::{
     CLOSE_TIMEOUT, CLUSTER_DEADLINE, HANDSHAKE_TIMEOUT, IDLE_TIMEOUT, MAX_CALLS, MAX_CONNECTIONS,
-    MAX_HEADER_BYTES, REQUEST_TIMEOUT, RETRY_PAUSE, TCP_KEEPALIVE, WARNING_INTERVAL,
+    MAX_HEADER_BYTES, MAX_MONITORING_CONNECTIONS, MAX_MONITORING_STREAMS, REQUEST_TIMEOUT, RETRY_PAUSE, START_TIMEOUT, TCP_KEEPALIVE, WARNING_INTERVAL,
 };
 use crate::{Options, leases, locked};
 
@@ -67,6 +72,9 @@ impl Server {
     pub async fn start(config: Config, ports: Ports, options: Options) -> Result<Server, Error> {
         let config = config.deadline(CLUSTER_DEADLINE).number_leases_from(leases::first_own_id()?);
         let front = Arc::new(Front::new(&Coordination::with_config(config)?, options));
+        if let Some(name) = ports.member_name {
+            front.member_name.get_or_init(|| name);
+        }
         let shared = Arc::new(Shared {
             front: front.clone(),
             names: ports.names,
@@ -77,13 +85,14 @@ impl Server {
         let mut tasks = JoinSet::new();
         tasks.spawn(front.clone().probe());
         tasks.spawn(front.clone().await_large_limits());
-        for (listener, tls) in ports.listeners {
-            tasks.spawn(shared.clone().accept(listener, tls));
+        for listener in ports.listeners {
+            tasks.spawn(shared.clone().accept(listener));
         }
-        match front.space.info().await {
+        match timeout(START_TIMEOUT, front.space.info()).await.unwrap_or(Err(Error::Unknown)) {
             Err(error) if !error.is_transient() => return Err(error),
             // The command reports that from `Coordination::reach`.
             Err(Error::Unanswered(ClientError::Deadline(why))) if why.no_lane.is_some() => {}
+            Err(_) if front.waits_for_a_lane().await => {}
             Err(_) => shared.warn("the cluster does not answer; requests time out until it does"),
             Ok(_) => {}
         }
@@ -120,9 +129,15 @@ impl Shared {
         }
     }
 
-    async fn accept(self: Arc<Self>, listener: TcpListener, tls: Option<TlsAcceptor>) {
+    async fn accept(self: Arc<Self>, listener: Listener) {
+        let Listener { socket, tls, monitoring_only } = listener;
+        let (places, limit) = if monitoring_only {
+            (Arc::new(Semaphore::new(MAX_MONITORING_CONNECTIONS)), MAX_MONITORING_CONNECTIONS)
+        } else {
+            (self.connections.clone(), MAX_CONNECTIONS)
+        };
         loop {
-            let (stream, peer) = match listener.accept().await {
+            let (stream, peer) = match socket.accept().await {
                 Ok(accepted) => accepted,
                 Err(why) => {
                     self.warn(&format!("cannot accept a connection: {why}; check `ulimit -n`"));
@@ -130,18 +145,18 @@ impl Shared {
                     continue;
                 }
             };
-            if self.connections.available_permits() == 0 {
-                self.warn(&format!("{MAX_CONNECTIONS} connections are open; further ones wait"));
+            if places.available_permits() == 0 {
+                self.warn(&format!("{limit} connections are open; further ones wait"));
             }
-            let place = self.connections.clone().acquire_owned().await;
-            let (shared, tls) = (self.clone(), tls.clone());
+            let place = places.clone().acquire_owned().await;
+            let (shared, tls) = (self.clone(), tls.as_deref().map(Tls::acceptor));
             tokio::spawn(async move {
                 match open(stream, tls.as_ref()).await {
-                    Ok(transport) => shared.serve(transport, tls.is_some()).await,
-                    Err(why) if why.kind() == ErrorKind::InvalidData => shared.warn(&format!(
-                        "TLS with {peer} failed: {why}; check that the program uses https:// and \
-                         the right certificates"
-                    )),
+                    Ok(transport) => shared.serve(transport, tls.is_some(), monitoring_only).await,
+                    Err(why) if why.kind() == ErrorKind::InvalidData => {
+                        let why = tls::describe_failure(&why);
+                        shared.warn(&format!("TLS with {peer} failed: {why}"));
+                    }
                     Err(_) => {}
                 }
                 drop(place);
@@ -149,7 +164,8 @@ impl Shared {
         }
     }
 
-    async fn serve(self: Arc<Self>, transport: Box<dyn Transport>, secure: bool) {
+    async fn serve(self: Arc<Self>, transport: Box<dyn Transport>, secure: bool, monitoring_only: bool) {
+        let streams = if monitoring_only { MAX_MONITORING_STREAMS } else { MAX_CALLS as u32 };
         let mut stopping = self.front.stopping.subscribe();
         let mut http = auto::Builder::new(TokioExecutor::new());
         http.http1()
@@ -160,11 +176,11 @@ impl Shared {
         http.http2()
             .auto_date_header(false)
             .max_header_list_size(MAX_HEADER_BYTES as u32)
-            .max_concurrent_streams(MAX_CALLS as u32)
+            .max_concurrent_streams(streams)
             // A program may cancel all its calls at once.
             .max_pending_accept_reset_streams(MAX_CALLS);
         let service = service_fn(move |request| {
-            self.clone().answer(request, secure).map(Ok::<_, Infallible>).boxed()
+            self.clone().answer(request, secure, monitoring_only).map(Ok::<_, Infallible>).boxed()
         });
         let (read, write) = tokio::io::split(transport);
         let transport = tokio::io::join(authority::Repaired::new(read), write);

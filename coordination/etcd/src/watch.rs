@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use coordination_client::limits::MAX_KEY_BYTES;
-use coordination_client::{Revision, SpaceInfo};
+use coordination_client::{Measure, Revision, SpaceInfo};
 use futures_util::stream::{self, Fuse};
 use futures_util::{FutureExt, StreamExt};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
@@ -28,7 +28,7 @@ use tonic::Status;
 
 pub(crate) use self::hub::Hub;
 pub(crate) use self::watches::Watches;
-use crate::errors::{COMPACTED, Messages, Result, TOO_LARGE, require};
+use crate::errors::{COMPACTED, Messages, Result, at_most, require};
 use crate::front::{Front, persist};
 use crate::keys::Keys;
 use crate::limits::MAX_PROGRESS_REQUESTS;
@@ -112,7 +112,9 @@ impl Stream {
     async fn handle(&mut self, request: WatchRequest) -> Result<()> {
         if let Some(create) = request.create_request {
             let info = self.info().await?;
+            let key = create.key.clone();
             if let Err(why) = self.create(create, &info) {
+                self.front.log_refusal(&why, "Watch", || Some(key.into()));
                 let answer = self.watches.answer(NO_WATCH, info.revision);
                 (answer.created, answer.canceled) = (true, true);
                 answer.cancel_reason = why.message().into();
@@ -126,7 +128,7 @@ impl Stream {
     }
 
     fn create(&mut self, mut request: WatchCreateRequest, info: &SpaceInfo) -> Result<()> {
-        require(request.key.len().max(request.range_end.len()) <= MAX_KEY_BYTES, TOO_LARGE)?;
+        at_most(request.key.len().max(request.range_end.len()), MAX_KEY_BYTES, Measure::Key)?;
         require(request.start_revision >= 0, COMPACTED)?;
         // Copies, so that the watch does not keep the buffer of the whole request.
         request.key =

@@ -4,9 +4,11 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 use testing::processes::{Cluster, Role, until};
 
+use super::http::Exchange;
 use super::{ALL, Etcd, NO_LEASE, Place, TIMED_OUT, assert_reports, cluster, has, revision};
 
 const ROLES: [Role; 2] = [Role::Host, Role::Guest];
+const PATIENT: &str = "Grpc-Timeout: 1H\r\n";
 const HAS_LEADER: &str = "Grpc-Metadata-Hasleader: true\r\n";
 
 /// Writes until it succeeds. A put that timed out may take effect too.
@@ -52,7 +54,13 @@ fn lose_the_quorum(cluster: &mut Cluster, etcd: &Etcd) {
     }
     let [mut put, mut renewal] =
         [etcd.begin("kv/put", "'key': <k>"), etcd.begin("lease/keepalive", "'ID': 1")];
-    has(&etcd.get("/health"), "'health': 'false'");
+    let mut patient_put = etcd.begin_with(PATIENT, "kv/put", "'key': <k>");
+    let mut patient_renewal = etcd.begin_with(PATIENT, "lease/keepalive", "'ID': 1");
+    let mut strict_read = etcd.begin_with(&format!("{PATIENT}{HAS_LEADER}"), "kv/range", ALL);
+    has(&etcd.get("/health"), "'health': 'false', 'reason': 'RAFT NO LEADER'");
+    has(&strict_read.next(), "'code': 14");
+    // This takes one more timeout, which the patient requests outlast too.
+    monitor_without_a_quorum(etcd);
     has(&put.next(), &format!("'code': 14, 'error': '{TIMED_OUT}'"));
     has(&renewal.next(), &format!("'error': {{'grpc_code': 14, 'message': '{TIMED_OUT}'}}"));
     assert_eq!([put.status, renewal.status], [503; 2]);
@@ -64,6 +72,25 @@ fn lose_the_quorum(cluster: &mut Cluster, etcd: &Etcd) {
         ROLES.into_iter().for_each(|role| cluster.start(role, id));
     }
     until("the front end finds the quorum by itself", || read()["count"] == "1");
+    assert!(revision(&patient_put.next()) > 0);
+    has(&patient_renewal.next(), "'ID': '1', 'TTL': '600'");
+}
+
+fn monitor_without_a_quorum(etcd: &Etcd) {
+    let open = |path: &str| Exchange::open(&etcd.address, &format!("GET {path}"), "").last("");
+    let read =
+        |mut exchange: Exchange| (String::from_utf8(exchange.text()).unwrap(), exchange.status);
+    let (ready, mut brief) =
+        (open("/readyz"), etcd.begin_with("Grpc-Timeout: 3S\r\n", "kv/range", ALL));
+    for path in ["/livez", "/readyz/non_learner", "/health?serializable=true"] {
+        assert_eq!(read(open(path)).1, 200, "{path}");
+    }
+    let (metrics, _) = read(open("/metrics"));
+    assert!(metrics.contains("\netcd_server_has_leader 0") && !metrics.contains("mvcc_keys_total"));
+    let (checks, status) = read(ready);
+    let failure = format!("[-]linearizable_read failed: {TIMED_OUT}\n[+]non_learner ok");
+    assert!(status == 503 && checks.contains(&failure), "{checks}");
+    has(&brief.next(), &format!("'code': 14, 'error': '{TIMED_OUT}'"));
 }
 
 fn change_front_ends(mut first: Etcd, second: Etcd) {

@@ -163,7 +163,9 @@ pub(super) fn bad_input(etcd: &Etcd) {
         (range, "", "[]", 400, "expected an object"),
         (range, "", "key=a", 400, "not JSON"),
         (range, "", &"[".repeat(100_000), 400, "not JSON"),
-        (range, "Authorization: x\r\n", valid, 401, "etcdserver: invalid auth token"),
+        (range, "Authorization: x\r\n", valid, 200, "header"),
+        (range, "Grpc-Metadata-Token: x\r\n", valid, 200, "header"),
+        (range, "Grpc-Timeout: soon\r\n", valid, 200, "header"),
         (range, "Origin: null\r\n", valid, 403, "web pages"),
         (range, "Host: page.example\r\n", valid, 403, "Host header"),
         ("GET /v3/kv/range", "", "", 405, "POST"),
@@ -195,10 +197,9 @@ pub(super) fn maintenance_and_rights(etcd: &Etcd) {
     let member = format!("'ID': {}, 'clientURLs': ['http://{}']", status["leader"], etcd.address);
     let list = format!("'members': [{{{member}}}], 'header': {{'revision': null}}");
     has(&etcd.ask("cluster/member/list", ""), &list);
-    for path in ["maintenance/alarm", "maintenance/defragment"] {
-        assert_eq!(etcd.ask(path, "").to_string(), "{}");
-    }
-    for path in ["auth/user/add", "cluster/member/add", "maintenance/snapshot"] {
+    has(&etcd.ask("maintenance/alarm", ""), "'alarms': null");
+    assert_eq!(etcd.ask("maintenance/defragment", "").to_string(), "{}");
+    for path in ["auth/user/add", "cluster/member/add", "maintenance/hashkv"] {
         has(&etcd.begin(path, "").next(), "'code': 12");
     }
     etcd.refuses("auth/authenticate", "", 9, "etcdserver: authentication is not enabled");

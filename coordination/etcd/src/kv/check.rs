@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use coordination_client::limits::{MAX_OPERATIONS, MAX_STEPS};
 use coordination_client::{
-    Batch, Compare, Delete, Get, LeaseChange, Operation, Put, Subject, Test, key,
+    Batch, Compare, Delete, Get, LeaseChange, Measure, Operation, Put, Subject, Test, key,
 };
 
 use crate::errors::{
     DUPLICATE_KEY, INVALID_COMPARISON, INVALID_SORT, KEY_NOT_FOUND, LEASE_PROVIDED, NO_KEY, Result,
-    TOO_MANY_OPERATIONS, VALUE_PROVIDED, require,
+    VALUE_PROVIDED, at_most, require,
 };
 use crate::keys::Keys;
 use crate::messages::sort_order::{ASCEND, DESCEND, NONE};
@@ -123,7 +123,8 @@ pub(super) fn txn(request: &TxnRequest, deferred: Deferred) -> Result<Batch> {
 fn batch(request: &TxnRequest, deferred: Deferred, steps: &mut usize) -> Result<Batch> {
     for length in [request.compare.len(), request.success.len(), request.failure.len()] {
         *steps += length;
-        require(length <= MAX_OPERATIONS && *steps <= MAX_STEPS, TOO_MANY_OPERATIONS)?;
+        at_most(length, MAX_OPERATIONS, Measure::Operations)?;
+        at_most(*steps, MAX_STEPS, Measure::Steps)?;
     }
     let mut operation = |op| -> Result<Operation> {
         Ok(match Op::of(op)? {

@@ -6,11 +6,12 @@ use tokio::task::yield_now;
 
 use super::check::{self, Writes};
 use crate::bulk::{self, Bulk};
-use crate::errors::{COMPACTED, OVERTAKEN, Result, TOO_LONG, UNEXPECTED, require};
+use crate::errors::{COMPACTED, OVERTAKEN, Result, TOO_LONG, UNEXPECTED};
 use crate::front::Front;
 use crate::keys::key_value;
 use crate::limits::{INLINE_ITEMS, MAX_READ_BYTES, WHOLE_ANSWER_BYTES};
 use crate::messages::{KeyValue, RangeRequest, RangeResponse, sort_order, sort_target};
+use crate::refusals::Limit;
 
 /// Reads the further pages for one request.
 pub(super) struct Reader<'a> {
@@ -138,7 +139,7 @@ impl Reader<'_> {
         if self.is_long() {
             bulk::pack(&mut answer.kvs[before..]);
         }
-        require(self.bytes <= MAX_READ_BYTES, TOO_LONG)
+        if self.bytes > MAX_READ_BYTES { Err(Limit::Read.causes(TOO_LONG)) } else { Ok(()) }
     }
 }
 

@@ -15,6 +15,7 @@ use crate::messages::{
     DeleteRangeResponse, Header, KeyValue, PutResponse, RangeRequest, RangeResponse, ResponseOp,
     TxnRequest, TxnResponse,
 };
+use crate::metrics::Metrics;
 
 pub(crate) async fn txn(front: &Front, request: TxnRequest) -> Result<TxnResponse> {
     for _ in 0..READ_ATTEMPTS {
@@ -29,10 +30,13 @@ pub(crate) async fn txn(front: &Front, request: TxnRequest) -> Result<TxnRespons
             };
         };
         let (revision, outcome) = batch_outcome(reply)?;
+        front.metrics.txns.inc();
+        count_operations(&front.metrics, &outcome);
         let (reader, changes) = (Reader::new(front), count_changes(&outcome));
         let mut walk = Walk { reader, deferred, revision, changes, written: Writes::default() };
         match walk.answer(&request, outcome).await {
             Err(error) if changes > 0 && !TIMED_OUT.is(&error) => {
+                front.log_refusal(&error, "the ranges in Txn", || None);
                 return Err(Status::unknown(format!(
                     "the transaction took effect at revision {revision}, but its ranges could not \
                      be read: {}",
@@ -44,6 +48,17 @@ pub(crate) async fn txn(front: &Front, request: TxnRequest) -> Result<TxnRespons
         }
     }
     Err(OVERTAKEN.into())
+}
+
+fn count_operations(metrics: &Metrics, batch: &BatchOutcome) {
+    for outcome in &batch.outcomes {
+        match outcome {
+            Outcome::Get(_) => _ = metrics.ranges.inc(),
+            Outcome::Put { .. } => _ = metrics.puts.inc(),
+            Outcome::Delete { .. } => _ = metrics.deletes.inc(),
+            Outcome::Batch(inner) => count_operations(metrics, inner),
+        }
+    }
 }
 
 fn count_changes(batch: &BatchOutcome) -> usize {

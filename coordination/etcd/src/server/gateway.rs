@@ -15,16 +15,17 @@ use tokio::time::timeout;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
+use super::admitted::Admitted;
 use crate::encoding::Encoded;
-use crate::errors::{Result, TOO_LARGE};
+use crate::errors::{Messages, Result, TOO_LARGE};
 use crate::limits::{MAX_JSON_BYTES, REQUEST_TIMEOUT};
-use crate::methods::{Answers, Call, Method};
+use crate::methods::Answers;
+use crate::refusals::Limit;
 
-pub(super) async fn answer(call: Call, method: Method, body: Incoming) -> Response<Body> {
-    let next =
-        |mut all: Objects<Incoming>| async move { Ok(all.next().await?.map(|one| (one, all))) };
-    let objects = Objects::new(body);
-    let mut answers = match call.run(method, stream::try_unfold(objects, next).boxed()).await {
+pub(super) async fn answer(admitted: Admitted, body: Incoming) -> Response<Body> {
+    let record = admitted.record.clone();
+    let requests = requests(body, move |start| record.keep_request(start));
+    let mut answers = match admitted.run(requests).await {
         Ok(Answers::Stream(answers)) => answers,
         Ok(Answers::One(Encoded::Whole(answer))) => return whole(StatusCode::OK, answer),
         Ok(Answers::One(Encoded::Long(_, pieces))) => return chunked(StatusCode::OK, pieces),
@@ -34,6 +35,23 @@ pub(super) async fn answer(call: Call, method: Method, body: Incoming) -> Respon
     let first = answers.next().await;
     let status = if let Some(Err(error)) = &first { http_status(error) } else { StatusCode::OK };
     chunked(status, stream::iter(first).chain(answers).flat_map(line).boxed())
+}
+
+/// Cuts a body into objects. If one is too large to read, `refused` gets its beginning.
+pub(super) fn requests(
+    body: impl HttpBody<Data = Bytes, Error: Display + Send> + Send + Unpin + 'static,
+    refused: impl FnOnce(&Bytes) + Send + 'static,
+) -> Messages<Bytes> {
+    let objects = stream::try_unfold((Objects::new(body), refused), |(mut all, refused)| async {
+        match all.next().await {
+            Ok(next) => Ok(next.map(|one| (one, (all, refused)))),
+            Err(error) => {
+                refused(&all.buffer.split().freeze());
+                Err(error)
+            }
+        }
+    });
+    objects.boxed()
 }
 
 fn chunked(status: StatusCode, chunks: BoxStream<'static, Bytes>) -> Response<Body> {
@@ -137,7 +155,7 @@ impl<B: HttpBody<Data = Bytes, Error: Display> + Unpin> Objects<B> {
             }
             if self.buffer.len() > MAX_JSON_BYTES {
                 discard(&mut self.body).await;
-                return Err(TOO_LARGE.into());
+                return Err(Limit::Json.causes(TOO_LARGE));
             }
             let Some(frame) = self.body.frame().await else {
                 self.scan = Scan::default();

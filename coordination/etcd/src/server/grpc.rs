@@ -2,29 +2,33 @@
 //! because tonic would copy each into one buffer.
 
 use std::convert::Infallible;
+use std::error::Error;
 use std::future::ready;
 
 use bytes::{Buf, Bytes};
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use http_body_util::StreamBody;
-use hyper::body::{Frame, Incoming};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::{Body as HttpBody, Frame, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{HeaderMap, Request, Response};
 use tonic::body::Body;
 use tonic::codec::{BufferSettings, DecodeBuf, Decoder};
 use tonic::{Code, Status, Streaming};
 
+use super::admitted::Admitted;
 use crate::encoding::Encoded;
-use crate::errors::{Messages, Result, TOO_LARGE, TOO_LONG};
+use crate::errors::{Messages, Result, TOO_LONG, too_large};
 use crate::limits::MAX_REQUEST_BYTES;
-use crate::methods::{Answers, Call, Method};
+use crate::methods::Answers;
 
 /// The size at which the buffer of a call begins. Most requests are smaller.
 const BUFFER_BYTES: usize = 512;
+/// A flag and the length come before each message.
+const PREFIX_BYTES: usize = 5;
 
 pub(super) async fn answer(
-    admitted: Result<(Call, Method)>,
+    admitted: Result<Admitted>,
     request: Request<Incoming>,
 ) -> Response<Body> {
     let answers = match run(admitted, request).await {
@@ -38,18 +42,34 @@ pub(super) async fn answer(
     response
 }
 
-async fn run(admitted: Result<(Call, Method)>, request: Request<Incoming>) -> Result<Answers> {
-    let (call, method) = admitted?;
+async fn run(admitted: Result<Admitted>, request: Request<Incoming>) -> Result<Answers> {
+    let admitted = admitted?;
+    let record = admitted.record.clone();
     if request.headers().get("grpc-encoding").is_some_and(|name| name != "identity") {
-        return Err(Status::unimplemented("the request is compressed; turn compression off"));
+        let error = Status::unimplemented("the request is compressed; turn compression off");
+        record.fail(&error);
+        return Err(error);
     }
-    let requests =
-        Streaming::new_request(Unchanged, request.into_body(), None, Some(MAX_REQUEST_BYTES));
-    let requests = requests.map_err(|error| match error.code() {
-        Code::OutOfRange => TOO_LARGE.into(),
-        _ => error,
+    admitted.run(requests(request.into_body(), move |start| record.keep_request(start))).await
+}
+
+/// Cuts a body into messages. If the first is too large to read, `refused` gets its beginning.
+pub(super) fn requests(
+    body: impl HttpBody<Data = Bytes, Error: Error + Send + Sync> + Send + 'static,
+    refused: impl FnOnce(&Bytes) + Send + 'static,
+) -> Messages<Bytes> {
+    let mut refused = Some(refused);
+    let body = body.map_frame(move |frame| {
+        if let Some((refused, data)) = refused.take().zip(frame.data_ref())
+            && let Some(&[_, length @ ..]) = data.first_chunk::<PREFIX_BYTES>()
+            && u32::from_be_bytes(length) as usize > MAX_REQUEST_BYTES
+        {
+            refused(&data.slice(PREFIX_BYTES..));
+        }
+        frame
     });
-    call.run(method, requests.boxed()).await
+    let requests = Streaming::new_request(Unchanged, body, None, Some(MAX_REQUEST_BYTES));
+    requests.map_err(|why| if why.code() == Code::OutOfRange { too_large() } else { why }).boxed()
 }
 
 /// The answers of a call that has not ended, and the rest of a long one.

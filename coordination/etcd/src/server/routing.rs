@@ -7,23 +7,37 @@ use hyper::header::{ALLOW, CONTENT_TYPE, HOST, HeaderValue, ORIGIN};
 use hyper::http::request::Parts;
 use hyper::http::uri::Authority;
 use hyper::{Request, Response, StatusCode, Version};
+use prometheus_client::encoding::prometheus_text;
 use serde_json::json;
+use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 use tonic::body::Body;
 
+use super::admitted::{Admitted, Record};
 use super::{Shared, gateway, grpc};
+use crate::deadline::{Deadline, parse_timeout};
 use crate::encoding::Format;
-use crate::errors::{INVALID_TOKEN, NO_QUORUM, Result, TOO_MANY_REQUESTS, require};
+use crate::errors::{NO_QUORUM, Result, TOO_MANY_REQUESTS, require};
 use crate::maintenance::{CLUSTER_VERSION, SERVER_VERSION};
-use crate::methods::{self, Call, MEMBER_LIST, Method};
+use crate::methods::{self, Call, MEMBER_LIST};
+use crate::refusals::Limit;
+use crate::{health, metrics};
 
 impl Shared {
     pub(super) async fn answer(
         self: Arc<Self>,
         request: Request<Incoming>,
         secure: bool,
+        monitoring_only: bool,
     ) -> Response<Body> {
         let (head, body) = request.into_parts();
+        // Prometheus may use any name for the machine, so `Host` is not checked here.
+        if monitoring_only && is_monitoring(head.uri.path()) {
+            return gateway::after(body, self.answer_monitoring(&head).await).await;
+        } else if monitoring_only {
+            let why = "this port serves only /metrics, /health, /livez and /readyz";
+            return gateway::after(body, gateway::plain(StatusCode::NOT_FOUND, why)).await;
+        }
         if let Err(error) = self.refuse_web_pages(&head, secure) {
             return gateway::after(body, gateway::failure(&error)).await;
         }
@@ -43,24 +57,15 @@ impl Shared {
                 let both = json!({"etcdserver": SERVER_VERSION, "etcdcluster": CLUSTER_VERSION});
                 gateway::whole(StatusCode::OK, both.to_string().into())
             }
-            "/health" => match self.front.info().await {
-                Ok(_) => gateway::whole(StatusCode::OK, r#"{"health":"true"}"#.into()),
-                Err(error) => {
-                    let health = json!({"health": "false", "reason": error.message()});
-                    gateway::whole(StatusCode::SERVICE_UNAVAILABLE, health.to_string().into())
-                }
-            },
-            "/livez" => gateway::plain(StatusCode::OK, "ok"),
-            "/readyz" => match self.front.info().await {
-                Ok(_) => gateway::plain(StatusCode::OK, "ok"),
-                Err(error) => gateway::plain(StatusCode::SERVICE_UNAVAILABLE, error.message()),
-            },
+            _ if is_monitoring(path) => self.answer_monitoring(&head).await,
             _ => match self.admit(&head, versioned.unwrap_or_default(), Format::Json) {
-                Ok((call, method)) if head.method == hyper::Method::POST => {
-                    return gateway::answer(call, method, body).await;
+                Ok(admitted) if head.method == hyper::Method::POST => {
+                    return gateway::answer(admitted, body).await;
                 }
-                Ok(_) => {
-                    let mut response = gateway::failure(&Status::unimplemented("use POST"));
+                Ok(admitted) => {
+                    let error = Status::unimplemented("use POST");
+                    admitted.record.fail(&error);
+                    let mut response = gateway::failure(&error);
                     *response.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
                     response.headers_mut().insert(ALLOW, HeaderValue::from_static("POST"));
                     response
@@ -69,6 +74,27 @@ impl Shared {
             },
         };
         gateway::after(body, response).await
+    }
+
+    async fn answer_monitoring(&self, head: &Parts) -> Response<Body> {
+        let (front, query) = (&self.front, head.uri.query().unwrap_or_default());
+        let status = |passed| if passed { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+        match head.uri.path() {
+            "/metrics" => {
+                let mut page = gateway::whole(StatusCode::OK, metrics::render(front).await.into());
+                let text = HeaderValue::from_static(prometheus_text::CONTENT_TYPE);
+                page.headers_mut().insert(CONTENT_TYPE, text);
+                page
+            }
+            "/health" => {
+                let (passed, body) = health::health(front, query).await;
+                gateway::whole(status(passed), body.into())
+            }
+            path => match health::checks(front, path, query).await {
+                Some((passed, lines)) => gateway::plain(status(passed), &lines),
+                None => gateway::plain(StatusCode::NOT_FOUND, "unknown check; see /readyz?verbose"),
+            },
+        }
     }
 
     /// A page in a browser can send requests to loopback, also under its own host name.
@@ -82,31 +108,47 @@ impl Shared {
         if checked && !authority(head).is_some_and(|it| self.names.includes(it.host())) {
             return Err(Status::permission_denied(
                 "the Host header does not name this front end; use its IP address, or add the \
-                 name to --advertise-client-urls",
+                 name to --advertise-client-urls; with --host-whitelist, add it there",
             ));
         }
         Ok(())
     }
 
-    fn admit(&self, head: &Parts, path: &str, format: Format) -> Result<(Call, Method)> {
-        let method = methods::find(path)?.ok_or_else(|| match format {
+    fn admit(&self, head: &Parts, path: &str, format: Format) -> Result<Admitted> {
+        let found = methods::find(path)?.and_then(|method| {
+            Record::start(&self.front, format, path).map(|record| (method, record))
+        });
+        let (method, record) = found.ok_or_else(|| match format {
             Format::Protobuf => Status::unimplemented(format!("unknown method {path}")),
             Format::Json => Status::not_found("unknown path; only the etcd v3 API is served here"),
         })?;
-        let mut needs_quorum = false;
+        // As in etcd without authentication, `authorization` and `token` are ignored.
+        let (mut needs_quorum, mut timeout) = (false, None);
         for (name, value) in &head.headers {
             match name.as_str().trim_start_matches("grpc-metadata-") {
-                "authorization" | "token" => require(value.is_empty(), INVALID_TOKEN)?,
                 "hasleader" => needs_quorum = value == "true",
+                "grpc-timeout" => timeout = parse_timeout(value.as_bytes()),
                 _ => {}
             }
         }
-        require(!needs_quorum || self.front.has_quorum(), NO_QUORUM)?;
-        let place = self.calls.clone().try_acquire_owned().map_err(|_| TOO_MANY_REQUESTS)?.into();
+        let place = self.place(needs_quorum).inspect_err(|error| record.fail(error))?.into();
         let lists = MEMBER_LIST.contains(&path);
         let urls = if lists { self.names.urls(authority(head).as_ref()) } else { Vec::new() };
-        Ok((Call { front: self.front.clone(), format, needs_quorum, urls, place }, method))
+        let call = Call { front: self.front.clone(), format, needs_quorum, urls, place };
+        Ok(Admitted { call, method, deadline: Deadline::new(timeout, needs_quorum), record })
     }
+
+    fn place(&self, needs_quorum: bool) -> Result<OwnedSemaphorePermit> {
+        require(!needs_quorum || self.front.has_quorum(), NO_QUORUM)?;
+        self.calls.clone().try_acquire_owned().map_err(|_| Limit::Calls.causes(TOO_MANY_REQUESTS))
+    }
+}
+
+/// Whether the path is that of the metrics or of a health check.
+pub(super) fn is_monitoring(path: &str) -> bool {
+    matches!(path, "/metrics" | "/health" | "/livez" | "/readyz")
+        || path.starts_with("/livez/")
+        || path.starts_with("/readyz/")
 }
 
 /// The host and port that the client has asked for.

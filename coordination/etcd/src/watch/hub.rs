@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use coordination_client::{Revision, Revisions};
+use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
@@ -171,12 +172,28 @@ pub(crate) struct Hub {
     credit: Arc<Semaphore>,
     /// One for each watch, attached or not.
     pub(super) places: Arc<Semaphore>,
+    pub(super) streams: Gauge,
+}
+
+/// Those of waiting locks count too.
+pub(crate) struct WatchCounts {
+    pub(crate) streams: u64,
+    pub(crate) all: u64,
+    /// The watches that read the history.
+    pub(crate) behind: u64,
 }
 
 impl Hub {
     pub(crate) fn new() -> Hub {
         let [places, credit] = [MAX_WATCHES, UNSEEN_BYTES].map(Semaphore::new).map(Arc::new);
-        Hub { state: Mutex::default(), complete: watch::Sender::new(None), credit, places }
+        let (state, streams) = Default::default();
+        Hub { state, complete: watch::Sender::new(None), credit, places, streams }
+    }
+
+    pub(crate) fn counts(&self) -> WatchCounts {
+        let all = (MAX_WATCHES - self.places.available_permits()) as u64;
+        let behind = all.saturating_sub(locked(&self.state).attached.len() as u64);
+        WatchCounts { streams: self.streams.get() as u64, all, behind }
     }
 
     /// Delays a write that would push events out of the history before they have arrived here.

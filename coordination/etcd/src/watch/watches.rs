@@ -13,6 +13,7 @@ use crate::front::Front;
 use crate::limits::WATCH_ANSWER_BYTES;
 use crate::locked;
 use crate::messages::{Event, WatchCreateRequest, WatchResponse, filter};
+use crate::refusals::Limit;
 
 struct Watch {
     /// Everything before its `from` has become answers.
@@ -46,12 +47,14 @@ pub(crate) struct Watches {
 
 impl Drop for Watches {
     fn drop(&mut self) {
+        self.front.hub.streams.dec();
         self.all.values().filter_map(|watch| watch.serial).for_each(|it| self.front.hub.detach(it));
     }
 }
 
 impl Watches {
     pub(crate) fn new(front: Arc<Front>) -> Watches {
+        front.hub.streams.inc();
         let (all, behind, mailbox, answers) = Default::default();
         Watches { front, all, behind, mailbox, newest: 0, answers }
     }
@@ -68,7 +71,7 @@ impl Watches {
     pub(crate) fn add(&mut self, request: WatchCreateRequest, current: Revision) -> Result<()> {
         let WatchCreateRequest { key, range_end, prev_kv, fragment, progress_notify, .. } = request;
         let place = self.front.hub.places.clone().try_acquire_owned();
-        let _place = place.map_err(|_| TOO_MANY_REQUESTS)?;
+        let _place = place.map_err(|_| Limit::Watches.causes(TOO_MANY_REQUESTS))?;
         let kinds = [filter::NOPUT, filter::NODELETE].map(|it| !request.filters.contains(&it));
         let start = request.start_revision.max(0) as Revision;
         let from = if start > 0 { start } else { current + 1 };
@@ -164,6 +167,8 @@ impl Watches {
             && !(self.may_attach_at_once(id) && self.attach(id))
             && let Err(error) = Box::pin(self.catch_up(id)).await
         {
+            let key = || self.all.get(&id).map(|watch| watch.interest.key.to_vec());
+            self.front.log_refusal(&error, "Watch", key);
             self.cancel(id, error.message());
         }
         self.collect();
@@ -223,6 +228,7 @@ impl Watches {
     fn send(&mut self, id: i64, mut events: Vec<Event>, complete: Revision) {
         let Some(watch) = self.all.get_mut(&id) else { return };
         watch.interest.from = watch.interest.from.max(complete + 1);
+        self.front.metrics.events.inc_by(events.len() as u64);
         watch.idle &= events.is_empty();
         self.newest = self.newest.max(complete);
         if !watch.interest.prev_kv {

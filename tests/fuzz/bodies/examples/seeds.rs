@@ -53,6 +53,9 @@ fn main() -> io::Result<()> {
     // Undisturbed, with each kind of key, byte by byte and in large pieces.
     write("handshake", [0, 1, 252, 253].map(|first| [&[first][..], &[0; 200]].concat()).into())?;
     write("coordination", coordination_steps())?;
+    // No change, small ones, and ones that need a branch. Damage follows each.
+    write("etcd_snapshot", [(0, 0), (5, 9), (12, 200)].map(etcd_file).into())?;
+    write_etcd_api()?;
     write("cluster_toml", vec![print(&cluster())])?;
     write("key_file", key_files())
 }
@@ -64,6 +67,46 @@ fn write(target: &str, seeds: Vec<Vec<u8>>) -> io::Result<()> {
         fs::write(folder.join(format!("seed-{i:02}")), seed)?;
     }
     Ok(())
+}
+
+fn etcd_file((changes, size): (u8, u8)) -> Vec<u8> {
+    [vec![changes], [7, size, 1].repeat(changes.into()), vec![3, 200, 0, 1]].concat()
+}
+
+/// Requests to `difato etcd`. The first byte picks the type, or the size of the pieces.
+fn write_etcd_api() -> io::Result<()> {
+    let txn = r#"{"compare": [{"key": "YQ==", "target": "MOD", "mod_revision": 3}],
+        "success": [{"request_put": {"key": "YQ==", "value": "Yg", "lease": "-7"}},
+            {"request_txn": {"failure": [{"request_delete_range": {"key": "Yg=="}}]}}],
+        "failure": [{"requestRange": {"key": "AA==", "range_end": "AA==", "sort_order": 2}}]}"#;
+    let watch = r#"{"create_request": {"key": "YQ==", "filters": ["NOPUT", 1], "fragment": true}}"#;
+    let requests = [
+        (0, txn),
+        (1, r#"{"key": "YQ==", "limit": 5.0, "unknown": [{"a": "\"}"}]}"#),
+        (4, watch),
+        (5, r#"{"leader": {"name": "YQ==", "key": "YS8x", "rev": "2"}, "value": null}"#),
+        (10, r#"{"service": "\u00fc"}"#),
+    ];
+    let (mut json, mut protobuf, mut grpc) = (Vec::new(), Vec::new(), Vec::new());
+    for (kind, text) in requests {
+        let decoded = coordination_etcd::fuzzing::decode(kind, true, text.as_bytes());
+        let message = decoded.expect("the seeds are valid").protobuf;
+        let framed = [&[0], &(message.len() as u32).to_be_bytes()[..], &message].concat();
+        json.push([&[kind], text.repeat(2).as_bytes()].concat());
+        protobuf.push([&[kind], &message[..]].concat());
+        grpc.push([&[kind], &framed[..], &[0; 5], &framed].concat());
+    }
+    write("etcd_json", json)?;
+    write("etcd_protobuf", protobuf)?;
+    write("etcd_grpc", grpc)?;
+    let headers = |authority: &[u8]| {
+        let block = [b"\x83\x40\x01a\x01b\x41", authority, b"\x3f\xe1\x1f"].concat();
+        let frame = [&[0, 0, block.len() as u8, 1, 4, 0, 0, 0, 1], &block[..]].concat();
+        [&[6], &frame[..], &[0, 0, 1, 0, 1, 0, 0, 0, 1, 9], &frame].concat()
+    };
+    let authorities: [&[u8]; 4] =
+        [b"\x03a:1", b"\x0ahttp://a:1", b"\x0c#initially=[", b"\x86\x9d\x29\xad\x17\x18\x63"];
+    write("etcd_authority", authorities.map(headers).into())
 }
 
 fn key(byte: u8) -> Secret {

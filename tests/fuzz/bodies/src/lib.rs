@@ -19,6 +19,8 @@
 //! | `session`, `listener` | the two sides of a client, against server messages |
 //! | `snapshots` | snapshots and their transfer |
 //! | `coordination` | the coordination service, beside a twin that is restored from snapshots |
+//! | `etcd_files` | etcd's snapshot files |
+//! | `etcd` | the etcd API: protobuf, JSON, the framing of gRPC, the repair of `:authority` |
 //! | `drafts` | helpers for nearly valid bodies and requests |
 //!
 //! The stateful targets parse their input as a sequence of actions, using `arbitrary`. A small
@@ -30,6 +32,8 @@ mod channel;
 mod coordination;
 mod decoders;
 mod drafts;
+mod etcd;
+mod etcd_files;
 mod files;
 mod guests;
 mod handshake;
@@ -62,6 +66,11 @@ pub const TARGETS: &[Target] = &[
     ("snapshot", snapshots::snapshot),
     ("fetch", snapshots::fetch),
     ("coordination", coordination::run),
+    ("etcd_protobuf", etcd::protobuf),
+    ("etcd_json", etcd::json),
+    ("etcd_grpc", etcd::grpc),
+    ("etcd_authority", etcd::authority),
+    ("etcd_snapshot", etcd_files::run),
 ];
 
 /// Runs the target with this name.

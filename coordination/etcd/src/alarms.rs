@@ -1,0 +1,55 @@
+//! The alarm `NOSPACE`. The use of the space goes in, and whether it is full comes out.
+//!
+//! A space refuses large writes before its last byte is used. So it counts as full once the largest
+//! request may not fit. That follows from its use alone, and is the same at every front end.
+//!
+//! The service does not tell how much of its share a client uses. So a front end learns of a full
+//! share only from a refusal, and remembers that until there is room again.
+
+use std::sync::Mutex;
+
+use coordination_client::SpaceInfo;
+use coordination_client::limits::{ENTRY_COST_BYTES, MAX_STEPS};
+
+use crate::limits::{FULL_PART, MAX_REQUEST_BYTES};
+use crate::locked;
+
+#[derive(Default)]
+pub(crate) struct Alarms {
+    /// Set while the share is full: its [`room`] at which the alarm ends.
+    share: Mutex<Option<i128>>,
+}
+
+/// The room below which `limit` counts as full.
+fn margin(limit: u64) -> i128 {
+    let largest = MAX_REQUEST_BYTES as u64 + MAX_STEPS as u64 * ENTRY_COST_BYTES;
+    largest.min(limit / FULL_PART).max(1).into()
+}
+
+/// For a share, this is too low by what other clients use.
+fn room(info: &SpaceInfo, limit: u64) -> i128 {
+    i128::from(limit) - i128::from(info.used_bytes)
+}
+
+pub(crate) fn is_space_full(info: &SpaceInfo) -> bool {
+    !info.options.drop_oldest && room(info, info.options.bytes) < margin(info.options.bytes)
+}
+
+impl Alarms {
+    /// Whether the alarm is on.
+    pub(crate) fn no_space(&self, info: &SpaceInfo) -> bool {
+        let share = &mut *locked(&self.share);
+        share.take_if(|enough| room(info, info.options.share()) >= *enough);
+        share.is_some() || is_space_full(info)
+    }
+
+    /// Takes note that the share has just refused a write.
+    pub(crate) fn raise_for_share(&self, info: &SpaceInfo) {
+        let share = info.options.share();
+        *locked(&self.share) = Some(room(info, share).min(0) + margin(share));
+    }
+
+    pub(crate) fn disarm(&self) {
+        *locked(&self.share) = None;
+    }
+}

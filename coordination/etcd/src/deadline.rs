@@ -1,0 +1,81 @@
+//! How long a caller waits. Its `grpc-timeout` goes in, and applies to all work of its call.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::limits::MAX_CALLER_TIMEOUT;
+
+tokio::task_local! {
+    static CURRENT: Deadline;
+}
+
+/// The default is that of a caller who has named none.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Deadline {
+    at: Option<Instant>,
+    /// The caller has sent `hasleader`, so it does not wait out the loss of the quorum.
+    pub(crate) needs_quorum: bool,
+}
+
+impl Deadline {
+    pub(crate) fn new(timeout: Option<Duration>, needs_quorum: bool) -> Deadline {
+        Deadline { at: timeout.and_then(|it| Instant::now().checked_add(it)), needs_quorum }
+    }
+
+    /// That of the running call. The front end's own work has none.
+    pub(crate) fn current() -> Deadline {
+        CURRENT.try_with(|deadline| *deadline).unwrap_or_default()
+    }
+
+    pub(crate) fn apply<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
+        CURRENT.scope(self, work)
+    }
+
+    pub(crate) fn apply_now<T>(self, work: impl FnOnce() -> T) -> T {
+        CURRENT.sync_scope(self, work)
+    }
+
+    /// Until when the caller waits for a request that was sent at `sent`.
+    pub(crate) fn end(self, sent: Instant) -> Instant {
+        self.at.map_or(sent, |at| at.min(sent + MAX_CALLER_TIMEOUT))
+    }
+}
+
+/// Reads gRPC's form of a time: digits and a unit.
+pub(crate) fn parse_timeout(text: &[u8]) -> Option<Duration> {
+    let (unit, digits) = text.split_last()?;
+    let count = str::from_utf8(digits).ok()?.parse().ok()?;
+    Some(match unit {
+        b'H' => Duration::from_secs(u64::saturating_mul(count, 3600)),
+        b'M' => Duration::from_secs(u64::saturating_mul(count, 60)),
+        b'S' => Duration::from_secs(count),
+        b'm' => Duration::from_millis(count),
+        b'u' => Duration::from_micros(count),
+        b'n' => Duration::from_nanos(count),
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_unit_is_read() {
+        for text in ["1H", "60M", "3600S", "3600000m", "3600000000u", "3600000000000n"] {
+            assert_eq!(parse_timeout(text.as_bytes()), Some(Duration::from_secs(3600)), "{text}");
+        }
+        for text in ["", "S", "5", "-5S", "5s", "1.5S", "99999999999999999999S", "5ü"] {
+            assert_eq!(parse_timeout(text.as_bytes()), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_request_waits_no_longer_than_the_bound() {
+        let deadline = Deadline::new(parse_timeout(b"99999999H"), false);
+        let sent = Instant::now();
+        assert_eq!(deadline.end(sent), sent + MAX_CALLER_TIMEOUT);
+        assert_eq!(Deadline::new(Some(Duration::MAX), false).end(sent), sent);
+    }
+}

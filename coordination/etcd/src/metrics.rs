@@ -1,0 +1,192 @@
+//! `/metrics`. Counts and the use of the space go in, and Prometheus's text comes out.
+//!
+//! The names are etcd's. A metric without a meaning here is left out, and so is an unknown value.
+
+pub(crate) mod calls;
+mod process;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex};
+use std::time::SystemTime;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, prometheus_text};
+use prometheus_client::metrics::MetricType::{self, Gauge, Unknown};
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
+use prometheus_client::registry::Registry;
+
+use self::calls::Calls;
+use crate::front::{Front, Usage};
+use crate::locked;
+use crate::maintenance::{CLUSTER_VERSION, SERVER_VERSION};
+
+/// The results of one check of `/livez` or `/readyz`.
+#[derive(Default)]
+struct Check {
+    passes: bool,
+    successes: u64,
+    errors: u64,
+}
+
+pub(crate) struct Metrics {
+    pub(crate) calls: Calls,
+    pub(crate) ranges: Counter,
+    pub(crate) puts: Counter,
+    pub(crate) deletes: Counter,
+    pub(crate) txns: Counter,
+    pub(crate) events: Counter,
+    healthy: Counter,
+    unhealthy: Counter,
+    /// By kind and name.
+    checks: Mutex<BTreeMap<(&'static str, &'static str), Check>>,
+    started: SystemTime,
+}
+
+impl Metrics {
+    pub(crate) fn new() -> Metrics {
+        let [ranges, puts, deletes, txns, events, healthy, unhealthy] = Default::default();
+        let (calls, checks, started) = (Calls::new(), Mutex::default(), SystemTime::now());
+        Metrics { calls, ranges, puts, deletes, txns, events, healthy, unhealthy, checks, started }
+    }
+
+    pub(crate) fn count_health(&self, passed: bool) {
+        (if passed { &self.healthy } else { &self.unhealthy }).inc();
+    }
+
+    pub(crate) fn count_check(&self, kind: &'static str, name: &'static str, passes: bool) {
+        let mut checks = locked(&self.checks);
+        let check = checks.entry((kind, name)).or_default();
+        check.passes = passes;
+        check.successes += u64::from(passes);
+        check.errors += u64::from(!passes);
+    }
+}
+
+/// The body of `/metrics`. It waits only briefly for the cluster.
+pub(crate) async fn render(front: &Arc<Front>) -> String {
+    let scrape = Scrape { usage: front.recent_usage().await, front: front.clone() };
+    let (mut registry, mut text) = (Registry::default(), String::new());
+    registry.register_collector(Box::new(scrape));
+    prometheus_text::encode(&mut text, &registry).expect("writing to a string cannot fail");
+    text
+}
+
+struct Scrape {
+    front: Arc<Front>,
+    usage: Option<Usage>,
+}
+
+impl fmt::Debug for Scrape {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Scrape")
+    }
+}
+
+impl Collector for Scrape {
+    fn encode(&self, encoder: DescriptorEncoder) -> fmt::Result {
+        let (page, front) = (&mut Page(encoder), &*self.front);
+        write_server(page, front)?;
+        self.usage.iter().try_for_each(|usage| write_space(page, usage))?;
+        write_work(page, front)?;
+        write_health(page, &front.metrics)?;
+        front.metrics.calls.write(page)?;
+        process::write(page, front.metrics.started)
+    }
+}
+
+type Labels<'a> = Vec<(&'static str, &'a str)>;
+
+struct Page<'a>(DescriptorEncoder<'a>);
+
+impl Page<'_> {
+    fn family<'a>(
+        &mut self,
+        (name, kind): (&str, MetricType),
+        help: &str,
+        samples: impl IntoIterator<Item = (Labels<'a>, f64)>,
+    ) -> fmt::Result {
+        // The library appends `_total` to the name of a counter.
+        let is_counter = matches!(kind, MetricType::Counter);
+        let name = if is_counter { name.trim_end_matches("_total") } else { name };
+        let mut family = self.0.encode_descriptor(name, help, None, kind)?;
+        for (labels, value) in samples {
+            let mut sample = family.encode_family(&labels)?;
+            match is_counter {
+                true => ConstCounter::new(value).encode(sample)?,
+                false => sample.encode_gauge(&value)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn single(&mut self, metric: (&str, MetricType), value: f64, help: &str) -> fmt::Result {
+        self.family(metric, help, [(Vec::new(), value)])
+    }
+
+    fn gauge(&mut self, name: &str, value: u64, help: &str) -> fmt::Result {
+        self.single((name, Gauge), value as f64, help)
+    }
+
+    fn counter(&mut self, name: &str, value: &Counter, help: &str) -> fmt::Result {
+        self.single((name, MetricType::Counter), value.get() as f64, help)
+    }
+
+    fn text(&mut self, name: &str, label: (&'static str, &str), help: &str) -> fmt::Result {
+        self.family((name, Gauge), help, [(vec![label], 1.0)])
+    }
+}
+
+fn write_server(page: &mut Page, front: &Front) -> fmt::Result {
+    let (id, cluster) = (format!("{:x}", front.member_id), CLUSTER_VERSION.trim_end_matches(".0"));
+    page.text("etcd_server_version", ("server_version", SERVER_VERSION), "The reported release")?;
+    page.text("etcd_cluster_version", ("cluster_version", cluster), "The reported minor release")?;
+    page.text("etcd_server_id", ("server_id", &id), "The front end's member id")?;
+    page.gauge("etcd_server_is_learner", 0, "A front end is never a learner")?;
+    page.gauge("etcd_server_has_leader", front.has_quorum().into(), "1 if the cluster answers")
+}
+
+fn write_space(page: &mut Page, usage: &Usage) -> fmt::Result {
+    let (info, size) = (&usage.info, usage.db_size());
+    page.gauge("etcd_server_quota_backend_bytes", info.options.bytes, "What the space holds")?;
+    page.gauge("etcd_mvcc_db_total_size_in_bytes", info.used_bytes, "What its entries take")?;
+    page.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", info.used_bytes, "The same")?;
+    page.gauge("difato_etcd_db_size_bytes", size, "The entries with their history, as in Status")?;
+    page.gauge("etcd_debugging_mvcc_keys_total", info.entries, "The entries of the space")?;
+    page.gauge("etcd_debugging_mvcc_current_revision", info.revision, "The space's revision")?;
+    page.gauge("etcd_debugging_mvcc_compact_revision", info.oldest, "Where its history begins")
+}
+
+fn write_work(page: &mut Page, front: &Front) -> fmt::Result {
+    let (counts, watches) = (&front.metrics, front.hub.counts());
+    page.counter("etcd_mvcc_range_total", &counts.ranges, "Ranges, also in transactions")?;
+    page.counter("etcd_mvcc_put_total", &counts.puts, "Puts, also in transactions")?;
+    page.counter("etcd_mvcc_delete_total", &counts.deletes, "Deletes, also in transactions")?;
+    page.counter("etcd_mvcc_txn_total", &counts.txns, "Transactions")?;
+    page.counter("etcd_debugging_mvcc_events_total", &counts.events, "Events given to watches")?;
+    page.gauge("etcd_debugging_mvcc_watch_stream_total", watches.streams, "Streams of watches")?;
+    page.gauge("etcd_debugging_mvcc_watcher_total", watches.all, "Watches")?;
+    page.gauge("etcd_debugging_mvcc_slow_watcher_total", watches.behind, "Watches that catch up")?;
+    let refusals = front.refusals.totals().into_iter();
+    page.family(
+        ("difato_etcd_refusals_total", MetricType::Counter),
+        "Requests that a limit has refused",
+        refusals.map(|(limit, count)| (vec![("limit", limit)], count as f64)),
+    )
+}
+
+fn write_health(page: &mut Page, metrics: &Metrics) -> fmt::Result {
+    // They are counters, but their names do not end in `_total`.
+    let [healthy, unhealthy] = [&metrics.healthy, &metrics.unhealthy].map(|it| it.get() as f64);
+    page.single(("etcd_server_health_success", Unknown), healthy, "Good answers of /health")?;
+    page.single(("etcd_server_health_failures", Unknown), unhealthy, "Bad answers of /health")?;
+    let (mut last, mut all) = (Vec::new(), Vec::new());
+    for (&(kind, name), check) in locked(&metrics.checks).iter() {
+        last.push((vec![("name", name), ("type", kind)], f64::from(u8::from(check.passes))));
+        for (status, count) in [("success", check.successes), ("error", check.errors)] {
+            all.push((vec![("name", name), ("status", status), ("type", kind)], count as f64));
+        }
+    }
+    page.family(("etcd_server_healthcheck", Gauge), "1 if the check passed last time", last)?;
+    page.family(("etcd_server_healthchecks_total", MetricType::Counter), "Results of checks", all)
+}

@@ -1,0 +1,90 @@
+//! Runs a call under its caller's deadline, counts it, and logs it if a limit refuses it.
+
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use tonic::{Code, Status};
+
+use crate::deadline::Deadline;
+use crate::encoding::{Encoded, Format};
+use crate::errors::{Messages, Result};
+use crate::front::Front;
+use crate::methods::{Answers, Call, Method};
+use crate::metrics::calls::Tally;
+use crate::refusals::key;
+
+/// What is known of a call, from its first header to its end.
+pub(super) struct Record {
+    front: Arc<Front>,
+    format: Format,
+    tally: Tally,
+    /// The only request, or the beginning of one that was too large to read.
+    request: OnceLock<Bytes>,
+}
+
+impl Record {
+    /// `None` if the path names no method.
+    pub(super) fn start(front: &Arc<Front>, format: Format, path: &str) -> Option<Arc<Record>> {
+        let tally = front.metrics.calls.start(path)?;
+        Some(Arc::new(Record { front: front.clone(), format, tally, request: OnceLock::new() }))
+    }
+
+    pub(super) fn keep_request(&self, request: &Bytes) {
+        self.request.get_or_init(|| request.clone());
+    }
+
+    pub(super) fn fail(&self, error: &Status) {
+        self.tally.end(error.code());
+        let method = self.tally.counts.name;
+        self.front
+            .log_refusal(error, method, || key::find(self.format, method, self.request.get()?));
+    }
+
+    fn count_answer(&self, answer: &Encoded) {
+        self.tally.counts.sent.count(match answer {
+            Encoded::Whole(bytes) => bytes.len(),
+            Encoded::Long(length, _) => *length,
+        });
+    }
+}
+
+pub(super) struct Admitted {
+    pub(super) call: Call,
+    pub(super) method: Method,
+    pub(super) deadline: Deadline,
+    pub(super) record: Arc<Record>,
+}
+
+impl Admitted {
+    pub(super) async fn run(self, requests: Messages<Bytes>) -> Result<Answers> {
+        let Admitted { call, method, deadline, record } = self;
+        let reader = record.clone();
+        let requests = requests.inspect_ok(move |request| {
+            reader.tally.counts.received.count(request.len());
+            if matches!(method, Method::Single(_)) {
+                reader.keep_request(request);
+            }
+        });
+        let answers = deadline.apply(call.run(method, requests.boxed())).await;
+        let mut answers = match answers.inspect_err(|error| record.fail(error))? {
+            Answers::Stream(answers) => answers,
+            Answers::One(answer) => {
+                record.count_answer(&answer);
+                record.tally.end(Code::Ok);
+                return Ok(Answers::One(answer));
+            }
+        };
+        let next = move |context: &mut Context<'_>| {
+            let next = ready!(deadline.apply_now(|| answers.poll_next_unpin(context)));
+            match &next {
+                Some(Ok(answer)) => record.count_answer(answer),
+                Some(Err(error)) => record.fail(error),
+                None => record.tally.end(Code::Ok),
+            }
+            Poll::Ready(next)
+        };
+        Ok(Answers::Stream(stream::poll_fn(next).boxed()))
+    }
+}
