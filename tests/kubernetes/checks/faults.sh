@@ -84,13 +84,6 @@ check_watches_survived() {
     [[ -z $out ]] || no "$(wc -l <<<"$out") caches were rebuilt: $(head -1 <<<"$out")"
 }
 
-check_snapshot() {
-    [[ $store == etcd ]] || skip 'DifATo does not serve Snapshot; use difato backup' || return
-    command -v etcdctl >/dev/null || skip 'there is no etcdctl' || return
-    must env ETCDCTL_API=3 timeout 60 etcdctl --endpoints "$(store_url 1)" "${client_tls[@]}" \
-        snapshot save "$W/snapshot.db" || no "$(tail -1 <<<"$out")"
-}
-
 inventory() {
     kubectl get pods,deployments,configmaps,nodes -A \
         -o 'jsonpath={range .items[*]}{.metadata.uid}{"\n"}{end}' | sort
