@@ -145,7 +145,7 @@ fn serve(
 }
 
 /// Sends `READY=1` and a line for `systemctl status`, if systemd waits for it.
-fn notify_systemd(line: &str) -> io::Result<()> {
+pub fn notify_systemd(line: &str) -> io::Result<()> {
     let Some(socket) = env::var_os("NOTIFY_SOCKET") else { return Ok(()) };
     let address = match socket.as_bytes().strip_prefix(b"@") {
         Some(name) => SocketAddr::from_abstract_name(name)?,

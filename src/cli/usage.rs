@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
 use clap::{Command, CommandFactory, FromArgMatches};
 use cluster_tools::{environment, output};
+use coordinate_tools::etcd::args::with_two_dashes;
 use coordination_client::escape::escape;
 
 use super::Cli;
@@ -16,7 +17,8 @@ use super::groups::grouped;
 /// code.
 pub(crate) fn parse() -> Result<Cli, ExitCode> {
     let command = environment::use_installed_client(grouped(Cli::command()));
-    let matches = environment::ignore_empty(command).try_get_matches();
+    let words = with_two_dashes(std::env::args_os());
+    let matches = environment::ignore_empty(command).try_get_matches_from(words);
     matches.and_then(|matches| Cli::from_arg_matches(&matches)).map_err(|error| {
         let is_help = error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
         let code = ExitCode::from(if error.use_stderr() { 2 } else { 0 });

@@ -44,7 +44,8 @@ pub use self::tls::{Tls, TlsPolicy, TlsVersion};
 use crate::front::Front;
 use crate::limits::{
     CLOSE_TIMEOUT, CLUSTER_DEADLINE, HANDSHAKE_TIMEOUT, IDLE_TIMEOUT, MAX_CALLS, MAX_CONNECTIONS,
-    MAX_HEADER_BYTES, MAX_MONITORING_CONNECTIONS, MAX_MONITORING_STREAMS, REQUEST_TIMEOUT, RETRY_PAUSE, START_TIMEOUT, TCP_KEEPALIVE, WARNING_INTERVAL,
+    MAX_HEADER_BYTES, MAX_MONITORING_CONNECTIONS, MAX_MONITORING_STREAMS, REQUEST_TIMEOUT,
+    RETRY_PAUSE, START_TIMEOUT, TCP_KEEPALIVE, WARNING_INTERVAL,
 };
 use crate::{Options, leases, locked};
 
@@ -164,7 +165,12 @@ impl Shared {
         }
     }
 
-    async fn serve(self: Arc<Self>, transport: Box<dyn Transport>, secure: bool, monitoring_only: bool) {
+    async fn serve(
+        self: Arc<Self>,
+        transport: Box<dyn Transport>,
+        secure: bool,
+        monitoring_only: bool,
+    ) {
         let streams = if monitoring_only { MAX_MONITORING_STREAMS } else { MAX_CALLS as u32 };
         let mut stopping = self.front.stopping.subscribe();
         let mut http = auto::Builder::new(TokioExecutor::new());

@@ -1,34 +1,63 @@
 //! `difato etcd`: serves the etcd v3 API until SIGINT or SIGTERM.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `flags` | the table of etcd's flags |
+//! | [`args`], `command_line`, `yaml` | read the command line and etcd's configuration file |
+//! | `sources` | picks one value from flags, file and variables |
+//! | `settings` | checks the values |
+//! | [`import`] | `difato etcd import` |
 
 pub mod args;
+mod command_line;
+mod flags;
+pub mod import;
+mod limits;
+mod settings;
+mod sources;
+mod yaml;
 
+use std::env;
+use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use client::name_liars;
 use cluster_tools::error::bad_input;
 use cluster_tools::session::Interrupt;
 use cluster_tools::{outages, output};
 use coordination_client::{Config, Coordination};
-use coordination_etcd::{Options, Ports, Server, TlsFiles};
+use coordination_etcd::{Address, Options, Ports, Server, Tls};
 use serde_json::json;
 use shared_registers::cluster::{Cluster, Paths};
-use tokio::time::sleep;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
 
 use crate::etcd::args::EtcdArgs;
+use crate::etcd::limits::RELOAD_INTERVAL;
+use crate::etcd::settings::Settings;
+use crate::etcd::sources::Sources;
 
 /// How often to check for servers that lie.
 const LIARS_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
+    if let Some(import::EtcdCommand::Import(import)) = &args.command {
+        return import::run(&args.target, &args.space, import).await;
+    }
+    let mut hangup = signal(SignalKind::hangup()).context("cannot listen for signals")?;
+    let mut settings = Settings::new(&Sources::read(&args.flags.0, env::vars_os())?, &args.space)?;
     let dir = args.target.dir()?;
     let config = Config::load(&dir, args.target.client)?;
-    let ports = open_ports(args)?;
-    let urls: Vec<String> = ports.addresses().iter().map(ToString::to_string).collect();
+    let ports = open_ports(&mut settings)?;
+    let (urls, metrics_urls) = (texts(ports.addresses()), texts(ports.monitoring_addresses()));
+    let tls = ports.tls();
     let options = Options {
         space: args.space.clone(),
         cluster_id: Cluster::load(&Paths::new(&dir))?.id().0.to_vec(),
-        progress_interval: args.watch_progress_notify_interval,
+        progress_interval: settings.progress_interval,
         warn: output::eprint_nonblocking,
     };
     let mut interrupt = Interrupt::new()?;
@@ -37,12 +66,19 @@ pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
         () = interrupt.wait() => return Ok(()),
     };
     let (space, client) = (&args.space, server.coordination().client_id());
-    output::print_nonblocking(&if args.target.json {
-        json!({"urls": urls, "space": space, "client": client}).to_string()
-    } else {
-        format!("serving the etcd API for space {space} as client {client} on {}", urls.join(","))
-    });
+    settings.notes.iter().for_each(|note| output::eprint_nonblocking(note));
+    let line =
+        format!("serving the etcd API for space {space} as client {client} on {}", urls.join(","));
+    let mut summary = json!({"urls": urls, "space": space, "client": client});
+    if !metrics_urls.is_empty() {
+        summary["metrics_urls"] = metrics_urls.into();
+    }
+    output::print_nonblocking(&if args.target.json { summary.to_string() } else { line.clone() });
+    if let Err(why) = guard::notify_systemd(&line) {
+        output::eprint_nonblocking(&format!("cannot tell systemd that it is ready: {why}"));
+    }
     tokio::select! {
+        () = reload_certificates(tls, &mut hangup) => {}
         () = outages::report_with(async || server.coordination().reach().await.ok(), &dir) => {}
         () = report_liars(server.coordination()) => {}
         () = interrupt.wait() => {}
@@ -68,20 +104,31 @@ async fn report_liars(service: &Coordination) {
     }
 }
 
-fn open_ports(args: &EtcdArgs) -> Result<Ports> {
-    let trusted = args.trusted_ca_file.clone();
-    if args.client_cert_auth == Some(true) && trusted.is_none() {
-        return Err(bad_input("--client-cert-auth needs an authority; give --trusted-ca-file"));
+/// Follows the files for TLS, and reads them at once at SIGHUP. Never returns.
+async fn reload_certificates(tls: Option<Arc<Tls>>, hangup: &mut Signal) {
+    let Some(tls) = tls else { return pending().await };
+    loop {
+        let asked = timeout(RELOAD_INTERVAL, hangup.recv()).await.is_ok();
+        let tls = tls.clone();
+        for line in spawn_blocking(move || tls.reload(asked)).await.unwrap_or_default() {
+            output::eprint_nonblocking(&line);
+        }
     }
-    let identity = args.cert_file.clone().zip(args.key_file.clone());
-    let tls = identity.map(|(certificate, key)| TlsFiles { certificate, key, trusted });
-    let ports = Ports::open(&args.listen, &args.advertise_client_urls, tls.as_ref());
+}
+
+/// Adds its warnings to the notes of the settings.
+fn open_ports(settings: &mut Settings) -> Result<Ports> {
+    let ports = Ports::with_settings(&settings.ports, settings.tls.as_ref());
     let ports = ports.map_err(|why| bad_input(why.to_string()))?;
-    if ports.is_public() && args.trusted_ca_file.is_none() {
-        output::eprint(
-            "everyone who reaches the port can use the space; give --trusted-ca-file to require \
-             client certificates",
-        );
+    settings.notes.extend_from_slice(ports.warnings());
+    if ports.is_public() && settings.tls.as_ref().is_none_or(|files| files.trusted.is_none()) {
+        let warning = "everyone who reaches the port can use the space; give --trusted-ca-file to \
+                       require client certificates";
+        settings.notes.push(warning.into());
     }
     Ok(ports)
+}
+
+fn texts(addresses: &[Address]) -> Vec<String> {
+    addresses.iter().map(ToString::to_string).collect()
 }

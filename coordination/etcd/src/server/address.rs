@@ -8,7 +8,7 @@ const DEFAULT_HOST: &str = "127.0.0.1";
 const DEFAULT_PORT: u16 = 2379;
 
 /// Where a front end listens, or where programs reach it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
     /// Whether it uses TLS, if the text has said so.
     pub(super) secure: Option<bool>,

@@ -1,0 +1,179 @@
+//! The values of etcd's settings go in, and checked settings of a front end come out. A security
+//! setting that cannot be honoured is an error.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use cluster_tools::error::bad_input;
+use cluster_tools::units::time;
+use coordination_etcd::{Address, PortSettings, TlsFiles, TlsPolicy, TlsVersion};
+
+use super::limits::PROGRESS_INTERVALS;
+use super::sources::{Given, Source, Sources};
+
+const DEFAULT_ADDRESS: &str = "127.0.0.1:2379";
+const DEFAULT_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+
+/// What etcd's settings ask of a front end.
+pub(super) struct Settings {
+    pub(super) ports: PortSettings,
+    pub(super) tls: Option<TlsFiles>,
+    pub(super) progress_interval: Duration,
+    /// Lines for the log about what is not applied.
+    pub(super) notes: Vec<String>,
+}
+
+impl Settings {
+    pub(super) fn new(sources: &Sources, space: &str) -> Result<Settings> {
+        refuse_what_is_missing(sources)?;
+        let mut notes = sources.unused();
+        notes.extend(space_command(sources, space));
+        let interval = sources.get("watch-progress-notify-interval");
+        Ok(Settings {
+            tls: tls_files(sources)?,
+            ports: ports(sources)?,
+            progress_interval: interval.map_or(Ok(DEFAULT_PROGRESS_INTERVAL), progress_interval)?,
+            notes,
+        })
+    }
+}
+
+/// Refuses the features of etcd that a front end does not have, and that it must not go without.
+fn refuse_what_is_missing(sources: &Sources) -> Result<()> {
+    let refuse = |given: &Given, why: &str| Err(bad_input(format!("{}: {why}", given.label)));
+    let unless_given = |name, other| sources.get(name).filter(|_| sources.get(other).is_none());
+    if let Some(given) = sources.get("version") {
+        return refuse(given, "this is not etcd; run `difato --version`");
+    }
+    if let Some(given) = unless_given("auto-tls", "cert-file")
+        && given.boolean()?
+    {
+        return refuse(given, "no certificate is made here; give --cert-file and --key-file");
+    }
+    if let Some(given) = unless_given("ca-file", "trusted-ca-file") {
+        return refuse(given, "etcd 3.4 has dropped this setting; give --trusted-ca-file");
+    }
+    if let Some(given) = sources.get("auth-token").filter(|it| it.text() != "simple") {
+        let why = "etcd's users and tokens are not enforced here; remove the setting, and admit \
+                   programs with --trusted-ca-file";
+        return refuse(given, why);
+    }
+    if let Some(given) = sources.get("proxy").filter(|it| it.text() != "off") {
+        return refuse(given, "a front end is no proxy, and allows writes; remove the setting");
+    }
+    Ok(())
+}
+
+fn tls_files(sources: &Sources) -> Result<Option<TlsFiles>> {
+    let needs = |given: &Given, what: &str| bad_input(format!("{} needs {what}", given.label));
+    let trusted = sources.get("trusted-ca-file");
+    let authentication = match sources.get("client-cert-auth") {
+        Some(given) if given.boolean()? => Some(given),
+        _ => None,
+    };
+    let checks = ["client-crl-file", "client-cert-allowed-hostname", "client-cert-allowed-cn"];
+    let check = authentication.or(checks.iter().find_map(|name| sources.get(name)));
+    if let (Some(given), None) = (check, trusted) {
+        return Err(needs(given, "an authority; give --trusted-ca-file"));
+    }
+    match (sources.get("cert-file"), sources.get("key-file"), trusted) {
+        (Some(certificate), Some(key), _) => Ok(Some(TlsFiles {
+            certificate: certificate.path(),
+            key: key.path(),
+            trusted: trusted.map(Given::path),
+        })),
+        (Some(given), None, _) => Err(needs(given, "a key; give --key-file")),
+        (None, Some(given), _) => Err(needs(given, "a certificate; give --cert-file")),
+        (None, None, Some(given)) => Err(needs(given, "TLS; give --cert-file and --key-file")),
+        (None, None, None) => Ok(None),
+    }
+}
+
+fn ports(sources: &Sources) -> Result<PortSettings> {
+    let mut ports = PortSettings::default();
+    ports.listen = addresses(sources, "listen-client-urls")?;
+    if ports.listen.is_empty() {
+        ports.listen.push(DEFAULT_ADDRESS.parse().expect("it is an address"));
+    }
+    ports.unlisted = addresses(sources, "listen-client-http-urls")?;
+    ports.monitoring = addresses(sources, "listen-metrics-urls")?;
+    ports.advertise = addresses(sources, "advertise-client-urls")?;
+    ports.name = sources.get("name").map(Given::text);
+    ports.allowed_hosts = items(sources, "host-whitelist")?;
+    // That is etcd's default, so it gets the default of a front end.
+    if ports.allowed_hosts.iter().any(|host| host == "*") {
+        ports.allowed_hosts.clear();
+    }
+    ports.tls = tls_policy(sources)?;
+    Ok(ports)
+}
+
+fn tls_policy(sources: &Sources) -> Result<TlsPolicy> {
+    let version = |given: &Given| match &given.text().to_ascii_uppercase()[..] {
+        "TLS1.2" => Ok(TlsVersion::V1_2),
+        "TLS1.3" => Ok(TlsVersion::V1_3),
+        _ => Err(given.invalid("expected TLS1.2 or TLS1.3")),
+    };
+    let mut policy = TlsPolicy::default();
+    policy.min_version = sources.get("tls-min-version").map(version).transpose()?;
+    policy.max_version = sources.get("tls-max-version").map(version).transpose()?;
+    policy.cipher_suites = items(sources, "cipher-suites")?;
+    policy.revoked = sources.get("client-crl-file").map(Given::path);
+    policy.allowed_hosts = items(sources, "client-cert-allowed-hostname")?;
+    policy.allowed_common_names = items(sources, "client-cert-allowed-cn")?;
+    Ok(policy)
+}
+
+/// A list of only commas is an error, because an empty list allows everything.
+fn items(sources: &Sources, name: &str) -> Result<Vec<String>> {
+    let Some(given) = sources.get(name) else { return Ok(Vec::new()) };
+    Some(given.items()).filter(|all| !all.is_empty()).ok_or_else(|| given.invalid("expected names"))
+}
+
+/// A repeated flag adds addresses.
+fn addresses(sources: &Sources, name: &str) -> Result<Vec<Address>> {
+    let mut addresses = Vec::new();
+    for given in sources.all(name) {
+        for item in given.items() {
+            addresses.push(item.parse().map_err(|why| given.invalid(why))?);
+        }
+    }
+    Ok(addresses)
+}
+
+fn progress_interval(given: &Given) -> Result<Duration> {
+    let interval = match given.text().parse() {
+        // That is how Go reads a time from YAML.
+        Ok(nanoseconds) if given.source == Source::File => Ok(Duration::from_nanos(nanoseconds)),
+        _ => time(&given.text()),
+    };
+    match interval {
+        Ok(Duration::ZERO) => Ok(DEFAULT_PROGRESS_INTERVAL),
+        Ok(interval) if PROGRESS_INTERVALS.contains(&interval) => Ok(interval),
+        _ => Err(given.invalid("expected a time from 100ms to 24h")),
+    }
+}
+
+/// The command that gives the space what these settings ask for.
+fn space_command(sources: &Sources, space: &str) -> Option<String> {
+    const MAX_BYTES: u64 = 8 << 30;
+    const MAX_ENTRY_BYTES: u64 = 3 << 19;
+    let text = |name| sources.get(name).map(Given::text);
+    let number = |name| text(name)?.parse::<u64>().ok().filter(|number| *number > 0);
+    let by_revision = text("auto-compaction-mode").is_some_and(|mode| mode == "revision");
+    let compaction = match number("auto-compaction-retention") {
+        Some(revisions) if by_revision => Some(revisions.to_string()),
+        Some(hours) => Some(format!("{hours}h")),
+        None => text("auto-compaction-retention").filter(|it| time(it).is_ok_and(|t| !t.is_zero())),
+    };
+    let (bytes, entry) = (number("quota-backend-bytes"), number("max-request-bytes"));
+    let options = [
+        bytes.map(|bytes| format!(" --bytes {}", bytes.min(MAX_BYTES))),
+        entry.map(|bytes| format!(" --max-entry-bytes {}", bytes.min(MAX_ENTRY_BYTES))),
+        compaction.map(|retention| format!(" --auto-compaction {retention}")),
+    ];
+    let options = String::from_iter(options.into_iter().flatten());
+    let command = format!("difato space change {space} --client 0{options}");
+    (!options.is_empty())
+        .then(|| format!("sizes and compaction belong to the space; set them with `{command}`"))
+}
