@@ -17,6 +17,7 @@ use crate::front::Front;
 use crate::json::{self, Json};
 use crate::limits::{BODY_TIMEOUT, MAX_REQUEST_BYTES};
 use crate::messages::Empty;
+use crate::refusals::Limit;
 use crate::{elections, health, kv, leases, maintenance, snapshot, watch};
 
 impl Format {
@@ -62,7 +63,8 @@ impl Call {
     pub(crate) async fn run(self, method: Method, requests: Messages<Bytes>) -> Result<Answers> {
         match method {
             Method::Single(answer) => {
-                let request = timeout(BODY_TIMEOUT, only(requests)).await.map_err(|_| SLOW_BODY)?;
+                let request = timeout(BODY_TIMEOUT, only(requests)).await;
+                let request = request.map_err(|_| Limit::BodyTime.causes(SLOW_BODY))?;
                 answer(self, request?).await
             }
             Method::Duplex(answer) => Ok(self.stream(answer(&self, requests))),

@@ -15,8 +15,8 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use crate::limits::{
-    LOGGED_KEY_BYTES, LOGGED_REFUSALS, MAX_CALLS, MAX_JSON_BYTES, MAX_READ_BYTES, MAX_WATCHES,
-    WARNING_INTERVAL,
+    BODY_TIMEOUT, LOGGED_KEY_BYTES, LOGGED_REFUSALS, MAX_CALLS, MAX_JSON_BYTES, MAX_READ_BYTES,
+    MAX_WATCHES, WARNING_INTERVAL,
 };
 use crate::{Options, locked};
 
@@ -28,6 +28,7 @@ pub(crate) enum Limit {
     Size(Measure, u64),
     Full(Capacity, u64),
     Json,
+    BodyTime,
     Read,
     Calls,
     Watches,
@@ -57,6 +58,7 @@ impl Limit {
             Limit::Full(Capacity::Service, _) => "service",
             Limit::Full(Capacity::Leases, _) => "leases",
             Limit::Size(..) | Limit::Full(..) => "other",
+            Limit::BodyTime => "body_time",
             Limit::Read => "read",
             Limit::Calls => "calls",
             Limit::Watches => "watches",
@@ -94,6 +96,7 @@ impl Limit {
             Limit::Json => {
                 fixed(format!("the request has more than {MAX_JSON_BYTES} bytes of JSON"))
             }
+            Limit::BodyTime => fixed(format!("the request took over {BODY_TIMEOUT:?} to arrive")),
             Limit::Read => fixed(format!("the request reads more than {MAX_READ_BYTES} bytes")),
             Limit::Calls => fixed(format!("{MAX_CALLS} calls are open; start another front end")),
             Limit::Watches => {
