@@ -8,3 +8,13 @@
     ansible_pipelining: true
   roles:
     - difato
+
+- name: Install, configure and upgrade the front ends for the etcd API
+  hosts: difato_etcd
+  serial: 1
+  become: true
+  gather_facts: false
+  vars:
+    ansible_pipelining: true
+  roles:
+    - difato_etcd

@@ -97,9 +97,9 @@ give_operator() { as_root operator runuser --user user -- sh -c "cat >~/$2" <"$1
 
 show_logs() {
     local name
-    for name in server{0,1,2}; do
+    for name in server{0,1,2} app; do
         echo "--- $name"
         tail -n 5 "$work/$name.log"
-        as_root "$name" journalctl --no-pager --lines 40 --unit 'difato-*' --unit 'old-*'
+        as_root "$name" journalctl --no-pager --lines 40 --unit 'difato-*' --unit 'old-*' --unit etcd
     done >&2 || true
 }

@@ -156,6 +156,8 @@ class Settings(Single):
         for cause, text in [
             ("line 2 is not valid YAML", "name: a\n b: c\n"),
             ("expected YAML", "ETCD_NAME=a\n"),
+            ("it is empty", "\n"),
+            ("line 2 has a no-break space", "name: a\n\u00a0 cert-file: b"),
             ("UTF-16", "n\0a\0"),
             ("no known security setting", "client-transport-security: {trusted-ca: a}"),
             ("unknown section", "client-transport-securty: {cert-file: a}"),

@@ -43,10 +43,16 @@ pub(super) fn read(path: &Path) -> Result<Vec<Entry>, String> {
         .map_err(|why| why.to_string())?;
     if bytes.len() == MAX_CONFIG_BYTES {
         Err("it is too large for a configuration file")?;
+    } else if bytes.trim_ascii().is_empty() {
+        // It may have held the settings for TLS.
+        Err("it is empty; restore it, or do not name it")?;
     } else if bytes.contains(&0) {
         Err("it is binary or UTF-16; save it as UTF-8")?;
     }
     let text = String::from_utf8_lossy(&bytes);
+    if let Some(index) = text.lines().position(has_no_break_space) {
+        Err(format!("line {} has a no-break space; type a plain one", index + 1))?;
+    }
     let parser = Parser::new_from_str(text.trim_start_matches('\u{feff}'));
     let (mut reader, mut entries) = (Reader { parser, anchors: HashMap::new(), copied: 0 }, vec![]);
     while let Some(document) = reader.node(0)? {
@@ -57,6 +63,12 @@ pub(super) fn read(path: &Path) -> Result<Vec<Entry>, String> {
         }
     }
     Ok(entries)
+}
+
+/// Whether one stands where YAML needs a space. That happens in text copied from a web page.
+fn has_no_break_space(line: &str) -> bool {
+    let setting = line.split('#').next().unwrap_or_default();
+    setting.trim_ascii_start().starts_with('\u{a0}') || setting.contains(":\u{a0}")
 }
 
 fn flatten(section: Option<&str>, all: Vec<(String, Node)>, entries: &mut Vec<Entry>) {

@@ -134,6 +134,7 @@ impl Certificate {
         let (signed, signature) = (self.fields().to_der(), self.parsed.signature().as_bytes());
         let (Ok(signed), Some(signature)) = (signed, signature) else { return false };
         self.fields().issuer() == issuer.fields().subject()
+            && self.fields().signature() == self.parsed.signature_algorithm()
             && issuer.has_signed(&signed, signature, self.signature_algorithms(all).into_iter())
     }
 }

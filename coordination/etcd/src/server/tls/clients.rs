@@ -182,8 +182,8 @@ impl Clients {
                     return Ok(());
                 }
                 Err(refusal(
-                    "it is of X.509 version 1, an authority, or for any purpose; then it or its \
-                     direct issuer must be in --trusted-ca-file, without name constraints",
+                    "it or its direct issuer must be in --trusted-ca-file, without name \
+                     constraints, because it has X.509 version 1, CA:TRUE, or any key usage",
                 ))
             }
             Err(UnknownIssuer | InvalidSignatureForPublicKey) => {
@@ -275,3 +275,6 @@ impl ClientCertVerifier for Clients {
         self.algorithms.supported_schemes()
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,2 @@
+---
+difato_etcd_variables: {}

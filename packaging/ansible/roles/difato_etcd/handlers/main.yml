@@ -1,0 +1,5 @@
+---
+- name: Restart the front end
+  ansible.builtin.systemd:
+    name: difato-etcd
+    state: restarted

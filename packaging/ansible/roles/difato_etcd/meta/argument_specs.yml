@@ -1,0 +1,24 @@
+---
+argument_specs:
+  main:
+    short_description: Install, configure and upgrade a front end for the etcd API
+    description:
+      - The control node needs the command difato.
+      - Set `serial` to 1 in the play, so that programs can go on at another front end.
+    options:
+      difato_etcd_client:
+        description: The client id of this machine's front end.
+        type: int
+        required: true
+      difato_dir:
+        description: The absolute path of the cluster's folder on the control node.
+        type: path
+        required: true
+      difato_deb:
+        description: The absolute path of the package difato on the control node.
+        type: path
+        required: true
+      difato_etcd_variables:
+        description: All variables of the unit, such as ETCD_CERT_FILE and DAEMON_ARGS.
+        type: dict
+        default: {}

@@ -1,0 +1,46 @@
+---
+# On a server's machine, the role difato has upgraded the package before, in that server's turn.
+- name: Copy the package
+  ansible.builtin.copy:
+    src: "{{ difato_deb }}"
+    dest: "{{ difato_etcd_deb }}"
+    mode: "0644"
+
+- name: Install the package
+  ansible.builtin.apt:
+    deb: "{{ difato_etcd_deb }}"
+
+- name: Find out whether the front end runs a replaced program
+  ansible.builtin.shell:
+    cmd: readlink "/proc/$(systemctl show --value --property MainPID difato-etcd)/exe"
+  register: difato_etcd_program
+  check_mode: false
+  changed_when: "'(deleted)' in difato_etcd_program.stdout"
+  failed_when: false
+  notify: Restart the front end
+
+- name: Look for the client's key
+  ansible.builtin.stat:
+    path: "{{ difato_etcd_dir }}/keys/client-{{ difato_etcd_client | int }}.key"
+    get_checksum: false
+  register: difato_etcd_key
+
+- name: Install the client's key
+  ansible.builtin.import_tasks: key.yml
+  when: not difato_etcd_key.stat.exists and not ansible_check_mode
+
+- name: Write the settings
+  ansible.builtin.template:
+    src: etcd.conf.j2
+    dest: /etc/difato/etcd.conf
+    mode: "0600"
+  notify: Restart the front end
+
+- name: Apply the changes
+  ansible.builtin.meta: flush_handlers
+
+- name: Keep the front end running
+  ansible.builtin.systemd:
+    name: difato-etcd
+    enabled: true
+    state: started
