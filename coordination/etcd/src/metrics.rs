@@ -112,9 +112,12 @@ impl Page<'_> {
         let mut family = self.0.encode_descriptor(name, help, None, kind)?;
         for (labels, value) in samples {
             let mut sample = family.encode_family(&labels)?;
-            match is_counter {
-                true => ConstCounter::new(value).encode(sample)?,
-                false => sample.encode_gauge(&value)?,
+            // Scripts expect `1`, as etcd writes it, and not `1.0`.
+            match (is_counter, value.fract() == 0.0) {
+                (true, true) => ConstCounter::new(value as u64).encode(sample)?,
+                (true, false) => ConstCounter::new(value).encode(sample)?,
+                (false, true) => sample.encode_gauge(&(value as i64))?,
+                (false, false) => sample.encode_gauge(&value)?,
             }
         }
         Ok(())

@@ -86,7 +86,9 @@ fn monitor_without_a_quorum(etcd: &Etcd) {
         assert_eq!(read(open(path)).1, 200, "{path}");
     }
     let (metrics, _) = read(open("/metrics"));
-    assert!(metrics.contains("\netcd_server_has_leader 0") && !metrics.contains("mvcc_keys_total"));
+    assert!(
+        metrics.contains("\netcd_server_has_leader 0\n") && !metrics.contains("mvcc_keys_total")
+    );
     let (checks, status) = read(ready);
     let failure = format!("[-]linearizable_read failed: {TIMED_OUT}\n[+]non_learner ok");
     assert!(status == 503 && checks.contains(&failure), "{checks}");
