@@ -25,8 +25,8 @@ const TABLE: &[(Meaning, &str)] = &[
     (
         Meaning::Security,
         "auth-token auto-tls? ca-file cert-file cipher-suites client-cert-allowed-cn
-         client-cert-allowed-hostname client-cert-auth? client-crl-file host-whitelist key-file proxy
-         tls-max-version tls-min-version trusted-ca-file",
+         client-cert-allowed-hostname client-cert-auth? client-crl-file host-whitelist key-file
+         proxy tls-max-version tls-min-version trusted-ca-file",
     ),
     (
         Meaning::OfSpace,
