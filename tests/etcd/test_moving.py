@@ -241,6 +241,17 @@ class Moving(unittest.TestCase):
         self.refuses(space, file, "0 users and 1 role, which are not enforced here")
         self.assertEqual(self.import_into(space, file, "--ignore-users")["changes"], 5)
 
+    def test_what_only_the_history_has_is_refused_until_a_compaction(self):
+        space, etcd = self.new_space(), self.start_etcd()
+        difato("space", "change", space, "--client=0", "--per-client=100KiB")
+        for puts, cause in [([put(key, "v" * 60_000) for key in "ab"], "point of its history"),
+                            ([put("k" * 20_000, "")], "a key has at most 16384")]:
+            etcd.put_all(puts)
+            etcd.ask("kv/deleterange", key="AA==", range_end="AA==")
+            self.refuses(space, etcd.save(), cause)
+            etcd.etcdctl("compact", "--physical", etcd.dump()[0])
+        self.assertEqual(self.import_into(space, etcd.save())["revision"], 5)
+
     def test_an_interrupted_import_changes_nothing(self):
         space, folder = self.new_space(), Path(tempfile.mkdtemp())
         # Its hash takes minutes to check, and its holes take no room.

@@ -16,7 +16,7 @@ use super::{Input, counted};
 
 /// Bytes of a key that a message shows.
 const SHOWN_KEY_BYTES: usize = 200;
-const SHRINK: &str = "compact etcd at its current revision, and save it again";
+const SHRINK: &str = "drop the history with `etcdctl compact --physical REVISION`, and save again";
 
 /// What a snapshot has, once it is known to be intact.
 pub(super) struct Contents {
