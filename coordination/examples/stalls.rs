@@ -6,10 +6,13 @@ use std::time::{Duration, Instant};
 
 use coordination::limits::MAX_OPERATIONS;
 use coordination::{
-    Batch, Delete, ETCD_SPACE, LeaseId, Put, Range, Reply, Request, Revision, Service,
+    Batch, Delete, ETCD_SPACE, Error, LeaseId, Put, Range, Reply, Request, Revision, Service,
     SpaceRequest, Ticket, key,
 };
 use protocol::application::{Application, Delivered, Micros, OrderId, OrderNumber};
+
+/// A put with this lease makes its batch fail.
+const NO_LEASE: LeaseId = -2;
 
 struct Server {
     service: Service,
@@ -28,7 +31,8 @@ impl Server {
         let reply = self.service.execute(&Delivered { order, id, time, payload });
         let took = began.elapsed();
         let reply = Reply::decode(&reply).expect("the service's replies can be decoded");
-        assert!(reply.answer.is_ok(), "{:?}; use less data", reply.answer);
+        let is_expected = matches!(reply.answer, Ok(_) | Err(Error::Expired(NO_LEASE)));
+        assert!(is_expected, "{:?}; use less data", reply.answer);
         self.revision = reply.revision;
         took
     }
@@ -81,7 +85,10 @@ fn main() {
     s.report("compaction of two changes per key", keys, 0, SpaceRequest::Forget(s.revision));
     // The etcd front end names its ranges like this.
     let pods = Range::Pattern(vec![(b"/registry/pods/"..b"/registry/pods0").into()]);
-    let delete = SpaceRequest::Batch(Batch::default().then(Delete::new(pods)));
+    let delete = Batch::default().then(Delete::new(pods));
+    let failing = delete.clone().then(Put::new(key!["other"], "").leased(NO_LEASE));
+    s.report("a delete of all keys that is undone", keys, 0, SpaceRequest::Batch(failing));
+    let delete = SpaceRequest::Batch(delete);
     s.report("one delete of all keys", keys, 0, delete.clone());
     s.fill(keys, value_bytes, |_| Some(-1));
     s.report("the same, if they have a lease", keys, 0, delete);

@@ -23,7 +23,7 @@ pub enum ImportStep {
     },
     /// Up to [`MAX_STEPS`] changes, by their revisions. The last one of a key gives its entry.
     Changes(#[serde(deserialize_with = "crate::codec::counted")] Vec<ImportedChange>),
-    /// Makes it take effect. The space's leases, waits and watches end.
+    /// Makes it take effect. The space's leases end, with their waits and watches. Its id stays.
     Finish {
         /// The space continues from here, unless it or a change is further on.
         revision: Revision,

@@ -156,6 +156,17 @@ class Moving(unittest.TestCase):
             rest = [kv for kv in self.state[1] if kv["key"] != encode("leased")]
             self.assertEqual(store.dump(), (revision + 1, rest))
 
+    def test_a_running_front_end_goes_on_with_old_and_new_watches(self):
+        space, (revision, _) = self.new_space(), self.state
+        front = self.serve(space)
+        with front.lines("watch", create_request={"key": "AA==", "range_end": "AA=="}) as old:
+            self.assertTrue(json.loads(old.readline())["result"]["created"])
+            self.import_into(space, self.file)
+            self.assertEqual(front.first_events(revision), self.source.first_events(revision))
+            # The snapshot lacks the first changes that this watch needs.
+            ended = json.loads(old.readline())["result"]
+            self.assertEqual(int(ended["compact_revision"]), self.compacted)
+
     def test_a_snapshot_has_one_revision_while_writes_go_on(self):
         front, stop = self.serve(self.new_space()), threading.Event()
         # It takes several pages to read, and its tree has three levels.
@@ -216,6 +227,7 @@ class Moving(unittest.TestCase):
         space = self.new_space()
         self.refuses(space, self.file, "needs the right administer", client=1)
         self.import_into(space, self.file)
+        difato("space", "change", space, "--client=0", "--take=1-9")
         self.follow(self.refuses(space, self.file, "is not empty"))
         self.assertGreater(self.import_into(space, self.file)["revision"], self.state[0] + 1)
         self.assertEqual(self.serve(space).dump()[1], self.state[1])

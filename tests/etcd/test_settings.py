@@ -118,6 +118,11 @@ class Settings(Single):
                           "--max-entry-bytes 1572864 --auto-compaction 1h`")
         run(os.environ["DIFATO"], *self.log().split("`")[1].split()[1:])
 
+    def test_empty_security_flags_and_longer_transactions_are_named(self):
+        self.serve("--listen=0", *tls_flags(FRONT), "--trusted-ca-file=", "--max-txn-ops=1024")
+        self.until_logged("these security flags are empty, and are ignored: --trusted-ca-file\n")
+        self.until_logged("--max-txn-ops cannot be more than 128 here\n")
+
     def test_further_ports_and_the_host_whitelist(self):
         other = f"http://{HOST}:{free_ports(1)[0]}"
         url = self.serve("--listen=0", "--listen-client-http-urls", other,
@@ -135,6 +140,8 @@ class Settings(Single):
             ("ETCD_CERT_FILE needs a key", [], {"ETCD_CERT_FILE": FRONT[0]}),
             ("give --trusted-ca-file", tls_flags(FRONT), {"ETCD_CA_FILE": ROOT[0]}),
             ("give --trusted-ca-file", tls_flags(FRONT), {"ETCD_CLIENT_CRL_FILE": ROOT[0]}),
+            ("has dropped this setting", secure, {"ETCD_CA_FILE": APP[0]}),
+            ("an import takes no --listen-client-urls", ["import", "b"], {}),
             ("no revocation list", secure, {"ETCD_CLIENT_CRL_FILE": ROOT[0]}),
             ("--client-cert-auth and ETCD_CLIENT_CERT_AUTH", secure,
              {"ETCD_CLIENT_CERT_AUTH": "0"}),

@@ -127,16 +127,25 @@ class Certificates(Single):
         expired = issue("pinned-expired", extensions=AUTHORITY, flags="-days -1")
         of_server = issue("pinned-server", extensions=(*AUTHORITY, "extendedKeyUsage=serverAuth"))
         bound = issue("bound", None, (AUTHORITY[0], "nameConstraints=permitted;DNS:a.example"))
-        bundle = [ROOT, old_root, *pinned, expired, of_server, bound]
+        flat = issue("flat", extensions=["basicConstraints=CA:TRUE,pathlen:0"])
+        bundle = [ROOT, old_root, *pinned, expired, of_server, bound, flat]
+        too_deep = issue("too-deep", flat, AUTHORITY)
+        no_issuer = issue("no-issuer", ROOT, (AUTHORITY[0], "keyUsage=critical,digitalSignature"))
+
+        def chain(issuer):
+            leaf = issue(f"below-{issuer[0].stem}", issuer)
+            return write(f"chain-{issuer[0].stem}.crt", leaf[0], issuer[0]), leaf[1]
+
         trusted = write("bundle.crt", *(f"# {it[0].stem}\n{it[0].read_text()}" for it in bundle))
         url = self.serve_either(*tls_flags(FRONT, trusted))
         impostor = issue("impostor", extensions=AUTHORITY, flags="-subj /CN=root")
         admitted = [
-            APP, *pinned, (write("chain.crt", below[0], middle[0]), below[1]), middle,
+            APP, *pinned, chain(middle), middle, issue("by-flat", flat),
             issue("version-1", ROOT, ()), issue("by-version-1", old_root),
             issue("any-purpose", ROOT, ["extendedKeyUsage=anyExtendedKeyUsage"]),
         ]
         refused = [
+            chain(too_deep), chain(no_issuer),
             None, below, expired, of_server, with_other_key(pinned[0]), impostor,
             issue("forged", impostor), issue("forged-1", impostor, ()),
             issue("forged-authority", impostor, AUTHORITY), issue("by-leaf", pinned[1]),

@@ -46,6 +46,7 @@ known! {
     NO_QUORUM: Unavailable, "etcdserver: no leader";
     STOPPED: Unavailable, "etcdserver: server stopped";
     OVERTAKEN: Unavailable, "the keys changed faster than they were read; ask for fewer at a time";
+    SNAPSHOT_UNANSWERED: Aborted, "a snapshot needs a quorum; see `difato status`";
     SESSION_EXPIRED: Unknown, "mutex: session is expired";
     NOT_LEADER: Unknown, "election: not leader";
     NO_LEADER: Unknown, "election: no leader";

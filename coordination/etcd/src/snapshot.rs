@@ -21,7 +21,9 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tonic::Status;
 
 use crate::bulk::in_background;
-use crate::errors::{COMPACTED, Messages, Result, TIMED_OUT, UNEXPECTED};
+use crate::errors::{
+    COMPACTED, Messages, Result, SNAPSHOT_UNANSWERED, TIMED_OUT, UNEXPECTED, require,
+};
 use crate::front::Front;
 use crate::keys::visible;
 use crate::leases::OWN_LEASES;
@@ -33,17 +35,20 @@ use crate::messages::SnapshotResponse;
 /// The snapshots of a process share its temporary folder.
 static PLACES: Semaphore = Semaphore::const_new(MAX_SNAPSHOTS);
 
+/// No error has the code `Unavailable`, because etcdctl would try again and again, and a job hang.
 pub(crate) fn snapshot(front: Arc<Front>) -> Messages<SnapshotResponse> {
     let start = async move {
+        require(front.has_quorum(), SNAPSHOT_UNANSWERED)?;
         let place = PLACES.acquire().await.expect("nothing closes it");
         for _ in 0..READ_ATTEMPTS {
             match collect(&front).await {
                 Err(error) if COMPACTED.is(&error) => {}
+                Err(error) if TIMED_OUT.is(&error) => Err(SNAPSHOT_UNANSWERED)?,
                 Err(error) => return Err(error),
                 Ok((revision, output)) => return Ok(send(front, revision, output, place)),
             }
         }
-        Err(Status::unavailable(
+        Err(Status::aborted(
             "the history was dropped faster than the snapshot was read; keep more of it with \
              `difato space change NAME --client 0 --history SIZE`",
         ))

@@ -36,6 +36,8 @@ pub(super) struct Removed {
     /// Bytes of the keys, and of the items, at the time of the deletion.
     pub(super) key_bytes: u64,
     pub(super) item_bytes: u64,
+    /// Their cost by owner.
+    costs: BTreeMap<u32, u64>,
     by_lease: ByLease,
     by_age: ByAge,
 }
@@ -156,8 +158,19 @@ impl Entries {
         });
         costs
             .coalesce(|a, b| if a.0 == b.0 { Ok((a.0, a.1 + b.1)) } else { Err((a, b)) })
-            .for_each(|(owner, cost)| self.account(owner, |used| used - cost));
+            .for_each(|(owner, cost)| *removed.costs.entry(owner).or_default() += cost);
+        removed.costs.iter().for_each(|(&owner, cost)| self.account(owner, |used| used - cost));
         (Removed { by_key, ..removed }, leased)
+    }
+
+    /// Undoes [`Self::remove_all`].
+    pub(super) fn put_back(&mut self, Removed { by_key, costs, by_lease, by_age, .. }: Removed) {
+        self.current.absorb(by_key);
+        self.by_lease.absorb(by_lease);
+        if let Some(all) = &mut self.by_age {
+            all.absorb(by_age);
+        }
+        costs.into_iter().for_each(|(owner, cost)| self.account(owner, |used| used + cost));
     }
 
     fn extract_range(&mut self, selection: &Selection, owner: Option<u32>) -> Removed {

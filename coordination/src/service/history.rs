@@ -28,13 +28,27 @@ pub(super) struct Change<'a> {
     pub(super) new: Option<ItemId>,
 }
 
-/// A change that has left the history.
-pub(super) struct Popped {
-    pub(super) key: Key,
-    pub(super) old: Option<ItemId>,
-    /// The new version or the note of the deletion. A mass deletion gives it with its last change.
-    pub(super) item: Option<ItemId>,
-    pub(super) deleted: bool,
+/// The newest record, taken back.
+pub(super) struct Undone {
+    /// The new version, or the note of the deletion.
+    pub(super) item: ItemId,
+    pub(super) before: Before,
+    /// What the store held for this record alone.
+    pub(super) stored_bytes: u64,
+}
+
+/// What a record has replaced.
+pub(super) enum Before {
+    One(Key, Option<ItemId>),
+    Mass(Removed),
+}
+
+/// The oldest change, dropped.
+pub(super) struct Dropped {
+    /// The previous version and the note of a deletion, which leave the store now.
+    pub(super) items: [Option<ItemId>; 2],
+    /// The item of its record, if the record is gone with it.
+    pub(super) record: Option<ItemId>,
     /// What the store held for this change alone.
     pub(super) stored_bytes: u64,
 }
@@ -99,6 +113,10 @@ fn stored_bytes_of(entry: &Summary) -> u64 {
     HEADER_BYTES as u64 + u64::from(entry.item_bytes)
 }
 
+fn stored_bytes_of_all(removed: &Removed) -> u64 {
+    (removed.by_key.len() * HEADER_BYTES) as u64 + removed.item_bytes
+}
+
 impl History {
     /// The revision and the item of the oldest change.
     pub(super) fn first(&self) -> Option<(Revision, ItemId)> {
@@ -143,68 +161,64 @@ impl History {
     ) -> u64 {
         let note_bytes = HEADER_BYTES + store.get(note).len();
         self.append(revision, note, Kind::Mass, note_bytes);
-        let count = removed.by_key.len() as u64;
-        let stored = note_bytes as u64 + count * HEADER_BYTES as u64 + removed.item_bytes;
-        self.totals.changes += count;
+        let stored = note_bytes as u64 + stored_bytes_of_all(&removed);
+        self.totals.changes += removed.by_key.len() as u64;
         self.totals.bytes += removed.key_bytes + removed.item_bytes;
         self.mass_deletions.insert(note, removed);
         stored
     }
 
-    /// Takes one change from the mass deletion with this note, unless that is its last.
-    fn pop_from_mass(&mut self, note: ItemId) -> Option<(Popped, u64)> {
-        let removed = self.mass_deletions.get_mut(&note).filter(|it| it.by_key.len() > 1)?;
-        let (key, entry) = removed.pop()?;
-        let (bytes, stored_bytes) = (bytes_of(&key, &entry), stored_bytes_of(&entry));
-        Some((Popped { key, old: Some(entry.id), item: None, deleted: true, stored_bytes }, bytes))
-    }
-
-    pub(super) fn pop_newest_after(&mut self, revision: Revision) -> Option<Popped> {
-        let item = self.records.last().filter(|(at, _)| at.revision > revision)?.1.item;
-        if let Some((popped, bytes)) = self.pop_from_mass(item) {
-            self.totals.changes -= 1;
-            self.totals.bytes -= bytes;
-            return Some(popped);
-        }
-        let (_, record) = self.records.pop_last()?;
-        self.totals = record.before;
-        self.unindex(record, VecDeque::pop_back)
-    }
-
-    pub(super) fn pop_oldest_before(&mut self, revision: Revision) -> Option<Popped> {
-        let (_, item) = self.first().filter(|(first, _)| *first < revision)?;
-        if let Some((popped, bytes)) = self.pop_from_mass(item) {
-            let before = &mut self.records.first_value_mut()?.before;
-            before.changes += 1;
-            before.bytes += bytes;
-            return Some(popped);
-        }
-        let (_, record) = self.records.pop_first()?;
-        self.unindex(record, VecDeque::pop_front)
-    }
-
-    /// Takes the last change of a record out of the indexes.
-    fn unindex<T>(
-        &mut self,
-        record: Record,
-        pop: fn(&mut VecDeque<(ItemId, ItemId)>) -> T,
-    ) -> Option<Popped> {
-        let (item, stored_bytes) = (Some(record.item), u64::from(record.stored_bytes));
-        let Kind::One { key, old, deleted } = record.kind else {
-            let (key, entry) = self.mass_deletions.remove(&record.item)?.pop()?;
-            let stored_bytes = stored_bytes + stored_bytes_of(&entry);
-            return Some(Popped { key, old: Some(entry.id), item, deleted: true, stored_bytes });
+    pub(super) fn undo_after(&mut self, revision: Revision) -> Option<Undone> {
+        self.records.last().filter(|(at, _)| at.revision > revision)?;
+        let (_, Record { item, kind, stored_bytes, before }) = self.records.pop_last()?;
+        self.totals = before;
+        let stored_bytes = u64::from(stored_bytes);
+        let Kind::One { key, old, .. } = kind else {
+            let removed = self.mass_deletions.remove(&item)?;
+            let stored_bytes = stored_bytes + stored_bytes_of_all(&removed);
+            return Some(Undone { item, before: Before::Mass(removed), stored_bytes });
         };
-        if let Some(Versions(all)) = old.and_then(|_| self.by_key.get_mut(&key)) {
-            pop(all);
-            if all.capacity() > 4 * all.len().max(1) {
-                all.shrink_to(2 * all.len());
+        old.inspect(|_| self.unindex(&key, VecDeque::pop_back));
+        Some(Undone { item, before: Before::One(key, old), stored_bytes })
+    }
+
+    /// A mass deletion goes one change at a time.
+    pub(super) fn drop_oldest_before(&mut self, revision: Revision) -> Option<Dropped> {
+        let (_, item) = self.first().filter(|(first, _)| *first < revision)?;
+        let mut last = None;
+        if let Some(removed) = self.mass_deletions.get_mut(&item) {
+            let (key, entry) = removed.pop()?;
+            if removed.by_key.len() > 0 {
+                let before = &mut self.records.first_value_mut()?.before;
+                before.changes += 1;
+                before.bytes += bytes_of(&key, &entry);
+                let (items, stored_bytes) = ([Some(entry.id), None], stored_bytes_of(&entry));
+                return Some(Dropped { items, record: None, stored_bytes });
             }
-            if all.is_empty() {
-                self.by_key.remove(&key);
-            }
+            self.mass_deletions.remove(&item);
+            last = Some(entry);
         }
-        Some(Popped { key, old, item, deleted, stored_bytes })
+        let (_, Record { kind, stored_bytes, .. }) = self.records.pop_first()?;
+        let items = match kind {
+            Kind::One { key, old, deleted } => {
+                old.inspect(|_| self.unindex(&key, VecDeque::pop_front));
+                [old, deleted.then_some(item)]
+            }
+            Kind::Mass => [last.map(|entry| entry.id), Some(item)],
+        };
+        let stored_bytes = u64::from(stored_bytes) + last.as_ref().map_or(0, stored_bytes_of);
+        Some(Dropped { items, record: Some(item), stored_bytes })
+    }
+
+    /// Forgets the first or the last of the earlier versions of a key.
+    fn unindex<T>(&mut self, key: &Key, pop: fn(&mut VecDeque<(ItemId, ItemId)>) -> T) {
+        let Some(Versions(all)) = self.by_key.get_mut(key) else { return };
+        pop(all);
+        if all.is_empty() {
+            self.by_key.remove(key);
+        } else if all.capacity() > 4 * all.len() {
+            all.shrink_to(2 * all.len());
+        }
     }
 
     /// The first record from this revision on.

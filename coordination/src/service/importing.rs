@@ -91,8 +91,9 @@ impl Service {
 
     fn begin_import(&mut self, import: Import, name: &str) -> Result<(), Error> {
         let target = self.spaces.get(import.target);
+        let (limits, shown_id) = (target.limits(), Some(target.shown_id()));
         let retention =
-            Retention { limits: target.limits(), import: Some(import), ..Retention::default() };
+            Retention { limits, import: Some(import), shown_id, ..Retention::default() };
         let id = self.add_space(name, target.options.clone(), Some(retention))?;
         let head = &mut self.spaces.get_mut(id).head;
         (head.revision, head.oldest) = (1, 0);
@@ -169,7 +170,8 @@ impl Service {
         if let Some(&(twice, _)) = leases.iter().find(|(number, _)| !numbers.insert(*number)) {
             return Err(Error::Exists(Taken::Lease(twice)));
         }
-        self.leases.check_room(client, leases.len())?;
+        let ending = self.leases.count_of(target, client);
+        self.leases.check_room(client, leases.len().saturating_sub(ending))?;
 
         let old = self.spaces.get(target);
         let (before, options, limits) = (old.head, old.options.clone(), old.limits());

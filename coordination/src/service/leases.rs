@@ -43,6 +43,10 @@ impl Leases {
         if fits { Ok(()) } else { Err(Error::Full(Capacity::Leases, LEASES_PER_CLIENT as u64)) }
     }
 
+    pub(super) fn count_of(&self, space: SpaceId, owner: u32) -> usize {
+        self.of_space(space, None).filter(|(_, lease)| lease.owner == owner).count()
+    }
+
     /// Enters a stored lease into the indexes.
     pub(super) fn index(&mut self, space: SpaceId, number: LeaseId, item: ItemId, lease: Lease) {
         self.all.insert((space, number), (item, lease));

@@ -29,6 +29,8 @@ pub(super) struct Retention {
     pub(super) is_deleted: bool,
     /// The space has no name yet, because this import is filling it.
     pub(super) import: Option<Import>,
+    /// After an import: the id of the space that this one has replaced. With it, watches go on.
+    pub(super) shown_id: Option<SpaceId>,
 }
 
 impl Space {

@@ -7,6 +7,9 @@ use std::ops::Range;
 /// A longer chunk is split. Two neighbours that have half of this together are merged.
 const CHUNK_ENTRIES: usize = 256;
 
+/// From this many neighbouring entries on, making room for a chunk is quicker than inserting each.
+const SPLICED_ENTRIES: usize = 16;
+
 /// The place before an entry, or the end. A change of the map outdates it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Place {
@@ -197,6 +200,28 @@ impl<K: Ord, V> Sorted<K, V> {
         taken
     }
 
+    /// Takes in the entries of a map with other keys. Those that stay neighbours move together.
+    pub(super) fn absorb(&mut self, other: Self) {
+        for mut rest in other.chunks {
+            while let Some((first, _)) = rest.first() {
+                let at = self.place(|key| key < first);
+                let next = self.from(at).next();
+                let fitting = rest.partition_point(|(key, _)| next.is_none_or(|it| *key < it.0));
+                let later = rest.split_off(fitting.max(SPLICED_ENTRIES).min(rest.len()));
+                let part = std::mem::replace(&mut rest, later);
+                if fitting < SPLICED_ENTRIES {
+                    part.into_iter().for_each(|(key, value)| _ = self.insert(key, value));
+                    continue;
+                }
+                self.len += part.len();
+                let upper = self.chunks.get_mut(at.chunk).map(|chunk| chunk.split_off(at.index));
+                let after = at.chunk + usize::from(upper.is_some());
+                self.chunks.splice(after..after, [part, upper.unwrap_or_default()]);
+                self.tidy(at.chunk..after + 2);
+            }
+        }
+    }
+
     /// Drops the empty ones among these chunks, and merges short ones with their neighbours.
     fn tidy(&mut self, chunks: Range<usize>) {
         let around = chunks.start.saturating_sub(1)..self.chunks.len().min(chunks.end + 1);
@@ -266,8 +291,14 @@ mod tests {
             let below = [0, 10, 500, 1000][dice.random_range(0..4)];
             let taken = BTreeMap::from_iter(inside.into_iter().filter(|(_, value)| *value < below));
             model.retain(|key, _| !taken.contains_key(key));
-            assert_same(&sorted.extract(places, |_, value| *value < below), &taken);
+            let extracted = sorted.extract(places, |_, value| *value < below);
+            assert_same(&extracted, &taken);
             assert_same(&sorted, &model);
+            if round % 3 == 0 {
+                sorted.absorb(extracted);
+                model.extend(taken);
+                assert_same(&sorted, &model);
+            }
         }
     }
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::entries::Entries;
-use super::history::{Change, History};
+use super::history::{Before, Change, History};
 use super::interest::Interest;
 use super::items::{Doomed, Item, Summary, Version};
 use super::retention::Retention;
@@ -71,9 +71,14 @@ impl Space {
         }
     }
 
+    /// The id that clients know.
+    pub(super) fn shown_id(&self) -> SpaceId {
+        self.retention.as_ref().and_then(|retention| retention.shown_id).unwrap_or(self.head.id)
+    }
+
     pub(super) fn info(&self, name: &str) -> SpaceInfo {
         SpaceInfo {
-            id: self.head.id,
+            id: self.shown_id(),
             name: name.to_owned(),
             options: self.options.clone(),
             revision: self.head.revision,
@@ -161,10 +166,15 @@ impl Space {
     }
 
     pub(super) fn undo(&mut self, store: &mut Store) {
-        while let Some(change) = self.history.pop_newest_after(self.head.revision) {
-            self.entries.set(&change.key, change.old.map(|id| Summary::load(store, id)));
-            store.history -= change.stored_bytes;
-            change.item.inspect(|&item| _ = store.remove(item));
+        while let Some(undone) = self.history.undo_after(self.head.revision) {
+            match undone.before {
+                Before::One(key, old) => {
+                    self.entries.set(&key, old.map(|id| Summary::load(store, id)));
+                }
+                Before::Mass(removed) => self.entries.put_back(removed),
+            }
+            store.history -= undone.stored_bytes;
+            store.remove(undone.item);
         }
     }
 
@@ -188,13 +198,12 @@ impl Space {
     /// Frees changes before `head.oldest`, until `work` is used up.
     pub(super) fn sweep(&mut self, store: &mut Store, work: &mut usize) {
         while *work > 0
-            && let Some(change) = self.history.pop_oldest_before(self.head.oldest)
+            && let Some(change) = self.history.drop_oldest_before(self.head.oldest)
         {
             store.history -= change.stored_bytes;
-            let items = change.old.into_iter().chain(change.item.filter(|_| change.deleted));
-            let moved: usize = items.map(|id| store.remove(id)).sum();
+            let moved: usize = change.items.into_iter().flatten().map(|id| store.remove(id)).sum();
             *work = work.saturating_sub(1 + moved / BYTES_PER_SWEPT);
-            if let (Some(retention), Some(item)) = (&mut self.retention, change.item) {
+            if let (Some(retention), Some(item)) = (&mut self.retention, change.record) {
                 retention.swept = item + 1;
             }
         }

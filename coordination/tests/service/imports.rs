@@ -72,7 +72,10 @@ fn entries_keep_their_numbers_their_leases_and_their_history() {
         written("a", [3, 25, 5], 0),
         deleted("b", 30),
     ];
+    let id = |s: &mut Server| inner!(Answer::Space, s.ok(0, SpaceRequest::Show)).id;
+    let before = id(&mut s);
     import(&mut s, 20, &changes, 40);
+    assert_eq!(id(&mut s), before);
     assert_eq!((s.keys(), s.revision()), (vec![key!["a"], key!["c"]], 40));
     let a = s.entry("a").unwrap();
     assert_eq!((a.created, a.changed, a.version, a.value), (3, 25, 5, "at 25".into()));
@@ -166,6 +169,15 @@ fn an_import_ends_when_it_outgrows_the_space() {
     assert_eq!(step(&mut s, 2, one("b", 3)), Err(full(Capacity::Space, 100)));
     assert_eq!(step(&mut s, 3, finish()), GONE);
     assert_eq!(s.keys(), []);
+}
+
+#[test]
+fn the_leases_that_an_import_ends_leave_room_for_its_own() {
+    let mut s = switched();
+    step(&mut s, 0, ImportStep::Begin { oldest: 0 }).unwrap();
+    let leases = Vec::from_iter((1..=LEASES_PER_CLIENT as LeaseId).map(|number| (number, 5)));
+    step(&mut s, 1, ImportStep::Finish { revision: 9, leases }).unwrap();
+    assert_eq!(s.refused(0, lease(-1, 5)), full(Capacity::Leases, LEASES_PER_CLIENT));
 }
 
 #[test]

@@ -89,6 +89,7 @@ fn monitor_without_a_quorum(etcd: &Etcd) {
     assert!(
         metrics.contains("\netcd_server_has_leader 0\n") && !metrics.contains("mvcc_keys_total")
     );
+    has(&etcd.begin("maintenance/snapshot", "").next(), "'error': {'grpc_code': 10}");
     let (checks, status) = read(ready);
     let failure = format!("[-]linearizable_read failed: {TIMED_OUT}\n[+]non_learner ok");
     assert!(status == 503 && checks.contains(&failure), "{checks}");

@@ -45,6 +45,9 @@ const LIARS_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
     if let Some(import::EtcdCommand::Import(import)) = &args.command {
+        if let Some((flag, _)) = args.flags.0.first() {
+            return Err(bad_input(format!("an import takes no --{}; leave it out", flag.name)));
+        }
         return import::run(&args.target, &args.space, import).await;
     }
     let mut hangup = signal(SignalKind::hangup()).context("cannot listen for signals")?;

@@ -8,8 +8,6 @@ pub(super) enum Meaning {
     Applied,
     /// It is applied, or it refuses the start. All sources must agree.
     Security,
-    /// It is an option of the space here.
-    OfSpace,
     /// It has no meaning here.
     Ignored,
 }
@@ -28,8 +26,9 @@ const TABLE: &[(Meaning, &str)] = &[
          client-cert-allowed-hostname client-cert-auth? client-crl-file host-whitelist key-file
          proxy tls-max-version tls-min-version trusted-ca-file",
     ),
+    // These are options of the space here, so they go into a command for the operator.
     (
-        Meaning::OfSpace,
+        Meaning::Applied,
         "auto-compaction-mode auto-compaction-retention max-request-bytes quota-backend-bytes",
     ),
     // Members and Raft. The servers of a cluster have keys of their own.

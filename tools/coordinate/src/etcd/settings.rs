@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 use cluster_tools::error::bad_input;
 use cluster_tools::units::time;
+use coordination_client::limits::{LARGE_ENTRY_BYTES, MAX_OPERATIONS, MAX_SPACE_BYTES};
 use coordination_etcd::{Address, PortSettings, TlsFiles, TlsPolicy, TlsVersion};
 
 use super::limits::PROGRESS_INTERVALS;
@@ -28,6 +29,7 @@ impl Settings {
         refuse_what_is_missing(sources)?;
         let mut notes = sources.unused();
         notes.extend(space_command(sources, space));
+        notes.extend(fixed_limits(sources));
         let interval = sources.get("watch-progress-notify-interval");
         Ok(Settings {
             tls: tls_files(sources)?,
@@ -41,17 +43,17 @@ impl Settings {
 /// Refuses the features of etcd that a front end does not have, and that it must not go without.
 fn refuse_what_is_missing(sources: &Sources) -> Result<()> {
     let refuse = |given: &Given, why: &str| Err(bad_input(format!("{}: {why}", given.label)));
-    let unless_given = |name, other| sources.get(name).filter(|_| sources.get(other).is_none());
     if let Some(given) = sources.get("version") {
         return refuse(given, "this is not etcd; run `difato --version`");
     }
-    if let Some(given) = unless_given("auto-tls", "cert-file")
+    if let Some(given) = sources.get("auto-tls").filter(|_| sources.get("cert-file").is_none())
         && given.boolean()?
     {
         return refuse(given, "no certificate is made here; give --cert-file and --key-file");
     }
-    if let Some(given) = unless_given("ca-file", "trusted-ca-file") {
-        return refuse(given, "etcd 3.4 has dropped this setting; give --trusted-ca-file");
+    let trusted = sources.get("trusted-ca-file").map(Given::path);
+    if let Some(given) = sources.get("ca-file").filter(|given| Some(given.path()) != trusted) {
+        return refuse(given, "etcd 3.4 has dropped this setting; give --trusted-ca-file instead");
     }
     if let Some(given) = sources.get("auth-token").filter(|it| it.text() != "simple") {
         let why = "etcd's users and tokens are not enforced here; remove the setting, and admit \
@@ -154,10 +156,22 @@ fn progress_interval(given: &Given) -> Result<Duration> {
     }
 }
 
+/// Names the settings that ask for more than any space allows.
+fn fixed_limits(sources: &Sources) -> impl Iterator<Item = String> {
+    let limits = [
+        ("max-txn-ops", MAX_OPERATIONS as u64),
+        ("max-request-bytes", LARGE_ENTRY_BYTES),
+        ("quota-backend-bytes", MAX_SPACE_BYTES),
+    ];
+    limits.into_iter().filter_map(|(name, most)| {
+        let given = sources.get(name)?;
+        let is_above = given.text().parse::<u64>().ok()? > most;
+        is_above.then(|| format!("{} cannot be more than {most} here", given.label))
+    })
+}
+
 /// The command that gives the space what these settings ask for.
 fn space_command(sources: &Sources, space: &str) -> Option<String> {
-    const MAX_BYTES: u64 = 8 << 30;
-    const MAX_ENTRY_BYTES: u64 = 3 << 19;
     let text = |name| sources.get(name).map(Given::text);
     let number = |name| text(name)?.parse::<u64>().ok().filter(|number| *number > 0);
     let by_revision = text("auto-compaction-mode").is_some_and(|mode| mode == "revision");
@@ -168,8 +182,8 @@ fn space_command(sources: &Sources, space: &str) -> Option<String> {
     };
     let (bytes, entry) = (number("quota-backend-bytes"), number("max-request-bytes"));
     let options = [
-        bytes.map(|bytes| format!(" --bytes {}", bytes.min(MAX_BYTES))),
-        entry.map(|bytes| format!(" --max-entry-bytes {}", bytes.min(MAX_ENTRY_BYTES))),
+        bytes.map(|bytes| format!(" --bytes {}", bytes.min(MAX_SPACE_BYTES))),
+        entry.map(|bytes| format!(" --max-entry-bytes {}", bytes.min(LARGE_ENTRY_BYTES))),
         compaction.map(|retention| format!(" --auto-compaction {retention}")),
     ];
     let options = String::from_iter(options.into_iter().flatten());

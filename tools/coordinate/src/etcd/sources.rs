@@ -83,6 +83,8 @@ pub(super) struct Sources {
     ignored: BTreeSet<String>,
     /// The labels of variables and keys that etcd does not have.
     unknown: BTreeSet<String>,
+    /// The security flags that are empty. An unset variable of a script may be the cause.
+    empty: BTreeSet<String>,
 }
 
 impl Sources {
@@ -109,9 +111,12 @@ impl Sources {
 
     fn add(&mut self, flag: Flag, source: Source, label: String, value: &OsStr) {
         if value.as_bytes().trim_ascii().is_empty() {
+            if source == Source::Flag && is_for_security(flag) {
+                self.empty.insert(label);
+            }
             return;
         }
-        if matches!(flag.meaning, Meaning::Ignored | Meaning::OfSpace) {
+        if flag.meaning == Meaning::Ignored {
             self.ignored.insert(label.clone());
         }
         self.given.push(Given { flag, source, label, value: value.into() });
@@ -203,7 +208,8 @@ impl Sources {
         };
         let ignored = line("these settings of etcd have no meaning here", &self.ignored);
         let unknown = line("these are no settings of etcd, and are ignored", &self.unknown);
-        ignored.into_iter().chain(unknown).collect()
+        let empty = line("these security flags are empty, and are ignored", &self.empty);
+        [ignored, unknown, empty].into_iter().flatten().collect()
     }
 }
 

@@ -70,6 +70,13 @@ impl Certificate {
         signs && (is_ca || self.fields().version() == Version::V1)
     }
 
+    /// Whether this many intermediate certificates may follow it.
+    pub(super) fn allows_intermediates(&self, count: usize) -> bool {
+        let constraints = self.fields().get_extension::<BasicConstraints>().ok().flatten();
+        let most = constraints.and_then(|(_, constraints)| constraints.path_len_constraint);
+        most.is_none_or(|most| count <= most.into())
+    }
+
     pub(super) fn has_unknown_critical_extension(&self) -> bool {
         let known = [
             rfc5280::ID_CE_BASIC_CONSTRAINTS,

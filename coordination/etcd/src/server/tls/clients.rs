@@ -17,7 +17,7 @@ use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifie
 use tokio_rustls::rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme,
 };
-use webpki::{EndEntityCert, KeyUsage};
+use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 use x509_cert::der::asn1::AnyRef;
 use x509_cert::der::{Decode, Tag, Tagged};
 
@@ -156,6 +156,7 @@ impl Clients {
         intermediates: &[CertificateDer],
         now: UnixTime,
     ) -> Result<(), Error> {
+        use webpki::Error::*;
         let algorithms = self.algorithms.all;
         if certificate.signature_algorithms(algorithms).is_empty() {
             return Err(refusal(
@@ -167,12 +168,21 @@ impl Clients {
             trusted.certificate.is_authority() && check_use(&trusted.certificate, now).is_ok()
         });
         let anchors = Vec::from_iter(issuers.clone().map(|trusted| trusted.anchor.clone()));
+        // The library heeds neither the path length of an anchor nor the key usage of an issuer.
+        let check_path = |path: &VerifiedPath| {
+            let may_issue =
+                |bytes: &[u8]| Certificate::parse(bytes).is_ok_and(|it| it.is_authority());
+            let count = path.intermediate_certificates().count();
+            let mut roots = issuers.clone().filter(|trusted| trusted.anchor == *path.anchor());
+            let is_allowed = path.intermediate_certificates().all(|it| may_issue(&it.der()))
+                && roots.any(|root| root.certificate.allows_intermediates(count));
+            is_allowed.then_some(()).ok_or(PathLenConstraintViolated)
+        };
         let verified = EndEntityCert::try_from(bytes).and_then(|it| {
-            let usage = KeyUsage::client_auth();
-            it.verify_for_usage(algorithms, &anchors, intermediates, now, usage, None, None)?;
+            let (usage, check) = (KeyUsage::client_auth(), Some(&check_path as _));
+            it.verify_for_usage(algorithms, &anchors, intermediates, now, usage, None, check)?;
             Ok(())
         });
-        use webpki::Error::*;
         match verified {
             Ok(()) => Ok(()),
             Err(UnsupportedCertVersion | CaUsedAsEndEntity | RequiredEkuNotFoundContext(_)) => {
@@ -191,6 +201,9 @@ impl Clients {
             }
             Err(CertExpired { .. } | CertNotValidYet { .. }) => {
                 Err(refusal("an intermediate certificate has expired, or is not valid yet"))
+            }
+            Err(PathLenConstraintViolated) => {
+                Err(refusal("an intermediate certificate may not issue certificates"))
             }
             Err(NameConstraintViolation) => Err(refusal("its authority may not issue its names")),
             Err(_) => Err(refusal("its chain is invalid, or uses what the TLS library lacks")),

@@ -7,7 +7,9 @@ use coordination_client::limits::{
     ENTRY_COST_BYTES, LARGE_ENTRY_BYTES, LEASES_PER_CLIENT, MAX_IMPORTED_NUMBER, MAX_KEY_BYTES,
     MAX_SPACE_BYTES,
 };
-use coordination_client::{Action, Capacity, Error, Refusal, Space, SpaceOptions, Taken, key};
+use coordination_client::{
+    Action, Capacity, Error, Refusal, Space, SpaceInfo, SpaceOptions, Taken, Who, key,
+};
 use etcd_snapshot::{Change, Lease, Sizes, Summary};
 use indicatif::HumanBytes;
 
@@ -71,7 +73,7 @@ impl Room {
             return Err(Error::from(Refusal::Denied { client, action: Action::Administer }).into());
         }
         if info.entries > 0 {
-            return Err(Error::from(Refusal::Exists(Taken::Space(info.name))).into());
+            return Err(not_empty(&info));
         }
         let limits = limits.ok_or_else(|| {
             bad_input(
@@ -201,6 +203,21 @@ fn cost(change: &Change) -> u64 {
     ENTRY_COST_BYTES + key![&change.key[..]].as_bytes().len() as u64 + value_bytes(change)
 }
 
+/// Names a client that may delete the entries. Client 0 need not be one.
+fn not_empty(SpaceInfo { name, options, .. }: &SpaceInfo) -> anyhow::Error {
+    let taker = match &options.take {
+        Who::All => Some(0),
+        Who::Only(clients) => clients.first().copied(),
+    };
+    let remedy = taker.map_or_else(
+        || "delete it and create it again".into(),
+        |client| format!("run `difato delete --all --space {name} --client {client}`"),
+    );
+    bad_input(format!(
+        "space {name} is not empty; stop its programs and {remedy}, or give another --space"
+    ))
+}
+
 /// Rewords the refusals whose own texts are meant for other requests.
 pub(super) fn explain(error: anyhow::Error, space: &Space) -> anyhow::Error {
     let Some(Error::Refused(refusal)) = error.downcast_ref() else { return error };
@@ -211,8 +228,7 @@ pub(super) fn explain(error: anyhow::Error, space: &Space) -> anyhow::Error {
              give --client 0"
         ),
         Refusal::Exists(Taken::Space(_)) => format!(
-            "space {name} is not empty; stop its programs and run `difato delete --all --space \
-             {name} --client 0`, or give another --space"
+            "a program has written to space {name} during the import; stop it, and import again"
         ),
         Refusal::Full(Capacity::Space | Capacity::Share, most) => format!(
             "the keys exceed the {} of space {name} at some point of their history; {SHRINK}",

@@ -27,9 +27,9 @@ impl Progress {
 
     pub(super) fn begin(&self, step: &'static str, total: u64) {
         if !self.bar.is_finished() {
+            self.bar.set_prefix(step);
             self.bar.reset();
             self.bar.set_length(total.max(1));
-            self.bar.set_prefix(step);
         }
     }
 
