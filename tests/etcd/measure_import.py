@@ -32,14 +32,27 @@ def ask(url, path, request):
 def start_etcd(stack, data, snapshot=None):
     """Returns its URL once it answers a read."""
     url, peer = (f"http://{HOST}:{port}" for port in free_ports(2))
-    member = ["--name=m", f"--data-dir={data}", f"--initial-cluster=m={peer}",
-              f"--initial-advertise-peer-urls={peer}"]
+    member = [
+        "--name=m",
+        f"--data-dir={data}",
+        f"--initial-cluster=m={peer}",
+        f"--initial-advertise-peer-urls={peer}",
+    ]
     stack.callback(shutil.rmtree, data, ignore_errors=True)
     if snapshot:
         run("etcdctl", "snapshot", "restore", snapshot, *member)
-    start(stack, data.with_suffix(".log"), [
-        "etcd", *member, f"--listen-peer-urls={peer}", f"--listen-client-urls={url}",
-        f"--advertise-client-urls={url}", f"--quota-backend-bytes={8 << 30}"])
+    start(
+        stack,
+        data.with_suffix(".log"),
+        [
+            "etcd",
+            *member,
+            f"--listen-peer-urls={peer}",
+            f"--listen-client-urls={url}",
+            f"--advertise-client-urls={url}",
+            f"--quota-backend-bytes={8 << 30}",
+        ],
+    )
 
     def answers():
         try:
@@ -56,11 +69,15 @@ def make_snapshots(folder, mib, value_bytes):
     per_txn = max(1, min(128, (1 << 20) // value_bytes))
     with ExitStack() as stack:
         url = start_etcd(stack, folder / "source")
-        for file, size in zip(files, [mib << 18, mib << 20]):
+        for file, size in zip(files, [mib << 18, mib << 20], strict=True):
             while int(ask(url, "maintenance/status", {})["dbSize"]) < size:
-                puts = [{"key": base64.b64encode(b"/registry/objects/%d" % key).decode(),
-                         "value": base64.b64encode(os.urandom(value_bytes)).decode()}
-                        for key in range(keys, keys + per_txn)]
+                puts = [
+                    {
+                        "key": base64.b64encode(b"/registry/objects/%d" % key).decode(),
+                        "value": base64.b64encode(os.urandom(value_bytes)).decode(),
+                    }
+                    for key in range(keys, keys + per_txn)
+                ]
                 ask(url, "kv/txn", {"success": [{"request_put": put} for put in puts]})
                 keys += per_txn
             run("etcdctl", "--endpoints", url, "snapshot", "save", file)
@@ -82,8 +99,11 @@ def time_difato(difato, folder, file):
         run(difato, "cluster", "init", cluster, "--application=coordination")
         for server in "012":
             for role in "host-agent", "guest-replica":
-                start(stack, folder / f"{role}-{server}.log",
-                      [difato, role, "--dir", cluster, "--id", server])
+                start(
+                    stack,
+                    folder / f"{role}-{server}.log",
+                    [difato, role, "--dir", cluster, "--id", server],
+                )
         listing = [difato, "space", "list", "--dir", cluster]
         until(lambda: subprocess.run(listing, capture_output=True).returncode == 0)
         began, log, peak = time.monotonic(), folder / "import.log", 0
@@ -114,9 +134,11 @@ def main():
             etcd = time_etcd(folder, file)
             os.sync()
             seconds, peak = time_difato(flags.difato, folder, file)
-            print(f"{file.stat().st_size >> 20} MiB: etcd {etcd:.2f} s, DifATo {seconds:.2f} s, "
-                  f"ratio {seconds / etcd:.2f}, peak memory of the import {peak >> 10} MiB",
-                  flush=True)
+            print(
+                f"{file.stat().st_size >> 20} MiB: etcd {etcd:.2f} s, DifATo {seconds:.2f} s, "
+                f"ratio {seconds / etcd:.2f}, peak memory of the import {peak >> 10} MiB",
+                flush=True,
+            )
 
 
 if __name__ == "__main__":

@@ -41,12 +41,23 @@ class Stores(Difato):
 
     def to_etcd(self, file=None):
         name, url, peer = "new" if file else "old", f"http://{self.address}", f"http://{self.peer}"
-        member = [f"--name={name}", f"--initial-cluster={name}={peer}",
-                  f"--initial-advertise-peer-urls={peer}"]
+        member = [
+            f"--name={name}",
+            f"--initial-cluster={name}={peer}",
+            f"--initial-advertise-peer-urls={peer}",
+        ]
         if file:
             self.etcdctl("snapshot", "restore", file, *member)
-        self.serve(name, ["etcd", *member, f"--listen-peer-urls={peer}",
-                          f"--listen-client-urls={url}", f"--advertise-client-urls={url}"])
+        self.serve(
+            name,
+            [
+                "etcd",
+                *member,
+                f"--listen-peer-urls={peer}",
+                f"--listen-client-urls={url}",
+                f"--advertise-client-urls={url}",
+            ],
+        )
 
     def to_difato(self, file):
         self._workspace.run(self._command(f"etcd import {file} --space {SPACE} --client 0"))
@@ -70,8 +81,11 @@ def move(stores, patroni, to, work_mem):
     assert (stores.leader_key(), primary.query(started)) == before, "the leader has changed"
     patroni.ctl(f"switchover --force --leader {primary.name} --candidate {standby.name}")
     assert patroni.wait_for_roles()[0] is standby, "the switchover has failed"
-    print(f"Patroni, {to.__name__}: {primary.name} kept its leader key, and handed over to "
-          f"{standby.name}", flush=True)
+    print(
+        f"Patroni, {to.__name__}: {primary.name} kept its leader key, and handed over to "
+        f"{standby.name}",
+        flush=True,
+    )
 
 
 def main():

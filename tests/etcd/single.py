@@ -30,8 +30,18 @@ def write(name, *parts):
 def issue(name, by=None, extensions=LEAF, kind=P256, flags=""):
     """Returns the files of a certificate and its key. Without extensions, it has version 1."""
     certificate, key = FOLDER / f"{name}.crt", FOLDER / f"{name}.key"
-    request = run("openssl", "req", "-new", "-newkey", *kind.split(), "-nodes", "-keyout", key,
-                  "-subj", f"/CN={name}")
+    request = run(
+        "openssl",
+        "req",
+        "-new",
+        "-newkey",
+        *kind.split(),
+        "-nodes",
+        "-keyout",
+        key,
+        "-subj",
+        f"/CN={name}",
+    )
     signer = ["-CA", by[0], "-CAkey", by[1]] if by else ["-signkey", key]
     if extensions:
         signer += ["-extfile", write(f"{name}.ext", "\n".join(extensions))]
@@ -65,8 +75,9 @@ def request(url, path="/version", tls=None, body=None, **headers):
     scheme, address = url.split("://")
     connection = http.client.HTTPConnection(address, timeout=PATIENCE_S)
     if scheme == "https":
-        connection = http.client.HTTPSConnection(address, timeout=PATIENCE_S,
-                                                 context=tls or context())
+        connection = http.client.HTTPSConnection(
+            address, timeout=PATIENCE_S, context=tls or context()
+        )
     with closing(connection):
         try:
             connection.request("POST" if body else "GET", path, body, headers)
@@ -108,9 +119,19 @@ class Single(unittest.TestCase):
             return self.serve(f"--listen-client-urls={scheme}://{HOST}:0", *flags)
         port, peer = free_ports(2)
         url = f"{scheme}://{HOST}:{port}"
-        self.launch(["etcd", "--data-dir", tempfile.mkdtemp(), "--listen-client-urls", url,
-                     "--advertise-client-urls", url, f"--listen-peer-urls=http://{HOST}:{peer}",
-                     *flags])
+        self.launch(
+            [
+                "etcd",
+                "--data-dir",
+                tempfile.mkdtemp(),
+                "--listen-client-urls",
+                url,
+                "--advertise-client-urls",
+                url,
+                f"--listen-peer-urls=http://{HOST}:{peer}",
+                *flags,
+            ]
+        )
         until(lambda: "serving" in self.log() or self.server.poll())
         return url
 
@@ -121,8 +142,13 @@ class Single(unittest.TestCase):
     def assert_refused(self, cause, *flags, **variables):
         """The front end must exit with 2 and one line. Returns that line."""
         environment = os.environ | {name: str(value) for name, value in variables.items()}
-        done = subprocess.run(front_end("--listen=0", *flags), env=environment, text=True,
-                              capture_output=True, timeout=PATIENCE_S)
+        done = subprocess.run(
+            front_end("--listen=0", *flags),
+            env=environment,
+            text=True,
+            capture_output=True,
+            timeout=PATIENCE_S,
+        )
         self.assertIn(cause, done.stderr)
         self.assertEqual((done.returncode, done.stderr.count("\n")), (2, 1), done.stderr)
         return done.stderr

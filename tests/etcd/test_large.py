@@ -9,7 +9,6 @@ from pathlib import Path
 
 import grpc
 from etcd3 import etcdrpc as rpc
-
 from harness import PATIENCE_S, REAL_ETCD, Suite, until
 
 LONG = bool(os.environ.get("CI_LONG"))
@@ -37,8 +36,9 @@ class Large(Suite):
         self.kv, self.other = (rpc.KVStub(self.channel(index)) for index in (0, 1))
 
     def channel(self, index):
-        channel = grpc.insecure_channel(self.urls[index].removeprefix("http://"),
-                                        [("grpc.max_receive_message_length", -1)])
+        channel = grpc.insecure_channel(
+            self.urls[index].removeprefix("http://"), [("grpc.max_receive_message_length", -1)]
+        )
         self.addCleanup(channel.close)
         return channel
 
@@ -54,7 +54,7 @@ class Large(Suite):
     def fill(self, keys, value=b"", **options):
         step = max(1, min(128, MIB // (len(keys[0]) + len(value))))
         for first in range(0, len(keys), step):
-            self.txn(*(put(key, value, **options) for key in keys[first:first + step]))
+            self.txn(*(put(key, value, **options) for key in keys[first : first + step]))
 
     def watch(self, *watches):
         """Creates watches in one stream at the second endpoint, which is read promptly.
@@ -62,7 +62,8 @@ class Large(Suite):
         Returns a function that waits for so many further events, as pairs of watch and event.
         """
         stream = rpc.WatchStub(self.channel(1)).Watch(
-            iter([rpc.WatchRequest(create_request=watch) for watch in watches]))
+            iter([rpc.WatchRequest(create_request=watch) for watch in watches])
+        )
         answers, reader = queue.Queue(), ThreadPoolExecutor(1)
         reader.submit(lambda: [answers.put(answer) for answer in stream])
         self.addCleanup(reader.shutdown)
@@ -141,7 +142,10 @@ class Large(Suite):
     def test_the_largest_values(self):
         keys, values = numbered(b"largest/", 3), [os.urandom(LARGEST) for _ in range(4)]
         live = self.watch({**under(b"largest/"), "prev_kv": True})
-        first = min(self.put(key, value).header.revision for key, value in zip(keys, values))
+        first = min(
+            self.put(key, value).header.revision
+            for key, value in zip(keys, values[:3], strict=True)
+        )
         self.assert_values([self.put(keys[0], values[3], prev_kv=True).prev_kv], values[:1])
         found = self.kv.Range(rpc.RangeRequest(**under(b"largest/"), revision=first + 2))
         self.assert_values(found.kvs, values[:3])
@@ -156,7 +160,7 @@ class Large(Suite):
         self.assert_values(done[3].response_range.kvs, values[:2])
         self.assert_values(done[4].response_delete_range.prev_kvs, values[1:2])
 
-        for key, value in zip(keys[1:], values[1:]):
+        for key, value in zip(keys[1:], values[1:3], strict=True):
             self.put(key, value)
         self.assert_values(self.delete(b"largest/", prev_kv=True).prev_kvs, values[:3])
         later = self.watch({**under(b"largest/"), "prev_kv": True, "start_revision": first})
@@ -164,8 +168,9 @@ class Large(Suite):
         for events in live, later:
             found = [event for _, event in events(12)]
             self.assert_values([it.kv for it in found], [a, b, c, d, a, b"", b"", b, c] + [b""] * 3)
-            self.assert_values([it.prev_kv for it in found],
-                               [b""] * 3 + [a, d, c, b, b"", b"", a, b, c])
+            self.assert_values(
+                [it.prev_kv for it in found], [b""] * 3 + [a, d, c, b, b"", b"", a, b, c]
+            )
 
     def test_an_endpoint_that_has_fallen_behind_loses_no_event(self):
         quiet, hot = numbered(b"behind/quiet/", 200), b"behind/quiet/000100"
@@ -196,8 +201,12 @@ class Large(Suite):
         with ThreadPoolExecutor(4) as pool:
             list(pool.map(self.fill, (keys[first::50] for first in range(1, 50))))
         self.assertEqual(self.delete(b"counted/").deleted, len(keys))
-        for options, wanted in [({"count_only": True}, []), ({"limit": 3}, old[:3]), ({}, old),
-                                ({"limit": 3, "sort_order": "DESCEND"}, old[:-4:-1])]:
+        for options, wanted in [
+            ({"count_only": True}, []),
+            ({"limit": 3}, old[:3]),
+            ({}, old),
+            ({"limit": 3, "sort_order": "DESCEND"}, old[:-4:-1]),
+        ]:
             request = rpc.RangeRequest(**under(b"counted/"), revision=revision, **options)
             found = self.kv.Range(request, PATIENCE_S)
             self.assertEqual(found.count, len(old), options)

@@ -12,9 +12,8 @@ from pathlib import Path
 
 import grpc
 from etcd3 import etcdrpc
-from prometheus_client.parser import text_string_to_metric_families
-
 from harness import HOST, PATIENCE_S, REAL_ETCD, Process, Suite, run, until
+from prometheus_client.parser import text_string_to_metric_families
 
 only_difato = unittest.skipIf(REAL_ETCD, "etcd 3.4 lacks this, or has other settings")
 FULL = "database space exceeded"
@@ -27,7 +26,8 @@ def fetch(url, body=None):
     data = body and json.dumps(body).encode()
     try:
         answer = urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
-            url, data, timeout=PATIENCE_S)
+            url, data, timeout=PATIENCE_S
+        )
     except urllib.error.HTTPError as error:
         answer = error
     with answer:
@@ -45,10 +45,12 @@ def scrape(url):
     samples = [sample for family in families for sample in family.samples]
 
     def total(name, /, **labels):
-        found = [it.value for it in samples
-                 if it.name == name and labels.items() <= it.labels.items()]
+        found = [
+            it.value for it in samples if it.name == name and labels.items() <= it.labels.items()
+        ]
         assert found, f"there is no metric {name} with {labels}"
         return sum(found)
+
     return total
 
 
@@ -72,15 +74,21 @@ class Monitoring(Suite):
         self.addCleanup(front.close)
 
         def logs(*parts):
-            until(lambda: any(all(part in line for part in parts)
-                              for line in Path(log.name).read_text().splitlines()))
+            until(
+                lambda: any(
+                    all(part in line for part in parts)
+                    for line in Path(log.name).read_text().splitlines()
+                )
+            )
+
         return front.line().split()[-1], logs
 
     def watch_stream(self):
         """Returns functions that send a request and that wait for an answer."""
         requests = queue.Queue()
-        answers = etcdrpc.WatchStub(self.client.channel).Watch(iter(requests.get, None),
-                                                               timeout=PATIENCE_S)
+        answers = etcdrpc.WatchStub(self.client.channel).Watch(
+            iter(requests.get, None), timeout=PATIENCE_S
+        )
         self.addCleanup(requests.put, None)
         self.addCleanup(answers.cancel)
         return lambda **fields: requests.put(etcdrpc.WatchRequest(**fields)), answers
@@ -104,8 +112,9 @@ class Monitoring(Suite):
             "livez?verbose": "[+]serializable_read ok\nok\n",
             "livez/serializable_read": "ok\n",
             "readyz/linearizable_read?verbose=1": "[+]linearizable_read ok\nok\n",
-            "readyz?verbose&exclude=data_corruption&exclude=non%5Flearner&exclude=other":
-                "[+]serializable_read ok\n[+]linearizable_read ok\nok\n",
+            "readyz?verbose&exclude=data_corruption&exclude=non%5Flearner&exclude=other": (
+                "[+]serializable_read ok\n[+]linearizable_read ok\nok\n"
+            ),
         }.items():
             self.assertEqual(fetch(f"{self.url}/{path}"), (200, text))
         for path in "livez/linearizable_read", "readyz/", "readyzz":
@@ -130,6 +139,7 @@ class Monitoring(Suite):
 
         def added(name, /, **labels):
             return after(name, **labels) - before(name, **labels)
+
         put = {"grpc_method": "Put", "grpc_service": "etcdserverpb.KV", "grpc_type": "unary"}
         self.assertEqual(added("grpc_server_started_total", **put), 4)
         self.assertEqual(added("grpc_server_handled_total", grpc_code="OK", **put), 3)
@@ -141,8 +151,9 @@ class Monitoring(Suite):
         self.assertGreater(added("etcd_network_client_grpc_sent_bytes_total"), 1000)
         self.assertEqual(after("etcd_debugging_mvcc_current_revision"), revision)
         self.assertEqual(after("etcd_server_has_leader"), 1)
-        self.assertLess(after("etcd_mvcc_db_total_size_in_bytes"),
-                        after("etcd_server_quota_backend_bytes"))
+        self.assertLess(
+            after("etcd_mvcc_db_total_size_in_bytes"), after("etcd_server_quota_backend_bytes")
+        )
         self.assertLess(after("process_open_fds"), after("process_max_fds"))
         self.assertGreater(after("process_resident_memory_bytes"), 1 << 20)
         self.assertEqual(after("etcd_debugging_mvcc_watcher_total"), 1)
@@ -161,7 +172,8 @@ class Monitoring(Suite):
         requests = queue.Queue()
         self.addCleanup(requests.put, None)
         answers = self.client.channel.stream_stream(
-            "/etcdserverpb.Watch/Watch", response_deserializer=etcdrpc.WatchResponse.FromString,
+            "/etcdserverpb.Watch/Watch",
+            response_deserializer=etcdrpc.WatchResponse.FromString,
         )(iter(requests.get, None), timeout=PATIENCE_S)
         self.addCleanup(answers.cancel)
         progress = b"\x1a\x00"  # This client is older than the request.
@@ -187,9 +199,11 @@ class Monitoring(Suite):
 
         def etcdctl(url, *words):
             return run("etcdctl", "--endpoints", url, f"--command-timeout={PATIENCE_S}s", *words)
+
         self.assertEqual(etcdctl(second, "alarm", "list"), "")
-        self.assertEqual([put_json(first, f"k{i}", 60_000)[0] for i in range(18)],
-                         17 * [200] + [429])
+        self.assertEqual(
+            [put_json(first, f"k{i}", 60_000)[0] for i in range(18)], 17 * [200] + [429]
+        )
         logs('refused Put of key "k17"', "difato space change full --client 0 --bytes")
         # What is left takes a small write, and the space still counts as full.
         self.assertEqual(put_json(first, "small", 1)[0], 200)
@@ -199,14 +213,17 @@ class Monitoring(Suite):
             self.assertIn("alarm:NOSPACE", etcdctl(url, "alarm", "list"))
             self.assertIn("alarm:NOSPACE", etcdctl(url, "endpoint", "status"))
             for path in "health", "health?serializable=true":
-                self.assertEqual(fetch(f"{url}/{path}"),
-                                 (503, '{"health":"false","reason":"ALARM NOSPACE"}'))
+                self.assertEqual(
+                    fetch(f"{url}/{path}"), (503, '{"health":"false","reason":"ALARM NOSPACE"}')
+                )
             for path in "health?exclude=NOSPACE", "livez", "readyz":
                 self.assertEqual(fetch(f"{url}/{path}")[0], 200)
         total = scrape(first)
         self.assertEqual(total("difato_etcd_refusals_total", limit="space"), 2)
-        self.assertGreater(total("etcd_mvcc_db_total_size_in_bytes"),
-                           0.95 * total("etcd_server_quota_backend_bytes"))
+        self.assertGreater(
+            total("etcd_mvcc_db_total_size_in_bytes"),
+            0.95 * total("etcd_server_quota_backend_bytes"),
+        )
         etcdctl(second, "del", "k0")
         self.assertEqual([etcdctl(url, "alarm", "list") for url in (first, second)], ["", ""])
         self.assertEqual(fetch(f"{first}/health")[0], 200)
@@ -218,6 +235,7 @@ class Monitoring(Suite):
         def alarms(**request):
             answer = json.loads(fetch(f"{url}/v3/maintenance/alarm", {"action": 0} | request)[1])
             return [alarm["alarm"] for alarm in answer.get("alarms", [])]
+
         self.assertIn(FULL, put_json(url, "too large for an empty share", 40_000)[1])
         self.assertEqual(alarms(), [])
         put_json(url, "a", 32_000)
@@ -237,17 +255,27 @@ class Monitoring(Suite):
         kv = etcdrpc.KVStub(channel)
 
         def txn(*puts):
-            return etcdrpc.TxnRequest(success=[{"request_put": {"key": key, "value": bytes(size)}}
-                                               for key, size in puts])
+            return etcdrpc.TxnRequest(
+                success=[{"request_put": {"key": key, "value": bytes(size)}} for key, size in puts]
+            )
+
         for method, request, *parts in [
-            (kv.Put, etcdrpc.PutRequest(key=b"a\n\xff", value=bytes(70_000)),
-             r'Put of key "a\n\xff"', "difato space change limits --client 0 --max-entry-bytes"),
+            (
+                kv.Put,
+                etcdrpc.PutRequest(key=b"a\n\xff", value=bytes(70_000)),
+                r'Put of key "a\n\xff"',
+                "difato space change limits --client 0 --max-entry-bytes",
+            ),
             (kv.Txn, txn((b"small", 1), (b"large", 70_000)), 'Txn of key "large"', "65536 bytes"),
             (kv.Txn, txn((b"small", 1), (b"huge", 1_600_000)), 'key "huge"', "1572864", "fixed"),
             (kv.Txn, txn(*((b"%03d" % i, 1) for i in range(129))), 'key "000"', "128", "fixed"),
             (kv.Range, etcdrpc.RangeRequest(key=b"k" * 20_000), f'"{"k" * 200}"...', "16384"),
-            (etcdrpc.LeaseStub(channel).LeaseGrant, etcdrpc.LeaseGrantRequest(TTL=1 << 40),
-             "refused LeaseGrant: ", "fixed"),
+            (
+                etcdrpc.LeaseStub(channel).LeaseGrant,
+                etcdrpc.LeaseGrantRequest(TTL=1 << 40),
+                "refused LeaseGrant: ",
+                "fixed",
+            ),
         ]:
             self.assertRaises(grpc.RpcError, method, request)
             logs(*parts)
@@ -255,5 +283,6 @@ class Monitoring(Suite):
         logs('Put of key "json"', "bytes of JSON", "fixed")
         long_key = base64.b64encode(b"w" * 20_000).decode()
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
-                f"{url}/v3/watch", json.dumps({"create_request": {"key": long_key}}).encode()):
+            f"{url}/v3/watch", json.dumps({"create_request": {"key": long_key}}).encode()
+        ):
             logs('Watch of key "www', "16384")

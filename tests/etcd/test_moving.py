@@ -42,12 +42,18 @@ class Store:
             return json.load(answer)
 
     def etcdctl(self, *words):
-        return run("etcdctl", "--endpoints", self.url, f"--dial-timeout={PATIENCE_S}s",
-                   f"--command-timeout={PATIENCE_S}s", *words)
+        return run(
+            "etcdctl",
+            "--endpoints",
+            self.url,
+            f"--dial-timeout={PATIENCE_S}s",
+            f"--command-timeout={PATIENCE_S}s",
+            *words,
+        )
 
     def put_all(self, puts):
         for start in range(0, len(puts), 128):
-            self.ask("kv/txn", success=[{"request_put": it} for it in puts[start:start + 128]])
+            self.ask("kv/txn", success=[{"request_put": it} for it in puts[start : start + 128]])
 
     def dump(self, revision=0):
         """Returns the revision, and all keys with their values, revisions, versions and leases."""
@@ -91,13 +97,24 @@ class Moving(unittest.TestCase):
     @classmethod
     def start_etcd(cls, snapshot=None):
         url, peer = (f"http://{HOST}:{port}" for port in free_ports(2))
-        member = ["--name=m", f"--data-dir={tempfile.mkdtemp()}/m", f"--initial-cluster=m={peer}",
-                  f"--initial-advertise-peer-urls={peer}"]
+        member = [
+            "--name=m",
+            f"--data-dir={tempfile.mkdtemp()}/m",
+            f"--initial-cluster=m={peer}",
+            f"--initial-advertise-peer-urls={peer}",
+        ]
         if snapshot:
             run("etcdctl", "snapshot", "restore", snapshot, *member)
-        process = Process("etcd", *member, f"--listen-peer-urls={peer}", "--heartbeat-interval=10",
-                          f"--listen-client-urls={url}", f"--advertise-client-urls={url}",
-                          "--election-timeout=100", stderr=subprocess.DEVNULL)
+        process = Process(
+            "etcd",
+            *member,
+            f"--listen-peer-urls={peer}",
+            "--heartbeat-interval=10",
+            f"--listen-client-urls={url}",
+            f"--advertise-client-urls={url}",
+            "--election-timeout=100",
+            stderr=subprocess.DEVNULL,
+        )
         cls.addClassCleanup(process.close)
         health = ["etcdctl", "--endpoints", url, "endpoint", "health"]
         until(lambda: subprocess.run(health, capture_output=True).returncode == 0)
@@ -105,8 +122,9 @@ class Moving(unittest.TestCase):
 
     def new_space(self, suffix=""):
         name = f"{self.id().rpartition('.')[2]}{suffix}"
-        difato("space", "create", name, "--client=0", "--per-client=64MiB",
-               "--max-entry-bytes=1MiB")
+        difato(
+            "space", "create", name, "--client=0", "--per-client=64MiB", "--max-entry-bytes=1MiB"
+        )
         return name
 
     def serve(self, space):
@@ -115,19 +133,26 @@ class Moving(unittest.TestCase):
         return Store(process, process.line().split()[-1])
 
     def import_into(self, space, file, *flags):
-        return json.loads(difato("etcd", "import", file, "--space", space, "--client=0", "--json",
-                                 *flags))
+        return json.loads(
+            difato("etcd", "import", file, "--space", space, "--client=0", "--json", *flags)
+        )
 
     def refuses(self, space, file, cause, client=0):
         """Returns the sentence."""
         show = ["space", "show", space, "--client=0", "--json"]
         before = difato(*show)
-        done = subprocess.run([os.environ["DIFATO"], "etcd", "import", file, "--space", space,
-                               f"--client={client}"], capture_output=True, text=True,
-                              timeout=PATIENCE_S)
+        done = subprocess.run(
+            [os.environ["DIFATO"], "etcd", "import", file, "--space", space, f"--client={client}"],
+            capture_output=True,
+            text=True,
+            timeout=PATIENCE_S,
+        )
         # A server that lies is named in a line of its own, and a slow run shows its progress.
-        lines = [line for line in done.stderr.splitlines()
-                 if "ignored from server" not in line and not line.endswith("%")]
+        lines = [
+            line
+            for line in done.stderr.splitlines()
+            if "ignored from server" not in line and not line.endswith("%")
+        ]
         self.assertEqual((done.returncode, done.stdout, len(lines)), (2, "", 1), done.stderr)
         self.assertIn(cause, lines[0])
         self.assertEqual(difato(*show), before)
@@ -214,7 +239,7 @@ class Moving(unittest.TestCase):
             (good[:-32], "has no hash"),
             (good + b"\n", "bytes were added"),
             (good[:30] + b"!" + good[31:], "is damaged"),
-            (good[:value] + b"y" + good[value + 1:], "its hash does not match"),
+            (good[:value] + b"y" + good[value + 1 :], "its hash does not match"),
         ]:
             (folder / "bad.db").write_bytes(contents)
             self.refuses(space, folder / "bad.db", cause)
@@ -237,8 +262,15 @@ class Moving(unittest.TestCase):
 
     def test_the_advice_for_a_snapshot_that_is_too_large_works(self):
         space = self.new_space()
-        difato("space", "change", space, "--client=0", "--bytes=200KiB", "--per-client=100KiB",
-               "--max-entry-bytes=64KiB")
+        difato(
+            "space",
+            "change",
+            space,
+            "--client=0",
+            "--bytes=200KiB",
+            "--per-client=100KiB",
+            "--max-entry-bytes=64KiB",
+        )
         self.follow(self.refuses(space, self.file, 'has 200005 bytes under the key "large"'))
         self.follow(self.refuses(space, self.file, "holds 100.00 KiB"))
         self.import_into(space, self.file)
@@ -256,8 +288,10 @@ class Moving(unittest.TestCase):
     def test_what_only_the_history_has_is_refused_until_a_compaction(self):
         space, etcd = self.new_space(), self.start_etcd()
         difato("space", "change", space, "--client=0", "--per-client=100KiB")
-        for puts, cause in [([put(key, "v" * 60_000) for key in "ab"], "point of its history"),
-                            ([put("k" * 20_000, "")], "a key has at most 16384")]:
+        for puts, cause in [
+            ([put(key, "v" * 60_000) for key in "ab"], "point of its history"),
+            ([put("k" * 20_000, "")], "a key has at most 16384"),
+        ]:
             etcd.put_all(puts)
             etcd.ask("kv/deleterange", key="AA==", range_end="AA==")
             self.refuses(space, etcd.save(), cause)
@@ -270,8 +304,16 @@ class Moving(unittest.TestCase):
         with (folder / "long.db").open("wb") as file:
             file.write(self.file.read_bytes())
             file.truncate((1 << 39) + 32)
-        process = Process(os.environ["DIFATO"], "etcd", "import", folder / "long.db", "--space",
-                          space, "--client=0", stderr=subprocess.STDOUT)
+        process = Process(
+            os.environ["DIFATO"],
+            "etcd",
+            "import",
+            folder / "long.db",
+            "--space",
+            space,
+            "--client=0",
+            stderr=subprocess.STDOUT,
+        )
         self.addCleanup(process.close)
         self.assertRegex(process.line(), r"checking the hash: \d+%")
         process.send_signal(signal.SIGINT)

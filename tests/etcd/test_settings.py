@@ -9,8 +9,18 @@ import socket
 import unittest
 
 from harness import HOST, PATIENCE_S, free_ports, run
-from single import (AUTHORITY, FOLDER, Single, context, front_end, issue, only_difato, request,
-                    tls_flags, write)
+from single import (
+    AUTHORITY,
+    FOLDER,
+    Single,
+    context,
+    front_end,
+    issue,
+    only_difato,
+    request,
+    tls_flags,
+    write,
+)
 
 ROOT = issue("root", extensions=AUTHORITY)
 FRONT, APP = issue("front", ROOT), issue("app", ROOT)
@@ -20,7 +30,8 @@ UNKNOWN = "difato: these are no settings of etcd, and are ignored: "
 
 def member(url, identity=None):
     return json.loads(request(url, "/v3/cluster/member/list", context(identity), "{}")[1])[
-        "members"][0]
+        "members"
+    ][0]
 
 
 def config(text):
@@ -36,10 +47,18 @@ class Settings(Single):
 
     def test_variables_secure_the_port_and_the_others_are_named(self):
         url = self.serve(
-            ETCD_LISTEN_CLIENT_URLS=f"{HOST}:0", ETCD_CERT_FILE=f"{FRONT[0]}\r",
-            ETCD_KEY_FILE=FRONT[1], ETCD_TRUSTED_CA_FILE=ROOT[0], ETCD_CLIENT_CERT_AUTH="true",
-            ETCD_CLIENT_CRL_FILE="", ETCD_DATA_DIR="/none", ETCD_DISCOVERY_PASSWORD="secret",
-            ETCD_ROOT_PASSWORD="secret", ETCD_PORT=f"tcp://{HOST}:1", ETCD_VERSION="3.5")
+            ETCD_LISTEN_CLIENT_URLS=f"{HOST}:0",
+            ETCD_CERT_FILE=f"{FRONT[0]}\r",
+            ETCD_KEY_FILE=FRONT[1],
+            ETCD_TRUSTED_CA_FILE=ROOT[0],
+            ETCD_CLIENT_CERT_AUTH="true",
+            ETCD_CLIENT_CRL_FILE="",
+            ETCD_DATA_DIR="/none",
+            ETCD_DISCOVERY_PASSWORD="secret",
+            ETCD_ROOT_PASSWORD="secret",
+            ETCD_PORT=f"tcp://{HOST}:1",
+            ETCD_VERSION="3.5",
+        )
         self.assert_needs_certificate(url)
         self.until_logged(f"{NO_MEANING}ETCD_DATA_DIR, ETCD_DISCOVERY_PASSWORD\n")
         self.until_logged(f"{UNKNOWN}ETCD_PORT, ETCD_ROOT_PASSWORD, ETCD_VERSION\n")
@@ -86,7 +105,8 @@ class Settings(Single):
 
     def test_the_command_line_of_kubeadm(self):
         metrics, peer = (f"{HOST}:{port}" for port in free_ports(2))
-        url = self.serve(*f"""
+        url = self.serve(
+            *f"""
             --advertise-client-urls=https://{HOST}:2379 --cert-file={FRONT[0]}
             --client-cert-auth=true --data-dir=/var/lib/etcd
             --experimental-initial-corrupt-check=true --feature-gates=InitialCorruptCheck=true
@@ -96,7 +116,8 @@ class Settings(Single):
             --listen-metrics-urls=http://{metrics} --listen-peer-urls=https://{peer} --name=one
             --peer-cert-file=/none --peer-client-cert-auth=true --peer-key-file=/none
             --peer-trusted-ca-file=/none --snapshot-count=10000 --trusted-ca-file={ROOT[0]}
-            """.split())
+            """.split()
+        )
         self.assert_needs_certificate(url)
         self.assertEqual(member(url, APP)["name"], "one")
         for path in "/livez", "/readyz", "/health?serializable=true", "/metrics":
@@ -112,10 +133,18 @@ class Settings(Single):
         self.serve("--listen=0", *(f"-{name}=" for name in names))
 
     def test_sizes_and_compaction_point_to_the_space(self):
-        self.serve("--listen=0", "-quota-backend-bytes", 32 << 20, "--auto-compaction-retention=1",
-                   "--watch-progress-notify-interval=1m30.5s", ETCD_MAX_REQUEST_BYTES=10 << 20)
-        self.until_logged("difato space change settings --client 0 --bytes 33554432 "
-                          "--max-entry-bytes 1572864 --auto-compaction 1h`")
+        self.serve(
+            "--listen=0",
+            "-quota-backend-bytes",
+            32 << 20,
+            "--auto-compaction-retention=1",
+            "--watch-progress-notify-interval=1m30.5s",
+            ETCD_MAX_REQUEST_BYTES=10 << 20,
+        )
+        self.until_logged(
+            "difato space change settings --client 0 --bytes 33554432 "
+            "--max-entry-bytes 1572864 --auto-compaction 1h`"
+        )
         run(os.environ["DIFATO"], *self.log().split("`")[1].split()[1:])
 
     def test_empty_security_flags_and_longer_transactions_are_named(self):
@@ -125,8 +154,9 @@ class Settings(Single):
 
     def test_further_ports_and_the_host_whitelist(self):
         other = f"http://{HOST}:{free_ports(1)[0]}"
-        url = self.serve("--listen=0", "--listen-client-http-urls", other,
-                         f"--host-whitelist=a.example,{HOST}")
+        url = self.serve(
+            "--listen=0", "--listen-client-http-urls", other, f"--host-whitelist=a.example,{HOST}"
+        )
         self.assertEqual(member(other)["clientURLs"], [url])
         statuses = [request(url, Host=host)[0] for host in ("a.example:1", "localhost")]
         self.assertEqual(statuses, [200, 403])
@@ -143,8 +173,11 @@ class Settings(Single):
             ("has dropped this setting", secure, {"ETCD_CA_FILE": APP[0]}),
             ("an import takes no --listen-client-urls", ["import", "b"], {}),
             ("no revocation list", secure, {"ETCD_CLIENT_CRL_FILE": ROOT[0]}),
-            ("--client-cert-auth and ETCD_CLIENT_CERT_AUTH", secure,
-             {"ETCD_CLIENT_CERT_AUTH": "0"}),
+            (
+                "--client-cert-auth and ETCD_CLIENT_CERT_AUTH",
+                secure,
+                {"ETCD_CLIENT_CERT_AUTH": "0"},
+            ),
             ("--trusted-ca-file and ETCD_TRUSTED_CA_FILE", secure, {"ETCD_TRUSTED_CA_FILE": "b"}),
             ("expected names", [*secure, "--client-cert-allowed-hostname=,"], {}),
             ("none of --cipher-suites", [*secure, "--cipher-suites=TLS_RSA_WITH_RC4_128_SHA"], {}),
