@@ -69,6 +69,17 @@ def free_ports(count):
                 for _ in range(count)]
 
 
+def lone_etcd(data, snapshot=None):
+    """Returns the URL and the command of an etcd with one member. Restores the snapshot first."""
+    url, peer = (f"http://{HOST}:{port}" for port in free_ports(2))
+    member = ["--name=m", f"--data-dir={data}", f"--initial-cluster=m={peer}",
+              f"--initial-advertise-peer-urls={peer}"]
+    if snapshot:
+        run("etcdctl", "snapshot", "restore", snapshot, *member)
+    return url, ["etcd", *member, f"--listen-peer-urls={peer}", f"--listen-client-urls={url}",
+                 f"--advertise-client-urls={url}"]
+
+
 class Suite(unittest.TestCase):
     """Tests that run one after another on the endpoints `urls`, which are the `servers`."""
 

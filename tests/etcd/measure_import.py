@@ -18,7 +18,7 @@ import urllib.request
 from contextlib import ExitStack
 from pathlib import Path
 
-from harness import HOST, free_ports, run, until
+from harness import lone_etcd, run, until
 from run import start
 
 OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -31,28 +31,9 @@ def ask(url, path, request):
 
 def start_etcd(stack, data, snapshot=None):
     """Returns its URL once it answers a read."""
-    url, peer = (f"http://{HOST}:{port}" for port in free_ports(2))
-    member = [
-        "--name=m",
-        f"--data-dir={data}",
-        f"--initial-cluster=m={peer}",
-        f"--initial-advertise-peer-urls={peer}",
-    ]
     stack.callback(shutil.rmtree, data, ignore_errors=True)
-    if snapshot:
-        run("etcdctl", "snapshot", "restore", snapshot, *member)
-    start(
-        stack,
-        data.with_suffix(".log"),
-        [
-            "etcd",
-            *member,
-            f"--listen-peer-urls={peer}",
-            f"--listen-client-urls={url}",
-            f"--advertise-client-urls={url}",
-            f"--quota-backend-bytes={8 << 30}",
-        ],
-    )
+    url, command = lone_etcd(data, snapshot)
+    start(stack, data.with_suffix(".log"), [*command, f"--quota-backend-bytes={8 << 30}"])
 
     def answers():
         try:

@@ -12,7 +12,7 @@ import unittest
 import urllib.request
 from pathlib import Path
 
-from harness import HOST, PATIENCE_S, REAL_ETCD, Process, free_ports, run, until
+from harness import HOST, PATIENCE_S, REAL_ETCD, Process, lone_etcd, run, until
 
 
 def difato(*words, **options):
@@ -96,25 +96,9 @@ class Moving(unittest.TestCase):
 
     @classmethod
     def start_etcd(cls, snapshot=None):
-        url, peer = (f"http://{HOST}:{port}" for port in free_ports(2))
-        member = [
-            "--name=m",
-            f"--data-dir={tempfile.mkdtemp()}/m",
-            f"--initial-cluster=m={peer}",
-            f"--initial-advertise-peer-urls={peer}",
-        ]
-        if snapshot:
-            run("etcdctl", "snapshot", "restore", snapshot, *member)
-        process = Process(
-            "etcd",
-            *member,
-            f"--listen-peer-urls={peer}",
-            "--heartbeat-interval=10",
-            f"--listen-client-urls={url}",
-            f"--advertise-client-urls={url}",
-            "--election-timeout=100",
-            stderr=subprocess.DEVNULL,
-        )
+        url, command = lone_etcd(f"{tempfile.mkdtemp()}/m", snapshot)
+        quick_election = ["--heartbeat-interval=10", "--election-timeout=100"]
+        process = Process(*command, *quick_election, stderr=subprocess.DEVNULL)
         cls.addClassCleanup(process.close)
         health = ["etcdctl", "--endpoints", url, "endpoint", "health"]
         until(lambda: subprocess.run(health, capture_output=True).returncode == 0)
