@@ -41,6 +41,13 @@ pub(crate) const SNAPSHOT_PAGE_ATTEMPTS: usize = 10;
 /// How long the receiver of a snapshot may take nothing.
 pub(crate) const SNAPSHOT_STALL: Duration = Duration::from_secs(60);
 
+/// Threads that serve connections and calls when one core is not enough.
+pub(crate) const MAX_HELPER_THREADS: usize = 8;
+/// The use of one core from which they do so.
+pub(crate) const BUSY_PERCENT: u32 = 90;
+/// The time over which that use is measured.
+pub(crate) const LOAD_INTERVAL: Duration = Duration::from_millis(100);
+
 /// A small space counts as full when less than one part in so many is free.
 pub(crate) const FULL_PART: u64 = 16;
 /// Lines that the refusals by one limit get in a [`WARNING_INTERVAL`]. Further ones are counted.

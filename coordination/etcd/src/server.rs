@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `address`, `ports`, `tls` | where and how the front end listens |
 //! | `authority` | repairs a header that Go clients get wrong |
+//! | `cores` | on which threads connections and calls run |
 //! | `routing` | which requests are admitted, and who answers them |
 //! | `admitted` | the deadline, the counts and the log of a call |
 //! | `grpc`, `gateway` | the framing of gRPC and of JSON |
@@ -11,6 +12,7 @@
 mod address;
 mod admitted;
 mod authority;
+mod cores;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod gateway;
@@ -25,9 +27,8 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
 use coordination_client::{ClientError, Config, Coordination, Error};
-use futures_util::FutureExt;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -38,6 +39,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
 pub use self::address::Address;
+use self::cores::{Cores, HelperGuard};
 use self::ports::{Listener, Names};
 pub use self::ports::{PortSettings, Ports};
 pub use self::tls::{Tls, TlsPolicy, TlsVersion};
@@ -53,12 +55,14 @@ use crate::{Options, leases, locked};
 pub struct Server {
     front: Arc<Front>,
     tasks: JoinSet<()>,
+    _helpers: HelperGuard,
 }
 
 /// What all connections share.
 struct Shared {
     front: Arc<Front>,
     names: Names,
+    cores: Cores,
     connections: Arc<Semaphore>,
     calls: Arc<Semaphore>,
     next_warning: Mutex<Instant>,
@@ -76,9 +80,11 @@ impl Server {
         if let Some(name) = ports.member_name {
             front.member_name.get_or_init(|| name);
         }
+        let (cores, _helpers) = Cores::new();
         let shared = Arc::new(Shared {
             front: front.clone(),
             names: ports.names,
+            cores,
             connections: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
             calls: Arc::new(Semaphore::new(MAX_CALLS)),
             next_warning: Mutex::new(Instant::now()),
@@ -89,7 +95,10 @@ impl Server {
         for listener in ports.listeners {
             tasks.spawn(shared.clone().accept(listener));
         }
-        match timeout(START_TIMEOUT, front.space.info()).await.unwrap_or(Err(Error::Unknown)) {
+        // Ordered, so that it shows whether this process can write.
+        let show = Request::Space(front.space.name().into(), SpaceRequest::Show);
+        let reply = service.request_within(show, START_TIMEOUT).await;
+        match reply.and_then(|reply| Ok(reply.answer?)) {
             Err(error) if !error.is_transient() => return Err(error),
             // The command reports that from `Coordination::reach`.
             Err(Error::Unanswered(ClientError::Deadline(why))) if why.no_lane.is_some() => {}
@@ -97,7 +106,7 @@ impl Server {
             Err(_) => shared.warn("the cluster does not answer; requests time out until it does"),
             Ok(_) => {}
         }
-        Ok(Server { front, tasks })
+        Ok(Server { front, tasks, _helpers })
     }
 
     /// Its connection to the cluster.
@@ -151,7 +160,7 @@ impl Shared {
             }
             let place = places.clone().acquire_owned().await;
             let (shared, tls) = (self.clone(), tls.as_deref().map(Tls::acceptor));
-            tokio::spawn(async move {
+            self.cores.spawn(async move {
                 match open(stream, tls.as_ref()).await {
                     Ok(transport) => shared.serve(transport, tls.is_some(), monitoring_only).await,
                     Err(why) if why.kind() == ErrorKind::InvalidData => {
@@ -173,7 +182,7 @@ impl Shared {
     ) {
         let streams = if monitoring_only { MAX_MONITORING_STREAMS } else { MAX_CALLS as u32 };
         let mut stopping = self.front.stopping.subscribe();
-        let mut http = auto::Builder::new(TokioExecutor::new());
+        let mut http = auto::Builder::new(self.cores.clone());
         http.http1()
             .timer(TokioTimer::new())
             .header_read_timeout(IDLE_TIMEOUT)
@@ -186,7 +195,10 @@ impl Shared {
             // A program may cancel all its calls at once.
             .max_pending_accept_reset_streams(MAX_CALLS);
         let service = service_fn(move |request| {
-            self.clone().answer(request, secure, monitoring_only).map(Ok::<_, Infallible>).boxed()
+            let shared = self.clone();
+            Box::pin(async move {
+                Ok::<_, Infallible>(shared.answer(request, secure, monitoring_only).await)
+            })
         });
         let (read, write) = tokio::io::split(transport);
         let transport = tokio::io::join(authority::Repaired::new(read), write);

@@ -7,10 +7,10 @@ use std::future::ready;
 
 use bytes::{Buf, Bytes};
 use futures_util::stream::BoxStream;
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Body as HttpBody, Frame, Incoming};
-use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::{HeaderMap, Request, Response};
 use tonic::body::Body;
 use tonic::codec::{BufferSettings, DecodeBuf, Decoder};
@@ -26,18 +26,28 @@ use crate::methods::Answers;
 const BUFFER_BYTES: usize = 512;
 /// A flag and the length come before each message.
 const PREFIX_BYTES: usize = 5;
+const GRPC_ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
+const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
 pub(super) async fn answer(
     admitted: Result<Admitted>,
     request: Request<Incoming>,
 ) -> Response<Body> {
     let answers = match run(admitted, request).await {
+        // Most calls end here, with two frames that are ready.
+        Ok(Answers::One(answer @ Encoded::Whole(_))) => match framed(answer) {
+            Ok((all, _)) => return respond(stream::iter([Frame::data(all), success()])),
+            Err(error) => return error.into_http(),
+        },
         Ok(Answers::One(answer)) => stream::once(ready(Ok(answer))).boxed(),
         Ok(Answers::Stream(answers)) => answers,
         Err(error) => return error.into_http(),
     };
-    let frames = stream::unfold(Some((answers, None)), next_frame).map(Ok::<_, Infallible>);
-    let mut response = Response::new(Body::new(StreamBody::new(frames)));
+    respond(stream::unfold(Some((answers, None)), next_frame))
+}
+
+fn respond(frames: impl Stream<Item = Frame<Bytes>> + Send + 'static) -> Response<Body> {
+    let mut response = Response::new(Body::new(StreamBody::new(frames.map(Ok::<_, Infallible>))));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     response
 }
@@ -45,7 +55,7 @@ pub(super) async fn answer(
 async fn run(admitted: Result<Admitted>, request: Request<Incoming>) -> Result<Answers> {
     let admitted = admitted?;
     let record = admitted.record.clone();
-    if request.headers().get("grpc-encoding").is_some_and(|name| name != "identity") {
+    if request.headers().get(GRPC_ENCODING).is_some_and(|name| name != "identity") {
         let error = Status::unimplemented("the request is compressed; turn compression off");
         record.fail(&error);
         return Err(error);
@@ -85,12 +95,19 @@ async fn next_frame(open: Open) -> Option<(Frame<Bytes>, Open)> {
     let end = match answers.next().await.map(|answer| framed(answer?)) {
         Some(Ok((start, rest))) => return Some((Frame::data(start), Some((answers, rest)))),
         Some(Err(error)) => error,
-        None => Status::ok(""),
+        None => return Some((success(), None)),
     };
     let mut trailers = HeaderMap::new();
     // It escapes the text, so it cannot fail.
     let _ = end.add_header(&mut trailers);
     Some((Frame::trailers(trailers), None))
+}
+
+/// The last frame of a call without an error.
+fn success() -> Frame<Bytes> {
+    let mut trailers = HeaderMap::with_capacity(1);
+    trailers.insert(GRPC_STATUS, HeaderValue::from_static("0"));
+    Frame::trailers(trailers)
 }
 
 /// The beginning of a message on the wire, and its rest.

@@ -1,7 +1,5 @@
 //! An HTTP request goes in. It is refused, or goes to its method as gRPC or as JSON.
 
-use std::sync::Arc;
-
 use hyper::body::Incoming;
 use hyper::header::{ALLOW, CONTENT_TYPE, HOST, HeaderValue, ORIGIN};
 use hyper::http::request::Parts;
@@ -25,7 +23,7 @@ use crate::{health, metrics};
 
 impl Shared {
     pub(super) async fn answer(
-        self: Arc<Self>,
+        &self,
         request: Request<Incoming>,
         secure: bool,
         monitoring_only: bool,

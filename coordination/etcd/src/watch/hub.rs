@@ -204,9 +204,10 @@ impl Hub {
 
     /// Keeps a write's credit until its revision has arrived.
     pub(crate) fn await_write(&self, revision: Revision, credit: Option<OwnedSemaphorePermit>) {
+        let Some(credit) = credit else { return };
         let state = &mut *locked(&self.state);
         if self.complete.borrow().is_some_and(|complete| complete < revision) {
-            state.unseen.extend(credit.map(|credit| (revision, credit)));
+            state.unseen.push((revision, credit));
         }
     }
 
