@@ -15,6 +15,7 @@ use std::time::Duration;
 use protocol::ignored::Ignored;
 use protocol::messages::{ToClient, ToServer};
 use protocol::news::News;
+use protocol::queries::{AnswerFrame, QueryFrame};
 use protocol::tickets::{Endpoint, Expiry, KeyKind, NoHost};
 use shared_registers::channel::ChannelError;
 use shared_registers::crypto::MacKey;
@@ -51,6 +52,8 @@ pub(crate) enum Incoming {
     Renewed,
     /// A message, and the size of its frame in bytes.
     Message(ToClient, usize),
+    /// The answer to a query, and the size of its frame in bytes.
+    Answer(AnswerFrame, usize),
     /// News, and the size of its frame in bytes.
     News(News, usize),
     /// The server refuses a subscription. Holds the size of the frame in bytes.
@@ -245,6 +248,11 @@ impl Connection {
         if self.wire.as_mut().is_some_and(|wire| !wire.send(message)) {
             tracing::debug!(address = %self.peer.address, "dropped an outgoing frame");
         }
+    }
+
+    /// Like [`Self::send`]. A query that finds no room times out.
+    pub(crate) fn send_query(&mut self, query: &QueryFrame) {
+        self.wire.iter_mut().for_each(|wire| _ = wire.queue(|out| query.encode_into(out)));
     }
 
     /// Like [`Self::flush`], for a task that ends. It works while the runtime shuts down.

@@ -11,6 +11,7 @@ mod lane;
 mod listening;
 mod news;
 mod outcomes;
+mod reading;
 mod renewing;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +27,7 @@ use protocol::client_session::{self as session, ClientSession, SessionConfig, Ti
 use protocol::ignored::Ignored;
 use protocol::listener;
 use protocol::messages::{ToClient, ToServer, max_frame_bytes};
+use protocol::queries::{self, Freshness};
 use protocol::signing::SigningKey;
 use protocol::tickets::{Endpoint, Renewals};
 use shared_registers::channel::Party;
@@ -40,6 +42,8 @@ use crate::limits::{BYTES_PER_PASS, DROPPED_CALLS, MESSAGES_PER_PASS};
 use crate::{Delivered, Reply};
 use listening::Listening;
 use news::NewsFeed;
+pub(crate) use reading::Reader;
+use reading::Reading;
 
 /// Bytes that one read takes from a socket.
 const READ_BYTES: usize = 64 << 10;
@@ -51,6 +55,7 @@ const IDLE: Duration = Duration::from_secs(3600);
 /// most twice per queue of messages.
 pub(crate) enum Command {
     Submit(Request),
+    Read(Vec<u8>, Freshness, Reader),
     Run(Action),
 }
 
@@ -71,6 +76,14 @@ pub(crate) struct Request {
     pub(crate) load: Arc<AtomicUsize>,
 }
 
+impl Request {
+    /// Takes the request off its client's load, and returns the channel for its answer.
+    fn finish(self) -> oneshot::Sender<Result<Reply, ClientError>> {
+        self.load.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.answer
+    }
+}
+
 pub(crate) struct Driver {
     config: Arc<ClientConfig>,
     started: Instant,
@@ -89,6 +102,7 @@ pub(crate) struct Driver {
     pub(crate) may_be_resumed: bool,
     /// It wanted a lane, the cluster has none, and another process has taken its session over.
     is_contested: bool,
+    reading: Reading,
     listening: Option<Listening>,
     pub(crate) news: NewsFeed,
     /// The queue: all unanswered requests, in call order. At most the first `max_in_flight` have a
@@ -153,6 +167,7 @@ impl Driver {
             session,
             may_be_resumed: false,
             is_contested: false,
+            reading: Reading::new(config.servers.len(), micros(config.resend)),
             listening: None,
             news: NewsFeed::new(config.servers.len()),
             requests: BTreeMap::new(),
@@ -177,7 +192,14 @@ impl Driver {
     fn take_commands(&mut self, cx: &mut Context<'_>, now: Instant) {
         while !self.commands_closed {
             match self.commands.poll_recv(cx) {
-                Poll::Ready(Some(Command::Submit(request))) => self.enqueue(request, now),
+                Poll::Ready(Some(Command::Submit(request))) => {
+                    self.step_asker(queries::Input::BeforeRequest, now);
+                    self.enqueue(request, now);
+                    self.reading.last_write = self.last;
+                }
+                Poll::Ready(Some(Command::Read(payload, freshness, reader))) => {
+                    self.read((payload, freshness), reader, now);
+                }
                 Poll::Ready(Some(Command::Run(what))) => what(self, now),
                 Poll::Ready(None) => self.commands_closed = true,
                 Poll::Pending => return,
@@ -211,7 +233,8 @@ impl Driver {
         let in_listener =
             self.listening.as_ref().map(|listening| listening.listener.useless(server));
         let stray = self.connections[server.index()].ignored.stray;
-        stray + self.session.useless(server) + in_listener.unwrap_or(0)
+        let in_reads = self.reading.asker.ignored(server).useless();
+        stray + in_reads + self.session.useless(server) + in_listener.unwrap_or(0)
     }
 
     /// Counts of ignored messages, by server.
@@ -219,6 +242,7 @@ impl Driver {
         let ignored_of = |(server, connection): (ServerId, &Connection)| {
             let mut ignored = connection.ignored;
             ignored += self.session.ignored(server);
+            ignored += self.reading.asker.ignored(server);
             if let Some(listening) = &self.listening {
                 ignored += listening.listener.ignored(server);
             }
@@ -276,9 +300,15 @@ impl Driver {
                     self.fetch_replies(server, sent);
                 }
                 self.step_listener(listener::Input::Connected(server), now);
+                self.step_asker(queries::Input::Connected(server), now);
             }
             Incoming::Renewed => self.on_renewed(server, now),
             Incoming::Lost => self.on_lost(server, now),
+            Incoming::Answer(answer, bytes) => {
+                count = bytes;
+                let input = queries::Input::Answer(server, answer);
+                self.count_if_useless((server, bytes), now, |it| it.step_asker(input, now));
+            }
             Incoming::News(news, bytes) => {
                 count = bytes;
                 if !self.news.justify(server, self.given) {
@@ -298,7 +328,9 @@ impl Driver {
             }
             Incoming::Message(message, bytes) => {
                 count = bytes;
-                self.on_message(server, message, bytes, now);
+                self.count_if_useless((server, bytes), now, |it| {
+                    it.on_message(server, message, now)
+                });
             }
         }
         // Apply outputs at once, so that their queues stay short.
@@ -316,6 +348,7 @@ impl Driver {
         self.forget_notices_of(server);
         self.step_session(session::Input::Disconnected(server), now);
         self.step_listener(listener::Input::Disconnected(server), now);
+        self.step_asker(queries::Input::Disconnected(server), now);
     }
 
     /// E5: discards the news and the refusal that came on a connection that has ended.
@@ -326,12 +359,14 @@ impl Driver {
         }
     }
 
-    fn on_message(&mut self, server: ServerId, message: ToClient, bytes: usize, now: Instant) {
+    fn on_message(&mut self, server: ServerId, message: ToClient, now: Instant) {
         if let Some(witness) = &self.config.witness {
             witness(server, &message);
         }
-        let useless = self.useless(server);
         match message {
+            ToClient::Status(status) if self.reading.asker.awaits_status(server) => {
+                self.step_asker(queries::Input::Status(server, &status), now);
+            }
             ToClient::Delivery(_) | ToClient::TooOld { .. } | ToClient::Status(_) => {
                 // Without a subscription, the message is late or unsolicited.
                 let stray = u64::from(self.listening.is_none());
@@ -340,6 +375,17 @@ impl Driver {
             }
             _ => self.step_session(session::Input::FromServer(server, message), now),
         }
+    }
+
+    /// Handles a server's frame of so many bytes, and counts it if it was of no use.
+    fn count_if_useless(
+        &mut self,
+        (server, bytes): (ServerId, usize),
+        now: Instant,
+        handle: impl FnOnce(&mut Driver),
+    ) {
+        let useless = self.useless(server);
+        handle(self);
         if self.useless(server) > useless {
             self.connections[server.index()].count_useless(now, bytes);
         }
@@ -381,6 +427,7 @@ impl Driver {
                     self.connections[server.index()].send(&message);
                 }
                 session::Output::Done { ticket, id, order, reply } => {
+                    self.reading.asker.on_reply(order);
                     let gone = || ClientError::Gone(Delivered { order, id });
                     let reply = reply.map(|bytes| Reply { order, id, bytes });
                     self.answer(ticket, reply.ok_or_else(gone));
@@ -409,8 +456,7 @@ impl Driver {
             self.free_slots += 1;
             self.free_bytes += request.bytes;
         }
-        request.load.fetch_sub(request.bytes, Ordering::Relaxed);
-        Some(request.answer)
+        Some(request.finish())
     }
 
     /// Assigns free slots to the next waiting requests.
@@ -433,9 +479,7 @@ impl Driver {
         }
         for ticket in dropped {
             // It has no slot to give back, even if a later request got one.
-            if let Some(request) = self.requests.remove(&ticket) {
-                request.load.fetch_sub(request.bytes, Ordering::Relaxed);
-            }
+            self.requests.remove(&ticket).map(Request::finish);
         }
     }
 
@@ -479,6 +523,7 @@ impl Driver {
         if self.listener_deadline().is_some_and(|at| at <= core) {
             self.step_listener(listener::Input::Tick, now);
         }
+        self.run_read_timers(now);
         while let Some((&ticket, first)) = self.requests.first_key_value()
             && first.deadline <= now
         {
@@ -507,8 +552,10 @@ impl Driver {
     /// Sets the timer and returns whether it is already due. The timer may fire early, which is
     /// cheaper than resetting it for every request.
     fn arm_timer(&mut self, cx: &mut Context<'_>, now: Instant, renewal: Option<Instant>) -> bool {
-        let cores = [self.session.next_deadline(), self.listener_deadline()].into_iter().flatten();
-        let cores = cores.map(|at| self.started + Duration::from_micros(at.0));
+        let reads = self.reading.asker.next_deadline();
+        let cores = [self.session.next_deadline(), self.listener_deadline(), reads];
+        let cores =
+            cores.into_iter().flatten().map(|at| self.started + Duration::from_micros(at.0));
         let sockets = self.connections.iter().filter_map(Connection::next_deadline);
         let first = self.requests.first_key_value().map(|(_, request)| request.deadline);
         let next = cores.chain(sockets).chain(first).chain(renewal).min().unwrap_or(now + IDLE);
@@ -519,7 +566,9 @@ impl Driver {
     }
 
     fn is_finished(&self) -> bool {
-        self.commands_closed && self.requests.values().all(|request| request.answer.is_closed())
+        self.commands_closed
+            && self.reading.is_idle()
+            && self.requests.values().all(|request| request.answer.is_closed())
     }
 }
 

@@ -40,6 +40,7 @@
 //! | `outcome` | whether a request that failed was ordered |
 //! | `connection` | one server's connection |
 //! | `driver` | the background task |
+//! | `reading` | reads that need no ordering |
 //! | `subscription` | receiving the ordered messages |
 //! | `status` | status and trace queries |
 
@@ -52,6 +53,7 @@ mod driver;
 mod error;
 mod limits;
 mod outcome;
+mod reading;
 mod status;
 mod subscription;
 
@@ -77,6 +79,8 @@ pub use protocol::client_session::{Fallback, MAX_IN_FLIGHT, NoLane};
 pub use protocol::ignored::Ignored;
 pub use protocol::messages::{Refusal, Status};
 pub use protocol::news::News;
+pub use protocol::queries::Freshness;
+pub use reading::Read;
 pub use shared_registers::cluster::ConfigError;
 pub use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber, ServerId};
 pub use status::{StatusError, query_server, query_status, query_trace};
@@ -202,20 +206,30 @@ impl Client {
         waits: bool,
     ) -> Result<(Pending, Option<oneshot::Receiver<()>>), ClientError> {
         let ClientConfig { max_in_flight, max_bytes_in_flight, .. } = *self.config;
+        let (request, pending) = self.prepare(payload)?;
+        // Requests that wait for a slot count too, so that later ones cannot overtake them.
+        let full = self.load.load(Ordering::Relaxed) > max_bytes_in_flight
+            || Arc::strong_count(&self.load) > max_in_flight + 1;
+        let (slot_waiter, slot) = (waits && full).then(oneshot::channel).unzip();
+        let request = Request { slot_waiter, ..request };
+        self.commands.send(Command::Submit(request)).map_err(|_| ClientError::Closed)?;
+        Ok((pending, slot))
+    }
+
+    /// Makes a request, and adds it to the load.
+    fn prepare(&self, payload: Vec<u8>) -> Result<(Request, Pending), ClientError> {
         let (size, limit) = (payload.len(), self.config.max_payload_bytes);
         if size > limit {
             return Err(ClientError::TooLarge { size, limit });
         }
         let deadline = Instant::now() + self.config.deadline.min(MAX_DEADLINE);
-        let (bytes, load) = (size.min(max_bytes_in_flight), self.load.clone());
-        // Requests that wait for a slot count too, so that later ones cannot overtake them.
-        let full = load.fetch_add(bytes, Ordering::Relaxed) + bytes > max_bytes_in_flight
-            || Arc::strong_count(&load) > max_in_flight + 1;
-        let (slot_waiter, slot) = (waits && full).then(oneshot::channel).unzip();
+        let (bytes, load) = (size.min(self.config.max_bytes_in_flight), self.load.clone());
+        load.fetch_add(bytes, Ordering::Relaxed);
         let (answer, pending) = oneshot::channel();
-        let request = Request { payload, deadline, answer, slot_waiter, bytes, load };
-        self.commands.send(Command::Submit(request)).map_err(|_| ClientError::Closed)?;
-        Ok((Pending(pending), slot))
+        Ok((
+            Request { payload, deadline, answer, slot_waiter: None, bytes, load },
+            Pending(pending),
+        ))
     }
 
     /// Sends a request to be ordered. Returns its order number.

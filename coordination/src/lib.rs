@@ -8,6 +8,7 @@
 //! | `key`, `range` | keys, and the ways to name several of them |
 //! | `batch`, `request`, `options` | what a client asks |
 //! | `large`, `import` | the options and requests of a cluster with large limits |
+//! | `query` | the reads that need no ordering |
 //! | `reply`, `error` | what the service answers |
 //! | `codec`, `validation` | their bytes, and the checks that need no state |
 //! | `service` | the state machine that servers run |
@@ -24,6 +25,7 @@ mod key;
 mod large;
 pub mod limits;
 mod options;
+mod query;
 mod range;
 mod reply;
 mod request;
@@ -42,6 +44,7 @@ pub use large::{
     Compaction, LargeRequest, LimitsInfo, SpaceLimits, has_large_mark, with_large_mark,
 };
 pub use options::{SpaceOptions, Who};
+pub use query::{QueryReply, SpaceIdentity, StaleQuery, StaleRead};
 pub use range::{FieldPattern, Range};
 pub use reply::{
     Answer, BatchOutcome, Changes, Collected, Entry, Event, Found, Grant, LeaseInfo, Outcome,

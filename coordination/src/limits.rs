@@ -34,6 +34,10 @@ pub const MAX_DEPTH: usize = 16;
 
 /// Entries that one read or one test examines. All tests of a waiting batch share this bound.
 pub const EXAMINED_PER_READ: usize = 10_000;
+/// While a lease exists, a server declines queries if it has executed no batch for this long.
+pub const QUERY_IDLE_US: u64 = 1_000_000;
+/// The most keys with which one query divides a long read.
+pub const MAX_BOUNDARIES: usize = 64;
 /// Entries and old versions that one request examines. Deletes may add one pass over the space.
 pub const EXAMINED_PER_REQUEST: usize = 500_000;
 /// Entries that one client's waiting batches examine in vain, each time that waits are served.

@@ -8,6 +8,7 @@
 //! | `large`, `retention` | the large limits, and how long history is kept with them |
 //! | `rights`, `budget` | what a client may do, and how much of it |
 //! | `conditions`, `reading`, `execution` | the tests, reads and changes of a batch |
+//! | `querying` | reads that are not ordered |
 //! | `leases` | leases and their end |
 //! | `tickets`, `waits`, `watches`, `interest` | clients that wait for something |
 //! | `collecting`, `lanes` | how they get it, and which of their processes does |
@@ -25,6 +26,7 @@ mod items;
 mod lanes;
 mod large;
 mod leases;
+mod querying;
 mod reading;
 mod restoring;
 mod retention;
@@ -41,7 +43,9 @@ mod watches;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use protocol::application::{Application, ClientId, Delivered, Malformed, Micros, OrderNumber};
+use protocol::application::{
+    Application, ClientId, Delivered, Malformed, Micros, OrderNumber, Query,
+};
 use serde::{Deserialize, Serialize};
 
 use self::budget::Budget;
@@ -186,6 +190,10 @@ impl Service {
         self.spaces.find(space).is_some_and(|id| self.leases.get(id, lease).is_ok())
     }
 
+    fn validate(&self, request: &Request) -> Result<(), Error> {
+        request.validate_within(if self.store.is_large() { MAX_SPACE_BYTES } else { TOTAL_BYTES })
+    }
+
     /// Returns the answer, and the revision of the space that the request names.
     fn answer(
         &mut self,
@@ -193,8 +201,7 @@ impl Service {
         request: Request,
         room: Room,
     ) -> (Result<Answer, Error>, Revision) {
-        let space_bytes = if self.store.is_large() { MAX_SPACE_BYTES } else { TOTAL_BYTES };
-        if let Err(error) = request.validate_within(space_bytes) {
+        if let Err(error) = self.validate(&request) {
             return (Err(error), 0);
         }
         let answer = match request {
@@ -364,6 +371,10 @@ impl Application for Service {
 
     fn execute(&mut self, message: &Delivered<'_>) -> Vec<u8> {
         self.execute_from(None, message)
+    }
+
+    fn query(&self, query: &Query<'_>) -> Option<Vec<u8>> {
+        Some(self.answer_query(query)?.encode())
     }
 
     fn has_news_by_lane(&self) -> bool {

@@ -18,10 +18,11 @@ use std::net::IpAddr;
 
 use nix::sys::epoll::EpollFlags;
 use protocol::messages::{self, OrderMessage, ServerFrame, ToClient, ToGuest, ToServer};
+use protocol::queries::{AnswerFrame, QueryFrame};
 use protocol::tickets::{Endpoint, Expiry, KeyKind, Opening};
 use shared_registers::channel::Event;
 use shared_registers::ids::{ClientId, Micros, ServerId};
-use shared_registers::limits::MAX_CLIENTS;
+use shared_registers::limits::{LINK_SEND_BYTES, MAX_CLIENTS};
 use shared_registers::link::{Link, LinkError, Party};
 
 use crate::counters::Counters;
@@ -57,6 +58,8 @@ impl Default for Bounds {
 pub(crate) enum Message {
     /// From a client, in its own name.
     Client(ClientId, ToServer),
+    /// From a client: a read that is not to be ordered.
+    Query(ClientId, QueryFrame),
     /// From another guest. A forwarded request may be forged.
     Guest(ServerId, ToGuest),
     /// From a client or the operator.
@@ -77,6 +80,9 @@ pub(crate) enum Cost {
 impl Message {
     /// Decodes an authenticated frame. Returns `None` if it is malformed or not allowed.
     fn decode(from: Party, bytes: &[u8], n: usize) -> Option<Message> {
+        if let (Party::Client(client), Some(query)) = (from, QueryFrame::decode(bytes)) {
+            return Some(Message::Query(client, query));
+        }
         match from {
             Party::Client(client) => match messages::decode_to_server(bytes, client, n).ok()? {
                 ToServer::Status => Some(Message::Status),
@@ -118,6 +124,8 @@ struct Connection {
     inbox_bytes: usize,
     /// What its buffers took at the last look.
     bytes: usize,
+    /// Q2: other frames may exceed a full queue by this much, because answers have taken the room.
+    spare_bytes: usize,
     watched: EpollFlags,
     /// In the list of those to flush.
     unflushed: bool,
@@ -306,6 +314,7 @@ impl Connections {
             inbox: VecDeque::new(),
             inbox_bytes: 0,
             bytes: 0,
+            spare_bytes: 0,
             watched: EpollFlags::EPOLLIN,
             unflushed: false,
             is_throttled: false,
@@ -468,6 +477,19 @@ impl Connections {
         self.send_with(token, |out| messages::encode_into(message, out))
     }
 
+    /// Queues the answer to a query. Returns whether there was room.
+    pub(crate) fn send_answer(&mut self, token: Token, answer: &AnswerFrame) -> bool {
+        #[cfg(feature = "faulty-guest")]
+        let Some(answer) = &self.faulty.answer(answer) else { return true };
+        let Some(connection) = self.table.get_mut(&token) else { return false };
+        let spare = take(&mut connection.spare_bytes);
+        let sent = self.send_with(token, |out| answer.encode_into(out));
+        if let Some(connection) = self.table.get_mut(&token) {
+            connection.spare_bytes = (spare + sent.unwrap_or(0) as usize).min(LINK_SEND_BYTES);
+        }
+        sent.is_some()
+    }
+
     pub(crate) fn send_with(
         &mut self,
         token: Token,
@@ -479,7 +501,8 @@ impl Connections {
             // read does too, and handles the error.
             let _ = connection.link.flush();
         }
-        if connection.over || !connection.link.has_room() {
+        let is_full = !connection.link.has_room();
+        if connection.over || is_full && connection.spare_bytes == 0 {
             return None;
         }
         let mut bytes = 0;
@@ -490,6 +513,9 @@ impl Connections {
         };
         if !connection.link.send(write) {
             return None;
+        }
+        if is_full {
+            connection.spare_bytes = connection.spare_bytes.saturating_sub(bytes as usize);
         }
         self.mark_unflushed(token);
         if bytes > limits::READ_BYTES_PER_TURN as u64 {

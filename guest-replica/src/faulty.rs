@@ -16,6 +16,7 @@ use protocol::messages::{
     self, Body as Bytes, Delivery, Refusal, Reply, ToClient, ToGuest, ToServer,
 };
 use protocol::news::News;
+use protocol::queries::{AnswerFrame, QueryResult};
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{Batch, ClientId, OrderNumber, Term};
 use shared_registers::record::Body;
@@ -154,6 +155,16 @@ impl Faulty {
             3 => Some(News { upto: OrderNumber(truth.upto.0 + 3), ..truth }),
             4 => Some(News { upto: OrderNumber(1), ..truth }),
             _ => None,
+        }
+    }
+
+    /// Returns the answer to send instead of `truth`, if any. A liar claims to be ahead.
+    pub(crate) fn answer(&self, truth: &AnswerFrame) -> Option<AnswerFrame> {
+        let lie = |it: &QueryResult| QueryResult::new(it.order.next(), b"a lie".into(), true);
+        match self.fault {
+            Fault::Silent => None,
+            Fault::Liar => Some(AnswerFrame { result: truth.result.as_ref().map(lie), ..*truth }),
+            _ => Some(truth.clone()),
         }
     }
 

@@ -9,6 +9,7 @@
 mod answers;
 mod disks;
 mod driver;
+mod queries;
 mod report;
 mod tickets;
 mod timing;
@@ -49,6 +50,7 @@ use crate::registers::Registers;
 use crate::setup::{Setup, allow_connections};
 use crate::store::{Store, Writer, missing, owner};
 use crate::trace::Trace;
+use queries::QueryLimits;
 pub use report::INVALID_PROPOSAL;
 use report::{Observations, Transfer};
 
@@ -196,6 +198,7 @@ fn run_once(
         answered: Rate::new(client_rate - client_rate / 4, RATE_BURST, MAX_CLIENTS),
         useless: Rate::new(USELESS_RATE, USELESS_BURST, MAX_CLIENTS),
         forgeries: Rate::new(FORGERIES_RATE, FORGERIES_BURST, setup.cluster.n()),
+        query_limits: QueryLimits::new(client_rate),
         peers: Peers::new(setup),
         questions: Questions::default(),
         store,
@@ -241,6 +244,7 @@ struct Guest<'a> {
     useless: Rate,
     /// Limits the forged requests that each other guest forwards.
     forgeries: Rate,
+    query_limits: QueryLimits,
     peers: Peers,
     /// The tickets that the host has been asked for.
     questions: Questions,

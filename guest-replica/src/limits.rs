@@ -160,3 +160,11 @@ pub(crate) const BYTES_LOADED_PER_US: u64 = 50;
 pub(crate) const MEMORY_LOOK_EVERY: Micros = Micros::from_ms(1_000);
 /// After this time without its reply, a timed request makes room for another.
 pub(crate) const LONGEST_TIMED: Micros = Micros::from_ms(5_000);
+/// Q7: the share of its time that a guest gives to executing queries.
+pub(crate) const QUERY_PERCENT: u64 = 75;
+/// Q7: the share while it takes requests. More could make a correct sequencer look slow (P7).
+pub(crate) const SEQUENCER_QUERY_PERCENT: u64 = 25;
+/// Q7: that share applies for this long after a request.
+pub(crate) const SEQUENCING: Micros = Micros::from_ms(1_000);
+/// Q7: queries may take their share of this much time at once.
+pub(crate) const QUERY_BURST: Micros = Micros::from_ms(50);

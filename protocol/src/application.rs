@@ -24,6 +24,26 @@ pub struct Delivered<'a> {
     pub payload: &'a [u8],
 }
 
+/// A read that is not ordered: see [`Application::query`].
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Query<'a> {
+    /// Who asks.
+    pub client: ClientId,
+    /// The request.
+    pub payload: &'a [u8],
+    /// The time since this server last executed a batch, by the guest's own clock. The lease clock
+    /// is about this far behind. Use it only to decide whether to decline.
+    pub idle: Micros,
+}
+
+impl Query<'_> {
+    /// A query of this client.
+    pub fn new(client: ClientId, payload: &[u8], idle: Micros) -> Query<'_> {
+        Query { client, payload, idle }
+    }
+}
+
 /// The default [application name](Application::application_name).
 pub const UNNAMED: &str = "an application of your own";
 
@@ -49,6 +69,16 @@ pub trait Application: Send {
     /// Executes a message and returns the reply to its sender. A reply longer than the cluster's
     /// `max_payload_bytes` is replaced by an empty one.
     fn execute(&mut self, message: &Delivered<'_>) -> Vec<u8>;
+
+    /// Answers a read without ordering it (Q4). Return `None` to decline, as the default does. The
+    /// client then has the request ordered and [executed](Self::execute).
+    ///
+    /// The result must depend only on the state, the client and the payload. The call must be
+    /// quick, because this server orders nothing meanwhile.
+    fn query(&self, query: &Query<'_>) -> Option<Vec<u8>> {
+        let _ = query;
+        None
+    }
 
     /// Returns the state in chunks. Equal states must give equal chunks, whatever their history.
     ///

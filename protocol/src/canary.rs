@@ -261,6 +261,36 @@ canaries! {
     M7TurnByLane,
     /// M8: the service gives a new lane no reason to collect.
     M8NoNews,
+    /// Q1: a read takes over the answers to an open query for the same payload.
+    Q1Joined,
+    /// Q2: a guest answers while it still reads the streams after its start.
+    Q2CatchingUp,
+    /// Q2: a guest answers while its host is recovering.
+    Q2Recovering,
+    /// Q2: a guest answers before its disk has the records.
+    Q2Unsynced,
+    /// Q3: a client decides a query with `f + 1` answers.
+    Q3Quorum,
+    /// Q3: a client decides a query with `n - 1` answers.
+    Q3AllButOne,
+    /// Q3: only one of the `f + 1` equal answers must be above the others.
+    Q3Highest,
+    /// Q3: another digest may have the same order number as the lowest of the `f + 1`.
+    Q3Ties,
+    /// Q4: a query ends the leases that have run out. The simulator implements this one.
+    Q4EndsLease,
+    /// Q5: the service answers although a lease may have run out.
+    Q5Unchecked,
+    /// Q6: a caller sends a query while its write has no answer.
+    Q6PassesWrite,
+    /// Q6: a caller keeps its query when it submits a request.
+    Q6PassedByWrite,
+    /// Q6: a caller keeps its later queries when an earlier read is ordered.
+    Q6PassesRead,
+    /// Q8: a further page comes from another space with the same name.
+    Q8OtherSpace,
+    /// Q8: a server refuses a read that needs only `f + 1` answers, instead of declining it.
+    Q8Error,
 }
 
 #[cfg(not(feature = "canaries"))]

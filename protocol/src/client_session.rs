@@ -398,6 +398,11 @@ impl ClientSession {
         self.session
     }
 
+    /// The server to which requests go first.
+    pub fn sequencer(&self) -> ServerId {
+        self.sequencer
+    }
+
     /// What the session did and saw so far.
     pub fn counters(&self) -> Counters {
         self.counters
@@ -412,6 +417,11 @@ impl ClientSession {
     pub fn unanswered(&self) -> impl Iterator<Item = Unanswered> + '_ {
         let open = self.entries.values().filter(|e| !e.failed && e.ticket != CONTROL);
         open.map(|entry| self.summary(entry))
+    }
+
+    /// The first of [`Self::unanswered`].
+    pub fn oldest_unanswered(&self) -> Option<Ticket> {
+        self.entries.values().find(|e| !e.failed && e.ticket != CONTROL).map(|entry| entry.ticket)
     }
 
     fn summary(&self, entry: &Entry) -> Unanswered {

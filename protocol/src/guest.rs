@@ -44,6 +44,7 @@
 //! | L3 | tick while idle | `replica/ticks` |
 //! | N1 | send news | `replica/news`, `guest/answers` |
 //! | N3 | keep the order private | `guest/answers` |
+//! | Q2, Q4 | answer queries | `guest/queries`, `replica/answers` |
 //! | section 6 | checkpoints | `replica/checkpoints`, `guest/claims`, `reader/start`, `snapshot` |
 //! | section 6 | state transfer | `guest/catch_up`, `guest/wanted`, `transfer` |
 //! | section 7 | probation, signatures | `replica/probation`, `signing` |
@@ -60,6 +61,7 @@ mod frames;
 mod held;
 pub mod port;
 mod pulse;
+mod queries;
 mod reading;
 pub mod registers;
 mod status;
@@ -82,6 +84,7 @@ pub use events::{Action, Command, Event, Note, Receipt};
 use frames::Frames;
 use held::HeldAnswers;
 use pulse::Pulse;
+use queries::QueryAnswers;
 pub use reading::{NotRestored, Read};
 use subscriptions::Subscriptions;
 
@@ -156,6 +159,7 @@ pub struct Guest<'a> {
     unread: bool,
     frames: Frames,
     held: HeldAnswers,
+    queries: QueryAnswers,
     claims: PendingClaims,
     subscriptions: Subscriptions,
     order_is_public: bool,
@@ -195,6 +199,7 @@ impl<'a> Guest<'a> {
             unread: true,
             frames: Frames::default(),
             held: HeldAnswers::default(),
+            queries: QueryAnswers::default(),
             claims: PendingClaims::default(),
             subscriptions: Subscriptions::default(),
             order_is_public,

@@ -25,6 +25,7 @@
 //! | [`transfer`] | fetches a snapshot from other guests | section 6 |
 //! | [`oracle`] | compares a restored replica with a full replay | section 6 |
 //! | [`client_session`] | sends requests and collects replies | section 3, P1, P5 |
+//! | [`queries`] | reads without ordering | Q1-Q9 |
 //! | [`listener`] | subscribes to deliveries | section 3, P5 |
 //! | [`news`] | compares the servers' news | N2 |
 //! | [`ignored`] | counts messages that a client ignored | P5 |
@@ -56,6 +57,7 @@ pub mod news;
 pub mod oracle;
 pub mod percentile;
 pub mod pool;
+pub mod queries;
 pub mod reader;
 pub mod replica;
 pub mod roster;

@@ -307,3 +307,24 @@ pub(crate) const VOTES_REPEATED: u64 = 2 * shared_registers::limits::MAX_SERVERS
 /// L3: the environment variable in which a guard tells its guest how often it wants a tick, in
 /// milliseconds.
 pub const TICK_VARIABLE: &str = "DIFATO_TICK_MS";
+
+/// Q1: the longest payload of a query. A longer read is ordered.
+pub const MAX_QUERY_BYTES: usize = 64 << 10;
+/// Q2: every server sends the bytes of a result up to this length.
+pub const SHORT_RESULT_BYTES: usize = 1 << 10;
+/// Q2: bytes of the answers to queries that a guest holds, give or take one answer.
+pub(crate) const QUERY_BYTES_HELD: usize = 32 << 20;
+/// Q2: a guest discards an answer that could not leave for this long.
+pub(crate) const QUERY_HELD_FOR: Micros = Micros::from_ms(3_000);
+/// Q3: a query is ordered if its last answer is this much overdue.
+pub(crate) const QUERY_GRACE: Micros = Micros::from_ms(20);
+/// Q3: long results are overdue only if they travel more slowly than this.
+pub(crate) const QUERY_BYTES_PER_US: u64 = 16;
+/// Q3: a client pauses its queries if their last answers are this much overdue on average.
+pub(crate) const QUERY_LAG: Micros = Micros::from_ms(2);
+/// Q3: it also pauses at this debt. A failed query adds 2, and an accepted one pays 1.
+pub(crate) const QUERY_DEBT: u32 = 16;
+/// Q3: the first pause. It doubles while queries do not work.
+pub(crate) const QUERY_PAUSE: Micros = Micros::from_ms(100);
+/// Q3: the longest pause.
+pub(crate) const QUERY_PAUSE_CAP: Micros = Micros::from_ms(10_000);

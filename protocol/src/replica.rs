@@ -9,7 +9,7 @@
 //! | module | purpose | rules |
 //! |---|---|---|
 //! | `intake` | holds and forwards incoming requests | P1, P3, P5 |
-//! | `answers` | sends replies and `STALE` | P1, P5 |
+//! | `answers` | sends replies and `STALE`, and executes queries | P1, P5, Q4 |
 //! | `news` | decides when a client gets `NEWS` | N1 |
 //! | `clients` | follows added, revoked and rotated clients | K3, K4 |
 //! | `lanes` | executes `OPEN`, `KEEP` and `CLOSE`, and answers for lanes | M1 to M7 |
@@ -190,6 +190,8 @@ pub struct Replica {
     deserted: Option<Term>,
     /// The last term left and the reason, until `take_left` returns them.
     left: Option<(Term, Reason)>,
+    /// When the last batch was executed.
+    executed_at: Micros,
     counters: Counters,
 }
 
@@ -226,6 +228,7 @@ impl Replica {
             term: Term(0),
             deserted: None,
             left: None,
+            executed_at: Micros(0),
             counters: Counters::default(),
             config,
         }

@@ -47,6 +47,7 @@ mod no_spare;
 mod noise;
 mod outcomes;
 mod power;
+mod queries;
 mod recovery;
 mod rejoin;
 mod released;

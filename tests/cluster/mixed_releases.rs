@@ -43,6 +43,8 @@ fn old_guests_vote_for_ticks_and_count_their_time() {
     let mut cluster = start(patient().old_limits().set("max_payload_bytes", 4 << 20), &old);
     let_a_lease_run_out(&cluster);
     assert_eq!(cluster.term(), 0, "they took no tick for an invalid proposal");
+    run(&cluster.folder.dir, "space show default").done();
+    assert_eq!(cluster.total("bad_frames"), 0, "no old guest has got a query");
     let switch = run(&cluster.folder.dir, "settings --client 0 --large-limits");
     fails(switch, "server 1 runs a release without large limits");
     cluster.kill(Role::Guest, 0);

@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use protocol::messages::{self, ServerFrame, ToServer};
+use protocol::queries::AnswerFrame;
 use protocol::tickets::Expiry;
 use shared_registers::channel::{Channel, ChannelError, Event};
 use shared_registers::limits::LINK_SEND_BYTES;
@@ -52,6 +53,9 @@ impl Wire {
                 && let Some(Event::Frame(bytes)) = self.channel.next(&|_| None, &mut Vec::new())?
             {
                 let count = bytes.len();
+                if let Some(answer) = AnswerFrame::decode(bytes) {
+                    return Poll::Ready(Ok(Incoming::Answer(answer, count)));
+                }
                 return Poll::Ready(Ok(match ServerFrame::decode(bytes) {
                     Ok(ServerFrame::Message(message)) => Incoming::Message(message, count),
                     Ok(ServerFrame::News(news)) => Incoming::News(news, count),
@@ -66,13 +70,17 @@ impl Wire {
 
     /// Queues a message. Returns whether there was room.
     pub(super) fn send(&mut self, message: &ToServer) -> bool {
-        let Stream { out, sent, broken, .. } = &mut self.stream;
-        let sealed = out.len() - *sent < MAX_QUEUED_BYTES
-            && self.channel.seal(out, |out| messages::encode_into(message, out));
+        let sealed = self.queue(|out| messages::encode_into(message, out));
         if !sealed && matches!(message, ToServer::Subscribe { .. } | ToServer::Credit { .. }) {
-            *broken = Some("the server is not reading".to_owned());
+            self.stream.broken = Some("the server is not reading".to_owned());
         }
         sealed
+    }
+
+    /// Queues the frame that `encode` writes. Returns whether there was room.
+    pub(super) fn queue(&mut self, encode: impl FnOnce(&mut Vec<u8>)) -> bool {
+        let Stream { out, sent, .. } = &mut self.stream;
+        out.len() - *sent < MAX_QUEUED_BYTES && self.channel.seal(out, encode)
     }
 }
 

@@ -3,6 +3,7 @@
 //! The state of the session and the connections goes in. A [`ClientError`] or [`Reach`] comes out.
 
 use protocol::client_session::{Failure, NoLane, ServerResponse, Ticket};
+use protocol::queries;
 use shared_registers::ids::{OrderId, OrderNumber};
 use tokio::time::Instant;
 
@@ -79,6 +80,7 @@ impl Driver {
 
     /// Calls [`Self::expire`] for every request that has a slot.
     pub(crate) fn expire_all(&mut self, now: Instant) {
+        self.step_asker(queries::Input::BeforeRequest, now);
         self.assign_slots();
         // Go backwards, because withdrawing a request renumbers the later ones.
         while let Some((&ticket, _)) = self.requests.range(..=self.last_slotted).next_back() {

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use protocol::queries;
 use protocol::tickets::{KeyKind, Renewals};
 use shared_registers::ids::{Micros, ServerId};
 use shared_registers::ticket::boot_time;
@@ -50,6 +51,7 @@ impl Driver {
     pub(super) fn on_renewed(&mut self, server: ServerId, now: Instant) {
         self.forget_notices_of(server);
         self.session.renewed(server, &mut self.session_outputs);
+        self.step_asker(queries::Input::Connected(server), now);
         let now = self.micros_at(now);
         if let Some(listening) = &mut self.listening {
             listening.listener.renewed(now, server, &mut self.listener_outputs);

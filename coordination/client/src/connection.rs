@@ -13,10 +13,10 @@ use tokio::sync::Semaphore;
 use crate::driver::Driver;
 use crate::limits::LOCK_WATCHES;
 use crate::secrets::Keyring;
-use crate::transport::{self, Transport};
+use crate::transport::{self, Payload, Replied, Transport};
 use crate::{
-    Answer, Config, Error, Ignored, Lease, LimitsInfo, Reach, Reply, Request, Result, Settings,
-    Space, SpaceInfo, SpaceOptions, SpaceRequest, locked,
+    Answer, Config, Error, Ignored, Lease, Reach, Reply, Request, Result, Settings, Space,
+    SpaceInfo, SpaceOptions, SpaceRequest, locked,
 };
 
 /// A connection to the coordination service. Its clones share it.
@@ -77,7 +77,7 @@ impl Coordination {
     }
 
     /// Whether other processes can use this client's key meanwhile. It is false before the first
-    /// reply.
+    /// reply to an ordered request.
     pub fn shares_key(&self) -> bool {
         is_lane(self.0.driver.transport.session())
     }
@@ -131,7 +131,7 @@ impl Coordination {
         let mut all: Vec<SpaceInfo> = Vec::new();
         loop {
             let after = all.last().map(|space| space.name.clone());
-            let page = self.request(Request::Spaces { after }).await?.answer?;
+            let page = self.send(self.encode(Request::Spaces { after })?).await?.answer?;
             let (spaces, more) = expect!(page, Answer::Spaces { spaces, more } => (spaces, more))?;
             all.extend(spaces);
             if !more {
@@ -142,7 +142,8 @@ impl Coordination {
 
     /// The settings of the service.
     pub async fn settings(&self) -> Result<Settings> {
-        expect!(self.request(Request::Settings(None)).await?.answer?, Answer::Settings(all) => all)
+        let reply = self.send(self.encode(Request::Settings(None))?).await?;
+        expect!(reply.answer?, Answer::Settings(all) => all)
     }
 
     /// Replaces the settings of the service. Only client 0 may.
@@ -151,16 +152,16 @@ impl Coordination {
         Ok(())
     }
 
-    /// Sends any request. The time of a new lease is raised to the shortest one.
+    /// Orders any request, also a read. The time of a new lease is raised to the shortest one.
     ///
     /// The service's refusal is in [`Reply::answer`]. A request that fails [`Request::validate`] is
     /// not sent, and gives [`Error::Refused`].
     pub async fn request(&self, request: Request) -> Result<Reply> {
-        self.send(self.encode(request)?).await
+        self.send(Payload { only_reads: false, ..self.encode(request)? }).await
     }
 
     /// The first half of [`Self::request`]. Futures that hold only its result are cheaper to move.
-    pub(crate) fn encode(&self, mut request: Request) -> Result<Vec<u8>> {
+    pub(crate) fn encode(&self, mut request: Request) -> Result<Payload> {
         if let Request::Space(_, SpaceRequest::Lease { ttl_ms, .. }) = &mut request {
             *ttl_ms = (*ttl_ms).max(self.shortest_lease().as_millis() as u64);
         }
@@ -168,17 +169,19 @@ impl Coordination {
     }
 
     /// The second half of [`Self::request`].
-    pub(crate) async fn send(&self, payload: Vec<u8>) -> Result<Reply> {
-        Ok(self.exchange(payload).await?.0)
+    pub(crate) async fn send(&self, payload: Payload) -> Result<Reply> {
+        Ok(self.exchange(payload).await?.reply)
     }
 
-    /// Like [`Self::send`], and also returns the limits that follow a reply.
-    pub(crate) async fn exchange(&self, payload: Vec<u8>) -> Result<(Reply, Option<LimitsInfo>)> {
+    /// Like [`Self::send`], and also returns what came with the reply.
+    pub(crate) async fn exchange(&self, payload: Payload) -> Result<Replied> {
         let (driver, session) = (&self.0.driver, self.0.driver.transport.session());
         let reply = driver.transport.request(payload).await;
         match &reply {
             // M8: a new lane gets no news until the waits and watches have been collected in it.
-            Ok((reply, _)) if is_lane(session) && session != driver.transport.session() => {
+            Ok(Replied { reply, .. })
+                if is_lane(session) && session != driver.transport.session() =>
+            {
                 driver.step(Input::News(News { upto: OrderNumber(reply.news), ..News::default() }));
             }
             Ok(_) => {}

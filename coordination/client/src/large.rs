@@ -2,6 +2,7 @@
 
 use coordination::LargeRequest;
 
+use crate::transport::{Payload, Replied};
 use crate::{
     Answer, Coordination, Error, Key, LeaseId, LimitsInfo, Mistake, Refusal, Result, Space,
     SpaceLimits, SpaceRequest,
@@ -35,7 +36,9 @@ impl Coordination {
         &self,
         request: LargeRequest,
     ) -> Result<(Answer, Option<LimitsInfo>)> {
-        let (reply, limits) = self.exchange(request.encode()).await?;
+        let only_reads = matches!(request, LargeRequest::Limits(_, None));
+        let payload = Payload { bytes: request.encode(), only_reads };
+        let Replied { reply, limits, .. } = self.exchange(payload).await?;
         Ok((reply.answer?, limits))
     }
 }

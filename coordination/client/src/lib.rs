@@ -22,6 +22,7 @@
 //! | `config`, `identity` | the cluster's files, and one process for each client id |
 //! | `connection`, `space` | the two main handles |
 //! | `reading`, `writing`, `tuples`, `secrets` | entries |
+//! | `querying`, `pages` | reads that pass other calls, and long reads |
 //! | `large`, `import` | the large limits, and entries from elsewhere |
 //! | `lease`, `wait`, `watch`, `lock` | what lasts longer than one request |
 //! | [`key_text`], [`escape`] | keys and bytes as the command `difato` reads and prints them |
@@ -68,6 +69,8 @@ mod large;
 mod lease;
 pub mod limits;
 mod lock;
+mod pages;
+mod querying;
 mod reading;
 mod secrets;
 mod space;
@@ -86,8 +89,9 @@ pub use coordination::{
     Action, Answer, Batch, BatchOutcome, Bytes, Capacity, Changes, Compaction, Compare, Content,
     DEFAULT_SPACE, Delete, ETCD_SPACE, Entry, Error as Refusal, Event, Field, FieldPattern, Found,
     Get, ImportedChange, ImportedVersion, Key, LeaseChange, LeaseId, LeaseInfo, LimitsInfo,
-    Measure, Mistake, Operation, Outcome, Position, Put, Range, Reply, Request, Revision, Settings,
-    SpaceInfo, SpaceLimits, SpaceOptions, SpaceRequest, Subject, Taken, Test, Who, key, pattern,
+    Measure, Mistake, Operation, Outcome, Position, Put, QueryReply, Range, Reply, Request,
+    Revision, Settings, SpaceIdentity, SpaceInfo, SpaceLimits, SpaceOptions, SpaceRequest, Subject,
+    Taken, Test, Who, key, pattern,
 };
 
 pub use clock::boot_time;
@@ -97,6 +101,7 @@ pub use error::{Error, Result};
 pub use import::Import;
 pub use lease::Lease;
 pub use lock::{Lock, LockBuilder, lock_key};
+pub use pages::Pages;
 pub use reading::{ListBuilder, Listing};
 pub use secrets::{SecretValue, sealing_key, secret};
 pub use space::Space;

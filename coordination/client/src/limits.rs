@@ -30,3 +30,9 @@ pub(crate) const IMPORT_STEP_BYTES: usize = 1 << 20;
 pub(crate) const IMPORT_BYTES_PER_CHANGE: usize = 64;
 /// Steps of an import that are sent ahead of their answers.
 pub(crate) const IMPORT_STEPS_IN_FLIGHT: usize = 4;
+/// The parts of a long read that travel while the program waits for an earlier one.
+pub(crate) const PAGES_AHEAD: u64 = 3;
+/// The most entries of such a part. It leaves room for the history in what a query may examine.
+pub(crate) const PART_ENTRIES: usize = EXAMINED_PER_READ / 2;
+/// A page with this many bytes has ended because it was full.
+pub(crate) const FULL_PAGE_BYTES: usize = READ_BYTES / 4;

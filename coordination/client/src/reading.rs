@@ -1,11 +1,11 @@
 //! Reading entries: one key, or a range in pages of one revision.
 
-use crate::{Entry, Found, Get, Key, Outcome, Range, Result, Revision, SecretValue, Space};
+use crate::{Entry, Found, Get, Key, Outcome, Pages, Range, Result, Revision, SecretValue, Space};
 
 impl Space {
     /// Reads one entry.
     pub async fn get(&self, key: Key) -> Result<Option<Entry>> {
-        Ok(self.read(Get::new(key)).await?.1.entries.pop())
+        expect!(self.run(Get::new(key).into()).await?, (_, Outcome::Get(mut it)) => it.entries.pop())
     }
 
     /// Reads and [opens](Self::open) a secret.
@@ -20,18 +20,12 @@ impl Space {
 
     /// Reads a range as it was at one revision. Await it for all entries, or take it page by page.
     pub fn list(&self, range: impl Into<Range>) -> ListBuilder {
-        ListBuilder { space: self.clone(), get: Get::new(range), finished: false }
+        ListBuilder { space: self.clone(), get: Get::new(range), pages: None, finished: false }
     }
 
     /// Counts the entries of a range, also those that this client may not read.
     pub async fn count(&self, range: impl Into<Range>) -> Result<u64> {
         self.list(range).count().await
-    }
-
-    /// Also returns the revision that was read.
-    async fn read(&self, get: Get) -> Result<(Revision, Found)> {
-        let at = get.revision;
-        expect!(self.run(get.into()).await?, (now, Outcome::Get(page)) => (at.unwrap_or(now), page))
     }
 }
 
@@ -50,6 +44,8 @@ pub struct ListBuilder {
     space: Space,
     /// The read of the next page.
     get: Get,
+    /// Present after the first page, if more follow.
+    pages: Option<Pages>,
     finished: bool,
 }
 
@@ -83,24 +79,40 @@ impl ListBuilder {
         if self.finished {
             return Ok(None);
         }
-        let (revision, Found { entries, next, .. }) = self.space.read(self.get.clone()).await?;
+        let (revision, Found { entries, next, .. }) = self.read().await?;
         self.get.limit = self.get.limit.map(|left| left.saturating_sub(entries.len() as u64));
         self.finished = next.is_none() || self.get.limit == Some(0);
-        (self.get.revision, self.get.resume) = (Some(revision), next);
+        self.get.resume = next;
         Ok(Some(Listing { revision, entries }))
     }
 
     /// Counts the entries instead, whatever the limit.
-    pub async fn count(self) -> Result<u64> {
-        let (mut get, mut count) = (Get { limit: Some(0), ..self.get }, 0);
+    pub async fn count(mut self) -> Result<u64> {
+        self.get.limit = Some(0);
+        let mut count = 0;
         loop {
-            let (revision, found) = self.space.read(get.clone()).await?;
+            let (_, found) = self.read().await?;
             count += found.count;
             if found.uncounted.is_none() {
                 return Ok(count);
             }
-            (get.revision, get.resume) = (Some(revision), found.uncounted);
+            self.get.resume = found.uncounted;
         }
+    }
+
+    /// Reads the page of `self.get`, and fixes the revision for all later ones.
+    async fn read(&mut self) -> Result<(Revision, Found)> {
+        if let (Some(pages), Some(revision)) = (&mut self.pages, self.get.revision)
+            && let Some(page) = pages.query(&self.get).await
+        {
+            return Ok((revision, page));
+        }
+        let done = self.space.run_identified(self.get.clone().into()).await?;
+        let (now, page, space) = expect!(done, (now, Outcome::Get(page), it) => (now, page, it))?;
+        if self.pages.is_none() && (page.next.is_some() || page.uncounted.is_some()) {
+            self.pages = Some(Pages::new(self.space.clone(), space, &page.entries));
+        }
+        Ok((*self.get.revision.get_or_insert(now), page))
     }
 
     async fn run(mut self) -> Result<Listing> {

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use crate::driver::Driver;
+use crate::transport::{Payload, Replied};
 use crate::{
     Answer, Batch, Changes, Coordination, Executed, Operation, Outcome, Position, Range, Request,
-    Result, Revision, SpaceInfo, SpaceOptions, SpaceRequest,
+    Result, Revision, SpaceIdentity, SpaceInfo, SpaceOptions, SpaceRequest,
 };
 
 /// One ordered map from keys to values. A clone is cheap.
@@ -64,7 +65,7 @@ impl Space {
         Ok((reply.revision, reply.answer?))
     }
 
-    fn encode(&self, request: SpaceRequest) -> Result<Vec<u8>> {
+    fn encode(&self, request: SpaceRequest) -> Result<Payload> {
         self.coordination.encode(Request::Space(self.name().into(), request))
     }
 
@@ -81,12 +82,21 @@ impl Space {
         &self,
         operation: Operation,
     ) -> impl Future<Output = Result<(Revision, Outcome)>> {
+        let done = self.run_identified(operation);
+        async { done.await.map(|(revision, outcome, _)| (revision, outcome)) }
+    }
+
+    /// Like [`Self::run`]. A read that was not ordered also names its space.
+    pub(crate) fn run_identified(
+        &self,
+        operation: Operation,
+    ) -> impl Future<Output = Result<(Revision, Outcome, Option<SpaceIdentity>)>> {
         let batch = Batch { then: vec![operation], ..Batch::default() };
         let payload = self.encode(SpaceRequest::Batch(batch));
         async move {
-            let reply = self.coordination.send(payload?).await?;
+            let Replied { reply, space, .. } = self.coordination.exchange(payload?).await?;
             let mut done = expect!(reply.answer?, Answer::Batch(outcome) => outcome)?;
-            expect!(done.outcomes.pop(), Some(outcome) => (reply.revision, outcome))
+            expect!(done.outcomes.pop(), Some(outcome) => (reply.revision, outcome, space))
         }
     }
 

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use client::{Client, ClientConfig, ClientError, News, NoLane};
+use client::{Client, ClientConfig, ClientError, Freshness, News, NoLane, Read};
 use protocol::limits::MAX_IN_FLIGHT;
 use shared_registers::ids::OrderNumber;
 use tokio::sync::{Semaphore, watch};
@@ -14,11 +14,25 @@ use crate::identity::Claim;
 use crate::large::UNKNOWN;
 use crate::limits::{BYTES_PER_PLACE, LARGE_MESSAGE_BYTES, MAX_MESSAGE_BYTES, REPEATED_BYTES};
 use crate::{
-    Answer, Error, LimitsInfo, Measure, Operation, Refusal, Reply, Request, Result, SpaceRequest,
+    Answer, Error, LimitsInfo, Measure, QueryReply, Refusal, Reply, Request, Result, SpaceIdentity,
     locked,
 };
 
-type Replied = (OrderNumber, Reply, Option<LimitsInfo>);
+/// A request's bytes.
+pub(crate) struct Payload {
+    pub(crate) bytes: Vec<u8>,
+    /// It needs no ordering.
+    pub(crate) only_reads: bool,
+}
+
+/// A reply, and what came with it.
+pub(crate) struct Replied {
+    order: OrderNumber,
+    pub(crate) reply: Reply,
+    pub(crate) limits: Option<LimitsInfo>,
+    /// Known only if the request was not ordered.
+    pub(crate) space: Option<SpaceIdentity>,
+}
 
 pub(crate) struct Transport {
     /// `None` once it is closed.
@@ -59,8 +73,8 @@ impl Transport {
     }
 
     /// Sends an [encoded](encode) request of the program, after those that wait already.
-    pub(crate) async fn request(&self, payload: Vec<u8>) -> Result<(Reply, Option<LimitsInfo>)> {
-        let wanted = (1 + payload.len() / BYTES_PER_PLACE).min(self.all_places) as u32;
+    pub(crate) async fn request(&self, payload: Payload) -> Result<Replied> {
+        let wanted = (1 + payload.bytes.len() / BYTES_PER_PLACE).min(self.all_places) as u32;
         let _places = match self.places.try_acquire_many(wanted) {
             Ok(places) => places,
             // Boxed, so that the timer does not enlarge the future of every request.
@@ -69,12 +83,28 @@ impl Transport {
                 .map_err(|_| Error::Busy(self.deadline))?
                 .map_err(|_| Error::Closed)?,
         };
-        self.invoke(payload).await.map(|(_, reply, limits)| (reply, limits))
+        self.invoke(payload).await
     }
 
     /// Sends a request of the library. The first poll submits it.
     pub(crate) async fn urgent(&self, request: Request) -> Result<(OrderNumber, Reply)> {
-        self.invoke(encode(&request)?).await.map(|(order, reply, _)| (order, reply))
+        let payload = Payload { only_reads: false, ..encode(&request)? };
+        self.invoke(payload).await.map(|replied| (replied.order, replied.reply))
+    }
+
+    /// Sends a query now, ahead of all requests. There is no result if it must be ordered.
+    pub(crate) fn query(
+        &self,
+        payload: Vec<u8>,
+        freshness: Freshness,
+    ) -> impl Future<Output = Option<QueryReply>> + Send + Sync + use<> {
+        let result = self.client().ok().map(|client| client.query(payload, freshness));
+        async { QueryReply::decode(&result?.await?) }
+    }
+
+    /// Whether the request may succeed with a mark, which this connection does not set yet.
+    pub(crate) fn might_fit_marked(&self, reply: &Reply) -> bool {
+        self.takes_large && !self.marks() && lacks_room(reply)
     }
 
     pub(crate) fn marks(&self) -> bool {
@@ -83,35 +113,45 @@ impl Transport {
 
     /// A read whose reply does not fit is tried again with a mark. A write is not, because it would
     /// then pass later ones.
-    async fn invoke(&self, mut payload: Vec<u8>) -> Result<Replied> {
+    async fn invoke(&self, mut payload: Payload) -> Result<Replied> {
         let is_marked = self.marks();
         if is_marked {
-            Request::mark(&mut payload);
+            Request::mark(&mut payload.bytes);
         }
-        let may_repeat = self.takes_large && !is_marked && payload.len() <= REPEATED_BYTES;
-        let copy = may_repeat.then(|| payload.clone());
+        let may_repeat = self.takes_large && !is_marked && payload.bytes.len() <= REPEATED_BYTES;
+        let copy = may_repeat.then(|| Payload { bytes: payload.bytes.clone(), ..payload });
         let first = self.invoke_once(payload).await?;
-        if first.2.is_some() {
+        if first.limits.is_some() {
             self.marks.store(self.takes_large, Ordering::Relaxed);
         }
-        let Some(mut again) = copy.filter(|copy| lacks_room(&first.1) && only_reads(copy)) else {
+        let Some(mut again) = copy.filter(|it| lacks_room(&first.reply) && can_repeat(&it.bytes))
+        else {
             return Ok(first);
         };
-        Request::mark(&mut again);
+        Request::mark(&mut again.bytes);
         let second = Box::pin(self.invoke_once(again)).await?;
-        if second.1.answer == Err(UNKNOWN) {
+        if second.reply.answer == Err(UNKNOWN) {
             return Ok(first);
         }
         self.marks.store(true, Ordering::Relaxed);
         Ok(second)
     }
 
-    async fn invoke_once(&self, payload: Vec<u8>) -> Result<Replied> {
-        let reply = self.client()?.invoke(payload).await.map_err(|error| self.explain(error))?;
-        self.session.store(reply.id.session, Ordering::Relaxed);
-        let decoded = Reply::decode_with_limits(&reply.bytes);
-        let (decoded, limits) = decoded.map_err(|_| Error::WrongApplication)?;
-        Ok((reply.order, decoded, limits))
+    async fn invoke_once(&self, Payload { bytes, only_reads }: Payload) -> Result<Replied> {
+        let read = match only_reads {
+            true => self.client()?.read(bytes).await,
+            false => self.client()?.invoke(bytes).await.map(Read::from),
+        };
+        let Read { order, id, bytes, .. } = read.map_err(|error| self.explain(error))?;
+        let Some(id) = id else {
+            let QueryReply { reply, limits, space } =
+                QueryReply::decode(&bytes).ok_or(Error::WrongApplication)?;
+            return Ok(Replied { order, reply, limits, space });
+        };
+        self.session.store(id.session, Ordering::Relaxed);
+        let (reply, limits) =
+            Reply::decode_with_limits(&bytes).map_err(|_| Error::WrongApplication)?;
+        Ok(Replied { order, reply, limits, space: None })
     }
 
     /// The session of the last reply, and 0 before the first.
@@ -144,13 +184,13 @@ impl Transport {
 }
 
 /// Checks a request, and returns its bytes.
-pub(crate) fn encode(request: &Request) -> Result<Vec<u8>> {
+pub(crate) fn encode(request: &Request) -> Result<Payload> {
     request.validate()?;
     let payload = request.encode();
     if payload.len() > MAX_MESSAGE_BYTES {
         Err(Refusal::TooLarge(Measure::Request, MAX_MESSAGE_BYTES as u64))?;
     }
-    Ok(payload)
+    Ok(Payload { bytes: payload, only_reads: request.only_reads() })
 }
 
 fn lacks_room(reply: &Reply) -> bool {
@@ -165,12 +205,7 @@ fn lacks_room(reply: &Reply) -> bool {
     }
 }
 
-fn only_reads(payload: &[u8]) -> bool {
-    match Request::decode(payload) {
-        Ok(Request::Collect { .. } | Request::Space(_, SpaceRequest::Changes { .. })) => true,
-        Ok(Request::Space(_, SpaceRequest::Batch(batch))) => {
-            batch.then.iter().chain(&batch.otherwise).all(|it| matches!(it, Operation::Get(_)))
-        }
-        _ => false,
-    }
+fn can_repeat(payload: &[u8]) -> bool {
+    Request::decode(payload)
+        .is_ok_and(|it| it.only_reads() || matches!(it, Request::Collect { .. }))
 }

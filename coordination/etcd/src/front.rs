@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 use coordination_client::limits::CHANGE_COST_BYTES;
 use coordination_client::{
     Answer, Batch, BatchOutcome, Capacity, Compaction, Coordination, Error, LimitsInfo, Measure,
-    Operation, Outcome, Refusal, Reply, Request, Revision, Space, SpaceInfo, SpaceRequest,
+    Operation, Outcome, Refusal, Reply, Request, Revision, Space, SpaceIdentity, SpaceInfo,
+    SpaceRequest,
 };
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -103,8 +104,37 @@ impl Front {
         HeaderResponse { header: self.header(revision) }
     }
 
-    /// Orders a request. The service's refusal is in the reply.
+    /// Runs a request. The service's refusal is in the reply.
     pub(crate) async fn request(&self, request: SpaceRequest) -> Result<Reply> {
+        if request.only_reads()
+            && let Some(result) = self.space.query(&request).await
+        {
+            return Ok(result.reply);
+        }
+        self.order(request).await
+    }
+
+    /// Runs a batch that only reads. Also returns its space, unless it had to be ordered.
+    pub(crate) async fn read(
+        &self,
+        batch: Batch,
+        is_serializable: bool,
+    ) -> Result<(Reply, Option<SpaceIdentity>)> {
+        let request = SpaceRequest::Batch(batch);
+        let result = match &request {
+            SpaceRequest::Batch(it) if is_serializable => {
+                self.space.query_any_age(it.clone()).await
+            }
+            request => self.space.query(request).await,
+        };
+        match result {
+            Some(result) => Ok((result.reply, result.space)),
+            None => Ok((self.order(request).await?, None)),
+        }
+    }
+
+    /// Only an ordered request shows that there is a quorum for writes.
+    pub(crate) async fn order(&self, request: SpaceRequest) -> Result<Reply> {
         let sent = Instant::now();
         let writes = match &request {
             SpaceRequest::Batch(batch) if !self.has_large_limits() && self.hub.follows() => {
@@ -227,15 +257,16 @@ impl Front {
 
     /// Runs a batch of one operation.
     pub(crate) async fn single(&self, batch: Batch) -> Result<(Revision, Outcome)> {
-        let (revision, mut outcome) = self.batch(batch).await?;
-        Ok((revision, outcome.outcomes.pop().ok_or(UNEXPECTED)?))
+        single_outcome(self.request(SpaceRequest::Batch(batch)).await?)
     }
 
     pub(crate) async fn info(&self) -> Result<SpaceInfo> {
-        let (_, Answer::Space(info)) = self.ask(SpaceRequest::Show).await? else {
-            return Err(UNEXPECTED.into());
-        };
-        Ok(info)
+        space_info(self.request(SpaceRequest::Show).await?)
+    }
+
+    /// Like [`Self::info`], but [ordered](Self::order).
+    pub(crate) async fn check_quorum(&self) -> Result<SpaceInfo> {
+        space_info(self.order(SpaceRequest::Show).await?)
     }
 
     /// The limits of the space, if the cluster has the large ones. Once this has returned them, the
@@ -303,8 +334,8 @@ impl Front {
             self.refusals.end_intervals(Instant::now());
             let silent = locked(&self.last_reply).elapsed() >= PROBE_INTERVAL;
             if silent && (self.quorum.receiver_count() > 0 || !self.has_quorum()) {
-                // `request` takes note of the result.
-                let _ = self.info().await;
+                // `order` takes note of the result.
+                let _ = self.check_quorum().await;
             }
         }
     }
@@ -331,6 +362,18 @@ pub(crate) fn is_too_long(reply: &Reply) -> bool {
 pub(crate) fn batch_outcome(reply: Reply) -> Result<(Revision, BatchOutcome)> {
     match reply.answer.map_err(refused)? {
         Answer::Batch(outcome) => Ok((reply.revision, outcome)),
+        _ => Err(UNEXPECTED.into()),
+    }
+}
+
+pub(crate) fn single_outcome(reply: Reply) -> Result<(Revision, Outcome)> {
+    let (revision, mut outcome) = batch_outcome(reply)?;
+    Ok((revision, outcome.outcomes.pop().ok_or(UNEXPECTED)?))
+}
+
+fn space_info(reply: Reply) -> Result<SpaceInfo> {
+    match reply.answer.map_err(refused)? {
+        Answer::Space(info) => Ok(info),
         _ => Err(UNEXPECTED.into()),
     }
 }

@@ -36,7 +36,7 @@ pub(crate) async fn health(front: &Arc<Front>, query: &str) -> Verdict {
     let info = match has(query, "serializable", "true") {
         true if excluded => Ok(None),
         true => Ok(front.recent_usage().await.map(|usage| usage.info)),
-        false => front.info().await.map(Some),
+        false => front.check_quorum().await.map(Some),
     };
     let reason = match info {
         Ok(Some(info)) if !excluded && front.alarms.no_space(&info) => "ALARM NOSPACE".into(),
@@ -57,7 +57,8 @@ pub(crate) async fn checks(front: &Front, path: &str, query: &str) -> Option<Ver
     chosen.retain(|check| check.0 == kind && single.is_none_or(|name| check.1 == name));
     chosen.first()?;
     chosen.retain(|check| single.is_some() || !has(query, "exclude", check.1));
-    let failure = if chosen.iter().any(|check| check.2) { front.info().await.err() } else { None };
+    let failure =
+        if chosen.iter().any(|check| check.2) { front.check_quorum().await.err() } else { None };
     let mut lines = String::new();
     for (kind, name, reads) in chosen {
         let failure = failure.as_ref().filter(|_| reads);

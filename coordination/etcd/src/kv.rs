@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use self::pages::Reader;
 pub(crate) use self::txn::txn;
 use crate::errors::{COMPACTED, OVERTAKEN, Result, UNEXPECTED};
-use crate::front::{Front, batch_outcome, is_too_long};
+use crate::front::{Front, batch_outcome, is_too_long, single_outcome};
 use crate::keys::{Keys, key_value};
 use crate::limits::{COMPACTION_DELAY, READ_ATTEMPTS, REQUEST_TIMEOUT};
 use crate::messages::{
@@ -22,8 +22,9 @@ use crate::messages::{
 pub(crate) async fn range(front: &Front, request: RangeRequest) -> Result<RangeResponse> {
     for _ in 0..READ_ATTEMPTS {
         let first = Batch::default().then(check::range(&request)?);
-        let (revision, Outcome::Get(found)) = front.single(first).await? else { Err(UNEXPECTED)? };
-        match Reader::new(front).complete(&request, found, revision, None).await {
+        let (reply, space) = front.read(first, request.serializable).await?;
+        let (revision, Outcome::Get(found)) = single_outcome(reply)? else { Err(UNEXPECTED)? };
+        match Reader::new(front, space).complete(&request, found, revision, None).await {
             Err(error) if OVERTAKEN.is(&error) => {}
             answer => {
                 front.metrics.ranges.inc();

@@ -85,8 +85,8 @@ messages! {
 
     RangeRequest {
         1 key: Bytes, 2 range_end: Bytes, 3 limit: i64, 4 revision: i64,
-        5 sort_order: (enum sort_order), 6 sort_target: (enum sort_target), 8 keys_only: bool,
-        9 count_only: bool, 10 min_mod_revision: i64, 11 max_mod_revision: i64,
+        5 sort_order: (enum sort_order), 6 sort_target: (enum sort_target), 7 serializable: bool,
+        8 keys_only: bool, 9 count_only: bool, 10 min_mod_revision: i64, 11 max_mod_revision: i64,
         12 min_create_revision: i64, 13 max_create_revision: i64,
     }
     RangeResponse { 1 header: Header, 2 kvs: [KeyValue], 3 more: bool, 4 count: i64, }

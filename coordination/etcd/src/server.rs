@@ -26,7 +26,7 @@ use std::io::{self, ErrorKind};
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
-use coordination_client::{ClientError, Config, Coordination, Error};
+use coordination_client::{ClientError, Config, Coordination, Error, Request, SpaceRequest};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
@@ -97,7 +97,7 @@ impl Server {
         }
         // Ordered, so that it shows whether this process can write.
         let show = Request::Space(front.space.name().into(), SpaceRequest::Show);
-        let reply = service.request_within(show, START_TIMEOUT).await;
+        let reply = front.space.coordination().request_within(show, START_TIMEOUT).await;
         match reply.and_then(|reply| Ok(reply.answer?)) {
             Err(error) if !error.is_transient() => return Err(error),
             // The command reports that from `Coordination::reach`.

@@ -107,7 +107,7 @@ impl Service {
         Ok((answer, self.spaces.get(id).head.revision, limits))
     }
 
-    fn usable_space(&self, client: u32, name: &str) -> Result<SpaceId, Error> {
+    pub(super) fn usable_space(&self, client: u32, name: &str) -> Result<SpaceId, Error> {
         validation::name(name)?;
         let id = self.spaces.find(name).ok_or_else(|| Error::NoSpace(name.to_owned()))?;
         self.rights(id, client).to_use().map(|()| id)
@@ -137,7 +137,7 @@ impl Service {
         self.spaces.get(id).limits().max_entry_bytes.unwrap_or(self.head.settings.max_entry_bytes)
     }
 
-    fn limits_info(&self, id: SpaceId) -> LimitsInfo {
+    pub(super) fn limits_info(&self, id: SpaceId) -> LimitsInfo {
         let space = self.spaces.get(id);
         LimitsInfo {
             limits: space.limits(),

@@ -9,7 +9,7 @@ use super::large::Room;
 use super::rights::Rights;
 use super::space::Space;
 use super::store::{ItemId, Store};
-use crate::limits::{CHANGES_PER_COUNT, EXAMINED_PER_READ};
+use crate::limits::{CHANGES_PER_COUNT, EXAMINED_PER_READ, MAX_BOUNDARIES};
 use crate::range::Span;
 use crate::{Changes, Error, Event, Found, Get, Key, Measure, Position, Range, Revision, codec};
 
@@ -46,9 +46,24 @@ impl<'a> View<'a> {
 
     /// Reads one page, or one larger entry.
     pub(super) fn get(&mut self, get: &Get, room: Room) -> Result<Found, Error> {
+        self.get_until(get, None, room)
+    }
+
+    /// Like [`Self::get`], but the read ends before `until`.
+    pub(super) fn get_until(
+        &mut self,
+        get: &Get,
+        until: Option<&Key>,
+        room: Room,
+    ) -> Result<Found, Error> {
         self.rights.to_read()?;
         let selection = get.range.selection();
-        let span = remaining(&selection.span, get);
+        let mut span = remaining(&selection.span, get);
+        match until.map(Key::as_bytes) {
+            Some(key) if get.backwards => span.start = span.start.max([key, &[0]].concat()),
+            Some(key) => span.end = span.end.min(key.to_vec()),
+            None => {}
+        }
         let total = self.count(&span, get.revision, selection.filters(), room)?;
         let (counts, count) = (total.is_none(), total.unwrap_or(0) as u64);
         let mut found = Found { entries: Vec::new(), count, uncounted: None, next: None };
@@ -86,6 +101,23 @@ impl<'a> View<'a> {
             } else {
                 found.entries.push(version.into_entry(key));
             }
+        }
+        Ok(found)
+    }
+
+    /// Every `every`th key of the rest of a read, as entries without values. It skips whole chunks
+    /// of the index, and leaves out what the client may not read.
+    pub(super) fn boundaries(&mut self, get: &Get, every: usize) -> Result<Found, Error> {
+        self.rights.to_read()?;
+        let mut all = self.space.entries.within(&remaining(&get.range.selection().span, get));
+        let skipped = every.clamp(1, EXAMINED_PER_READ) - 1;
+        let mut next = |n| if get.backwards { all.nth_back(n) } else { all.nth(n) };
+        let mut found = Found { entries: Vec::new(), count: 0, uncounted: None, next: None };
+        next(0);
+        for (key, entry) in std::iter::from_fn(|| next(skipped)).take(MAX_BOUNDARIES) {
+            self.examine(key)?;
+            let version = Version { value: &[], ..self.load(entry.id)? };
+            found.entries.extend(self.rights.reads(&version).then(|| version.into_entry(key)));
         }
         Ok(found)
     }

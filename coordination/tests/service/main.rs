@@ -19,6 +19,7 @@ mod lanes;
 mod large;
 mod mass_deletions;
 mod model;
+mod queries;
 mod random;
 mod ranges;
 mod restoring;

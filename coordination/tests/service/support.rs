@@ -3,7 +3,7 @@
 pub(crate) use coordination::limits::*;
 pub(crate) use coordination::*;
 pub(crate) use protocol::application::{Application, ClientId};
-use protocol::application::{Delivered, Micros, OrderId, OrderNumber};
+use protocol::application::{Delivered, Micros, OrderId, OrderNumber, Query};
 pub(crate) use rand::{RngExt, SeedableRng};
 pub(crate) use rand_chacha::ChaCha8Rng;
 
@@ -52,11 +52,28 @@ impl Server {
         self.exchange(client, payload).0
     }
 
+    pub(crate) fn query(&self, client: u32, payload: &[u8], idle_ms: u64) -> Option<QueryReply> {
+        let query = Query::new(ClientId(client), payload, Micros::from_ms(idle_ms));
+        self.service.query(&query).map(|bytes| QueryReply::decode(&bytes).unwrap())
+    }
+
+    /// Also checks that a query, unless it is declined, gives what ordering does.
     pub(crate) fn exchange(&mut self, client: u32, payload: &[u8]) -> (Reply, Option<LimitsInfo>) {
         self.order += 1;
         let id = OrderId { client: ClientId(client), ..OrderId::default() };
         let message = Delivered { order: OrderNumber(self.order), id, time: Micros(0), payload };
-        Reply::decode_with_limits(&self.service.execute(&message)).unwrap()
+        let queried = self.query(client, payload, 0);
+        let (reply, limits) = Reply::decode_with_limits(&self.service.execute(&message)).unwrap();
+        match queried {
+            // A query may end a page of the history earlier.
+            Some(it) if matches!(&it.reply.answer, Ok(Answer::Changes(page)) if page.more) => {}
+            Some(it) => assert_eq!(
+                (it.reply.revision, &it.reply.answer, it.limits),
+                (reply.revision, &reply.answer, limits)
+            ),
+            None => {}
+        }
+        (reply, limits)
     }
 
     pub(crate) fn ask(&mut self, client: u32, request: impl IntoRequest) -> Reply {

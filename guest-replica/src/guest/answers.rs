@@ -86,6 +86,7 @@ impl Guest<'_> {
             Message::Client(_, ToServer::Order(order))
             | Message::Guest(_, ToGuest::Forward(order))
                 if !order.path().is_empty() && !self.registers.files.takes_paths() => {}
+            Message::Query(client, query) => self.handle_query(token, client, &query),
             Message::Status => self.answer_status(token),
             Message::Trace(from) => self.answer_trace(token, from),
             Message::Guest(from, message) => return self.handle_guest(token, from, message),
@@ -150,6 +151,7 @@ impl Guest<'_> {
         }
         if let Some(id) = request.filter(|_| receipt == Receipt::Taken) {
             self.observed.timing.on_request(id, self.now);
+            self.query_limits.on_request(self.now);
         }
         receipt
     }

@@ -4,6 +4,7 @@
 use protocol::guest::port::{self, Driver, Port, Results, Watch};
 use protocol::guest::{Action, Event, Note};
 use protocol::messages::{ServerFrame, ToClient, ToGuest};
+use protocol::queries::AnswerFrame;
 use protocol::replica::Replica;
 use protocol::trace::Moment;
 use protocol::transfer;
@@ -106,6 +107,10 @@ impl Driver for Io<'_> {
             }
         }
         None
+    }
+
+    fn answer_query(&mut self, to: Token, answer: &AnswerFrame) -> bool {
+        self.connections.send_answer(to, answer) || !self.connections.is_open(to)
     }
 
     fn ring(&mut self) {

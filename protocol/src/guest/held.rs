@@ -159,6 +159,16 @@ impl HeldAnswers {
         now >= at
     }
 
+    /// Whether an answer that follows from this batch may leave.
+    pub(super) fn covers(&self, batch: Batch) -> bool {
+        !self.waits || batch <= self.synced
+    }
+
+    /// Q2: ends the sequencer's wait, because a client needs this server's answer too.
+    pub(super) fn sync_at_once(&mut self, now: Micros) {
+        self.want_at = Some(now);
+    }
+
     /// When [`Self::request_sync`] is next due.
     pub(super) fn next_deadline(&self) -> Option<Micros> {
         self.want_at

@@ -1,12 +1,13 @@
 //! Builds `REPLY` and `STALE` messages from the ledger, and decides whether this server includes
-//! the reply bytes (section 3, P5).
+//! the reply bytes (section 3, P5). Also executes queries (Q4).
 
-use shared_registers::ids::{ClientId, OrderId, ServerId};
+use shared_registers::ids::{ClientId, Micros, OrderId, ServerId};
 
 use super::{Action, Config, Replica};
+use crate::application::Query;
 use crate::lanes;
 use crate::ledger::Verdict;
-use crate::limits::{BATCHES_NEAR, UNASKED_BYTES, UNASKED_REPLY};
+use crate::limits::{BATCHES_NEAR, MAX_QUERY_BYTES, UNASKED_BYTES, UNASKED_REPLY};
 use crate::messages::{Body, Reply, ToClient};
 
 /// Each client's remaining budget of reply bytes that are sent unasked after a fetch.
@@ -87,6 +88,17 @@ impl Replica {
             // The reply is gone with its session, or the client asks for its last request.
             self.send_stale(id, out);
         }
+    }
+
+    /// The result of a query, unless it must be ordered. K3 applies as to a request.
+    pub(crate) fn query(&self, now: Micros, client: ClientId, payload: &[u8]) -> Option<Vec<u8>> {
+        let is_known = self.verdict(OrderId { client, session: 0, count: 1 }) != Verdict::Unknown;
+        if !is_known || payload.len() > MAX_QUERY_BYTES {
+            return None;
+        }
+        let result =
+            self.application.query(&Query::new(client, payload, now.since(self.executed_at)));
+        result.filter(|bytes| bytes.len() <= self.config.max_payload_bytes)
     }
 
     pub(super) fn send_stale(&self, id: OrderId, out: &mut Vec<Action>) {

@@ -67,6 +67,7 @@ impl Replica {
     fn deliver(&mut self, now: Micros, batch: &CommittedBatch, out: &mut Vec<Action>) {
         let assumed = broken(Canary::L3Period) && batch.orders.iter().any(|o| o.id == TICK);
         self.application.advance(if assumed { LEASE_TICK.0 } else { batch.elapsed.into() }); // L2
+        self.executed_at = now;
         let before = self.last_delivered();
         for order in batch.orders.iter() {
             self.deliver_order(now, order, batch, out);

@@ -1,13 +1,15 @@
 //! The first page of a range goes in, and etcd's answer comes out: whole, filtered and sorted.
 
 use bytes::Bytes;
-use coordination_client::{Batch, Entry, Found, Get, Outcome, Revision};
+use coordination_client::{
+    Batch, Entry, Found, Get, Outcome, Pages, Revision, SpaceIdentity, SpaceRequest,
+};
 use tokio::task::yield_now;
 
 use super::check::{self, Writes};
 use crate::bulk::{self, Bulk};
 use crate::errors::{COMPACTED, OVERTAKEN, Result, TOO_LONG, UNEXPECTED};
-use crate::front::Front;
+use crate::front::{Front, single_outcome};
 use crate::keys::key_value;
 use crate::limits::{INLINE_ITEMS, MAX_READ_BYTES, WHOLE_ANSWER_BYTES};
 use crate::messages::{KeyValue, RangeRequest, RangeResponse, sort_order, sort_target};
@@ -16,13 +18,15 @@ use crate::refusals::Limit;
 /// Reads the further pages for one request.
 pub(super) struct Reader<'a> {
     front: &'a Front,
+    /// The space of the first page, if that is known.
+    space: Option<SpaceIdentity>,
     /// At most [`MAX_READ_BYTES`] and one page.
     bytes: u64,
 }
 
 impl Reader<'_> {
-    pub(super) fn new(front: &Front) -> Reader<'_> {
-        Reader { front, bytes: 0 }
+    pub(super) fn new(front: &Front, space: Option<SpaceIdentity>) -> Reader<'_> {
+        Reader { front, space, bytes: 0 }
     }
 
     /// Reads the rest at `revision`, and returns the answer without a header.
@@ -37,11 +41,14 @@ impl Reader<'_> {
         written: Option<&Writes<'_>>,
     ) -> Result<RangeResponse> {
         let mut answer = RangeResponse { count: first.count as i64, ..RangeResponse::default() };
+        let is_whole = first.next.is_none() && first.uncounted.is_none();
+        let first_pages = (!is_whole).then(|| self.pages(&first.entries));
         self.append(request, first.entries, &mut answer, |_| true)?;
+        let Some(mut pages) = first_pages else { return self.arrange(request, answer).await };
         let mut uncounted = first.uncounted;
         while uncounted.is_some() {
             let rest = Get { resume: uncounted, limit: Some(0), ..check::range(request)? };
-            let page = Box::pin(page(self.front, request, rest, revision)).await?;
+            let page = Box::pin(page((self.front, &mut pages), request, rest, revision)).await?;
             answer.count += page.count as i64;
             uncounted = page.uncounted;
         }
@@ -53,14 +60,27 @@ impl Reader<'_> {
                 for (revision, is_new) in [(revision - 1, false), (revision, true)] {
                     let rest = Get { limit: None, ..rest.clone() };
                     let wanted = |key: &[u8]| written.contains(key) == is_new;
-                    answer =
-                        Box::pin(self.read(&unlimited, rest, revision, answer, wanted)).await?;
+                    let rest = (rest, revision, self.pages(&[]));
+                    answer = Box::pin(self.read(&unlimited, rest, answer, wanted)).await?;
                 }
                 answer.count = count;
             } else {
-                answer = Box::pin(self.read(request, rest, revision, answer, |_| true)).await?;
+                answer =
+                    Box::pin(self.read(request, (rest, revision, pages), answer, |_| true)).await?;
             }
         }
+        self.arrange(request, answer).await
+    }
+
+    fn pages(&self, first: &[Entry]) -> Pages {
+        Pages::new(self.front.space.clone(), self.space, first)
+    }
+
+    async fn arrange(
+        &self,
+        request: &RangeRequest,
+        answer: RangeResponse,
+    ) -> Result<RangeResponse> {
         if answer.kvs.len() > INLINE_ITEMS || self.is_long() {
             let request = request.clone();
             return bulk::in_background(move || request.arrange(answer)).await;
@@ -75,15 +95,17 @@ impl Reader<'_> {
         written: &Writes<'_>,
     ) -> Result<Vec<KeyValue>> {
         let (all, wanted) = (check::range(request)?, |key: &[u8]| !written.contains(key));
-        Ok(self.read(request, all, 0, RangeResponse::default(), wanted).await?.kvs)
+        Ok(self
+            .read(request, (all, 0, self.pages(&[])), RangeResponse::default(), wanted)
+            .await?
+            .kvs)
     }
 
     /// Appends the wanted keys of all pages from `rest` on.
     async fn read(
         &mut self,
         request: &RangeRequest,
-        mut rest: Get,
-        revision: Revision,
+        (mut rest, revision, mut pages): (Get, Revision, Pages),
         answer: RangeResponse,
         wanted: impl Fn(&[u8]) -> bool + Copy,
     ) -> Result<RangeResponse> {
@@ -105,7 +127,8 @@ impl Reader<'_> {
                 yield_now().await;
                 self.append(request, entries, &mut answer, wanted)
             };
-            let (page, ()) = tokio::try_join!(page(front, request, rest.clone(), revision), store)?;
+            let next = page((front, &mut pages), request, rest.clone(), revision);
+            let (page, ()) = tokio::try_join!(next, store)?;
             (entries, rest.resume) = (page.entries, page.next);
             if rest.resume.is_none() || request.is_satisfied(&answer) {
                 self.append(request, entries, &mut answer, wanted)?;
@@ -145,13 +168,17 @@ impl Reader<'_> {
 
 /// Reads one page, at `revision` unless the request names one.
 async fn page(
-    front: &Front,
+    (front, pages): (&Front, &mut Pages),
     request: &RangeRequest,
     mut get: Get,
     revision: Revision,
 ) -> Result<Found> {
     get.revision.get_or_insert(revision);
-    match front.single(Batch::default().then(get)).await {
+    if let Some(page) = pages.query(&get).await {
+        return Ok(page);
+    }
+    let ordered = SpaceRequest::Batch(Batch::default().then(get));
+    match front.order(ordered).await.and_then(single_outcome) {
         Ok((_, Outcome::Get(page))) => Ok(page),
         Ok(_) => Err(UNEXPECTED.into()),
         Err(error) if COMPACTED.is(&error) && request.revision <= 0 => Err(OVERTAKEN.into()),

@@ -32,7 +32,7 @@ pub(crate) async fn txn(front: &Front, request: TxnRequest) -> Result<TxnRespons
         let (revision, outcome) = batch_outcome(reply)?;
         front.metrics.txns.inc();
         count_operations(&front.metrics, &outcome);
-        let (reader, changes) = (Reader::new(front), count_changes(&outcome));
+        let (reader, changes) = (Reader::new(front, None), count_changes(&outcome));
         let mut walk = Walk { reader, deferred, revision, changes, written: Writes::default() };
         match walk.answer(&request, outcome).await {
             Err(error) if changes > 0 && !TIMED_OUT.is(&error) => {

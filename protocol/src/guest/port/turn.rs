@@ -2,13 +2,14 @@
 //! tests run this one for every correct guest. A [`Driver`] supplies the network, the store and the
 //! doorbell.
 
-use shared_registers::ids::{Micros, Seq, ServerId};
+use shared_registers::ids::{ClientId, Micros, Seq, ServerId};
 use shared_registers::record::Record;
 use shared_registers::words::{Words, WordsMut};
 
 use super::{Connections, Port, Results, Watch};
-use crate::guest::{Action, Event, Guest, NotRestored, Receipt};
+use crate::guest::{Action, Connection, Event, Guest, NotRestored, Receipt};
 use crate::limits::ACTIONS_HELD;
+use crate::queries::{AnswerFrame, QueryFrame};
 use crate::replica::Replica;
 
 /// Everything around a guest except its registers.
@@ -16,6 +17,12 @@ pub trait Driver: Watch + Connections {
     /// Executes an action other than [`Action::Write`] and [`Action::Port`]. Every reply of the
     /// core leaves here. Returns the event that answers the action, if it is ready at once.
     fn execute(&mut self, action: Action) -> Option<Event<'static>>;
+
+    /// Sends the answer to a [query](Port::query). Returns false if the connection is open and has
+    /// no room for it now.
+    fn answer_query(&mut self, _: Connection, _: &AnswerFrame) -> bool {
+        true
+    }
 
     /// Rings the host's doorbell.
     fn ring(&mut self);
@@ -68,6 +75,19 @@ impl<R: Words, W: WordsMut> Port<'_, '_, R, W> {
         receipt
     }
 
+    /// Passes a client's query to the guest, which declines it unless it is `allowed` (Q7). A
+    /// result leaves in a later [turn](Self::turn).
+    pub fn query(
+        &mut self,
+        from: (Connection, ClientId),
+        (query, allowed): (&QueryFrame, bool),
+        driver: &mut impl Driver,
+    ) {
+        if let Some(declined) = self.guest.on_query(self.now, from, query, allowed) {
+            driver.answer_query(from.0, &declined);
+        }
+    }
+
     /// Runs one turn. `look` is as for [`Self::act`].
     ///
     /// # Errors
@@ -99,6 +119,7 @@ impl<R: Words, W: WordsMut> Port<'_, '_, R, W> {
         }
         self.rung(driver);
         self.execute_from(0, driver);
+        self.guest.send_answers(self.now, |to, answer| driver.answer_query(to, answer));
         driver.before_deliveries();
         self.deliver(driver) || !self.out.is_empty()
     }

@@ -7,9 +7,9 @@
 //! advance the clock by that many milliseconds; their highest value advances it to its end. Their
 //! second highest also switches to the large limits.
 
-use coordination::{Preview, Reply, Request, Service, Sizes};
+use coordination::{Preview, QueryReply, Reply, Request, Service, Sizes};
 use protocol::application::{
-    Application, ClientId, Delivered, MAX_PREVIEW_BYTES, Micros, OrderId, OrderNumber,
+    Application, ClientId, Delivered, MAX_PREVIEW_BYTES, Micros, OrderId, OrderNumber, Query,
 };
 
 const SIZES: Sizes =
@@ -34,9 +34,11 @@ pub(crate) fn run(mut bytes: &[u8]) {
                 service.raise_limits();
             }
             service.advance(micros);
+            let queried = service.query(&Query::new(id.client, payload, Micros(0)));
+            let queried = queried.map(|it| QueryReply::decode(&it).expect("clients can decode it"));
             let reply = service.execute(&Delivered { order, id, time: Micros(0), payload });
             let reply = Reply::decode_with_limits(&reply).expect("clients can decode every reply");
-            (reply, previews(service, order), service.snapshot())
+            (queried, reply, previews(service, order), service.snapshot())
         });
         assert_eq!(first, second);
     }

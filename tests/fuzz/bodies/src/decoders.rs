@@ -9,6 +9,7 @@ use protocol::limits::{MAX_CREDIT_BYTES, PIECE_BYTES};
 use protocol::messages::{
     ServerFrame, ToClient, ToGuest, ToServer, decode_to_guest, decode_to_server, encode,
 };
+use protocol::queries::{AnswerFrame, QueryFrame};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use shared_registers::cluster::{
@@ -20,9 +21,18 @@ use shared_registers::record::{Body, Record, Stamp};
 
 use crate::drafts::N;
 
+fn written(write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+    let mut out = Vec::new();
+    write(&mut out);
+    out
+}
+
 /// Decodes the messages that a guest receives from clients and other guests.
 pub(crate) fn to_server(bytes: &[u8]) {
     let client = ClientId(1);
+    if let Some(query) = QueryFrame::decode(bytes) {
+        assert_eq!(written(|out| query.encode_into(out)), bytes, "a second encoding");
+    }
     if let Ok(message) = decode_to_server(bytes, client, N) {
         assert_eq!(encode(&message), bytes, "a second encoding");
         match message {
@@ -52,6 +62,9 @@ pub(crate) fn to_server(bytes: &[u8]) {
 
 /// Decodes the messages that a client receives from guests, including status reports and news.
 pub(crate) fn to_client(bytes: &[u8]) {
+    if let Some(answer) = AnswerFrame::decode(bytes) {
+        assert_eq!(written(|out| answer.encode_into(out)), bytes, "a second encoding");
+    }
     let Ok(frame) = ServerFrame::decode(bytes) else { return };
     assert_eq!(frame.encode(), bytes, "a second encoding");
     match frame {

@@ -63,6 +63,8 @@ pub(super) const EVENTS: &[(&str, &str)] = &[
     ("replies_sent", "Answers sent to single clients"),
     ("reply_bytes_sent", "Bytes of answers to single clients"),
     ("dropped_replies", "Answers dropped because the client's connection was missing or full"),
+    ("queries_answered", "Reads that were answered without ordering"),
+    ("queries_declined", "Reads that were declined, so that their clients had them ordered"),
     ("answers_given_up", "Answers dropped because too many were waiting for a disk sync"),
     ("deliveries_sent", "Messages sent to listeners"),
     ("delivery_bytes_sent", "Bytes sent to listeners"),

@@ -1,0 +1,112 @@
+//! Runs the [`Asker`]. Reads and the servers' answers go in. Results come out, and the reads that
+//! must be ordered join the queue of requests (Q1, Q3, Q6).
+
+use std::collections::BTreeMap;
+
+use protocol::client_session::Ticket;
+use protocol::messages::ToServer;
+use protocol::queries::{Asker, Freshness, InFlight, Input, Output};
+use shared_registers::ids::{Micros, OrderId, ServerId};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::{Driver, Request};
+use crate::Reply;
+
+/// Where the result of a read goes.
+pub(crate) enum Reader {
+    /// If it is not ordered, its reply has the default id.
+    InOrder(Request),
+    /// It is never ordered. The sender is dropped instead.
+    Query(oneshot::Sender<Vec<u8>>),
+}
+
+pub(super) struct Reading {
+    pub(super) asker: Asker,
+    /// The reads that the asker has.
+    readers: BTreeMap<u64, Reader>,
+    last: u64,
+    /// The last request in the queue that is no read.
+    pub(super) last_write: Ticket,
+    outputs: Vec<Output>,
+}
+
+impl Reading {
+    pub(super) fn new(n: usize, patience: Micros) -> Reading {
+        let (asker, readers) = (Asker::new(n, patience), BTreeMap::new());
+        Reading { asker, readers, last: 0, last_write: Ticket(0), outputs: Vec::new() }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.readers.is_empty()
+    }
+}
+
+impl Driver {
+    pub(super) fn read(
+        &mut self,
+        (payload, freshness): (Vec<u8>, Freshness),
+        reader: Reader,
+        now: Instant,
+    ) {
+        self.reading.last += 1;
+        let (number, sequencer) = (self.reading.last, self.session.sequencer());
+        self.reading.readers.insert(number, reader);
+        let in_flight = self.in_flight();
+        self.step_asker(Input::Read { number, payload, freshness, in_flight, sequencer }, now);
+    }
+
+    fn in_flight(&self) -> InFlight {
+        // The session keeps a request whose caller has given up, because it may still be ordered.
+        let queued = self.requests.first_key_value().map(|(ticket, _)| *ticket);
+        match queued.into_iter().chain(self.session.oldest_unanswered()).min() {
+            None => InFlight::Nothing,
+            Some(oldest) if oldest > self.reading.last_write => InFlight::Reads,
+            Some(_) => InFlight::Writes,
+        }
+    }
+
+    /// Sends the reads that have waited for ordered ones, and ends the queries that are overdue.
+    pub(super) fn run_read_timers(&mut self, now: Instant) {
+        if self.reading.asker.waits_for_requests() && self.in_flight() == InFlight::Nothing {
+            self.step_asker(Input::Drained, now);
+        }
+        if self.reading.asker.next_deadline().is_some_and(|at| at <= self.micros_at(now)) {
+            self.step_asker(Input::Tick, now);
+        }
+    }
+
+    pub(super) fn step_asker(&mut self, input: Input<'_>, now: Instant) {
+        let mut outputs = std::mem::take(&mut self.reading.outputs);
+        self.reading.asker.step(self.micros_at(now), input, &mut outputs);
+        for output in outputs.drain(..) {
+            match output {
+                Output::AskStatus(to) => self.connection(to).send(&ToServer::Status),
+                Output::Send(to, query) => self.connection(to).send_query(&query),
+                // The caller may have stopped waiting.
+                Output::Done { number, order, bytes } => match self.reading.readers.remove(&number)
+                {
+                    Some(Reader::InOrder(request)) => {
+                        _ = request.finish().send(Ok(Reply {
+                            order,
+                            id: OrderId::default(),
+                            bytes,
+                        }));
+                    }
+                    Some(Reader::Query(caller)) => _ = caller.send(bytes),
+                    None => {}
+                },
+                Output::Order { number, payload } => {
+                    if let Some(Reader::InOrder(request)) = self.reading.readers.remove(&number) {
+                        self.enqueue(Request { payload, ..request }, now);
+                    }
+                }
+            }
+        }
+        self.reading.outputs = outputs;
+    }
+
+    fn connection(&mut self, server: ServerId) -> &mut super::Connection {
+        &mut self.connections[server.index()]
+    }
+}

@@ -1,0 +1,126 @@
+//! The reads that servers answer without ordering them, and their bytes.
+//!
+//! Each request that [only reads](Request::only_reads) is a query as it is. A [`StaleQuery`] needs
+//! only `f + 1` equal answers. The result of both is a [`QueryReply`].
+
+use serde::{Deserialize, Serialize};
+
+use crate::codec::{self, FORMAT};
+use crate::{Batch, Get, Key, LimitsInfo, Operation, Reply, Request, SpaceRequest};
+
+/// The format byte of a [`StaleQuery`]. UTF-8 never contains it.
+const STALE: u8 = 0xf6;
+
+/// Tells a space from earlier and later ones with its name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SpaceIdentity(pub(crate) u64);
+
+impl Request {
+    /// Whether it changes nothing, and its answer does not depend on the lease clock.
+    pub fn only_reads(&self) -> bool {
+        match self {
+            Request::Space(_, request) => request.only_reads(),
+            Request::Spaces { .. } | Request::Settings(None) => true,
+            _ => false,
+        }
+    }
+}
+
+impl SpaceRequest {
+    /// See [`Request::only_reads`].
+    pub fn only_reads(&self) -> bool {
+        match self {
+            SpaceRequest::Batch(batch) => batch.only_reads(),
+            SpaceRequest::Changes { .. } | SpaceRequest::Show => true,
+            _ => false,
+        }
+    }
+}
+
+impl Batch {
+    /// Whether all operations of both branches are reads.
+    pub fn only_reads(&self) -> bool {
+        self.then.iter().chain(&self.otherwise).all(|operation| match operation {
+            Operation::Get(_) => true,
+            Operation::Batch(inner) => inner.only_reads(),
+            Operation::Put(_) | Operation::Delete(_) => false,
+        })
+    }
+}
+
+/// A query that a server may answer however far it is behind. It declines instead of refusing,
+/// because the reason may no longer hold. It is never ordered.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StaleQuery {
+    /// The space's name.
+    pub space: String,
+    /// Whether the client takes large replies, as with [`Request::mark`].
+    pub is_marked: bool,
+    /// What is read.
+    pub read: StaleRead,
+}
+
+/// What a [`StaleQuery`] reads.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum StaleRead {
+    /// A batch that only reads, at whichever revision the server has.
+    Batch(Batch),
+    /// A further page, at the revision that `get` names. The reply's own revision is 0.
+    Page {
+        /// The space of the earlier pages.
+        of: SpaceIdentity,
+        /// The read.
+        get: Get,
+        /// It ends before this key.
+        until: Option<Key>,
+    },
+    /// Keys that divide the rest of a read into parts. They come as the entries of a page. They
+    /// are current keys, so a part has only about `every` entries at the revision of the read.
+    Boundaries {
+        /// The read.
+        get: Get,
+        /// The number of entries in a part.
+        every: u32,
+    },
+}
+
+impl StaleQuery {
+    /// Its bytes.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = vec![STALE];
+        codec::append(self, &mut out);
+        out
+    }
+
+    /// Decodes what [`Self::encode`] gave.
+    pub fn decode(bytes: &[u8]) -> Option<StaleQuery> {
+        codec::parse_message(bytes, STALE)
+    }
+}
+
+/// The result of a query. It holds no clock and no news, so servers with one state agree on it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueryReply {
+    /// The reply. Its `news` are 0, and it has no `next_expiry_us`.
+    pub reply: Reply,
+    /// As from [`Reply::decode_with_limits`].
+    pub limits: Option<LimitsInfo>,
+    /// The space that was read, if the caller has a right in it.
+    pub space: Option<SpaceIdentity>,
+}
+
+impl QueryReply {
+    /// Its bytes.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(1 + codec::size(self));
+        out.push(FORMAT);
+        codec::append(self, &mut out);
+        out
+    }
+
+    /// Decodes what [`Self::encode`] gave.
+    pub fn decode(bytes: &[u8]) -> Option<QueryReply> {
+        codec::parse_message(bytes, FORMAT)
+    }
+}

@@ -1,0 +1,160 @@
+//! Answers reads without changing the state (Q4, Q5, Q7, Q8). A query goes in. Its result comes
+//! out, or nothing if the read must be ordered.
+
+use protocol::application::Query;
+use protocol::canary::{Canary, broken};
+
+use super::Service;
+use super::budget::Budget;
+use super::large::Room;
+use super::reading::View;
+use super::space::SpaceId;
+use crate::limits::{EXAMINED_PER_READ, QUERY_IDLE_US};
+use crate::query::{QueryReply, SpaceIdentity, StaleQuery, StaleRead};
+use crate::{
+    Answer, Batch, BatchOutcome, Error, LargeRequest, Measure, Mistake, Operation, Outcome, Reply,
+    Request, SpaceRequest, codec,
+};
+
+impl Service {
+    pub(super) fn answer_query(&self, query: &Query<'_>) -> Option<QueryReply> {
+        let client = query.client.0;
+        if let Some(stale) = StaleQuery::decode(query.payload) {
+            let result = self.answer_stale(client, stale)?;
+            return (result.reply.answer.is_ok() || broken(Canary::Q8Error)).then_some(result);
+        }
+        if self.may_have_expired(query.idle.0) {
+            return None;
+        }
+        if let Some(LargeRequest::Limits(name, None)) = LargeRequest::decode(query.payload) {
+            return Some(self.read_limits(client, &name));
+        }
+        let (request, room) = self.decode(query.payload).ok()?;
+        self.read_only(client, request, room)
+    }
+
+    /// Q5: whether an ordered request might end a lease. Only such a request moves the clock.
+    fn may_have_expired(&self, idle_us: u64) -> bool {
+        let now_us = self.head.clock_us.saturating_add(idle_us);
+        let next_end_us = self.leases.next_end_us().filter(|_| !broken(Canary::Q5Unchecked));
+        next_end_us.is_some_and(|end_us| end_us <= now_us || idle_us > QUERY_IDLE_US)
+    }
+
+    fn read_only(&self, client: u32, request: Request, room: Room) -> Option<QueryReply> {
+        if !request.only_reads() || self.validate(&request).is_err() {
+            return None;
+        }
+        let answer = match request {
+            Request::Space(name, request) => {
+                return self.read_space(client, &name, |view| match request {
+                    SpaceRequest::Batch(batch) => view.read_batch(&batch, room).map(Answer::Batch),
+                    SpaceRequest::Changes { range, from, old } => {
+                        view.changes(&range, from, old, room).map(Answer::Changes)
+                    }
+                    _ => Ok(Answer::Space(view.space.info(&name))),
+                });
+            }
+            Request::Spaces { after } => self.list_spaces(client, after.as_deref()),
+            _ => Answer::Settings(self.head.settings.clone()),
+        };
+        Some(self.query_reply(None, Ok(answer)))
+    }
+
+    fn read_limits(&self, client: u32, name: &str) -> QueryReply {
+        match self.usable_space(client, name) {
+            _ if !self.store.is_large() => self.query_reply(None, Err(Mistake::Encoding.into())),
+            Ok(id) => {
+                let limits = Some(self.limits_info(id));
+                QueryReply { limits, ..self.query_reply(Some(id), Ok(Answer::Done)) }
+            }
+            Err(error) => self.query_reply(None, Err(error)),
+        }
+    }
+
+    fn answer_stale(&self, client: u32, query: StaleQuery) -> Option<QueryReply> {
+        let StaleQuery { space: name, is_marked, read } = query;
+        let room = self.room(is_marked);
+        let request = |batch| Request::Space(name.clone(), SpaceRequest::Batch(batch));
+        let (StaleRead::Page { get, .. } | StaleRead::Boundaries { get, .. }) = &read else {
+            let StaleRead::Batch(batch) = read else { return None };
+            return self.read_only(client, request(batch), room);
+        };
+        self.validate(&request(Batch::default().then(get.clone()))).ok()?;
+        get.revision?;
+        let mut result = self.read_space(client, &name, |view| {
+            let page = match &read {
+                StaleRead::Boundaries { every, .. } => view.boundaries(get, *every as usize)?,
+                StaleRead::Page { until, .. } => {
+                    view.get_until(get, until.as_ref(), room.for_lone_read())?
+                }
+                StaleRead::Batch(_) => unreachable!("answered above"),
+            };
+            let outcome = Outcome::Get(page);
+            Budget::of(Measure::Reply, room.reply_bytes).spend(codec::size(&outcome))?;
+            Ok(Answer::Batch(BatchOutcome { passed: true, outcomes: vec![outcome] }))
+        })?;
+        result.reply.revision = 0;
+        let is_other = matches!(read, StaleRead::Page { of, .. } if result.space != Some(of));
+        (!is_other || broken(Canary::Q8OtherSpace)).then_some(result)
+    }
+
+    /// Q7: declines if the read needs more work than a query may take.
+    fn read_space(
+        &self,
+        client: u32,
+        name: &str,
+        read: impl FnOnce(&mut View<'_>) -> Result<Answer, Error>,
+    ) -> Option<QueryReply> {
+        let id = match self.usable_space(client, name) {
+            Ok(id) => id,
+            Err(error) => return Some(self.query_reply(None, Err(error))),
+        };
+        let mut work = Budget::of(Measure::Examined, EXAMINED_PER_READ);
+        match read(&mut self.view(id, client, &mut work)) {
+            Err(Error::TooLarge(Measure::Examined, _)) => None,
+            answer => Some(self.query_reply(Some(id), answer)),
+        }
+    }
+
+    fn query_reply(&self, space: Option<SpaceId>, answer: Result<Answer, Error>) -> QueryReply {
+        let revision = space.map_or(0, |id| self.spaces.get(id).head.revision);
+        let reply = Reply { revision, news: 0, next_expiry_us: None, answer };
+        QueryReply { reply, limits: None, space: space.map(SpaceIdentity) }
+    }
+}
+
+impl View<'_> {
+    /// Runs a batch that only reads, with the result that ordering it would give.
+    fn read_batch(&mut self, batch: &Batch, room: Room) -> Result<BatchOutcome, Error> {
+        let passed = self.passes(&batch.tests)?;
+        let branch = if passed { &batch.then } else { &batch.otherwise };
+        let mut verdicts = Vec::new();
+        self.decide(branch, &mut verdicts)?;
+        let room = if let [Operation::Get(_)] = branch[..] { room.for_lone_read() } else { room };
+        let mut reply = Budget::of(Measure::Reply, room.reply_bytes);
+        let outcomes = self.read_branch(branch, &mut verdicts.into_iter(), (room, &mut reply))?;
+        Ok(BatchOutcome { passed, outcomes })
+    }
+
+    fn read_branch(
+        &mut self,
+        branch: &[Operation],
+        verdicts: &mut impl Iterator<Item = bool>,
+        (room, reply): (Room, &mut Budget),
+    ) -> Result<Vec<Outcome>, Error> {
+        let run = |operation: &Operation| match operation {
+            Operation::Get(get) => {
+                let outcome = Outcome::Get(self.get(get, room)?);
+                reply.spend(codec::size(&outcome)).map(|()| outcome)
+            }
+            Operation::Batch(batch) => {
+                let passed = verdicts.next().expect("each batch that runs was decided");
+                let branch = if passed { &batch.then } else { &batch.otherwise };
+                let outcomes = self.read_branch(branch, verdicts, (room, reply))?;
+                Ok(Outcome::Batch(BatchOutcome { passed, outcomes }))
+            }
+            Operation::Put(_) | Operation::Delete(_) => unreachable!("the batch only reads"),
+        };
+        branch.iter().map(run).collect()
+    }
+}

@@ -1,0 +1,130 @@
+//! Reads without ordering (Q1 to Q9): the frames of a query and of its answer.
+//!
+//! A client's [`Asker`] sends each query to all servers and compares their answers. A guest answers
+//! with [`Port::query`](crate::guest::port::Port::query).
+
+mod asker;
+mod pauses;
+mod verdict;
+
+use bytes::Bytes;
+use shared_registers::codec::{Malformed, Reader};
+use shared_registers::crypto::{DIGEST_BYTES, Digest};
+use shared_registers::ids::OrderNumber;
+
+use crate::limits::SHORT_RESULT_BYTES;
+pub use asker::{Asker, Freshness, InFlight, Input, Output};
+
+/// The counter of a status by which a guest shows that it knows queries. Earlier releases lack it,
+/// and would close the connection on a [`QueryFrame`].
+pub const QUERIES_ANSWERED: &str = "queries_answered";
+
+// Other frames begin with the index of a variant, in four bytes. These tags are no such index.
+const QUERY: [u8; 4] = *b"QURY";
+const ANSWER: [u8; 4] = *b"ANSW";
+
+/// `QUERY`: a client asks for a result without having the request ordered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueryFrame {
+    /// Its number. A process uses each number once.
+    pub number: u64,
+    /// Whether this server is to send a long result's bytes. All servers send a short one's.
+    pub wants_bytes: bool,
+    /// What the application gets.
+    pub payload: Bytes,
+}
+
+impl QueryFrame {
+    /// Appends the encoded frame to `out`.
+    pub fn encode_into(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&QUERY);
+        out.extend_from_slice(&self.number.to_le_bytes());
+        out.push(self.wants_bytes.into());
+        out.extend_from_slice(&self.payload);
+    }
+
+    /// Decodes a frame that fills `bytes`. Returns `None` for any other frame.
+    pub fn decode(bytes: &[u8]) -> Option<QueryFrame> {
+        let (number, rest) = bytes.strip_prefix(&QUERY)?.split_first_chunk()?;
+        let (&wants_bytes @ (0 | 1), payload) = rest.split_first()? else { return None };
+        let (number, payload) = (u64::from_le_bytes(*number), Bytes::copy_from_slice(payload));
+        Some(QueryFrame { number, wants_bytes: wants_bytes == 1, payload })
+    }
+}
+
+/// `ANSWER`: what a server says to a [`QueryFrame`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AnswerFrame {
+    /// The query's number.
+    pub number: u64,
+    /// `None` if the server declines.
+    pub result: Option<QueryResult>,
+}
+
+/// The result of a query at one server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueryResult {
+    /// The last order number that the server had delivered.
+    pub order: OrderNumber,
+    /// [`Digest::of`] the bytes.
+    pub digest: Digest,
+    /// The number of the bytes.
+    pub len: u32,
+    /// The bytes, if this server sends them.
+    pub bytes: Option<Bytes>,
+}
+
+impl QueryResult {
+    /// The result with these bytes. A long one includes them only if they are wanted.
+    pub fn new(order: OrderNumber, bytes: Vec<u8>, wants_bytes: bool) -> QueryResult {
+        let (digest, len) = (Digest::of(&[&bytes]), u32::try_from(bytes.len()).unwrap_or(u32::MAX));
+        let result = QueryResult { order, digest, len, bytes: None };
+        QueryResult { bytes: (wants_bytes || result.is_short()).then(|| bytes.into()), ..result }
+    }
+
+    fn is_short(&self) -> bool {
+        self.len as usize <= SHORT_RESULT_BYTES
+    }
+}
+
+impl AnswerFrame {
+    /// The number of bytes of the result that it carries.
+    pub fn carried_bytes(&self) -> usize {
+        self.result.as_ref().and_then(|result| result.bytes.as_ref()).map_or(0, Bytes::len)
+    }
+
+    /// Appends the encoded frame to `out`.
+    pub fn encode_into(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&ANSWER);
+        out.extend_from_slice(&self.number.to_le_bytes());
+        let Some(QueryResult { order, digest, len, bytes }) = &self.result else { return };
+        out.extend_from_slice(&order.0.to_le_bytes());
+        out.extend_from_slice(&digest.0);
+        out.extend_from_slice(&len.to_le_bytes());
+        out.extend_from_slice(bytes.as_deref().unwrap_or_default());
+    }
+
+    /// Decodes a frame that fills `bytes`. Returns `None` for any other frame.
+    pub fn decode(bytes: &[u8]) -> Option<AnswerFrame> {
+        AnswerFrame::parse(Reader::new(bytes.strip_prefix(&ANSWER)?)).ok()
+    }
+
+    fn parse(mut from: Reader<'_>) -> Result<AnswerFrame, Malformed> {
+        let number = from.u64()?;
+        if from.left() == 0 {
+            return Ok(AnswerFrame { number, result: None });
+        }
+        let order = OrderNumber(from.u64()?);
+        let digest = Digest(from.bytes(DIGEST_BYTES)?.try_into().map_err(|_| Malformed)?);
+        let len = from.u32()?;
+        let bytes = match from.left() {
+            left if left == len as usize => Some(Bytes::copy_from_slice(from.bytes(left)?)),
+            0 => None,
+            _ => return Err(Malformed),
+        };
+        Ok(AnswerFrame { number, result: Some(QueryResult { order, digest, len, bytes }) })
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,438 @@
+//! The client's side of queries, as a state machine without I/O (Q1, Q3, Q6, Q8).
+//!
+//! [`Asker::step`] takes reads, answers and connection events. Each read comes out once: with its
+//! result, or to be ordered.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use shared_registers::crypto::Digest;
+use shared_registers::ids::{Micros, OrderNumber, ServerId};
+
+use super::pauses::Pauses;
+use super::verdict::{self, Said, Verdict};
+use super::{AnswerFrame, QUERIES_ANSWERED, QueryFrame};
+use crate::canary::{Canary, broken};
+use crate::ignored::Ignored;
+use crate::limits::{MAX_IN_FLIGHT, MAX_QUERY_BYTES, QUERY_BYTES_PER_US, QUERY_GRACE};
+use crate::messages::Status;
+
+/// How recent the result of a read must be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Freshness {
+    /// It is linearizable, and keeps its place among the caller's requests and other such reads.
+    InOrder,
+    /// It is linearizable, but may pass the caller's unanswered requests.
+    Current,
+    /// A correct server has had it at some time.
+    Any,
+}
+
+/// The caller's ordered requests that have no answer, including those that it has given up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InFlight {
+    /// There are none.
+    Nothing,
+    /// All are reads that were to be [ordered](Output::Order).
+    Reads,
+    /// Some may change the state.
+    Writes,
+}
+
+/// What happens to an [`Asker`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Input<'a> {
+    /// Begins a read.
+    Read {
+        /// Names the read and its query. It is larger than that of every earlier read.
+        number: u64,
+        /// What the application gets.
+        payload: Vec<u8>,
+        /// How recent the result must be.
+        freshness: Freshness,
+        /// What the caller has in flight.
+        in_flight: InFlight,
+        /// The presumed sequencer. It has the least time for sending long results.
+        sequencer: ServerId,
+    },
+    /// The caller is about to submit a request. It must first submit the reads that come out.
+    BeforeRequest,
+    /// The caller has [nothing](InFlight::Nothing) in flight any more.
+    Drained,
+    /// A server's answer to a query.
+    Answer(ServerId, AnswerFrame),
+    /// A server's status, for which [`Asker::awaits_status`] holds.
+    Status(ServerId, &'a Status),
+    /// The connection to a server is established, or has taken the place of another (E4).
+    Connected(ServerId),
+    /// A server's connection was lost, or could not be made.
+    Disconnected(ServerId),
+    /// [`Asker::next_deadline`] has passed.
+    Tick,
+}
+
+/// What an [`Asker`] wants done.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Output {
+    /// Send [`ToServer::Status`](crate::messages::ToServer::Status) to a connected server.
+    AskStatus(ServerId),
+    /// Send this to a connected server.
+    Send(ServerId, QueryFrame),
+    /// A read has its result.
+    Done {
+        /// The read.
+        number: u64,
+        /// A correct server had delivered at least this order number when it gave the result.
+        order: OrderNumber,
+        /// The result.
+        bytes: Vec<u8>,
+    },
+    /// Order this read, after those that came out before.
+    Order {
+        /// The read.
+        number: u64,
+        /// Its payload.
+        payload: Vec<u8>,
+    },
+}
+
+/// What is known of a server.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Server {
+    Connecting,
+    /// Nobody has wanted to read yet.
+    Connected,
+    /// Its status will show whether it knows queries.
+    Asked,
+    Ready,
+    /// It is not connected, or of an earlier release.
+    Unusable,
+}
+
+struct Read {
+    payload: Bytes,
+    freshness: Freshness,
+    /// By server.
+    said: Vec<Said>,
+    /// The server that sends a long result.
+    sender: ServerId,
+    /// The highest order number that was believed when the read began.
+    believed: OrderNumber,
+    /// `None` while it waits for ordered reads (Q6).
+    sent: Option<Micros>,
+    /// Known once `f + 1` servers have answered: when the others should have, and the shortest
+    /// result.
+    due: Option<(Micros, u64)>,
+    deadline: Micros,
+}
+
+/// The state machine: see the [module](self).
+pub struct Asker {
+    servers: Vec<Server>,
+    /// `T_resend`.
+    patience: Micros,
+    /// At most [`MAX_IN_FLIGHT`].
+    reads: BTreeMap<u64, Read>,
+    /// Those with [`Freshness::InOrder`]. Only the first is decided. If one is unsent, all are.
+    in_order: VecDeque<u64>,
+    /// The number of the last read. `None` until there is one.
+    last: Option<u64>,
+    /// The sum of the shortest results in `reads`.
+    expected_bytes: u64,
+    believed: OrderNumber,
+    pauses: Pauses,
+    /// No read's deadline is before this.
+    quiet_until: Micros,
+    ignored: Vec<Ignored>,
+    /// By server: the answers that it still owes, to open queries and to decided ones.
+    owed: Vec<u64>,
+}
+
+impl Asker {
+    /// An asker for `n` servers. A query that has too few answers after `patience` is ordered.
+    pub fn new(n: usize, patience: Micros) -> Asker {
+        Asker {
+            servers: vec![Server::Connecting; n],
+            patience,
+            reads: BTreeMap::new(),
+            in_order: VecDeque::new(),
+            last: None,
+            expected_bytes: 0,
+            believed: OrderNumber(0),
+            pauses: Pauses::default(),
+            quiet_until: Micros(u64::MAX),
+            ignored: vec![Ignored::default(); n],
+            owed: vec![0; n],
+        }
+    }
+
+    /// Handles one input at the time `now`, and appends the outputs to `out`.
+    pub fn step(&mut self, now: Micros, input: Input<'_>, out: &mut Vec<Output>) {
+        match input {
+            Input::Read { number, payload, freshness, in_flight, sequencer } => {
+                self.on_read(now, (number, payload, freshness), (in_flight, sequencer), out);
+            }
+            Input::BeforeRequest if broken(Canary::Q6PassedByWrite) => {}
+            Input::BeforeRequest => self.order_all_in_order(out),
+            Input::Drained if self.waits_for_requests() => {
+                for number in self.in_order.clone() {
+                    self.send(now, number, out);
+                }
+                self.decide_in_order(now, out);
+            }
+            Input::Drained => {}
+            Input::Answer(server, answer) => self.on_answer(now, server, answer, out),
+            Input::Status(server, status) => {
+                let knows = status.counters.iter().any(|(name, _)| name == QUERIES_ANSWERED);
+                self.set(now, server, if knows { Server::Ready } else { Server::Unusable }, out);
+            }
+            Input::Connected(server) => {
+                let state = match self.servers[server.index()] {
+                    Server::Ready => Server::Ready,
+                    _ if self.last.is_some() => Server::Asked,
+                    _ => Server::Connected,
+                };
+                self.set(now, server, state, out);
+            }
+            Input::Disconnected(server) => self.set(now, server, Server::Unusable, out),
+            Input::Tick => self.on_tick(now, out),
+        }
+    }
+
+    /// Notes the order number of a reply to the caller. It falls if the servers have lost requests.
+    pub fn on_reply(&mut self, order: OrderNumber) {
+        self.believed = order;
+    }
+
+    /// When the next [`Input::Tick`] is due. The deadline may be early, but is never late.
+    pub fn next_deadline(&self) -> Option<Micros> {
+        (!self.reads.is_empty()).then_some(self.quiet_until)
+    }
+
+    /// Whether the server's next status is for [`Input::Status`].
+    pub fn awaits_status(&self, server: ServerId) -> bool {
+        self.servers[server.index()] == Server::Asked
+    }
+
+    /// Whether reads wait for [`Input::Drained`].
+    pub fn waits_for_requests(&self) -> bool {
+        self.in_order.front().is_some_and(|first| self.reads[first].sent.is_none())
+    }
+
+    /// The counts of a server's ignored answers.
+    pub fn ignored(&self, server: ServerId) -> Ignored {
+        self.ignored[server.index()]
+    }
+
+    fn on_read(
+        &mut self,
+        now: Micros,
+        (number, payload, freshness): (u64, Vec<u8>, Freshness),
+        (in_flight, sequencer): (InFlight, ServerId),
+        out: &mut Vec<Output>,
+    ) {
+        if self.last.replace(number).is_none() {
+            for server in ServerId::all(self.servers.len()) {
+                if self.servers[server.index()] == Server::Connected {
+                    self.set(now, server, Server::Asked, out);
+                }
+            }
+        }
+        let is_in_order = freshness == Freshness::InOrder;
+        let follows_write = in_flight == InFlight::Writes && !broken(Canary::Q6PassesWrite);
+        let fits = payload.len() <= MAX_QUERY_BYTES && self.reads.len() < MAX_IN_FLIGHT;
+        if !fits || !self.may_ask(now, freshness) || is_in_order && follows_write {
+            if is_in_order {
+                self.order_all_in_order(out);
+            }
+            return out.push(Output::Order { number, payload });
+        }
+        let waits = is_in_order && (in_flight == InFlight::Reads || self.waits_for_requests());
+        let read = Read {
+            payload: payload.into(),
+            freshness,
+            said: vec![Said::Nothing; self.servers.len()],
+            sender: self.choose_sender(number, sequencer),
+            believed: self.believed,
+            sent: None,
+            due: None,
+            deadline: now.plus(self.patience),
+        };
+        self.quiet_until = self.quiet_until.min(read.deadline);
+        let joined = self.reads.values().find(|open| {
+            broken(Canary::Q1Joined) && open.payload == read.payload && open.sent.is_some()
+        });
+        let joined = joined.map(|open| open.said.clone());
+        self.reads.insert(number, Read { said: joined.unwrap_or(read.said), ..read });
+        self.in_order.extend(is_in_order.then_some(number));
+        if !waits {
+            self.send(now, number, out);
+        }
+    }
+
+    fn may_ask(&self, now: Micros, freshness: Freshness) -> bool {
+        let may_lack = if freshness == Freshness::Any { self.servers.len() / 2 } else { 0 };
+        let lacks = self.servers.iter().filter(|it| **it == Server::Unusable).count();
+        lacks <= may_lack && !self.pauses.is_paused(now)
+    }
+
+    /// The backups take turns, so that long results travel in parallel.
+    fn choose_sender(&self, number: u64, sequencer: ServerId) -> ServerId {
+        let is_fit =
+            |it: &ServerId| *it != sequencer && self.servers[it.index()] != Server::Unusable;
+        let fit = || ServerId::all(self.servers.len()).filter(is_fit);
+        fit().nth((number % fit().count().max(1) as u64) as usize).unwrap_or(sequencer)
+    }
+
+    fn send(&mut self, now: Micros, number: u64, out: &mut Vec<Output>) {
+        let Some(read) = self.reads.get_mut(&number) else { return };
+        read.sent = Some(now);
+        for server in ServerId::all(self.servers.len()) {
+            let state = self.servers[server.index()];
+            self.owed[server.index()] += read.ask(number, (server, state), out);
+        }
+    }
+
+    /// Changes what is known of a server. E5: its answers so far are forgotten.
+    fn set(&mut self, now: Micros, server: ServerId, state: Server, out: &mut Vec<Output>) {
+        self.servers[server.index()] = state;
+        self.owed[server.index()] = 0;
+        if state == Server::Asked {
+            out.push(Output::AskStatus(server));
+        }
+        for (number, read) in self.reads.iter_mut().filter(|(_, read)| read.sent.is_some()) {
+            read.said[server.index()] = Said::Nothing;
+            self.owed[server.index()] += read.ask(*number, (server, state), out);
+        }
+        for number in Vec::from_iter(self.reads.keys().copied()) {
+            self.decide(now, number, out);
+        }
+    }
+
+    fn on_answer(
+        &mut self,
+        now: Micros,
+        server: ServerId,
+        AnswerFrame { number, result }: AnswerFrame,
+        out: &mut Vec<Output>,
+    ) {
+        let (ignored, owed) = (&mut self.ignored[server.index()], &mut self.owed[server.index()]);
+        let Some(left) = owed.checked_sub(1) else { return ignored.stray += 1 };
+        *owed = left;
+        let Some(read) = self.reads.get_mut(&number).filter(|read| read.sent.is_some()) else {
+            // Only the bytes of a short result are worth sending after the others.
+            let is_long = result.is_some_and(|it| it.bytes.is_some() && !it.is_short());
+            return *(if is_long { &mut ignored.stray } else { &mut ignored.late }) += 1;
+        };
+        if !matches!(read.said[server.index()], Said::Nothing) {
+            return ignored.stray += 1;
+        }
+        let is_whole = result.as_ref().is_none_or(|result| {
+            let is_wanted = server == read.sender || result.is_short();
+            result.bytes.as_ref().is_none_or(|it| is_wanted && Digest::of(&[it]) == result.digest)
+        });
+        ignored.wrong += u64::from(!is_whole);
+        read.said[server.index()] = result.filter(|_| is_whole).map_or(Said::No, Said::Result);
+        let lengths = || read.said.iter().filter_map(Said::result).map(|it| u64::from(it.len));
+        if read.due.is_none() && lengths().count() > self.servers.len() / 2 {
+            let shortest = lengths().min().unwrap_or(0);
+            self.expected_bytes += shortest;
+            let taken = now.since(read.sent.unwrap_or(now));
+            let due = now.plus(Micros(2 * taken.0 + self.expected_bytes / QUERY_BYTES_PER_US));
+            (read.due, read.deadline) = (Some((due, shortest)), due.plus(QUERY_GRACE));
+            self.quiet_until = self.quiet_until.min(read.deadline);
+        }
+        self.decide(now, number, out);
+    }
+
+    fn decide(&mut self, now: Micros, number: u64, out: &mut Vec<Output>) {
+        match self.reads.get(&number).map(|read| read.freshness) {
+            Some(Freshness::InOrder) => self.decide_in_order(now, out),
+            Some(_) => _ = self.conclude(now, number, out),
+            None => {}
+        }
+    }
+
+    /// Q6: a later read must not get an older result than one that is ordered instead.
+    fn decide_in_order(&mut self, now: Micros, out: &mut Vec<Output>) {
+        while let Some(&first) = self.in_order.front() {
+            let Some(is_accepted) = self.conclude(now, first, out) else { return };
+            self.in_order.pop_front();
+            if !is_accepted && !broken(Canary::Q6PassesRead) {
+                self.order_all_in_order(out);
+            }
+        }
+    }
+
+    /// Ends a read if its answers decide it. Returns whether it was accepted then.
+    fn conclude(&mut self, now: Micros, number: u64, out: &mut Vec<Output>) -> Option<bool> {
+        let read = self.reads.get(&number)?;
+        let (sent, lag) = (read.sent?, read.due.map_or(Micros(0), |(due, _)| now.since(due)));
+        let verdict = match read.freshness {
+            Freshness::Any => verdict::any(&read.said),
+            Freshness::InOrder | Freshness::Current => verdict::current(&read.said, read.believed),
+        };
+        match verdict {
+            Verdict::Open => return None,
+            Verdict::Declined => self.pauses.on_declined(now, sent),
+            Verdict::Failed => self.pauses.on_failed(now),
+            Verdict::Accepted(order, bytes) => {
+                self.remove(number);
+                self.pauses.on_accepted(now, lag);
+                self.believed = self.believed.max(order);
+                out.push(Output::Done { number, order, bytes: bytes.into() });
+                return Some(true);
+            }
+        }
+        self.order(number, out);
+        Some(false)
+    }
+
+    fn on_tick(&mut self, now: Micros, out: &mut Vec<Output>) {
+        let late = self.reads.iter().filter(|(_, read)| read.deadline <= now);
+        for (number, freshness) in Vec::from_iter(late.map(|(at, read)| (*at, read.freshness))) {
+            self.pauses.pause(now);
+            match freshness {
+                Freshness::InOrder => self.order_all_in_order(out),
+                _ => self.order(number, out),
+            }
+        }
+        let deadlines = self.reads.values().map(|read| read.deadline);
+        self.quiet_until = deadlines.min().unwrap_or(Micros(u64::MAX));
+    }
+
+    fn order_all_in_order(&mut self, out: &mut Vec<Output>) {
+        while let Some(number) = self.in_order.pop_front() {
+            self.order(number, out);
+        }
+    }
+
+    fn order(&mut self, number: u64, out: &mut Vec<Output>) {
+        let read = self.remove(number);
+        out.extend(read.map(|read| Output::Order { number, payload: read.payload.into() }));
+    }
+
+    fn remove(&mut self, number: u64) -> Option<Read> {
+        let read = self.reads.remove(&number)?;
+        self.expected_bytes -= read.due.map_or(0, |(_, shortest)| shortest);
+        Some(read)
+    }
+}
+
+impl Read {
+    /// Sends the query to a server, if that can answer. Returns the number of queries sent.
+    fn ask(&mut self, number: u64, (to, state): (ServerId, Server), out: &mut Vec<Output>) -> u64 {
+        match state {
+            Server::Ready => {
+                let (wants_bytes, payload) = (to == self.sender, self.payload.clone());
+                out.push(Output::Send(to, QueryFrame { number, wants_bytes, payload }));
+                return 1;
+            }
+            Server::Unusable => self.said[to.index()] = Said::No,
+            Server::Connecting | Server::Connected | Server::Asked => {}
+        }
+        0
+    }
+}

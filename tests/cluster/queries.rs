@@ -1,0 +1,98 @@
+//! Tests reads without ordering against real processes.
+
+use std::time::Duration;
+
+use coordination_client::{Config, Coordination, Range, Space, key};
+use testing::processes::clients::runtime;
+use testing::processes::{Builder, Cluster, PATIENCE, Role, until};
+use tokio::runtime::Runtime;
+
+use crate::DIFATO;
+
+fn start() -> Cluster {
+    Builder::new(DIFATO).application("coordination").start()
+}
+
+fn space(cluster: &Cluster, runtime: &Runtime) -> Space {
+    let config = Config::load(&cluster.folder.dir, Some(1)).unwrap().deadline(3 * PATIENCE);
+    let _context = runtime.enter();
+    Coordination::with_config(config).unwrap().space_unchecked("default")
+}
+
+/// Repeats `reads` until they have needed no record. On a busy machine a query may time out.
+fn until_unordered(cluster: &Cluster, mut reads: impl FnMut()) {
+    until("the reads leave no record", || {
+        let before = cluster.total("frames_written");
+        reads();
+        cluster.total("frames_written") == before
+    });
+}
+
+#[test]
+fn reads_of_the_library_and_the_commands_leave_no_record() {
+    let (mut cluster, runtime) = (start(), runtime());
+    let space = space(&cluster, &runtime);
+    let get = || runtime.block_on(space.get(key!["a"])).unwrap().unwrap().value;
+    runtime.block_on(async { space.put(key!["a"], "1").await }).unwrap();
+    until_unordered(&cluster, || assert_eq!(get(), "1"));
+    until_unordered(&cluster, || {
+        assert_eq!(cluster.folder.command("get", &["a", "--client", "2"]).done().trim(), "1");
+    });
+
+    // A read keeps its place between two writes that are not awaited.
+    let write = |value| space.put(key!["a"], value).into_future();
+    let (_, between, _) = runtime
+        .block_on(async { tokio::join!(biased; write("2"), space.get(key!["a"]), write("3")) });
+    assert_eq!(between.unwrap().unwrap().value, "2");
+
+    cluster.pause(Role::Guest, 2);
+    assert_eq!(get(), "3");
+    cluster.kill(Role::Guest, 2);
+    assert_eq!(get(), "3");
+    cluster.restart(Role::Guest, 2);
+    until_unordered(&cluster, || assert_eq!(get(), "3"));
+}
+
+#[test]
+fn a_reader_sees_a_dead_holder_go() {
+    let (cluster, runtime) = (start(), runtime());
+    let space = space(&cluster, &runtime);
+    let hold = async {
+        let lease = space.grant_lease(None, Duration::ZERO).await?;
+        space.put(key!["holder"], "dead").lease(lease.number).await
+    };
+    runtime.block_on(hold).unwrap();
+    until("the entry is gone", || runtime.block_on(space.get(key!["holder"])).unwrap().is_none());
+}
+
+#[test]
+fn further_pages_are_not_ordered_and_are_asked_for_ahead() {
+    const ENTRIES: i64 = 100;
+    let (mut cluster, runtime) = (start(), runtime());
+    let space = space(&cluster, &runtime);
+    for number in 0..ENTRIES {
+        runtime.block_on(async { space.put(key![number], vec![7; 30_000]).await }).unwrap();
+    }
+    let check = |backwards, limit: i64| {
+        let list = space.list(Range::ALL).limit(limit as u64);
+        let list = if backwards { list.backwards() } else { list };
+        let read = runtime.block_on(list.into_future()).unwrap().entries;
+        let wanted = (0..limit.min(ENTRIES)).map(|n| if backwards { ENTRIES - 1 - n } else { n });
+        assert!(read.into_iter().map(|it| it.key).eq(wanted.map(|n| key![n])));
+    };
+    for (backwards, limit) in [(false, 1000), (true, 1000), (false, 61), (true, 64)] {
+        until_unordered(&cluster, || check(backwards, limit));
+    }
+    until("three pages have cost more queries than they and their boundaries need", || {
+        let (before, mut list) = (cluster.counter(1, "queries_answered"), space.list(Range::ALL));
+        (0..3).for_each(|_| _ = runtime.block_on(list.next_page()).unwrap());
+        cluster.counter(1, "queries_answered") >= before + 7
+    });
+
+    let mut list = space.list(Range::ALL);
+    let first = runtime.block_on(list.next_page()).unwrap().unwrap();
+    runtime.block_on(async { space.delete(Range::ALL).await }).unwrap();
+    cluster.kill(Role::Guest, 1);
+    let rest = runtime.block_on(list.into_future()).unwrap();
+    assert_eq!(first.entries.len() + rest.entries.len(), ENTRIES as usize);
+}
