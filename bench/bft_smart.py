@@ -9,9 +9,10 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+from network import LOCALHOST
 from plain import LOADS, SOURCES, Client
 from processes import Group, run
-from servers import HOST, free_ports
+from servers import free_ports
 from tables import Result
 
 NEEDS = {"java": "default-jdk-headless", "javac": "default-jdk-headless"}
@@ -67,7 +68,7 @@ def configure(build: Path, config: Path, durable: bool) -> None:
     (config / "system.config").write_text(text, encoding="latin-1")
     clients, replicas = free_ports(2, REPLICAS)
     (config / "hosts.config").write_text(
-        "".join(f"{i} {HOST} {clients[i]} {replicas[i]}\n" for i in REPLICAS))
+        "".join(f"{i} {LOCALHOST} {clients[i]} {replicas[i]}\n" for i in REPLICAS))
     (config / "logback.xml").write_text(LOGBACK)
 
 

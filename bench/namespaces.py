@@ -1,4 +1,4 @@
-"""A private network of nodes on one bridge. Each node has its own `/run` and `/dev/shm`.
+"""A private network of nodes, with or without delay. Each has its own `/run` and `/dev/shm`.
 
 Nothing here touches the machine's network or mounts. The namespaces have no names, so the kernel
 removes them with their last process.
@@ -6,6 +6,7 @@ removes them with their last process.
 
 import os
 import subprocess
+import sys
 from pathlib import Path
 from typing import NamedTuple
 
@@ -18,6 +19,7 @@ MTU = 65535
 # Root needs no user namespace, and in one it could not enlarge socket buffers.
 ROOT = os.geteuid() == 0
 UNSHARE = ["unshare", *([] if ROOT else ["--user", "--map-root-user"]), "--net", "--mount"]
+DELAY = [sys.executable, str(Path(__file__).resolve().with_name("delay.py"))]
 # Keeps its namespaces until its stdin closes.
 HOLD = ["sh", "-ec", "mount -n -t tmpfs none /run; mount -n -t tmpfs none /dev/shm; echo; exec cat"]
 
@@ -27,26 +29,27 @@ class Node(NamedTuple):
 
     pid: int
 
-    def enter(self) -> list[str]:
-        """The words that run a command in this node."""
+    def enter(self, mounts: bool = True) -> list[str]:
+        """The words that run a command in this node. Without its mounts, it sees our files."""
         user = [] if ROOT else ["--user", "--preserve-credentials"]
-        return ["nsenter", f"--target={self.pid}", *user, "--net", "--mount"]
+        return ["nsenter", f"--target={self.pid}", *user, "--net", *["--mount"] * mounts]
 
     def outside(self, path: str) -> Path:
         """Where we see a file of this node."""
         return Path(f"/proc/{self.pid}/root{path}")
 
 
-def refusal() -> str:
+def refusal(delay: bool = False) -> str:
     """Why this user cannot set up such a network, or nothing."""
     script = f"mount -n -t tmpfs none /run; {IP} link add type bridge; {IP} link add type veth"
+    script += f"; {IP} tuntap add mode tun" * delay
     done = subprocess.run([*UNSHARE, "sh", "-ec", script], capture_output=True, text=True,
                           timeout=START_TIMEOUT_S)
     return (done.stderr.strip().partition("\n")[0] or "unshare failed") if done.returncode else ""
 
 
-def network(group: Group, addresses: list[str]) -> list[Node]:
-    """Makes a node for each address of one /24 network."""
+def network(group: Group, addresses: list[str], delay_ms: float = 0) -> list[Node]:
+    """Makes a node for each address of one /24 network. A packet takes `delay_ms` to another."""
 
     def hold(*unshare: str) -> Node:
         process = group.start(*unshare, *HOLD, talks=True)
@@ -55,11 +58,19 @@ def network(group: Group, addresses: list[str]) -> list[Node]:
         return Node(process.pid)
 
     switch, nodes = hold(*UNSHARE), []
-    run(*switch.enter(), IP, "link", "add", "switch", "up", "type", "bridge")
+    if delay_ms:
+        group.line(group.start(*switch.enter(mounts=False), *DELAY, delay_ms, *addresses,
+                               talks=True))
+    else:
+        run(*switch.enter(), IP, "link", "add", "switch", "up", "type", "bridge")
     for number, address in enumerate(addresses):
-        node = hold(*switch.enter(), "unshare", "--net", "--mount")
-        run(*switch.enter(), IP, "link", "add", f"port{number}", "up", "mtu", MTU,
-            "master", "switch", "type", "veth", "peer", "eth0", "mtu", MTU, "netns", node.pid)
+        node, port = hold(*switch.enter(), "unshare", "--net", "--mount"), f"port{number}"
+        if delay_ms:
+            run(*switch.enter(), IP, "link", "set", port, "mtu", MTU, "netns", node.pid)
+            run(*node.enter(), IP, "link", "set", port, "name", "eth0")
+        else:
+            run(*switch.enter(), IP, "link", "add", port, "up", "mtu", MTU, "master", "switch",
+                "type", "veth", "peer", "eth0", "mtu", MTU, "netns", node.pid)
         run(*node.enter(), IP, "address", "add", f"{address}/24", "dev", "eth0")
         for device in "lo", "eth0":
             run(*node.enter(), IP, "link", "set", device, "up")

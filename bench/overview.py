@@ -21,8 +21,10 @@ OTHERS = {
     FRONT_END: DIFATO._replace(title="DifATo, etcd API"),
     "bft-smart": About("BFT-SMaRt", 4, "1 break-in"),
     "etcd": About("etcd", 3, "1 crash"),
+    "etcd-tls": About("etcd, TLS", 3, "1 crash"),
     "zookeeper": About("ZooKeeper", 3, "1 crash"),
     "corosync": About("Corosync", 3, "1 crash"),
+    "corosync-encrypted": About("Corosync, encrypted", 3, "1 crash"),
 }
 # Each column's title, row and figure.
 COLUMNS = [
@@ -60,6 +62,6 @@ def show(results: list[Result], systems: list[str], storages: list[str]) -> None
     if builds or FRONT_END in systems:
         print("DifATo trusts the hosts below its guests. A system that survives a break-in also")
         print("survives a crash instead.")
-    if "corosync" in systems:
+    if any(system.startswith("corosync") for system in systems):
         print("Corosync has no disk mode. It delivers a message before other nodes confirm it.")
-    print("etcd, ZooKeeper and Corosync run without encryption.")
+    print("etcd, ZooKeeper and Corosync run without encryption, unless their line names it.")

@@ -18,6 +18,8 @@ TIMED: dict[str, tuple[str, str, Goal | None]] = {
     "write-4k-64": ("writes/s of 4 KiB, 64 outstanding", "per_s", None),
     "get": ("get, p50 us", "p50_us", None),
     "get-64": ("gets/s, 64 outstanding", "per_s", None),
+    "mixed": ("9 gets to 1 write, requests/s", "per_s", None),
+    "mixed-64": ("9 gets to 1 write, requests/s, 64 outstanding", "per_s", None),
     "transaction": ("transaction, p50 us", "p50_us", None),
     "transaction-64": ("transactions/s, 64 outstanding", "per_s", None),
     "watch": ("change to watcher, p50 us", "p50_us", ("below", 1)),
@@ -55,7 +57,8 @@ def ratio(rounds: list[float], base: list[float], goal: Goal | None = None) -> s
     """The ratio of the medians, the range of the rounds' ratios, and whether it meets the goal."""
     if not all(base):
         return "-"
-    value, each = median(rounds) / median(base), [a / b for a, b in zip(rounds, base)]
+    value = median(rounds) / median(base)
+    each = [a / b for a, b in zip(rounds, base, strict=True)]
     text = f"{value:.2f}" + (f" ({min(each):.2f} to {max(each):.2f})" if len(each) > 1 else "")
     return text + (", met" if RELATIONS[goal[0]](value, goal[1]) else ", missed") if goal else text
 
@@ -67,29 +70,62 @@ def show(header: list[str], lines: list[list[str]]) -> None:
         print(first, "|---" * len(header) + "|", *others, "", sep="\n", flush=True)
 
 
+def is_front_end(system: str) -> bool:
+    """Whether it is `difato-etcd`, or with several builds `difato-etcd PROGRAM`."""
+    return system.partition(" ")[0] == FRONT_END
+
+
+def pairs(systems: list[str], ours: list[str]) -> list[tuple[str, str]]:
+    """Compares our systems with each etcd, and later builds with the first of their kind.
+
+    If that leaves nothing to compare, the base is the first system.
+    """
+    found = [(each, base) for base in systems if base in ("etcd", "etcd-tls") for each in ours]
+    for kind in False, True:
+        builds = [each for each in ours if is_front_end(each) == kind]
+        found += [(each, builds[0]) for each in builds[1:]]
+    return found or [(each, systems[0]) for each in ours if each != systems[0]]
+
+
 def timed(storage: str, results: list[Result], systems: list[str], ours: list[str]) -> None:
-    """Compares our systems with etcd, or without it with the first system."""
-    base = "etcd" if "etcd" in systems else systems[0]
-    compared = [system for system in ours if system != base]
-    judged = base == "etcd" and bool(compared)
+    """Prints each workload's figure, with the ratios of `pairs`."""
+    compared = pairs(systems, ours)
+    judged = "etcd" in systems and bool(ours)
     lines, details = [], []
     for workload, (title, figure, goal) in TIMED.items():
         rows = [result for result in results if result["workload"] == workload]
         if not rows:
             continue
         ahead: Goal = ("above" if figure == "per_s" else "below", 1)
-        goals = {each: ahead if each == FRONT_END else goal for each in compared if judged}
+        goals = {(each, base): ahead if is_front_end(each) else goal
+                 for each, base in compared if base == "etcd"}
         of = {system: values(rows, figure, system=system) for system in systems}
         texts = dict.fromkeys("{} {}".format(*one) for one in goals.values() if one)
         lines.append([title, *map(cell, of.values()),
-                      *(ratio(of[each], of[base], goals.get(each)) for each in compared),
+                      *(ratio(of[each], of[base], goals.get((each, base)))
+                        for each, base in compared),
                       *["; ".join(texts)] * judged])
         details.append([workload, *(cell(values(rows, detail, system=system))
                                     for detail in ("p99_us", "client_cpu_us")
                                     for system in systems)])
-    show([storage, *systems, *(f"{each} / {base}" for each in compared), *["goal"] * judged], lines)
+    show([storage, *systems, *map(" / ".join, compared), *["goal"] * judged], lines)
     show([storage, *(f"{detail}, {system}" for detail in ("p99 us", "client CPU us")
                      for system in systems)], details)
+
+
+def network(storage: str, results: list[Result], systems: list[str]) -> None:
+    """Prints the round trip that each system had, and the sequencer changes of all rounds."""
+    lines = []
+    for system in systems:
+        # All rows of a round have the same figures.
+        rounds = {one["round"]: one for one in results
+                  if one["system"] == system and "round_trip_us" in one}.values()
+        if rounds:
+            changes = [one["sequencer_changes"] for one in rounds if "sequencer_changes" in one]
+            lines.append([system, cell([one["round_trip_us"] for one in rounds]),
+                          cell([max(one["round_trip_max_us"] for one in rounds)]),
+                          str(sum(changes)) if changes else "-"])
+    show([storage, "round trip, p50 us", "longest us", "sequencer changes"], lines)
 
 
 def idle(storage: str, results: list[Result], systems: list[str], ours: list[str]) -> None:

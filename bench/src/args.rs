@@ -132,6 +132,12 @@ pub(crate) enum Benchmark {
     /// Measure writes, reads, watches and locks of the coordination service.
     #[command(after_help = json_help::COORDINATION)]
     Coordination {
+        /// The folder of a running cluster for tests. The workloads use its clients 0 to 3, and
+        /// overwrite keys in the default space. `idle` does not work with it [default: start a
+        /// temporary cluster].
+        #[arg(long, conflicts_with_all = [&TEMPORARY_ONLY[..], &["pin", "waiters"]].concat(),
+              requires = "workloads")]
+        dir: Option<PathBuf>,
         #[command(flatten)]
         workloads: Workloads,
         #[command(flatten)]
@@ -274,10 +280,11 @@ impl ClusterOptions {
 /// What `difato bench coordination` measures.
 #[derive(Args, Debug)]
 pub(crate) struct Workloads {
-    /// What to measure [default: all]. -64 means 64 outstanding requests.
+    /// What to measure [default: all but the mixed ones]. -64 means 64 outstanding requests, and
+    /// mixed means nine reads to one write.
     #[arg(id = "workloads", long = "workloads", value_name = "NAME,...", value_delimiter = ',',
-          value_parser = workloads::NAMES, default_values = workloads::NAMES,
-          hide_default_value = true)]
+          value_parser = workloads::NAMES, hide_default_value = true,
+          default_values = workloads::NAMES.into_iter().filter(|name| !name.contains("mixed")))]
     pub(crate) names: Vec<String>,
     /// Waiters of the workload `idle`. Each client has up to 64.
     #[arg(long, value_name = "N", default_value_t = 10_000,

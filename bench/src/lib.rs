@@ -117,8 +117,9 @@ fn measure(benchmark: Benchmark, missed: &mut usize) -> Result<Vec<Element>> {
             let scale = unless_interrupted(scale::measure(requests, warmup))?;
             Ok(scale.into_rows().map(Element::Row).collect())
         }
-        Benchmark::Coordination { workloads, service } => {
-            collect(coordination::measure_workloads(&workloads, &service), Element::Coordination)
+        Benchmark::Coordination { dir, workloads, service } => {
+            let measurement = coordination::measure_workloads(dir.as_deref(), &workloads, &service);
+            collect(measurement, Element::Coordination)
         }
         Benchmark::Entries { sizes, service } => {
             collect(coordination::measure_entries(&sizes, &service), Element::Coordination)

@@ -2,7 +2,8 @@
 
 use anyhow::{Context, Result, ensure};
 use etcd_client::{
-    Compare, CompareOp, GetOptions, LeaseClient, LockOptions, Txn, TxnOp, WatchStream,
+    Compare, CompareOp, ConnectOptions, GetOptions, LeaseClient, LockOptions, Txn, TxnOp,
+    WatchStream,
 };
 use tokio::task::spawn_local;
 use tokio::time::interval;
@@ -24,7 +25,9 @@ impl System for Etcd<'_> {
     type Client = Connection;
 
     async fn connect(&self, _number: usize) -> Result<Connection> {
-        let mut client = etcd_client::Client::connect([self.0.address.to_string()], None).await?;
+        let options = self.0.authority.as_deref().map(with_tls).transpose()?;
+        let endpoints = [self.0.address.to_string()];
+        let mut client = etcd_client::Client::connect(endpoints, options).await?;
         let lease = client.lease_grant(LEASE.as_secs() as i64, None).await?.id();
         let renewals = renew(client.lease_client(), lease);
         spawn_local(async move {
@@ -40,6 +43,17 @@ impl System for Etcd<'_> {
     fn pids(&self) -> Vec<u32> {
         self.0.pids.clone()
     }
+}
+
+#[cfg(feature = "tls")]
+fn with_tls(authority: &str) -> Result<ConnectOptions> {
+    let authority = etcd_client::Certificate::from_pem(authority);
+    Ok(ConnectOptions::new().with_tls(etcd_client::TlsOptions::new().ca_certificate(authority)))
+}
+
+#[cfg(not(feature = "tls"))]
+fn with_tls(_authority: &str) -> Result<ConnectOptions> {
+    anyhow::bail!("this build has no TLS; build it with the feature `tls`")
 }
 
 async fn renew(mut client: LeaseClient, lease: i64) -> Result<()> {

@@ -4,6 +4,7 @@
 //! Another protocol needs a module that implements `System` and `Client`, and an arm in [`run`].
 
 #![forbid(unsafe_code)]
+#![allow(unexpected_cfgs, reason = "tests/etcd/rust has no feature `tls`")]
 
 mod etcd;
 #[path = "../../../protocol/src/percentile.rs"]
@@ -28,6 +29,8 @@ struct Job {
     protocol: String,
     /// Where all clients connect.
     address: SocketAddr,
+    /// For TLS, the certificate of the servers' authority, as PEM.
+    authority: Option<String>,
     /// The server processes.
     pids: Vec<u32>,
     workloads: Vec<String>,

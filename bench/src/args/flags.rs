@@ -76,7 +76,7 @@ impl Flags {
         if self.coordination {
             let service = ServiceOptions { time: self.time, cluster: load.cluster };
             return Ok(vec![match self.entries.is_empty() {
-                true => Benchmark::Coordination { workloads: self.workloads, service },
+                true => Benchmark::Coordination { dir: None, workloads: self.workloads, service },
                 false => Benchmark::Entries { sizes: self.entries, service },
             }]);
         }

@@ -1,13 +1,15 @@
-//! `bench coordination` and `bench entries`: measure the coordination service on temporary
-//! clusters. The arguments go in. Tables are printed, and their rows come out.
+//! `bench coordination` and `bench entries`: measure the coordination service on a running or
+//! on temporary clusters. The arguments go in. Tables are printed, and their rows come out.
 
 mod entries;
 mod native;
 pub(crate) mod workloads;
 
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Result;
+use cluster_tools::error::bad_input;
 use cluster_tools::output;
 use cluster_tools::table::columns;
 use cluster_tools::temp_cluster::{Spec, TempCluster};
@@ -16,17 +18,25 @@ use protocol::percentile;
 use shared_registers::cluster::Durability;
 use tokio::task::LocalSet;
 
+use self::native::Running;
 use self::workloads::Plan;
 use self::workloads::timing::Report;
 use crate::args::{ServiceOptions, Workloads};
 
-/// Runs the workloads on one cluster.
+/// Runs the workloads on the cluster in `dir`, or on a temporary one.
 pub(super) async fn measure_workloads(
+    dir: Option<&Path>,
     wanted: &Workloads,
     options: &ServiceOptions,
 ) -> Result<Vec<Report>> {
     let time = Duration::from_millis(options.time.time_ms);
     let plan = Plan { workloads: wanted.names.clone(), time, waiters: wanted.waiters.into() };
+    if let Some(dir) = dir {
+        if wanted.names.iter().any(|name| name == "idle") {
+            return Err(bad_input("the workload idle needs a temporary cluster; leave out --dir"));
+        }
+        return run_and_print(workloads::measure(&Running(dir), &plan)).await;
+    }
     run_and_print(async {
         let cluster = TempCluster::start(&spec(options, plan.clients() as u32)).await?;
         if wanted.pin {

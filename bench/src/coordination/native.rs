@@ -1,5 +1,7 @@
 //! The operations of the workloads, through the library `coordination-client`.
 
+use std::path::Path;
+
 use anyhow::{Result, ensure};
 use cluster_tools::supervisor::Role;
 use cluster_tools::temp_cluster::TempCluster;
@@ -14,13 +16,28 @@ pub(crate) struct Native {
     lease: Lease,
 }
 
+/// The folder of a cluster whose processes are unknown.
+pub(crate) struct Running<'a>(pub(crate) &'a Path);
+
+impl System for Running<'_> {
+    type Client = Native;
+
+    async fn connect(&self, number: usize) -> Result<Native> {
+        let service = Coordination::connect(self.0, Some(number.try_into()?))?;
+        let space = service.space_unchecked(DEFAULT_SPACE);
+        Ok(Native { lease: space.lease(LEASE).await?, space })
+    }
+
+    fn pids(&self) -> Vec<u32> {
+        Vec::new()
+    }
+}
+
 impl System for TempCluster {
     type Client = Native;
 
     async fn connect(&self, number: usize) -> Result<Native> {
-        let service = Coordination::connect(self.dir(), Some(number.try_into()?))?;
-        let space = service.space_unchecked(DEFAULT_SPACE);
-        Ok(Native { lease: space.lease(LEASE).await?, space })
+        Running(self.dir()).connect(number).await
     }
 
     fn pids(&self) -> Vec<u32> {

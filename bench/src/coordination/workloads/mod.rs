@@ -7,21 +7,25 @@
 mod locks;
 pub(crate) mod timing;
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use tokio::sync::Mutex;
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use self::timing::{Report, Samples, repeat};
 
 /// The workloads. A name that ends in `-64` has [`OUTSTANDING`] requests outstanding.
-pub(crate) const NAMES: [&str; 11] = [
+pub(crate) const NAMES: [&str; 13] = [
     "write",
     "write-64",
     "get",
     "get-64",
+    "mixed",
+    "mixed-64",
     "transaction",
     "transaction-64",
     "watch",
@@ -32,6 +36,8 @@ pub(crate) const NAMES: [&str; 11] = [
 ];
 /// Outstanding requests of the workloads that measure a rate.
 pub(crate) const OUTSTANDING: usize = 64;
+/// In the mixed workloads, one of this many operations is a write. The others are reads.
+const WRITE_EVERY: u64 = 10;
 /// What every write stores.
 pub(crate) const VALUE: &[u8] = &[b'v'; 100];
 /// The time of a client's lease or session.
@@ -132,12 +138,26 @@ async fn timed<C: Client>(name: &str, clients: &[Rc<C>], time: Duration) -> Resu
     let (kind, lanes) = name.strip_suffix("-64").map_or((name, 1), |kind| (kind, OUTSTANDING));
     let keys: Vec<String> = (0..lanes).map(|lane| format!("/key-{lane}")).collect();
     let client = clients[0].clone();
-    for key in &keys {
-        client.create(key).await?;
+    let mut creations = JoinSet::new();
+    for key in keys.clone() {
+        let client = client.clone();
+        creations.spawn_local(async move { client.create(&key).await });
     }
+    creations.join_all().await.into_iter().collect::<Result<()>>()?;
     match kind {
         "write" => repeat(lanes, time, async move |lane| client.write(&keys[lane]).await).await,
         "get" => repeat(lanes, time, async move |lane| client.get(&keys[lane]).await).await,
+        "mixed" => {
+            let started = Cell::new(0);
+            let either = async move |lane: usize| {
+                started.set((started.get() + 1) % WRITE_EVERY);
+                match started.get() {
+                    0 => client.write(&keys[lane]).await,
+                    _ => client.get(&keys[lane]).await,
+                }
+            };
+            repeat(lanes, time, either).await
+        }
         "transaction" => {
             repeat(lanes, time, async move |lane| client.transaction(&keys[lane]).await).await
         }

@@ -1,0 +1,72 @@
+"""Starts and stops a coordination cluster of DifATo, and `difato etcd` before it."""
+
+import json
+import shutil
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Any
+
+from network import LOCALHOST
+from processes import START_TIMEOUT_S, Group, run
+from servers import MEMBERS, Cluster, Setup
+
+
+def located(program: str) -> str:
+    """The program's full path, because the processes of a group run in another folder."""
+    return str(Path(shutil.which(program) or program).absolute())
+
+
+def children(pid: int) -> list[int]:
+    """The processes that a process has started."""
+    lists = Path(f"/proc/{pid}/task").glob("*/children")
+    return [int(child) for each in lists for child in each.read_text().split()]
+
+
+@contextmanager
+def native(program: str, setup: Setup) -> Iterator[Cluster]:
+    """Runs the servers with default settings. The cluster's address is its folder."""
+    folder, network = setup.folder / "cluster", setup.network
+    program = located(program)
+    machines = ["--machines", ",".join(network.hosts)] if network.group else []
+    run(program, "cluster", "init", folder, "--application", "coordination", *machines)
+
+    def status() -> list[dict[str, Any]]:
+        """The servers that are up."""
+        done = subprocess.run([*network.client, program, "status", "--dir", folder, "--json"],
+                              capture_output=True, text=True, timeout=START_TIMEOUT_S)
+        return [server for server in json.loads(done.stdout or "[]") if server["up"]]
+
+    def figures() -> dict[str, float]:
+        if len(up := status()) != len(MEMBERS) - setup.one_down:
+            group.fail(f"has {len(up)} servers up after the measurement")
+        return {"sequencer_changes": max(server["term"] for server in up)}
+
+    with ExitStack() as stack:
+        group, servers = Group("difato", setup.folder, stack), []
+        for i in MEMBERS:
+            servers.append(group.start(*network.servers[i], program, "server", "run",
+                                       "--dir", folder, "--id", i))
+            # It stops its host agent and its guest before the group kills it.
+            stack.callback(servers[-1].wait, START_TIMEOUT_S)
+            stack.callback(servers[-1].terminate)
+        group.wait_until(lambda log: log.count("its guest runs in the sandbox") >= len(MEMBERS)
+                         and len(status()) == len(MEMBERS))
+        if setup.one_down:
+            follower = servers.pop((status()[0]["sequencer"] - 1) % len(MEMBERS))
+            follower.terminate()
+            follower.wait(START_TIMEOUT_S)
+        pids = [pid for server in servers for pid in children(server.pid)]
+        yield Cluster("difato", str(folder), pids, figures=figures)
+
+
+@contextmanager
+def front_end(program: str, setup: Setup) -> Iterator[Cluster]:
+    """Runs the servers, and `difato etcd` on the client's machine."""
+    with native(program, setup) as cluster, ExitStack() as stack:
+        group = Group("difato etcd", setup.folder, stack)
+        front = group.start(*setup.network.client, located(program), "etcd",
+                            "--dir", cluster.address, "--listen", f"{LOCALHOST}:0", talks=True)
+        address = group.line(front).split()[-1].removeprefix("http://")
+        yield cluster._replace(protocol="etcd", address=address, pids=[front.pid, *cluster.pids])

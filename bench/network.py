@@ -1,0 +1,61 @@
+"""Where three servers and their client run: on loopback, or each in a network namespace."""
+
+import json
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from statistics import median
+from typing import NamedTuple
+
+import namespaces
+from processes import Group
+
+LOCALHOST = "127.0.0.1"
+SERVERS = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
+CLIENT = "10.0.0.4"
+PROBES = [sys.executable, str(Path(__file__).resolve().with_name("probes.py"))]
+
+
+class Network(NamedTuple):
+    """The default is loopback."""
+
+    # Each server's address.
+    hosts: list[str] = [LOCALHOST] * len(SERVERS)
+    # The words that run a command on each server's machine, and on the client's.
+    servers: list[list[str]] = [[]] * len(SERVERS)
+    client: list[str] = []
+    # The processes that hold the namespaces and delay the packets.
+    group: Group | None = None
+
+    @contextmanager
+    def timed(self) -> Iterator[dict[str, float]]:
+        """Measures the round trip during the block. The yielded figures are there afterwards."""
+        figures: dict[str, float] = {}
+        if not self.group:
+            yield figures
+            return
+        with ExitStack() as stack:
+            group = Group("the network's probe", self.group.folder, stack)
+            probe = group.start(*self.client, *PROBES, "round-trips", *self.hosts, talks=True)
+            group.line(probe)
+            yield figures
+            self.group.check()
+            assert probe.stdin
+            probe.stdin.close()
+            times = json.loads(group.line(probe))
+        figures |= {"round_trip_us": median(times), "round_trip_max_us": max(times)}
+
+
+@contextmanager
+def start(folder: Path, round_trip_ms: int | None) -> Iterator[Network]:
+    """Yields a network with this round trip between any two machines, or without one loopback."""
+    if round_trip_ms is None:
+        yield Network()
+        return
+    (folder / "network").mkdir()
+    with ExitStack() as stack:
+        group = Group("the network", folder / "network", stack)
+        nodes = namespaces.network(group, [*SERVERS, CLIENT], round_trip_ms / 2)
+        *servers, client = (node.enter(mounts=False) for node in nodes)
+        yield Network(SERVERS, servers, client, group)
