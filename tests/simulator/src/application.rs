@@ -5,14 +5,21 @@
 //! equal replies only if they delivered the same messages in the same order with the same times. A
 //! checker that replays the order through a fresh [`Tally`] must get the same replies.
 
-use protocol::application::{Application, Bytes, Delivered};
+use std::cell::RefCell;
+
+use coordination::{Request, Service};
+use protocol::application::{Application, Bytes, Delivered, Query};
+use protocol::canary::{Canary, broken};
 use shared_registers::codec::Malformed;
 use shared_registers::crypto::Digest;
+use shared_registers::ids::{Micros, OrderId, OrderNumber};
 
 /// A new coordination service, or else a new [`Tally`].
 pub(crate) fn new(coordination: bool) -> Box<dyn Application> {
+    let service = || Service::with_sizes(crate::service::SIZES);
     match coordination {
-        true => Box::new(coordination::Service::with_sizes(crate::service::SIZES)),
+        true if broken(Canary::Q4EndsLease) => Box::new(EndsLeases(RefCell::new(service()))),
+        true => Box::new(service()),
         false => Box::new(Tally::default()),
     }
 }
@@ -44,5 +51,37 @@ impl Application for Tally {
         let [chunk] = chunks else { return Err(Malformed) };
         self.0 = Digest(chunk[..].try_into().map_err(|_| Malformed)?);
         Ok(())
+    }
+}
+
+/// Only for [`Canary::Q4EndsLease`]: a service whose queries end the leases that have run out.
+struct EndsLeases(RefCell<Service>);
+
+impl Application for EndsLeases {
+    fn execute(&mut self, message: &Delivered<'_>) -> Vec<u8> {
+        self.0.get_mut().execute(message)
+    }
+
+    fn query(&self, query: &Query<'_>) -> Option<Vec<u8>> {
+        let (mut service, payload) = (self.0.borrow_mut(), &Request::Tick.encode());
+        let id = OrderId { client: query.client, session: 0, count: 0 };
+        service.execute(&Delivered { order: OrderNumber(0), id, time: Micros(0), payload });
+        service.query(query)
+    }
+
+    fn snapshot(&mut self) -> Vec<Bytes> {
+        self.0.get_mut().snapshot()
+    }
+
+    fn restore(&mut self, chunks: &[Bytes]) -> Result<(), Malformed> {
+        self.0.get_mut().restore(chunks)
+    }
+
+    fn advance(&mut self, micros: u64) {
+        self.0.get_mut().advance(micros);
+    }
+
+    fn waits_for_lease_clock(&self) -> bool {
+        self.0.borrow().waits_for_lease_clock()
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A correct client drives the production session and listener. It broadcasts unique messages and
 //! records its requests and replies. After a crash, it starts a new session numbered by its clock.
-//! With the coordination service, a [`Program`] supplies the messages instead.
+//! With the coordination service, a [`Program`] or a [`Caller`] supplies the messages instead.
 //! A lying client has valid keys and sends arbitrary requests with them.
 
 use std::collections::BTreeSet;
@@ -11,6 +11,7 @@ use protocol::client_session::{self as session, ClientSession, Failure, SessionC
 use protocol::listener::{self, Listener, ListenerConfig};
 use protocol::messages::{Delivery, OrderMessage, Reply, ToClient, ToServer};
 use protocol::news::News;
+use protocol::queries::{AnswerFrame, QueryFrame};
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use shared_registers::crypto::{MacKey, Secret};
@@ -20,6 +21,7 @@ use shared_registers::order;
 use crate::cluster::{self, CLUSTER};
 use crate::history::{Event, HighWaterMarks};
 use crate::plan::{ClientPlan, Plan, RingPlan, Timing, Trick};
+use crate::queries::caller::Caller;
 use crate::service::program::Program;
 
 /// Deliveries and bytes that a listener's caller can take at once.
@@ -37,10 +39,14 @@ pub(crate) enum Input {
     Renewed(ServerId),
     /// The caller submits a message, if the client has room for it.
     Broadcast,
+    /// The same in a run with queries, where there are times without writes.
+    Call { may_write: bool },
     /// The same for the last time, after the faults.
     Probe,
     /// News came from a server.
     News(ServerId, News),
+    /// The answer to a query came from a server.
+    Answer(ServerId, AnswerFrame),
     /// A deadline has come, or is near.
     Timer,
 }
@@ -49,6 +55,8 @@ pub(crate) enum Input {
 pub(crate) enum Output {
     /// Send this to a server.
     Send(ServerId, ToServer),
+    /// Send this query to a server.
+    Query(ServerId, QueryFrame),
     /// Add this event to the history.
     Note(Event),
 }
@@ -70,6 +78,7 @@ pub(crate) struct Client {
     filling: usize,
     longest: HighWaterMarks,
     program: Option<Program>,
+    caller: Option<Caller>,
 }
 
 impl Client {
@@ -115,11 +124,17 @@ impl Client {
             filling: rings.filling,
             longest: HighWaterMarks::default(),
             program,
+            caller: None,
         };
         if plan.listens {
             client.listen(Micros(0), OrderNumber(1), &mut Vec::new());
         }
         client
+    }
+
+    /// Lets a caller, if there is one, supply the messages.
+    pub(crate) fn with_caller(self, caller: Option<Caller>) -> Client {
+        Client { caller, ..self }
     }
 
     /// Begins to listen, with the message `from`.
@@ -144,7 +159,12 @@ impl Client {
     ) {
         let (mut to_do, mut heard) = (Vec::new(), Vec::new());
         self.step_program(now, &input);
+        if let Some(caller) = &mut self.caller {
+            caller.step(now, &input, self.session.sequencer());
+            out.append(&mut caller.out);
+        }
         match input {
+            Input::FromServer(_, ToClient::Status(_)) => {}
             Input::FromServer(server, message) => {
                 out.extend(server_report_event(self.id, server, &message).map(Output::Note));
                 if matches!(message, ToClient::Delivery(_) | ToClient::TooOld { .. }) {
@@ -170,7 +190,7 @@ impl Client {
                 self.listener.iter_mut().for_each(|it| it.renewed(now, server, &mut heard));
             }
             Input::Broadcast | Input::Probe => {
-                if self.program.is_none() && self.session.has_room() {
+                if self.program.is_none() && self.caller.is_none() && self.session.has_room() {
                     // Requests that are submitted together share a signature.
                     let together = if self.signs { 1 + *tickets % 3 } else { 1 };
                     let payloads = (*tickets + 1..=*tickets + together).map(|ticket| {
@@ -181,7 +201,7 @@ impl Client {
                     self.broadcast(now, tickets, payloads.collect(), out);
                 }
             }
-            Input::News(..) => {}
+            Input::News(..) | Input::Call { .. } | Input::Answer(..) => {}
             Input::Timer => {
                 self.session.step(now, session::Input::Tick, &mut to_do);
                 self.step_listener(now, listener::Input::Tick, &mut heard);
@@ -189,6 +209,7 @@ impl Client {
         }
         self.apply_actions(now, to_do, out);
         self.drain_program(now, tickets, out);
+        self.drain_caller(now, tickets, out);
         self.handle_listener_outputs(now, heard, out);
         self.measure(out);
     }
@@ -200,10 +221,10 @@ impl Client {
             Input::Disconnected(server) | Input::Renewed(server) => {
                 program.on_news(now, *server, None)
             }
-            Input::Broadcast => program.act(now),
+            Input::Broadcast | Input::Call { .. } => program.act(now),
             Input::Probe => program.workload.finish(),
             Input::Timer => program.on_timer(now),
-            Input::FromServer(..) | Input::Connected(_) => {}
+            Input::FromServer(..) | Input::Connected(_) | Input::Answer(..) => {}
         }
     }
 
@@ -217,6 +238,16 @@ impl Client {
                 return;
             }
             let Some(payload) = program.next_payload(*tickets + 1) else { return };
+            self.broadcast(now, tickets, vec![payload], out);
+        }
+    }
+
+    /// Passes on what the caller has done, and broadcasts its requests while there is room.
+    fn drain_caller(&mut self, now: Micros, tickets: &mut u64, out: &mut Vec<Output>) {
+        while let Some(caller) = &mut self.caller {
+            let next = self.session.has_room().then(|| caller.next_payload(*tickets + 1));
+            out.append(&mut caller.out);
+            let Some(payload) = next.flatten() else { return };
             self.broadcast(now, tickets, vec![payload], out);
         }
     }
@@ -267,6 +298,9 @@ impl Client {
         for output in to_do {
             if let Some(program) = &mut self.program {
                 program.on_result(now, &output);
+            }
+            if let Some(caller) = &mut self.caller {
+                caller.on_result(now, &output);
             }
             match output {
                 session::Output::Send(server, message) => {
@@ -338,7 +372,8 @@ impl Client {
     pub(crate) fn next_deadline(&self) -> Option<Micros> {
         let listener = self.listener.as_ref().and_then(Listener::next_deadline);
         let program = self.program.as_ref().and_then(Program::next_deadline);
-        [self.session.next_deadline(), listener, program].into_iter().flatten().min()
+        let caller = self.caller.as_ref().and_then(Caller::next_deadline);
+        [self.session.next_deadline(), listener, program, caller].into_iter().flatten().min()
     }
 
     /// Whether the client has replaced a stale session with a new one.
@@ -350,13 +385,19 @@ impl Client {
     pub(crate) fn is_done(&self, last: OrderNumber) -> bool {
         self.unanswered.is_empty()
             && self.listener.as_ref().is_none_or(|l| l.next() > last)
-            && self.program.as_ref().and_then(Program::pending_work).is_none()
+            && self.own_work().is_none()
+    }
+
+    /// Describes what the program or the caller has left to do.
+    fn own_work(&self) -> Option<String> {
+        let program = self.program.as_ref().and_then(Program::pending_work);
+        program.or_else(|| self.caller.as_ref()?.pending_work())
     }
 
     /// Describes what the client is waiting for.
     pub(crate) fn pending_work(&self, last: OrderNumber) -> String {
         let orders: Vec<_> = self.session.unanswered().collect();
-        if let Some(work) = self.program.as_ref().and_then(Program::pending_work) {
+        if let Some(work) = self.own_work() {
             return format!("{work}, and waits for requests {orders:?}");
         }
         let heard = self.listener.as_ref().map(|l| l.next());

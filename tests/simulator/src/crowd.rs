@@ -13,6 +13,8 @@ use crate::engine::{Event, Sim};
 use crate::faults::{Fault, Timer};
 use crate::history::Event as Happened;
 use crate::plan::Plan;
+use crate::queries::Call;
+use crate::queries::caller::Caller;
 use crate::servers::EPOCH;
 use crate::service::Observation;
 use crate::service::program::Program;
@@ -123,13 +125,18 @@ impl Sim {
             let life = (session, slot.rng.random::<u32>() >> 8);
             let settings = (&self.plan.timing, &self.plan.rings);
             let run = u64::from(client.0) * 1_000_000 + epoch;
-            let program = self.plan.service.map(|service| {
+            let queries = self.plan.queries.as_ref();
+            let queries = queries.filter(|it| !it.with_programs || client.0.is_multiple_of(2));
+            let caller = queries.map(|queries| {
+                Caller::new((client, epoch), &self.plan, queries.scene, Sim::derive(&mut slot.rng))
+            });
+            let program = self.plan.service.filter(|_| caller.is_none()).map(|service| {
                 let what = Box::new(Observation::Started(run, slot.clock));
                 self.history.push(self.now, Happened::Observed { client, what });
                 Program::new(run, &self.plan, service, Sim::derive(&mut slot.rng))
             });
             let new = Client::start((client, keys), self.plan.f, &plan, settings, life, program);
-            *mind = Some(Box::new(new));
+            *mind = Some(Box::new(new.with_caller(caller)));
             slot.timer = None;
             self.history.push(self.now, Happened::ClientStarted { client, session });
             if plan.listens {
@@ -229,7 +236,9 @@ impl Sim {
         if slot.epoch != epoch || enough && self.plan.service.is_none() {
             return;
         }
-        self.step_client(client, Input::Broadcast);
+        let input =
+            self.may_write().map_or(Input::Broadcast, |may_write| Input::Call { may_write });
+        self.step_client(client, input);
         self.schedule_submit(client, epoch);
     }
 
@@ -305,9 +314,11 @@ impl Sim {
         for output in out {
             match output {
                 Output::Send(server, message) => self.send_to_server(client, server, message),
+                Output::Query(server, query) => self.send_query(client, server, &query),
                 Output::Note(event) if is_abandoned && !matches!(event, Happened::Sent { .. }) => {}
                 Output::Note(event) => {
                     answered |= matches!(event, Happened::Answered { .. });
+                    answered |= matches!(event, Happened::Called { what: Call::Accepted(..), .. });
                     if let Happened::Observed { what, .. } = &event {
                         // News must survive a power failure as a reply does.
                         answered |= matches!(**what, Observation::Believed(_));

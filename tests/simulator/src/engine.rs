@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 
 use protocol::messages::{OrderMessage, ToClient, ToGuest, ToServer};
 use protocol::news::News;
+use protocol::queries::{AnswerFrame, QueryFrame};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use shared_registers::host_side::Sync;
@@ -25,6 +26,7 @@ use crate::hosts::{LinkChange, Trusted};
 use crate::key_changes::Lists;
 use crate::network::Payload;
 use crate::plan::Plan;
+use crate::queries::traffic::Traffic;
 use crate::servers::Server;
 
 /// A scheduled event.
@@ -99,6 +101,10 @@ pub(crate) enum Event {
     Notice { to: ServerId, from: ServerId, generation: u64, version: u32 },
     /// A client's process is replaced by one with the current keys, if there are any.
     ClientKeys(ClientId),
+    /// A client's query comes, on the connection of this generation.
+    Query { client: ClientId, server: ServerId, generation: u64, query: QueryFrame },
+    /// A guest's answer to a query comes to a client.
+    Answer { server: ServerId, client: ClientId, generation: u64, answer: AnswerFrame },
 }
 
 /// A process that can be paused.
@@ -121,6 +127,7 @@ impl Event {
             Event::GuestLost { server, .. }
             | Event::GuestAccepts { server, .. }
             | Event::SourceLost { server, .. }
+            | Event::Query { server, .. }
             | Event::ToServer { server, .. } => Some(Process::Guest(*server)),
             Event::Forward { to, .. } | Event::Transfer { to, .. } => Some(Process::Guest(*to)),
             _ => None,
@@ -183,6 +190,7 @@ pub struct Sim {
     pub(crate) payload: Payload,
     pub(crate) crowd: Clients,
     pub(crate) lists: Lists,
+    pub(crate) traffic: Traffic,
     pub(crate) history: History,
     pub(crate) faults: FaultCounts,
     /// Servers that were retired, and which of their incarnations are over.
@@ -203,6 +211,7 @@ impl Sim {
             payload: Payload::new(plan.clients.len(), n),
             crowd: Clients::new(&plan, &mut rng),
             lists: Lists::new(&plan),
+            traffic: Traffic::default(),
             now: Micros(0),
             heap: BinaryHeap::new(),
             tie: 0,
@@ -413,6 +422,12 @@ impl Sim {
                 }
             }
             Event::ClientKeys(client) => self.restart_with_new_keys(client),
+            Event::Query { client, server, generation, query } => {
+                self.query_arrives(client, server, generation, query);
+            }
+            Event::Answer { server, client, generation, answer } => {
+                self.answer_arrives(server, client, generation, answer);
+            }
         }
     }
 

@@ -9,6 +9,7 @@ use shared_registers::crypto::Digest;
 use shared_registers::ids::{Batch, ClientId, Micros, OrderId, OrderNumber, Seq, ServerId, Term};
 use shared_registers::record::Checkpoint;
 
+use crate::queries::Call;
 use crate::service::Observation;
 
 /// An entry of the history.
@@ -352,6 +353,15 @@ pub enum Event {
         client: ClientId,
         /// What it was.
         what: Box<Observation>,
+    },
+    /// Something happened to a call of a correct client that reads without ordering.
+    Called {
+        /// The client.
+        client: ClientId,
+        /// The call's number. A client's numbers increase, also across restarts.
+        number: u64,
+        /// What it was.
+        what: Call,
     },
 }
 

@@ -17,6 +17,7 @@
 //! | `tampering`, `sync_first` | damage that a CRC misses; power failures of single hosts |
 //! | [`guest`] | correct and Byzantine guests |
 //! | [`service`] | clients and faults for the coordination service |
+//! | [`queries`] | clients and lies for reads without ordering |
 //! | [`key_changes`] | changes of the client list, and renewals of connections |
 //! | [`break_ins`] | an attacker who moves from guest to guest, in a world of its own |
 //! | [`sharing`] | processes that share keys, in a world of their own |
@@ -45,6 +46,7 @@ mod network;
 pub mod pace;
 pub mod phases;
 pub mod plan;
+pub mod queries;
 pub mod recorded;
 mod records;
 mod recovery;
@@ -99,6 +101,9 @@ impl Options {
         }
         if self.overrides.coordination {
             command.push_str(" --coordination");
+        }
+        if self.overrides.queries {
+            command.push_str(" --queries");
         }
         if self.overrides.key_changes {
             command.push_str(" --key-changes");
@@ -224,11 +229,13 @@ fn run_unguarded(seed: u64, options: &Options) -> Report {
     let course = sim.run(options.steps);
     let facts = Facts::new(&plan, course.complaint);
     let (mut failures, service) = match facts.coordination {
+        true if plan.queries.is_some() => checkers::reads::check(sim.history().events(), &facts),
         true => checkers::service::check(sim.history().events(), &facts),
         false => Default::default(),
     };
     failures.extend(checkers::check(sim.history().events(), &facts));
     failures.append(&mut sim.lists.violations);
+    failures.extend(sim.traffic.violation.take());
     if plan.keys.is_some_and(|keys| keys.is_calm) && key_changes::has_opening(sim.history()) {
         failures.push("client lists: a change of keys has replaced the sequencer (K4, E4)".into());
     }

@@ -57,6 +57,9 @@ struct Args {
     /// Run the coordination service: locks, a queue, watches, and faults that aim at leases
     #[arg(long, conflicts_with = "large_rings")]
     coordination: bool,
+    /// Read without ordering, in short runs of the coordination service
+    #[arg(long, conflicts_with_all = ["large_rings", "break_ins", "sharing", "rival"])]
+    queries: bool,
     /// Add, revoke and rotate clients, and renew their connections
     #[arg(long)]
     key_changes: bool,
@@ -85,7 +88,7 @@ enum Durability {
 
 impl Args {
     fn options(&self) -> Options {
-        let Args { calm, large_rings, coordination, key_changes, .. } = *self;
+        let Args { calm, large_rings, coordination, queries, key_changes, .. } = *self;
         let blackouts = self.blackouts.map(|durability| match durability {
             Durability::Process => plan::Durability::Process,
             Durability::Disk => plan::Durability::Disk,
@@ -96,6 +99,7 @@ impl Args {
             large_rings,
             blackouts,
             coordination,
+            queries,
             key_changes,
         };
         Options { overrides, steps: self.steps, verbose: self.verbose }

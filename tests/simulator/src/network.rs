@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::messages::{self, OrderMessage, ServerFrame, ToClient, ToGuest, ToServer};
 use protocol::news::News;
+use protocol::queries::{AnswerFrame, QueryFrame};
 use rand::RngExt;
 use shared_registers::ids::{ClientId, Micros, ServerId};
 
@@ -100,7 +101,7 @@ fn streams_up(message: &ToServer) -> bool {
 }
 
 fn streams_down(message: &ToClient) -> bool {
-    matches!(message, ToClient::Delivery(_) | ToClient::TooOld { .. })
+    matches!(message, ToClient::Delivery(_) | ToClient::TooOld { .. } | ToClient::Status(_))
 }
 
 impl Sim {
@@ -179,6 +180,57 @@ impl Sim {
         }
         let event = |generation| Event::News { server, client, generation, news };
         self.send(client, server, Direction::Down, true, event);
+    }
+
+    /// Sends a query. Nobody repeats it on the same connection, so it travels as a byte stream.
+    pub(crate) fn send_query(&mut self, client: ClientId, server: ServerId, query: &QueryFrame) {
+        let mut bytes = Vec::new();
+        query.encode_into(&mut bytes);
+        let query = QueryFrame::decode(&bytes).expect("it was encoded just now");
+        if let Some(bytes) = self.alter(bytes) {
+            let _ = QueryFrame::decode(&bytes);
+        }
+        let event = |generation| Event::Query { client, server, generation, query };
+        self.send(client, server, Direction::Up, true, event);
+    }
+
+    /// Sends the answer to a query, in the same way.
+    pub(crate) fn send_answer(&mut self, server: ServerId, client: ClientId, answer: AnswerFrame) {
+        let mut bytes = Vec::new();
+        answer.encode_into(&mut bytes);
+        let answer = AnswerFrame::decode(&bytes).expect("it was encoded just now");
+        if let Some(bytes) = self.alter(bytes) {
+            let _ = AnswerFrame::decode(&bytes);
+        }
+        let event = |generation| Event::Answer { server, client, generation, answer };
+        self.send(client, server, Direction::Down, true, event);
+    }
+
+    pub(crate) fn query_arrives(
+        &mut self,
+        client: ClientId,
+        server: ServerId,
+        generation: u64,
+        query: QueryFrame,
+    ) {
+        if self.is_open(client, server, generation) {
+            self.history.trace((client, server, query.number));
+            self.take_query(server, client, query);
+        }
+    }
+
+    pub(crate) fn answer_arrives(
+        &mut self,
+        server: ServerId,
+        client: ClientId,
+        generation: u64,
+        answer: AnswerFrame,
+    ) {
+        if self.is_open(client, server, generation) {
+            let result = answer.result.as_ref().map(|result| (result.order, result.digest));
+            self.history.trace((server, client, answer.number, result));
+            self.step_client(client, client::Input::Answer(server, answer));
+        }
     }
 
     /// Sends something on a connection, if it is up: `event` is its arrival, on the connection of
@@ -358,7 +410,7 @@ impl Sim {
         let (here, there) = (Node::Client(client), Node::Guest(server));
         let blocked = self.payload.blocked(here, there) || self.payload.blocked(there, here);
         let guest = self.servers[server.index()].guest.as_ref();
-        let serves = guest.is_some_and(|guest| guest.serves());
+        let serves = guest.is_some_and(|guest| guest.accepts());
         let refuses =
             guest.is_some_and(|guest| guest.refuses() || self.refuses_key(server, client));
         let connection = self.payload.connection(client, server);

@@ -9,6 +9,7 @@ use shared_registers::limits::MAX_ORDERS_PER_BATCH;
 use crate::guest::script::Script;
 use crate::guest::strategies::{self, Strategy};
 use crate::key_changes::KeyPlan;
+use crate::queries::QueryPlan;
 use crate::service::{self, ServicePlan};
 
 /// The maximum virtual duration of the fault phase.
@@ -30,6 +31,8 @@ pub struct Overrides {
     pub blackouts: Option<Durability>,
     /// The cluster runs the coordination service.
     pub coordination: bool,
+    /// Clients of the coordination service read without ordering.
+    pub queries: bool,
     /// Clients are added, revoked and rotated, and renew their connections.
     pub key_changes: bool,
 }
@@ -74,6 +77,8 @@ pub struct Plan {
     pub service: Option<ServicePlan>,
     /// Set if keys change.
     pub keys: Option<KeyPlan>,
+    /// Set if clients read without ordering.
+    pub queries: Option<QueryPlan>,
 }
 
 /// Faults of the hosts' files (R6) and the guests' snapshots (section 6).
@@ -265,6 +270,18 @@ pub(crate) fn interval_and_duration(
 impl Plan {
     /// Draws everything.
     pub fn draw(rng: &mut ChaCha8Rng, overrides: &Overrides) -> Plan {
+        if !overrides.queries {
+            return Plan::draw_without_queries(rng, overrides);
+        }
+        let mut queries = rng.clone();
+        queries.set_stream(7);
+        let with_service = QueryPlan::overrides(overrides, &mut queries);
+        let mut plan = Plan::draw_without_queries(rng, &with_service);
+        QueryPlan::add_to(&mut plan, overrides, &mut queries);
+        plan
+    }
+
+    fn draw_without_queries(rng: &mut ChaCha8Rng, overrides: &Overrides) -> Plan {
         let mut disks = rng.clone();
         disks.set_stream(5);
         let mut keys = rng.clone();
@@ -334,6 +351,7 @@ impl Plan {
             duration: ms(rng, 1_000, MAX_FAULTS.0 / 1000),
             service: None,
             keys: None,
+            queries: None,
         };
         if plan.rings != RingPlan::LARGE {
             plan.timing.note_every = Micros::from_ms(100);

@@ -143,6 +143,9 @@ impl Sim {
         if let Some(loss) = loss {
             self.count(loss.name());
             self.apply_loss(host, loss);
+            if !(loss.is_power() && self.plan.hosts.durable) {
+                self.traffic.excuse(host);
+            }
         }
         let tampered = self.tamper(host, loss);
         let server = &mut self.servers[host.index()];
@@ -393,6 +396,7 @@ impl Sim {
             return; // Already retired, and it has not begun to recover since.
         }
         self.count("server retired");
+        self.traffic.excuse(server);
         self.servers[server.index()].retired = true;
         self.retired.push((server, below));
         if self.draw_chance(500) {

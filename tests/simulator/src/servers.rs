@@ -118,6 +118,7 @@ impl Server {
             core: core_config(me, plan),
             coordination: plan.service.is_some(),
             tick_every: plan.timing.tick_every,
+            start_pause: plan.queries.as_ref().and_then(|queries| queries.start_pause),
             strategies: plan.guests[me.index()].clone().unwrap_or_default(),
             seed: rng.next_u64(),
             lying: lying.collect(),
@@ -337,6 +338,9 @@ impl Sim {
         }
         let mut rings = false;
         for output in out {
+            if self.plan.queries.is_some() {
+                self.traffic.note_confirmed(server, &output);
+            }
             match output {
                 GuestOutput::ToClient(client, message) => {
                     self.send_to_client(server, client, message);
@@ -344,6 +348,7 @@ impl Sim {
                 GuestOutput::ToGuest(to, order) => self.send_forward(server, to, order),
                 GuestOutput::Transfer(to, message) => self.send_transfer(server, to, &message),
                 GuestOutput::News(client, news) => self.announce(server, client, news),
+                GuestOutput::Answer(client, answer) => self.give_answer(server, client, answer),
                 GuestOutput::RingHost => rings = true,
                 GuestOutput::Note(event) => {
                     // Ignore the reports of Byzantine guests.

@@ -74,7 +74,7 @@ fn recorded_seed(canary: Canary) -> Option<u64> {
 fn options(canary: Canary) -> Options {
     let blackouts = match canary {
         Canary::P5Lost | Canary::R6Unexposed => Some(Durability::Process),
-        Canary::R6Unsynced => Some(Durability::Disk),
+        Canary::R6Unsynced | Canary::Q2Unsynced | Canary::Q2Recovering => Some(Durability::Disk),
         _ => matches!(rule(canary).as_str(), "R9" | "R10").then_some(Durability::Disk),
     };
     let coordination = matches!(
@@ -88,7 +88,9 @@ fn options(canary: Canary) -> Options {
             | Canary::CollectWithoutCover
     );
     let key_changes = rule(canary).starts_with('K');
-    let overrides = Overrides { blackouts, coordination, key_changes, ..Overrides::default() };
+    let queries = rule(canary).starts_with('Q');
+    let overrides =
+        Overrides { blackouts, coordination, queries, key_changes, ..Overrides::default() };
     Options { overrides, ..Options::default() }
 }
 

@@ -19,6 +19,7 @@
 //! | [`bounds`] | no queue exceeds its bound |
 //! | [`liveness`] | DA1: after the faults, every request is delivered everywhere in time |
 //! | [`service`] | the promises of the coordination service; called apart from [`ALL`] |
+//! | [`reads`] | Q1-Q9: reads without ordering are linearizable; called in place of [`service`] |
 //!
 //! If hosts lost records (R6), all checkers except [`registers`] see only the [`surviving`] events.
 
@@ -31,6 +32,7 @@ pub mod conduct;
 pub mod integrity;
 pub mod liveness;
 pub mod oracle;
+pub mod reads;
 pub mod registers;
 pub mod replay;
 pub mod replies;

@@ -37,6 +37,7 @@ pub struct Guest {
     cores: Vec<(core::Guest<'static>, GuestRegisters<Memory, Memory>)>,
     pub(super) io: Outputs,
     hints_at: Micros,
+    start_pause: Option<Micros>,
     actions: Vec<Action>,
     /// P6: a term of this server that another had left before this guest began to act.
     deserted: Option<Term>,
@@ -73,7 +74,8 @@ impl Guest {
             notes: Vec::new(),
             out: Vec::new(),
         };
-        Guest { n: config.n, cores, io, hints_at: now, actions: Vec::new(), deserted: None }
+        let (n, start_pause) = (config.n, config.start_pause.filter(|_| correct));
+        Guest { n, cores, io, hints_at: now, start_pause, actions: Vec::new(), deserted: None }
     }
 
     /// Handles an input and appends the resulting outputs to `out`, in execution order.
@@ -93,12 +95,18 @@ impl Guest {
                 Some(_) => self.attacker_turn(),
                 None => self.correct_turn(std::mem::take(&mut rung)),
             };
-            if sleeps {
+            if sleeps || self.pauses(now) {
                 return out.append(&mut self.io.out);
             }
         }
         // R4: a guest can read every exposed record, so it always becomes idle.
         panic!("the guest of server {} never becomes idle", self.io.me);
+    }
+
+    /// Whether a guest that catches up leaves its next turn for later, so that queries come between.
+    fn pauses(&mut self, now: Micros) -> bool {
+        let pause = self.start_pause.filter(|_| !self.cores[0].0.is_active());
+        pause.inspect(|pause| self.hints_at = now.plus(*pause)).is_some()
     }
 
     /// K3: takes what the host says about the clients. A step must follow.
@@ -151,6 +159,11 @@ impl Guest {
         self.io.attacker.as_ref().map_or(active, |attacker| attacker.ready) && !self.refuses()
     }
 
+    /// Whether a client can connect.
+    pub(crate) fn accepts(&self) -> bool {
+        self.start_pause.is_some() || self.serves()
+    }
+
     fn take(&mut self, input: GuestInput) {
         let from_guest = |from: ServerId, message| Event::Guest(u64::from(from.0), from, message);
         match input {
@@ -160,6 +173,10 @@ impl Guest {
                 self.io.out.push(GuestOutput::ToClient(client, ToClient::Status(status)));
             }
             GuestInput::FromClient(client, message) => self.take_from_client(client, message),
+            GuestInput::Query(client, query) => {
+                let (mut port, io) = self.split(self.core_of(client));
+                port.query((connection_of(client), client), (&query, true), io);
+            }
             GuestInput::FromGuest(from, order) => {
                 let core = self.core_of(order.id.client);
                 self.receive(core, from_guest(from, ToGuest::Forward(order)));

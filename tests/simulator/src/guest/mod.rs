@@ -40,6 +40,7 @@ mod view;
 
 use protocol::messages::{OrderMessage, ToClient, ToGuest, ToServer};
 use protocol::news::News;
+use protocol::queries::{AnswerFrame, QueryFrame};
 use shared_registers::crypto::{ClusterId, MacKey};
 use shared_registers::ids::{ClientId, Micros, ServerId};
 use shared_registers::layout::Geometry;
@@ -69,6 +70,9 @@ pub struct GuestConfig {
     pub coordination: bool,
     /// How often its guard wants a tick (L3).
     pub tick_every: Option<Micros>,
+    /// The time between the turns of a correct guest that catches up. With `None` it takes no time,
+    /// and the guest accepts no connections before.
+    pub start_pause: Option<Micros>,
     /// The guest's attacks. Empty for a correct guest.
     pub strategies: Vec<Strategy>,
     /// The seed of its random choices.
@@ -89,6 +93,8 @@ pub enum GuestInput {
     Registers,
     /// A message on a client's authenticated connection.
     FromClient(ClientId, ToServer),
+    /// A query on that connection.
+    Query(ClientId, QueryFrame),
     /// A client has a new connection, on which it gets news.
     ClientConnected(ClientId),
     /// The connection of a client is gone; so is its subscription.
@@ -110,6 +116,8 @@ pub enum GuestOutput {
     ToClient(ClientId, ToClient),
     /// Send this news to a client.
     News(ClientId, News),
+    /// Send this answer to a query.
+    Answer(ClientId, AnswerFrame),
     /// Forward this to another guest.
     ToGuest(ServerId, OrderMessage),
     /// Ask another guest for a piece of a snapshot, or answer it (section 6).

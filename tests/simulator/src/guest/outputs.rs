@@ -4,6 +4,7 @@
 use protocol::guest::port::{Connections, Driver, Results, Watch};
 use protocol::guest::{Action, Connection, Event, Guest, Note};
 use protocol::messages::ToClient;
+use protocol::queries::AnswerFrame;
 use protocol::replica::Replica;
 use protocol::transfer;
 use shared_registers::ids::{Micros, Seq, ServerId};
@@ -78,6 +79,11 @@ impl Driver for Outputs {
             Action::Note(note) => self.notes.push(note),
         }
         None
+    }
+
+    fn answer_query(&mut self, to: Connection, answer: &AnswerFrame) -> bool {
+        self.out.push(GuestOutput::Answer(client_of(to), answer.clone()));
+        true
     }
 
     fn ring(&mut self) {

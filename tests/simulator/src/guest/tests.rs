@@ -71,6 +71,7 @@ impl TestCluster {
                 (Micros::from_ms(8 * CHANGE_MS), Micros::from_ms(30));
             let config = GuestConfig {
                 tick_every: None,
+                start_pause: None,
                 coordination: false,
                 me: id(i),
                 n: shape.n,
@@ -125,7 +126,8 @@ impl TestCluster {
                 GuestOutput::Transfer(to, message) => {
                     self.guest(to.index(), GuestInput::Transfer(id(i), message));
                 }
-                GuestOutput::RingHost | GuestOutput::News(..) | GuestOutput::Note(_) => {}
+                GuestOutput::RingHost | GuestOutput::Note(_) => {}
+                GuestOutput::News(..) | GuestOutput::Answer(..) => {}
             }
         }
     }

@@ -120,6 +120,22 @@ fn the_coordination_service_passes_and_everything_happened_in_it() {
 }
 
 #[test]
+fn reads_without_ordering_pass_and_everything_happened_to_them() {
+    let (mut kinds, mut lies) = (BTreeSet::new(), BTreeSet::new());
+    for seed in 1..=300 {
+        let (f, coordination) = (Some(1), seed % 10 == 0);
+        let overrides = Overrides { f, queries: true, coordination, ..Overrides::default() };
+        let report = checked(seed, &Options { overrides, ..Options::default() });
+        kinds.extend(report.service.into_iter().filter(|it| it.1 > 0).map(|(kind, _)| kind));
+        lies.extend(report.faults.into_keys().filter(|kind| kind.starts_with("answer: ")));
+        if seed >= 20 && kinds.len() == 6 && lies.len() == 6 {
+            return;
+        }
+    }
+    panic!("something never happened: {kinds:#?} {lies:#?}");
+}
+
+#[test]
 fn a_seed_of_the_coordination_service_is_a_run_bit_for_bit() {
     let options = Options { steps: 5_000, ..coordination(None) };
     assert_eq!(checked(1, &options).hash, checked(1, &options).hash);
