@@ -1,4 +1,4 @@
-//! The memory of long answers, and the work on them that would stall the front end's one thread.
+//! The memory of long answers, and the work on them that would stall other calls.
 
 use std::ops::{Deref, DerefMut};
 

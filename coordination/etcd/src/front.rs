@@ -148,7 +148,9 @@ impl Front {
         let reply = reply.map_err(failed)?;
         self.hub.await_write(reply.revision, credit);
         *locked(&self.last_reply) = Instant::now();
-        self.set_quorum(true);
+        if !self.has_quorum() {
+            self.set_quorum(true);
+        }
         if matches!(reply.answer, Err(Refusal::Full(Capacity::Share, _))) {
             self.note_full_share().await;
         }

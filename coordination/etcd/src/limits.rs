@@ -24,7 +24,7 @@ pub(crate) const MAX_READ_BYTES: u64 = u32::MAX as u64;
 pub(crate) const WHOLE_ANSWER_BYTES: usize = 4 << 20;
 /// Bytes at which a piece of a longer answer ends.
 pub(crate) const PIECE_BYTES: usize = 128 << 10;
-/// Entries that the front end's own thread sorts or measures. Another thread takes more.
+/// Entries that a call sorts or measures itself. Another thread takes more.
 pub(crate) const INLINE_ITEMS: usize = 4096;
 /// Bytes from which a page of a long read gets a memory mapping of its own.
 pub(crate) const MAPPED_BYTES: usize = 64 << 10;

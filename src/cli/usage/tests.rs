@@ -91,7 +91,7 @@ fn every_command_reads_the_folder_and_the_client_from_the_environment() {
     // dashboard shows a client's view only on request.
     assert_eq!(
         commands_without(reads_them),
-        ["bench", "bench load", "dashboard", "server install"]
+        ["bench", "bench coordination", "bench load", "dashboard", "server install"]
     );
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use client::{Client, ClientConfig, Fallback};
-use coordination_client::{Config, Coordination, Error, key};
+use coordination_client::{Config, Coordination, Error, Request, key};
 use protocol::limits::MAX_LANES;
 use testing::processes::clients::runtime;
 use testing::processes::{Role, path};
@@ -109,7 +109,7 @@ fn beyond_the_limit_a_process_waits_its_turn_or_names_the_limit() {
         let hasty = Coordination::with_config(hasty).unwrap();
         let error = loop {
             // A stall of the machine gives another error.
-            let error = hasty.settings().await.unwrap_err();
+            let error = hasty.request(Request::Tick).await.unwrap_err();
             if !error.to_string().starts_with("fewer than") {
                 break error;
             }
@@ -234,9 +234,8 @@ fn a_hundred_thousand_short_commands_leave_memory_and_snapshots_flat() {
 #[ignore = "runs 100,000 commands: see CI_LONG in .ci/run"]
 fn a_hundred_thousand_short_commands_leave_nothing_in_the_coordination_service() {
     let cluster = cluster();
-    // Reads, because writes add to the history of their space.
-    Shell::new(&cluster).ok("put k 1");
-    let [guest, snapshot, host] = peaks_over_100_000(&cluster, "get k");
+    // A read that is ordered, because writes add to the history of their space.
+    let [guest, snapshot, host] = peaks_over_100_000(&cluster, "lease list");
     assert!(is_flat(guest) && is_flat(snapshot), "{guest:?} {snapshot:?}");
     // These rings do not fill. A command makes three requests, and each request at most one record
     // in each of three streams. A record costs a host 8 bytes.
