@@ -128,7 +128,7 @@ impl Sim {
             let queries = self.plan.queries.as_ref();
             let queries = queries.filter(|it| !it.with_programs || client.0.is_multiple_of(2));
             let caller = queries.map(|queries| {
-                Caller::new((client, epoch), &self.plan, queries.scene, Sim::derive(&mut slot.rng))
+                Caller::new((client, epoch), &self.plan, queries, Sim::derive(&mut slot.rng))
             });
             let program = self.plan.service.filter(|_| caller.is_none()).map(|service| {
                 let what = Box::new(Observation::Started(run, slot.clock));

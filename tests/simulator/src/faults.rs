@@ -256,7 +256,8 @@ impl Sim {
             fault = Some("timer late");
         }
         // An overdue timer fires slightly later, so that virtual time advances.
-        let [due, skewed] = [at, skewed].map(|at| at.max(self.now.plus(Micros(10))));
+        let soon = self.now.plus(Micros(if self.plan.queries.is_some() { 500 } else { 10 }));
+        let [due, skewed] = [at, skewed].map(|at| at.max(soon));
         Timer { at: skewed, fault: fault.filter(|_| skewed != due) }
     }
 

@@ -455,7 +455,9 @@ impl Sim {
     }
 
     pub(crate) fn dial_later(&mut self, client: ClientId, server: ServerId) {
-        let delay = self.draw_duration((Micros(30_000), Micros(150_000)));
+        // Runs with queries are short, and a query needs all connections.
+        let longest = if self.plan.queries.is_some() { 40_000 } else { 150_000 };
+        let delay = self.draw_duration((Micros(30_000), Micros(longest)));
         let connection = self.payload.connection(client, server);
         if !std::mem::replace(&mut connection.dialing, true) {
             self.after(delay, Event::Dial { client, server });

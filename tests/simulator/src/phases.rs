@@ -16,6 +16,8 @@ use crate::history::{Event as Happened, Streams};
 pub const LIVENESS_BOUND: Micros = Micros::from_ms(120_000);
 /// This long after the faults, every running client submits one more message.
 const PROBE_AFTER: Micros = Micros::from_ms(300);
+/// The same in a run with queries, whose clients go on reading meanwhile.
+const QUERIES_PROBE_AFTER: Micros = Micros::from_ms(120);
 /// The interval between checks for completion.
 const POLL_EVERY: Micros = Micros::from_ms(10);
 
@@ -37,7 +39,8 @@ impl Sim {
         let healed = self.now();
         let correct = self.correct_servers();
         self.history.push(healed, Happened::Healed { correct: correct.clone() });
-        self.run_until(healed.plus(PROBE_AFTER));
+        let pause = if self.plan.queries.is_some() { QUERIES_PROBE_AFTER } else { PROBE_AFTER };
+        self.run_until(healed.plus(pause));
         self.probe();
         let mut recovered = None;
         while self.now() < healed.plus(LIVENESS_BOUND) {

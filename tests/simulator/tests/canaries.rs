@@ -21,8 +21,9 @@ use std::time::Instant;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use simulator::canary::{self, Canary};
-use simulator::guest::strategies::{Attack, ClaimLie, Strategy};
+use simulator::guest::strategies::{Attack, ClaimLie, Strategy, When};
 use simulator::plan::{Durability, Overrides, Plan};
+use simulator::queries::{AnswerLie, Scene};
 use simulator::{Options, break_ins, run, sharing};
 
 /// Seeds that a canary may survive.
@@ -74,7 +75,7 @@ fn recorded_seed(canary: Canary) -> Option<u64> {
 fn options(canary: Canary) -> Options {
     let blackouts = match canary {
         Canary::P5Lost | Canary::R6Unexposed => Some(Durability::Process),
-        Canary::R6Unsynced | Canary::Q2Unsynced | Canary::Q2Recovering => Some(Durability::Disk),
+        Canary::R6Unsynced | Canary::Q2Unsynced => Some(Durability::Disk),
         _ => matches!(rule(canary).as_str(), "R9" | "R10").then_some(Durability::Disk),
     };
     let coordination = matches!(
@@ -96,12 +97,31 @@ fn options(canary: Canary) -> Options {
 
 /// Whether a seed's plan has the attack that a canary needs. Drawing a plan costs almost nothing.
 fn can_catch(canary: Canary, seed: u64, options: &Options) -> bool {
-    if canary != Canary::S6Seen {
-        return true;
-    }
     let plan = Plan::draw(&mut ChaCha8Rng::seed_from_u64(seed), &options.overrides);
     let copies = |strategy: &Strategy| strategy.attack == Attack::Claim(ClaimLie::Told);
-    plan.guests.iter().flatten().filter(|guest| guest.iter().any(copies)).count() >= 2
+    let Some(queries) = &plan.queries else {
+        let copiers = plan.guests.iter().flatten().filter(|guest| guest.iter().any(copies));
+        return canary != Canary::S6Seen || copiers.count() >= 2;
+    };
+    let is_quiet = |guest: &Vec<Strategy>| guest.iter().all(|it| it.when == When::Never);
+    let has_liar = plan.guests.iter().flatten().any(is_quiet);
+    let echoes = has_liar && queries.lies.iter().any(|lie| matches!(lie, AnswerLie::Echo(_)));
+    let is_attacked = plan.guests.iter().any(Option::is_some);
+    let has_ticks = plan.timing.tick_every.is_some();
+    match canary {
+        Canary::Q1Joined => has_liar,
+        Canary::Q2CatchingUp => queries.start_pause.is_some() && plan.hosts.all_every.is_some(),
+        Canary::Q2Recovering => plan.hosts.loss_every.is_some() && !is_attacked,
+        Canary::Q3Ties => {
+            let is_quiet = plan.clients.iter().all(|it| !it.lying) && !plan.hosts.blackouts;
+            echoes && is_quiet && matches!(queries.scene, Scene::History(_))
+        }
+        Canary::Q3Quorum | Canary::Q3AllButOne | Canary::Q3Highest => echoes,
+        Canary::Q4EndsLease => queries.scene == Scene::Leases && has_ticks,
+        Canary::Q5Unchecked => queries.scene == Scene::Leases && !has_ticks && !is_attacked,
+        Canary::Q8OtherSpace => queries.scene == Scene::Spaces,
+        _ => true,
+    }
 }
 
 fn find_failing_seed(canary: Canary, first: Option<u64>) -> Outcome {

@@ -12,7 +12,7 @@ use rand_chacha::ChaCha8Rng;
 use shared_registers::ids::{ClientId, Micros, ServerId};
 
 use super::workload::{Wanted, Workload};
-use super::{Call, CallKind, Scene};
+use super::{Call, CallKind, QueryPlan};
 use crate::client::{Input, Output};
 use crate::history::Event;
 use crate::plan::Plan;
@@ -41,13 +41,13 @@ impl Caller {
     pub(crate) fn new(
         (client, epoch): (ClientId, u64),
         plan: &Plan,
-        scene: Scene,
+        queries: &QueryPlan,
         rng: ChaCha8Rng,
     ) -> Caller {
         Caller {
             client,
             asker: Asker::new(plan.n, plan.timing.resend),
-            workload: Workload::new(client, scene, rng),
+            workload: Workload::new(client, queries, rng),
             last: epoch * 1_000_000,
             asked: BTreeMap::new(),
             backlog: VecDeque::new(),

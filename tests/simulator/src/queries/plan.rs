@@ -27,6 +27,8 @@ pub struct QueryPlan {
     pub lies: Vec<AnswerLie>,
     /// The time between the turns of a guest that catches up. It accepts connections meanwhile.
     pub start_pause: Option<Micros>,
+    /// Bytes without effect in each write of an entry. They make the rings wrap.
+    pub padding: usize,
     /// Whether every second client takes locks and watches instead.
     pub with_programs: bool,
 }
@@ -85,37 +87,53 @@ impl QueryPlan {
             _ => None,
         };
         let blackouts = overrides.blackouts.or(drawn);
-        Overrides { coordination: true, blackouts, ..overrides.clone() }
+        // Large clusters take much longer.
+        let f = match rng.random_range(0..50) {
+            0 => 3,
+            1..6 => 2,
+            _ => 1,
+        };
+        Overrides { f: overrides.f.or(Some(f)), coordination: true, blackouts, ..overrides.clone() }
     }
 
     /// Adds queries to a finished plan.
     pub(crate) fn add_to(plan: &mut Plan, overrides: &Overrides, rng: &mut ChaCha8Rng) {
-        let history = Scene::History(ms(rng, 20, 100));
+        let history = Scene::History(ms(rng, 120, 250));
         let scene = [Scene::Entries, Scene::Leases, Scene::Spaces, history][rng.random_range(0..4)];
         let mut rhythm = (ms(rng, 50, 400), ms(rng, 0, 200));
         if scene == history {
-            rhythm = (ms(rng, 20, 60), ms(rng, 100, 250));
+            rhythm = (ms(rng, 100, 160), ms(rng, 300, 500));
         }
         if scene == history || scene == Scene::Leases && rng.random_bool(0.5) {
             plan.timing.tick_every = Some(ms(rng, 15, 60));
         }
-        plan.duration = Micros(ms(rng, 400, 1_600).0 * 2 / (plan.f as u64 + 1));
+        plan.duration = Micros(ms(rng, 200, 600).0 * 2 / (plan.f as u64 + 1));
         plan.timing.signatures &= rng.random_bool(0.2);
-        for client in plan.clients.iter_mut().filter(|client| !client.lying) {
-            client.every = ms(rng, 8, 60);
+        for client in &mut plan.clients {
+            client.every = if client.lying { ms(rng, 50, 300) } else { ms(rng, 15, 90) };
         }
+        (plan.rings.ring_bytes, plan.rings.orders_per_batch) = (1 << 15, 16);
+        let is_bulky = plan.processes.lag_every.is_some() && rng.random_bool(0.15);
+        let mut lies = Vec::from_iter((0..rng.random_range(1..=4)).map(|_| draw_lie(rng)));
         if !overrides.calm {
             hasten_faults(plan, rng);
-            add_quiet_liars(plan, rng);
+            if rng.random_bool(if scene == history { 0.6 } else { 0.25 }) {
+                add_quiet_liars(plan, &mut lies, rng);
+            }
             if plan.keys.is_none() && rng.random_bool(0.15) {
                 KeyPlan::add_to(plan, false, rng);
             }
         }
+        if is_bulky {
+            (plan.duration, rhythm.1) = (ms(rng, 700, 1_000), Micros(0));
+            plan.processes.lag_every = Some((ms(rng, 200, 400), ms(rng, 500, 900)));
+        }
         plan.queries = Some(QueryPlan {
             scene,
             rhythm,
-            lies: (0..rng.random_range(1..=4)).map(|_| draw_lie(rng)).collect(),
+            lies,
             start_pause: rng.random_bool(0.5).then(|| ms(rng, 1, 20)),
+            padding: if is_bulky { 1_500 } else { 0 },
             with_programs: overrides.coordination,
         });
     }
@@ -180,10 +198,11 @@ fn hasten_faults(plan: &mut Plan, rng: &mut ChaCha8Rng) {
     }
 }
 
-/// Often lets `f` guests lie in nothing but their answers, while correct servers lag.
-fn add_quiet_liars(plan: &mut Plan, rng: &mut ChaCha8Rng) {
-    if rng.random_bool(0.7) {
-        return;
+/// Lets `f` guests lie in nothing but their answers, while correct servers lag.
+fn add_quiet_liars(plan: &mut Plan, lies: &mut Vec<AnswerLie>, rng: &mut ChaCha8Rng) {
+    if rng.random_bool(0.6) {
+        // These lies cause the fewest pauses.
+        *lies = vec![AnswerLie::None, AnswerLie::Echo(Claim::Newest)];
     }
     plan.guests.fill(None);
     let first = rng.random_range(0..plan.n);
@@ -191,6 +210,6 @@ fn add_quiet_liars(plan: &mut Plan, rng: &mut ChaCha8Rng) {
         let strategy = Strategy { attack: Attack::Silent, when: When::Never };
         plan.guests[liar % plan.n] = Some(vec![strategy]);
     }
-    let stalls = (ms(rng, 40, 200), ms(rng, 20, 150));
+    let stalls = (ms(rng, 30, 100), ms(rng, 40, 150));
     plan.service.iter_mut().for_each(|service| service.stall_every = Some(stalls));
 }

@@ -24,6 +24,8 @@ const LIE: &[u8] = b"a lie";
 pub(crate) struct Traffic {
     /// By correct server: the highest order number that it has sent to a client.
     confirmed: BTreeMap<ServerId, OrderNumber>,
+    /// The same before it lost records. It must not answer below that while its host recovers.
+    forgotten: BTreeMap<ServerId, OrderNumber>,
     /// The queries that correct servers have got: the payload, and what was confirmed then.
     asked: BTreeMap<(ServerId, ClientId, u64), (Bytes, OrderNumber)>,
     /// By payload: the last result that a correct server has sent.
@@ -37,7 +39,7 @@ pub(crate) struct Traffic {
 impl Traffic {
     /// A server counts among the `f` faults, or nothing promises that its records survive.
     pub(crate) fn excuse(&mut self, server: ServerId) {
-        self.confirmed.remove(&server);
+        self.forgotten.extend(self.confirmed.remove_entry(&server));
     }
 
     /// Notes the order number that an output of a correct guest confirms.
@@ -71,7 +73,10 @@ impl Sim {
     pub(crate) fn take_query(&mut self, server: ServerId, client: ClientId, query: QueryFrame) {
         let number = query.number;
         if !self.is_byzantine(server) {
-            let confirmed = self.traffic.confirmed.get(&server).copied().unwrap_or_default();
+            let recovers = self.servers[server.index()].recovers();
+            let forgotten = self.traffic.forgotten.get(&server).filter(|_| recovers);
+            let confirmed = self.traffic.confirmed.get(&server).max(forgotten);
+            let confirmed = confirmed.copied().unwrap_or_default();
             let asked = self.traffic.asked.entry((server, client, number));
             asked.or_insert((query.payload.clone(), confirmed));
             return self.step_guest(server, GuestInput::Query(client, query));

@@ -12,7 +12,7 @@ use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use shared_registers::ids::ClientId;
 
-use super::{CallKind, Scene};
+use super::{CallKind, QueryPlan, Scene};
 use crate::service::workload::locks;
 
 /// The space of [`Scene::Spaces`]. The other scenes use the default space.
@@ -46,6 +46,7 @@ enum Phase {
 pub(super) struct Workload {
     client: ClientId,
     scene: Scene,
+    padding: usize,
     rng: ChaCha8Rng,
     phase: Phase,
     /// The last revision that it has seen.
@@ -56,9 +57,19 @@ pub(super) struct Workload {
 }
 
 impl Workload {
-    pub(super) fn new(client: ClientId, scene: Scene, rng: ChaCha8Rng) -> Workload {
+    pub(super) fn new(client: ClientId, plan: &QueryPlan, rng: ChaCha8Rng) -> Workload {
+        let QueryPlan { scene, padding, .. } = *plan;
         let phase = if client.0 == 0 { Phase::Starting } else { Phase::Working };
-        Workload { client, scene, rng, phase, revision: 1, paged: None, wanted: Vec::new() }
+        Workload {
+            client,
+            scene,
+            padding,
+            rng,
+            phase,
+            revision: 1,
+            paged: None,
+            wanted: Vec::new(),
+        }
     }
 
     /// Stops the random work.
@@ -151,7 +162,9 @@ impl Workload {
             (_, 6) => self.write(SpaceRequest::Batch(Batch::default().then(Delete::new(key)))),
             _ => {
                 let value = vec![self.rng.random_range(b'a'..=b'z'); self.rng.random_range(1..400)];
-                self.write(SpaceRequest::Batch(Batch::default().then(Put::new(key, value))));
+                let unused = Put::new(key.clone(), vec![0; self.padding]);
+                let batch = Batch::default().then(Put::new(key, value)).otherwise(unused);
+                self.write(SpaceRequest::Batch(batch));
             }
         }
     }
