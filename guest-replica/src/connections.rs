@@ -456,7 +456,7 @@ impl Connections {
     /// Whether a frame may be queued on the connection. The queue soon fills up if the peer does
     /// not read.
     pub(crate) fn has_room(&self, token: Token) -> bool {
-        self.table.get(&token).is_some_and(|c| !c.over && c.link.has_room())
+        self.table.get(&token).is_some_and(|c| !c.over && (c.link.has_room() || c.spare_bytes > 0))
     }
 
     /// Queues a message. Returns its size, or `None` if the connection is gone or full.

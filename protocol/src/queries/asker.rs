@@ -1,7 +1,5 @@
 //! The client's side of queries, as a state machine without I/O (Q1, Q3, Q6, Q8).
-//!
-//! [`Asker::step`] takes reads, answers and connection events. Each read comes out once: with its
-//! result, or to be ordered.
+//! Reads, answers and connection events go in. Results, and reads to be ordered, come out.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -128,7 +126,8 @@ struct Read {
     deadline: Micros,
 }
 
-/// The state machine: see the [module](self).
+/// Decides reads from the answers to their queries. Each read comes out of [`Self::step`] once:
+/// with its result, or to be ordered.
 pub struct Asker {
     servers: Vec<Server>,
     /// `T_resend`.
@@ -148,6 +147,8 @@ pub struct Asker {
     ignored: Vec<Ignored>,
     /// By server: the answers that it still owes, to open queries and to decided ones.
     owed: Vec<u64>,
+    /// By server: how many of those to decided queries may carry a long result.
+    long_owed: Vec<u64>,
 }
 
 impl Asker {
@@ -165,6 +166,7 @@ impl Asker {
             quiet_until: Micros(u64::MAX),
             ignored: vec![Ignored::default(); n],
             owed: vec![0; n],
+            long_owed: vec![0; n],
         }
     }
 
@@ -299,6 +301,7 @@ impl Asker {
     fn set(&mut self, now: Micros, server: ServerId, state: Server, out: &mut Vec<Output>) {
         self.servers[server.index()] = state;
         self.owed[server.index()] = 0;
+        self.long_owed[server.index()] = 0;
         if state == Server::Asked {
             out.push(Output::AskStatus(server));
         }
@@ -322,9 +325,11 @@ impl Asker {
         let Some(left) = owed.checked_sub(1) else { return ignored.stray += 1 };
         *owed = left;
         let Some(read) = self.reads.get_mut(&number).filter(|read| read.sent.is_some()) else {
-            // Only the bytes of a short result are worth sending after the others.
             let is_long = result.is_some_and(|it| it.bytes.is_some() && !it.is_short());
-            return *(if is_long { &mut ignored.stray } else { &mut ignored.late }) += 1;
+            let long_owed = &mut self.long_owed[server.index()];
+            let is_unasked = is_long && *long_owed == 0;
+            *long_owed = long_owed.saturating_sub(u64::from(is_long)).min(left);
+            return *(if is_unasked { &mut ignored.stray } else { &mut ignored.late }) += 1;
         };
         if !matches!(read.said[server.index()], Said::Nothing) {
             return ignored.stray += 1;
@@ -417,6 +422,11 @@ impl Asker {
     fn remove(&mut self, number: u64) -> Option<Read> {
         let read = self.reads.remove(&number)?;
         self.expected_bytes -= read.due.map_or(0, |(_, shortest)| shortest);
+        let sender = read.sender.index();
+        let was_asked = read.sent.is_some() && self.servers[sender] == Server::Ready;
+        if was_asked && matches!(read.said[sender], Said::Nothing) {
+            self.long_owed[sender] += 1;
+        }
         Some(read)
     }
 }

@@ -143,6 +143,20 @@ fn q3_bytes_that_do_not_fit_their_digest_accuse_their_server() {
 }
 
 #[test]
+fn q3_a_late_long_result_accuses_only_a_server_that_was_not_asked_for_it() {
+    let mut bench = Bench::new();
+    let is_sender = |it: &Output| matches!(it, Output::Send(_, query) if query.wants_bytes);
+    let unasked = Vec::from_iter(bench.read().iter().map(|it| !is_sender(it)));
+    assert_eq!(ends(bench.step(Input::BeforeRequest)), [(1, None)]);
+    let accused = ServerId::all(3).map(|server| {
+        let result = Some(QueryResult::new(OrderNumber(5), vec![1; 5000], true));
+        bench.step(Input::Answer(server, AnswerFrame { number: 1, result }));
+        bench.asker.ignored(server).stray == 1
+    });
+    assert_eq!(Vec::from_iter(accused), unasked);
+}
+
+#[test]
 fn q3_a_silent_server_costs_one_grace_for_each_pause_and_pauses_grow() {
     let (mut bench, mut queries) = (Bench::new(), 0);
     while bench.now < Micros::from_ms(60_000) {
