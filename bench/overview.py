@@ -1,4 +1,4 @@
-"""Prints the one table of `bench/peers --plain`, which the README shows."""
+"""Prints the one table of `bench/peers --plain`."""
 
 from statistics import median
 from typing import NamedTuple
