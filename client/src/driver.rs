@@ -51,8 +51,8 @@ const READ_BYTES: usize = 64 << 10;
 const IDLE: Duration = Duration::from_secs(3600);
 
 /// A command for the task. The senders keep the channel short. A call waits while `max_in_flight`
-/// requests have no answer, a query waits for its result, and a subscriber reports free space at
-/// most twice per queue of messages.
+/// requests have no answer, each other command has a caller that awaits its result, and a
+/// subscriber reports free space at most twice per queue of messages.
 pub(crate) enum Command {
     Submit(Request),
     Read(Vec<u8>, Freshness, Reader),

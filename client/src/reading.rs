@@ -50,8 +50,10 @@ impl Client {
     ) -> impl Future<Output = Option<Vec<u8>>> + Send + Sync + use<> {
         let freshness = if freshness == Freshness::Any { freshness } else { Freshness::Current };
         let (answer, result) = oneshot::channel();
-        // If the client has stopped, the sender is dropped.
-        let _ = self.commands.send(Command::Read(payload, freshness, Reader::Query(answer)));
+        // Otherwise, or if the client has stopped, `answer` is dropped.
+        if payload.len() <= self.config.max_payload_bytes {
+            let _ = self.commands.send(Command::Read(payload, freshness, Reader::Query(answer)));
+        }
         async { result.await.ok() }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coordination_client::{Config, Coordination, Range, Space, key};
+use coordination_client::{Config, Coordination, Error, Range, Space, SpaceOptions, Who, key};
 use testing::processes::clients::runtime;
 use testing::processes::{Builder, Cluster, PATIENCE, Role, until};
 use tokio::runtime::Runtime;
@@ -13,10 +13,14 @@ fn start() -> Cluster {
     Builder::new(DIFATO).application("coordination").start()
 }
 
-fn space(cluster: &Cluster, runtime: &Runtime) -> Space {
-    let config = Config::load(&cluster.folder.dir, Some(1)).unwrap().deadline(3 * PATIENCE);
+fn connect(cluster: &Cluster, runtime: &Runtime, client: u32) -> Coordination {
+    let config = Config::load(&cluster.folder.dir, Some(client)).unwrap().deadline(3 * PATIENCE);
     let _context = runtime.enter();
-    Coordination::with_config(config).unwrap().space_unchecked("default")
+    Coordination::with_config(config).unwrap()
+}
+
+fn space(cluster: &Cluster, runtime: &Runtime) -> Space {
+    connect(cluster, runtime, 1).space_unchecked("default")
 }
 
 /// Repeats `reads` until they have needed no record. On a busy machine a query may time out.
@@ -95,4 +99,28 @@ fn further_pages_are_not_ordered_and_are_asked_for_ahead() {
     cluster.kill(Role::Guest, 1);
     let rest = runtime.block_on(list.into_future()).unwrap();
     assert_eq!(first.entries.len() + rest.entries.len(), ENTRIES as usize);
+}
+
+#[test]
+fn a_long_read_does_not_go_on_in_another_space_of_its_name() {
+    let (cluster, runtime) = (start(), runtime());
+    let service = connect(&cluster, &runtime, 0);
+    let fill = async || {
+        let space = service.create_space("s", SpaceOptions::open_to(Who::All)).await.unwrap();
+        for number in 0..60 {
+            space.put(key![number], vec![7; 30_000]).await.unwrap();
+        }
+        space
+    };
+    let space = runtime.block_on(fill());
+    // On a busy machine a page may be ordered, and then names no space.
+    until("the read is refused", || {
+        runtime.block_on(async {
+            let mut list = space.list(Range::ALL);
+            list.next_page().await.unwrap();
+            service.delete_space("s").await.unwrap();
+            fill().await;
+            matches!(list.await, Err(Error::SpaceReplaced(_)))
+        })
+    });
 }

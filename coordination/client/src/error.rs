@@ -33,8 +33,8 @@ pub enum Error {
     /// The program has cancelled a wait. It has deleted nothing.
     #[error("the wait was cancelled")]
     Cancelled,
-    /// The space of a watch was deleted, and another one has its name now.
-    #[error("the space {0:?} was deleted and created again; start a new watch")]
+    /// The space of a watch or a long read was deleted, and another one has its name now.
+    #[error("the space {0:?} was deleted and created again; start a new watch or read")]
     SpaceReplaced(String),
     /// A lease is lost. A batch that waited under it may have run, but what it deleted returns.
     #[error("the lease is lost: {0}")]

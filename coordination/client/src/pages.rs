@@ -70,6 +70,11 @@ impl Pages {
         Some(Found { next: page.next.or(until), ..page })
     }
 
+    /// Whether a page from the space `of` would not fit the earlier ones.
+    pub fn are_of_another(&self, of: Option<SpaceIdentity>) -> bool {
+        self.identity.zip(of).is_some_and(|(earlier, of)| earlier != of)
+    }
+
     fn ask(&self, of: SpaceIdentity, get: Get, until: Option<Key>) -> Queried {
         Box::pin(self.space.query_stale(StaleRead::Page { of, get, until }))
     }

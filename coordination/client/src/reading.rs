@@ -1,6 +1,8 @@
 //! Reading entries: one key, or a range in pages of one revision.
 
-use crate::{Entry, Found, Get, Key, Outcome, Pages, Range, Result, Revision, SecretValue, Space};
+use crate::{
+    Entry, Error, Found, Get, Key, Outcome, Pages, Range, Result, Revision, SecretValue, Space,
+};
 
 impl Space {
     /// Reads one entry.
@@ -109,6 +111,9 @@ impl ListBuilder {
         }
         let done = self.space.run_identified(self.get.clone().into()).await?;
         let (now, page, space) = expect!(done, (now, Outcome::Get(page), it) => (now, page, it))?;
+        if self.pages.as_ref().is_some_and(|pages| pages.are_of_another(space)) {
+            return Err(Error::SpaceReplaced(self.space.name().into()));
+        }
         if self.pages.is_none() && (page.next.is_some() || page.uncounted.is_some()) {
             self.pages = Some(Pages::new(self.space.clone(), space, &page.entries));
         }

@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use coordination_client::limits::CHANGE_COST_BYTES;
 use coordination_client::{
-    Answer, Batch, BatchOutcome, Capacity, Compaction, Coordination, Error, LimitsInfo, Measure,
-    Operation, Outcome, Refusal, Reply, Request, Revision, Space, SpaceIdentity, SpaceInfo,
-    SpaceRequest,
+    Answer, Batch, BatchOutcome, Capacity, Compaction, Coordination, Error, Found, Get, LimitsInfo,
+    Measure, Operation, Outcome, Pages, Refusal, Reply, Request, Revision, Space, SpaceIdentity,
+    SpaceInfo, SpaceRequest,
 };
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -16,10 +16,12 @@ use tonic::Status;
 
 use crate::alarms::Alarms;
 use crate::deadline::Deadline;
-use crate::errors::{NO_QUORUM, Result, STOPPED, TIMED_OUT, UNEXPECTED, failed, refused};
+use crate::errors::{
+    NO_QUORUM, OVERTAKEN, Result, STOPPED, TIMED_OUT, UNEXPECTED, failed, refused, require,
+};
 use crate::limits::{
-    LIMITS_INTERVAL, PROBE_INTERVAL, REQUEST_TIMEOUT, RETRY_PAUSE, UNSEEN_BYTES_PER_WRITE,
-    USAGE_TIMEOUT,
+    LIMITS_INTERVAL, PROBE_INTERVAL, QUERY_TIMEOUT, REQUEST_TIMEOUT, RETRY_PAUSE,
+    UNSEEN_BYTES_PER_WRITE, USAGE_TIMEOUT,
 };
 use crate::messages::{Header, HeaderResponse};
 use crate::metrics::Metrics;
@@ -106,12 +108,13 @@ impl Front {
 
     /// Runs a request. The service's refusal is in the reply.
     pub(crate) async fn request(&self, request: SpaceRequest) -> Result<Reply> {
+        let sent = Instant::now();
         if request.only_reads()
-            && let Some(result) = self.space.query(&request).await
+            && let Some(result) = in_time(sent, self.space.query(&request)).await
         {
             return Ok(result.reply);
         }
-        self.order(request).await
+        self.order(request, sent).await
     }
 
     /// Runs a batch that only reads. Also returns its space, unless it had to be ordered.
@@ -120,22 +123,33 @@ impl Front {
         batch: Batch,
         is_serializable: bool,
     ) -> Result<(Reply, Option<SpaceIdentity>)> {
-        let request = SpaceRequest::Batch(batch);
+        let (request, sent) = (SpaceRequest::Batch(batch), Instant::now());
         let result = match &request {
             SpaceRequest::Batch(it) if is_serializable => {
-                self.space.query_any_age(it.clone()).await
+                in_time(sent, self.space.query_any_age(it.clone())).await
             }
-            request => self.space.query(request).await,
+            request => in_time(sent, self.space.query(request)).await,
         };
         match result {
             Some(result) => Ok((result.reply, result.space)),
-            None => Ok((self.order(request).await?, None)),
+            None => Ok((self.order(request, sent).await?, None)),
         }
     }
 
-    /// Only an ordered request shows that there is a quorum for writes.
-    pub(crate) async fn order(&self, request: SpaceRequest) -> Result<Reply> {
-        let sent = Instant::now();
+    /// Reads a further page of a long read. Fails as overtaken if the space was replaced.
+    pub(crate) async fn page(&self, pages: &mut Pages, get: &Get) -> Result<Found> {
+        if let Some(page) = in_time(Instant::now(), pages.query(get)).await {
+            return Ok(page);
+        }
+        let (reply, space) = self.read(Batch::default().then(get.clone()), false).await?;
+        require(!pages.are_of_another(space), OVERTAKEN)?;
+        let (_, Outcome::Get(page)) = single_outcome(reply)? else { Err(UNEXPECTED)? };
+        Ok(page)
+    }
+
+    /// Only an ordered request shows that there is a quorum for writes. Its time-out counts from
+    /// `sent`.
+    async fn order(&self, request: SpaceRequest, sent: Instant) -> Result<Reply> {
         let writes = match &request {
             SpaceRequest::Batch(batch) if !self.has_large_limits() && self.hub.follows() => {
                 written_bytes(batch)
@@ -268,7 +282,7 @@ impl Front {
 
     /// Like [`Self::info`], but [ordered](Self::order).
     pub(crate) async fn check_quorum(&self) -> Result<SpaceInfo> {
-        space_info(self.order(SpaceRequest::Show).await?)
+        space_info(self.order(SpaceRequest::Show, Instant::now()).await?)
     }
 
     /// The limits of the space, if the cluster has the large ones. Once this has returned them, the
@@ -371,6 +385,11 @@ pub(crate) fn batch_outcome(reply: Reply) -> Result<(Revision, BatchOutcome)> {
 pub(crate) fn single_outcome(reply: Reply) -> Result<(Revision, Outcome)> {
     let (revision, mut outcome) = batch_outcome(reply)?;
     Ok((revision, outcome.outcomes.pop().ok_or(UNEXPECTED)?))
+}
+
+/// Gives up a query after [`QUERY_TIMEOUT`].
+async fn in_time<T>(sent: Instant, query: impl Future<Output = Option<T>>) -> Option<T> {
+    timeout_at(sent + QUERY_TIMEOUT, query).await.ok()?
 }
 
 fn space_info(reply: Reply) -> Result<SpaceInfo> {

@@ -13,8 +13,8 @@ use crate::front::Front;
 use crate::messages::serving_status::{SERVICE_UNKNOWN, SERVING};
 use crate::messages::{HealthCheckRequest, HealthCheckResponse};
 
-/// The kind and the name of each check, and whether it reads from the cluster. Serializable reads
-/// need a quorum here. A front end has no data that could be corrupt, and is no learner.
+/// The kind and the name of each check, and whether it reads from the cluster. Those that do
+/// need a quorum. A front end has no data that could be corrupt, and is no learner.
 const CHECKS: [(&str, &str, bool); 5] = [
     ("livez", "serializable_read", false),
     ("readyz", "data_corruption", false),

@@ -1,7 +1,7 @@
 //! The etcd v3 API in front of one space of the coordination service; `docs/etcd.md` is the manual.
 //!
-//! gRPC and JSON requests go in, and become ordered requests of one client. The front end stores
-//! nothing, so a program can go on at another one.
+//! gRPC and JSON requests go in, and become requests and queries of one client. The front end
+//! stores nothing, so a program can go on at another one.
 //!
 //! | module | purpose |
 //! |---|---|

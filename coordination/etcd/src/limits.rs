@@ -87,7 +87,9 @@ pub(crate) const INDEXED_BYTES: usize = 256;
 
 /// How long a program waits for an ordered request. Patroni gives up after 3.3 s.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_millis(2800);
-/// How long it waits for one at most, if it has named a later deadline.
+/// How much of that a read may spend as a query, before it is ordered.
+pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_millis(1400);
+/// How long a program waits at most, if it has named a later deadline.
 pub(crate) const MAX_CALLER_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the library keeps an unanswered request. No caller waits longer.
 pub(crate) const CLUSTER_DEADLINE: Duration = MAX_CALLER_TIMEOUT;

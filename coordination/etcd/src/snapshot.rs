@@ -11,20 +11,20 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use coordination_client::{
-    Answer, Batch, Entry, Get, LeaseId, Outcome, Position, Range, Revision, SpaceRequest,
+    Answer, Batch, Entry, Get, LeaseId, Outcome, Pages, Position, Range, Revision, SpaceRequest,
 };
 use etcd_snapshot::{Change, Lease, Output, Version, Writer};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit, mpsc};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tonic::Status;
 
 use crate::bulk::in_background;
 use crate::errors::{
-    COMPACTED, Messages, Result, SNAPSHOT_UNANSWERED, TIMED_OUT, UNEXPECTED, require,
+    COMPACTED, Messages, OVERTAKEN, Result, SNAPSHOT_UNANSWERED, TIMED_OUT, UNEXPECTED, require,
 };
-use crate::front::Front;
+use crate::front::{Front, single_outcome};
 use crate::keys::visible;
 use crate::leases::OWN_LEASES;
 use crate::limits::{
@@ -42,7 +42,7 @@ pub(crate) fn snapshot(front: Arc<Front>) -> Messages<SnapshotResponse> {
         let place = PLACES.acquire().await.expect("nothing closes it");
         for _ in 0..READ_ATTEMPTS {
             match collect(&front).await {
-                Err(error) if COMPACTED.is(&error) => {}
+                Err(error) if COMPACTED.is(&error) || OVERTAKEN.is(&error) => {}
                 Err(error) if TIMED_OUT.is(&error) => Err(SNAPSHOT_UNANSWERED)?,
                 Err(error) => return Err(error),
                 Ok((revision, output)) => return Ok(send(front, revision, output, place)),
@@ -62,23 +62,26 @@ async fn collect(front: &Front) -> Result<(Revision, Output)> {
     let mut leases = leases(front).await?;
     let mut writer = on_disk(|| tempfile::tempfile().map(Writer::new)).await?;
     let mut get = Get { revision: Some(revision), ..Get::new(Range::ALL) };
-    let mut writes = Vec::new();
-    loop {
-        // The cluster works on this page while the previous one is stored.
-        let page = patiently(|| front.single(Batch::default().then(get.clone())));
-        let ((_, page), stored) = tokio::try_join!(page, store(writer, writes))?;
-        let Outcome::Get(page) = page else { Err(UNEXPECTED)? };
+    let first = patiently(|| front.read(Batch::default().then(get.clone()), false));
+    let (reply, space) = first.await?;
+    let (_, Outcome::Get(mut page)) = single_outcome(reply)? else { Err(UNEXPECTED)? };
+    // Each attempt borrows it.
+    let pages = Mutex::new(Pages::new(front.space.clone(), space, &page.entries));
+    let writer = loop {
         for id in page.entries.iter().filter_map(|entry| entry.lease) {
             // If it is not listed, it has ended since the revision. Its keys must end in etcd too.
             leases.entry(id).or_insert(1);
         }
-        (writer, writes) = (stored, page.entries.into_iter().filter_map(write).collect());
+        let stored = store(writer, page.entries.into_iter().filter_map(write).collect());
         get.resume = page.next;
         if get.resume.is_none() {
-            break;
+            break stored.await?;
         }
-    }
-    let writer = store_deletions(front, store(writer, writes).await?, revision).await?;
+        // The cluster works on the next pages while this one is stored.
+        let next = patiently(|| async { front.page(&mut *pages.lock().await, &get).await });
+        (page, writer) = tokio::try_join!(next, stored)?;
+    };
+    let writer = store_deletions(front, writer, revision).await?;
     let leases = Vec::from_iter(leases.into_iter().map(|(id, ttl_s)| Lease { id, ttl_s }));
     Ok((revision, on_disk(move || writer.finish(revision, &leases)).await?))
 }

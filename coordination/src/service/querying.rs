@@ -75,26 +75,24 @@ impl Service {
         let StaleQuery { space: name, is_marked, read } = query;
         let room = self.room(is_marked);
         let request = |batch| Request::Space(name.clone(), SpaceRequest::Batch(batch));
-        let (StaleRead::Page { get, .. } | StaleRead::Boundaries { get, .. }) = &read else {
-            let StaleRead::Batch(batch) = read else { return None };
-            return self.read_only(client, request(batch), room);
+        let (get, of, until, every) = match read {
+            StaleRead::Batch(batch) => return self.read_only(client, request(batch), room),
+            StaleRead::Page { of, get, until } => (get, Some(of), until, None),
+            StaleRead::Boundaries { get, every } => (get, None, None, Some(every)),
         };
         self.validate(&request(Batch::default().then(get.clone()))).ok()?;
         get.revision?;
         let mut result = self.read_space(client, &name, |view| {
-            let page = match &read {
-                StaleRead::Boundaries { every, .. } => view.boundaries(get, *every as usize)?,
-                StaleRead::Page { until, .. } => {
-                    view.get_until(get, until.as_ref(), room.for_lone_read())?
-                }
-                StaleRead::Batch(_) => unreachable!("answered above"),
+            let page = match every {
+                Some(every) => view.boundaries(&get, every as usize)?,
+                None => view.get_until(&get, until.as_ref(), room.for_lone_read())?,
             };
             let outcome = Outcome::Get(page);
             Budget::of(Measure::Reply, room.reply_bytes).spend(codec::size(&outcome))?;
             Ok(Answer::Batch(BatchOutcome { passed: true, outcomes: vec![outcome] }))
         })?;
         result.reply.revision = 0;
-        let is_other = matches!(read, StaleRead::Page { of, .. } if result.space != Some(of));
+        let is_other = of.is_some() && result.space != of;
         (!is_other || broken(Canary::Q8OtherSpace)).then_some(result)
     }
 

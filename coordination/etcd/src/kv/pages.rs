@@ -1,15 +1,13 @@
 //! The first page of a range goes in, and etcd's answer comes out: whole, filtered and sorted.
 
 use bytes::Bytes;
-use coordination_client::{
-    Batch, Entry, Found, Get, Outcome, Pages, Revision, SpaceIdentity, SpaceRequest,
-};
+use coordination_client::{Entry, Found, Get, Pages, Revision, SpaceIdentity};
 use tokio::task::yield_now;
 
 use super::check::{self, Writes};
 use crate::bulk::{self, Bulk};
-use crate::errors::{COMPACTED, OVERTAKEN, Result, TOO_LONG, UNEXPECTED};
-use crate::front::{Front, single_outcome};
+use crate::errors::{COMPACTED, OVERTAKEN, Result, TOO_LONG};
+use crate::front::Front;
 use crate::keys::key_value;
 use crate::limits::{INLINE_ITEMS, MAX_READ_BYTES, WHOLE_ANSWER_BYTES};
 use crate::messages::{KeyValue, RangeRequest, RangeResponse, sort_order, sort_target};
@@ -174,15 +172,9 @@ async fn page(
     revision: Revision,
 ) -> Result<Found> {
     get.revision.get_or_insert(revision);
-    if let Some(page) = pages.query(&get).await {
-        return Ok(page);
-    }
-    let ordered = SpaceRequest::Batch(Batch::default().then(get));
-    match front.order(ordered).await.and_then(single_outcome) {
-        Ok((_, Outcome::Get(page))) => Ok(page),
-        Ok(_) => Err(UNEXPECTED.into()),
+    match front.page(pages, &get).await {
         Err(error) if COMPACTED.is(&error) && request.revision <= 0 => Err(OVERTAKEN.into()),
-        Err(error) => Err(error),
+        page => page,
     }
 }
 

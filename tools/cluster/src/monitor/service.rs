@@ -1,7 +1,7 @@
 //! The spaces and locks for `difato dashboard --client`. A client's reads and the servers' status
 //! reports go in, and the JSON of `/api/service` comes out.
 //!
-//! The reads are ordered requests, so they happen only while a page asks, and a space is read again
+//! The reads may be ordered, so they happen only while a page asks, and a space is read again
 //! only if it has changed. No value leaves this module but that of a lock's holder.
 
 use std::cmp::Reverse;
