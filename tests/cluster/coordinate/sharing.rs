@@ -6,7 +6,7 @@ use client::{Client, ClientConfig, Fallback};
 use coordination_client::{Config, Coordination, Error, Request, key};
 use protocol::limits::MAX_LANES;
 use testing::processes::clients::runtime;
-use testing::processes::{Role, path};
+use testing::processes::{PATIENCE, Role, path};
 
 use super::*;
 use crate::members::{change, machine};
@@ -150,7 +150,9 @@ fn processes_with_many_large_requests_in_flight_keep_their_order_and_their_seque
     runtime().block_on(async {
         let mut tasks = tokio::task::JoinSet::new();
         for process in 0..8i64 {
-            let service = Coordination::connect(&cluster.folder.dir, None).unwrap();
+            // All requests begin at once, so the last one waits for 48 MB.
+            let config = Config::load(&cluster.folder.dir, None).unwrap();
+            let service = Coordination::with_config(config.deadline(3 * PATIENCE)).unwrap();
             tasks.spawn(async move {
                 let space = service.space_unchecked("default");
                 let put = |_| space.put(key![process], vec![0; 60_000]).into_future();
