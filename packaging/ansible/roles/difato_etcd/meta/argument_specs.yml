@@ -3,7 +3,7 @@ argument_specs:
   main:
     short_description: Install, configure and upgrade a front end for the etcd API
     description:
-      - The control node needs the command difato.
+      - The control node needs the command difato, and the client's key.
       - Set `serial` to 1 in the play, so that programs can go on at another front end.
     options:
       difato_etcd_client:

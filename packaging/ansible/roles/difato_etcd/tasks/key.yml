@@ -11,7 +11,7 @@
   become: false
   register: difato_etcd_export
   no_log: true
-  changed_when: true
+  changed_when: false
   failed_when: false
 
 - name: Install the client
@@ -25,10 +25,13 @@
   when: difato_etcd_export.rc == 0
   register: difato_etcd_install
   no_log: true
-  changed_when: true
+  changed_when: difato_etcd_install.rc == 0
   failed_when: false
+  notify: Restart the front end
 
 - name: Report a failure of export or install
   ansible.builtin.fail:
     msg: "{{ difato_etcd_install.stderr | default(difato_etcd_export.stderr) }}"
-  when: difato_etcd_export.rc != 0 or difato_etcd_install.rc != 0
+  when: >-
+    difato_etcd_export.rc != 0
+    or (difato_etcd_install.rc != 0 and 'installed already' not in difato_etcd_install.stderr)

@@ -19,15 +19,9 @@
   failed_when: false
   notify: Restart the front end
 
-- name: Look for the client's key
-  ansible.builtin.stat:
-    path: "{{ difato_etcd_dir }}/keys/client-{{ difato_etcd_client | int }}.key"
-    get_checksum: false
-  register: difato_etcd_key
-
 - name: Install the client's key
   ansible.builtin.import_tasks: key.yml
-  when: not difato_etcd_key.stat.exists and not ansible_check_mode
+  when: not ansible_check_mode
 
 - name: Write the settings
   ansible.builtin.template:
@@ -44,3 +38,8 @@
     name: difato-etcd
     enabled: true
     state: started
+
+# The module takes a unit for started while it fails over and over.
+- name: Wait until the front end is ready # noqa: command-instead-of-module
+  ansible.builtin.command: systemctl start difato-etcd
+  changed_when: false
