@@ -4,6 +4,8 @@
 use coordination_etcd::fuzzing::{MAX_REQUEST_BYTES, cut_grpc, cut_json, decode, repair_authority};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+const FRAME_HEAD_BYTES: usize = 9;
+const HEADERS: u8 = 1;
 
 fn pieces(size: u8, bytes: &[u8]) -> Vec<&[u8]> {
     bytes.chunks(usize::from(size) + 1).collect()
@@ -56,8 +58,21 @@ pub(crate) fn authority(bytes: &[u8]) {
     let sent = [PREFACE, frames].concat();
     let repaired = repair_authority(&[&sent], 4096);
     assert!(repaired.starts_with(PREFACE) && repaired.len() <= sent.len());
+    check_frames(frames, &repaired[PREFACE.len()..]);
     assert_eq!(repair_authority(&pieces(size, &sent), usize::from(size / 3) + 1), repaired);
     assert_eq!(repair_authority(&[&repaired], 4096), repaired, "a second repair changes nothing");
     let other = [b"POST ", frames].concat();
     assert_eq!(repair_authority(&pieces(size, &other), 64), other);
+}
+
+/// Each complete frame arrives with its length, and only the payload of HEADERS may differ.
+fn check_frames(mut sent: &[u8], mut repaired: &[u8]) {
+    while let Some(&[high, middle, low, kind]) = sent.first_chunk()
+        && let length = FRAME_HEAD_BYTES + u32::from_be_bytes([0, high, middle, low]) as usize
+        && length <= sent.len()
+    {
+        let same = if kind == HEADERS { FRAME_HEAD_BYTES } else { length };
+        assert_eq!(repaired[..same], sent[..same]);
+        (sent, repaired) = (&sent[length..], &repaired[length..]);
+    }
 }

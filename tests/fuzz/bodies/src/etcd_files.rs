@@ -1,9 +1,13 @@
 //! The reader of etcd's snapshots, without the check of the hash, which would hide all else.
 
+use std::ops::Range;
+
 use arbitrary::Unstructured;
 use etcd_snapshot::{Change, Error, Lease, Snapshot, Version, Writer};
 
 const PAGE_BYTES: usize = 4096;
+/// The bytes of a meta page that its checksum covers.
+const META: Range<usize> = 16..72;
 /// Changes of a written file.
 const MAX_CHANGES: u8 = 12;
 
@@ -22,10 +26,19 @@ pub(crate) fn run(bytes: &[u8]) {
     let pages = file.len() / PAGE_BYTES;
     crate::acts(&mut input, |(page, offset, byte): (u8, u16, u8)| {
         // The structure is at the start of a page.
-        let offset = usize::from(offset) % if offset % 3 == 0 { PAGE_BYTES } else { 64 };
+        let offset = usize::from(offset) % if offset % 3 == 0 { PAGE_BYTES } else { META.end };
         file[usize::from(page) % pages * PAGE_BYTES + offset] = byte;
     });
+    let _ = read(file.clone());
+    file.chunks_mut(PAGE_BYTES).take(2).for_each(mend_checksum);
     let _ = read(file);
+}
+
+/// Lets the damage to a meta page pass its FNV-1a checksum.
+fn mend_checksum(page: &mut [u8]) {
+    let step = |sum: u64, byte: &u8| (sum ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
+    let sum = page[META].iter().fold(0xcbf2_9ce4_8422_2325, step);
+    page[META.end..][..8].copy_from_slice(&sum.to_le_bytes());
 }
 
 fn changes(input: &mut Unstructured<'_>) -> arbitrary::Result<Vec<Change>> {
