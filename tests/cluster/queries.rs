@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use client::{Client, ClientConfig, Freshness};
 use coordination_client::{Config, Coordination, Error, Range, Space, SpaceOptions, Who, key};
 use testing::processes::clients::runtime;
 use testing::processes::{Builder, Cluster, PATIENCE, Role, until};
@@ -55,6 +56,25 @@ fn reads_of_the_library_and_the_commands_leave_no_record() {
     assert_eq!(get(), "3");
     cluster.restart(Role::Guest, 2);
     until_unordered(&cluster, || assert_eq!(get(), "3"));
+}
+
+#[test]
+fn a_query_above_the_largest_payload_is_not_sent() {
+    // Payloads of the default size have room for any query.
+    let cluster = Builder::new(DIFATO).set("max_payload_bytes", 8 << 10).start();
+    let runtime = runtime();
+    let config = ClientConfig::load(&cluster.folder.dir, 1).unwrap();
+    let largest = config.max_payload_bytes();
+    let client = runtime.block_on(async { Client::connect(config) });
+    let ask = |bytes| runtime.block_on(client.query(vec![7; bytes], Freshness::Current));
+    assert_eq!([ask(largest + 1), ask(2 * largest)], [None, None]);
+    // Guests take a connection's frames in order, so this one comes after any query.
+    runtime.block_on(client.broadcast(Vec::new())).unwrap();
+    assert_eq!([cluster.total("queries_declined"), cluster.total("bad_frames")], [0, 0]);
+    // This application declines all queries.
+    until("a query of the largest size arrives", || {
+        ask(largest).is_none() && cluster.total("queries_declined") > 0
+    });
 }
 
 #[test]

@@ -1,8 +1,10 @@
 use std::net::{TcpListener, TcpStream};
 
+use protocol::queries::QueryResult;
 use shared_registers::channel::Channel;
 use shared_registers::cluster::GuestKeys;
 use shared_registers::crypto::{ClusterId, Secret};
+use shared_registers::ids::OrderNumber;
 
 use super::*;
 
@@ -127,6 +129,22 @@ fn who_does_not_prove_itself_in_time_is_refused() {
     assert_eq!((bench.connections.len(), bench.count(1)), (1, 1));
     assert_eq!((bench.counters.handshake_timeouts, bench.counters.refused_connections), (1, 0));
     assert_eq!(bench.connections.next_deadline(), None);
+}
+
+#[test]
+fn answers_to_queries_leave_room_for_other_frames() {
+    let mut bench = Bench::new(Bounds::default());
+    let _slow = bench.connect(0);
+    let connections = &mut bench.connections;
+    let slow = connections.of(Party::Client(ClientId(0))).next().unwrap();
+    let result = Some(QueryResult::new(OrderNumber(1), vec![7; 900], true));
+    let answer = AnswerFrame { number: 1, result };
+    while connections.send_answer(slow, &answer) {}
+    assert!(connections.has_room(slow));
+    let status = ToClient::Status(Box::default());
+    assert!(connections.send(slow, &status).is_some());
+    while connections.send(slow, &status).is_some() {}
+    assert!(!connections.has_room(slow));
 }
 
 #[test]

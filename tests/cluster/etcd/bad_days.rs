@@ -2,10 +2,11 @@
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
-use testing::processes::{Cluster, Role, until};
+use testing::processes::{Builder, Cluster, Role, until};
 
 use super::http::Exchange;
 use super::{ALL, Etcd, NO_LEASE, Place, TIMED_OUT, assert_reports, cluster, has, revision};
+use crate::DIFATO;
 
 const ROLES: [Role; 2] = [Role::Host, Role::Guest];
 const PATIENT: &str = "Grpc-Timeout: 1H\r\n";
@@ -43,6 +44,27 @@ fn watches_and_leases_survive_dead_servers_and_front_ends() {
     write(&second);
     assert_reports(&mut watch, 2..=write(&first));
     change_front_ends(first, second);
+}
+
+#[test]
+fn a_read_is_ordered_in_time_although_resend_ms_is_longer() {
+    let builder = Builder::new(DIFATO).application("coordination");
+    let cluster = builder.set("resend_ms", 3000).start();
+    let place = Place { dir: cluster.folder.dir.clone(), space: "etcd".into() };
+    // A front end asks a silent server only once, so each attempt needs a new one.
+    until("a read is answered while a guest is silent", || {
+        let (etcd, silent) = (place.serve(""), cluster.after_sequencer(1));
+        write(&etcd);
+        until("a read leaves no record", || {
+            let before = cluster.total("frames_written");
+            etcd.ask("kv/range", ALL);
+            cluster.total("frames_written") == before
+        });
+        cluster.pause(Role::Guest, silent);
+        let answer = etcd.begin("kv/range", ALL).next();
+        cluster.resume(Role::Guest, silent);
+        answer["count"] == "1"
+    });
 }
 
 fn lose_the_quorum(cluster: &mut Cluster, etcd: &Etcd) {
