@@ -1,7 +1,7 @@
 //! A file goes in. Its summary, its leases and its changes come out, or the reason to refuse it.
 
 use bytes::Bytes;
-use sha2::{Digest, Sha256};
+use ring::digest::{Context, SHA256};
 
 use crate::bolt::read::{Database, Item, Walk};
 use crate::error::{Error, Result, intact};
@@ -51,7 +51,7 @@ impl<S: Source> Snapshot<S> {
     pub fn check_hash(&self, mut progress: impl FnMut(u64)) -> Result<()> {
         let (source, end) = (&self.database.source, self.summary.bytes - HASH_BYTES);
         let (mut hash, mut buffer) =
-            (Sha256::new(), vec![0; end.min(HASHED_BYTES as u64) as usize]);
+            (Context::new(&SHA256), vec![0; end.min(HASHED_BYTES as u64) as usize]);
         for offset in (0..end).step_by(HASHED_BYTES) {
             let piece = &mut buffer[..(end - offset).min(HASHED_BYTES as u64) as usize];
             source.fill(offset, piece)?;
@@ -60,7 +60,7 @@ impl<S: Source> Snapshot<S> {
         }
         let mut stored = [0; HASH_BYTES as usize];
         source.fill(end, &mut stored)?;
-        intact(hash.finalize()[..] == stored, "its hash does not match its contents")
+        intact(hash.finish().as_ref() == stored, "its hash does not match its contents")
     }
 
     /// The first `most` leases. No two have the same id.

@@ -4,7 +4,7 @@
 
 use std::io::{self, Write};
 
-use sha2::{Digest, Sha256};
+use ring::digest::{Context, SHA256};
 
 use crate::bolt::write::{Items, Layout, Pairs};
 use crate::schema::{self, HASH_BYTES, Position};
@@ -96,16 +96,16 @@ impl Output {
 
     /// Writes the file. `out` is flushed before the hash, which etcd sends as a message of its own.
     pub fn write(&self, out: &mut impl Write) -> io::Result<()> {
-        let mut hashing = Hashing(Sha256::new(), out);
+        let mut hashing = Hashing(Context::new(&SHA256), out);
         self.0.write(&mut hashing)?;
         hashing.flush()?;
         let Hashing(hash, out) = hashing;
-        out.write_all(&hash.finalize())?;
+        out.write_all(hash.finish().as_ref())?;
         out.flush()
     }
 }
 
-struct Hashing<W>(Sha256, W);
+struct Hashing<W>(Context, W);
 
 impl<W: Write> Write for Hashing<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {

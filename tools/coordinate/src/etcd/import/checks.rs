@@ -1,5 +1,8 @@
 //! Whether a snapshot can go into a space. Each refusal names its cause and the remedy.
 
+use std::panic::resume_unwind;
+use std::thread;
+
 use anyhow::Result;
 use cluster_tools::error::bad_input;
 use cluster_tools::output;
@@ -90,12 +93,20 @@ impl Room {
 
     /// Reads the whole file, and blocks meanwhile.
     pub(super) fn check(&self, input: &Input, progress: &Progress) -> Result<Contents> {
-        let (snapshot, bad) = (&input.snapshot, |why: etcd_snapshot::Error| input.refuse(why));
-        let file_bytes = snapshot.summary().bytes;
-        progress.begin("checking the hash", file_bytes);
-        snapshot.check_hash(|done| progress.set(done)).map_err(bad)?;
+        progress.begin("checking the hash", input.snapshot.summary().bytes);
+        thread::scope(|scope| {
+            let keys = scope.spawn(|| self.check_keys(input));
+            // Damage explains whatever is wrong with the keys, so it is reported first.
+            input
+                .snapshot
+                .check_hash(|done| progress.set(done))
+                .map_err(|why| input.refuse(why))?;
+            keys.join().unwrap_or_else(|panic| resume_unwind(panic))
+        })
+    }
 
-        progress.begin("checking the keys", file_bytes);
+    fn check_keys(&self, input: &Input) -> Result<Contents> {
+        let (snapshot, bad) = (&input.snapshot, |why: etcd_snapshot::Error| input.refuse(why));
         let mut changes = snapshot.changes().map_err(bad)?;
         let (mut count, mut all_costs, mut highest) = (0, 0, 0);
         // The size and the key of the largest entry. One refusal then names a limit that is enough.
@@ -107,7 +118,6 @@ impl Room {
             }
             highest = highest.max(change.new.as_ref().map_or(0, |new| new.version));
             (count, all_costs) = (count + 1, all_costs + cost(&change));
-            progress.set(all_costs);
         }
         if changes.revision().max(highest) > MAX_IMPORTED_NUMBER {
             let why = format!("has a revision or a version above {MAX_IMPORTED_NUMBER}");
