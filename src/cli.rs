@@ -25,6 +25,7 @@ use guest_replica::VERSION;
 
 use crate::manual::args::{CompletionsArgs, ManArgs};
 use crate::role::args::{GuardArgs, GuardedArgs, GuestArgs, RoleArgs};
+use cluster_tools::generation;
 
 /// DifATo provides locks, leader election and configuration like etcd, and survives a break-in.
 #[derive(Parser)]
@@ -38,7 +39,7 @@ pub(crate) struct Cli {
 /// The subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Create a cluster, or run one on this machine.
+    /// Create a cluster, run one on this machine, or change its keys and servers.
     #[command(subcommand)]
     Cluster(ClusterCommand),
     /// Add, revoke, rotate or list clients, or take their keys to their machines.
@@ -120,6 +121,12 @@ pub(crate) enum ClusterCommand {
     Init(InitArgs),
     /// Run every process of a cluster until Ctrl-C; logs go to DIR/logs.
     Up(UpArgs),
+    /// Give all servers new keys, and add, remove or replace servers, over ssh.
+    Change(generation::args::ChangeArgs),
+    /// Sign a plan for the hosts that `difato server prepare` has described.
+    Plan(generation::args::PlanArgs),
+    /// End the present generation, so that the plan's servers take over.
+    Seal(generation::args::SealArgs),
 }
 
 #[cfg(test)]

@@ -30,7 +30,8 @@ use std::process::ExitCode;
 use anyhow::Result;
 use cluster_tools::server::args::ServerCommand;
 use cluster_tools::{
-    backup, demo, init, listen, members, monitor, output, retire, send, server, status, up,
+    backup, demo, generation, init, listen, members, monitor, output, retire, send, server, status,
+    up,
 };
 use coordinate_tools::{databases, watchdog};
 
@@ -70,6 +71,9 @@ fn run(command: Command) -> Result<()> {
     match command {
         Command::Cluster(ClusterCommand::Init(args)) => init::run(args),
         Command::Cluster(ClusterCommand::Up(args)) => up::run(args),
+        Command::Cluster(ClusterCommand::Change(args)) => generation::change::run(&args),
+        Command::Cluster(ClusterCommand::Plan(args)) => generation::planning::run(&args),
+        Command::Cluster(ClusterCommand::Seal(args)) => generation::sealing::run(&args),
         Command::Coordinate(command) => coordinate_tools::run(command),
         #[cfg(feature = "chat")]
         Command::Chat(args) => team_chat::run(&args),

@@ -2,19 +2,21 @@
 //!
 //! `cluster.toml` and the client's key file go in. A [`ClientConfig`] comes out.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::client_session::{Fallback, MAX_IN_FLIGHT};
+use protocol::generation::Plan;
 use protocol::limits::{bytes_in_flight, note_every};
 use protocol::messages::ToClient;
 use protocol::tickets::KeyKind;
 use shared_registers::cluster::{ClientAuth, ClientKeys, Cluster, ConfigError, Paths, load_keys};
-use shared_registers::crypto::{ClusterId, MacKey, Secret};
+use shared_registers::crypto::{ClusterId, MacKey, PublicKey, Secret};
 use shared_registers::ids::{ClientId, Micros, OrderId, ServerId};
 
 use crate::directory;
+use crate::generation::{request_keys, request_keys_in};
 
 /// A callback that receives every message of every server, before answers are compared.
 pub type Witness = Arc<dyn Fn(ServerId, &ToClient) + Send + Sync>;
@@ -58,6 +60,10 @@ pub struct ClientConfig {
     pub(crate) resume: Option<OrderId>,
     /// Set if this client shares its key.
     pub(crate) lane: Option<Fallback>,
+    /// The key that signs plans. Without it, the client follows none (G8).
+    pub(crate) admin_key: Option<PublicKey>,
+    /// The folder in which the client saves a plan that it has followed.
+    pub(crate) dir: Option<PathBuf>,
 }
 
 /// No session reaches this number of requests. Larger counts are typing errors.
@@ -83,7 +89,7 @@ impl ClientConfig {
         // Servers share their memory among all clients, including the added ones.
         cluster.clients = cluster.clients.max(changes.clients).max(client.0 + 1);
         let keys = load_keys(&paths.client_keys(client))?;
-        ClientConfig::new(&cluster, client, &keys)
+        Ok(ClientConfig::new(&cluster, client, &keys)?.saving_in(dir))
     }
 
     /// Builds the configuration from keys that are already loaded.
@@ -97,6 +103,7 @@ impl ClientConfig {
         keys: &ClientKeys,
     ) -> Result<ClientConfig, ConfigError> {
         let key_file = format!("keys/client-{client}.key");
+        let keys = &ClientKeys { orders: request_keys(cluster, client, keys)?, ..keys.clone() };
         let (orders, replies, n) = (keys.orders.len(), keys.replies.len(), cluster.n());
         let connection_keys = KeyKind::of(cluster).lasting_keys(keys);
         if orders != n || connection_keys.len() != n {
@@ -127,7 +134,36 @@ impl ClientConfig {
             key_file,
             resume: None,
             lane: None,
+            admin_key: cluster.admin_key(),
+            dir: None,
         })
+    }
+
+    /// Makes the client update `DIR/cluster.toml` when it follows the cluster to new keys or other
+    /// servers. [`Self::load`] does so by itself.
+    #[must_use]
+    pub fn saving_in(self, dir: &Path) -> ClientConfig {
+        ClientConfig { dir: std::path::absolute(dir).ok(), ..self }
+    }
+
+    /// Keeps the client in the present generation, whatever follows it.
+    #[must_use]
+    pub fn without_following(self) -> ClientConfig {
+        ClientConfig { admin_key: None, ..self }
+    }
+
+    /// The same client with the servers and the keys of a plan.
+    pub(crate) fn in_generation(&self, plan: &Plan) -> ClientConfig {
+        let keys = request_keys_in(plan, self.client, &self.signing);
+        let keys = Vec::from_iter(keys.iter().map(Secret::mac_key));
+        ClientConfig {
+            cluster: plan.id(),
+            f: plan.servers.len() / 2,
+            servers: plan.servers.iter().map(|server| server.payload.clone()).collect(),
+            order_keys: keys.clone(),
+            connection_keys: keys,
+            ..self.clone()
+        }
     }
 
     /// Lets other processes use the same key at the same time, on any machine. The client gets a

@@ -74,6 +74,8 @@ pub(crate) struct Connection {
     problem: ServerAccount,
     /// What the guest has said in place of a handshake, if that is the problem.
     pub(crate) no_host: Option<NoHost>,
+    /// The plan that it has sent instead, until the driver takes it (G8).
+    pub(crate) offered_plan: Option<Vec<u8>>,
     /// The server has authenticated at least once, and has not withdrawn the key since.
     proven: bool,
     flood_limiter: FloodLimiter,
@@ -123,6 +125,7 @@ impl Connection {
             backoff: MIN_BACKOFF,
             problem: ServerAccount::NotReached,
             no_host: None,
+            offered_plan: None,
             proven: false,
             flood_limiter: FloodLimiter::default(),
             ignored: Ignored::default(),
@@ -194,9 +197,9 @@ impl Connection {
         match self.dialer.poll(cx, now, &self.peer) {
             Poll::Ready(Ok(wire)) => return Poll::Ready(self.opened(wire)),
             Poll::Ready(Err(_)) if self.is_open() => self.dial_later(now),
-            Poll::Ready(Err(Failure { problem, no_host })) => {
+            Poll::Ready(Err(Failure { problem, no_host, plan })) => {
                 self.disconnect(now, problem);
-                self.no_host = no_host;
+                (self.no_host, self.offered_plan) = (no_host, plan);
                 return Poll::Ready(Incoming::Lost);
             }
             Poll::Pending => {}
@@ -241,6 +244,11 @@ impl Connection {
     fn dial_later(&mut self, now: Instant) {
         self.dialer.start(now + self.backoff);
         self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
+    }
+
+    /// Makes the next attempt after this pause, in place of the usual one.
+    pub(crate) fn dial_after(&mut self, now: Instant, pause: Duration) {
+        self.dialer.restart(now + pause);
     }
 
     /// Queues a message for [`Self::flush`], if the connection is open.

@@ -7,6 +7,7 @@
 //! the timers, steps the state machines, and writes their output together. A request costs one
 //! wake-up to send, and about one per server to receive the answers.
 
+mod following;
 mod lane;
 mod listening;
 mod news;
@@ -40,6 +41,7 @@ use crate::connection::{Connection, Incoming, Peer};
 use crate::error::ClientError;
 use crate::limits::{BYTES_PER_PASS, DROPPED_CALLS, MESSAGES_PER_PASS};
 use crate::{Delivered, Reply};
+use following::Probe;
 use listening::Listening;
 use news::NewsFeed;
 pub(crate) use reading::Reader;
@@ -95,6 +97,8 @@ pub(crate) struct Driver {
     missed: Vec<bool>,
     /// Present if the connections use tickets.
     renewals: Option<Renewals>,
+    /// The plans that servers have offered: at most one of each (G8).
+    probes: Vec<Probe>,
     /// The server that is read first in the next pass.
     first: usize,
     session: ClientSession,
@@ -163,6 +167,7 @@ impl Driver {
             connections: connections(&config),
             missed: vec![false; config.servers.len()],
             renewals: renewing::schedule(&config),
+            probes: Vec::new(),
             first: 0,
             session,
             may_be_resumed: false,
@@ -344,6 +349,7 @@ impl Driver {
         if !std::mem::replace(&mut self.missed[server.index()], true) {
             tracing::warn!(%server, %address, ?problem, "not connected; retrying");
         }
+        self.take_offer(server, now);
         self.remove_dropped(now);
         self.forget_notices_of(server);
         self.step_session(session::Input::Disconnected(server), now);
@@ -557,6 +563,7 @@ impl Driver {
         let cores =
             cores.into_iter().flatten().map(|at| self.started + Duration::from_micros(at.0));
         let sockets = self.connections.iter().filter_map(Connection::next_deadline);
+        let sockets = sockets.chain(self.probes.iter().map(Probe::next_deadline));
         let first = self.requests.first_key_value().map(|(_, request)| request.deadline);
         let next = cores.chain(sockets).chain(first).chain(renewal).min().unwrap_or(now + IDLE);
         if next < self.timer.deadline() || self.timer.is_elapsed() {
@@ -582,6 +589,9 @@ impl Future for Driver {
             this.take_commands(cx, now);
             this.submit(now);
             let more = this.read_servers(cx, now);
+            if this.follow(cx, now) {
+                continue;
+            }
             let renewal = this.renew_connections(now);
             this.run_timers(now);
             // Answers made room.

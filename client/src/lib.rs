@@ -36,6 +36,7 @@
 //! | [`application`] | what an application of your own needs |
 //! | [`cluster`], [`messages`] | types for keys from elsewhere, status queries and witnesses |
 //! | `config` | the cluster, the keys, the time-outs |
+//! | [`generation`] | the keys and the settings that follow from a plan |
 //! | `error` | what went wrong, and which server did what |
 //! | `outcome` | whether a request that failed was ordered |
 //! | `connection` | one server's connection |
@@ -51,6 +52,7 @@ mod connection;
 pub mod directory;
 mod driver;
 mod error;
+pub mod generation;
 mod limits;
 mod outcome;
 mod reading;

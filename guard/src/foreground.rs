@@ -32,7 +32,7 @@ pub fn run(options: &Options, stderr: OwnedFd, log: &mut Log<'_>) -> Result<(), 
     let guest = Launch::new(options.command.clone(), [share(io::stdout())?, stderr]);
     let mut server = Server::new((&paths, &cluster, me), None, guest, options.rejuvenate)?;
     let mut has_run = false;
-    serve(&mut server, log, |_, exits| {
+    serve(&mut server, &mut Stop::new(None)?, log, |_, exits| {
         let never_ran = |exit: &Exit| exit.status.code() == Some(CANNOT_RUN.into());
         if !has_run && exits.iter().any(never_ran) {
             return Err(GuardError::NeverRan { program: options.command[0].display().to_string() });
@@ -69,6 +69,34 @@ pub fn run_server(
     stderr: OwnedFd,
     log: &mut Log<'_>,
 ) -> Result<(), GuardError> {
+    let marker = switching(&Paths::new(&options.dir));
+    let mut stop = Stop::new(Some(marker.clone()))?;
+    while !stop.has_signal() {
+        if marker.exists() {
+            log(Level::Info, "waiting for `difato server switch`; run it again if it has ended");
+        } else {
+            run_generation(options, &programs, &stderr, &mut stop, log)?;
+        }
+        while marker.exists() && !stop.has_signal() {
+            thread::sleep(POLL_INTERVAL);
+        }
+    }
+    Ok(())
+}
+
+/// While this exists, the server's files are being replaced by those of the next generation (G5).
+/// [`run_server`] keeps its processes stopped, and then starts anew.
+pub fn switching(paths: &Paths) -> PathBuf {
+    paths.dir().join("switching")
+}
+
+fn run_generation(
+    options: &ServerOptions,
+    programs: &[Vec<OsString>; 2],
+    stderr: &OwnedFd,
+    stop: &mut Stop,
+    log: &mut Log<'_>,
+) -> Result<(), GuardError> {
     let paths = Paths::new(&options.dir);
     let (cluster, settings) = (Cluster::load(&paths)?, options.settings.or_file(&paths)?);
     let me =
@@ -76,9 +104,9 @@ pub fn run_server(
     // The folder must not look like a flag.
     let (dir, id) = (Path::new(".").join(&options.dir).into_os_string(), me.to_string());
     let flags = ["--dir".into(), dir.clone(), "--id".into(), id.clone().into()];
-    let [host, built_in] = programs.map(|program| [&program[..], &flags].concat());
+    let [host, built_in] = programs.each_ref().map(|program| [&program[..], &flags].concat());
     let guest = options.guest.clone().map_or(built_in, |own| vec![own.into(), dir, id.into()]);
-    let output = || Ok::<_, GuardError>([share(&stderr)?, share(&stderr)?]);
+    let output = || Ok::<_, GuardError>([share(stderr)?, share(stderr)?]);
     let (host, mut guest) = (Launch::new(host, output()?), Launch::new(guest, output()?));
     let label = |sandbox| Sandbox { label: format!("guest {me}: "), ..sandbox };
     guest.sandbox = settings.sandbox(&paths, &cluster, me).map(label);
@@ -87,7 +115,7 @@ pub fn run_server(
     let wall = checked.unwrap_or(Ok("without a wall")).map_err(advice).map_err(ConfigError)?;
     let mut server = Server::new((&paths, &cluster, me), Some(host), guest, settings.rejuvenate)?;
     let mut is_ready = false;
-    serve(&mut server, log, |(server, log), exits| {
+    serve(&mut server, stop, log, |(server, log), exits| {
         // Later exits may be an attacker's doing, and never stop the other process.
         if let Some(exit) = exits.iter().find(|exit| !is_ready && exit.status.code().is_some()) {
             let why = format!("its {} has ended; see the error above", exit.role);
@@ -112,18 +140,37 @@ fn share(output: impl AsFd) -> Result<OwnedFd, GuardError> {
     output.as_fd().try_clone_to_owned().map_err(GuardError::system("share the output"))
 }
 
-/// Starts the server, and stops it after a signal or an error. `check` sees all exits.
+/// The reasons to stop a server's processes.
+struct Stop {
+    signals: Signals,
+    has_signal: bool,
+    marker: Option<PathBuf>,
+}
+
+impl Stop {
+    fn new(marker: Option<PathBuf>) -> Result<Stop, GuardError> {
+        let signals = Signals::new([SIGTERM, SIGINT]).map_err(GuardError::system("catch signals"));
+        Ok(Stop { signals: signals?, has_signal: false, marker })
+    }
+
+    fn has_signal(&mut self) -> bool {
+        self.has_signal |= self.signals.pending().next().is_some();
+        self.has_signal
+    }
+}
+
+/// Starts the server, and stops it after a signal or an error, or for a switch. `check` sees all
+/// exits.
 fn serve(
     server: &mut Server,
+    stop: &mut Stop,
     log: &mut Log<'_>,
     mut check: impl FnMut((&mut Server, &mut Log<'_>), &[Exit]) -> Result<(), GuardError>,
 ) -> Result<(), GuardError> {
-    let mut signals =
-        Signals::new([SIGTERM, SIGINT]).map_err(GuardError::system("catch signals"))?;
     let mut supervise = || {
         server.start(Role::HostAgent, log)?;
         server.start(Role::GuestReplica, log)?;
-        while signals.pending().next().is_none() {
+        while !stop.has_signal() && !stop.marker.as_deref().is_some_and(Path::exists) {
             let exits = server.exits(log);
             check((server, log), &exits)?;
             for Exit { role, status, lived, pause, .. } in exits {

@@ -44,7 +44,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 pub use error::GuardError;
-pub use foreground::{ServerOptions, notify_systemd, run, run_server};
+pub use foreground::{ServerOptions, notify_systemd, run, run_server, switching};
 pub use launch::{become_command, become_guest};
 
 /// The options of a guard.

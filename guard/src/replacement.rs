@@ -27,14 +27,14 @@ pub(crate) struct Replacement {
 }
 
 impl Replacement {
-    /// The guest is replaced once per `period`, if there is one.
+    /// The guest is replaced once per `period`, if there is one, and if a server can be spared.
     pub(crate) fn new(
         paths: &Paths,
         cluster: &Cluster,
         me: ServerId,
         period: Option<Duration>,
     ) -> Result<Replacement, GuardError> {
-        let turns = period.filter(|period| *period != NEVER).map(|period| {
+        let turns = period.filter(|period| *period != NEVER && cluster.f > 0).map(|period| {
             let turns = Turns::new(me, cluster.n(), period, wall());
             turns.ok_or(GuardError::Period { period, servers: cluster.n() as u32 })
         });

@@ -15,11 +15,12 @@ mod routes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use nix::sys::epoll::EpollFlags;
 use protocol::messages::{self, OrderMessage, ServerFrame, ToClient, ToGuest, ToServer};
 use protocol::queries::{AnswerFrame, QueryFrame};
-use protocol::tickets::{Endpoint, Expiry, KeyKind, Opening};
+use protocol::tickets::{Endpoint, Expiry, KeyKind, Opening, Succession};
 use shared_registers::channel::Event;
 use shared_registers::ids::{ClientId, Micros, ServerId};
 use shared_registers::limits::{LINK_SEND_BYTES, MAX_CLIENTS};
@@ -138,6 +139,8 @@ struct Connection {
 /// All accepted connections.
 pub(crate) struct Connections {
     endpoint: Endpoint,
+    /// G8: what the clients of earlier generations are told.
+    pub(crate) succession: Option<Arc<Succession>>,
     keys: Keys,
     bounds: Bounds,
     /// The connections whose peer has proved a key.
@@ -179,6 +182,7 @@ impl Connections {
         Connections {
             routes: vec![Route::default(); keys.clients()],
             endpoint,
+            succession: None,
             keys,
             bounds,
             table: BTreeMap::new(),

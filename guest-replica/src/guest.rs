@@ -181,6 +181,7 @@ fn run_once(
     let mut core = port::start(setup.config(), Box::new(application), &registers.files);
     core.tick_every(setup.tick);
     let mut connections = Connections::new(setup.endpoint(), setup.keys(), Bounds::default());
+    connections.succession = setup.succession();
     connections.has_news_by_lane = core.has_news_by_lane();
     let client_rate = setup.cluster.limits.client_rate;
     let guest = Guest {

@@ -7,17 +7,19 @@ use std::net::TcpListener;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Instant;
 
 use guard::opener::Request;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use protocol::generation::SignedPlan;
 use protocol::guest::Config;
 use protocol::limits::TICK_VARIABLE;
 use protocol::messages::max_frame_bytes;
 use protocol::replica;
 use protocol::roster::GuestPublics;
 use protocol::signing::Verifier;
-use protocol::tickets::Endpoint;
+use protocol::tickets::{Endpoint, Succession};
 use shared_registers::advice::{unset_durability, unset_durability_in};
 use shared_registers::channel::Party;
 use shared_registers::cluster::{
@@ -117,7 +119,17 @@ impl Setup {
     fn checked(self) -> Result<Setup, GuestError> {
         let path = self.paths.guest_keys(self.me);
         check_keys(&self).map_err(|why| GuestError::Keys { path, why })?;
+        SignedPlan::of(&self.cluster)?;
         Ok(self)
+    }
+
+    /// The plan of this generation, if it has one.
+    pub(crate) fn plan(&self) -> Option<SignedPlan> {
+        SignedPlan::of(&self.cluster).ok()?.filter(|it| it.plan.id() == self.cluster.id())
+    }
+
+    pub(crate) fn succession(&self) -> Option<Arc<Succession>> {
+        self.plan().map(|signed| Arc::new(Succession::new(&signed)))
     }
 
     pub(crate) fn is_sandboxed(&self) -> bool {
@@ -156,7 +168,8 @@ impl Setup {
     pub(crate) fn config(&self) -> Config {
         Config {
             replica: replica_config(&self.cluster, self.me),
-            verifier: Verifier::new(self.cluster.id(), self.publics.clone()),
+            verifier: Verifier::new(self.cluster.id(), self.publics.clone())
+                .with_admin_key(self.cluster.admin_key()),
             exchange: Micros::from_ms(self.cluster.timing.exchange_ms),
             silence: SOURCE_SILENCE,
             records_at_once: RECORDS_PER_TURN,

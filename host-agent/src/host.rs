@@ -190,6 +190,11 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             }
             Input::PeerFrame(peer, bytes) => return self.on_peer_frame(now, peer, bytes),
             Input::AtDoorbell(here) => self.peers.set_guest_absent(!here),
+            // With `f = 0`, no peer's answer will come to end these waits.
+            Input::Tick if self.n == 1 => {
+                self.confirm_stream();
+                self.advance_recovery();
+            }
             Input::Tick => self.peers.announce(),
             Input::Greet => {
                 self.registers.reset_sync_mode();

@@ -291,6 +291,32 @@ canaries! {
     Q8OtherSpace,
     /// Q8: a server refuses a read that needs only `f + 1` answers, instead of declining it.
     Q8Error,
+    /// G3: a seal needs no signature of the admin key.
+    G3Unsigned,
+    /// G3: the signature of a seal does not cover the present cluster id.
+    G3OtherCluster,
+    /// G3: a second seal replaces the first.
+    G3LastWins,
+    /// G3: requests are delivered after the seal.
+    G3DeliversAfter,
+    /// G3: the lease clock runs on after the seal.
+    G3ClockAfter,
+    /// G3: a sealed guest answers queries.
+    G3AnswersAfter,
+    /// G4: a guest claims a sealed snapshot before its host has synced the votes for the seal.
+    G4Unsynced,
+    /// G5: a host switches on a snapshot that is sealed for another plan.
+    G5OtherPlan,
+    /// G6: the next generation starts without lanes and kept replies.
+    G6DropsSessions,
+    /// G8: a client follows a plan that the admin key has not signed.
+    G8Unsigned,
+    /// G8: a client follows servers that have proved tickets, but have no state.
+    G8Early,
+    /// G8: a client follows when `f` servers serve.
+    G8OnF,
+    /// G9: a client follows into a cluster that was restored from a backup.
+    G9FollowsRestore,
 }
 
 #[cfg(not(feature = "canaries"))]

@@ -29,6 +29,7 @@
 //! answered in time. A faulty server cannot make it sign more than that.
 
 mod entry;
+mod following;
 mod ignoring;
 mod lane;
 mod lost;

@@ -45,6 +45,7 @@
 //! | N1 | send news | `replica/news`, `guest/answers` |
 //! | N3 | keep the order private | `guest/answers` |
 //! | Q2, Q4 | answer queries | `guest/queries`, `replica/answers` |
+//! | G3, G4 | end the generation | `replica/sealing`, `guest/claims` |
 //! | section 6 | checkpoints | `replica/checkpoints`, `guest/claims`, `reader/start`, `snapshot` |
 //! | section 6 | state transfer | `guest/catch_up`, `guest/wanted`, `transfer` |
 //! | section 7 | probation, signatures | `replica/probation`, `signing` |
@@ -191,7 +192,7 @@ impl<'a> Guest<'a> {
             (first.order_is_public(), first.has_news_by_lane());
         let replica = Replica::new(config.replica.clone(), first);
         Guest {
-            core: Core::reading(replica, config.stores),
+            core: Core::reading(replica, &config),
             limits,
             config,
             application,
@@ -368,8 +369,9 @@ impl<'a> Guest<'a> {
 
 impl Core {
     /// A replica that reads, and does not act yet.
-    fn reading(mut replica: Replica, stores: bool) -> Core {
-        if stores {
+    fn reading(mut replica: Replica, config: &Config) -> Core {
+        replica.set_admin_key(config.verifier.admin_key);
+        if config.stores {
             replica.claim_after_store();
         }
         Core::Replica { replica: Box::new(replica), active: false }

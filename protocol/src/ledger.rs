@@ -18,7 +18,7 @@ use shared_registers::order::TICK;
 
 use self::entry::Entry;
 use self::lanes::Lanes;
-pub(crate) use self::parts::{bodies, head_bytes, without_replies};
+pub(crate) use self::parts::{bodies, head_bytes, successor_in, without_replies};
 use crate::canary::{Canary, broken};
 use crate::lanes::{Control, FIRST_LANE, OVER, Sender, shares_from_the_start, switch};
 use crate::limits::{
@@ -133,6 +133,8 @@ pub struct Ledger {
     shares_keys: bool,
     /// The switch or an `OPEN` was delivered. Until then, snapshots are those of earlier releases.
     is_marked: bool,
+    /// G3: the next generation, once this one is sealed.
+    successor: Option<ClusterId>,
     /// Bytes of all large replies that are kept.
     large: usize,
     /// Each group of clients as a part of a snapshot, until it changes.
@@ -150,6 +152,7 @@ impl Ledger {
             clients: (0..clients).map(|_| Client::default()).collect(),
             shares_keys: false,
             is_marked: false,
+            successor: None,
             large: 0,
             parts: vec![None; (clients as usize).div_ceil(CLIENTS_PER_PART)],
             delivered: OrderNumber(0),
@@ -251,6 +254,24 @@ impl Ledger {
             self.keep_for(self.sender(id), Digest::of(&[&reply]), reply.into());
         }
         Some(closed)
+    }
+
+    /// G3: takes a valid seal if it is next. It gets an empty reply and no order number.
+    pub(crate) fn seal(&mut self, id: OrderId, next: ClusterId) -> bool {
+        let sender = self.sender(id);
+        let is_open = sender.lane().is_some() && id.count == 1;
+        if is_open || self.verdict(id) != Verdict::Next {
+            return false;
+        }
+        self.change(id.client, sender.lane(), |entry, _| entry.advance(id));
+        self.keep_for(sender, Digest::of(&[]), Bytes::new());
+        self.successor = Some(next);
+        true
+    }
+
+    /// G3: the next generation, if this one is sealed.
+    pub fn successor(&self) -> Option<ClusterId> {
+        self.successor
     }
 
     /// C2: delivers a request of a batch proposed at `proposed`, or skips it. Returns its order

@@ -33,6 +33,7 @@
 //! | [`bodies`] | encodes the bodies of records | section 3 |
 //! | [`roster`] | lists added, revoked and rotated clients | K1-K3 |
 //! | [`tickets`] | opens connections with keys that expire | E1-E6 |
+//! | [`generation`] | gives a cluster new keys or another size | G1-G10 |
 //! | [`signing`] | signs and verifies requests | section 7 |
 //! | [`trace`] | defines timestamps for latency measurements | |
 //! | [`percentile`] | finds percentiles of measured times | |
@@ -45,6 +46,7 @@ pub mod application;
 pub mod bodies;
 pub mod canary;
 pub mod client_session;
+pub mod generation;
 pub mod guest;
 pub mod history;
 pub mod ignored;

@@ -330,3 +330,8 @@ pub(crate) const QUERY_DEBT: u32 = 16;
 pub(crate) const QUERY_PAUSE: Micros = Micros::from_ms(100);
 /// Q3: the longest pause.
 pub(crate) const QUERY_PAUSE_CAP: Micros = Micros::from_ms(10_000);
+
+/// A plan names this many generations before the one that it replaces. Clients of those can follow.
+pub const EARLIER_GENERATIONS: usize = 63;
+/// The largest plan, which has room for the longest names of all servers.
+pub const MAX_PLAN_BYTES: usize = 32 << 10;

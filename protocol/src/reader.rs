@@ -30,6 +30,7 @@ pub use term::{Mark, TermState};
 use writer::{ChangeAt, Writer};
 
 use crate::canary::{Canary, broken};
+use crate::generation::seal;
 use crate::limits::SHARED_PAYLOAD_BYTES;
 
 /// A request of a batch that was read.
@@ -60,8 +61,8 @@ pub struct CommittedBatch {
     pub time: Micros,
     /// How far it advances the lease clock, in microseconds (L1).
     pub elapsed: u32,
-    /// Whether this batch takes the history's weight past a multiple of `K`. If so, a checkpoint is
-    /// due here in its term (section 6).
+    /// Whether this batch takes the history's weight past a multiple of `K`, or has a seal. If so,
+    /// a checkpoint is due here in its term (section 6, G4).
     pub due: bool,
     /// Its requests.
     pub orders: Arc<[ReadOrder]>,
@@ -330,7 +331,9 @@ impl Reader {
         let chain = Digest::of(&[&before.chain.0, &Digest::of(&[&digests]).0]);
         let weight: u64 = orders.iter().map(|o| order::weight(o.payload.len())).sum();
         let history = before.history.saturating_add(weight);
-        let due = before.history / self.checkpoint_weight < history / self.checkpoint_weight;
+        // G4. The form suffices, so that readers need no key to agree.
+        let due = before.history / self.checkpoint_weight < history / self.checkpoint_weight
+            || orders.iter().any(|order| seal::split(order.id.client, &order.payload).is_some());
         let live = LiveBatch {
             mark: Mark { seq: stamp.seq, chain, history },
             time: stamp.time,

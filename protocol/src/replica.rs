@@ -13,6 +13,7 @@
 //! | `news` | decides when a client gets `NEWS` | N1 |
 //! | `clients` | follows added, revoked and rotated clients | K3, K4 |
 //! | `lanes` | executes `OPEN`, `KEEP` and `CLOSE`, and answers for lanes | M1 to M7 |
+//! | `sealing` | ends the generation | G3 |
 //! | `probation` | decides which clients must sign | section 7 |
 //! | `reading` | reads records and executes deliveries | V0, C2, P5, L2 |
 //! | `checkpoints` | takes snapshots, claims and prunes | section 6 |
@@ -36,13 +37,14 @@ mod probation;
 mod queues;
 mod reading;
 mod room;
+mod sealing;
 mod sequencing;
 mod suspicion;
 mod ticks;
 
 use std::sync::Arc;
 
-use shared_registers::crypto::ClusterId;
+use shared_registers::crypto::{ClusterId, PublicKey};
 use shared_registers::ids::{Micros, OrderId, OrderNumber, ServerId, Term};
 use shared_registers::record::{Accept, Body, Change, Reason, Record, Stamp, Vote};
 use shared_registers::words::News;
@@ -172,6 +174,7 @@ pub struct Replica {
     pool: Pool,
     /// By client. Empty as long as no client was changed.
     standings: Arc<[Standing]>,
+    admin_key: Option<PublicKey>,
     application: Box<dyn Application>,
     frames: Frames,
     sequencing: Sequencing,
@@ -214,6 +217,7 @@ impl Replica {
             history: History::new(config.retain_messages, config.retain_bytes),
             pool,
             standings: Arc::default(),
+            admin_key: None,
             application,
             frames: Frames::default(),
             sequencing: Sequencing::default(),
@@ -384,10 +388,11 @@ impl Replica {
         let others = ServerId::all(n).filter(|writer| *writer != me);
         let mut votes: Vec<_> = others.map(|writer| self.reader.vote(writer, term)).collect();
         votes.sort_unstable();
-        let decides = votes[n / 2] > state.committed();
+        let decides = votes.get(n / 2).is_none_or(|vote| *vote > state.committed());
         let wants = |writer: &ServerId| match (sequencer, idle) {
             (true, true) => false,
-            (true, false) => *writer != me,
+            // A server that is alone commits with its own proposal.
+            (true, false) => *writer != me || n == 1,
             (false, true) => *writer == term.sequencer(n),
             (false, false) => *writer != me || decides,
         };
@@ -483,6 +488,7 @@ impl Replica {
             ("order_wait_us", wait),
             ("order_wait_fair_us", fair),
         ];
+        let counters = counters.into_iter().chain(self.seal_counters());
         let (_, chain) = self.reader.taken();
         Status {
             id: self.config.me,
@@ -496,7 +502,7 @@ impl Replica {
             rings: Vec::new(),
             held: self.held(),
             catching_up: None,
-            counters: counters.map(|(name, value)| (name.to_owned(), value)).into(),
+            counters: counters.map(|(name, value)| (name.to_owned(), value)).collect(),
         }
     }
 }

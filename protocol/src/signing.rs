@@ -82,6 +82,7 @@ pub struct Verifier {
     keys: Vec<PublicKey>,
     /// By client, once clients were changed. They take precedence over `keys`.
     pub(crate) standings: Arc<[Standing]>,
+    pub(crate) admin_key: Option<PublicKey>,
     /// The last valid signature, with its key and the root that it covers.
     last: Cell<Option<(PublicKey, [u8; SIGNATURE_BYTES], Digest)>>,
 }
@@ -89,7 +90,19 @@ pub struct Verifier {
 impl Verifier {
     /// For the clients of a cluster that have these keys.
     pub fn new(cluster: ClusterId, keys: Vec<PublicKey>) -> Verifier {
-        Verifier { cluster, keys, standings: Arc::default(), last: Cell::new(None) }
+        Verifier {
+            cluster,
+            keys,
+            standings: Arc::default(),
+            admin_key: None,
+            last: Cell::new(None),
+        }
+    }
+
+    /// Also has the key that signs seals (G3).
+    #[must_use]
+    pub fn with_admin_key(self, admin_key: Option<PublicKey>) -> Verifier {
+        Verifier { admin_key, ..self }
     }
 
     /// Rejects a signed request with an invalid signature or digest, as a host would. A request

@@ -17,6 +17,7 @@
 //! application chunk is a head without bodies.
 
 mod backlog;
+mod continued;
 mod restored;
 
 use std::sync::{Arc, OnceLock};
@@ -28,6 +29,7 @@ use shared_registers::ids::{Batch, Micros, OrderNumber, Seq, Term};
 use shared_registers::record::Checkpoint;
 
 pub use self::backlog::{Recorder, restore_application};
+pub use self::continued::NotContinued;
 use crate::canary::{Canary, broken};
 use crate::limits::{MAX_PART_BYTES, MAX_PARTS, MAX_SNAPSHOT_BYTES};
 use crate::reader::{Base, Mark, Start, WriterStart};

@@ -21,7 +21,7 @@ mod renewals;
 use shared_registers::ids::Micros;
 
 use crate::limits::TICKET_LIFETIME;
-pub use handshake::{Endpoint, Handshake, KeyKind, NoHost, Opened, Progress};
+pub use handshake::{Endpoint, Handshake, KeyKind, NoHost, Opened, Progress, Succession};
 pub use opening::Opening;
 pub use questions::{Question, Questions};
 pub use renewals::Renewals;

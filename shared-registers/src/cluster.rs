@@ -62,7 +62,7 @@ pub struct Cluster {
     /// 64 hexadecimal digits that name the cluster in every MAC.
     #[serde(with = "hex::serde")]
     cluster_id: [u8; 32],
-    /// In a restored cluster, the id that `cluster init` chose. Clients bind secrets to it.
+    /// In a restored or continued cluster, the id that `cluster init` chose. Clients bind secrets to it.
     pub first_cluster_id: Option<String>,
     /// How many faulty servers are tolerated; there are `2f + 1`.
     pub f: usize,
@@ -75,6 +75,9 @@ pub struct Cluster {
     pub client_auth: ClientAuth,
     #[serde(default, deserialize_with = "any_case", skip_serializing_if = "KeyMode::is_fixed")]
     guest_keys: KeyMode,
+    admin_key: Option<PublicKey>,
+    #[serde(default, with = "hex::serde", skip_serializing_if = "Vec::is_empty")]
+    plan: Vec<u8>,
     /// Whether hosts stamp each PROPOSE with the time since the previous one (L1).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lease_clock: bool,
@@ -297,6 +300,8 @@ impl Cluster {
             application: application.to_owned(),
             client_auth: ClientAuth::default(),
             guest_keys: KeyMode::Fixed,
+            admin_key: None,
+            plan: Vec::new(),
             lease_clock: false,
             sealing_keys: Vec::new(),
             timing: Timing::default(),
@@ -336,7 +341,7 @@ impl Cluster {
     fn check(&self) -> Result<(), String> {
         let (t, limits) = (self.timing, self.limits);
         let bounds = [
-            ("f", self.f as u64, 1, (MAX_SERVERS as u64 - 1) / 2),
+            ("f", self.f as u64, 0, (MAX_SERVERS as u64 - 1) / 2),
             ("clients", self.clients.into(), 1, MAX_CLIENTS as u64),
             ("resend_ms", t.resend_ms, 1, MAX_RESEND_MS),
             ("change_ms", t.change_ms, 1, MAX_MS),
@@ -389,6 +394,16 @@ impl Cluster {
     #[must_use]
     pub fn with_expiring_keys(self) -> Cluster {
         Cluster { guest_keys: KeyMode::Expiring, ..self }
+    }
+
+    /// The key that signs plans and seals (G2).
+    pub fn admin_key(&self) -> Option<PublicKey> {
+        self.admin_key
+    }
+
+    /// The bytes of the plan from which the keys derive (G1). Empty without one.
+    pub fn plan(&self) -> &[u8] {
+        &self.plan
     }
 
     /// How many servers there are.
@@ -592,93 +607,4 @@ impl Paths {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn sample() -> String {
-        let servers = (0..3)
-            .map(|id| ServerAddresses {
-                id,
-                trusted: format!("127.0.1.{}:1", id + 1).parse().unwrap(),
-                payload: format!("127.0.2.{}:1", id + 1).parse().unwrap(),
-            })
-            .collect();
-        let cluster = Cluster::new(ClusterId([7; 32]), 1, 4, "log", servers);
-        toml::to_string(&cluster).unwrap()
-    }
-
-    #[test]
-    fn a_description_comes_back_as_it_went() {
-        let cluster = Cluster::parse(&sample()).unwrap();
-        assert_eq!((cluster.f, cluster.n(), cluster.id()), (1, 3, ClusterId([7; 32])));
-    }
-
-    #[test]
-    fn servers_may_stand_in_any_order_and_be_given_by_name() {
-        let text = sample().replace("127.0.2.1:1", "alpha.example:1");
-        let (settings, tables) = text.split_once("[[server]]").unwrap();
-        let mut tables: Vec<_> = tables.split("[[server]]").collect();
-        tables.rotate_left(1);
-        let cluster =
-            Cluster::parse(&format!("{settings}[[server]]{}", tables.join("\n[[server]]")));
-        let cluster = cluster.unwrap();
-        assert_eq!(cluster.payload_addresses(), ["alpha.example:1", "127.0.2.2:1", "127.0.2.3:1"]);
-        assert_eq!(toml::to_string(&cluster).unwrap(), text);
-    }
-
-    #[test]
-    fn words_may_be_in_upper_case() {
-        let text = sample().replace("\"mac\"", "\"Signature\"").replace("\"process\"", "\"DISK\"");
-        let text = text.replace(&"07".repeat(32), &"aB".repeat(32));
-        let cluster = Cluster::parse(&text).unwrap();
-        assert_eq!(cluster.id(), ClusterId([0xab; 32]));
-        assert_eq!(cluster.client_auth, ClientAuth::Signature);
-        assert_eq!(cluster.limits.durability, Durability::Disk);
-    }
-
-    #[test]
-    fn only_where_nothing_is_a_new_cluster_is_suggested() {
-        let folder = tempfile::tempdir().unwrap();
-        let paths = Paths::new(folder.path());
-        let load = || Cluster::load(&paths).unwrap_err().0;
-        assert!(load().contains("cluster init"));
-        fs::create_dir(folder.path().join("lost+found")).unwrap();
-        assert!(load().contains("cluster init"), "a new volume");
-        fs::create_dir(paths.keys()).unwrap();
-        assert!(!load().contains("init") && load().contains("put back"), "{}", load());
-        fs::write(paths.cluster_toml(), b"f = \"\xff\"").unwrap();
-        assert!(!load().contains("init") && load().contains("line 1"), "{}", load());
-    }
-
-    #[test]
-    fn a_wrong_key_is_named() {
-        let cases = [
-            ("f = 1", "f = 40", "f = 40"),
-            ("f = 1", "f = 2", "[[server]]"),
-            ("f = 1", "g = 1", "g"),
-            ("clients = 4", "clients = 0", "clients = 0"),
-            ("clients = 4", "clients = \"x\"", "clients: "),
-            ("clients = 4", "clients = -4", "clients: "),
-            ("window = 4", "window = \"many\"", "window: "),
-            ("f = 1", "f = ", "f: "),
-            ("[timing]", "[timing", "line 7: "),
-            ("window = 4", "window = 0", "window = 0"),
-            ("window = 4", "windo = 64", ", windo: unknown field `windo`"),
-            ("f = 1\n", "", "missing field `f`"),
-            ("id = 0\n", "", ": missing field `id`"),
-            ("host_down_ms = 50", "host_down_ms = 0", "host_down_ms = 0"),
-            ("ring_bytes = 67108864", "ring_bytes = 1000000", "ring_bytes = 1000000"),
-            ("id = 2", "id = 1", "[0, 1, 1]"),
-            (":1\"", "\"", "trusted: `127.0.1.1`"),
-            ("change_ms = 600", "change_ms = 60", "change_ms = 60"),
-            ("resend_ms = 300", "resend_ms = 30000", "resend_ms = 30000"),
-            ("spin_us = 0", "spin_us = 20000", "spin_us = 20000"),
-        ];
-        for (from, to, named) in cases {
-            let text = sample().replacen(from, to, 1);
-            assert_ne!(text, sample(), "{from} is not in the sample");
-            let error = Cluster::parse(&text).unwrap_err();
-            assert!(error.contains(named), "{to}: {error}");
-        }
-    }
-}
+mod tests;

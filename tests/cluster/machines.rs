@@ -2,6 +2,7 @@
 //! scripts stand in for `ssh`, `sudo`, `systemctl` and `dpkg`.
 
 mod bundles;
+mod generations;
 mod operating;
 
 use std::fs::{self, Permissions};
@@ -26,10 +27,17 @@ const SSH: &str = r#"
 "#;
 const ID: &str = r#"case $MACHINE in *1) echo 0 ;; *) echo 1000 ;; esac"#;
 const SUDO: &str = r#"echo "$MACHINE" >>sudo.log; [ "$1" != -n ] || shift; exec "$@""#;
-/// The test restarts a server when it sees the file `MACHINE.restart`, and then removes that.
+/// The test restarts a server when it sees the file `MACHINE.restart`, and then removes that. The
+/// tests of `generations` run one while there is a file `MACHINE.enabled`.
 const SYSTEMCTL: &str = r#"
     echo "$*" >>systemctl.log
     [ ! -e unit-fails ] || { echo "Job for the unit failed." >&2; exit 1; }
+    case $1 in
+        enable) touch "$MACHINE.enabled" ;;
+        stop | disable)
+            rm -f "$MACHINE.enabled"
+            while [ -e "$MACHINE.pid" ]; do kill "$(cat "$MACHINE.pid")" 2>&-; sleep 0.05; done ;;
+    esac
     [ "$1" = restart ] || exit 0
     touch "$MACHINE.restart"
     while [ -e "$MACHINE.restart" ]; do sleep 0.02; done
@@ -45,7 +53,7 @@ struct Site {
 
 impl Site {
     fn new() -> Site {
-        static NEXT: AtomicU8 = AtomicU8::new(10);
+        static NEXT: AtomicU8 = AtomicU8::new(1);
         let (process, site) = (std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
         let network = format!("127.{}.{}", 1 + process / 250 % 250, process % 250);
         let machines = [0, 1, 2].map(|id| format!("{network}.{site}{id}"));
@@ -69,11 +77,13 @@ impl Site {
         fs::read_to_string(self.file(name)).unwrap_or_default()
     }
 
-    /// A script on the operator's machine. `$M0` to `$M2` are the servers' machines.
+    /// A script on the operator's machine. `$M0` to `$M2` are the servers' machines, and `$M3` and
+    /// `$M4` are spare ones.
     fn script(&self, script: &str) -> CommandLine {
         let (site, [m0, m1, m2]) = (path(self.temp.path()), &self.machines);
         let script = format!(
             "cd \"$SITE\"; unset XDG_CONFIG_HOME; PATH=$SITE/bin:$PATH M0={m0} M1={m1} M2={m2}\n\
+             M3=${{M0%0}}3 M4=${{M0%0}}4\n\
              {script}"
         );
         CommandLine::new("bash", ["-ec", &script]).env("SITE", site).env("HOME", site)

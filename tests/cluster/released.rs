@@ -204,7 +204,7 @@ fn read_coordination_state(folder: &Folder, title: &str) -> String {
 }
 
 /// The stopped cluster in an archive of `tests/released`.
-fn stored_cluster(archive: &str) -> Folder {
+pub(crate) fn stored_cluster(archive: &str) -> Folder {
     let temp = tempfile::Builder::new().prefix("difato-test-").tempdir().unwrap();
     unpack(&released(archive), temp.path());
     let folder = Folder::existing(DIFATO, temp, "c");

@@ -38,11 +38,13 @@ pub(super) struct Failure {
     pub(super) problem: ServerAccount,
     /// What the guest has said in place of a handshake.
     pub(super) no_host: Option<NoHost>,
+    /// The plan that it has sent instead.
+    pub(super) plan: Option<Vec<u8>>,
 }
 
 impl From<ServerAccount> for Failure {
     fn from(problem: ServerAccount) -> Failure {
-        Failure { problem, no_host: None }
+        Failure { problem, no_host: None, plan: None }
     }
 }
 
@@ -68,7 +70,7 @@ impl From<NoHost> for Failure {
     fn from(notice: NoHost) -> Failure {
         let state = if notice.still_ms == 0 { "not running" } else { "stalled" };
         let why = format!("its host agent is {state}; unverified");
-        Failure { problem: ServerAccount::Unreachable(why), no_host: Some(notice) }
+        Failure { no_host: Some(notice), ..ServerAccount::Unreachable(why).into() }
     }
 }
 
@@ -86,6 +88,11 @@ impl Dialer {
     /// Begins an attempt at this time, unless one is under way.
     pub(super) fn start(&mut self, at: Instant) {
         self.attempt.get_or_insert((Stage::Waiting, at));
+    }
+
+    /// Begins an attempt at this time, in place of any other.
+    pub(super) fn restart(&mut self, at: Instant) {
+        self.attempt = Some((Stage::Waiting, at));
     }
 
     /// When it must be polled, if it makes an attempt.
@@ -175,6 +182,11 @@ fn poll_handshake(
         match progress {
             Ok(Progress::Open(opened)) => return Poll::Ready(Ok(opened)),
             Ok(Progress::NoHost(notice)) => return Poll::Ready(Err(notice.into())),
+            Ok(Progress::Moved(plan)) => {
+                let why = "it says that cluster.toml is of an earlier generation; copy the new one";
+                let problem = ServerAccount::Unreachable(why.to_owned());
+                return Poll::Ready(Err(Failure { plan: Some(plan), ..problem.into() }));
+            }
             Ok(_) => {}
             Err(error) => {
                 // A wrong proof lets the server tell a wrong key from a time-out.

@@ -19,6 +19,12 @@ impl NewsFeed {
         NewsFeed { tally: Tally::new(n), believed, justified: vec![Ticket(0); n] }
     }
 
+    /// G8: there are `n` other servers now.
+    pub(super) fn follow(&mut self, n: usize) {
+        (self.tally, self.justified) = (Tally::new(n), vec![Ticket(0); n]);
+        self.believed.send_replace(News::default());
+    }
+
     pub(crate) fn subscribe(&self) -> watch::Receiver<News> {
         self.believed.subscribe()
     }

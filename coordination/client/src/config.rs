@@ -63,7 +63,9 @@ impl Config {
         let first_id = first_id(&cluster)?;
         let shortest = shortest_lease(cluster.f, cluster.timing.change_cap_ms);
         Ok(Config {
-            transport: ClientConfig::new(&cluster, client, &keys)?.in_lane(claim.fallback()),
+            transport: ClientConfig::new(&cluster, client, &keys)?
+                .in_lane(claim.fallback())
+                .saving_in(paths.dir()),
             client: client.0,
             shortest_lease: Duration::from_micros(shortest.0),
             default_lease: DEFAULT_LEASE,

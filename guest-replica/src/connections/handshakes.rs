@@ -40,7 +40,8 @@ impl Connections {
             first.map(|(token, _)| *token).and_then(|token| self.unproven.remove(&token));
             counters.connections_dropped += 1;
         }
-        let opening = Opening::accept(Socket::new(stream)?, self.endpoint, nonce()?);
+        let mut opening = Opening::accept(Socket::new(stream)?, self.endpoint, nonce()?);
+        opening.set_succession(self.succession.clone());
         let token = self.next;
         self.next += 1;
         poll.watch(opening.socket(), token, EpollFlags::EPOLLIN)?;
@@ -100,6 +101,8 @@ impl Connections {
                 let link = opening.into_link(opened.channel);
                 self.admit(token, link, (opened.peer, from, opened.expiry), counters);
             }
+            // The peer may have gone.
+            Ok(Progress::Outdated(notice)) => _ = opening.into_socket().write(&notice),
             Ok(_) => _ = self.unproven.insert(token, Unproven { opening, from, deadline }),
             Err(LinkError::Channel(_)) => counters.refused_connections += 1,
             // Whoever waited for this guest while it was paused has hung up by now.

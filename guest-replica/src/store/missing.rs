@@ -12,8 +12,10 @@ use crate::setup::Setup;
 /// A second start from the same folder of `difato restore` could repeat fencing tokens.
 const RESTORE_AGAIN: &str = "stop all servers, run `difato restore` again, and give each host I \
                              its cluster.toml, registers/I and snapshots/I or snapshots/I.disk";
+const SWITCH_OR_RESTORE: &str = "run `difato server switch` on a server that has the state, or \
+                                 restore a backup with `difato cluster change --backup`";
 
-/// Keeps a restored cluster from starting without the state of its backup.
+/// Keeps a restored or continued cluster from starting without its state (G7).
 ///
 /// `difato restore` puts records into every stream, and a host that lacks them recovers them from
 /// any other (R6). So empty streams after a recovery mean that no host has them. The streams of `f`
@@ -35,9 +37,12 @@ pub(crate) fn check_restored(
     if !store.has_snapshots() {
         missing += &format!(", {} lacks its snapshot", setup.store_path.display());
     }
+    let (origin, remedy) = match setup.plan() {
+        Some(_) => ("continues an earlier state", SWITCH_OR_RESTORE),
+        None => ("was restored from a backup", RESTORE_AGAIN),
+    };
     Err(GuestError::Config(ConfigError(format!(
-        "this cluster was restored from a backup, but {missing}, and no other host has the \
-         records; {RESTORE_AGAIN}"
+        "this cluster {origin}, but {missing}, and no other host has the records; {remedy}"
     ))))
 }
 
@@ -46,8 +51,8 @@ pub(crate) fn check_restored(
 pub(crate) fn snapshot(setup: &Setup) -> String {
     let store = &setup.store_path;
     let remedy = match setup.cluster.first_cluster_id {
-        Some(_) => RESTORE_AGAIN,
-        None => "restore a backup",
+        Some(_) if setup.plan().is_none() => RESTORE_AGAIN,
+        _ => "restore a backup",
     };
     format!(
         "{} lacks the cluster's snapshot, and no other server has sent it; start the other guests, \

@@ -1,5 +1,5 @@
 //! Access to a guest's store from its host, for backups. Digests go in, and unverified bytes come
-//! out. A restore fills new stores.
+//! out. A restore or a switch fills new stores.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read};
@@ -74,20 +74,49 @@ fn read_untrusted(path: &Path, max: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Creates the store of a guest process, with one snapshot of the application `owner`.
-pub fn create_folder(path: &Path, snapshot: &Snapshot, owner: Option<&str>) -> io::Result<()> {
-    let folder = Folder::new(path);
-    if let Some(name) = owner {
-        Owner::of(folder.clone()).set(name, true)?;
-    }
-    put(Arc::new(folder), snapshot)
+/// Fills a new store for a cluster of `n` servers.
+pub struct StoreWriter {
+    snapshots: Snapshots,
+    written: VerifiedParts,
 }
 
-/// Creates the disk file of a virtual machine, with one snapshot. It ends after its last used
-/// block, and may be extended to any size.
+impl StoreWriter {
+    /// Creates the store of a guest process, for the application `owner`.
+    pub fn folder(path: &Path, n: usize, owner: Option<&str>) -> io::Result<StoreWriter> {
+        let folder = Folder::new(path);
+        if let Some(name) = owner {
+            Owner::of(folder.clone()).set(name, true)?;
+        }
+        StoreWriter::on(Arc::new(folder), n)
+    }
+
+    /// Creates the disk file of a guest behind a wall. It ends after its last used block, and may
+    /// be extended to any size.
+    pub fn disk(path: &Path, n: usize) -> io::Result<StoreWriter> {
+        let mut options = OpenOptions::new();
+        let file = options.read(true).write(true).create_new(true).mode(0o600).open(path)?;
+        StoreWriter::on(Arc::new(Disk::on(file, u64::MAX)), n)
+    }
+
+    fn on(files: Arc<dyn Files>, n: usize) -> io::Result<StoreWriter> {
+        let snapshots = Snapshots::open(files, None, n)?;
+        Ok(StoreWriter { snapshots, written: VerifiedParts::default() })
+    }
+
+    /// Stores and syncs a snapshot. Parts that an earlier one had are not written again.
+    pub fn put(&mut self, snapshot: &Snapshot) -> io::Result<()> {
+        self.snapshots.put(snapshot, &self.written, || false).map(drop)
+    }
+}
+
+/// [`StoreWriter::folder`], with one snapshot.
+pub fn create_folder(path: &Path, snapshot: &Snapshot, owner: Option<&str>) -> io::Result<()> {
+    StoreWriter::folder(path, snapshot.checkpoint().cut.len(), owner)?.put(snapshot)
+}
+
+/// [`StoreWriter::disk`], with one snapshot.
 pub fn create_disk(path: &Path, snapshot: &Snapshot) -> io::Result<()> {
-    let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(path)?;
-    put(Arc::new(Disk::on(file, u64::MAX)), snapshot)
+    StoreWriter::disk(path, snapshot.checkpoint().cut.len())?.put(snapshot)
 }
 
 /// The digest and the size of each snapshot on a disk.
@@ -95,9 +124,4 @@ pub(crate) fn snapshot_sizes(disk: File, n: usize) -> io::Result<Vec<(Digest, u6
     let (found, _) = manifests(&Disk::on(disk, u64::MAX), n)?;
     let size = |parts: &[Entry]| parts.iter().fold(0, |sum, part| part.size.saturating_add(sum));
     Ok(found.iter().map(|(at, manifest)| (at.digest, size(&manifest.parts))).collect())
-}
-
-fn put(files: Arc<dyn Files>, snapshot: &Snapshot) -> io::Result<()> {
-    let mut snapshots = Snapshots::open(files, None, snapshot.checkpoint().cut.len())?;
-    snapshots.put(snapshot, &VerifiedParts::default(), || false).map(drop)
 }

@@ -135,6 +135,11 @@ impl Lane {
         }
     }
 
+    /// G8: there are `n` other servers now.
+    pub(super) fn follow(&mut self, n: usize) {
+        (self.offers, self.over) = (vec![None; n], vec![false; n]);
+    }
+
     /// E5: the server's connection has ended.
     pub(super) fn forget_server(&mut self, server: ServerId) {
         (self.offers[server.index()], self.over[server.index()]) = (None, false);

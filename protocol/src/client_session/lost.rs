@@ -59,6 +59,11 @@ impl Lost {
         Lost { answered: (0, 0), said: vec![LastReport::default(); n], asked: 0, ask_at: None }
     }
 
+    /// G8: there are `n` other servers now.
+    pub(super) fn follow(&mut self, n: usize) {
+        *self = Lost { answered: self.answered, ..Lost::new(n) };
+    }
+
     pub(super) fn on_answer(&mut self, order: Key) {
         self.answered = self.answered.max(order);
     }

@@ -32,6 +32,13 @@ pub(super) struct Resumed {
     overtaken: Option<u64>,
 }
 
+impl Resumed {
+    /// G8: there are `n` other servers now.
+    pub(super) fn follow(&mut self, n: usize) {
+        (self.last, self.asked) = (vec![None; n], vec![0; n]);
+    }
+}
+
 impl ClientSession {
     /// Resumes the session `config.session`, which another process began.
     ///

@@ -6,11 +6,13 @@
 //! A host that jumps to a checkpoint counts the records before the cut without having them. After a
 //! power failure the other hosts wait for those records, so a claimant's disk must have them.
 
+use shared_registers::ids::ServerId;
 use shared_registers::limits::CLAIMS_HELD;
 use shared_registers::record::Checkpoint;
 
 use super::Action;
 use super::held::HeldAnswers;
+use crate::canary::{Canary, broken};
 use crate::replica::Replica;
 
 /// The checkpoints that wait for a sync.
@@ -46,7 +48,16 @@ impl PendingClaims {
 
     /// Lets the replica claim the stored checkpoints whose cuts are synced.
     pub(super) fn release(&mut self, replica: &mut Replica, disk: &HeldAnswers) {
-        let synced = self.stored.extract_if(.., |claim| disk.has_synced(&claim.cut));
-        synced.for_each(|claim| replica.on_stored(&claim));
+        // G4: otherwise a power failure could revive a generation whose successor runs.
+        let is_sealed = replica.successor().is_some() && !broken(Canary::G4Unsynced);
+        let committed = is_sealed.then(|| disk.committed(replica.reader())).flatten();
+        let is_synced = |claim: &mut Checkpoint| {
+            disk.has_synced(&claim.cut) && committed.is_none_or(|upto| upto >= claim.batch)
+        };
+        self.stored.extract_if(.., is_synced).for_each(|claim| replica.on_stored(&claim));
+        if is_sealed && !self.stored.is_empty() {
+            let read = |writer| replica.reader().read_count(writer).0;
+            self.to_sync = Some(ServerId::all(self.stored[0].cut.len()).map(read).collect());
+        }
     }
 }

@@ -18,6 +18,7 @@ use super::Action;
 use crate::canary::{Canary, broken};
 use crate::limits::{ANSWER_BYTES_HELD, ANSWERS_HELD, DELIVERIES_MARKED, SYNC_PATIENCE};
 use crate::messages::{self, ToClient};
+use crate::reader::Reader;
 use crate::replica::{Config, Replica};
 
 /// The held answers and the sync state.
@@ -59,6 +60,11 @@ impl HeldAnswers {
     /// Whether each stream is synced up to `upto`. True if the host reports no counts.
     pub(super) fn has_synced(&self, upto: &[u64]) -> bool {
         self.counts.iter().zip(upto).all(|(synced, upto)| synced >= upto)
+    }
+
+    /// The last batch that the synced votes commit; `None` if the host reports no counts.
+    pub(super) fn committed(&self, reader: &Reader) -> Option<Batch> {
+        (!self.counts.is_empty()).then(|| reader.committed_upto(&self.counts))
     }
 
     /// Releases the answers that the sync state covers.

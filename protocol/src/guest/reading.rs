@@ -124,7 +124,7 @@ impl Guest<'_> {
         out.extend(cuts.map(|(writer, cut)| Action::Port(Command::Seek(writer, Seq(*cut)))));
         self.unread = true;
         out.push(Action::Note(Note::Restored { checkpoint, delivered }));
-        self.core = Core::reading(replica, self.config.stores);
+        self.core = Core::reading(replica, &self.config);
         self.set_clients(Micros(0), self.config.verifier.standings.clone());
         Ok(())
     }

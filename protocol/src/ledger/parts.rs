@@ -2,19 +2,21 @@
 //! are made anew.
 //!
 //! The groups of [`CLIENTS_PER_PART`] clients come first. After the switch or the first `OPEN`, a
-//! mark follows, and then the lanes of each key that has had any. Heads are little-endian:
+//! mark follows, and then the lanes of each key that has had any. After a seal, the next
+//! generation's id comes last. Heads are little-endian:
 //!
 //! ```text
 //! group: first client u32 | clients u32 | per client: entry
 //! mark:  2^32 - 1
 //! lanes: 2^32 - 2 | client u32 | lanes
+//! seal:  2^32 - 3 | cluster id
 //! ```
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use shared_registers::codec::{Malformed, Put, Reader};
-use shared_registers::crypto::Digest;
+use shared_registers::crypto::{ClusterId, Digest};
 use shared_registers::ids::{Micros, OrderNumber};
 use shared_registers::limits::MAX_CLIENTS;
 
@@ -26,11 +28,13 @@ use crate::snapshot::{Kind, Part};
 
 const MARK: u32 = u32::MAX;
 const LANES: u32 = u32::MAX - 1;
+const SEAL: u32 = u32::MAX - 2;
 
 enum Decoded {
     Group(usize, Vec<Entry>),
     Mark,
     Lanes(usize, Lanes),
+    Seal(ClusterId),
 }
 
 /// Takes a head off the front of `from`.
@@ -38,6 +42,7 @@ fn decode(from: &mut Reader<'_>, bodies: Bodies<'_>) -> Result<Decoded, Malforme
     match from.u32()? {
         MARK => Ok(Decoded::Mark),
         LANES => Ok(Decoded::Lanes(from.u32()? as usize, Lanes::decode(from, bodies)?)),
+        SEAL => Ok(Decoded::Seal(ClusterId(*from.array()?))),
         first => {
             let clients = from.u32()? as usize;
             if clients == 0 || clients > CLIENTS_PER_PART {
@@ -74,7 +79,7 @@ pub(crate) fn bodies(head: &[u8], rest: &Bytes) -> Result<Vec<Bytes>, Malformed>
     if rest.is_empty() { Ok(bodies) } else { Err(Malformed) }
 }
 
-/// What a restored cluster keeps of a part: each client's last request, but no reply and no lane.
+/// What a restored cluster keeps of a part: each client's last request, but no reply, lane or seal.
 pub(crate) fn without_replies(part: &Part) -> Result<Option<Arc<Part>>, Malformed> {
     Ok(match decode_part(part)? {
         Decoded::Group(first, group) => {
@@ -82,8 +87,14 @@ pub(crate) fn without_replies(part: &Part) -> Result<Option<Arc<Part>>, Malforme
             Some(group_part(first, Vec::from_iter(group.iter().map(bare)).iter()))
         }
         Decoded::Mark => Some(make(MARK, |_, _| {})),
-        Decoded::Lanes(..) => None,
+        Decoded::Lanes(..) | Decoded::Seal(_) => None,
     })
+}
+
+/// The next generation, if this is the part that a seal adds.
+pub(crate) fn successor_in(part: &Part) -> Option<ClusterId> {
+    let id = part.head().strip_prefix(&SEAL.to_le_bytes())?.try_into().ok()?;
+    (part.entry().kind == Kind::Clients).then_some(ClusterId(id))
 }
 
 fn make(first: u32, rest: impl FnOnce(&mut Vec<u8>, &mut Vec<Bytes>)) -> Arc<Part> {
@@ -117,6 +128,7 @@ impl Ledger {
             };
             parts.push(lanes_part.get_or_insert_with(|| make(LANES, encode)).clone());
         }
+        parts.extend(self.successor.map(|next| make(SEAL, |head, _| head.extend(next.0))));
         parts
     }
 
@@ -142,6 +154,7 @@ impl Ledger {
                     let client = &mut ledger.clients[id];
                     (client.lanes, client.lanes_part) = (Some(lanes), Some(part.clone()));
                 }
+                (Decoded::Seal(next), _) => ledger.successor = Some(next),
                 _ => return Err(Malformed),
             }
         }

@@ -11,6 +11,7 @@
 //! message advances, the listener skips about one second's worth, and more after each failed
 //! attempt. It never skips beyond the last delivery.
 
+use shared_registers::crypto::ClusterId;
 use shared_registers::ids::{Micros, OrderNumber, ServerId};
 
 use super::{ASK_AGAIN, Listener, ListenerConfig, Output};
@@ -62,6 +63,16 @@ impl Listener {
         let mut listener = Listener::new(ListenerConfig { from, ..config });
         listener.seeking = (!matches!(start, Start::At(_))).then_some(seeking);
         listener
+    }
+
+    /// G8: continues with the `n` servers of `cluster`, none of which is connected yet.
+    pub fn follow(&mut self, cluster: ClusterId, n: usize) {
+        let start = self.seeking.as_ref().map_or(Start::At(self.next), |seeking| seeking.start);
+        let config = ListenerConfig { n, f: n / 2, cluster, ..self.config };
+        let Listener { room_messages, room_bytes, ended, counters, .. } = *self;
+        *self = Listener::starting(config, start);
+        (self.room_messages, self.room_bytes) = (room_messages, room_bytes);
+        (self.ended, self.counters) = (ended, counters);
     }
 
     /// Whether the start is known. Until the first delivery, [`Self::next`] returns it.

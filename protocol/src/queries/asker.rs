@@ -203,6 +203,17 @@ impl Asker {
         }
     }
 
+    /// G8: continues with `n` other servers, none of which is connected yet. Open queries start
+    /// over, and keep their deadlines.
+    pub fn follow(&mut self, n: usize) {
+        (self.servers, self.ignored) = (vec![Server::Connecting; n], vec![Ignored::default(); n]);
+        (self.owed, self.long_owed) = (vec![0; n], vec![0; n]);
+        for read in self.reads.values_mut() {
+            read.said = (0..n).map(|_| Said::Nothing).collect();
+            read.sender = ServerId(read.sender.0 % n as u16);
+        }
+    }
+
     /// Notes the order number of a reply to the caller. It falls if the servers have lost requests.
     pub fn on_reply(&mut self, order: OrderNumber) {
         self.believed = order;

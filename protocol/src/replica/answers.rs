@@ -5,6 +5,7 @@ use shared_registers::ids::{ClientId, Micros, OrderId, ServerId};
 
 use super::{Action, Config, Replica};
 use crate::application::Query;
+use crate::canary::{Canary, broken};
 use crate::lanes;
 use crate::ledger::Verdict;
 use crate::limits::{BATCHES_NEAR, MAX_QUERY_BYTES, UNASKED_BYTES, UNASKED_REPLY};
@@ -93,7 +94,9 @@ impl Replica {
     /// The result of a query, unless it must be ordered. K3 applies as to a request.
     pub(crate) fn query(&self, now: Micros, client: ClientId, payload: &[u8]) -> Option<Vec<u8>> {
         let is_known = self.verdict(OrderId { client, session: 0, count: 1 }) != Verdict::Unknown;
-        if !is_known || payload.len() > MAX_QUERY_BYTES {
+        // G3: the next generation may have left this state.
+        let is_sealed = self.successor().is_some() && !broken(Canary::G3AnswersAfter);
+        if !is_known || is_sealed || payload.len() > MAX_QUERY_BYTES {
             return None;
         }
         let result =

@@ -42,7 +42,11 @@ impl Replica {
             Some(standing) => standing.member.key.is_some(),
             None => id.client.0 < self.config.clients,
         };
-        if known { self.ledger.verdict(id) } else { Verdict::Unknown }
+        let verdict = if known { self.ledger.verdict(id) } else { Verdict::Unknown };
+        // G3: such a request is for the next generation.
+        let is_open = matches!(verdict, Verdict::Next | Verdict::Early);
+        let is_sealed = self.successor().is_some() && !broken(Canary::G3DeliversAfter);
+        if is_open && is_sealed { Verdict::Unknown } else { verdict }
     }
 
     /// K4: whether the sequencer's host has another key for the client than the own host.

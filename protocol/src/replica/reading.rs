@@ -66,7 +66,9 @@ impl Replica {
 
     fn deliver(&mut self, now: Micros, batch: &CommittedBatch, out: &mut Vec<Action>) {
         let assumed = broken(Canary::L3Period) && batch.orders.iter().any(|o| o.id == TICK);
-        self.application.advance(if assumed { LEASE_TICK.0 } else { batch.elapsed.into() }); // L2
+        if self.successor().is_none() || broken(Canary::G3ClockAfter) {
+            self.application.advance(if assumed { LEASE_TICK.0 } else { batch.elapsed.into() }); // L2
+        }
         self.executed_at = now;
         let before = self.last_delivered();
         for order in batch.orders.iter() {
@@ -92,7 +94,7 @@ impl Replica {
         if broken(Canary::K5Skips) && self.verdict(id) == Verdict::Unknown {
             return;
         }
-        if self.deliver_control(now, order, batch.time, out) {
+        if self.deliver_seal(order, out) || self.deliver_control(now, order, batch.time, out) {
             return;
         }
         let Some((number, time)) = self.ledger.deliver(id, batch.time) else { return };

@@ -36,22 +36,41 @@ impl Snapshot {
     /// Turns the snapshot of a backup into the initial one of `cluster`, which is restored at
     /// `now`. Kept replies and lanes are dropped, because no session outlives its cluster.
     pub fn restored_as(&self, cluster: &ClusterId, now: Micros) -> Result<Snapshot, Malformed> {
+        self.restored_on(self.checkpoint.cut.len(), cluster, now)
+    }
+
+    /// [`Self::restored_as`], for a cluster of `n` servers.
+    pub fn restored_on(
+        &self,
+        n: usize,
+        cluster: &ClusterId,
+        now: Micros,
+    ) -> Result<Snapshot, Malformed> {
+        let mut content = self.rebound(cluster, |part| match part.entry.kind {
+            Kind::Clients => ledger::without_replies(&part),
+            _ => Ok(Some(part)),
+        })?;
+        let mut recorder = Recorder::default();
+        recorder.on_cluster_restored(now);
+        content.parts.extend(recorder.take_parts());
+        Ok(Snapshot::initial(cluster, n, &content))
+    }
+
+    /// The content for another cluster. `keep` decides on the parts that are not history.
+    pub(super) fn rebound(
+        &self,
+        cluster: &ClusterId,
+        keep: impl Fn(Arc<Part>) -> Result<Option<Arc<Part>>, Malformed>,
+    ) -> Result<Content, Malformed> {
         let manifest = Manifest::decode(&self.manifest, &self.checkpoint)?;
         let (history, rest): (Vec<_>, Vec<_>) =
             self.parts.iter().cloned().partition(|part| part.entry.kind == Kind::History);
         let mut parts = rebind_history(&manifest, &history, cluster)?;
         for part in rest {
-            parts.extend(match part.entry.kind {
-                Kind::Clients => ledger::without_replies(&part)?,
-                _ => Some(part),
-            });
+            parts.extend(keep(part)?);
         }
-        let mut recorder = Recorder::default();
-        recorder.on_cluster_restored(now);
-        parts.extend(recorder.take_parts());
         let Manifest { delivered, time, skipped, first, .. } = manifest;
-        let content = Content { delivered, time, skipped, first, parts };
-        Ok(Snapshot::initial(cluster, self.checkpoint.cut.len(), &content))
+        Ok(Content { delivered, time, skipped, first, parts })
     }
 }
 

@@ -6,11 +6,12 @@
 //!
 //! ```text
 //! dialer   -> acceptor  "DifATo/4", cluster id, the channel's hello (fixed key: only the hello)
-//! acceptor -> dialer    the channel's answer, or a notice that it has no host
+//! acceptor -> dialer    the channel's answer, or a notice: it has no host, or a later generation
 //! dialer   -> acceptor  the channel's confirmation
 //! ```
 
 use std::cell::Cell;
+use std::sync::Arc;
 
 use shared_registers::channel::{Channel, ChannelError, HELLO_BYTES, NONCE_BYTES, Party};
 use shared_registers::cluster::{ClientKeys, Cluster};
@@ -20,12 +21,17 @@ use shared_registers::ticket;
 
 use super::{Expiry, Question};
 use crate::canary::{Canary, broken};
+use crate::generation::SignedPlan;
+use crate::limits::MAX_PLAN_BYTES;
 
 const MAGIC: &[u8; 8] = b"DifATo/4";
 const PREFIX_BYTES: usize = MAGIC.len() + size_of::<ClusterId>();
 const ANSWER_BYTES: usize = NONCE_BYTES + MAC_BYTES;
 /// A notice has this in place of the acceptor's nonce.
 const NO_HOST: &[u8; NONCE_BYTES] = b"DifATo: no host\0";
+/// The same for the notice of a later generation. The plan's length follows as a u16, and the plan
+/// follows the answer's bytes (G8).
+const MOVED: &[u8; NONCE_BYTES] = b"DifATo: new plan";
 
 /// Which kind of key a connection has (E6).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,6 +79,22 @@ pub struct NoHost {
     pub sync_hangs: bool,
 }
 
+/// What a guest tells the clients of the generations that its own continues (G8).
+pub struct Succession {
+    earlier: Vec<ClusterId>,
+    notice: Arc<[u8]>,
+}
+
+impl Succession {
+    /// For a guest of this plan.
+    pub fn new(signed: &SignedPlan) -> Succession {
+        let plan = signed.encode();
+        let mut notice = [&MOVED[..], &(plan.len() as u16).to_le_bytes()].concat();
+        notice.resize(ANSWER_BYTES, 0);
+        Succession { earlier: signed.plan.continues(), notice: [notice, plan].concat().into() }
+    }
+}
+
 /// A completed handshake.
 pub struct Opened {
     /// The other end.
@@ -92,6 +114,10 @@ pub enum Progress {
     NeedsKey(Party, KeyKind),
     /// The guest has sent a notice in place of its answer.
     NoHost(NoHost),
+    /// The dialer is of an earlier generation. Send it this notice, and close the connection.
+    Outdated(Arc<[u8]>),
+    /// The guest has sent these bytes of a plan in place of its answer. Anybody can forge them.
+    Moved(Vec<u8>),
     /// It is complete.
     Open(Box<Opened>),
 }
@@ -119,6 +145,7 @@ pub struct Handshake {
     /// The other end's first message, as far as it has arrived.
     heard: Vec<u8>,
     stage: Stage,
+    succession: Option<Arc<Succession>>,
 }
 
 impl Handshake {
@@ -126,7 +153,22 @@ impl Handshake {
     pub fn accept(endpoint: Endpoint, (nonce, now): ([u8; NONCE_BYTES], Micros)) -> Handshake {
         let (hello, heard, stage) = (Vec::new(), Vec::new(), Stage::Listening);
         let (dialed, kind) = (None, KeyKind::Fixed);
-        Handshake { endpoint, dialed, kind, nonce, drawn: now, hello, heard, stage }
+        Handshake {
+            endpoint,
+            dialed,
+            kind,
+            nonce,
+            drawn: now,
+            hello,
+            heard,
+            stage,
+            succession: None,
+        }
+    }
+
+    /// Makes an acceptor recognise the clients of earlier generations.
+    pub fn set_succession(&mut self, succession: Option<Arc<Succession>>) {
+        self.succession = succession;
     }
 
     /// The end that connects to `peer`. Appends its first message to `out`.
@@ -160,7 +202,7 @@ impl Handshake {
     /// The most bytes that [`Self::receive`] takes next. Frames may follow them.
     pub fn wanted(&self) -> usize {
         match &self.stage {
-            Stage::Listening if self.dialed.is_some() => ANSWER_BYTES - self.heard.len(),
+            Stage::Listening if self.dialed.is_some() => self.answer_bytes() - self.heard.len(),
             Stage::Listening => PREFIX_BYTES + HELLO_BYTES - self.heard.len(),
             Stage::Confirming(channel) => MAC_BYTES - channel.buffered(),
             // A correct peer sends nothing now, but it may hang up.
@@ -175,7 +217,9 @@ impl Handshake {
     /// The connection must be closed.
     pub fn receive(&mut self, bytes: &[u8]) -> Result<Progress, ChannelError> {
         match std::mem::replace(&mut self.stage, Stage::Over) {
-            Stage::Listening if bytes.len() <= PREFIX_BYTES + HELLO_BYTES => {
+            Stage::Listening
+                if bytes.len() <= self.answer_bytes().max(PREFIX_BYTES + HELLO_BYTES) =>
+            {
                 self.heard.extend_from_slice(bytes);
                 match self.dialed {
                     Some(peer) => Ok(self.on_answer(peer)),
@@ -190,9 +234,20 @@ impl Handshake {
         }
     }
 
+    /// The length of the acceptor's first message, as far as it is known.
+    fn answer_bytes(&self) -> usize {
+        let is_notice = self.dialed.is_some() && self.kind == KeyKind::Ticket;
+        let length = self.heard.strip_prefix(MOVED).and_then(<[u8]>::first_chunk);
+        let length = length.filter(|_| is_notice).map_or(0, |bytes| u16::from_le_bytes(*bytes));
+        ANSWER_BYTES + MAX_PLAN_BYTES.min(length.into())
+    }
+
     fn on_answer(&mut self, peer: Party) -> Progress {
-        if self.heard.len() < ANSWER_BYTES {
+        if self.heard.len() < self.answer_bytes() {
             return self.keep_listening();
+        }
+        if self.answer_bytes() > ANSWER_BYTES {
+            return Progress::Moved(self.heard.split_off(ANSWER_BYTES));
         }
         if let (KeyKind::Ticket, Some(notice)) = (self.kind, self.heard.strip_prefix(NO_HOST)) {
             let word = |i: usize| u64::from_le_bytes(notice.as_chunks().0[i]);
@@ -206,6 +261,14 @@ impl Handshake {
         self.kind = if self.heard.starts_with(MAGIC) { KeyKind::Ticket } else { KeyKind::Fixed };
         let start = if self.kind == KeyKind::Ticket { PREFIX_BYTES } else { 0 };
         let hello = self.heard.get(start..).unwrap_or_default();
+        let names = |id: &ClusterId| self.heard.get(MAGIC.len()..start) == Some(&id.0);
+        if let Some(later) = self.succession.as_ref().filter(|it| it.earlier.iter().any(names)) {
+            // Closing with unread bytes would reset the connection, and could lose the notice.
+            return Ok(match hello.len() < HELLO_BYTES {
+                true => self.keep_listening(),
+                false => Progress::Outdated(later.notice.clone()),
+            });
+        }
         // A channel without keys parses the hello, and asks for the key of its sender.
         let Endpoint { me, cluster, max_frame } = self.endpoint;
         let (mut parser, sender) =

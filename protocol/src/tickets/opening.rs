@@ -1,13 +1,14 @@
 //! Runs a [`Handshake`] over a stream socket. The socket goes in, and a [`Link`] comes out.
 
 use std::io::{ErrorKind, Read, Write};
+use std::sync::Arc;
 
 use shared_registers::channel::{Channel, NONCE_BYTES, Party};
 use shared_registers::crypto::MacKey;
 use shared_registers::ids::Micros;
 use shared_registers::link::{Link, LinkError};
 
-use super::{Endpoint, Handshake, KeyKind, Progress, Question};
+use super::{Endpoint, Handshake, KeyKind, Progress, Question, Succession};
 
 /// A socket whose handshake is under way.
 pub struct Opening<S> {
@@ -31,6 +32,11 @@ impl<S: Read + Write> Opening<S> {
     ) -> Self {
         let mut out = Vec::new();
         Opening { socket, handshake: Handshake::dial(endpoint, peer, nonce, &mut out), out }
+    }
+
+    /// See [`Handshake::set_succession`].
+    pub fn set_succession(&mut self, succession: Option<Arc<Succession>>) {
+        self.handshake.set_succession(succession);
     }
 
     /// The socket, to poll it.
@@ -91,7 +97,7 @@ impl<S: Read + Write> Opening<S> {
             }
             match progress {
                 Progress::Open(opened) => return Ok(self.into_link(opened.channel)),
-                Progress::NoHost(_) => return Err(LinkError::Closed),
+                Progress::NoHost(_) | Progress::Moved(_) => return Err(LinkError::Closed),
                 _ => {}
             }
         }

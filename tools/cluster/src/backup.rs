@@ -11,6 +11,7 @@
 //! | `remote` | fetches the state from another machine |
 //! | `archive` | the format of the file |
 //! | [`restore`] | `difato restore` |
+//! | `planned` | the first state of a plan's generation |
 //! | `read_file` | the first read file of a restored server |
 
 mod archive;
@@ -19,6 +20,7 @@ mod capture;
 mod hosts;
 mod in_flight;
 mod limits;
+pub(crate) mod planned;
 mod read_file;
 mod remote;
 pub mod restore;
@@ -32,7 +34,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result};
 use client::directory::Directory;
 use nix::sys::signal::{SigSet, Signal};
-use protocol::snapshot::Snapshot;
+use protocol::snapshot::{Content, Snapshot};
 use serde_json::json;
 use shared_registers::cluster::{Cluster, Paths, decode};
 use shared_registers::ids::Micros;
@@ -46,7 +48,7 @@ use crate::backup::args::BackupArgs;
 use crate::cluster_text::{self, ClusterText};
 use crate::error::bad_input;
 use crate::files::{is_plain_name, open_regular, sync};
-use crate::output;
+use crate::{members, output};
 
 /// The public list of the clients.
 const CLIENTS: &str = "clients.toml";
@@ -111,15 +113,34 @@ fn collect(args: &BackupArgs) -> Result<Archive> {
 /// The state on this machine, without keys and clients.
 fn local(paths: &Paths, cluster: &Cluster, args: &BackupArgs) -> Result<Archive> {
     explain_bus_errors().context("cannot handle SIGBUS")?;
-    let (taken_us, mut stores) = (now().0, Stores::new(paths, cluster));
+    let (taken, mut stores) = (now(), Stores::new(paths, cluster));
     let (content, may_be_stale) = hosts::newest_state(paths, cluster, &mut stores, args)?;
-    let (guests, owner) = (stores.guests(), stores.owner());
+    let mut archive = archive_of((paths, cluster), &stores, &content, taken)?;
+    archive.header.may_be_stale = may_be_stale;
+    Ok(archive)
+}
+
+fn archive_of(
+    (paths, cluster): (&Paths, &Cluster),
+    stores: &Stores,
+    content: &Content,
+    taken: Micros,
+) -> Result<Archive> {
+    let header = Header {
+        taken_us: taken.0,
+        may_be_stale: false,
+        guests: stores.guests(),
+        owner: stores.owner(),
+        clients: None,
+        keys: Vec::new(),
+        publics: members::first_publics(paths, cluster),
+    };
     Ok(Archive {
         format: Format::Two,
-        header: Header { taken_us, may_be_stale, guests, owner, clients: None, keys: Vec::new() },
+        header,
         config: ClusterText::new(&read_whole(&paths.cluster_toml())?)?,
         key_contents: Vec::new(),
-        snapshot: Snapshot::initial(&cluster.id(), cluster.n(), &content),
+        snapshot: Snapshot::initial(&cluster.id(), cluster.n(), content),
     })
 }
 
@@ -202,7 +223,7 @@ fn finish_despite_signals() -> Result<()> {
     SigSet::from_iter(signals).thread_block().context("cannot block signals")
 }
 
-fn now() -> Micros {
+pub(crate) fn now() -> Micros {
     Micros(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64)
 }
 

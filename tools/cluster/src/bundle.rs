@@ -27,6 +27,7 @@ use shared_registers::ids::{ClientId, ServerId};
 
 use crate::error::bad_input;
 use crate::files::{is_plain_name, open_regular};
+use crate::generation::host;
 use crate::members;
 pub(crate) use input::{Bundle, Input};
 
@@ -60,6 +61,7 @@ impl Party {
                     paths.server_toml(),
                     paths.retired(),
                     paths.host_keys(id),
+                    host::secret_path(paths, id),
                     paths.guest_keys(id),
                     members::list_path(paths),
                     paths.fresh(id),

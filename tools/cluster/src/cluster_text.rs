@@ -10,13 +10,14 @@ use anyhow::{Context, Result};
 use nix::fcntl::{Flock, FlockArg};
 use serde::Deserialize;
 use shared_registers::cluster::{Cluster, Paths, ServerAddresses, decode, names};
-use shared_registers::crypto::ClusterId;
+use shared_registers::crypto::{ClusterId, PublicKey};
 use toml::{Spanned, Value};
 
 use crate::error::bad_input;
 use crate::files::{become_owner, cannot_replace, sync};
 
 /// The text of a valid `cluster.toml`.
+#[derive(Clone)]
 pub(crate) struct ClusterText(String);
 
 /// The values that can be changed, and where they are in the text.
@@ -25,6 +26,7 @@ struct Spans {
     cluster_id: Spanned<String>,
     first_cluster_id: Option<String>,
     guest_keys: Option<Spanned<String>>,
+    admin_key: Option<Spanned<String>>,
     limits: Option<LimitSpans>,
     server: Vec<ServerSpans>,
 }
@@ -127,6 +129,17 @@ impl ClusterText {
         Ok(())
     }
 
+    /// Sets `admin_key`.
+    pub(crate) fn set_admin_key(&mut self, key: &PublicKey) -> Result<()> {
+        let Spans { cluster_id, admin_key, .. } = toml::from_str(&self.0)?;
+        let (key, comment) = (hex::encode(key.bytes()), "# The public half of keys/admin.key.");
+        match admin_key {
+            Some(old) => self.0.replace_range(old.span(), &format!("{key:?}")),
+            None => self.insert_after(&cluster_id, [comment, &format!("admin_key = {key:?}")]),
+        }
+        Ok(())
+    }
+
     /// Adds two lines after the line of a value.
     fn insert_after(&mut self, value: &Spanned<String>, [first, second]: [&str; 2]) {
         let rest = &self.0[value.span().end..];
@@ -172,7 +185,7 @@ fn invalid(why: String) -> anyhow::Error {
     bad_input(format!("cluster.toml: {why}"))
 }
 
-fn check_addresses(servers: &[ServerAddresses]) -> Result<()> {
+pub(crate) fn check_addresses(servers: &[ServerAddresses]) -> Result<()> {
     let mut taken = BTreeSet::new();
     let mut all = servers.iter().flat_map(|server| [server.trusted, server.payload]);
     match all.find(|address| !taken.insert(*address)) {

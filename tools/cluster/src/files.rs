@@ -3,13 +3,15 @@
 //! Opening needs care, because `difato retire` runs as root on files that another user owns.
 
 use std::fs::{self, File, Metadata};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use anyhow::anyhow;
 pub(crate) use guard::read_file::open_regular;
 use nix::unistd::{Uid, setgid, setgroups, setuid, syncfs};
+use serde::Serialize;
+use zeroize::Zeroizing;
 
 /// Above this number of files, the whole file system is synced instead of each file.
 const MANY: usize = 100;
@@ -43,6 +45,19 @@ fn sync_each(folder: &Path) -> io::Result<()> {
         }
     }
     sync(folder)
+}
+
+/// Writes a TOML file that only its owner can read, atomically and durably.
+pub(crate) fn replace_private(path: &Path, contents: &impl Serialize) -> anyhow::Result<()> {
+    let (text, folder) = (Zeroizing::new(toml::to_string(contents)?), path.with_file_name("."));
+    let write = || {
+        let mut file = tempfile::Builder::new().prefix(".new-").tempfile_in(&folder)?;
+        file.write_all(text.as_bytes())?;
+        file.as_file().sync_all()?;
+        file.persist(path)?;
+        sync(&folder)
+    };
+    write().map_err(|error| cannot_replace(path, error))
 }
 
 /// The error for a file that cannot be created or replaced. It names a mount that is in the way.

@@ -14,6 +14,7 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use client::StatusError;
+use protocol::generation::SEALED_FOR;
 use protocol::messages::Status;
 use shared_registers::advice::start_or_retire;
 use shared_registers::ids::{ServerId, Term};
@@ -124,6 +125,11 @@ impl Verdicts {
 /// Whether the cluster can order now. `reports` is indexed by server id.
 pub(crate) fn can_order(f: usize, reports: &[StatusReport]) -> Result<(), Trouble> {
     let (n, needed) = (reports.len(), f + 1);
+    if reports.iter().flatten().filter(|it| counter(it, SEALED_FOR) > Some(0)).count() >= needed {
+        let why =
+            "it is sealed, and its hosts have not switched; run `difato cluster change` again";
+        return Err(Trouble { why: why.to_owned(), transient: false });
+    }
     let away = Vec::from_iter(ServerId::all(n).filter_map(|id| Some(why_inactive(id, reports)?.1)));
     let active: Vec<(ServerId, &Status)> = ServerId::all(n)
         .zip(reports)

@@ -11,6 +11,7 @@
 //! | request key | client | host |
 //! | link key | host | host |
 //! | operator's key, derived from client 0's request key | operator | host |
+//! | admin key | operator | nobody; `cluster.toml` has its public key |
 //! | signing key | client | nobody; hosts and guests hold its public key |
 //! | sealing key, derived from it | client | nobody; `cluster.toml` lists its public key |
 //!
@@ -18,7 +19,7 @@
 //! operator.
 
 pub mod args;
-mod machines;
+pub(crate) mod machines;
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, OpenOptions};
@@ -42,21 +43,22 @@ use shared_registers::ids::{ClientId, ServerId};
 use shared_registers::ticket::operator_key;
 use zeroize::Zeroizing;
 
+use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
 use crate::files::sync_all;
+use crate::generation::admin;
 use crate::init::args::{ApplicationName, InitArgs};
 use crate::server_settings;
 use crate::shell::quote_path;
-use crate::{addresses, new_folder, next_steps, output};
+use crate::{addresses, new_folder, next_steps, output, warnings};
 
 /// The comment at the top of a new `cluster.toml`.
 const EXPLANATION: &str = "\
 # A DifATo cluster. Every process reads this file when it starts. It holds no secrets.
 # After a change, restart all processes. See docs/configuration.md.
 #
-# Do not change `cluster_id`, `f`, `clients` or the number of [[server]] tables: they must match
-# the key files. For other values, create a new cluster in another folder with
-# `difato cluster init`. The new cluster does not have the messages of this one.
+# Do not change `cluster_id`, `f`, `clients`, `admin_key`, `plan` or the number of [[server]]
+# tables: they must match the key files. For other servers, run `difato cluster change`.
 # To get more clients, run `difato client add`.
 #
 # application         What the guests replicate. It must be the same on all servers.
@@ -174,6 +176,9 @@ pub fn run(mut args: InitArgs) -> Result<()> {
         );
     }
     addresses::warnings(&cluster.servers).iter().for_each(|warning| output::eprint(warning));
+    if cluster.f == 0 {
+        output::eprint(&warnings::alone().to_string());
+    }
     if args.json {
         return output::print(&output::json_line(&to_json(&dir, &cluster)));
     }
@@ -197,8 +202,9 @@ fn to_json(dir: &Path, cluster: &Cluster) -> Value {
 
 fn summary(dir: &Path, cluster: &Cluster) -> String {
     let (at, n, clients) = (dir.display(), cluster.n(), cluster.clients);
+    let s = if n == 1 { "" } else { "s" };
     let mut text = format!(
-        "Made a cluster of {n} servers (f = {}) for {clients} clients, application {}:\n\
+        "Made a cluster of {n} server{s} (f = {}) for {clients} clients, application {}:\n\
          \x20 {at}/cluster.toml  addresses, time-outs and limits, explained there\n\
          \x20 {at}/server.toml   what each server may set for itself\n\
          \x20 {at}/keys/         a file for each host, guest and client, and the operator's\n",
@@ -357,12 +363,17 @@ fn write_all(paths: &Paths, cluster: &Cluster, signing: &[Secret]) -> Result<()>
         };
         write_keys(&paths.client_keys(client), &keys)?;
     }
+    if cluster.keys_expire() {
+        let mut text = ClusterText::load(paths)?;
+        text.set_admin_key(&admin::make_key(paths)?)?;
+        text.save(paths)?;
+    }
     write_keys(&paths.operator_keys(), &OperatorKeys { replies: operator })
 }
 
 /// Marks a server whose register files were never created (R6). Its first start removes the marker.
 /// After that, missing files count as lost.
-fn mark_fresh(paths: &Paths, server: ServerId) -> Result<()> {
+pub(crate) fn mark_fresh(paths: &Paths, server: ServerId) -> Result<()> {
     let (folder, mark) = (paths.registers(server), paths.fresh(server));
     let made = DirBuilder::new().mode(0o700).recursive(true).create(&folder);
     made.and_then(|()| OpenOptions::new().write(true).create_new(true).mode(0o600).open(&mark))
@@ -450,7 +461,7 @@ mod tests {
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         assert_eq!((mode(&dir), mode(&paths.keys())), (0o700, 0o700));
         let keys: Vec<_> = fs::read_dir(paths.keys()).unwrap().map(|e| e.unwrap().path()).collect();
-        assert_eq!(keys.len(), 5 + 5 + 3 + 1);
+        assert_eq!(keys.len(), 5 + 5 + 3 + 2);
         assert!(keys.iter().all(|path| mode(path) == 0o600));
         let left: Vec<_> = fs::read_dir(temp.path()).unwrap().collect();
         assert_eq!(left.len(), 1, "something half-made is left");

@@ -9,6 +9,7 @@
 //! | [`send`], [`listen`], [`status`], [`retire`], [`demo`] | the commands of the same names |
 //! | [`monitor`] | `exporter`, `dashboard` |
 //! | [`backup`], [`server`] | `backup`, `restore`, `server` |
+//! | [`generation`] | `cluster change`, and its single steps |
 //! | [`members`] | `client`, `keys` |
 //!
 //! | module | shared job |
@@ -45,6 +46,7 @@ pub mod environment;
 pub mod error;
 mod files;
 mod fixed_keys;
+pub mod generation;
 mod health;
 pub mod init;
 pub mod large_limits;

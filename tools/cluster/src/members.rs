@@ -21,11 +21,14 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use client::directory;
 use protocol::limits::MAX_ROTATIONS;
+use protocol::roster::{GuestPublics, Roster};
 use protocol::signing::SigningKey;
-use shared_registers::cluster::{ClientKeys, Paths, load_keys};
-use shared_registers::ids::ClientId;
+use shared_registers::cluster::{ClientKeys, Cluster, Paths, load_keys};
+use shared_registers::crypto::PublicKey;
+use shared_registers::ids::{ClientId, ServerId};
 use shared_registers::limits::MAX_CLIENTS;
 
+use crate::cluster_text;
 use crate::error::bad_input;
 use crate::members::args::{ChangeArgs, ClientCommand};
 use folder::Folder;
@@ -78,6 +81,51 @@ pub(crate) fn check_list(paths: &Paths) -> Result<()> {
 pub(crate) fn write_derived(paths: &Paths) -> Result<()> {
     let folder = Folder::open(paths.dir())?;
     folder.list()?.map_or(Ok(()), |list| folder.install(&list))
+}
+
+/// The public keys of the clients with which the cluster was created, from any server's key file.
+pub(crate) fn first_publics(paths: &Paths, cluster: &Cluster) -> Option<Vec<PublicKey>> {
+    let files =
+        ServerId::all(cluster.n()).flat_map(|id| [paths.host_keys(id), paths.guest_keys(id)]);
+    files.flat_map(|file| load_keys::<GuestPublics>(&file)).map(|keys| keys.publics).next()
+}
+
+/// The operator's client list.
+pub(crate) struct SignedList {
+    pub(crate) version: u32,
+    /// Client 0's key when the cluster was created.
+    pub(crate) first_signer: PublicKey,
+    /// Empty if no client was ever changed.
+    pub(crate) text: String,
+}
+
+/// Fails unless the folder has the newest list that it knows of, and client 0's current key.
+pub(crate) fn signed_list(paths: &Paths) -> Result<SignedList> {
+    let _lock = cluster_text::lock(paths)?;
+    let (list, _) = current_list(&Folder::open(paths.dir())?)?;
+    let Roster { version, first_signer, .. } = list.roster;
+    let text = if version == 0 { String::new() } else { list.text()?.to_string() };
+    Ok(SignedList { version, first_signer, text })
+}
+
+/// Gives the folder of a host's next generation the newer of its present list and the plan's.
+pub(crate) fn take_newer_list(next: &Paths, present: &Paths, planned: &str) -> Result<()> {
+    let path = list_path(present);
+    let own = path.exists().then(|| ClientList::read(&path)).transpose()?;
+    let lists = ClientList::parse(planned.as_bytes()).into_iter().chain(own);
+    let Some(list) = lists.max_by_key(|list| list.roster.version) else { return Ok(()) };
+    let folder = Folder::open(next.dir())?;
+    folder.check(&list.roster, false).and_then(|()| folder.install(&list))
+}
+
+/// Takes the folder's list to all hosts, if it has changed since a plan was made.
+pub(crate) fn apply_everywhere(paths: &Paths, planned: &str) -> Result<()> {
+    let folder = Folder::open(paths.dir())?;
+    let version = |list: Option<ClientList>| list.map(|list| list.roster.version);
+    if version(folder.list()?) == version(ClientList::parse(planned.as_bytes())) {
+        return Ok(());
+    }
+    remote::apply(&folder).check(&folder)
 }
 
 fn make(change: &Change, args: &ChangeArgs) -> Result<()> {

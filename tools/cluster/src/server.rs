@@ -9,17 +9,18 @@
 
 pub mod args;
 mod export;
-mod install;
+pub(crate) mod install;
 mod new_address;
 mod run;
 mod upgrade;
 
 use anyhow::Result;
 
+use crate::generation::{finish, offer, switch};
 use crate::server::args::ServerCommand;
 
 /// The name of the systemd unit, and of its user.
-const UNIT: &str = "difato-server";
+pub(crate) const UNIT: &str = "difato-server";
 /// The unit's folder.
 pub(crate) const DIR: &str = "/var/lib/difato-server";
 
@@ -31,5 +32,8 @@ pub fn run(command: &ServerCommand) -> Result<()> {
         ServerCommand::Install(args) => install::run(args),
         ServerCommand::Upgrade(args) => upgrade::run(args),
         ServerCommand::Move(args) => new_address::run(args),
+        ServerCommand::Prepare(args) => offer::run(args),
+        ServerCommand::Switch(args) => switch::run(args),
+        ServerCommand::Finish(args) => finish::run(args),
     }
 }

@@ -7,10 +7,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use client::generation::request_keys;
 use client::{Client, ClientConfig, Ignored, StatusError, name_liars};
 use protocol::messages::Status;
 use protocol::trace::Points;
 use shared_registers::cluster::{ClientKeys, Cluster, ConfigError, OperatorKeys, Paths, load_keys};
+use shared_registers::crypto::Secret;
 use shared_registers::ids::{ClientId, ServerId};
 use shared_registers::ticket::operator_key;
 use tokio::runtime;
@@ -129,6 +131,11 @@ pub fn force_exit_after_interrupt() {
     });
 }
 
+/// E1: the operator's keys, from the request keys of client 0.
+pub(crate) fn operator_keys(client_0: &[Secret]) -> OperatorKeys {
+    OperatorKeys { replies: client_0.iter().map(|key| operator_key(&key.mac_key())).collect() }
+}
+
 /// The configuration and keys for status queries.
 pub struct Operator {
     /// The cluster's description.
@@ -157,10 +164,18 @@ impl Operator {
             if !cluster.dials_with_tickets() {
                 return Err(error);
             }
-            let ClientKeys { orders, .. } = load_keys(&paths.client_keys(ClientId(0)))?;
-            let replies = orders.iter().map(|key| operator_key(&key.mac_key())).collect();
-            Ok(Operator { cluster, keys: OperatorKeys { replies } })
+            Operator::of_client_0(cluster, &load_keys(&paths.client_keys(ClientId(0)))?)
         })
+    }
+
+    /// E1: for a cluster whose keys expire.
+    pub(crate) fn of_client_0(cluster: Cluster, keys: &ClientKeys) -> Result<Operator> {
+        let keys = operator_keys(&request_keys(&cluster, ClientId(0), keys)?);
+        Ok(Operator { cluster, keys })
+    }
+
+    pub(crate) fn keys(&self) -> &OperatorKeys {
+        &self.keys
     }
 
     /// Queries all servers in parallel, for at most `time_limit`. Returns the results by server id.

@@ -3,6 +3,7 @@
 //! A server's trusted address and the words of a command go in. Its output, or one line about its
 //! failure, comes out.
 
+use std::fmt;
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::process::{ChildStdout, Command, Stdio};
@@ -21,8 +22,33 @@ const MAX_ERROR_BYTES: u64 = 1000;
 
 /// Runs a command that reads `input`. Its output is dropped.
 pub(crate) fn run(server: &ServerAddresses, words: &[&str], input: File) -> Result<()> {
-    let drain = |mut output: ChildStdout| Ok(std::io::copy(&mut output, &mut std::io::sink())?);
-    exchange(server, words, input.into(), drain).map(drop)
+    exchange(server, words, input.into(), drain)
+}
+
+/// The same without input.
+pub(crate) fn run_plain(server: &ServerAddresses, words: &[&str]) -> Result<()> {
+    read(server, words, drain)
+}
+
+fn drain(mut output: ChildStdout) -> Result<()> {
+    Ok(std::io::copy(&mut output, &mut std::io::sink()).map(drop)?)
+}
+
+/// What a command that has failed has said, and its exit code.
+#[derive(Debug)]
+struct Failed(String, Option<i32>);
+
+impl fmt::Display for Failed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for Failed {}
+
+/// The exit code of the command that has failed with this error.
+pub(crate) fn exit_code(error: &anyhow::Error) -> Option<i32> {
+    error.downcast_ref::<Failed>()?.1
 }
 
 /// Runs a command, and lets `read` take its output.
@@ -39,7 +65,8 @@ pub(crate) fn name(server: &ServerAddresses) -> String {
     format!("server {} ({})", server.id, addresses::machine(&server.trusted))
 }
 
-fn exchange<T>(
+/// Runs a command that reads `input`, and lets `read` take its output.
+pub(crate) fn exchange<T>(
     server: &ServerAddresses,
     words: &[&str],
     input: Stdio,
@@ -66,7 +93,8 @@ fn exchange<T>(
     let mut said = Vec::new();
     errors.seek(SeekFrom::Start(start))?;
     errors.take(MAX_ERROR_BYTES).read_to_end(&mut said)?;
-    Err(anyhow!(one_line(&said).unwrap_or_else(|| format!("ssh ended with {status}"))))
+    let said = one_line(&said).unwrap_or_else(|| format!("ssh ended with {status}"));
+    Err(Failed(said, status.code()).into())
 }
 
 /// What another program has printed, as one line without control characters.

@@ -60,6 +60,7 @@ pub(crate) fn find(
         all.extend(answers().filter_map(|(id, status)| low_payload_limit(id, status)));
     }
     all.extend(accepts_fixed_keys(reports));
+    all.extend((reports.len() == 1).then(alone));
     let unset = answers().filter(|(_, status)| is_set(status, "durability_unset"));
     let what = match &Vec::from_iter(unset.map(|(id, _)| id.to_string()))[..] {
         _ if durability_unset => "cluster.toml has no `durability` line".to_owned(),
@@ -69,6 +70,14 @@ pub(crate) fn find(
     };
     all.push(Warning { what, advice: SET_DURABILITY.to_owned() });
     all
+}
+
+/// The warning about `f = 0`.
+pub(crate) fn alone() -> Warning {
+    Warning {
+        what: "one server (f = 0) survives no failure and no break-in".to_owned(),
+        advice: "use it only for development; `difato cluster change` adds servers".to_owned(),
+    }
 }
 
 fn low_payload_limit(id: usize, status: &Status) -> Option<Warning> {

@@ -14,7 +14,7 @@ use anyhow::{Result, anyhow, bail};
 use protocol::limits::MAX_MANIFEST_BYTES;
 use protocol::snapshot::{Manifest, Part, Snapshot};
 use serde::{Deserialize, Serialize};
-use shared_registers::crypto::Digest;
+use shared_registers::crypto::{Digest, PublicKey};
 use zeroize::Zeroizing;
 
 use super::limits::MAX_FILE_BYTES;
@@ -35,7 +35,7 @@ pub(super) enum Format {
 }
 
 impl Format {
-    fn line(self) -> [u8; 2] {
+    pub(super) fn line(self) -> [u8; 2] {
         match self {
             Format::One => *b"1\n",
             Format::Two => *b"2\n",
@@ -64,6 +64,8 @@ pub(super) struct Header {
     pub(super) clients: Option<String>,
     /// The names of the key files.
     pub(super) keys: Vec<String>,
+    /// The public keys of the first clients, for a restore with new keys.
+    pub(super) publics: Option<Vec<PublicKey>>,
 }
 
 /// The contents of a backup.
@@ -190,6 +192,7 @@ mod tests {
                 owner: None,
                 clients: None,
                 keys,
+                publics: None,
             },
             config: ClusterText::new(&config).unwrap(),
             key_contents: vec![b"key".to_vec().into()],

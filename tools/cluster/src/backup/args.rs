@@ -48,6 +48,10 @@ pub struct RestoreArgs {
     /// The folder to create. If it exists, it must be empty.
     #[arg(long, env = "DIFATO_DIR")]
     pub(crate) dir: PathBuf,
+    /// Restore with new keys, on one host of this plan. DIR is the folder of `server prepare`.
+    #[arg(long, value_name = "FILE",
+          conflicts_with_all = ["trusted", "payload", "ring_bytes", "guests", "json"])]
+    pub(crate) plan: Option<PathBuf>,
     /// The address or name, with port, of each host agent, by server id [default: as before].
     #[arg(long, value_name = "A:P,...", value_delimiter = ',', value_parser = names::from_text)]
     pub(crate) trusted: Option<Vec<SocketAddr>>,
@@ -68,7 +72,8 @@ pub struct RestoreArgs {
 const RESTORE: &str = "\
 Run this once, and export each server to its machine: every run creates another cluster id.
 The restored cluster has no leases, and its revisions continue far above the old ones. Stop the old
-cluster first. The old key files stay valid, but every client needs the new cluster.toml.";
+cluster first. The old key files stay valid, but every client needs the new cluster.toml.
+For new keys, see `difato cluster change --backup`.";
 
 /// `--guests`.
 #[derive(Clone, Copy, Serialize, Deserialize, ValueEnum)]

@@ -63,6 +63,7 @@ fn attempt(host: &mut LocalHost, cluster: &Cluster, stores: &mut Stores) -> Resu
             .context("its snapshot does not fit cluster.toml; undo your changes to that file")?,
         None => Replica::new(config, application),
     };
+    replica.set_admin_key(cluster.admin_key());
     for writer in ServerId::all(n) {
         host.streams.seek(writer, replica.reader().read_count(writer)).ok().context(
             "no snapshot on this machine matches its stable checkpoint; restart the guest so that \
@@ -80,7 +81,7 @@ fn attempt(host: &mut LocalHost, cluster: &Cluster, stores: &mut Stores) -> Resu
 }
 
 /// The checkpoints with `f + 1` equal claims from the streams' cursors on, newest first.
-fn stable_checkpoints(host: &mut LocalHost, n: usize) -> VecDeque<Checkpoint> {
+pub(super) fn stable_checkpoints(host: &mut LocalHost, n: usize) -> VecDeque<Checkpoint> {
     let ends = Vec::from_iter(ServerId::all(n).map(|writer| (writer, host.exposed(writer))));
     let (mut claims, mut found, mut stable) =
         (Claims::new(n, None), vec![None; n], VecDeque::new());

@@ -114,7 +114,7 @@ pub(super) struct LocalHost {
 }
 
 impl LocalHost {
-    fn open(paths: &Paths, cluster: &Cluster, id: ServerId) -> Result<LocalHost> {
+    pub(super) fn open(paths: &Paths, cluster: &Cluster, id: ServerId) -> Result<LocalHost> {
         let words = Arc::new(MappedReadOnly::map(&open_regular(&paths.read_file(id))?)?);
         let streams = registers::attach(cluster.geometry(id), words.clone());
         let streams = streams.map_err(|why| anyhow!("it {why}"))?;

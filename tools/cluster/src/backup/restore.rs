@@ -21,26 +21,25 @@ use shared_registers::ids::{Micros, ServerId};
 
 use super::archive::{Archive, DAMAGED, Format};
 use super::limits::CLOCK_SKEW;
-use super::{CLIENTS, cannot_create, date, finish_despite_signals, now, read_file};
+use super::planned::write_read_file;
+use super::{CLIENTS, cannot_create, date, finish_despite_signals, now};
 use crate::backup::args::{Guests, RestoreArgs};
 use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
 use crate::files::sync_all;
+use crate::generation::switch;
 use crate::{addresses, members, new_folder, next_steps, output, server, server_settings, shell};
 
 /// Runs `difato restore`.
 pub fn run(args: &RestoreArgs) -> Result<()> {
+    if let Some(plan) = &args.plan {
+        return switch::restore(&args.file, &args.dir, plan);
+    }
     new_folder::check_unused(&args.dir)?;
     let refused = |why: &str| bad_input(format!("cannot restore {}: {why}", args.file.display()));
     let mut archive = read(&args.file).map_err(|error| refused(&error.to_string()))?;
     let time = now();
-    if time.plus(CLOCK_SKEW).0 < archive.header.taken_us {
-        return Err(refused(&format!(
-            "it was taken after {}, the time on this machine; set the clock, because new fencing \
-             tokens are derived from it",
-            date(time.0)
-        )));
-    }
+    check_clock(&archive, time).map_err(|why| refused(&why))?;
     let cluster = reconfigure(&mut archive.config, args)?;
     let restored = archive.snapshot.restored_as(&cluster.id(), clock(&archive, &cluster, time));
     archive.snapshot = restored.map_err(|_| refused(DAMAGED))?;
@@ -55,7 +54,7 @@ pub fn run(args: &RestoreArgs) -> Result<()> {
     output::print(&summary(args, &cluster, &archive))
 }
 
-fn read(file: &Path) -> Result<Archive> {
+pub(super) fn read(file: &Path) -> Result<Archive> {
     if file == Path::new("-") {
         Archive::read(io::stdin())
     } else {
@@ -63,9 +62,20 @@ fn read(file: &Path) -> Result<Archive> {
     }
 }
 
+pub(super) fn check_clock(archive: &Archive, now: Micros) -> Result<(), String> {
+    if now.plus(CLOCK_SKEW).0 >= archive.header.taken_us {
+        return Ok(());
+    }
+    Err(format!(
+        "it was taken after {}, the time on this machine; set the clock, because new fencing \
+         tokens are derived from it",
+        date(now.0)
+    ))
+}
+
 /// What the application gets as the time of the restore. The coordination service makes it its
 /// revision, and may get another clock than the microseconds since 1970.
-fn clock(archive: &Archive, cluster: &Cluster, now: Micros) -> Micros {
+pub(super) fn clock(archive: &Archive, cluster: &Cluster, now: Micros) -> Micros {
     // A user's guest program ignores `application`.
     let is_service = cluster.application == coordination::NAME
         && archive.header.owner.as_ref().is_none_or(|owner| owner == coordination::NAME);
@@ -115,9 +125,7 @@ fn write_all(paths: &Paths, cluster: &Cluster, archive: &Archive, time: Micros) 
         file(&paths.keys().join(name))?.write_all(contents)?;
     }
     for server in ServerId::all(cluster.n()) {
-        folder(&paths.registers(server))?;
-        let registers = file(&paths.read_file(server))?;
-        read_file::write(&registers, cluster.geometry(server), snapshot.checkpoint(), time)?;
+        write_read_file((paths, cluster, server), snapshot, time)?;
         let store = paths.snapshots(server);
         store.parent().map_or(Ok(()), folder)?;
         match header.guests {

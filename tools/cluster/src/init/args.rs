@@ -18,9 +18,9 @@ pub struct InitArgs {
     /// The name or address of each server's machine. Hosts get port 7000, and guests port 7001.
     #[arg(long, value_name = "A,B,C", num_args = 1.., conflicts_with_all = ["trusted", "payload"])]
     pub(crate) machines: Option<Vec<String>>,
-    /// How many faulty servers to tolerate. The cluster has 2F+1 servers [default: 1, or what
-    /// --machines allows].
-    #[arg(long, value_name = "F", value_parser = clap::value_parser!(u16).range(1..=MAX_F))]
+    /// How many faulty servers to tolerate. The cluster has 2F+1 servers. 0 is for development, and
+    /// survives nothing [default: 1, or what --machines allows].
+    #[arg(long, value_name = "F", value_parser = clap::value_parser!(u16).range(0..=MAX_F))]
     pub(crate) f: Option<u16>,
     /// How many clients get keys; their ids are 0 to N-1 [default: 4; 32 for `coordination`].
     #[arg(long, value_name = "N",

@@ -31,21 +31,26 @@ pub(super) fn take_folder(words: &mut Vec<String>) -> Result<PathBuf> {
 
 /// `f` is the value of `--f`.
 pub(super) fn parse(words: &[String], f: Option<u16>) -> Result<Machines> {
-    let is_separator = |c: char| c == ',' || c.is_whitespace();
-    let machines = words.iter().flat_map(|word| word.split(is_separator));
-    let machines = machines.filter(|machine| !machine.is_empty());
-    let trusted = machines.map(address).collect::<Result<Vec<_>>>()?;
+    let (trusted, payload): (Vec<_>, Vec<_>) = addresses(words)?.into_iter().unzip();
     let (n, most) = (trusted.len(), 2 * MAX_F as usize + 1);
     if let Some(f) = f.filter(|f| 2 * usize::from(*f) + 1 != n) {
         return Err(bad_input(format!("--f {f} needs {} machines, not {n}", 2 * f + 1)));
     }
-    if n % 2 == 0 || !(3..=most).contains(&n) {
+    // One machine is more likely a mistake, so it needs `--f 0`.
+    if f.is_none() && (n % 2 == 0 || !(3..=most).contains(&n)) {
         return Err(bad_input(format!(
             "--machines needs an odd number of machines from 3 to {most}, not {n}"
         )));
     }
-    let payload = trusted.iter().map(|host| SocketAddr::new(host.ip(), GUEST_PORT)).collect();
     Ok(Machines { f: n / 2, trusted, payload })
+}
+
+/// The addresses of each machine's host agent and guest.
+pub(crate) fn addresses(words: &[String]) -> Result<Vec<(SocketAddr, SocketAddr)>> {
+    let is_separator = |c: char| c == ',' || c.is_whitespace();
+    let machines = words.iter().flat_map(|word| word.split(is_separator));
+    let hosts = machines.filter(|machine| !machine.is_empty()).map(address);
+    hosts.map(|host| host.map(|host| (host, SocketAddr::new(host.ip(), GUEST_PORT)))).collect()
 }
 
 /// The address of a machine's host agent.

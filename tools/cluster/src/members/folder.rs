@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use client::directory;
+use client::generation::{HostSecret, SignedPlan, request_keys};
 use coordination_client::sealing_key;
 use nix::fcntl::{Flock, FlockArg};
 use protocol::roster::{Conflict, GuestPublics, Roster};
@@ -22,14 +23,15 @@ use protocol::signing::SigningKey;
 use shared_registers::cluster::{
     ClientKeys, Cluster, HostKeys, OperatorKeys, Paths, load_keys, parse_keys,
 };
-use shared_registers::crypto::Secret;
+use shared_registers::crypto::{ClusterId, Secret};
 use shared_registers::ids::{ClientId, ServerId};
-use shared_registers::ticket::operator_key;
 use zeroize::Zeroizing;
 
 use super::list::{ClientList, roster_in_host_file};
 use crate::error::bad_input;
 use crate::files::{become_owner, cannot_replace, sync, sync_all};
+use crate::generation::host;
+use crate::session::operator_keys;
 
 /// A cluster's folder.
 pub(super) struct Folder {
@@ -227,18 +229,38 @@ impl Folder {
     fn write_derived(&self, list: &ClientList) -> Result<()> {
         for host in self.hosts() {
             let keys = self.paths.host_keys(host);
-            let bytes = list.host_file(&self.cluster, host, &load_keys(&keys)?);
+            let bytes = list.host_file(
+                &self.cluster,
+                (host, self.planned(host)?.as_ref()),
+                &load_keys(&keys)?,
+            );
             replace(&self.host_file(host), &bytes, Readers::Like(&keys))?;
         }
         if self.cluster.dials_with_tickets()
             && self.paths.operator_keys().exists()
-            && let Some(client_0) = list.rotated_keys_of_client_0(self.cluster.n())
+            && let Some(client_0) = self.rotated_keys_of_client_0(list)?
         {
             self.write_operator_keys(&operator_keys(&client_0))?;
         }
         let text = toml::to_string(&list.directory(&self.cluster))?;
         let text = format!("# Written by `difato client`. It holds no secrets.\n{text}");
         replace(&directory::path(&self.paths), text.as_bytes(), Readers::Everyone)
+    }
+
+    /// The id of the cluster's plan and a host's secret, if there is a plan (G1).
+    pub(super) fn planned(&self, id: ServerId) -> Result<Option<(ClusterId, HostSecret)>> {
+        let Some(signed) = SignedPlan::of(&self.cluster)? else { return Ok(None) };
+        Ok(Some((signed.plan.id(), host::load_secret(&host::secret_path(&self.paths, id))?)))
+    }
+
+    /// With a plan, they derive from client 0's key file, which the folder may lack.
+    fn rotated_keys_of_client_0(&self, list: &ClientList) -> Result<Option<Vec<Secret>>> {
+        if self.cluster.plan().is_empty() {
+            return Ok(list.rotated_keys_of_client_0(self.cluster.n()));
+        }
+        let keys = load_keys::<ClientKeys>(&self.paths.client_keys(ClientId(0))).ok();
+        let keys = keys.filter(|it| SigningKey::new(&it.signing).public() == list.roster.signer());
+        Ok(keys.map(|keys| request_keys(&self.cluster, ClientId(0), &keys)).transpose()?)
     }
 
     pub(super) fn write_operator_keys(&self, keys: &OperatorKeys) -> Result<()> {
@@ -262,11 +284,6 @@ impl Folder {
         }
         Ok(())
     }
-}
-
-/// E1: the operator's keys, from the request keys of client 0.
-pub(super) fn operator_keys(client_0: &[Secret]) -> OperatorKeys {
-    OperatorKeys { replies: client_0.iter().map(|key| operator_key(&key.mac_key())).collect() }
 }
 
 /// Who may read a new file.

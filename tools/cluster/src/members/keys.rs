@@ -9,14 +9,18 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use client::StatusError;
-use shared_registers::cluster::{ClientKeys, Cluster, HostKeys, OperatorKeys, Paths, load_keys};
+use client::generation::request_keys;
+use shared_registers::cluster::{Cluster, HostKeys, OperatorKeys, Paths, load_keys};
+use shared_registers::crypto::PublicKey;
 use shared_registers::ids::{ClientId, ServerId};
 
-use super::folder::{Folder, operator_keys};
+use super::folder::Folder;
 use super::{remote, servers};
 use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
+use crate::generation::admin;
 use crate::health::{StatusReport, counter, is_verified};
+use crate::session::operator_keys;
 use crate::shell::quote_path;
 use crate::status::STATUS_TIMEOUT;
 use crate::{environment, fixed_keys, output, session};
@@ -26,7 +30,7 @@ use args::{ExpireArgs, KeysCommand};
 pub fn run(command: &KeysCommand) -> Result<()> {
     match command {
         KeysCommand::Prepare(args) => match args.dir.clone().or_else(environment::client_dir) {
-            Some(dir) => prepare(&dir),
+            Some(dir) => prepare(&dir, args.admin_key),
             None => Err(bad_input("this user has no home folder; name a folder with --dir")),
         },
         KeysCommand::Expire(args) => expire(args),
@@ -34,14 +38,24 @@ pub fn run(command: &KeysCommand) -> Result<()> {
     }
 }
 
-fn prepare(dir: &Path) -> Result<()> {
+fn prepare(dir: &Path, admin_key: Option<PublicKey>) -> Result<()> {
     let (folder, at) = (Folder::open(dir)?, dir.display());
     let _lock = folder.lock()?;
     let operator = new_operator_keys(&folder)?;
     check_servers(&folder, operator.as_ref())?;
     operator.iter().try_for_each(|keys| folder.write_operator_keys(keys))?;
+    let follow = match set_admin_key(&folder, admin_key)?.filter(|_| operator.is_some()) {
+        Some(key) => format!(
+            "\nSo that a client can follow `difato cluster change`, run in its folder:\n  \
+             difato keys prepare --admin-key {}",
+            hex::encode(key.bytes())
+        ),
+        None => String::new(),
+    };
     if folder.cluster.dials_with_tickets() {
-        return output::print(&format!("The programs in {at} use keys that expire already."));
+        return output::print(&format!(
+            "The programs in {at} use keys that expire already.{follow}"
+        ));
     }
     set_guest_keys(&folder.paths, "prepared")?;
     let next = match operator {
@@ -56,7 +70,7 @@ fn prepare(dir: &Path) -> Result<()> {
     };
     output::print(&format!(
         "The programs in {at} use keys that expire once you restart them. Older ones need a \
-         rebuild.{next}"
+         rebuild.{follow}{next}"
     ))
 }
 
@@ -79,6 +93,7 @@ fn expire(args: &ExpireArgs) -> Result<()> {
         )));
     }
     operator.iter().try_for_each(|keys| folder.write_operator_keys(keys))?;
+    let admin_key = set_admin_key(&folder, args.admin_key)?;
     if !folder.cluster.keys_expire() {
         set_guest_keys(&folder.paths, "expiring")?;
     }
@@ -87,7 +102,7 @@ fn expire(args: &ExpireArgs) -> Result<()> {
     drop(lock);
     servers::await_only_tickets(&Folder::open(&args.dir)?)?;
     if args.ssh {
-        remote::expire_keys(&folder, args.force).check(&folder)?;
+        remote::expire_keys(&folder, args.force, admin_key).check(&folder)?;
     }
     let which = if args.ssh { "All servers".to_owned() } else { format!("The servers in {at}") };
     output::print(&format!(
@@ -118,7 +133,9 @@ fn new_operator_keys(Folder { paths, cluster }: &Folder) -> Result<Option<Operat
         return Ok(None);
     }
     match client_0.exists() {
-        true => Ok(Some(operator_keys(&load_keys::<ClientKeys>(&client_0)?.orders))),
+        true => {
+            Ok(Some(operator_keys(&request_keys(cluster, ClientId(0), &load_keys(&client_0)?)?)))
+        }
         false if cluster.dials_with_tickets() => Ok(Some(load_keys(&operator)?)),
         false => Err(bad_input(format!(
             "the new {} derives from client 0's key, which is not in this folder; run `difato \
@@ -150,7 +167,7 @@ fn check_servers(folder: &Folder, new: Option<&OperatorKeys>) -> Result<Vec<Stat
         let report = match new {
             Some(keys) => query(&with_tickets, keys, id),
             None if servers_in(folder).any(|it| it == id) && paths.host_keys(id).exists() => {
-                query(&with_tickets, &operator_keys_of_host(folder, id)?, id)
+                query(&with_tickets, &operator_keys_of_host(paths, id)?, id)
             }
             None => continue,
         };
@@ -168,13 +185,30 @@ fn check_servers(folder: &Folder, new: Option<&OperatorKeys>) -> Result<Vec<Stat
 }
 
 /// Keys with which a host can ask its own guest. It has the key from which the operator's derives.
-fn operator_keys_of_host(folder: &Folder, id: ServerId) -> Result<OperatorKeys> {
-    let n = folder.cluster.n();
-    if let Some(rotated) = folder.list()?.and_then(|list| list.rotated_keys_of_client_0(n)) {
-        return Ok(operator_keys(&rotated));
+pub(crate) fn operator_keys_of_host(paths: &Paths, id: ServerId) -> Result<OperatorKeys> {
+    let folder = Folder::open(paths.dir())?;
+    let (planned, HostKeys { orders, .. }) =
+        (folder.planned(id)?, load_keys(&paths.host_keys(id))?);
+    let rotated = folder.list()?.and_then(|list| list.request_key(0, (id, planned.as_ref())));
+    let key = rotated.iter().chain(&orders).take(1);
+    Ok(operator_keys(&Vec::from_iter(key.cycle().take(folder.cluster.n()).cloned())))
+}
+
+/// Gives `cluster.toml` its admin key: the one that is `given`, or a new one in the operator's
+/// folder (G2). Returns the key that it then has.
+fn set_admin_key(folder: &Folder, given: Option<PublicKey>) -> Result<Option<PublicKey>> {
+    let Folder { paths, cluster } = folder;
+    let is_operators = paths.operator_keys().exists() && paths.client_keys(ClientId(0)).exists();
+    let key = match given.or(cluster.admin_key()) {
+        None if is_operators => Some(admin::make_key(paths)?),
+        key => key,
+    };
+    if let Some(key) = key.filter(|key| Some(*key) != cluster.admin_key()) {
+        let mut text = ClusterText::load(paths)?;
+        text.set_admin_key(&key)?;
+        text.save(paths)?;
     }
-    let HostKeys { orders, .. } = load_keys(&folder.paths.host_keys(id))?;
-    Ok(operator_keys(&Vec::from_iter(orders.first().into_iter().cycle().take(n).cloned())))
+    Ok(key)
 }
 
 fn set_guest_keys(paths: &Paths, mode: &str) -> Result<()> {

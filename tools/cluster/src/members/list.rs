@@ -7,6 +7,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use anyhow::Result;
+use client::generation::HostSecret;
 use protocol::messages;
 use protocol::roster::slots::{self, Notice, Table};
 use protocol::roster::{Directory, Roster, SealingKey};
@@ -14,8 +15,8 @@ use protocol::signing::SigningKey;
 use serde::{Deserialize, Serialize};
 use shared_registers::cluster::{ClientKeys, Cluster, HostKeys, decode, parse_keys};
 use shared_registers::codec::Put;
-use shared_registers::crypto::{Digest, MAC_BYTES, PublicKey, Secret};
-use shared_registers::ids::ServerId;
+use shared_registers::crypto::{ClusterId, Digest, MAC_BYTES, PublicKey, Secret};
+use shared_registers::ids::{ClientId, ServerId};
 use zeroize::Zeroizing;
 
 use crate::error::bad_input;
@@ -25,6 +26,9 @@ use crate::init::secret;
 const MAX_FILE_BYTES: u64 = 64 << 20;
 const REQUEST: &[u8] = b"difato request key\0";
 const REPLY: &[u8] = b"difato reply key\0";
+
+/// A server, and in a cluster with a plan, that plan's id and the host's secret.
+pub(super) type Host<'a> = (ServerId, Option<&'a (ClusterId, HostSecret)>);
 
 /// A client's new secrets. They depend on no earlier key.
 pub(super) struct NewKeys {
@@ -102,7 +106,7 @@ impl ClientList {
         })
     }
 
-    fn parse(bytes: &[u8]) -> Option<ClientList> {
+    pub(super) fn parse(bytes: &[u8]) -> Option<ClientList> {
         let file: ListFile = parse_keys(&Zeroizing::new(decode(bytes).ok()?)).ok()?;
         let bytes = Zeroizing::new(hex::decode(&*Zeroizing::new(file.list)).ok()?);
         messages::decode(&bytes).ok().filter(|ClientList { roster, attachment }| {
@@ -177,15 +181,26 @@ impl ClientList {
         Some(ServerId::all(n).map(|server| derive(seed, REQUEST, server)).collect())
     }
 
+    /// The key that a client of the list shares with a host. `None` if it is revoked.
+    pub(super) fn request_key(&self, client: u32, (server, planned): Host<'_>) -> Option<Secret> {
+        let public = self.roster.members.get(&client)?.key?;
+        match planned {
+            // G1: every host has the seeds, so a stolen one must not learn keys from them.
+            Some((generation, secret)) => {
+                secret.request_key((generation, server), ClientId(client), &public)
+            }
+            None => self.attachment.seeds.get(&client).map(|seed| derive(seed, REQUEST, server)),
+        }
+    }
+
     /// The contents of `keys/host-I.clients`. The host agent's module `clients` gives the format.
     pub(super) fn host_file(
         &self,
         cluster: &Cluster,
-        server: ServerId,
+        host: Host<'_>,
         initial: &HostKeys,
     ) -> Zeroizing<Vec<u8>> {
-        let ClientList { roster, attachment: Attachment { seeds, .. } } = self;
-        let table = self.table(cluster, server);
+        let (roster, table) = (&self.roster, self.table(cluster, host.0));
         let mut file = Zeroizing::new(vec![0; MAC_BYTES]);
         file.put_u32(roster.version);
         for part in [&*table, &slots::encode(&Notice::of(roster))] {
@@ -194,9 +209,10 @@ impl ClientList {
         }
         let mut unchanged = initial.orders.iter().cloned().zip(initial.publics.iter().copied());
         for id in 0..roster.clients(initial.orders.len() as u32) {
-            let keys = roster.members.get(&id).map_or(unchanged.next(), |member| {
-                seeds.get(&id).map(|seed| derive(seed, REQUEST, server)).zip(member.key)
-            });
+            let keys = roster
+                .members
+                .get(&id)
+                .map_or(unchanged.next(), |member| self.request_key(id, host).zip(member.key));
             match keys {
                 Some((shared, public)) => file.extend(shared.bytes().iter().chain(public.bytes())),
                 None => file.extend([0; 64]),

@@ -5,6 +5,7 @@ use std::fs::File;
 
 use anyhow::{Context, Result, bail};
 use shared_registers::cluster::Retired;
+use shared_registers::crypto::PublicKey;
 
 use super::folder::Folder;
 use crate::shell::quote_path;
@@ -21,28 +22,28 @@ pub(super) struct Applied {
 /// Applies the folder's client list.
 pub(super) fn apply(folder: &Folder) -> Applied {
     let list = || File::open(folder.list_path()).context("cannot read the list");
-    run_everywhere(folder, ["client", "apply"], Some("-"), list)
+    run_everywhere(folder, ["client", "apply"], &["-"], list)
 }
 
-/// Turns the fixed keys off.
-pub(super) fn expire_keys(folder: &Folder, force: bool) -> Applied {
-    run_everywhere(folder, ["keys", "expire"], force.then_some("--force"), || {
-        Ok(File::open("/dev/null")?)
-    })
+/// Turns the fixed keys off, and sets the admin key.
+pub(super) fn expire_keys(folder: &Folder, force: bool, admin_key: Option<PublicKey>) -> Applied {
+    let admin_key = admin_key.map(|key| format!("--admin-key={}", hex::encode(key.bytes())));
+    let flags = Vec::from_iter(force.then_some("--force").into_iter().chain(admin_key.as_deref()));
+    run_everywhere(folder, ["keys", "expire"], &flags, || Ok(File::open("/dev/null")?))
 }
 
 /// Tries every server, also after a failure: a revocation takes effect with the first.
 fn run_everywhere(
     folder: &Folder,
     command: [&'static str; 2],
-    last_word: Option<&str>,
+    last_words: &[&str],
     input: impl Fn() -> Result<File>,
 ) -> Applied {
     let retired = Retired::load(&folder.paths).unwrap_or_default().retired;
     let mut applied = Applied { servers: Vec::new(), missed: Vec::new(), command };
     for server in &folder.cluster.servers {
         let mut words = vec!["difato", command[0], command[1], "--dir", server::DIR];
-        words.extend(last_word);
+        words.extend(last_words);
         let Err(error) = input().and_then(|input| ssh::run(server, &words, input)) else {
             applied.servers.push(server.id);
             continue;

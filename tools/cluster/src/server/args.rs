@@ -8,6 +8,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use shared_registers::cluster::names;
 
 use super::run::RunArgs;
+use crate::generation::args::{FinishArgs, PrepareArgs, SwitchArgs};
 
 /// The subcommands of `difato server`.
 #[derive(Subcommand)]
@@ -22,6 +23,12 @@ pub enum ServerCommand {
     Upgrade(UpgradeArgs),
     /// Give a server a new address, while the others keep ordering.
     Move(MoveArgs),
+    /// Make this host's key for the next generation, and print its public half.
+    Prepare(PrepareArgs),
+    /// Wait for the seal, and go on as a server of the plan's generation.
+    Switch(SwitchArgs),
+    /// Erase the keys and the data of the generation that has ended.
+    Finish(FinishArgs),
 }
 
 /// `difato server export`.

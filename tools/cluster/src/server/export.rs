@@ -17,6 +17,7 @@ use shared_registers::ids::ServerId;
 use crate::bundle::{self, Party, Writer};
 use crate::error::bad_input;
 use crate::files::{cannot_replace, is_plain_name, sync};
+use crate::generation::{admin, host};
 use crate::server::args::ExportArgs;
 use crate::shell::quote_path;
 use crate::{cluster_text, members, output};
@@ -27,6 +28,7 @@ pub(super) fn run(args: &ExportArgs) -> Result<()> {
     let (id, _) = cluster.server(args.id)?;
     let stdout = bundle::stdout("sudo difato server install")?;
     let _locks = (cluster_text::lock(&paths)?, lock_registers(&paths, id)?);
+    check_generation(&paths, &cluster, id)?;
     let mut keys = [paths.host_keys(id), paths.guest_keys(id)].into_iter();
     if let Some(missing) = keys.find(|key| matches!(key.try_exists(), Ok(false))) {
         return Err(bad_input(format!(
@@ -52,6 +54,23 @@ pub(super) fn run(args: &ExportArgs) -> Result<()> {
         Ok(())
     })?;
     output::eprint(&note(&cluster, id, is_first));
+    Ok(())
+}
+
+/// G5: no server of a generation that has ended, or is about to, may be installed again.
+fn check_generation(paths: &Paths, cluster: &Cluster, id: ServerId) -> Result<()> {
+    if !cluster.plan().is_empty() && !host::secret_path(paths, id).exists() {
+        return Err(bad_input(format!(
+            "the keys of server {id} exist only on its host; replace that machine with `difato \
+             cluster change`"
+        )));
+    }
+    if admin::plan_path(paths).exists() {
+        return Err(bad_input(format!(
+            "{} ends this generation; finish that change, or delete the file",
+            admin::plan_path(paths).display()
+        )));
+    }
     Ok(())
 }
 

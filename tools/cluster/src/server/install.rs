@@ -73,7 +73,7 @@ pub(super) fn run(args: &InstallArgs) -> Result<()> {
     output::print(&format!("Installed server {id} in {DIR}. The unit {UNIT} runs it."))
 }
 
-fn unit_user() -> Result<User> {
+pub(crate) fn unit_user() -> Result<User> {
     if !Uid::effective().is_root() {
         return Err(bad_input(format!(
             "only root can install a server in {DIR}; use sudo, or name a folder with --dir"
@@ -106,13 +106,7 @@ fn check_unused(dir: &Path, new: &Cluster, id: ServerId) -> Result<()> {
 
 /// Refuses an address on which the server could not listen.
 fn check_address(cluster: &Cluster, id: ServerId, address: &SocketAddr) -> Result<()> {
-    let own = own_addresses()?;
-    let is_here = |address: &SocketAddr| {
-        let ip = names::find(address, 0)?.ip().to_canonical();
-        Ok::<_, String>(ip.is_loopback() || ip.is_unspecified() || own.contains(&ip))
-    };
     let found = is_here(address).map_err(|why| {
-        let why = why.trim_end_matches("; trying again");
         bad_input(format!("{why}; make it the name of an address of the machine of server {id}"))
     });
     if found? {
@@ -132,6 +126,13 @@ fn check_address(cluster: &Cluster, id: ServerId, address: &SocketAddr) -> Resul
     Err(bad_input(format!(
         "this machine does not have {address}, the address of server {id}; {advice}"
     )))
+}
+
+/// Whether this machine has the address.
+pub(crate) fn is_here(address: &SocketAddr) -> Result<bool, String> {
+    let found = names::find(address, 0).map_err(|why| why.replace("; trying again", ""))?;
+    let (ip, own) = (found.ip().to_canonical(), own_addresses().map_err(|it| format!("{it:#}"))?);
+    Ok(ip.is_loopback() || ip.is_unspecified() || own.contains(&ip))
 }
 
 fn own_addresses() -> Result<Vec<IpAddr>> {

@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use hex::FromHex;
+use shared_registers::crypto::PublicKey;
 
 use crate::environment;
 
@@ -25,8 +27,8 @@ pub enum KeysCommand {
 const STEPS: &str = "\
 New clusters need none of this. For one with fixed keys, while it serves:
   1. Upgrade all servers.
-  2. Rebuild your programs. Run `difato keys prepare` in each folder of clients, and restart them.
-  3. Run it in the operator's folder.
+  2. Run `difato keys prepare` in the operator's folder. It makes the admin key.
+  3. Rebuild your programs. Run what step 2 has printed in their folders, and restart them.
   4. Wait until `difato status` names no client with fixed keys.
   5. Run `difato keys expire --ssh` there, or `difato keys expire` on each host.
 Programs that were not rebuilt work until step 5. See docs/upgrading.md.";
@@ -37,6 +39,9 @@ pub struct PrepareArgs {
     /// The folder of clients or of the operator [default: that of `difato client install`].
     #[arg(long, env = environment::DIR)]
     pub(super) dir: Option<PathBuf>,
+    /// Set `admin_key` in cluster.toml. `difato keys prepare` prints it in the operator's folder.
+    #[arg(long, value_name = "KEY", value_parser = public_key)]
+    pub(super) admin_key: Option<PublicKey>,
 }
 
 /// `difato keys expire`.
@@ -51,6 +56,9 @@ pub struct ExpireArgs {
     /// Go on although clients still use fixed keys, or a server seems to run an older release.
     #[arg(long)]
     pub(super) force: bool,
+    /// Set `admin_key` in cluster.toml. `difato keys prepare` prints it in the operator's folder.
+    #[arg(long, value_name = "KEY", value_parser = public_key)]
+    pub(super) admin_key: Option<PublicKey>,
 }
 
 /// `difato keys share`.
@@ -59,4 +67,9 @@ pub struct ShareArgs {
     /// The operator's folder, with the operator's key and that of client 0.
     #[arg(long, env = environment::DIR)]
     pub(super) dir: PathBuf,
+}
+
+fn public_key(text: &str) -> Result<PublicKey, &'static str> {
+    let bytes = FromHex::from_hex(text.trim().trim_matches('"')).ok();
+    bytes.and_then(PublicKey::new).ok_or("expected the 64 digits of `admin_key` in cluster.toml")
 }

@@ -1,0 +1,121 @@
+//! Follows the cluster to its next generation (G8). Plans from the present servers go in. The
+//! driver asks each plan's servers, and moves to them once enough of them serve.
+
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use protocol::generation::Candidate;
+use protocol::messages::{ToClient, ToServer};
+use shared_registers::ids::ServerId;
+use shared_registers::ticket::boot_time;
+use tokio::time::Instant;
+
+use super::{Driver, connections, renewing};
+use crate::config::ClientConfig;
+use crate::connection::{Connection, Incoming};
+use crate::generation::save;
+use crate::limits::MESSAGES_PER_PASS;
+
+/// A probe asks this often at first, because its client waits meanwhile.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
+/// Later it pauses for this part of its age, because its plan may never start.
+const PAUSE_PER_AGE: u32 = 50;
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+
+/// The connections to the servers of a plan.
+pub(super) struct Probe {
+    /// The server that has offered the plan first. Each has at most one probe.
+    from: ServerId,
+    candidate: Candidate,
+    config: ClientConfig,
+    connections: Vec<Connection>,
+    began: Instant,
+    ask_at: Instant,
+}
+
+impl Probe {
+    pub(super) fn next_deadline(&self) -> Instant {
+        self.connections.iter().filter_map(Connection::next_deadline).fold(self.ask_at, Ord::min)
+    }
+
+    /// Returns whether the plan's generation has started.
+    fn poll(&mut self, cx: &mut Context<'_>, now: Instant, scratch: &mut [u8]) -> bool {
+        let pause = ((now - self.began) / PAUSE_PER_AGE).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
+        let mut is_due = now >= self.ask_at;
+        for (server, connection) in (0..).map(ServerId).zip(&mut self.connections) {
+            for _ in 0..MESSAGES_PER_PASS {
+                match connection.poll_next(cx, now, scratch) {
+                    Poll::Ready(Incoming::Open) => is_due = true,
+                    Poll::Ready(Incoming::Message(ToClient::Status(status), _)) => {
+                        self.candidate.on_status(server, &status);
+                    }
+                    Poll::Ready(Incoming::Lost) => {
+                        self.candidate.forget(server);
+                        connection.dial_after(now, pause);
+                    }
+                    Poll::Ready(_) => {}
+                    Poll::Pending => break,
+                }
+            }
+        }
+        let time = boot_time();
+        for (server, connection) in (0..).map(ServerId).zip(&mut self.connections) {
+            if connection.close_if_expired(now, time) {
+                self.candidate.forget(server);
+            }
+            if is_due {
+                connection.send(&ToServer::Status);
+                self.ask_at = now + pause;
+            }
+            connection.flush(cx);
+        }
+        self.candidate.has_started()
+    }
+}
+
+impl Driver {
+    /// Begins to probe the plan that a server has sent in place of a handshake, if it is valid.
+    pub(super) fn take_offer(&mut self, from: ServerId, now: Instant) {
+        let offered = self.connections[from.index()].offered_plan.take();
+        let Some((offered, admin)) = offered.zip(self.config.admin_key) else { return };
+        let Some(candidate) = Candidate::new(&offered, &self.config.cluster, &admin) else {
+            return;
+        };
+        if self.probes.iter().any(|probe| probe.candidate.signed() == candidate.signed()) {
+            return;
+        }
+        let config = self.config.in_generation(&candidate.signed().plan);
+        let connections = connections(&config);
+        self.probes.retain(|probe| probe.from != from);
+        self.probes.push(Probe { from, candidate, config, connections, began: now, ask_at: now });
+    }
+
+    /// Polls the probes, and moves to a generation that has started. Returns whether it did.
+    pub(super) fn follow(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
+        let started = self.probes.iter_mut().position(|it| it.poll(cx, now, &mut self.scratch));
+        let Some(started) = started else { return false };
+        let Probe { candidate, config, .. } = std::mem::take(&mut self.probes).swap_remove(started);
+        let (n, cluster) = (config.servers.len(), config.cluster);
+        tracing::info!(servers = n, "following the cluster to its next generation");
+        if let Some(dir) = &config.dir
+            && let Err(error) = save(dir, &self.config.cluster, candidate.signed())
+        {
+            let dir = dir.display();
+            tracing::warn!("cannot update cluster.toml in {dir}: {error}; copy it from a server");
+        }
+        self.apply_outputs();
+        // A server sends its news when a connection opens, so the probe's connections do not serve.
+        (self.connections, self.missed) = (connections(&config), vec![false; n]);
+        (self.renewals, self.first) = (renewing::schedule(&config), 0);
+        self.session.follow(self.micros_at(now), cluster, config.order_keys.clone());
+        self.reading.asker.follow(n);
+        self.news.follow(n);
+        if let Some(listening) = &mut self.listening {
+            listening.listener.follow(cluster, n);
+            listening.refused.clear();
+        }
+        self.config = Arc::new(config);
+        true
+    }
+}

@@ -1,0 +1,10 @@
+//! What a plan changes in a folder (G1, G8): the keys that derive from it, and `cluster.toml`.
+
+mod keys;
+mod settings;
+
+pub(crate) use keys::request_keys_in;
+pub use keys::{HostSecret, request_keys};
+pub use protocol::generation::{Origin, Plan, PlannedServer, SignedPlan};
+pub use settings::advance;
+pub(crate) use settings::save;

@@ -1,0 +1,68 @@
+//! Turns a `cluster.toml` into that of a plan's generation. Comments and other settings stay.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, fchown};
+use std::path::Path;
+
+use protocol::generation::{Origin, SignedPlan};
+use shared_registers::cluster::{Cluster, Paths, decode};
+use shared_registers::crypto::ClusterId;
+use toml_edit::{ArrayOfTables, DocumentMut, Table, value};
+
+/// The text of the plan's `cluster.toml`, from that of an earlier generation.
+///
+/// # Errors
+///
+/// The text or the result is no valid `cluster.toml`.
+pub fn advance(text: &str, signed: &SignedPlan) -> Result<String, String> {
+    let (old, plan) = (Cluster::parse(text)?, &signed.plan);
+    let mut file: DocumentMut = text.parse().map_err(|error| format!("{error}"))?;
+    // Stored secrets are bound to the first id.
+    if old.first_cluster_id.is_none() && plan.origin != Origin::Nothing {
+        file["first_cluster_id"] = value(hex::encode(old.id().0));
+    }
+    file["cluster_id"] = value(hex::encode(plan.id().0));
+    file["f"] = value(plan.servers.len() as i64 / 2);
+    file["guest_keys"] = value("expiring");
+    file["plan"] = value(hex::encode(signed.encode()));
+    let tables = (0..).zip(&plan.servers).map(|(id, server)| {
+        let mut table = Table::new();
+        table["id"] = value::<i64>(id);
+        table["trusted"] = value(&server.trusted);
+        table["payload"] = value(&server.payload);
+        table
+    });
+    file.remove("server");
+    file["server"] = ArrayOfTables::from_iter(tables).into();
+    let text = file.to_string();
+    Cluster::parse(&text).map(|_| text)
+}
+
+/// G8: advances the file of a client that has followed from the generation `from`. A folder of a
+/// server or of the operator stays, because other files must change with it.
+pub(crate) fn save(dir: &Path, from: &ClusterId, signed: &SignedPlan) -> io::Result<()> {
+    let paths = Paths::new(dir);
+    if dir.join("registers").exists() || paths.operator_keys().exists() {
+        return Ok(());
+    }
+    let path = paths.cluster_toml();
+    let (old, text) = (path.symlink_metadata()?, decode(&fs::read(&path)?));
+    let text = text.map_err(io::Error::other)?;
+    if Cluster::parse(&text).map_err(io::Error::other)?.id() != *from {
+        return Ok(());
+    }
+    if old.is_symlink() {
+        return Err(io::Error::other("it is a link"));
+    }
+    let text = advance(&text, signed).map_err(io::Error::other)?;
+    let new = dir.join(format!(".cluster-{:x}", getrandom::u64().unwrap_or_default()));
+    let mut file = File::create_new(&new)?;
+    // Only root can give a file away.
+    let _ = fchown(&file, Some(old.uid()), Some(old.gid()));
+    (file.set_permissions(old.permissions()))
+        .and_then(|()| file.write_all(text.as_bytes()))
+        .and_then(|()| file.sync_all())
+        .and_then(|()| fs::rename(&new, &path))
+        .inspect_err(|_| _ = fs::remove_file(&new))
+}

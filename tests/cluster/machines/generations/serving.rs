@@ -1,0 +1,102 @@
+//! Changes of a cluster that serves: clients follow, and nothing is lost or repeated.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use coordination_client::{Config, Coordination, SpaceOptions, Who, key, secret};
+use testing::processes::PATIENCE;
+use testing::processes::clients::runtime;
+use tokio::time::{sleep, timeout};
+
+use super::Fleet;
+
+const LONG: Duration = Duration::from_secs(600);
+const CHANGES: [(&str, usize); 3] =
+    [("--machines $M0,$M1,$M2,$M3,$M4", 5), ("--machines $M3,$M1,$M4", 3), ("", 3)];
+
+#[test]
+fn three_servers_become_five_and_three_and_get_new_keys_under_load() {
+    let fleet = Fleet::new();
+    fleet.init("--machines $M0,$M1,$M2");
+    // G9: the keys that `init` has made for the servers are never used.
+    assert!(fleet.change("").contains("has never run"));
+    fleet.run(
+        "! ls c/keys/host-*; difato client add --dir c --ssh
+         difato client export --dir c --id 1,4 | difato client install - --dir app; cp -a app old",
+    );
+    let connect = |client| {
+        let config = Config::load(fleet.site.file("app"), Some(client)).unwrap();
+        Coordination::with_config(config.default_lease(LONG).deadline(LONG)).unwrap()
+    };
+    let check = async {
+        let admin = Coordination::connect(fleet.site.file("c"), Some(0))?;
+        admin.create_space("s", SpaceOptions::open_to(Who::All)).await?;
+        let (a, b) = (connect(1).space("s").await?, connect(4).space("s").await?);
+        a.put(key!["secret"], secret("hunter2")).readers(&[4]).await?;
+        let (lock, mut watch) = (a.lock("leader").await?, b.watch(key!["count"]).await?);
+        let (written, seen, is_over) = (Cell::new(0u64), Cell::new(0), Cell::new(false));
+        let write = async {
+            while !is_over.get() {
+                a.put(key!["count"], (written.get() + 1).to_le_bytes().to_vec()).await?;
+                written.set(written.get() + 1);
+                sleep(Duration::from_millis(5)).await;
+            }
+            anyhow::Ok(())
+        };
+        // One writer counts, so this is all that linearizability asks of the reads.
+        let read = async {
+            while !is_over.get() {
+                let least = written.get().max(seen.get());
+                let entry = b.get(key!["count"]).await?;
+                seen.set(entry.map_or(0, |entry| entry.version));
+                assert!((least..=written.get() + 1).contains(&seen.get()));
+                sleep(Duration::from_millis(5)).await;
+            }
+            anyhow::Ok(())
+        };
+        let change = async {
+            for (flags, n) in CHANGES {
+                let script = format!("difato cluster change --dir c --yes {flags}");
+                let mut command = fleet.site.script(&script).spawn();
+                while !command.has_ended() {
+                    sleep(Duration::from_millis(20)).await;
+                }
+                let (said, before) = (command.wait().done(), written.get());
+                assert!(!said.contains("not erased"), "{said}");
+                while written.get() < before + 2 {
+                    sleep(Duration::from_millis(5)).await;
+                }
+                let (saved, present) = (fleet.cluster("app"), fleet.cluster("c"));
+                assert_eq!((saved.id(), saved.n()), (present.id(), n));
+            }
+            is_over.set(true);
+            anyhow::Ok(())
+        };
+        tokio::try_join!(write, read, change)?;
+
+        let mut revision = None;
+        for count in 1..=written.get() {
+            let entry = watch.next().await?.new.unwrap();
+            assert_eq!((entry.version, &entry.value[..]), (count, &count.to_le_bytes()[..]));
+            assert_eq!(revision.replace(entry.changed).map_or(1, |last| entry.changed - last), 1);
+        }
+        assert!(lock.is_held() && b.lock("leader").try_now().await?.is_none());
+        assert_eq!(b.get(lock.key().clone()).await?.unwrap().created, lock.token());
+        let fresh = Coordination::connect(fleet.site.file("c"), Some(4))?.space("s").await?;
+        assert_eq!(fresh.get_secret(key!["secret"]).await?.unwrap().expose(), b"hunter2");
+        anyhow::Ok(())
+    };
+    runtime().block_on(async { timeout(10 * PATIENCE, check).await }).unwrap().unwrap();
+
+    // A client that has slept through all of it finds the one address that it still knows.
+    fleet.run("difato put --dir old greeting hello; cmp old/cluster.toml app/cluster.toml");
+    assert_eq!(fleet.run("ls -A $M3/keys $M3/registers | xargs").split(' ').count(), 8);
+    assert_eq!(
+        fleet.run(
+            "find $M0 $M2 -type f -size +0 ! -path '*/run/*' ! -name server.toml ! -name .switch"
+        ),
+        ""
+    );
+    let status = fleet.run("difato client rotate 0 --dir c --ssh >&2; difato status --dir c");
+    assert!(status.contains("3 of 3"), "{status}");
+}

@@ -1,0 +1,117 @@
+//! `plan.toml`: a signed plan, with what only hosts need. Text goes in, and a checked plan comes
+//! out.
+
+use std::path::Path;
+
+use anyhow::Result;
+use client::generation::advance;
+use protocol::generation::{Origin, Plan, SignedPlan};
+use protocol::messages;
+use serde::{Deserialize, Serialize};
+use shared_registers::cluster::{Cluster, ServerAddresses, parse_keys};
+use shared_registers::crypto::{Digest, PublicKey};
+
+use super::read_text;
+use crate::error::bad_input;
+use crate::files::replace_private;
+use crate::{ssh, warnings};
+
+/// The plan's digest covers it.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Attachment {
+    /// The public keys of the clients with which the cluster was created.
+    pub(super) publics: Vec<PublicKey>,
+    /// The text of `keys/clients.key`, or empty. No host starts with an older list.
+    pub(super) clients: String,
+    /// The `cluster.toml` that the plan replaces.
+    pub(super) settings: String,
+}
+
+impl Attachment {
+    pub(super) fn digest(&self) -> [u8; 32] {
+        Digest::of(&[&messages::encode(self)]).0
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Text {
+    #[serde(with = "hex::serde")]
+    plan: Vec<u8>,
+    attachment: Attachment,
+}
+
+/// A plan that the admin key of its own settings has signed.
+pub(super) struct PlanFile {
+    pub(super) signed: SignedPlan,
+    pub(super) attachment: Attachment,
+    /// The generation that it replaces.
+    pub(super) old: Cluster,
+    /// Its own.
+    pub(super) new: Cluster,
+}
+
+impl PlanFile {
+    /// An error completes "cannot use the plan: ".
+    pub(super) fn new(signed: SignedPlan, attachment: Attachment) -> Result<PlanFile, String> {
+        let old = Cluster::parse(&attachment.settings).ok();
+        let is_signed = |old: &Cluster| old.admin_key().is_some_and(|it| signed.is_signed_by(&it));
+        let old = old.filter(|old| is_signed(old) && attachment.digest() == signed.plan.attachment);
+        let old = old.ok_or("it is not signed, or was changed since; use an intact copy")?;
+        let new = Cluster::parse(&advance(&attachment.settings, &signed)?)?;
+        Ok(PlanFile { signed, attachment, old, new })
+    }
+
+    /// Reads a file, or stdin for `-`.
+    pub(super) fn read(path: &Path) -> Result<PlanFile> {
+        let damaged = "it is damaged, or is not a plan.toml of `difato cluster plan`";
+        let text = parse_keys::<Text>(&read_text(path)?).ok();
+        let parts = text.and_then(|it| Some((SignedPlan::decode(&it.plan).ok()?, it.attachment)));
+        let file = parts.ok_or(damaged.into()).and_then(|(it, rest)| PlanFile::new(it, rest));
+        file.map_err(|why| bad_input(format!("cannot use the plan {}: {why}", path.display())))
+    }
+
+    /// The file is private, because the client list has secrets of a cluster without a plan.
+    pub(super) fn write(&self, path: &Path) -> Result<()> {
+        let attachment = self.attachment.clone();
+        replace_private(path, &Text { plan: self.signed.encode(), attachment })
+    }
+
+    pub(super) fn plan(&self) -> &Plan {
+        &self.signed.plan
+    }
+
+    pub(super) fn needs_seal(&self) -> bool {
+        matches!(self.plan().origin, Origin::Seal { .. })
+    }
+
+    /// The present servers whose addresses the plan has not.
+    pub(super) fn leaving(&self) -> impl Iterator<Item = &ServerAddresses> {
+        let stays =
+            |old: &ServerAddresses| self.new.servers.iter().any(|it| it.trusted == old.trusted);
+        self.old.servers.iter().filter(move |old| !stays(old))
+    }
+
+    /// What the plan does. `kept` says by new id which servers have the state.
+    pub(super) fn describe(&self, kept: &[bool]) -> String {
+        let (n, f) = (self.new.n(), self.new.f);
+        let (data, others) = match self.plan().origin {
+            Origin::Seal { .. } => ("The data stays, and running clients follow.", "is new"),
+            Origin::Backup(_) => ("The backup replaces all data.", "gets the backup"),
+            Origin::Nothing => ("The cluster has never run, and starts empty.", "is new"),
+        };
+        let servers = if n == 1 { "server" } else { "servers" };
+        let mut text = format!("Plan: {n} {servers} (f = {f}) with new keys. {data}");
+        for (server, kept) in self.new.servers.iter().zip(kept) {
+            text += &format!("\n  {} {}", ssh::name(server), if *kept { "stays" } else { others });
+        }
+        for server in self.leaving().filter(|_| self.needs_seal()) {
+            text += &format!("\n  the present {} leaves", ssh::name(server));
+        }
+        if f == 0 {
+            text += &format!("\n{}", warnings::alone());
+        }
+        text
+    }
+}
