@@ -27,7 +27,8 @@ use crate::limits::{FLOOD_PAUSE, FLOOD_WINDOW, USELESS_BYTES, USELESS_MESSAGE_BY
 use attempt::{Dialer, Failure};
 use wire::{Wire, WireError};
 
-/// The delay before the second attempt. It doubles with each further attempt.
+/// The delay before the second attempt. It grows by a quarter with each further attempt, so that a
+/// client is back soon after a short pause, such as that between two generations.
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 /// The longest delay. A connection that stays open this long resets the delay.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
@@ -243,7 +244,7 @@ impl Connection {
 
     fn dial_later(&mut self, now: Instant) {
         self.dialer.start(now + self.backoff);
-        self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
+        self.backoff = (self.backoff * 5 / 4).min(MAX_BACKOFF);
     }
 
     /// Makes the next attempt after this pause, in place of the usual one.
