@@ -6,6 +6,8 @@
 //! | `export`, `install` | take a server's files to its machine, and start it there |
 //! | `upgrade` | installs a package on all machines, one at a time |
 //! | `new_address` | `server move` |
+//!
+//! `prepare`, `switch` and `finish` are in [`crate::generation`].
 
 pub mod args;
 mod export;
