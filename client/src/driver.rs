@@ -99,6 +99,8 @@ pub(crate) struct Driver {
     renewals: Option<Renewals>,
     /// The plans that servers have offered: at most one of each (G8).
     probes: Vec<Probe>,
+    /// That of the present generation, for the caller.
+    pub(crate) f: Arc<AtomicUsize>,
     /// The server that is read first in the next pass.
     first: usize,
     session: ClientSession,
@@ -168,6 +170,7 @@ impl Driver {
             missed: vec![false; config.servers.len()],
             renewals: renewing::schedule(&config),
             probes: Vec::new(),
+            f: Arc::new(config.f.into()),
             first: 0,
             session,
             may_be_resumed: false,

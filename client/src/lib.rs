@@ -148,6 +148,7 @@ pub struct Client {
     /// The payload bytes of all requests without an answer. Each of them holds a reference.
     load: Arc<AtomicUsize>,
     config: Arc<ClientConfig>,
+    f: Arc<AtomicUsize>,
     /// Never marked as seen, so that each clone reports earlier news as a change.
     news: watch::Receiver<News>,
 }
@@ -164,9 +165,14 @@ impl Client {
         let config = Arc::new(config);
         let (commands, queue) = mpsc::unbounded_channel();
         let driver = Driver::new(config.clone(), queue);
-        let news = driver.news.subscribe();
+        let (news, f) = (driver.news.subscribe(), driver.f.clone());
         let task = tokio::spawn(driver);
-        Client { commands, task, load: Arc::default(), config, news }
+        Client { commands, task, load: Arc::default(), config, f, news }
+    }
+
+    /// How many faulty servers the cluster tolerates. It can change with a new [`generation`].
+    pub fn f(&self) -> usize {
+        self.f.load(Ordering::Relaxed)
     }
 
     /// Queues a request after all earlier ones. Returns a future of the reply, which you can await

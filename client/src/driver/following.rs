@@ -2,6 +2,7 @@
 //! driver asks each plan's servers, and moves to them once enough of them serve.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -115,6 +116,7 @@ impl Driver {
             listening.listener.follow(cluster, n);
             listening.refused.clear();
         }
+        self.f.store(config.f, Ordering::Relaxed);
         self.config = Arc::new(config);
         true
     }

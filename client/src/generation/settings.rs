@@ -39,11 +39,16 @@ pub fn advance(text: &str, signed: &SignedPlan) -> Result<String, String> {
     Cluster::parse(&text).map(|_| text)
 }
 
-/// G8: advances the file of a client that has followed from the generation `from`. A folder of a
-/// server or of the operator stays, because other files must change with it.
+/// Whether a folder's `cluster.toml` can be replaced by itself. In a folder of a server or of the
+/// operator, other files must change with it.
+pub fn has_only_clients(paths: &Paths) -> bool {
+    !paths.dir().join("registers").exists() && !paths.operator_keys().exists()
+}
+
+/// G8: advances the file of a client that has followed from the generation `from`.
 pub(crate) fn save(dir: &Path, from: &ClusterId, signed: &SignedPlan) -> io::Result<()> {
     let paths = Paths::new(dir);
-    if dir.join("registers").exists() || paths.operator_keys().exists() {
+    if !has_only_clients(&paths) {
         return Ok(());
     }
     let path = paths.cluster_toml();

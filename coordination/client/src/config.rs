@@ -21,6 +21,7 @@ pub struct Config {
     pub transport: ClientConfig,
     pub(crate) client: u32,
     pub(crate) shortest_lease: Duration,
+    pub(crate) change_cap_ms: u64,
     pub(crate) default_lease: Duration,
     /// Requests per second that servers read from a client. 0 means no limit.
     pub(crate) rate: u64,
@@ -68,6 +69,7 @@ impl Config {
                 .saving_in(paths.dir()),
             client: client.0,
             shortest_lease: Duration::from_micros(shortest.0),
+            change_cap_ms: cluster.timing.change_cap_ms,
             default_lease: DEFAULT_LEASE,
             rate: cluster.limits.client_rate,
             first_lease: None,

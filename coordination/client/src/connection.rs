@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use client::{News, OrderNumber};
-use coordination::session::Input;
+use coordination::session::{Input, shortest_lease};
 use protocol::lanes::is_lane;
 use tokio::sync::Semaphore;
 
@@ -27,7 +27,9 @@ pub(crate) struct Connection {
     pub(crate) driver: Arc<Driver>,
     pub(crate) keyring: Keyring,
     client: u32,
+    /// That of the generation in which the connection began.
     shortest_lease: Duration,
+    change_cap_ms: u64,
     default_lease: Duration,
     /// Each watch of a held lock has a permit.
     pub(crate) lock_watches: Semaphore,
@@ -52,6 +54,7 @@ impl Coordination {
             transport,
             client,
             shortest_lease,
+            change_cap_ms,
             default_lease,
             rate,
             first_lease,
@@ -65,6 +68,7 @@ impl Coordination {
             keyring,
             client,
             shortest_lease,
+            change_cap_ms,
             default_lease,
             lock_watches: Semaphore::new(LOCK_WATCHES),
             shared_leases: Mutex::default(),
@@ -82,9 +86,10 @@ impl Coordination {
         is_lane(self.0.driver.transport.session())
     }
 
-    /// The time to which shorter leases are raised.
+    /// The time to which shorter leases are raised. It grows if the cluster does.
     pub fn shortest_lease(&self) -> Duration {
-        self.0.shortest_lease
+        let now = shortest_lease(self.0.driver.transport.f(), self.0.change_cap_ms);
+        self.0.shortest_lease.max(Duration::from_micros(now.0))
     }
 
     /// The time of a lease if the program names none.

@@ -72,6 +72,11 @@ impl Transport {
         locked(&self.open).as_ref().map(|(client, _)| client.clone()).ok_or(Error::Closed)
     }
 
+    /// The cluster's present `f`, and 0 once this is closed.
+    pub(crate) fn f(&self) -> usize {
+        self.client().map_or(0, |client| client.f())
+    }
+
     /// Sends an [encoded](encode) request of the program, after those that wait already.
     pub(crate) async fn request(&self, payload: Payload) -> Result<Replied> {
         let wanted = (1 + payload.bytes.len() / BYTES_PER_PLACE).min(self.all_places) as u32;

@@ -103,9 +103,10 @@ impl StoreWriter {
         Ok(StoreWriter { snapshots, written: VerifiedParts::default() })
     }
 
-    /// Stores and syncs a snapshot. Parts that an earlier one had are not written again.
+    /// Stores and syncs a snapshot, in place of the last. Their common parts are written once.
     pub fn put(&mut self, snapshot: &Snapshot) -> io::Result<()> {
-        self.snapshots.put(snapshot, &self.written, || false).map(drop)
+        self.snapshots.put(snapshot, &self.written, || false)?;
+        self.snapshots.keep_only(snapshot.checkpoint().digest, &self.written)
     }
 }
 

@@ -230,6 +230,18 @@ impl Snapshots {
         self.delete_unnamed(&[], verified_parts)
     }
 
+    /// Deletes all other snapshots, and the parts that only they use.
+    pub(super) fn keep_only(
+        &mut self,
+        digest: Digest,
+        verified_parts: &VerifiedParts,
+    ) -> io::Result<()> {
+        for gone in self.kept.extract_if(.., |kept| kept.digest != digest) {
+            self.files.delete(Name::Manifest(gone.digest))?;
+        }
+        self.delete_unnamed(&[], verified_parts)
+    }
+
     /// Deletes the parts that are neither in a manifest nor in `coming`.
     fn delete_unnamed(&self, coming: &[Digest], verified_parts: &VerifiedParts) -> io::Result<()> {
         let named = self.kept.iter().flat_map(|kept| &kept.parts);

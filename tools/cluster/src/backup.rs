@@ -28,7 +28,7 @@ mod stores;
 
 use std::fs;
 use std::io::{self, ErrorKind, IsTerminal, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
@@ -48,6 +48,7 @@ use crate::backup::args::BackupArgs;
 use crate::cluster_text::{self, ClusterText};
 use crate::error::bad_input;
 use crate::files::{is_plain_name, open_regular, sync};
+use crate::generation::{admin, host};
 use crate::{members, output};
 
 /// The public list of the clients.
@@ -150,7 +151,10 @@ fn key_files(paths: &Paths) -> Result<Vec<String>> {
     for entry in fs::read_dir(paths.keys()).with_context(cannot)? {
         names.extend(entry.with_context(cannot)?.file_name().into_string());
     }
-    names.retain(|name| is_plain_name(name) && !paths.keys().join(name).is_dir());
+    // The admin key stays offline, and a host's next key is for one use.
+    let private = [admin::key_path(paths), host::next_path(paths)];
+    let is_saved = |path: PathBuf| !path.is_dir() && !private.contains(&path);
+    names.retain(|name| is_plain_name(name) && is_saved(paths.keys().join(name)));
     names.sort();
     Ok(names)
 }
@@ -227,6 +231,6 @@ pub(crate) fn now() -> Micros {
     Micros(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64)
 }
 
-fn date(micros: u64) -> String {
+pub(crate) fn date(micros: u64) -> String {
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_micros(micros)).to_string()
 }

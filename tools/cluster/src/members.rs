@@ -23,7 +23,7 @@ use client::directory;
 use protocol::limits::MAX_ROTATIONS;
 use protocol::roster::{GuestPublics, Roster};
 use protocol::signing::SigningKey;
-use shared_registers::cluster::{ClientKeys, Cluster, Paths, load_keys};
+use shared_registers::cluster::{ClientKeys, Cluster, OperatorKeys, Paths, load_keys};
 use shared_registers::crypto::PublicKey;
 use shared_registers::ids::{ClientId, ServerId};
 use shared_registers::limits::MAX_CLIENTS;
@@ -75,6 +75,11 @@ pub(crate) fn check_list(paths: &Paths) -> Result<()> {
             folder.list_path().display()
         ))),
     }
+}
+
+/// Replaces `keys/operator.key`. Whoever could read the file still can.
+pub(crate) fn write_operator_keys(paths: &Paths, keys: &OperatorKeys) -> Result<()> {
+    Folder::open(paths.dir())?.write_operator_keys(keys)
 }
 
 /// Writes the files that derive from a new folder's list, if it has one.

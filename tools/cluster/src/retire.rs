@@ -36,6 +36,9 @@ pub fn run(args: &RetireArgs) -> Result<()> {
     let paths = Paths::new(&args.dir);
     let cluster = Cluster::load(&paths)?;
     let (id, _) = cluster.server(args.id)?;
+    if cluster.f == 0 {
+        return Err(bad_input("this is the only server; if its disk is lost, restore a backup"));
+    }
     // Without the lock, two concurrent runs would lose one entry.
     let folder = File::open(paths.dir()).context("cannot open the cluster's folder")?;
     let _lock = Flock::lock(folder, FlockArg::LockExclusive)

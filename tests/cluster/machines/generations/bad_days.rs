@@ -58,7 +58,14 @@ fn a_change_that_is_killed_after_each_step_is_finished_by_the_next_run() {
     let partly = fleet.try_run("touch $M1.down; difato cluster change --dir c --yes");
     assert!(partly.code == Some(1) && partly.stderr.contains("no route"), "{partly}");
     fleet.run("rm $M1.down; grep -q ^plan $M0/cluster.toml; ! grep -q ^plan $M1/cluster.toml");
+    fleet.run("cp -a c before");
     interrupted(&fleet, "*finish*) die ;;");
+    let restore = "difato cluster change --dir before --yes --backup $M0/ended/sealed.backup";
+    assert_refused(
+        &fleet.try_run(&format!("{restore} --machines $M4")),
+        2,
+        "still orders requests",
+    );
     assert_eq!(fleet.run("difato get --dir app greeting"), "ready\n");
     fleet.run("difato restore $M0/ended/sealed.backup --dir spare");
     interrupted(&fleet, r#"*finish*) bin/ssh "$@"; die ;;"#);
@@ -132,8 +139,9 @@ fn a_backup_is_restored_with_new_keys_and_no_client_follows_by_itself() {
     let early = fleet.try_run(&format!("difato cluster change --dir c --yes {restore}"));
     assert_refused(&early, 2, "still orders requests");
     fleet.stop("$M0 $M1 $M2");
-    fleet.run("rm -r $M2");
+    fleet.run("rm -r $M2; rm systemctl.log");
     fleet.change(restore);
+    assert_eq!(fleet.run("grep -c ^disable systemctl.log"), "2\n");
 
     let old = ClientConfig::load(&fleet.site.file("app"), 1).unwrap();
     let runtime = runtime();
@@ -143,7 +151,12 @@ fn a_backup_is_restored_with_new_keys_and_no_client_follows_by_itself() {
             !matches!(it, ServerAccount::NotReached | ServerAccount::Unreachable(_))
         })
     });
-    fleet.run("! grep -q ^plan app/cluster.toml; cp c/cluster.toml app");
+    assert!(fleet.cluster("app").plan().is_empty());
+    fleet.run("difato client export --dir c --id 1 | difato client install - --dir app");
     assert_eq!(fleet.run("difato get --dir app greeting"), "hello\n");
     assert!(token("app") > before);
+
+    let restored = fleet.run("difato backup --dir c --ssh tuesday; difato restore tuesday --dir d");
+    assert!(restored.contains("host-0.x25519.key") && restored.contains("--backup"), "{restored}");
+    fleet.run("[ -e d/keys/client-0.key ]; [ ! -e d/keys/admin.key ]");
 }

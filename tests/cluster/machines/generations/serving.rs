@@ -21,7 +21,7 @@ fn three_servers_become_five_and_three_and_get_new_keys_under_load() {
     // G9: the keys that `init` has made for the servers are never used.
     assert!(fleet.change("").contains("has never run"));
     fleet.run(
-        "! ls c/keys/host-*; difato client add --dir c --ssh
+        "[ ! -e c/keys/host-0.key ]; difato client add --dir c --ssh
          difato client export --dir c --id 1,4 | difato client install - --dir app; cp -a app old",
     );
     let connect = |client| {
@@ -68,6 +68,7 @@ fn three_servers_become_five_and_three_and_get_new_keys_under_load() {
                 }
                 let (saved, present) = (fleet.cluster("app"), fleet.cluster("c"));
                 assert_eq!((saved.id(), saved.n()), (present.id(), n));
+                assert_eq!(a.coordination().shortest_lease().as_secs(), 5 * (n as u64 / 2));
             }
             is_over.set(true);
             anyhow::Ok(())
@@ -97,6 +98,6 @@ fn three_servers_become_five_and_three_and_get_new_keys_under_load() {
         ),
         ""
     );
-    let status = fleet.run("difato client rotate 0 --dir c --ssh >&2; difato status --dir c");
-    assert!(status.contains("3 of 3"), "{status}");
+    fleet.run("difato client rotate 0 --dir c --ssh");
+    fleet.await_all();
 }

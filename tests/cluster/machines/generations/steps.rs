@@ -26,6 +26,7 @@ fn one_server_becomes_three_by_hand_and_other_plans_are_refused() {
 
     fleet.run(PREPARE);
     let refused = |script: &str, why: &str| assert_refused(&fleet.try_run(script), 2, why);
+    refused("difato retire --dir $M0 --id 0", "the only server");
     refused("difato cluster plan --dir c 0.pub 1.pub", "odd number");
     refused("difato cluster plan --dir c 0.pub 1.pub 1.pub", "named twice");
     refused("difato cluster plan --dir c 0.pub 1.pub c/cluster.toml", "not the output");

@@ -27,7 +27,7 @@ use crate::backup::args::{Guests, RestoreArgs};
 use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
 use crate::files::sync_all;
-use crate::generation::switch;
+use crate::generation::{host, switch};
 use crate::{addresses, members, new_folder, next_steps, output, server, server_settings, shell};
 
 /// Runs `difato restore`.
@@ -137,8 +137,11 @@ fn write_all(paths: &Paths, cluster: &Cluster, archive: &Archive, time: Micros) 
 }
 
 /// The key files of the servers and the operator that the backup did not have.
-fn missing_keys(paths: &Paths, n: usize) -> Vec<String> {
-    let files = ServerId::all(n).flat_map(|id| [paths.host_keys(id), paths.guest_keys(id)]);
+fn missing_keys(paths: &Paths, cluster: &Cluster) -> Vec<String> {
+    let files = ServerId::all(cluster.n()).flat_map(|id| {
+        let secret = (!cluster.plan().is_empty()).then(|| host::secret_path(paths, id));
+        [paths.host_keys(id), paths.guest_keys(id)].into_iter().chain(secret)
+    });
     let missing = files.chain([paths.operator_keys()]).filter(|file| !file.exists());
     missing.filter_map(|file| Some(file.file_name()?.to_str()?.to_owned())).collect()
 }
@@ -146,7 +149,7 @@ fn missing_keys(paths: &Paths, n: usize) -> Vec<String> {
 fn summary(args: &RestoreArgs, cluster: &Cluster, archive: &Archive) -> String {
     let (header, order) = (&archive.header, archive.snapshot.delivered().0);
     let (at, id, taken) = (args.dir.display(), hex::encode(cluster.id().0), date(header.taken_us));
-    let missing = missing_keys(&Paths::new(&args.dir), cluster.n());
+    let missing = missing_keys(&Paths::new(&args.dir), cluster);
     if args.json {
         let result = json!({
             "dir": at.to_string(), "cluster_id": id, "order": order, "taken": taken,
@@ -169,6 +172,9 @@ fn summary(args: &RestoreArgs, cluster: &Cluster, archive: &Archive) -> String {
             false => format!("Put the old key files into {at}/keys"),
         };
         text += &format!("  {what}. The backup lacks {}.\n", missing.join(", "));
+        if !cluster.plan().is_empty() {
+            text += "  If they are lost, restore with `difato cluster change --backup` instead.\n";
+        }
     }
     // The backup does not know of later changes.
     let place = if is_vm { "on each host" } else { "in the new folder" };

@@ -1,8 +1,10 @@
 //! The admin key, and the operator's folder as the commands of a change need it.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use nix::unistd::Uid;
 use protocol::signing::SigningKey;
 use serde::{Deserialize, Serialize};
 use shared_registers::cluster::{ClientKeys, Cluster, Paths, load_keys};
@@ -78,6 +80,15 @@ impl Admin {
     /// Root goes on as the folder's owner, who must be able to read the new files.
     pub(super) fn become_owner(&self) -> Result<()> {
         become_owner(&self.paths.dir().metadata()?).context("cannot become the folder's owner")
+    }
+
+    /// A command that runs ssh cannot become another user.
+    pub(super) fn check_owner(&self) -> Result<()> {
+        if Uid::effective().is_root() && self.paths.dir().metadata()?.uid() != 0 {
+            let at = self.paths.dir().display();
+            return Err(bad_input(format!("{at} is not root's; run this command as its owner")));
+        }
+        Ok(())
     }
 
     /// For status queries to one generation of this cluster.

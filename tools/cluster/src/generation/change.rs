@@ -10,17 +10,19 @@ use std::io::{self, IsTerminal, Read};
 
 use anyhow::{Context, Result, anyhow, bail};
 use protocol::generation::Origin;
-use shared_registers::cluster::{ServerAddresses, decode, names};
+use shared_registers::cluster::{Paths, ServerAddresses, decode, names};
 
 use super::admin::{Admin, plan_path};
 use super::args::ChangeArgs;
 use super::offer::Offer;
 use super::plan_file::PlanFile;
 use super::{MAX_FILE_BYTES, planning, sealing};
+use crate::backup::{date, planned::Backup};
 use crate::error::bad_input;
-use crate::health::{self, is_verified};
+use crate::health::is_verified;
 use crate::init::machines;
 use crate::server::{DIR, UNIT};
+use crate::shell::quote_path;
 use crate::{addresses, members, output, ssh};
 
 /// Stops and erases the server in the folder `$1`.
@@ -29,17 +31,31 @@ const LEAVE: &str = r#"systemctl disable --now "$2"; difato server finish --leav
 /// Runs `difato cluster change`.
 pub fn run(args: &ChangeArgs) -> Result<()> {
     let admin = Admin::open(&args.dir)?;
+    admin.check_owner()?;
     let servers = args.machines.as_deref().map(|words| servers(&admin, words)).transpose()?;
     let file = match unfinished(&admin, servers.as_deref(), args)? {
         Some(file) => file,
         None => plan(&admin, servers.as_ref().unwrap_or(&admin.cluster.servers), args)?,
     };
     carry_out(&admin, &file, args).map_err(|error| {
-        anyhow!("the change is unfinished: {error:#}; correct that, and run the command again")
+        anyhow!(
+            "the change is unfinished: {error:#}; correct that, and run the command again; if a \
+             host has lost its files for good, {}",
+            way_out(args)
+        )
     })?;
     fs::remove_file(plan_path(&admin.paths)).context("cannot remove plan.toml")?;
     say(&format!("The change is done. {}", sealing::next_steps(&file)));
     Ok(())
+}
+
+/// What to do if the plan has become impossible.
+fn way_out(args: &ChangeArgs) -> String {
+    let check = |admin: Admin| sealing::check_replaceable(&admin, args.backup.is_some());
+    match Admin::open(&args.dir).and_then(check) {
+        Ok(()) => format!("first delete {}", quote_path(&plan_path(&Paths::new(&args.dir)))),
+        Err(_) => "see \"If a step fails\" in the manual's new-keys.md".to_owned(),
+    }
 }
 
 /// A closed stdout must not end the change halfway.
@@ -76,7 +92,17 @@ fn unfinished(
     }
     let same_hosts = servers.is_none_or(|servers| hosts(servers) == hosts(&file.new.servers));
     if same_hosts && restores == args.backup.is_some() {
-        say("Continuing the change in plan.toml.");
+        say(&format!("Continuing the plan of {} in plan.toml.", date(file.plan().time.0)));
+        // It may be an abandoned one, or one of `cluster plan`.
+        if !is_adopted && !args.yes && sealing::check_replaceable(admin, restores).is_ok() {
+            let has_server = |new: &ServerAddresses| {
+                file.needs_seal() && file.old.servers.iter().any(|old| old.trusted == new.trusted)
+            };
+            output::print(
+                &file.describe(&Vec::from_iter(file.new.servers.iter().map(has_server))),
+            )?;
+            confirm()?;
+        }
         return Ok(Some(file));
     }
     sealing::check_replaceable(admin, args.backup.is_some()).map(|()| None)
@@ -85,13 +111,15 @@ fn unfinished(
 fn plan(admin: &Admin, servers: &[ServerAddresses], args: &ChangeArgs) -> Result<PlanFile> {
     let unchanged = |error: anyhow::Error| error.context("nothing was changed");
     let offers = servers.iter().map(prepare).collect::<Result<Vec<_>>>().map_err(unchanged)?;
-    let (file, description) = planning::make(admin, &offers, args.backup.as_deref())?;
-    match file.plan().origin {
-        Origin::Seal { .. } => sealing::check_sealable(admin, &file).map_err(unchanged)?,
-        Origin::Backup(_) | Origin::Nothing => check_stopped(admin)?,
+    let backup = args.backup.as_deref().map(Backup::read).transpose()?;
+    let (file, description) = planning::make(admin, &offers, backup)?;
+    if file.needs_seal() {
+        sealing::check_sealable(admin, &file).map_err(unchanged)?;
     }
     output::print(&description)?;
-    confirm(args.yes)?;
+    if !args.yes {
+        confirm()?;
+    }
     file.write(&plan_path(&admin.paths))?;
     Ok(file)
 }
@@ -106,22 +134,7 @@ fn prepare(server: &ServerAddresses) -> Result<Offer> {
     Offer::parse(&decode(&bytes).unwrap_or_default(), &format!("the answer of {machine}"))
 }
 
-/// No seal ends the cluster that a backup replaces.
-fn check_stopped(admin: &Admin) -> Result<()> {
-    let reports = sealing::query(&admin.operator_of(&admin.cluster)?)?;
-    if health::can_order(admin.cluster.f, &reports).is_ok() {
-        return Err(bad_input(format!(
-            "nothing was changed, because the cluster still orders requests; run `systemctl stop \
-             {UNIT}` on its servers first"
-        )));
-    }
-    Ok(())
-}
-
-fn confirm(yes: bool) -> Result<()> {
-    if yes {
-        return Ok(());
-    }
+fn confirm() -> Result<()> {
     if !io::stdin().is_terminal() {
         return Err(bad_input("nothing was changed; give --yes to carry out this plan"));
     }
@@ -135,6 +148,9 @@ fn confirm(yes: bool) -> Result<()> {
 }
 
 fn carry_out(admin: &Admin, file: &PlanFile, args: &ChangeArgs) -> Result<()> {
+    if matches!(file.plan().origin, Origin::Backup(_)) {
+        disable_leaving(file);
+    }
     let switched = switching::switch_all(admin, file, args)?;
     let new = admin.operator_of(&file.new)?;
     // The folder follows as soon as it can, so that `difato status` shows what is left to mend.
@@ -152,6 +168,19 @@ fn carry_out(admin: &Admin, file: &PlanFile, args: &ChangeArgs) -> Result<()> {
     }
     say("All servers serve, and have erased their old keys.");
     if file.needs_seal() { dismiss(admin, file) } else { Ok(()) }
+}
+
+/// No seal ends the cluster that a backup replaces. After a reboot, `f + 1` of its servers would
+/// serve again.
+fn disable_leaving(file: &PlanFile) {
+    for server in file.leaving().filter(|_| file.leaving().count() > file.old.f) {
+        if let Err(why) = ssh::run_plain(server, &["systemctl", "disable", "--now", UNIT]) {
+            let machine = addresses::machine(&server.trusted);
+            say(&format!(
+                "The old server on {machine} must never start again. It is not disabled: {why:#}."
+            ));
+        }
+    }
 }
 
 /// Erases the servers that have left. One that does not answer may be stolen, and gets no ssh.

@@ -24,7 +24,7 @@ pub(crate) fn secret_path(paths: &Paths, id: ServerId) -> PathBuf {
 }
 
 /// The host's key for its next generation. A switch uses it up, so no plan is carried out twice.
-pub(super) fn next_path(paths: &Paths) -> PathBuf {
+pub(crate) fn next_path(paths: &Paths) -> PathBuf {
     paths.keys().join("next.key")
 }
 

@@ -106,7 +106,7 @@ impl PlanFile {
         for (server, kept) in self.new.servers.iter().zip(kept) {
             text += &format!("\n  {} {}", ssh::name(server), if *kept { "stays" } else { others });
         }
-        for server in self.leaving().filter(|_| self.needs_seal()) {
+        for server in self.leaving().filter(|_| self.plan().origin != Origin::Nothing) {
             text += &format!("\n  the present {} leaves", ssh::name(server));
         }
         if f == 0 {

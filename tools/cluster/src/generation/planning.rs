@@ -20,17 +20,19 @@ use super::{first_id, read_text, sealing};
 use crate::backup::{self, planned::Backup};
 use crate::cluster_text::{ClusterText, check_addresses};
 use crate::error::bad_input;
+use crate::server::UNIT;
 use crate::shell::quote_path;
-use crate::{addresses, members, output, ssh};
+use crate::{addresses, health, members, output, ssh};
 
 /// Runs `difato cluster plan`.
 pub fn run(args: &PlanArgs) -> Result<()> {
     let admin = Admin::open(&args.dir)?;
-    sealing::check_replaceable(&admin, args.backup.is_some())?;
     let read = |path: &Path| Offer::parse(&read_text(path)?, &path.display().to_string());
     let offers = args.offers.iter().map(|path| read(path)).collect::<Result<Vec<_>>>()?;
-    let (file, description) = make(&admin, &offers, args.backup.as_deref())?;
+    let backup = args.backup.as_deref().map(Backup::read).transpose()?;
     admin.become_owner()?;
+    sealing::check_replaceable(&admin, backup.is_some())?;
+    let (file, description) = make(&admin, &offers, backup)?;
     let path = plan_path(&admin.paths);
     file.write(&path)?;
     let step = match args.backup {
@@ -56,10 +58,9 @@ pub(super) fn check_count(n: usize) -> Result<()> {
 pub(super) fn make(
     admin: &Admin,
     offers: &[Offer],
-    backup: Option<&Path>,
+    backup: Option<Backup>,
 ) -> Result<(PlanFile, String)> {
     check_offers(admin, offers)?;
-    let backup = backup.map(Backup::read).transpose()?;
     let (origin, settings) = match &backup {
         Some(backup) => (Origin::Backup(backup.digest()), settings_of(admin, backup)?),
         None => (origin(admin, offers)?, ClusterText::load(&admin.paths)?),
@@ -87,10 +88,30 @@ pub(super) fn make(
     backup.iter().try_for_each(|backup| backup.check_clock(plan.time))?;
     let file = PlanFile::new(plan.sign(&admin.key), attachment);
     let file = file.map_err(|why| bad_input(format!("cannot make a plan: {why}")))?;
+    if !file.needs_seal() {
+        check_stopped(admin)?;
+    }
     let stays = |offer| file.needs_seal() && staying(offer, &admin.cluster).is_some();
     let description = file.describe(&Vec::from_iter(offers.iter().map(stays)));
     addresses::warnings(&file.new.servers).iter().for_each(|warning| output::eprint(warning));
     Ok((file, description))
+}
+
+/// No seal ends the cluster that such a plan replaces. An unfinished change may have started its
+/// next generation.
+fn check_stopped(admin: &Admin) -> Result<()> {
+    let next = PlanFile::read(&plan_path(&admin.paths)).ok().map(|file| file.new);
+    for cluster in [&admin.cluster].into_iter().chain(&next) {
+        if health::can_order(cluster.f, &sealing::query(&admin.operator_of(cluster)?)?).is_ok() {
+            let machines = cluster.servers.iter().map(|it| addresses::machine(&it.trusted));
+            return Err(bad_input(format!(
+                "nothing was changed, because the cluster still orders requests; first run \
+                 `systemctl disable --now {UNIT}` on {}",
+                Vec::from_iter(machines).join(", ")
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn present_servers(offers: &[Offer]) -> impl Iterator<Item = &PresentServer> {

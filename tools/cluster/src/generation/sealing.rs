@@ -18,11 +18,10 @@ use super::plan_file::PlanFile;
 use super::staging;
 use crate::cluster_text::{self, ClusterText};
 use crate::error::bad_input;
-use crate::files::replace_private;
 use crate::health::{self, StatusReport, counter, is_verified};
 use crate::session::{self, Operator};
 use crate::status::STATUS_TIMEOUT;
-use crate::{output, ssh};
+use crate::{members, output, ssh};
 
 /// After a failure, how long to wait for signs that an earlier run's seal has taken effect.
 pub(super) const GRACE: Duration = Duration::from_secs(10);
@@ -31,6 +30,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Runs `difato cluster seal`.
 pub fn run(args: &SealArgs) -> Result<()> {
     let admin = Admin::open(&args.dir)?;
+    admin.become_owner()?;
     let file = read_plan(&admin)?;
     let new = admin.operator_of(&file.new)?;
     if file.needs_seal() && serving(&query(&new)?) <= file.new.f {
@@ -179,7 +179,7 @@ pub(super) fn await_servers(new: &Operator, needed: usize, patience: Duration) -
 pub(super) fn adopt(admin: &Admin, file: &PlanFile) -> Result<()> {
     let paths = &admin.paths;
     let _lock = cluster_text::lock(paths)?;
-    replace_private(&paths.operator_keys(), admin.operator_of(&file.new)?.keys())?;
+    members::write_operator_keys(paths, admin.operator_of(&file.new)?.keys())?;
     // A server that shares this folder has done the rest with its switch.
     if Cluster::load(paths)?.id() == file.new.id() {
         return Ok(());

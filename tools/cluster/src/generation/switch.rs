@@ -32,17 +32,20 @@ use crate::{cluster_text, init, members, output, server_settings};
 /// The lines that `difato cluster change` waits for begin with these words.
 pub(super) const READY: &str = "Ready";
 pub(super) const SWITCHED: &str = "Switched";
-pub(super) const INSTALLED: &str = "Installed";
 /// The exit code if the sealed state did not arrive in time.
 pub(super) const NOT_SEALED: u8 = 3;
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// Locked by the running command. It holds the plan's id while that command waits for the seal.
 const LOCK: &str = ".switch";
+/// Beside the register files of a server that has taken the sealed state along.
+const CONTINUED: &str = "continued";
+/// How long a restore waits for an earlier run.
+const RESTORE_PATIENCE: Duration = Duration::from_secs(3600);
 
 /// Where the server gets its state.
 enum Source {
-    /// From its own guest, within this time.
-    Seal(Duration),
+    /// From its own guest.
+    Seal,
     /// From the other servers.
     Recovery,
     Backup(Box<Backup>),
@@ -53,7 +56,7 @@ pub(crate) fn run(args: &SwitchArgs) -> Result<()> {
     if matches!(file.plan().origin, Origin::Backup(_)) {
         return Err(bad_input("this plan restores a backup; give it to `difato restore --plan`"));
     }
-    switch(&args.dir, &file, if args.empty { Source::Recovery } else { Source::Seal(args.timeout) })
+    switch(&args.dir, &file, if args.empty { Source::Recovery } else { Source::Seal }, args.timeout)
 }
 
 pub(crate) fn restore(backup: &Path, dir: &Path, plan: &Path) -> Result<()> {
@@ -63,12 +66,13 @@ pub(crate) fn restore(backup: &Path, dir: &Path, plan: &Path) -> Result<()> {
             "the plan is not for this backup; see `difato cluster plan --backup`",
         ));
     }
-    switch(dir, &file, Source::Backup(Box::new(backup)))
+    switch(dir, &file, Source::Backup(Box::new(backup)), RESTORE_PATIENCE)
 }
 
-fn switch(dir: &Path, file: &PlanFile, source: Source) -> Result<()> {
-    let paths = host::enter(dir)?;
-    let mut lock = lock(&paths, file)?;
+fn switch(dir: &Path, file: &PlanFile, source: Source, patience: Duration) -> Result<()> {
+    let (paths, began) = (host::enter(dir)?, Instant::now());
+    let is_late = || began.elapsed() > patience;
+    let mut lock = lock(&paths, file, &source, &is_late)?;
     {
         let _lock = cluster_text::lock(&paths)?;
         staging::complete(&paths)?;
@@ -78,22 +82,23 @@ fn switch(dir: &Path, file: &PlanFile, source: Source) -> Result<()> {
         Some((cluster, me)) if cluster.id() == file.new.id() => me,
         present => {
             let next = Next::check(&paths, file, present)?;
-            next.build(source, &mut lock).inspect_err(|_| next.discard())?;
+            next.build(source, &mut lock, &is_late).inspect_err(|_| next.discard())?;
             next.me
         }
     };
-    let (ended, at) = (staging::ended(&paths), dir.display());
-    let has_run = Cluster::load(&ended).is_ok_and(|old| old.id() == file.old.id());
-    say(&match has_run && file.needs_seal() {
+    let at = dir.display();
+    // Others take this line as proof that the seal is ordered, and that its state is safe.
+    say(&match paths.registers(me).join(CONTINUED).exists() {
         true => format!("{SWITCHED} {at} to server {me} of the new generation."),
         false => format!(
-            "{INSTALLED} server {me} in {at}. Start it with `systemctl enable --now {UNIT}`, or \
-             with `difato server run`."
+            "Installed server {me} in {at}. Unless it runs, start it with `systemctl enable --now \
+             {UNIT}`, or with `difato server run`."
         ),
     });
     // The new generation starts meanwhile, and needs the processor more.
     let _ = rustix::process::nice(19);
-    planned::save_sealed(&ended).context("the switch is done, but its backup is not saved")
+    planned::save_sealed(&staging::ended(&paths))
+        .context("the switch is done, but its backup is not saved")
 }
 
 /// A closed stdout must not end a switch: the operator's machine may have failed.
@@ -105,8 +110,18 @@ fn say_ready() {
     say(&format!("{READY}. Waiting for the seal."));
 }
 
-/// Waits for an earlier run. If that waits for the same seal, this host is ready.
-fn lock(paths: &Paths, file: &PlanFile) -> Result<Flock<File>> {
+fn not_sealed(why: &str) -> anyhow::Error {
+    let advice = "if another server has switched, give --empty";
+    Exit::with(NOT_SEALED, format!("nothing was changed, because {why}; {advice}"))
+}
+
+/// Waits for an earlier run. If that waits for the same seal as this one, the host is ready.
+fn lock(
+    paths: &Paths,
+    file: &PlanFile,
+    source: &Source,
+    is_late: &dyn Fn() -> bool,
+) -> Result<Flock<File>> {
     let path = paths.dir().join(LOCK);
     let opened = OpenOptions::new().create(true).append(true).open(&path);
     let mut opened = opened.with_context(|| format!("cannot write {}", path.display()))?;
@@ -117,13 +132,16 @@ fn lock(paths: &Paths, file: &PlanFile) -> Result<Flock<File>> {
             Err((same, _)) => opened = same,
         }
         let awaited = fs::read_to_string(&path).unwrap_or_default();
-        if awaited == hex::encode(file.new.id().0) {
+        if matches!(source, Source::Seal) && awaited == hex::encode(file.new.id().0) {
             if !std::mem::replace(&mut has_said, true) {
                 say_ready();
             }
         } else if !awaited.is_empty() {
-            // This tells the earlier run that its plan is abandoned.
+            // This tells the earlier run to give up.
             opened.set_len(0)?;
+        }
+        if is_late() {
+            return Err(not_sealed("an earlier `difato server switch` still runs here"));
         }
         thread::sleep(LOOK_EVERY);
     }
@@ -168,16 +186,17 @@ impl<'a> Next<'a> {
         Ok(Next { paths, file, secret, me: ServerId(id as u16), old })
     }
 
-    fn build(&self, source: Source, lock: &mut File) -> Result<()> {
+    fn build(&self, source: Source, lock: &mut File, is_late: &dyn Fn() -> bool) -> Result<()> {
         let next = staging::begin(self.paths)?;
         self.write_settings(&next)?;
         self.write_keys(&next)?;
         let (cluster, time) = (Cluster::load(&next)?, self.file.plan().time);
         match (source, &self.old) {
             (Source::Backup(backup), _) => backup.restore((&next, &cluster, self.me), time)?,
-            (Source::Seal(patience), Some(old)) => {
-                let first = self.await_seal(&next, old, patience, lock)?;
+            (Source::Seal, Some(old)) => {
+                let first = self.await_seal(&next, old, lock, is_late)?;
                 planned::write_read_file((&next, &cluster, self.me), &first, time)?;
+                File::create(next.registers(self.me).join(CONTINUED))?;
             }
             _ if self.file.plan().origin == Origin::Nothing => init::mark_fresh(&next, self.me)?,
             // G7: it starts without files, and recovers.
@@ -229,10 +248,10 @@ impl<'a> Next<'a> {
         &self,
         next: &Paths,
         (cluster, id): &(Cluster, ServerId),
-        patience: Duration,
         lock: &mut File,
+        is_late: &dyn Fn() -> bool,
     ) -> Result<Snapshot> {
-        let (began, plan) = (Instant::now(), self.file.plan());
+        let plan = self.file.plan();
         let mut stable = StableSnapshots::new(self.paths, cluster, *id);
         let cannot = || format!("cannot store the state in {}", next.dir().display());
         let mut store = stable.new_store(next, self.me, plan.servers.len()).with_context(cannot)?;
@@ -252,17 +271,19 @@ impl<'a> Next<'a> {
                 None => thread::sleep(LOOK_EVERY),
             }
             if is_ready && lock.metadata()?.len() == 0 {
-                bail!("nothing was changed, because a switch to another plan has begun");
+                bail!("nothing was changed, because another switch has begun");
+            }
+            // After the seal, the new servers would wait for this one.
+            if !is_ready && !staging::is_running(self.paths) {
+                return Err(not_sealed("this server does not run"));
             }
             if !is_ready && (snapshot.is_some() || !stable.is_behind()) {
                 is_ready = true;
                 lock.write_all(hex::encode(plan.id().0).as_bytes())?;
                 say_ready();
             }
-            if began.elapsed() > patience {
-                let why = "nothing was changed, because this server has not seen the seal in time; \
-                           run this again, with --empty if another server has switched";
-                return Err(Exit::with(NOT_SEALED, why.to_owned()));
+            if is_late() {
+                return Err(not_sealed("this server has not seen the seal in time"));
             }
         }
     }

@@ -7,6 +7,8 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use client::directory;
+use client::generation::has_only_clients;
+use protocol::generation::{Plan, SignedPlan};
 use shared_registers::cluster::{ClientKeys, Cluster, Paths, load_keys};
 use zeroize::Zeroizing;
 
@@ -74,10 +76,18 @@ fn unpack(bundle: Bundle<'_>, to: &Paths, ids: &BTreeSet<u32>) -> Result<()> {
     sync_all(to.dir(), ids.len()).context("cannot sync the new files to their disk")
 }
 
+/// Whether a plan has replaced the cluster of this clients' folder by `cluster`.
+fn is_later_generation(Folder { paths, cluster: own }: &Folder, cluster: &Cluster) -> Result<bool> {
+    let plan = SignedPlan::of(cluster)?.map(|signed| signed.plan);
+    let replaces = |plan: Plan| plan.base == own.id().0 || plan.continues().contains(&own.id());
+    Ok(has_only_clients(paths) && plan.is_some_and(replaces))
+}
+
 /// Adds the bundle's keys to a folder of the same cluster, and replaces the rotated ones.
 fn update(folder: &Folder, bundle: Bundle<'_>, ids: &BTreeSet<u32>) -> Result<()> {
     let (paths, at) = (&folder.paths, folder.paths.dir().display());
-    if folder.cluster.id() != bundle.cluster.id() {
+    let is_later = is_later_generation(folder, &bundle.cluster)?;
+    if folder.cluster.id() != bundle.cluster.id() && !is_later {
         return Err(bad_input(format!(
             "{at} belongs to another cluster and was not changed; move it away, or name another \
              folder with --dir"
@@ -95,6 +105,7 @@ fn update(folder: &Folder, bundle: Bundle<'_>, ids: &BTreeSet<u32>) -> Result<()
     }
     let read = |path: &Path| fs::read(path).ok().map(Zeroizing::new);
     let mut files = Vec::from_iter(party.files(&new).into_iter().zip(party.files(paths)));
+    files.extend(is_later.then(|| (new.cluster_toml(), paths.cluster_toml())));
     files.retain(|(new, old)| new.exists() && read(new) != read(old));
     if files.is_empty() {
         return Err(bad_input(format!(

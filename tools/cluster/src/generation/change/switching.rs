@@ -21,8 +21,8 @@ use crate::generation::switch::{NOT_SEALED, READY, SWITCHED};
 use crate::server::{DIR, UNIT};
 use crate::ssh;
 
-/// These get the folder, the unit, and a flag or the plan's length. They read the plan on stdin.
-const SWITCH: &str = r#"difato server switch - --dir "$1" "$3"; systemctl enable --now "$2""#;
+/// These get the folder, the unit, and flags or the plan's length. They read the plan on stdin.
+const SWITCH: &str = r#"difato server switch - --dir "$1" $3; systemctl enable --now "$2""#;
 const RESTORE: &str = concat!(
     r#"plan=$(mktemp); trap "rm -f \"\$plan\"" EXIT; head -c "$3" >"$plan"; "#,
     r#"difato restore - --dir "$1" --plan "$plan"; systemctl enable --now "$2""#,
@@ -30,21 +30,30 @@ const RESTORE: &str = concat!(
 /// The most that is read of a host's output.
 const MAX_OUTPUT_BYTES: u64 = 1 << 20;
 
-enum Event {
+/// G7: once a server has switched, the others get at least this long to see the seal. New servers
+/// wait for them meanwhile.
+const LAG: Duration = Duration::from_secs(2);
+
+/// The last word of a host's switch.
+enum State {
+    Started,
     Ready,
-    /// It has switched from the sealed generation.
+    /// It has taken the sealed state along.
     Switched,
     Ended(Result<()>),
 }
+
+/// Names a run of the switch: its server, and whether it has `--empty`.
+type Run = (u16, bool);
 
 /// The switches that run.
 pub(super) struct Switches {
     servers: Vec<ServerAddresses>,
     plan: Vec<u8>,
     backup: Option<PathBuf>,
-    channel: (Sender<(u16, Event)>, Receiver<(u16, Event)>),
-    /// By server: `None` while it is ready and has not ended.
-    states: BTreeMap<u16, Option<Result<()>>>,
+    channel: (Sender<(Run, State)>, Receiver<(Run, State)>),
+    /// Has only the last run of each server.
+    states: BTreeMap<Run, State>,
     any_has_switched: bool,
 }
 
@@ -58,23 +67,18 @@ pub(super) fn switch_all(admin: &Admin, file: &PlanFile, args: &ChangeArgs) -> R
         states: BTreeMap::new(),
         any_has_switched: admin.cluster.id() == file.new.id(),
     };
-    let timeout = format!("--timeout={}ms", args.timeout.as_millis());
-    file.new.servers.iter().for_each(|server| all.start(*server, &timeout));
-    all.wait(None, |all| all.states.len() == all.servers.len());
-    if file.needs_seal() && !all.any_has_switched {
-        match all.check().and_then(|()| sealing::send_seal(admin, file)) {
-            Ok(()) => say("All hosts are ready, and the cluster is sealed."),
-            Err(error) if !all.wait(Some(GRACE), |all| all.any_has_switched) => return Err(error),
-            Err(_) => {}
-        }
-    }
-    all.wait(None, Switches::have_ended);
-    // G7: the others have gone on, so these can no longer get the sealed snapshot.
-    for server in file.new.servers.iter().filter(|_| file.needs_seal()) {
-        let error = all.states[&server.id].as_ref().and_then(|ended| ended.as_ref().err());
-        if all.any_has_switched && error.and_then(ssh::exit_code) == Some(NOT_SEALED.into()) {
-            all.states.insert(server.id, None);
-            all.start(*server, "--empty");
+    file.new.servers.iter().for_each(|server| all.start((server.id, false), args.timeout));
+    all.wait(None, |all| !all.states.values().any(|state| matches!(state, State::Started)));
+    if file.needs_seal() {
+        all.seal(admin, file)?;
+        let sealed = Instant::now();
+        all.wait(None, |all| all.any_has_switched || all.have_ended());
+        all.wait(Some(sealed.elapsed().max(LAG)), |all| {
+            !all.states.values().any(|state| matches!(state, State::Ready))
+        });
+        for id in all.lagging() {
+            all.states.remove(&(id, false));
+            all.start((id, true), args.timeout);
         }
     }
     all.wait(None, Switches::have_ended);
@@ -82,21 +86,49 @@ pub(super) fn switch_all(admin: &Admin, file: &PlanFile, args: &ChangeArgs) -> R
 }
 
 impl Switches {
-    fn start(&self, server: ServerAddresses, flag: &str) {
+    fn seal(&mut self, admin: &Admin, file: &PlanFile) -> Result<()> {
+        if self.any_has_switched {
+            return Ok(());
+        }
+        match self.check().and_then(|()| sealing::send_seal(admin, file)) {
+            Ok(()) => say("All hosts are ready, and the cluster is sealed."),
+            Err(error) if sealing::check_replaceable(admin, false).is_ok() => return Err(error),
+            Err(error) if !self.wait(Some(GRACE), |all| all.any_has_switched) => return Err(error),
+            Err(_) => {}
+        }
+        Ok(())
+    }
+
+    /// The servers that have missed the seal, if another has the state for them.
+    fn lagging(&self) -> Vec<u16> {
+        let has_missed = |state: &State| match state {
+            State::Ended(Err(error)) => ssh::exit_code(error) == Some(NOT_SEALED.into()),
+            state => matches!(state, State::Ready),
+        };
+        let lagging = self.states.iter().filter(|(_, it)| self.any_has_switched && has_missed(it));
+        lagging.map(|((id, _), _)| *id).collect()
+    }
+
+    fn start(&mut self, run @ (id, is_empty): Run, timeout: Duration) {
+        self.states.insert(run, State::Started);
+        let server = self.servers[usize::from(id)];
         let (events, plan, backup) =
             (self.channel.0.clone(), self.plan.clone(), self.backup.clone());
         let (script, last) = match backup {
             Some(_) => (RESTORE, plan.len().to_string()),
-            None => (SWITCH, flag.to_owned()),
+            None => {
+                let empty = if is_empty { " --empty" } else { "" };
+                (SWITCH, format!("--timeout={}ms{empty}", timeout.as_millis()))
+            }
         };
         thread::spawn(move || {
             // The command may have given up.
-            let tell = |event| _ = events.send((server.id, event));
+            let tell = |state| _ = events.send((run, state));
             let follow = |output: std::process::ChildStdout| {
                 for line in BufReader::new(output.take(MAX_OUTPUT_BYTES)).lines() {
                     match line? {
-                        line if line.starts_with(READY) => tell(Event::Ready),
-                        line if line.starts_with(SWITCHED) => tell(Event::Switched),
+                        line if line.starts_with(READY) => tell(State::Ready),
+                        line if line.starts_with(SWITCHED) => tell(State::Switched),
                         _ => {}
                     }
                 }
@@ -105,7 +137,7 @@ impl Switches {
             let words = ["sh", "-ec", script, "sh", DIR, UNIT, &last];
             let ended =
                 feed(plan, backup).and_then(|it| ssh::exchange(&server, &words, it.into(), follow));
-            tell(Event::Ended(ended));
+            tell(State::Ended(ended));
         });
     }
 
@@ -114,22 +146,21 @@ impl Switches {
         let began = Instant::now();
         while !is_done(self) {
             let left = most.map_or(Duration::MAX, |most| most.saturating_sub(began.elapsed()));
-            let Ok((id, event)) = self.channel.1.recv_timeout(left) else { return false };
-            self.any_has_switched |= matches!(event, Event::Switched);
-            self.states
-                .insert(id, if let Event::Ended(ended) = event { Some(ended) } else { None });
+            let Ok((run, state)) = self.channel.1.recv_timeout(left) else { return false };
+            self.any_has_switched |= matches!(state, State::Switched);
+            self.states.entry(run).and_modify(|last| *last = state);
         }
         true
     }
 
     fn have_ended(&self) -> bool {
-        self.states.values().all(Option::is_some)
+        self.states.values().all(|state| matches!(state, State::Ended(_)))
     }
 
     /// Fails if a switch has failed.
     pub(super) fn check(&self) -> Result<()> {
-        let failed = self.states.iter().filter_map(|(id, state)| {
-            let error = state.as_ref()?.as_ref().err()?;
+        let failed = self.states.iter().filter_map(|((id, _), state)| {
+            let State::Ended(Err(error)) = state else { return None };
             Some(format!("{}: {error:#}", ssh::name(&self.servers[usize::from(*id)])))
         });
         let failed = Vec::from_iter(failed);

@@ -1,0 +1,65 @@
+//! Changes in which a server that stays does not bring its state along (G7).
+
+use super::Fleet;
+use crate::backup::assert_refused;
+
+const GROW: &str = "--machines $M0,$M1,$M3";
+const PLAN: &str = "
+    for m in $M0 $M1; do difato server prepare --dir $m >$m.pub; done
+    difato server prepare --dir $M3 --trusted $M3:7000 --payload $M3:7001 >$M3.pub
+    difato cluster plan --dir c $M0.pub $M1.pub $M3.pub";
+
+#[test]
+fn a_stopped_server_prevents_the_seal_and_a_guest_that_hangs_does_not_hold_up_the_change() {
+    let fleet = Fleet::running();
+    fleet.stop("$M1");
+    let stopped = fleet.try_run(&format!("difato cluster change --dir c --yes {GROW}"));
+    assert_refused(&stopped, 1, "this server does not run");
+    assert!(stopped.stderr.contains("first delete c/plan.toml"), "{stopped}");
+    fleet.run("difato put --dir app greeting unsealed; touch $M1.enabled");
+    fleet.await_all();
+
+    fleet.run(
+        "for pid in $(cat /proc/$(cat $M1.pid)/task/*/children); do
+             if grep -qa guest /proc/$pid/cmdline; then kill -STOP $pid; touch hangs; fi
+         done; [ -e hangs ]",
+    );
+    fleet.change(&format!("{GROW} --timeout 1h"));
+    fleet.run("[ -e $M0/registers/0/continued ]; [ ! -e $M1/registers/1/continued ]");
+    assert_eq!(fleet.run("difato get --dir app greeting"), "unsealed\n");
+}
+
+#[test]
+fn a_server_that_was_emptied_too_early_is_no_proof_of_a_seal() {
+    let fleet = Fleet::running();
+    fleet.run(PLAN);
+    let early = fleet.run("difato server switch --dir $M1 --empty c/plan.toml");
+    assert!(early.starts_with("Installed"), "{early}");
+    fleet.run("difato put --dir app greeting unsealed");
+    assert_refused(&fleet.try_run("difato cluster change --dir c"), 2, "give --yes");
+    fleet.change("");
+    assert_eq!(fleet.run("difato get --dir app greeting"), "unsealed\n");
+}
+
+#[test]
+fn a_host_that_is_lost_after_the_seal_is_retired_and_replaced_by_the_next_plan() {
+    let fleet = Fleet::running();
+    fleet.run(PLAN);
+    let sealed = fleet.try_run("difato cluster seal --dir c --timeout 0.1");
+    assert!(sealed.stdout.starts_with("Sealed."), "{sealed}");
+    fleet.stop("$M1");
+    let change = "difato cluster change --dir c --yes --timeout";
+    let lost = fleet.try_run(&format!("rm -r $M1; {change} 2s"));
+    assert_refused(&lost, 1, "If a step fails");
+
+    fleet.run(
+        "for m in $M0 $M3; do
+             difato server switch --dir $m c/plan.toml; difato retire --dir $m --id 1
+         done; difato cluster seal --dir c",
+    );
+    assert_refused(&fleet.try_run(&format!("{change} 5m")), 1, "first delete c/plan.toml");
+    fleet.run("rm c/plan.toml");
+    fleet.change(GROW);
+    fleet.stop("$M0");
+    assert_eq!(fleet.run("difato get --dir app greeting"), "hello\n");
+}
