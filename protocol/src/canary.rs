@@ -307,8 +307,14 @@ canaries! {
     G4Unsynced,
     /// G5: a host switches on a snapshot that is sealed for another plan.
     G5OtherPlan,
+    /// G5: a host switches on `f` equal claims. The simulator implements this one.
+    G5OnFClaims,
+    /// G5: a host does not check its guest's snapshot. The simulator implements this one.
+    G5Unverified,
     /// G6: the next generation starts without lanes and kept replies.
     G6DropsSessions,
+    /// G7: servers that all lack files start empty. The simulator implements this one.
+    G7EmptyStart,
     /// G8: a client follows a plan that the admin key has not signed.
     G8Unsigned,
     /// G8: a client follows servers that have proved tickets, but have no state.

@@ -21,6 +21,7 @@
 //! | [`key_changes`] | changes of the client list, and renewals of connections |
 //! | [`break_ins`] | an attacker who moves from guest to guest, in a world of its own |
 //! | [`sharing`] | processes that share keys, in a world of their own |
+//! | [`generations`] | seals, switches and clients that follow, in a world of their own |
 //! | [`history`], [`checkers`] | the events of a run and their verification |
 //! | [`recorded`] | histories of real processes, for the same checkers |
 //! | [`rivals`] | Streamlet and BFT2F under the same faults and checkers |
@@ -38,6 +39,7 @@ pub mod cluster;
 mod crowd;
 pub mod engine;
 mod faults;
+pub mod generations;
 pub mod guest;
 pub mod history;
 mod hosts;

@@ -18,7 +18,7 @@ use simulator::checkers::service::ServiceCounts;
 use simulator::engine::FaultCounts;
 use simulator::plan::{self, Overrides};
 use simulator::rivals::{self, Rival};
-use simulator::{DEFAULT_STEPS, Options, Report, Section6, break_ins, run, sharing};
+use simulator::{DEFAULT_STEPS, Options, Report, Section6, break_ins, generations, run, sharing};
 
 /// Multiples of this seed number run twice.
 const TWICE_EVERY: u64 = 100;
@@ -71,6 +71,10 @@ struct Args {
     #[arg(long, conflicts_with_all = ["calm", "large_rings", "blackouts", "coordination",
         "key_changes", "break_ins", "rival", "verbose"])]
     sharing: bool,
+    /// Seal clusters, continue them with other servers, and let their clients follow
+    #[arg(long, conflicts_with_all = ["f", "calm", "large_rings", "blackouts", "coordination",
+        "queries", "key_changes", "break_ins", "sharing", "rival"])]
+    generations: bool,
     /// Run another protocol instead of DifATo
     #[arg(long, ignore_case = true,
         conflicts_with_all = ["large_rings", "blackouts", "coordination", "key_changes"])]
@@ -110,6 +114,7 @@ impl Args {
             Some(rival) => rivals::run(rival, seed, options),
             None if self.break_ins => break_ins::run(seed, options),
             None if self.sharing => sharing::run(seed, options),
+            None if self.generations => generations::run(seed, options),
             None => run(seed, options),
         }
     }
@@ -120,6 +125,7 @@ impl Args {
             Some(rival) => rival.command(seed, &self.options()),
             None if self.break_ins => self.options().command(seed) + " --break-ins",
             None if self.sharing => self.options().command(seed) + " --sharing",
+            None if self.generations => self.options().command(seed) + " --generations",
             None => self.options().command(seed),
         }
     }

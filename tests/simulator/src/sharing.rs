@@ -14,7 +14,7 @@
 //! * A key has too many lanes, has one before the switch, or takes too much of a batch.
 
 mod checks;
-mod process;
+pub(crate) mod process;
 mod world;
 
 use protocol::lanes::{Control, FIRST_LANE, switch};

@@ -24,7 +24,7 @@ use simulator::canary::{self, Canary};
 use simulator::guest::strategies::{Attack, ClaimLie, Strategy, When};
 use simulator::plan::{Durability, Overrides, Plan};
 use simulator::queries::{AnswerLie, Scene};
-use simulator::{Options, break_ins, run, sharing};
+use simulator::{Options, break_ins, generations, run, sharing};
 
 /// Seeds that a canary may survive.
 const SEEDS: usize = 2500;
@@ -128,6 +128,7 @@ fn find_failing_seed(canary: Canary, first: Option<u64>) -> Outcome {
     let options = options(canary);
     let run = match rule(canary).chars().next() {
         Some('E') => break_ins::run,
+        Some('G') => generations::run,
         Some('M') => sharing::run,
         _ => run,
     };

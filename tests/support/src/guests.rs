@@ -13,7 +13,9 @@ use protocol::guest::{Action, Config, Connection, Event, Guest};
 use protocol::limits::PIECE_BYTES;
 use protocol::messages::{self, OrderMessage, Status, ToClient, ToGuest, ToServer};
 use protocol::news::News;
+use protocol::queries::{AnswerFrame, QueryFrame};
 use protocol::replica::{self, Lookup, Replica};
+use protocol::signing::Verifier;
 use protocol::snapshot::Snapshot;
 use protocol::transfer;
 use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber, Seq, ServerId, Term};
@@ -22,7 +24,7 @@ use shared_registers::record::{Body, Record};
 
 use crate::bodies::encoded;
 use crate::hosts::{Hosts, Shape, id};
-use crate::keys::{CLUSTER, verifier};
+use crate::keys::{CLUSTER, publics};
 use crate::memory::{FaultyWords, Memory};
 
 /// The initial `T_change`.
@@ -38,6 +40,7 @@ pub fn roomy(f: usize) -> Shape {
     let limits = RegisterLimits { max_payload_bytes: 4096, ring_bytes, write_ring_bytes };
     let (n, exchange) = (2 * f + 1, Micros::from_ms(10));
     Shape {
+        cluster: CLUSTER,
         n,
         clients: 4,
         limits,
@@ -54,7 +57,7 @@ pub fn config(shape: &Shape) -> Config {
         me: ServerId(0),
         n: shape.n,
         clients: shape.clients,
-        cluster: CLUSTER,
+        cluster: shape.cluster,
         max_payload_bytes: shape.limits.max_payload_bytes,
         window: 16,
         checkpoint_weight: shape.limits.checkpoint_weight(),
@@ -69,7 +72,7 @@ pub fn config(shape: &Shape) -> Config {
     };
     Config {
         replica,
-        verifier: verifier(shape.clients),
+        verifier: Verifier::new(shape.cluster, publics(shape.clients)),
         exchange: shape.exchange,
         silence: Micros::from_ms(200),
         records_at_once: 1024,
@@ -96,6 +99,8 @@ pub struct Guests {
     pub received: BTreeMap<(ClientId, ServerId), Vec<ToClient>>,
     /// The news that each client got from each server, likewise.
     pub news: BTreeMap<(ClientId, ServerId), Vec<News>>,
+    /// The answers to queries, each with its connection and server.
+    pub answers: Vec<(Connection, ServerId, AnswerFrame)>,
     /// The subscriptions and fetches that were refused because the order is private (N3).
     pub refused: Vec<(ClientId, ServerId)>,
     /// A guest that ignores all requests of a session, as a compromised one may.
@@ -109,6 +114,7 @@ pub struct Guests {
 #[derive(Default)]
 struct Collector {
     actions: Vec<Action>,
+    answers: Vec<(Connection, AnswerFrame)>,
     /// Whether the guest has read or written a record.
     used_registers: bool,
 }
@@ -117,6 +123,11 @@ impl Driver for Collector {
     fn execute(&mut self, action: Action) -> Option<Event<'static>> {
         self.actions.push(action);
         None
+    }
+
+    fn answer_query(&mut self, to: Connection, answer: &AnswerFrame) -> bool {
+        self.answers.push((to, answer.clone()));
+        true
     }
 
     /// These hosts never sleep.
@@ -165,14 +176,17 @@ impl Guests {
         config: Config,
         application: fn() -> Box<dyn Application>,
     ) -> Guests {
-        let hosts = Hosts::connected(shape);
-        let slots = (0..shape.n).map(|_| GuestSlot::default()).collect();
-        let (received, news, refused, ignored) = Default::default();
-        let mut this =
-            Guests { hosts, received, news, refused, ignored, application, config, slots };
+        let mut this = Guests::down(Hosts::connected(shape), config, application);
         (0..shape.n).for_each(|i| this.restart_guest(i));
         this.settle();
         this
+    }
+
+    /// Guests of these hosts. None of them has [started](Self::restart_guest) yet.
+    pub fn down(hosts: Hosts, config: Config, application: fn() -> Box<dyn Application>) -> Guests {
+        let slots = (0..hosts.shape.n).map(|_| GuestSlot::default()).collect();
+        let (received, news, answers, refused, ignored) = Default::default();
+        Guests { hosts, received, news, answers, refused, ignored, application, config, slots }
     }
 
     /// The number of servers.
@@ -339,6 +353,7 @@ impl Guests {
         let Some(guest) = &mut self.slots[i].guest else { return false };
         let more = work(&mut Port::new(now, guest, self.hosts.guest(i), &mut out), &mut driver);
         assert!(out.is_empty(), "actions are left after the turn: {out:?}");
+        self.answers.extend(driver.answers.into_iter().map(|(to, answer)| (to, id(i), answer)));
         self.apply_actions(i, driver.actions) || driver.used_registers || more
     }
 
@@ -403,6 +418,14 @@ impl Guests {
         self.send_from_client(to, client, ToServer::FetchReply { session, count });
     }
 
+    /// Passes a client's query to a guest, if it is up.
+    pub fn query(&mut self, to: usize, from: (Connection, ClientId), query: &QueryFrame) {
+        self.drive(to, |port, driver| {
+            port.query(from, (query, true), driver);
+            port.finish_turn(driver)
+        });
+    }
+
     /// Passes a message from guest `from` to guest `to`.
     pub fn send_from_guest(&mut self, from: usize, to: usize, message: ToGuest) {
         self.step(to, Event::Guest(from as Connection, id(from), message));
@@ -411,6 +434,11 @@ impl Guests {
     /// The snapshots that the guest waits to have stored, oldest first.
     pub fn storing(&self, i: usize) -> &VecDeque<Arc<Snapshot>> {
         &self.slots[i].storing
+    }
+
+    /// The snapshots on the guest's disk.
+    pub fn stored(&mut self, i: usize) -> &mut Vec<Arc<Snapshot>> {
+        &mut self.slots[i].stored
     }
 
     /// Stores the guest's oldest pending snapshot. Returns whether there was one.

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use host_agent::{Host, HostConfig, Input, Now, Turn};
 use protocol::guest::registers::{GuestRegisters, Next};
-use shared_registers::crypto::Secret;
+use shared_registers::crypto::{ClusterId, Secret};
 use shared_registers::host_side::{Counter, HostRegisters};
 use shared_registers::ids::{Micros, Seq, ServerId};
 use shared_registers::layout::{DropReason, Geometry};
@@ -26,6 +26,8 @@ pub type TestHost = Host<Memory, Memory>;
 /// The configuration of a test cluster's hosts.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
+    /// The cluster's id.
+    pub cluster: ClusterId,
     /// The number of hosts.
     pub n: usize,
     /// The number of clients.
@@ -48,12 +50,13 @@ impl Shape {
         let (ring_bytes, write_ring_bytes) = (1 << 16, 1 << 16);
         let limits = RegisterLimits { max_payload_bytes: 1000, ring_bytes, write_ring_bytes };
         let (exchange, words) = (Micros::from_ms(25), FaultyWords::on_disk as MakeWords);
-        Shape { n, clients: 3, limits, exchange, durable: false, lease_clock: false, words }
+        let (durable, lease_clock) = (false, false);
+        Shape { cluster: CLUSTER, n, clients: 3, limits, exchange, durable, lease_clock, words }
     }
 
     /// The file geometry of server `i`.
     pub fn geometry(&self, i: usize) -> Geometry {
-        Geometry { n: self.n, server: id(i), cluster: CLUSTER, limits: self.limits }
+        Geometry { n: self.n, server: id(i), cluster: self.cluster, limits: self.limits }
     }
 
     /// Creates an empty read file and an empty write file.
@@ -461,6 +464,18 @@ impl Hosts {
         let (read, write) = self.files(i);
         let registers = HostRegisters::recover(self.shape.geometry(i), read, write);
         self.start(i, registers.expect("files of the right size"));
+    }
+
+    /// Starts a host in this `boot` of its machine, as the host agent does. It recovers if its
+    /// files may lack records (R6).
+    pub fn start_in_boot(&mut self, i: usize, boot: u64) {
+        let (geometry, (read, write)) = (self.shape.geometry(i), self.files(i));
+        let whole = HostRegisters::reopen(geometry, read.clone(), write.clone()).ok();
+        let mut registers = whole.filter(|it| !it.may_lack_records(boot)).unwrap_or_else(|| {
+            HostRegisters::recover(geometry, read, write).expect("files of the right size")
+        });
+        registers.begin_use(boot);
+        self.start(i, registers);
     }
 
     fn reopen(&self, i: usize, (read, write): (Memory, Memory)) -> HostRegisters<Memory, Memory> {

@@ -100,7 +100,7 @@ fn with_peers(me: ServerId, n: usize, key: impl Fn(ServerId) -> Secret) -> Vec<P
     peers.map(|peer| PeerKey { server: peer.0, key: key(peer) }).collect()
 }
 
-fn publics(clients: u32) -> Vec<PublicKey> {
+pub(crate) fn publics(clients: u32) -> Vec<PublicKey> {
     (0..clients).map(|client| signing_key(ClientId(client)).public()).collect()
 }
 

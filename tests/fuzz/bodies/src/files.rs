@@ -30,7 +30,7 @@ pub(crate) fn shape(ring_bytes: u64) -> Shape {
     let limits =
         RegisterLimits { max_payload_bytes: MAX_PAYLOAD, ring_bytes, write_ring_bytes: ring_bytes };
     let (exchange, words) = (Micros::from_ms(10), FaultyWords::new as _);
-    Shape { n: N, clients: CLIENTS, limits, exchange, durable: false, lease_clock: false, words }
+    Shape { clients: CLIENTS, limits, exchange, words, ..Shape::small(N) }
 }
 
 /// A new value for a word.

@@ -12,6 +12,7 @@ use protocol::messages::ToServer;
 use protocol::news::{News, Tally};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
+use shared_registers::crypto::ClusterId;
 use shared_registers::ids::{ClientId, Micros, OrderNumber, ServerId};
 use testing::keys::{CLUSTER, order_keys, signing_key};
 
@@ -19,7 +20,7 @@ use testing::keys::{CLUSTER, order_keys, signing_key};
 const LEASE: Micros = Micros::from_ms(300_000);
 
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Command,
     Watcher,
     /// A program of a release without lanes.
@@ -27,22 +28,22 @@ pub(super) enum Kind {
 }
 
 /// What a process has learned of one of its writes.
-pub(super) enum Outcome {
+pub(crate) enum Outcome {
     Answered(Vec<u8>, OrderNumber),
     Failed(String),
 }
 
-pub(super) struct Process {
-    pub(super) number: usize,
-    pub(super) key: ClientId,
-    pub(super) session: ClientSession,
+pub(crate) struct Process {
+    pub(crate) number: usize,
+    pub(crate) key: ClientId,
+    pub(crate) session: ClientSession,
     /// By server: the open connection's number, and the lane that it has named last.
-    pub(super) connections: Vec<Option<(u64, Option<u64>)>>,
-    pub(super) is_cut_off: bool,
+    pub(crate) connections: Vec<Option<(u64, Option<u64>)>>,
+    pub(crate) is_cut_off: bool,
     /// It has been cut off, so its lane may have been closed under its requests.
-    pub(super) was_cut_off: bool,
-    pub(super) outbox: Vec<(ServerId, ToServer)>,
-    pub(super) outcomes: Vec<Outcome>,
+    pub(crate) was_cut_off: bool,
+    pub(crate) outbox: Vec<(ServerId, ToServer)>,
+    pub(crate) outcomes: Vec<Outcome>,
     /// Payloads that wait for room, with the watcher's call if they are its.
     backlog: VecDeque<(Option<Call>, Vec<u8>)>,
     in_flight: BTreeMap<Ticket, (Option<Call>, Vec<u8>)>,
@@ -57,24 +58,24 @@ pub(super) struct Process {
 }
 
 /// The key that watchers watch.
-pub(super) fn watched() -> Key {
+pub(crate) fn watched() -> Key {
     key!["watched"]
 }
 
-pub(super) fn put(key: Key, value: String) -> Vec<u8> {
+pub(crate) fn put(key: Key, value: String) -> Vec<u8> {
     let batch = Batch::default().then(Put::new(key, value));
     Request::Space(DEFAULT_SPACE.to_owned(), SpaceRequest::Batch(batch)).encode()
 }
 
 /// The process and the number of a write with this payload.
-pub(super) fn writer_of(payload: &[u8]) -> Option<(usize, u64)> {
+pub(crate) fn writer_of(payload: &[u8]) -> Option<(usize, u64)> {
     let text = String::from_utf8_lossy(payload);
     let mut words = text.split_once("write ")?.1.split(' ');
     Some((words.next()?.parse().ok()?, words.next()?.parse().ok()?))
 }
 
 impl Process {
-    pub(super) fn new(
+    pub(crate) fn new(
         (number, key, kind): (usize, ClientId, Kind),
         (n, signs): (usize, bool),
         (now, clock): (Micros, u64),
@@ -124,7 +125,7 @@ impl Process {
         process
     }
 
-    pub(super) fn write(&mut self, requests: u64) {
+    pub(crate) fn write(&mut self, requests: u64) {
         for _ in 0..requests {
             self.writes += 1;
             let key = if self.writes.is_multiple_of(7) { watched() } else { key!["other"] };
@@ -133,25 +134,25 @@ impl Process {
         }
     }
 
-    pub(super) fn is_busy(&self) -> bool {
+    pub(crate) fn is_busy(&self) -> bool {
         !self.backlog.is_empty() || !self.in_flight.is_empty()
     }
 
-    pub(super) fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let (unsent, unanswered) = (self.backlog.len(), Vec::from_iter(self.session.unanswered()));
         format!("{unsent} requests are unsent, its watch is at {:?}; {unanswered:?}", self.seen)
     }
 
-    pub(super) fn has_missed(&self, revision: Revision) -> bool {
+    pub(crate) fn has_missed(&self, revision: Revision) -> bool {
         self.seen.is_some_and(|seen| seen < revision)
     }
 
-    pub(super) fn next_deadline(&self) -> Option<Micros> {
+    pub(crate) fn next_deadline(&self) -> Option<Micros> {
         let watcher = self.watcher.as_ref().and_then(Session::next_deadline);
         self.session.next_deadline().into_iter().chain(watcher).min()
     }
 
-    pub(super) fn step(&mut self, now: Micros, input: Input) {
+    pub(crate) fn step(&mut self, now: Micros, input: Input) {
         if let Input::Disconnected(server) = input {
             self.tally.forget(server);
         }
@@ -160,14 +161,21 @@ impl Process {
         self.apply(now, outputs);
     }
 
-    pub(super) fn hear(&mut self, now: Micros, server: ServerId, news: News) {
+    pub(crate) fn hear(&mut self, now: Micros, server: ServerId, news: News) {
         if self.tally.hear(server, news) {
             self.watch(now, service::Input::News(self.tally.believed().clone()));
         }
     }
 
+    /// G8: continues with the `n` servers of the next generation.
+    pub(crate) fn follow(&mut self, now: Micros, cluster: ClusterId, n: usize) {
+        self.session.follow(now, cluster, order_keys(self.key, n));
+        self.tally = Tally::new(n);
+        self.outbox.clear();
+    }
+
     /// Runs its timers, and submits what there is room for.
-    pub(super) fn act(&mut self, now: Micros) {
+    pub(crate) fn act(&mut self, now: Micros) {
         self.step(now, Input::Tick);
         self.watch(now, service::Input::Timer);
         let mut outputs = Vec::new();
@@ -183,7 +191,7 @@ impl Process {
         self.apply(now, outputs);
     }
 
-    pub(super) fn close(&mut self, now: Micros) {
+    pub(crate) fn close(&mut self, now: Micros) {
         let mut outputs = Vec::new();
         self.session.close(now, &mut outputs);
         self.apply(now, outputs);

@@ -82,6 +82,20 @@ fn processes_that_share_keys_pass_and_everything_happened_to_them() {
     panic!("something never happened: {kinds:#?}");
 }
 
+#[test]
+fn changes_of_generation_pass_and_everything_happened_in_them() {
+    let mut kinds = BTreeSet::new();
+    for seed in 1..=100 {
+        let report = simulator::generations::run(seed, &Options::default());
+        assert!(report.failures.is_empty(), "seed {seed}: {:?}", report.failures);
+        kinds.extend(report.faults.into_keys());
+        if kinds.len() == 30 {
+            return;
+        }
+    }
+    panic!("something never happened: {kinds:#?}");
+}
+
 fn coordination(blackouts: Option<Durability>) -> Options {
     let overrides = Overrides { f: Some(1), coordination: true, blackouts, ..Overrides::default() };
     Options { overrides, ..Options::default() }
