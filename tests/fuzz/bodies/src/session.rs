@@ -170,6 +170,11 @@ impl World {
                 let reason = if large { Refusal::TooLarge } else { Refusal::BadMac };
                 self.receive(server(from), ToClient::Refused { session, count, reason });
             }
+            // G8. An act of its own would change the meaning of the corpus.
+            Act::Other { server: u8::MAX } => {
+                (self.connected, self.said) = Default::default();
+                self.session.follow(self.now, CLUSTER, order_keys(CLIENT, N));
+            }
             Act::Other { server: from } => {
                 let sign = from >= 128;
                 let message = if sign { ToClient::Sign } else { ToClient::Status(Box::default()) };
