@@ -4,7 +4,8 @@
 # `user` has the private ssh key.
 # shellcheck disable=SC2154 # lib.sh and the test set $work and $debian
 
-declare -A addresses=([server0]=10.0.0.1 [server1]=10.0.0.2 [server2]=10.0.0.3 [app]=10.0.0.4 [operator]=10.0.0.5)
+declare -A addresses=([server0]=10.0.0.1 [server1]=10.0.0.2 [server2]=10.0.0.3 [app]=10.0.0.4
+    [operator]=10.0.0.5 [server3]=10.0.0.8 [server4]=10.0.0.9)
 # The process id of the loop that runs each machine.
 declare -A power=()
 
@@ -97,7 +98,8 @@ give_operator() { as_root operator runuser --user user -- sh -c "cat >~/$2" <"$1
 
 show_logs() {
     local name
-    for name in server{0,1,2} app; do
+    for name in server{0..4} app; do
+        [[ -n ${power[$name]:-} ]] || continue
         echo "--- $name"
         tail -n 5 "$work/$name.log"
         as_root "$name" journalctl --no-pager --lines 40 --unit 'difato-*' --unit 'old-*' --unit etcd

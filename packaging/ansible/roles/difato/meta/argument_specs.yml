@@ -5,7 +5,7 @@ argument_specs:
     description:
       - The control node needs the command difato, and access to port 7001 of all servers.
       - The role takes the servers one at a time by itself. Do not set `serial` in the play.
-    options:
+    options: &options
       difato_id:
         description: The id of this machine's server, which is its place in `--machines`, from 0.
         type: int
@@ -26,3 +26,12 @@ argument_specs:
         description: How long to wait until all servers are active, before and after each restart.
         type: int
         default: 300
+  generation:
+    short_description: Give a DifATo cluster new keys, and the servers of the group difato
+    description:
+      - The control node needs the command difato, keys/admin.key, and access to port 7001.
+    options:
+      <<: *options
+      difato_address:
+        description: The name or the address of a new machine. The default is its inventory name.
+        type: str

@@ -13,3 +13,18 @@ difato_all_active: >-
      and 0 not in difato_reports | map(attribute='counters.host_connected_to', default=0) | list }}
 difato_may_restart: >-
   {{ difato_all_active | bool or not difato_reports[difato_id | int].up | default(true) }}
+
+# The rest is for change.yml.
+difato_ids: "{{ groups.difato | map('extract', hostvars, 'difato_id') | map('int') | list }}"
+difato_hosts: "{{ difato_ids | zip(groups.difato) | sort | map('last') | list }}"
+difato_all_hosts_answer: "{{ ansible_play_hosts | length == groups.difato | length }}"
+difato_plan: "{{ difato_dir }}/plan.toml"
+# The last line of a plan that the play has made.
+difato_note: "# For {{ difato_hosts | join(' ') }}"
+difato_seal:
+  [difato, cluster, seal, --dir, "{{ difato_dir }}", "--timeout={{ difato_wait_seconds }}"]
+# A host's copy of the plan, and in `said` the output and the exit code of its switch.
+difato_work: /run/difato-change
+difato_switches: >-
+  {{ ansible_play_hosts | map('extract', hostvars, ['difato_switch', 'stdout']) | join(' ') }}
+difato_any_has_switched: "{{ 'Switched ' in difato_switches }}"

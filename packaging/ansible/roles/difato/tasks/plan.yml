@@ -1,0 +1,51 @@
+---
+- name: Install the package on a new machine
+  when: not difato_installed.stat.exists
+  block:
+    - name: Copy the package
+      ansible.builtin.copy:
+        src: "{{ difato_deb }}"
+        dest: "{{ difato_server_deb }}"
+        mode: "0644"
+
+    - name: Install the package
+      ansible.builtin.apt:
+        deb: "{{ difato_server_deb }}"
+
+- name: Make the host's next key
+  vars:
+    difato_machine: "{{ difato_address | default(inventory_hostname) | quote }}"
+  ansible.builtin.command: >-
+    difato server prepare
+    {% if not difato_installed.stat.exists %}
+    --trusted {{ difato_machine }}:7000 --payload {{ difato_machine }}:7001
+    {% endif %}
+  register: difato_offer
+  changed_when: true
+
+- name: Check that all hosts are prepared
+  ansible.builtin.assert:
+    that: difato_all_hosts_answer
+    fail_msg: nothing was changed; correct the failure above, and run the play again
+    quiet: true
+
+- name: Sign the plan
+  ansible.builtin.shell:
+    cmd: |
+      set -e
+      offers=$(mktemp -d)
+      trap 'rm -r "$offers"' EXIT
+      awk -v to="$offers" 'BEGIN {RS = "\f"} {print >(sprintf("%s/%02d", to, NR))}'
+      difato cluster plan --dir {{ difato_dir | quote }} "$offers"/*
+      echo {{ difato_note | quote }} >>{{ difato_plan | quote }}
+    stdin: "{{ difato_hosts | map('extract', hostvars, ['difato_offer', 'stdout']) | join('\f') }}"
+  delegate_to: localhost
+  become: false
+  run_once: true # noqa: run-once[task]
+  register: difato_planned
+  changed_when: true
+
+- name: Show the plan
+  ansible.builtin.debug:
+    msg: "{{ difato_planned.stdout.split('\nCopy')[0].splitlines() + difato_planned.stderr_lines }}"
+  run_once: true # noqa: run-once[task]

@@ -1,0 +1,79 @@
+---
+- name: Copy the plan and the client list
+  ansible.builtin.copy:
+    src: "{{ item }}"
+    dest: "{{ difato_work }}/"
+    mode: "0600"
+    directory_mode: "0700"
+  loop: "{{ [difato_plan] + query('fileglob', difato_dir ~ '/keys/clients.key') }}"
+  no_log: true
+
+# A server that stays waits for the seal in the background, and switches even if the play has ended.
+- name: Begin the switch, and wait until the host is ready
+  ansible.builtin.shell:
+    cmd: |
+      rm -f said
+      setsid --fork sh -c 'difato server switch plan.toml --timeout "$0"; echo "exit $?"' \
+          {{ difato_wait_seconds | int }} >said 2>&1 </dev/null
+      until grep -q -e ^Ready -e ^exit said; do sleep 0.1; done
+      cat said
+    chdir: "{{ difato_work }}"
+  timeout: "{{ difato_wait_seconds | int + 60 }}"
+  register: difato_switch
+  changed_when: true
+  failed_when: difato_switch.stdout is search('(?m)^exit [^03]')
+
+- name: Write the settings of a new server
+  ansible.builtin.import_tasks: settings.yml
+  when: not difato_installed.stat.exists
+
+- name: Keep the server running
+  ansible.builtin.systemd:
+    name: difato-server
+    enabled: true
+    state: started
+
+- name: End the present generation
+  when: not difato_any_has_switched
+  block:
+    - name: Check that all hosts are ready
+      ansible.builtin.assert:
+        that: difato_all_hosts_answer and 'exit 3' not in difato_switches
+        fail_msg: >-
+          not all hosts are ready; correct that, and run the play again; this host has said:
+          {{ difato_switch.stdout }}
+        quiet: true
+
+    # After the seal, the new generation may need a server that only the next tasks can switch.
+    - name: Seal the cluster
+      ansible.builtin.command:
+        argv: "{{ difato_seal }}"
+      delegate_to: localhost
+      become: false
+      run_once: true # noqa: run-once[task]
+      register: difato_sealed
+      changed_when: true
+      failed_when: difato_sealed.rc != 0 and 'Sealed' not in difato_sealed.stdout
+
+- name: Wait for the end of the switch
+  ansible.builtin.shell:
+    cmd: until grep -q ^exit said; do sleep 0.1; done; cat said
+    chdir: "{{ difato_work }}"
+  timeout: "{{ difato_wait_seconds | int + 60 }}"
+  register: difato_switch
+  changed_when: false
+  failed_when: difato_switch.stdout is search('(?m)^exit [^03]')
+
+# The others have gone on, so this server can no longer get the sealed state from them.
+- name: Switch a server that has missed the seal
+  when: difato_switch.stdout is search('(?m)^exit 3')
+  block:
+    - name: Check that another server has the state
+      ansible.builtin.assert:
+        that: difato_any_has_switched
+        fail_msg: no server has seen the seal in time; run the play again
+        quiet: true
+
+    - name: Switch without the state
+      ansible.builtin.command: difato server switch --empty {{ difato_work }}/plan.toml
+      changed_when: true

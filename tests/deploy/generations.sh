@@ -1,0 +1,172 @@
+# shellcheck shell=bash
+# The part `generations` of three-machines: three servers become five and three again, and get new
+# keys. Meanwhile `app` has load, a lock, a watch and Patroni. The pauses are printed, not checked.
+# shellcheck disable=SC2154 # lib.sh, machines.sh and three-machines set the variables
+
+server_dir=/var/lib/difato-server
+change_play='ansible-playbook -i hosts.yml /usr/share/difato/ansible/change.yml'
+run_on_app() { as_root app systemd-run --quiet --unit "$1" --uid "$2" "${@:3}"; }
+
+# usage: inventory 'SERVER...' [LEAVING]   Replaces the group difato of the manual's hosts.yml.
+inventory() {
+    local id=0 name
+    {
+        printf 'difato:\n  hosts:\n'
+        for name in $1; do echo "    ${addresses[$name]}: {difato_id: $((id++))}"; done
+        [[ -z ${2:-} ]] || echo "difato_leaving: {hosts: {${addresses[$2]}: {}}}"
+        commands_under Ansible | sed -n '/^difato_etcd:/,/^END/{/^END/!p}'
+    } >"$work/hosts.yml"
+    give_operator "$work/hosts.yml" hosts.yml
+}
+
+# Starts the database pg$1 on app, with the front end at port $2.
+start_patroni() {
+    as_root app tee "/etc/patroni/pg$1.yml" >/dev/null <<END
+scope: main
+name: pg$1
+etcd3: {host: "127.0.0.1:$2"}
+restapi: {listen: "127.0.0.1:801$1", connect_address: "127.0.0.1:801$1"}
+bootstrap:
+  initdb: [no-sync]
+  dcs: {ttl: 30, loop_wait: 1, retry_timeout: 10}
+postgresql:
+  listen: 127.0.0.1:544$1
+  connect_address: 127.0.0.1:544$1
+  bin_dir: $(as_root app sh -c 'echo /usr/lib/postgresql/*/bin')
+  data_dir: /var/lib/postgresql/pg$1
+  basebackup: {checkpoint: fast}
+  parameters: {unix_socket_directories: /tmp}
+  authentication: {superuser: {username: postgres}, replication: {username: replicator}}
+watchdog: {mode: "off"}
+END
+    run_on_app "patroni$1" postgres --property KillMode=mixed patroni "/etc/patroni/pg$1.yml"
+}
+sql() { as_root app psql -h 127.0.0.1 -p "544$1" -U postgres -Atc "$2"; }
+
+# Prints what changes if the lock or Patroni's leader key is lost, or if the primary is demoted.
+holders() {
+    as_root app systemctl is-active holder patroni0 patroni1 &&
+        operator 'difato get --dir c --all --json' &&
+        etcdctl get /service/main/leader -w fields | grep -E 'CreateRevision|Value|Lease' &&
+        sql 0 'SELECT pg_postmaster_start_time(), pg_is_in_recovery()'
+}
+
+start_clients() {
+    expect '' operator 'difato client export --dir c --id 1-2 | ssh app difato client install -'
+    run_on_app difato-second user --service-type notify \
+        difato etcd --client 1 --listen-client-urls http://127.0.0.1:2389
+    as_root app tee /history.py <"$top/tests/deploy/history.py" >/dev/null
+    mkfifo "$work/labels" "$work/pauses"
+    as_root app python3 /history.py 2379 2389 <"$work/labels" >"$work/pauses" &
+    history=$!
+    exec {labels}>"$work/labels" {pauses}<"$work/pauses"
+    print_pause "no change"
+    run_on_app holder user difato lock --client 2 leader -- sh -c 'touch ~/held; sleep infinity'
+    await as_root app test -e /home/user/held
+    start_patroni 0 2379
+    await expect f sql 0 'SELECT pg_is_in_recovery()'
+    start_patroni 1 2389
+    await expect streaming sql 0 'SELECT state FROM pg_stat_replication'
+    print_pause "no change, while Patroni starts"
+}
+
+print_pause() {
+    local line
+    echo "$1" >&"$labels"
+    read -r -u "$pauses" line
+    echo "   $line"
+}
+
+# Checks that these machines have the servers, by id, and nothing of the generation before.
+has_changed() {
+    local id=0 name
+    await active_with_sandboxes $# operator 'difato status --dir c'
+    for name; do
+        as_root "$name" test -e "$server_dir/keys/host-$((id++)).x25519.key"
+        [[ -z $(as_root "$name" find $server_dir ! -user difato-server -o -name '*ended') ]]
+        as_root "$name" test ! -e /run/difato-change
+    done
+    operator 'test ! -e c/plan.toml'
+}
+
+is_erased() {
+    expect_failure disabled as_root "$1" systemctl is-enabled difato-server
+    [[ $(unit "$1" ActiveState) == inactive ]]
+    [[ -z $(as_root "$1" find $server_dir/{keys,registers,snapshots} -type f) ]]
+}
+
+generation_of() { as_root "$1" grep ^cluster_id $server_dir/cluster.toml; }
+is_in_generation_of() { [[ $(generation_of "$1") == "$(generation_of "$2")" ]]; }
+
+changes_under_load() {
+    local before after machines=${addresses[server3]},${addresses[server0]},${addresses[server4]}
+    before=$(holders)
+    say "the play seals nothing while a new server cannot start"
+    inventory 'server0 server1 server2 server3 server4'
+    expect '' as_root server4 systemctl mask difato-server
+    expect_failure 'not all hosts are ready' operator "$change_play"
+    [[ $said == *'server 4 (10.0.0.9) is new'* ]]
+    print_pause "no seal"
+
+    say "three servers become five, by the play"
+    as_root server4 systemctl --quiet unmask difato-server
+    expect 'PLAY RECAP' operator "$change_play"
+    print_pause "3 to 5"
+    has_changed server{0..4}
+    expect 'rejuvenate = "6h"' as_root server4 cat $server_dir/server.toml
+
+    say "five become three, by the command"
+    expect 'The change is done' operator "difato cluster change --dir c --yes --machines $machines"
+    print_pause "5 to 3"
+    has_changed server3 server0 server4
+    is_erased server1
+    is_erased server2
+
+    say "new keys, by the command"
+    expect 'The change is done' operator 'difato cluster change --dir c --yes'
+    print_pause "new keys"
+    has_changed server3 server0 server4
+
+    after=$(holders)
+    diff <(echo "$before") - <<<"$after"
+    exec {labels}>&-
+    sed 's/^/   /' <&"$pauses"
+    wait "$history"
+    as_root app systemctl stop holder patroni1 patroni0
+}
+
+# server1 replaces server4. server0 stays, but is frozen, so it misses the seal.
+interrupted_play() {
+    say "the play dies after the seal, which one server has missed"
+    inventory 'server3 server0 server1' server4
+    as_root server0 systemctl kill --signal STOP difato-server
+    # shellcheck disable=SC2086 # these are several words
+    as_root operator systemd-run --quiet --unit play --uid user --setenv LANG=C.UTF-8 \
+        --working-directory /home/user $change_play
+    await as_root server1 test -e $server_dir/keys/next.key -o -e $server_dir/cluster.toml
+    await as_root server1 systemctl is-active difato-server
+    await is_in_generation_of server3 server1
+    as_root operator systemctl stop play
+    # The empty file ends the switch that still waits there.
+    as_root server0 sh -ec "truncate --size 0 $server_dir/.switch; flock $server_dir/.switch true
+        systemctl kill --signal KILL difato-server; systemctl stop difato-server"
+
+    say "the next run finishes, and erases the server that has left"
+    expect 'PLAY RECAP' operator "$change_play"
+    grep -A 3 'Switch without the state' <<<"$said" | grep -qF 'changed: [10.0.0.1]'
+    has_changed server3 server0 server1
+    is_erased server4
+    expect last etcdctl get register
+}
+
+generations() {
+    begin app server{0..4}
+    say "three servers with 100 MiB, clients and Patroni"
+    expect 'PLAY RECAP' page Ansible "$(commands_under 'Three machines' | grep 'cluster init')"
+    all_active 3
+    start_clients
+    changes_under_load
+    interrupted_play
+    say "site.yml changes nothing afterwards"
+    changes_nothing
+}
