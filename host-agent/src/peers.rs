@@ -404,7 +404,9 @@ impl Peers {
             }
             if session.has[k] < first.0 {
                 // Section 6. Without such a cut it has to wait for the next one.
-                let Some(cut) = cut else { continue };
+                // R6: a peer that accepts no records reports all rings as full, and drops a JUMP.
+                let takes_jump = (session.full.count_ones() as usize) < n;
+                let Some(cut) = cut.filter(|_| takes_jump) else { continue };
                 for (has, cut) in session.has.iter_mut().zip(cut) {
                     *has = (*has).max(*cut);
                 }

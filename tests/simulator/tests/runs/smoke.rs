@@ -96,6 +96,14 @@ fn changes_of_generation_pass_and_everything_happened_in_them() {
     panic!("something never happened: {kinds:#?}");
 }
 
+#[test]
+fn four_hosts_recover_from_the_only_one_that_has_the_state() {
+    for seed in [137, 179, 279, 350] {
+        let report = simulator::generations::run(seed, &Options::default());
+        assert!(report.failures.is_empty(), "seed {seed}: {:?}", report.failures);
+    }
+}
+
 fn coordination(blackouts: Option<Durability>) -> Options {
     let overrides = Overrides { f: Some(1), coordination: true, blackouts, ..Overrides::default() };
     Options { overrides, ..Options::default() }
