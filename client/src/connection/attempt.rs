@@ -183,7 +183,7 @@ fn poll_handshake(
             Ok(Progress::Open(opened)) => return Poll::Ready(Ok(opened)),
             Ok(Progress::NoHost(notice)) => return Poll::Ready(Err(notice.into())),
             Ok(Progress::Moved(plan)) => {
-                let why = "it says that cluster.toml is of an earlier generation; copy the new one";
+                let why = "it has new keys; if this lasts, copy the new cluster.toml";
                 let problem = ServerAccount::Unreachable(why.to_owned());
                 return Poll::Ready(Err(Failure { plan: Some(plan), ..problem.into() }));
             }
