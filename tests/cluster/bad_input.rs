@@ -277,7 +277,7 @@ fn init_keeps_secrets_private_and_overwrites_nothing() {
     let modes: Vec<_> = before.iter().map(|(path, (mode, _))| (path, *mode)).collect();
     let keys = modes.iter().filter(|(path, _)| path.extension().is_some_and(|e| e == "key"));
     let keys: Vec<_> = keys.collect();
-    assert_eq!(keys.len(), 3 + 3 + 4 + 1);
+    assert_eq!(keys.len(), 3 + 3 + 4 + 2);
     assert!(keys.iter().all(|(_, mode)| *mode == 0o600), "{modes:?}");
     for dir in [&folder.dir, &folder.paths().keys()] {
         assert_eq!(before[dir].0, 0o700, "{}", dir.display());

@@ -62,6 +62,9 @@ fn every_command_with_results_has_json() {
     let without_results = [
         "client export",
         "client install",
+        "cluster change",
+        "cluster plan",
+        "cluster seal",
         "completions",
         "guard",
         "guest-replica",
@@ -71,8 +74,11 @@ fn every_command_with_results_has_json() {
         "keys share",
         "man",
         "server export",
+        "server finish",
         "server install",
+        "server prepare",
         "server run",
+        "server switch",
         "server upgrade",
     ];
     assert_eq!(commands_without(has_json), without_results);
@@ -87,11 +93,20 @@ fn every_command_reads_the_folder_and_the_client_from_the_environment() {
             _ => true,
         })
     };
-    // Without flags, `bench` must start a temporary cluster, and `server install` the unit. The
-    // dashboard shows a client's view only on request.
+    // Without flags, `bench` must start a temporary cluster, and these of `server` must use the
+    // unit's folder. The dashboard shows a client's view only on request.
     assert_eq!(
         commands_without(reads_them),
-        ["bench", "bench coordination", "bench load", "dashboard", "server install"]
+        [
+            "bench",
+            "bench coordination",
+            "bench load",
+            "dashboard",
+            "server finish",
+            "server install",
+            "server prepare",
+            "server switch"
+        ]
     );
 }
 

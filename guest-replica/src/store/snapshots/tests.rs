@@ -241,9 +241,9 @@ fn what_an_earlier_guest_left_beyond_everything_makes_room_for_what_is_new() {
 fn a_host_that_copies_one_snapshot_after_another_keeps_only_the_last() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = crate::offline::StoreWriter::folder(dir.path(), N, None).unwrap();
-    store.put(&snapshot(0, &[1, 2])).unwrap();
+    store.put(&snapshot(1, &[1, 2])).unwrap();
     let first = counts(dir.path());
-    let last = snapshot(0, &[1, 3]);
+    let last = snapshot(1, &[1, 3]);
     store.put(&last).unwrap();
     assert_eq!(counts(dir.path()), first);
     assert_eq!(names(dir.path(), MANIFEST), [manifest_name(&last.checkpoint().digest)]);
