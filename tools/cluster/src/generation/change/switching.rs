@@ -45,13 +45,14 @@ enum State {
 
 /// Names a run of the switch: its server, and whether it has `--empty`.
 type Run = (u16, bool);
+type Event = (Run, State);
 
 /// The switches that run.
 pub(super) struct Switches {
     servers: Vec<ServerAddresses>,
     plan: Vec<u8>,
     backup: Option<PathBuf>,
-    channel: (Sender<(Run, State)>, Receiver<(Run, State)>),
+    channel: (Sender<Event>, Receiver<Event>),
     /// Has only the last run of each server.
     states: BTreeMap<Run, State>,
     any_has_switched: bool,
