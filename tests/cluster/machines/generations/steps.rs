@@ -33,6 +33,11 @@ fn one_server_becomes_three_by_hand_and_other_plans_are_refused() {
     refused("difato cluster plan --dir c 1.pub", "must stay");
     fleet.run("difato cluster plan --dir c 0.pub 2.pub 1.pub; cp c/plan.toml loser.toml");
     fleet.run("difato cluster plan --dir c 0.pub 1.pub 2.pub");
+    // G10: another offer has another key, and leaves the plan valid.
+    assert_ne!(
+        fleet.run("difato server prepare --dir $M0 | grep ^key"),
+        fleet.run("grep ^key 0.pub")
+    );
     let switch = |plan: &str| format!("difato server switch --dir $M0 {plan}");
     fleet.run(r#"sed -E '/^plan/s/.{8}"$/00000000"/' c/plan.toml >unsigned.toml"#);
     refused(&switch("unsigned.toml"), "not signed");

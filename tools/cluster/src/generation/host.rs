@@ -11,6 +11,10 @@ use shared_registers::ids::ServerId;
 
 use crate::error::bad_input;
 use crate::files::{become_owner, replace_private};
+use crate::init::secret;
+
+/// A host keeps the keys of this many offers. It cannot know which of them a seal has chosen.
+const MAX_NEXT_KEYS: usize = 256;
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -18,14 +22,35 @@ struct KeyFile {
     x25519: Secret,
 }
 
+/// `keys/next.key`, with the newest key first.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NextKeys {
+    x25519: Vec<Secret>,
+}
+
 /// The key from which a host derives the keys of clients that are added or rotated.
 pub(crate) fn secret_path(paths: &Paths, id: ServerId) -> PathBuf {
     paths.host_keys(id).with_extension("x25519.key")
 }
 
-/// The host's key for its next generation. A switch uses it up, so no plan is carried out twice.
+/// The host's keys for its next generation. A switch uses all up, so no plan is carried out twice.
 pub(crate) fn next_path(paths: &Paths) -> PathBuf {
     paths.keys().join("next.key")
+}
+
+/// The keys that the host has offered since its last switch.
+pub(super) fn next_keys(paths: &Paths) -> Result<Vec<Secret>> {
+    let path = next_path(paths);
+    Ok(if path.exists() { load_keys::<NextKeys>(&path)?.x25519 } else { Vec::new() })
+}
+
+/// G10: each offer gets a new key, because the disk may have been copied since the last one.
+pub(super) fn make_next_key(paths: &Paths) -> Result<HostSecret> {
+    let new = secret()?;
+    let x25519 = [new.clone()].into_iter().chain(next_keys(paths)?).take(MAX_NEXT_KEYS).collect();
+    replace_private(&next_path(paths), &NextKeys { x25519 })?;
+    Ok(HostSecret(new))
 }
 
 pub(crate) fn load_secret(path: &Path) -> Result<HostSecret> {

@@ -17,7 +17,6 @@ use super::args::PrepareArgs;
 use super::{first_id, host};
 use crate::error::bad_input;
 use crate::files::cannot_replace;
-use crate::init::secret;
 use crate::server::{self, install};
 use crate::{addresses, cluster_text, members, output};
 
@@ -91,12 +90,8 @@ pub(crate) fn run(args: &PrepareArgs) -> Result<()> {
     }
     host::enter(&args.dir)?;
     let _lock = cluster_text::lock(&paths)?;
-    let path = host::next_path(&paths);
-    if !path.exists() {
-        let keys = DirBuilder::new().recursive(true).mode(0o700).create(paths.keys());
-        keys.map_err(|error| cannot_replace(&paths.keys(), error))?;
-        host::save_secret(&path, &HostSecret(secret()?))?;
-    }
+    let keys = DirBuilder::new().recursive(true).mode(0o700).create(paths.keys());
+    keys.map_err(|error| cannot_replace(&paths.keys(), error))?;
     let describe = |(cluster, id): (Cluster, shared_registers::ids::ServerId)| -> Result<_> {
         Ok(PresentServer {
             id: id.0,
@@ -109,7 +104,8 @@ pub(crate) fn run(args: &PrepareArgs) -> Result<()> {
         })
     };
     let [trusted, payload] = [trusted, payload].map(|address| names::to_text(&address));
-    let (key, server) = (host::load_secret(&path)?.public(), present.map(describe).transpose()?);
+    let server = present.map(describe).transpose()?;
+    let key = host::make_next_key(&paths)?.public();
     output::print(toml::to_string_pretty(&Offer { key, trusted, payload, server })?.trim_end())
 }
 

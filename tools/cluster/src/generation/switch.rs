@@ -172,13 +172,14 @@ impl<'a> Next<'a> {
                 return refuse("the plan is not signed with this cluster's admin key");
             }
         }
-        let path = host::next_path(paths);
-        let secret = path.exists().then(|| host::load_secret(&path)).transpose()?;
-        let own = secret.as_ref().map(HostSecret::public);
-        let id = file.plan().servers.iter().position(|server| Some(server.key) == own);
-        let Some((secret, id)) = secret.zip(id) else {
+        let with_id = |secret: HostSecret| {
+            let own = secret.public();
+            Some((secret, file.plan().servers.iter().position(|server| server.key == own)?))
+        };
+        let mut offered = host::next_keys(paths)?.into_iter().map(HostSecret);
+        let Some((secret, id)) = offered.find_map(with_id) else {
             return refuse(
-                "the plan is old or not for this host: it lacks the key of the last `difato server \
+                "the plan is old or not for this host: it has no unused key of `difato server \
                  prepare` here",
             );
         };
