@@ -10,6 +10,7 @@
 //! | `finish` | each host | `server finish` |
 //! | `admin` | | the admin key, and what the operator's folder needs for these commands |
 //! | `plan_file` | | the file that travels to the hosts |
+//! | `replaced` | | keeps the generations that a restore replaces stopped |
 //! | `host` | | a host's folder and its keys |
 //! | `staging` | | builds the next generation's files, and exchanges them with the present ones |
 //!
@@ -23,6 +24,7 @@ pub(crate) mod host;
 pub(crate) mod offer;
 mod plan_file;
 pub mod planning;
+mod replaced;
 pub mod sealing;
 mod staging;
 pub(crate) mod switch;
@@ -39,7 +41,7 @@ use crate::error::bad_input;
 const MAX_FILE_BYTES: u64 = 80 << 20;
 
 /// The id with which a cluster began. All its generations and restores have it in common.
-fn first_id(cluster: &Cluster) -> String {
+pub(crate) fn first_id(cluster: &Cluster) -> String {
     let first = cluster.first_cluster_id.as_deref().map(str::to_ascii_lowercase);
     first.unwrap_or_else(|| hex::encode(cluster.id().0))
 }

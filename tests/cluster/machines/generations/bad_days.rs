@@ -61,11 +61,7 @@ fn a_change_that_is_killed_after_each_step_is_finished_by_the_next_run() {
     fleet.run("cp -a c before");
     interrupted(&fleet, "*finish*) die ;;");
     let restore = "difato cluster change --dir before --yes --backup $M0/ended/sealed.backup";
-    assert_refused(
-        &fleet.try_run(&format!("{restore} --machines $M4")),
-        2,
-        "still orders requests",
-    );
+    assert_refused(&fleet.try_run(&format!("{restore} --machines $M4")), 2, "still runs");
     assert_eq!(fleet.run("difato get --dir app greeting"), "ready\n");
     fleet.run("difato restore $M0/ended/sealed.backup --dir spare");
     interrupted(&fleet, r#"*finish*) bin/ssh "$@"; die ;;"#);
@@ -137,7 +133,7 @@ fn a_backup_is_restored_with_new_keys_and_no_client_follows_by_itself() {
     fleet.run("difato put --dir app greeting later");
     let (before, restore) = (token("app"), "--backup monday --machines $M2,$M3,$M4");
     let early = fleet.try_run(&format!("difato cluster change --dir c --yes {restore}"));
-    assert_refused(&early, 2, "still orders requests");
+    assert_refused(&early, 2, "still runs");
     fleet.stop("$M0 $M1 $M2");
     fleet.run("rm -r $M2; rm systemctl.log");
     fleet.change(restore);
@@ -159,4 +155,32 @@ fn a_backup_is_restored_with_new_keys_and_no_client_follows_by_itself() {
     let restored = fleet.run("difato backup --dir c --ssh tuesday; difato restore tuesday --dir d");
     assert!(restored.contains("host-0.x25519.key") && restored.contains("--backup"), "{restored}");
     fleet.run("[ -e d/keys/client-0.key ]; [ ! -e d/keys/admin.key ]");
+}
+
+#[test]
+fn a_restore_replaces_the_present_generation_and_not_that_of_its_backup() {
+    let fleet = Fleet::running();
+    fleet.run("difato backup --dir c --ssh --no-keys monday");
+    fleet.change("--machines $M0,$M1,$M3");
+    fleet.run("difato put --dir app greeting later");
+    fleet.stop("$M0 $M1 $M3");
+    let planned = fleet.run(
+        "difato server prepare --dir $M0 >0.pub; difato cluster plan --dir c --backup monday 0.pub",
+    );
+    assert!(planned.contains(&fleet.run("echo \"($M3) leaves\"")), "{planned}");
+
+    // The operator starts the cluster again, and forgets the plan.
+    fleet.run("touch $M0.enabled $M1.enabled $M3.enabled");
+    fleet.await_all();
+    let again = fleet.try_run("difato cluster change --dir c --yes --backup monday");
+    assert_refused(&again, 2, "the cluster still runs");
+    let by_hand = fleet.try_run("difato restore monday --dir $M0 --plan c/plan.toml");
+    assert_refused(&by_hand, 2, "the server runs");
+
+    fleet.stop("$M0 $M1");
+    fleet.run("rm sudo.log");
+    fleet.change("--backup monday");
+    fleet.run("[ ! -e $M3.enabled ]; ! grep -x $M2 sudo.log");
+    fleet.run("difato client export --dir c --id 1 | difato client install - --dir app");
+    assert_eq!(fleet.run("difato get --dir app greeting"), "hello\n");
 }

@@ -16,7 +16,7 @@ use super::admin::{Admin, plan_path};
 use super::args::ChangeArgs;
 use super::offer::Offer;
 use super::plan_file::PlanFile;
-use super::{MAX_FILE_BYTES, planning, sealing};
+use super::{MAX_FILE_BYTES, planning, replaced, sealing};
 use crate::backup::{date, planned::Backup};
 use crate::error::bad_input;
 use crate::health::is_verified;
@@ -93,15 +93,16 @@ fn unfinished(
     let same_hosts = servers.is_none_or(|servers| hosts(servers) == hosts(&file.new.servers));
     if same_hosts && restores == args.backup.is_some() {
         say(&format!("Continuing the plan of {} in plan.toml.", date(file.plan().time.0)));
+        if restores {
+            replaced::check_stopped(admin, &file)?;
+        }
         // It may be an abandoned one, or one of `cluster plan`.
         if !is_adopted && !args.yes && sealing::check_replaceable(admin, restores).is_ok() {
-            let has_server = |new: &ServerAddresses| {
-                file.needs_seal() && file.old.servers.iter().any(|old| old.trusted == new.trusted)
-            };
-            output::print(
-                &file.describe(&Vec::from_iter(file.new.servers.iter().map(has_server))),
-            )?;
+            output::print(&file.describe(&admin.cluster))?;
             confirm()?;
+        }
+        if restores {
+            replaced::disable_leaving(admin, &file);
         }
         return Ok(Some(file));
     }
@@ -112,13 +113,17 @@ fn plan(admin: &Admin, servers: &[ServerAddresses], args: &ChangeArgs) -> Result
     let unchanged = |error: anyhow::Error| error.context("nothing was changed");
     let offers = servers.iter().map(prepare).collect::<Result<Vec<_>>>().map_err(unchanged)?;
     let backup = args.backup.as_deref().map(Backup::read).transpose()?;
-    let (file, description) = planning::make(admin, &offers, backup)?;
+    let file = planning::make(admin, &offers, backup)?;
     if file.needs_seal() {
         sealing::check_sealable(admin, &file).map_err(unchanged)?;
     }
-    output::print(&description)?;
+    output::print(&file.describe(&admin.cluster))?;
     if !args.yes {
         confirm()?;
+    }
+    // This needs the plan that is about to be overwritten.
+    if args.backup.is_some() {
+        replaced::disable_leaving(admin, &file);
     }
     file.write(&plan_path(&admin.paths))?;
     Ok(file)
@@ -148,9 +153,6 @@ fn confirm() -> Result<()> {
 }
 
 fn carry_out(admin: &Admin, file: &PlanFile, args: &ChangeArgs) -> Result<()> {
-    if matches!(file.plan().origin, Origin::Backup(_)) {
-        disable_leaving(file);
-    }
     let switched = switching::switch_all(admin, file, args)?;
     let new = admin.operator_of(&file.new)?;
     // The folder follows as soon as it can, so that `difato status` shows what is left to mend.
@@ -170,26 +172,14 @@ fn carry_out(admin: &Admin, file: &PlanFile, args: &ChangeArgs) -> Result<()> {
     if file.needs_seal() { dismiss(admin, file) } else { Ok(()) }
 }
 
-/// No seal ends the cluster that a backup replaces. After a reboot, `f + 1` of its servers would
-/// serve again.
-fn disable_leaving(file: &PlanFile) {
-    for server in file.leaving().filter(|_| file.leaving().count() > file.old.f) {
-        if let Err(why) = ssh::run_plain(server, &["systemctl", "disable", "--now", UNIT]) {
-            let machine = addresses::machine(&server.trusted);
-            say(&format!(
-                "The old server on {machine} must never start again. It is not disabled: {why:#}."
-            ));
-        }
-    }
-}
-
 /// Erases the servers that have left. One that does not answer may be stolen, and gets no ssh.
 fn dismiss(admin: &Admin, file: &PlanFile) -> Result<()> {
-    if file.leaving().next().is_none() {
+    let leaving = file.leaving(&file.old);
+    if leaving.is_empty() {
         return Ok(());
     }
     let reports = sealing::query(&admin.operator_of(&file.old)?)?;
-    for server in file.leaving() {
+    for server in &leaving {
         let machine = addresses::machine(&server.trusted);
         let erased = match reports[usize::from(server.id)].as_ref().is_ok_and(is_verified) {
             true => ssh::run_plain(server, &["sh", "-ec", LEAVE, "sh", DIR, UNIT]),

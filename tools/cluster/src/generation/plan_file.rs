@@ -20,6 +20,8 @@ use crate::{ssh, warnings};
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Attachment {
+    /// By server of the plan: whether it is one of the generation that the plan continues.
+    pub(super) stays: Vec<bool>,
     /// The public keys of the clients with which the cluster was created.
     pub(super) publics: Vec<PublicKey>,
     /// The text of `keys/clients.key`, or empty. No host starts with an older list.
@@ -46,7 +48,7 @@ struct Text {
 pub(super) struct PlanFile {
     pub(super) signed: SignedPlan,
     pub(super) attachment: Attachment,
-    /// The generation that it replaces.
+    /// The generation whose state it takes.
     pub(super) old: Cluster,
     /// Its own.
     pub(super) new: Cluster,
@@ -86,15 +88,20 @@ impl PlanFile {
         matches!(self.plan().origin, Origin::Seal { .. })
     }
 
-    /// The present servers whose addresses the plan has not.
-    pub(super) fn leaving(&self) -> impl Iterator<Item = &ServerAddresses> {
-        let stays =
-            |old: &ServerAddresses| self.new.servers.iter().any(|it| it.trusted == old.trusted);
-        self.old.servers.iter().filter(move |old| !stays(old))
+    /// Whether this server of the plan is one of the generation that it continues.
+    pub(super) fn stays(&self, server: &ServerAddresses) -> bool {
+        self.attachment.stays.get(usize::from(server.id)) == Some(&true)
     }
 
-    /// What the plan does. `kept` says by new id which servers have the state.
-    pub(super) fn describe(&self, kept: &[bool]) -> String {
+    /// The servers of `cluster` whose addresses the plan has not.
+    pub(super) fn leaving(&self, cluster: &Cluster) -> Vec<ServerAddresses> {
+        let is_planned =
+            |old: &ServerAddresses| self.new.servers.iter().any(|it| it.trusted == old.trusted);
+        cluster.servers.iter().copied().filter(|old| !is_planned(old)).collect()
+    }
+
+    /// What the plan does to the `present` generation.
+    pub(super) fn describe(&self, present: &Cluster) -> String {
         let (n, f) = (self.new.n(), self.new.f);
         let (data, others) = match self.plan().origin {
             Origin::Seal { .. } => ("The data stays, and running clients follow.", "is new"),
@@ -103,10 +110,12 @@ impl PlanFile {
         };
         let servers = if n == 1 { "server" } else { "servers" };
         let mut text = format!("Plan: {n} {servers} (f = {f}) with new keys. {data}");
-        for (server, kept) in self.new.servers.iter().zip(kept) {
-            text += &format!("\n  {} {}", ssh::name(server), if *kept { "stays" } else { others });
+        for server in &self.new.servers {
+            let fate = if self.stays(server) { "stays" } else { others };
+            text += &format!("\n  {} {fate}", ssh::name(server));
         }
-        for server in self.leaving().filter(|_| self.plan().origin != Origin::Nothing) {
+        for server in self.leaving(present).iter().filter(|_| self.plan().origin != Origin::Nothing)
+        {
             text += &format!("\n  the present {} leaves", ssh::name(server));
         }
         if f == 0 {

@@ -16,13 +16,12 @@ use super::admin::{Admin, plan_path};
 use super::args::PlanArgs;
 use super::offer::{Offer, PresentServer, settings_digest};
 use super::plan_file::{Attachment, PlanFile};
-use super::{first_id, read_text, sealing};
+use super::{first_id, read_text, replaced, sealing};
 use crate::backup::{self, planned::Backup};
 use crate::cluster_text::{ClusterText, check_addresses};
 use crate::error::bad_input;
-use crate::server::UNIT;
 use crate::shell::quote_path;
-use crate::{addresses, health, members, output, ssh};
+use crate::{addresses, members, output, ssh};
 
 /// Runs `difato cluster plan`.
 pub fn run(args: &PlanArgs) -> Result<()> {
@@ -32,7 +31,8 @@ pub fn run(args: &PlanArgs) -> Result<()> {
     let backup = args.backup.as_deref().map(Backup::read).transpose()?;
     admin.become_owner()?;
     sealing::check_replaceable(&admin, backup.is_some())?;
-    let (file, description) = make(&admin, &offers, backup)?;
+    let file = make(&admin, &offers, backup)?;
+    let description = file.describe(&admin.cluster);
     let path = plan_path(&admin.paths);
     file.write(&path)?;
     let step = match args.backup {
@@ -54,12 +54,8 @@ pub(super) fn check_count(n: usize) -> Result<()> {
     Err(bad_input(format!("a cluster needs an odd number of servers up to {MAX_SERVERS}, not {n}")))
 }
 
-/// Signs a plan for these hosts, by id. Also returns its description.
-pub(super) fn make(
-    admin: &Admin,
-    offers: &[Offer],
-    backup: Option<Backup>,
-) -> Result<(PlanFile, String)> {
+/// Signs a plan for these hosts, by id.
+pub(super) fn make(admin: &Admin, offers: &[Offer], backup: Option<Backup>) -> Result<PlanFile> {
     check_offers(admin, offers)?;
     let (origin, settings) = match &backup {
         Some(backup) => (Origin::Backup(backup.digest()), settings_of(admin, backup)?),
@@ -73,7 +69,9 @@ pub(super) fn make(
              apply` here with the newest keys/clients.key",
         ));
     }
+    let stays = |offer| backup.is_none() && staying(offer, &admin.cluster).is_some();
     let attachment = Attachment {
+        stays: offers.iter().map(stays).collect(),
         publics: publics(admin, offers, backup.as_ref(), &list.first_signer)?,
         clients: list.text,
         settings: decode(settings.as_bytes()).map_err(bad_input)?,
@@ -89,29 +87,10 @@ pub(super) fn make(
     let file = PlanFile::new(plan.sign(&admin.key), attachment);
     let file = file.map_err(|why| bad_input(format!("cannot make a plan: {why}")))?;
     if !file.needs_seal() {
-        check_stopped(admin)?;
+        replaced::check_stopped(admin, &file)?;
     }
-    let stays = |offer| file.needs_seal() && staying(offer, &admin.cluster).is_some();
-    let description = file.describe(&Vec::from_iter(offers.iter().map(stays)));
     addresses::warnings(&file.new.servers).iter().for_each(|warning| output::eprint(warning));
-    Ok((file, description))
-}
-
-/// No seal ends the cluster that such a plan replaces. An unfinished change may have started its
-/// next generation.
-fn check_stopped(admin: &Admin) -> Result<()> {
-    let next = PlanFile::read(&plan_path(&admin.paths)).ok().map(|file| file.new);
-    for cluster in [&admin.cluster].into_iter().chain(&next) {
-        if health::can_order(cluster.f, &sealing::query(&admin.operator_of(cluster)?)?).is_ok() {
-            let machines = cluster.servers.iter().map(|it| addresses::machine(&it.trusted));
-            return Err(bad_input(format!(
-                "nothing was changed, because the cluster still orders requests; first run \
-                 `systemctl disable --now {UNIT}` on {}",
-                Vec::from_iter(machines).join(", ")
-            )));
-        }
-    }
-    Ok(())
+    Ok(file)
 }
 
 fn present_servers(offers: &[Offer]) -> impl Iterator<Item = &PresentServer> {

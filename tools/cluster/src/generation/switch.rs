@@ -183,6 +183,9 @@ impl<'a> Next<'a> {
                  prepare` here",
             );
         };
+        if !file.needs_seal() && staging::is_running(paths) {
+            return refuse(&format!("the server runs; run `systemctl disable --now {UNIT}` first"));
+        }
         let old = present.filter(|(cluster, _)| file.needs_seal() && cluster.id() == file.old.id());
         Ok(Next { paths, file, secret, me: ServerId(id as u16), old })
     }

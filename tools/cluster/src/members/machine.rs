@@ -15,6 +15,7 @@ use zeroize::Zeroizing;
 use crate::bundle::{self, Bundle, Input, Party, Writer};
 use crate::error::bad_input;
 use crate::files::{cannot_replace, sync, sync_all};
+use crate::generation::first_id;
 use crate::members::args::{ExportArgs, InstallArgs};
 use crate::members::folder::Folder;
 use crate::shell::quote_path;
@@ -79,7 +80,12 @@ fn unpack(bundle: Bundle<'_>, to: &Paths, ids: &BTreeSet<u32>) -> Result<()> {
 /// Whether a plan has replaced the cluster of this clients' folder by `cluster`.
 fn is_later_generation(Folder { paths, cluster: own }: &Folder, cluster: &Cluster) -> Result<bool> {
     let plan = SignedPlan::of(cluster)?.map(|signed| signed.plan);
-    let replaces = |plan: Plan| plan.base == own.id().0 || plan.continues().contains(&own.id());
+    let own_time = SignedPlan::of(own)?.map(|signed| signed.plan.time);
+    let replaces = |plan: Plan| {
+        // The plan of a restore names only the generation of its backup.
+        let is_newer = first_id(cluster) == first_id(own) && Some(plan.time) > own_time;
+        is_newer || plan.base == own.id().0 || plan.continues().contains(&own.id())
+    };
     Ok(has_only_clients(paths) && plan.is_some_and(replaces))
 }
 
