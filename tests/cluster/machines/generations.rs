@@ -81,6 +81,15 @@ impl Fleet {
         self.run(&format!("difato cluster change --dir c --yes {flags}"))
     }
 
+    /// Seals the cluster as soon as its new servers run. The others have not begun to switch.
+    fn seal(&self) {
+        until("the cluster is sealed", || {
+            let said = self.try_run("difato cluster seal --dir c --timeout 0.1");
+            assert_eq!(said.code, Some(1), "{said}");
+            said.stdout.starts_with("Sealed.")
+        });
+    }
+
     /// Stops the servers of these machines, such as `$M0 $M1`.
     fn stop(&self, machines: &str) {
         self.run(&format!("for m in {machines}; do ssh $m systemctl stop difato-server; done"));

@@ -49,7 +49,12 @@ fn sync_each(folder: &Path) -> io::Result<()> {
 
 /// Writes a TOML file that only its owner can read, atomically and durably.
 pub(crate) fn replace_private(path: &Path, contents: &impl Serialize) -> anyhow::Result<()> {
-    let (text, folder) = (Zeroizing::new(toml::to_string(contents)?), path.with_file_name("."));
+    replace_private_text(path, &Zeroizing::new(toml::to_string(contents)?))
+}
+
+/// The same for any text.
+pub(crate) fn replace_private_text(path: &Path, text: &str) -> anyhow::Result<()> {
+    let folder = path.with_file_name(".");
     let write = || {
         let mut file = tempfile::Builder::new().prefix(".new-").tempfile_in(&folder)?;
         file.write_all(text.as_bytes())?;

@@ -12,6 +12,7 @@
 //! | `plan_file` | | the file that travels to the hosts |
 //! | `replaced` | | keeps the generations that a restore replaces stopped |
 //! | `host` | | a host's folder and its keys |
+//! | `readiness` | | what a host checks before the seal |
 //! | `staging` | | builds the next generation's files, and exchanges them with the present ones |
 //!
 //! Each command can be repeated, and then finishes what an interrupted one has left.
@@ -24,6 +25,7 @@ pub(crate) mod host;
 pub(crate) mod offer;
 mod plan_file;
 pub mod planning;
+mod readiness;
 mod replaced;
 pub mod sealing;
 mod staging;

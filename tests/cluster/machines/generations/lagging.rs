@@ -15,6 +15,7 @@ fn a_stopped_server_prevents_the_seal_and_a_guest_that_hangs_does_not_hold_up_th
     fleet.stop("$M1");
     let stopped = fleet.try_run(&format!("difato cluster change --dir c --yes {GROW}"));
     assert_refused(&stopped, 1, "this server does not run");
+    assert_eq!(stopped.stderr.matches("this host cannot connect to").count(), 2, "{stopped}");
     assert!(stopped.stderr.contains("first delete c/plan.toml"), "{stopped}");
     fleet.run("difato put --dir app greeting unsealed; touch $M1.enabled");
     fleet.await_all();
@@ -37,6 +38,10 @@ fn a_server_that_was_emptied_too_early_is_no_proof_of_a_seal() {
     assert!(early.starts_with("Installed"), "{early}");
     fleet.run("difato put --dir app greeting unsealed");
     assert_refused(&fleet.try_run("difato cluster change --dir c"), 2, "give --yes");
+    // A seal that got no answer may still be ordered, so its plan must stay.
+    fleet.run("sed -i '1i seal_sent = true' c/plan.toml");
+    let other = fleet.try_run("difato cluster plan --dir c $M1.pub $M0.pub $M3.pub");
+    assert_refused(&other, 2, "finish that change first");
     fleet.change("");
     assert_eq!(fleet.run("difato get --dir app greeting"), "unsealed\n");
 }
@@ -45,8 +50,11 @@ fn a_server_that_was_emptied_too_early_is_no_proof_of_a_seal() {
 fn a_host_that_is_lost_after_the_seal_is_retired_and_replaced_by_the_next_plan() {
     let fleet = Fleet::running();
     fleet.run(PLAN);
-    let sealed = fleet.try_run("difato cluster seal --dir c --timeout 0.1");
-    assert!(sealed.stdout.starts_with("Sealed."), "{sealed}");
+    let early = fleet.try_run("difato cluster seal --dir c --timeout 0.1");
+    assert_refused(&early, 1, "nothing was sealed, because the new server 2");
+    fleet.run("difato server switch --dir $M3 c/plan.toml; touch $M3.enabled");
+    fleet.seal();
+    fleet.run("grep -qx 'seal_sent = true' c/plan.toml");
     fleet.stop("$M1");
     let change = "difato cluster change --dir c --yes --timeout";
     let lost = fleet.try_run(&format!("rm -r $M1; {change} 2s"));
@@ -61,5 +69,19 @@ fn a_host_that_is_lost_after_the_seal_is_retired_and_replaced_by_the_next_plan()
     fleet.run("rm c/plan.toml");
     fleet.change(GROW);
     fleet.stop("$M0");
+    assert_eq!(fleet.run("difato get --dir app greeting"), "hello\n");
+}
+
+#[test]
+fn no_host_is_ready_without_room_for_the_state() {
+    let fleet = Fleet::running();
+    fleet.change("");
+    fleet.run(PLAN);
+    fleet.run(
+        "sed -i 's/^state_bytes = [1-9].*/state_bytes = 1000000000000000000/' $M0.pub
+         difato cluster plan --dir c $M0.pub $M1.pub $M3.pub",
+    );
+    let full = fleet.try_run("difato cluster change --dir c --yes");
+    assert_eq!(full.stderr.matches("more free space").count(), 3, "{full}");
     assert_eq!(fleet.run("difato get --dir app greeting"), "hello\n");
 }

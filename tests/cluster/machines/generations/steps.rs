@@ -53,8 +53,7 @@ fn one_server_becomes_three_by_hand_and_other_plans_are_refused() {
         "for m in $M1 $M2; do difato server switch --dir $m c/plan.toml; touch $m.enabled; done",
     );
     assert_eq!(fleet.run("difato send --dir app --client 1 planned"), "3\n");
-    let sealed = fleet.try_run("difato cluster seal --dir c --timeout 0.1");
-    assert!(sealed.code == Some(1) && sealed.stdout.starts_with("Sealed."), "{sealed}");
+    fleet.seal();
     let waiting = fleet.site.script("exec difato send --dir app --client 1 across").spawn();
     refused(&switch("loser.toml"), "sealed for another plan");
     refused("difato server finish --dir $M0 --leave", "the server runs");

@@ -48,6 +48,18 @@ impl<'a> StableSnapshots<'a> {
 
     /// The newest one's snapshot, once the guest has stored bytes that match. Each comes once.
     pub(crate) fn next(&mut self) -> Result<Option<Snapshot>> {
+        self.find_newest()?;
+        let snapshot = self.wanted.as_ref().and_then(|wanted| self.stores.load(wanted));
+        Ok(snapshot.inspect(|_| self.wanted = None))
+    }
+
+    /// The size of the newest one's snapshot, if the guest has stored it.
+    pub(crate) fn bytes(mut self) -> Option<u64> {
+        self.find_newest().ok()?;
+        self.stores.bytes(&self.wanted?)
+    }
+
+    fn find_newest(&mut self) -> Result<()> {
         let (paths, cluster, id) = self.of;
         explain_bus_errors().context("cannot handle SIGBUS")?;
         // A recovery replaces the file.
@@ -64,8 +76,7 @@ impl<'a> StableSnapshots<'a> {
                 self.cut = cut;
             }
         }
-        let snapshot = self.wanted.as_ref().and_then(|wanted| self.stores.load(wanted));
-        Ok(snapshot.inspect(|_| self.wanted = None))
+        Ok(())
     }
 
     /// Whether the guest has yet to store the newest one.

@@ -38,12 +38,14 @@ impl Stores {
         self.folders.iter().chain(&self.disks).flat_map(|path| StoreReader::open(path)).collect()
     }
 
+    /// The size of the snapshot, without reading its parts.
+    pub(super) fn bytes(&self, stable: &Checkpoint) -> Option<u64> {
+        Some(manifest(&self.open(), stable)?.0.parts.iter().map(|entry| entry.size).sum())
+    }
+
     pub(super) fn load(&mut self, stable: &Checkpoint) -> Option<Snapshot> {
         let stores = self.open();
-        let (manifest, encoded) = stores.iter().find_map(|store| {
-            let bytes = store.manifest(stable.digest)?;
-            Some((Manifest::decode(&bytes, stable).ok()?, bytes))
-        })?;
+        let (manifest, encoded) = manifest(&stores, stable)?;
         let named = BTreeSet::from_iter(manifest.parts.iter().map(|entry| entry.digest));
         self.parts.retain(|digest, _| named.contains(digest));
         let mut parts = Vec::new();
@@ -79,4 +81,12 @@ impl Stores {
         let votes = |name: &String| names.iter().filter(|other| *other == name).count();
         names.iter().find(|name| 2 * votes(name) > names.len()).cloned()
     }
+}
+
+/// The checkpoint's manifest, and its bytes.
+fn manifest(stores: &[StoreReader], stable: &Checkpoint) -> Option<(Manifest, Vec<u8>)> {
+    stores.iter().find_map(|store| {
+        let bytes = store.manifest(stable.digest)?;
+        Some((Manifest::decode(&bytes, stable).ok()?, bytes))
+    })
 }

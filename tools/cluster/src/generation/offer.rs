@@ -15,6 +15,7 @@ use shared_registers::crypto::{Digest, PublicKey};
 
 use super::args::PrepareArgs;
 use super::{first_id, host};
+use crate::backup::planned::StableSnapshots;
 use crate::error::bad_input;
 use crate::files::cannot_replace;
 use crate::server::{self, install};
@@ -45,6 +46,8 @@ pub(super) struct PresentServer {
     pub(super) settings: String,
     /// The version of its client list.
     pub(super) client_list: u32,
+    /// The size of its stable snapshot, or 0.
+    pub(super) state_bytes: u64,
     pub(super) publics: Vec<PublicKey>,
 }
 
@@ -100,6 +103,7 @@ pub(crate) fn run(args: &PrepareArgs) -> Result<()> {
             keys_expire: cluster.keys_expire(),
             settings: settings_digest(&cluster),
             client_list: directory::load(&paths)?.version,
+            state_bytes: StableSnapshots::new(&paths, &cluster, id).bytes().unwrap_or(0),
             publics: members::first_publics(&paths, &cluster).unwrap_or_default(),
         })
     };

@@ -13,7 +13,7 @@ use shared_registers::crypto::{Digest, PublicKey};
 
 use super::read_text;
 use crate::error::bad_input;
-use crate::files::replace_private;
+use crate::files::{replace_private, replace_private_text};
 use crate::{ssh, warnings};
 
 /// The plan's digest covers it.
@@ -22,6 +22,8 @@ use crate::{ssh, warnings};
 pub(super) struct Attachment {
     /// By server of the plan: whether it is one of the generation that the plan continues.
     pub(super) stays: Vec<bool>,
+    /// The size of the present state.
+    pub(super) state_bytes: u64,
     /// The public keys of the clients with which the cluster was created.
     pub(super) publics: Vec<PublicKey>,
     /// The text of `keys/clients.key`, or empty. No host starts with an older list.
@@ -39,6 +41,8 @@ impl Attachment {
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Text {
+    #[serde(default, skip_serializing)]
+    seal_sent: bool,
     #[serde(with = "hex::serde")]
     plan: Vec<u8>,
     attachment: Attachment,
@@ -52,6 +56,8 @@ pub(super) struct PlanFile {
     pub(super) old: Cluster,
     /// Its own.
     pub(super) new: Cluster,
+    /// See [`PlanFile::mark_seal_sent`].
+    pub(super) seal_sent: bool,
 }
 
 impl PlanFile {
@@ -62,22 +68,34 @@ impl PlanFile {
         let old = old.filter(|old| is_signed(old) && attachment.digest() == signed.plan.attachment);
         let old = old.ok_or("it is not signed, or was changed since; use an intact copy")?;
         let new = Cluster::parse(&advance(&attachment.settings, &signed)?)?;
-        Ok(PlanFile { signed, attachment, old, new })
+        Ok(PlanFile { signed, attachment, old, new, seal_sent: false })
     }
 
     /// Reads a file, or stdin for `-`.
     pub(super) fn read(path: &Path) -> Result<PlanFile> {
         let damaged = "it is damaged, or is not a plan.toml of `difato cluster plan`";
         let text = parse_keys::<Text>(&read_text(path)?).ok();
-        let parts = text.and_then(|it| Some((SignedPlan::decode(&it.plan).ok()?, it.attachment)));
-        let file = parts.ok_or(damaged.into()).and_then(|(it, rest)| PlanFile::new(it, rest));
-        file.map_err(|why| bad_input(format!("cannot use the plan {}: {why}", path.display())))
+        let parts = text.and_then(|text| Some((SignedPlan::decode(&text.plan).ok()?, text)));
+        let file = parts.ok_or(damaged.into()).and_then(|(signed, text)| {
+            Ok(PlanFile { seal_sent: text.seal_sent, ..PlanFile::new(signed, text.attachment)? })
+        });
+        file.map_err(|why: String| {
+            bad_input(format!("cannot use the plan {}: {why}", path.display()))
+        })
     }
 
     /// The file is private, because the client list has secrets of a cluster without a plan.
     pub(super) fn write(&self, path: &Path) -> Result<()> {
         let attachment = self.attachment.clone();
-        replace_private(path, &Text { plan: self.signed.encode(), attachment })
+        replace_private(path, &Text { seal_sent: false, plan: self.signed.encode(), attachment })
+    }
+
+    /// A seal without an answer may be ordered later. So from now on, no plan replaces this one.
+    pub(super) fn mark_seal_sent(path: &Path) -> Result<()> {
+        if PlanFile::read(path)?.seal_sent {
+            return Ok(());
+        }
+        replace_private_text(path, &format!("seal_sent = true\n{}", read_text(path)?))
     }
 
     pub(super) fn plan(&self) -> &Plan {

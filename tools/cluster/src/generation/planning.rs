@@ -72,6 +72,7 @@ pub(super) fn make(admin: &Admin, offers: &[Offer], backup: Option<Backup>) -> R
     let stays = |offer| backup.is_none() && staying(offer, &admin.cluster).is_some();
     let attachment = Attachment {
         stays: offers.iter().map(stays).collect(),
+        state_bytes: present_servers(offers).map(|it| it.state_bytes).max().unwrap_or(0),
         publics: publics(admin, offers, backup.as_ref(), &list.first_signer)?,
         clients: list.text,
         settings: decode(settings.as_bytes()).map_err(bad_input)?,

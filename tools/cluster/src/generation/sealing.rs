@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
 use client::generation::advance;
-use client::{Client, ClientConfig, Fallback};
+use client::{Client, ClientConfig, Fallback, query_server};
 use protocol::generation::{ADMIN_KEY, SEALED_FOR, fingerprint, seal, serves};
-use shared_registers::cluster::{Cluster, decode};
-use shared_registers::ids::ClientId;
+use shared_registers::cluster::{Cluster, decode, names};
+use shared_registers::ids::{ClientId, ServerId};
 use tokio::time::sleep;
 
 use super::admin::{Admin, plan_path};
@@ -25,6 +25,8 @@ use crate::{members, output, ssh};
 
 /// After a failure, how long to wait for signs that an earlier run's seal has taken effect.
 pub(super) const GRACE: Duration = Duration::from_secs(10);
+/// How long a new server may take from its start to its first answer.
+const START_PATIENCE: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Runs `difato cluster seal`.
@@ -34,8 +36,9 @@ pub fn run(args: &SealArgs) -> Result<()> {
     let file = read_plan(&admin)?;
     let new = admin.operator_of(&file.new)?;
     if file.needs_seal() && serving(&query(&new)?) <= file.new.f {
-        match send_seal(&admin, &file) {
+        match send_seal(&admin, &file, args.timeout) {
             Ok(()) => output::print("Sealed. The cluster orders nothing until its hosts switch.")?,
+            Err(why) if check_replaceable(&admin, false).is_ok() => return Err(why),
             // The hosts may be switching after an earlier run's seal.
             Err(why) => await_servers(&new, file.new.f + 1, GRACE).map_err(|_| why)?,
         }
@@ -96,7 +99,7 @@ pub(super) fn check_replaceable(admin: &Admin, restore: bool) -> Result<()> {
     }
     let file = read_plan(admin)?;
     let is_open = file.needs_seal() && file.new.id() != admin.cluster.id();
-    if !is_open || is_sealed_for(&admin.operator_of(&file.old)?, 0)? {
+    if !is_open || (!file.seal_sent && is_sealed_for(&admin.operator_of(&file.old)?, 0)?) {
         return Ok(());
     }
     Err(bad_input(format!(
@@ -129,8 +132,34 @@ pub(super) fn check_sealable(admin: &Admin, file: &PlanFile) -> Result<()> {
     Ok(())
 }
 
+/// Waits until each server that is new proves its key. The next generation cannot start without it.
+fn await_new_servers(admin: &Admin, file: &PlanFile, patience: Duration) -> Result<()> {
+    let (new, runtime, began) =
+        (admin.operator_of(&file.new)?, session::runtime()?, Instant::now());
+    for server in file.new.servers.iter().filter(|server| !file.stays(server)) {
+        loop {
+            let query = query_server(&file.new, new.keys(), ServerId(server.id), STATUS_TIMEOUT);
+            let why = match runtime.block_on(query) {
+                Ok(status) if is_verified(&status) => break,
+                Ok(_) => "its host agent is not running".to_owned(),
+                Err(error) => error.to_string(),
+            };
+            if began.elapsed() > patience {
+                bail!(
+                    "nothing was sealed, because the new {} does not answer: {why}; check that it \
+                     has switched and runs, and that this machine may connect to {}",
+                    ssh::name(server),
+                    names::to_text(&server.payload)
+                );
+            }
+            std::thread::sleep(LOOK_EVERY);
+        }
+    }
+    Ok(())
+}
+
 /// Orders the seal, unless that is done.
-pub(super) fn send_seal(admin: &Admin, file: &PlanFile) -> Result<()> {
+pub(super) fn send_seal(admin: &Admin, file: &PlanFile, patience: Duration) -> Result<()> {
     let (old, next) = (&file.old, file.new.id());
     let operator = admin.operator_of(old)?;
     let is_sealed = || is_sealed_for(&operator, fingerprint(&next.0));
@@ -138,6 +167,10 @@ pub(super) fn send_seal(admin: &Admin, file: &PlanFile) -> Result<()> {
         return Ok(());
     }
     check_sealable(admin, file)?;
+    if !file.seal_sent {
+        await_new_servers(admin, file, patience.min(START_PATIENCE))?;
+        PlanFile::mark_seal_sent(&plan_path(&admin.paths))?;
+    }
     // In the next generation, the seal would be an ordinary request.
     let config = ClientConfig::new(old, ClientId(0), &admin.client_0)?.without_following();
     let answer = session::runtime()?.block_on(async {

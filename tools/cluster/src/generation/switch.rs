@@ -22,7 +22,7 @@ use shared_registers::ids::{ClientId, Micros, OrderNumber, ServerId};
 
 use super::args::SwitchArgs;
 use super::plan_file::PlanFile;
-use super::{first_id, host, staging};
+use super::{first_id, host, readiness, staging};
 use crate::backup::planned::{self, Backup, StableSnapshots};
 use crate::error::{Exit, bad_input};
 use crate::files::replace_private;
@@ -32,7 +32,7 @@ use crate::{cluster_text, init, members, output, server_settings};
 /// The lines that `difato cluster change` waits for begin with these words.
 pub(super) const READY: &str = "Ready";
 pub(super) const SWITCHED: &str = "Switched";
-/// The exit code if the sealed state did not arrive in time.
+/// The exit code of a server that has not got the sealed state.
 pub(super) const NOT_SEALED: u8 = 3;
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// Locked by the running command. It holds the plan's id while that command waits for the seal.
@@ -203,8 +203,11 @@ impl<'a> Next<'a> {
                 File::create(next.registers(self.me).join(CONTINUED))?;
             }
             _ if self.file.plan().origin == Origin::Nothing => init::mark_fresh(&next, self.me)?,
-            // G7: it starts without files, and recovers.
-            _ => {}
+            // G7: these start without files, and recover.
+            (Source::Seal, None) => {
+                readiness::check(&next, self.file, self.me).context("nothing was changed")?
+            }
+            (Source::Recovery, _) => {}
         }
         // No client may be revoked between the choice of the list and the exchange.
         let _lock = cluster_text::lock(self.paths)?;
@@ -282,6 +285,9 @@ impl<'a> Next<'a> {
                 return Err(not_sealed("this server does not run"));
             }
             if !is_ready && (snapshot.is_some() || !stable.is_behind()) {
+                readiness::check(next, self.file, self.me).map_err(|why| {
+                    Exit::with(NOT_SEALED, format!("nothing was changed: {why:#}"))
+                })?;
                 is_ready = true;
                 lock.write_all(hex::encode(plan.id().0).as_bytes())?;
                 say_ready();

@@ -71,7 +71,7 @@ pub(super) fn switch_all(admin: &Admin, file: &PlanFile, args: &ChangeArgs) -> R
     file.new.servers.iter().for_each(|server| all.start((server.id, false), args.timeout));
     all.wait(None, |all| !all.states.values().any(|state| matches!(state, State::Started)));
     if file.needs_seal() {
-        all.seal(admin, file)?;
+        all.seal(admin, file, args.timeout)?;
         let sealed = Instant::now();
         all.wait(None, |all| all.any_has_switched || all.have_ended());
         all.wait(Some(sealed.elapsed().max(LAG)), |all| {
@@ -87,11 +87,11 @@ pub(super) fn switch_all(admin: &Admin, file: &PlanFile, args: &ChangeArgs) -> R
 }
 
 impl Switches {
-    fn seal(&mut self, admin: &Admin, file: &PlanFile) -> Result<()> {
+    fn seal(&mut self, admin: &Admin, file: &PlanFile, patience: Duration) -> Result<()> {
         if self.any_has_switched {
             return Ok(());
         }
-        match self.check().and_then(|()| sealing::send_seal(admin, file)) {
+        match self.check().and_then(|()| sealing::send_seal(admin, file, patience)) {
             Ok(()) => say("All hosts are ready, and the cluster is sealed."),
             Err(error) if sealing::check_replaceable(admin, false).is_ok() => return Err(error),
             Err(error) if !self.wait(Some(GRACE), |all| all.any_has_switched) => return Err(error),
