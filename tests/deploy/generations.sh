@@ -6,6 +6,7 @@
 server_dir=/var/lib/difato-server
 change_play='ansible-playbook -i hosts.yml /usr/share/difato/ansible/change.yml'
 run_on_app() { as_root app systemd-run --quiet --unit "$1" --uid "$2" "${@:3}"; }
+route_on() { nsenter --net --target "$(init_of "$1")" ip route "${@:2}"; }
 
 # usage: inventory 'SERVER...' [LEAVING]   Replaces the group difato of the manual's hosts.yml.
 inventory() {
@@ -101,11 +102,16 @@ is_in_generation_of() { [[ $(generation_of "$1") == "$(generation_of "$2")" ]]; 
 changes_under_load() {
     local before after machines=${addresses[server3]},${addresses[server0]},${addresses[server4]}
     before=$(holders)
-    say "the play seals nothing while a new server cannot start"
+    say "the play seals nothing while a server's firewall drops a new one"
     inventory 'server0 server1 server2 server3 server4'
-    expect '' as_root server4 systemctl mask difato-server
-    expect_failure 'not all hosts are ready' operator "$change_play"
+    route_on server0 add blackhole "${addresses[server3]}"
+    expect_failure 'cannot connect to 10.0.0.1:7000 (timed out)' operator "$change_play"
     [[ $said == *'server 4 (10.0.0.9) is new'* ]]
+    route_on server0 delete blackhole "${addresses[server3]}"
+
+    say "nor while a new server cannot start"
+    expect '' as_root server4 systemctl mask --now difato-server
+    expect_failure 'not all hosts are ready' operator "$change_play"
     print_pause "no seal"
 
     say "three servers become five, by the play"
@@ -159,6 +165,16 @@ interrupted_play() {
     expect last etcdctl get register
 }
 
+play_with_frozen_guest() {
+    say "the play does not wait for a guest that hangs"
+    inventory 'server3 server0 server1'
+    pkill -STOP --ns "$(init_of server1)" --nslist mnt --full guest-replica
+    expect 'PLAY RECAP' operator "$change_play -e difato_wait_seconds=3600"
+    grep -A 3 'Switch without the state' <<<"$said" | grep -qF 'changed: [10.0.0.2]'
+    has_changed server3 server0 server1
+    expect last etcdctl get register
+}
+
 generations() {
     begin app server{0..4}
     say "three servers with 100 MiB, clients and Patroni"
@@ -167,6 +183,7 @@ generations() {
     start_clients
     changes_under_load
     interrupted_play
+    play_with_frozen_guest
     say "site.yml changes nothing afterwards"
     changes_nothing
 }

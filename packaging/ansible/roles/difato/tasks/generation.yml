@@ -42,7 +42,8 @@
     # The folder follows as soon as it can, so that `difato status` shows what is left to mend.
     - name: Move the operator's folder to the new generation
       ansible.builtin.command:
-        argv: "{{ difato_seal }}"
+        argv:
+          [difato, cluster, seal, --dir, "{{ difato_dir }}", "--timeout={{ difato_wait_seconds }}"]
       delegate_to: localhost
       become: false
       run_once: true # noqa: run-once[task]

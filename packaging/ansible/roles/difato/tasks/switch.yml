@@ -38,35 +38,33 @@
   block:
     - name: Check that all hosts are ready
       ansible.builtin.assert:
-        that: difato_all_hosts_answer and 'exit 3' not in difato_switches
+        that: difato_all_hosts_answer and 'exit 3' not in difato_switches | join
         fail_msg: >-
           not all hosts are ready; correct that, and run the play again; this host has said:
           {{ difato_switch.stdout }}
         quiet: true
 
-    # After the seal, the new generation may need a server that only the next tasks can switch.
+    # The new generation may need a server that only the next tasks switch, so this does not wait.
     - name: Seal the cluster
       ansible.builtin.command:
-        argv: "{{ difato_seal }}"
+        argv: [difato, cluster, seal, --dir, "{{ difato_dir }}", --timeout=1ms]
       delegate_to: localhost
       become: false
       run_once: true # noqa: run-once[task]
       register: difato_sealed
+      # A new server may still be starting.
+      until: "'nothing was sealed' not in difato_sealed.stderr"
+      retries: 15
+      delay: 2
       changed_when: true
       failed_when: difato_sealed.rc != 0 and 'Sealed' not in difato_sealed.stdout
 
-- name: Wait for the end of the switch
-  ansible.builtin.shell:
-    cmd: until grep -q ^exit said; do sleep 0.1; done; cat said
-    chdir: "{{ difato_work }}"
-  timeout: "{{ difato_wait_seconds | int + 60 }}"
-  register: difato_switch
-  changed_when: false
-  failed_when: difato_switch.stdout is search('(?m)^exit [^03]')
+- name: Wait until a server has switched
+  ansible.builtin.include_tasks: await_switch.yml
 
-# The others have gone on, so this server can no longer get the sealed state from them.
+# The new servers wait for this one, which can no longer get the sealed state from the others.
 - name: Switch a server that has missed the seal
-  when: difato_switch.stdout is search('(?m)^exit 3')
+  when: difato_has_missed_seal
   block:
     - name: Check that another server has the state
       ansible.builtin.assert:
@@ -77,3 +75,11 @@
     - name: Switch without the state
       ansible.builtin.command: difato server switch --empty {{ difato_work }}/plan.toml
       changed_when: true
+
+- name: Wait for the end of the switch
+  ansible.builtin.shell:
+    cmd: until grep -q ^exit said; do sleep 0.1; done; cat said; grep -qx 'exit 0' said
+    chdir: "{{ difato_work }}"
+  timeout: "{{ difato_wait_seconds | int + 60 }}"
+  when: not difato_has_missed_seal
+  changed_when: false

@@ -21,10 +21,9 @@ difato_all_hosts_answer: "{{ ansible_play_hosts | length == groups.difato | leng
 difato_plan: "{{ difato_dir }}/plan.toml"
 # The last line of a plan that the play has made.
 difato_note: "# For {{ difato_hosts | join(' ') }}"
-difato_seal:
-  [difato, cluster, seal, --dir, "{{ difato_dir }}", "--timeout={{ difato_wait_seconds }}"]
 # A host's copy of the plan, and in `said` the output and the exit code of its switch.
 difato_work: /run/difato-change
 difato_switches: >-
-  {{ ansible_play_hosts | map('extract', hostvars, ['difato_switch', 'stdout']) | join(' ') }}
-difato_any_has_switched: "{{ 'Switched ' in difato_switches }}"
+  {{ ansible_play_hosts | map('extract', hostvars, ['difato_switch', 'stdout']) | list }}
+difato_any_has_switched: "{{ 'Switched ' in difato_switches | join }}"
+difato_has_missed_seal: "{{ difato_switch.stdout is not search('(?m)^(Switched|Installed)') }}"
