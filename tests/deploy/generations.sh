@@ -48,7 +48,7 @@ sql() { as_root app psql -h 127.0.0.1 -p "544$1" -U postgres -Atc "$2"; }
 holders() {
     as_root app systemctl is-active holder patroni0 patroni1 &&
         operator 'difato get --dir c --all --json' &&
-        etcdctl get /service/main/leader -w fields | grep -E 'CreateRevision|Value|Lease' &&
+        etcdctl get /service/main/leader -w fields | grep -E 'ClusterID|CreateRevision|Value|Lease' &&
         sql 0 'SELECT pg_postmaster_start_time(), pg_is_in_recovery()'
 }
 
@@ -139,6 +139,8 @@ changes_under_load() {
     sed 's/^/   /' <&"$pauses"
     wait "$history"
     as_root app systemctl stop holder patroni1 patroni0
+    as_root app systemctl restart difato-etcd
+    expect "$(grep ClusterID <<<"$before")" etcdctl get register -w fields
 }
 
 # server1 replaces server4. server0 stays, but is frozen, so it misses the seal.

@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use client::generation::SignedPlan;
 use client::name_liars;
 use cluster_tools::error::bad_input;
 use cluster_tools::session::Interrupt;
@@ -43,6 +44,14 @@ use crate::etcd::sources::Sources;
 /// How often to check for servers that lie.
 const LIARS_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The id of the oldest generation that the cluster continues. As in etcd, the reported cluster id
+/// stays when the servers change, and changes with a restore.
+fn history_id(cluster: &Cluster) -> Result<Vec<u8>> {
+    let own = SignedPlan::of(cluster)?.filter(|signed| signed.plan.id() == cluster.id());
+    let oldest = own.and_then(|signed| signed.plan.continues().pop());
+    Ok(oldest.unwrap_or(cluster.id()).0.to_vec())
+}
+
 pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
     if let Some(import::EtcdCommand::Import(import)) = &args.command {
         if let Some((flag, _)) = args.flags.0.first() {
@@ -59,7 +68,7 @@ pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
     let tls = ports.tls();
     let options = Options {
         space: args.space.clone(),
-        cluster_id: Cluster::load(&Paths::new(&dir))?.id().0.to_vec(),
+        cluster_id: history_id(&Cluster::load(&Paths::new(&dir))?)?,
         progress_interval: settings.progress_interval,
         warn: output::eprint_nonblocking,
     };

@@ -65,6 +65,10 @@ fn one_server_becomes_three_by_hand_and_other_plans_are_refused() {
     fleet.run(&format!("ls -i $M0/registers/0/read >inode; {}", switch("c/plan.toml")));
     fleet.run("ls -i $M0/registers/0/read | cmp - inode");
     refused(&switch("loser.toml"), "the plan is old");
+    refused(
+        r#"difato keys prepare --dir app --admin-key $(grep ^admin_key other/cluster.toml | cut -d'"' -f2)"#,
+        "has another admin key",
+    );
     refused("difato server export --dir c --id 0", "exist only on its host");
     fleet.await_all();
     fleet.run("for m in $M0 $M1 $M2; do difato server finish --dir $m; done");
@@ -109,6 +113,7 @@ fn a_cluster_of_937869b_gets_new_keys_by_the_documented_steps() {
     let change = "difato cluster change --dir c --yes";
     assert_refused(&fleet.try_run(change), 2, "run `difato keys prepare");
     let said = fleet.run("difato keys prepare --dir c");
+    assert!(fleet.run("difato keys prepare --dir app").contains("They cannot follow"));
     fleet
         .run(&format!("{} --dir app", said.lines().find(|it| it.contains("--admin-key")).unwrap()));
     assert_refused(&fleet.try_run(change), 2, "still accepts fixed keys");

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use client::StatusError;
-use client::generation::request_keys;
+use client::generation::{SignedPlan, request_keys};
 use shared_registers::cluster::{Cluster, HostKeys, OperatorKeys, Paths, load_keys};
 use shared_registers::crypto::PublicKey;
 use shared_registers::ids::{ClientId, ServerId};
@@ -44,13 +44,18 @@ fn prepare(dir: &Path, admin_key: Option<PublicKey>) -> Result<()> {
     let operator = new_operator_keys(&folder)?;
     check_servers(&folder, operator.as_ref())?;
     operator.iter().try_for_each(|keys| folder.write_operator_keys(keys))?;
-    let follow = match set_admin_key(&folder, admin_key)?.filter(|_| operator.is_some()) {
-        Some(key) => format!(
+    let follow = match set_admin_key(&folder, admin_key)? {
+        Some(key) if operator.is_some() => format!(
             "\nSo that a client can follow `difato cluster change`, run in its folder:\n  \
              difato keys prepare --admin-key {}",
             hex::encode(key.bytes())
         ),
-        None => String::new(),
+        Some(_) => String::new(),
+        None => {
+            "\nThey cannot follow `difato cluster change` until you give --admin-key, with the \
+                 `admin_key` of the operator's cluster.toml."
+                .to_owned()
+        }
     };
     if folder.cluster.dials_with_tickets() {
         return output::print(&format!(
@@ -204,6 +209,10 @@ fn set_admin_key(folder: &Folder, given: Option<PublicKey>) -> Result<Option<Pub
         key => key,
     };
     if let Some(key) = key.filter(|key| Some(*key) != cluster.admin_key()) {
+        // Before the first plan, a mistyped key can be corrected.
+        if SignedPlan::of(cluster)?.is_some_and(|plan| !plan.is_signed_by(&key)) {
+            return Err(bad_input("this cluster has another admin key; leave out --admin-key"));
+        }
         let mut text = ClusterText::load(paths)?;
         text.set_admin_key(&key)?;
         text.save(paths)?;
