@@ -23,8 +23,6 @@ use crate::session::{self, Operator};
 use crate::status::STATUS_TIMEOUT;
 use crate::{members, output, ssh};
 
-/// After a failure, how long to wait for signs that an earlier run's seal has taken effect.
-pub(super) const GRACE: Duration = Duration::from_secs(10);
 /// How long a new server may take from its start to its first answer.
 const START_PATIENCE: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -38,9 +36,11 @@ pub fn run(args: &SealArgs) -> Result<()> {
     if file.needs_seal() && serving(&query(&new)?) <= file.new.f {
         match send_seal(&admin, &file, args.timeout) {
             Ok(()) => output::print("Sealed. The cluster orders nothing until its hosts switch.")?,
-            Err(why) if check_replaceable(&admin, false).is_ok() => return Err(why),
             // The hosts may be switching after an earlier run's seal.
-            Err(why) => await_servers(&new, file.new.f + 1, GRACE).map_err(|_| why)?,
+            Err(why) if file.seal_sent => {
+                await_servers(&new, file.new.f + 1, args.timeout).map_err(|_| why)?
+            }
+            Err(why) => return Err(why),
         }
     }
     await_servers(&new, file.new.f + 1, args.timeout).map_err(|why| {

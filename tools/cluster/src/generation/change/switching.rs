@@ -16,7 +16,7 @@ use super::say;
 use crate::generation::admin::{Admin, plan_path};
 use crate::generation::args::ChangeArgs;
 use crate::generation::plan_file::PlanFile;
-use crate::generation::sealing::{self, GRACE};
+use crate::generation::sealing;
 use crate::generation::switch::{NOT_SEALED, READY, SWITCHED};
 use crate::server::{DIR, UNIT};
 use crate::ssh;
@@ -30,6 +30,8 @@ const RESTORE: &str = concat!(
 /// The most that is read of a host's output.
 const MAX_OUTPUT_BYTES: u64 = 1 << 20;
 
+/// After a failure, how long to wait for signs that an earlier run's seal has taken effect.
+const GRACE: Duration = Duration::from_secs(10);
 /// G7: once a server has switched, the others get at least this long to see the seal. New servers
 /// wait for them meanwhile.
 const LAG: Duration = Duration::from_secs(2);
