@@ -44,18 +44,18 @@
           {{ difato_switch.stdout }}
         quiet: true
 
-    # The new generation may need a server that only the next tasks switch, so this does not wait.
+    # The new generation may need a server that only the next tasks switch, so this waits briefly.
     - name: Seal the cluster
       ansible.builtin.command:
-        argv: [difato, cluster, seal, --dir, "{{ difato_dir }}", --timeout=1ms]
+        argv: [difato, cluster, seal, --dir, "{{ difato_dir }}", --timeout=3s]
       delegate_to: localhost
       become: false
       run_once: true # noqa: run-once[task]
       register: difato_sealed
       # A new server may still be starting.
       until: "'nothing was sealed' not in difato_sealed.stderr"
-      retries: 15
-      delay: 2
+      retries: 7
+      delay: 1
       changed_when: true
       failed_when: difato_sealed.rc != 0 and 'Sealed' not in difato_sealed.stdout
 
