@@ -170,7 +170,7 @@ interrupted_play() {
 play_with_frozen_guest() {
     say "the play does not wait for a guest that hangs"
     inventory 'server3 server0 server1'
-    pkill -STOP --ns "$(init_of server1)" --nslist mnt --full guest-replica
+    as_root server1 sh -c "kill -STOP $(guest_of server1)"
     expect 'PLAY RECAP' operator "$change_play -e difato_wait_seconds=3600"
     grep -A 3 'Switch without the state' <<<"$said" | grep -qF 'changed: [10.0.0.2]'
     has_changed server3 server0 server1
