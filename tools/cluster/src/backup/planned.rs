@@ -1,7 +1,7 @@
 //! The state with which a plan's generation starts on a host. It comes from the host's own stable
 //! snapshots (G5), or from a backup (G9).
 
-use std::fs::{DirBuilder, OpenOptions};
+use std::fs::{DirBuilder, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
@@ -10,6 +10,8 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use client::directory::Directory;
 use guest_replica::offline::{self, StoreWriter};
+use nix::errno::Errno;
+use nix::fcntl::{FallocateFlags, fallocate};
 use protocol::roster::GuestPublics;
 use protocol::snapshot::Snapshot;
 use shared_registers::cluster::{Cluster, Paths, decode, parse_keys};
@@ -109,10 +111,22 @@ pub(crate) fn write_read_file(
     first: &Snapshot,
     time: Micros,
 ) -> io::Result<()> {
+    read_file::write(&open_read_file(paths, id)?, cluster.geometry(id), first.checkpoint(), time)
+}
+
+/// Reserves the read file's space ahead. On some file systems that would prolong the pause.
+pub(crate) fn reserve_read_file((paths, cluster, id): Target<'_>) -> io::Result<()> {
+    let (file, bytes) = (open_read_file(paths, id)?, cluster.geometry(id).read_bytes());
+    match fallocate(&file, FallocateFlags::empty(), 0, bytes as i64) {
+        Err(Errno::EOPNOTSUPP) => Ok(()),
+        reserved => Ok(reserved?),
+    }
+}
+
+fn open_read_file(paths: &Paths, id: ServerId) -> io::Result<File> {
     DirBuilder::new().recursive(true).mode(0o700).create(paths.registers(id))?;
-    let file =
-        OpenOptions::new().write(true).create_new(true).mode(0o600).open(paths.read_file(id));
-    read_file::write(&file?, cluster.geometry(id), first.checkpoint(), time)
+    let mut how = OpenOptions::new();
+    how.write(true).create(true).truncate(false).mode(0o600).open(paths.read_file(id))
 }
 
 /// Saves `sealed.backup` in the folder of an ended generation, if that has the sealed state.

@@ -18,7 +18,7 @@ use shared_registers::layout::{Geometry, SET, read};
 use shared_registers::record::{Accept, Body, Checkpoint, Record, Stamp};
 use shared_registers::words::{Words, WordsMut};
 
-/// Fills the empty `file`. All servers must get the same `checkpoint` and `time`.
+/// Fills `file`, which has only zeros. All servers must get the same `checkpoint` and `time`.
 pub(super) fn write(
     file: &File,
     geometry: Geometry,

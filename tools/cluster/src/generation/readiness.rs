@@ -29,7 +29,7 @@ pub(super) fn check(next: &Paths, file: &PlanFile, me: ServerId) -> Result<()> {
     let stays = file.stays(&file.new.servers[me.index()]);
     let for_state = if stays { dir.to_owned() } else { dir.join("snapshots") };
     check_room(&[
-        (dir.join("registers"), geometry.read_file_bytes() + geometry.write_file_bytes()),
+        (dir.join("registers"), geometry.read_bytes() + geometry.write_bytes()),
         (for_state, file.attachment.state_bytes),
     ])?;
     check_ports(file, me)

@@ -288,6 +288,7 @@ impl<'a> Next<'a> {
                 readiness::check(next, self.file, self.me).map_err(|why| {
                     Exit::with(NOT_SEALED, format!("nothing was changed: {why:#}"))
                 })?;
+                planned::reserve_read_file((next, &self.file.new, self.me)).with_context(cannot)?;
                 is_ready = true;
                 lock.write_all(hex::encode(plan.id().0).as_bytes())?;
                 say_ready();
