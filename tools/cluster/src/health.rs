@@ -126,8 +126,8 @@ impl Verdicts {
 pub(crate) fn can_order(f: usize, reports: &[StatusReport]) -> Result<(), Trouble> {
     let (n, needed) = (reports.len(), f + 1);
     if reports.iter().flatten().filter(|it| counter(it, SEALED_FOR) > Some(0)).count() >= needed {
-        let why =
-            "it is sealed, and its hosts have not switched; run `difato cluster change` again";
+        let why = "it is sealed, and its hosts have not switched; run `difato cluster change` \
+                   again, or `difato server switch` on each host";
         return Err(Trouble { why: why.to_owned(), transient: false });
     }
     let away = Vec::from_iter(ServerId::all(n).filter_map(|id| Some(why_inactive(id, reports)?.1)));

@@ -179,7 +179,7 @@ fn a_restore_replaces_the_present_generation_and_not_that_of_its_backup() {
 
     fleet.stop("$M0 $M1");
     fleet.run("rm sudo.log");
-    fleet.change("--backup monday");
+    assert_eq!(fleet.change("--backup monday").matches("keeps its data").count(), 2);
     fleet.run("[ ! -e $M3.enabled ]; ! grep -x $M2 sudo.log");
     fleet.run("difato client export --dir c --id 1 | difato client install - --dir app");
     assert_eq!(fleet.run("difato get --dir app greeting"), "hello\n");

@@ -1,5 +1,7 @@
 //! Changes in which a server that stays does not bring its state along (G7).
 
+use testing::processes::until;
+
 use super::Fleet;
 use crate::backup::assert_refused;
 
@@ -34,7 +36,16 @@ fn a_stopped_server_prevents_the_seal_and_a_guest_that_hangs_does_not_hold_up_th
 fn a_server_that_was_emptied_too_early_is_no_proof_of_a_seal() {
     let fleet = Fleet::running();
     fleet.run(PLAN);
-    let early = fleet.run("difato server switch --dir $M1 --empty c/plan.toml");
+    let empty = "difato server switch --dir $M1 --empty c/plan.toml";
+    until("host 1 is linked with both others", || {
+        let status = fleet.try_run("difato status --dir c --json").stdout;
+        let status: serde_json::Value = serde_json::from_str(&status).unwrap();
+        status[1]["counters"]["host_connected_to"] == 0b101
+    });
+    assert_refused(&fleet.try_run(empty), 2, "no other server has taken the state");
+    // A stopped host cannot tell.
+    fleet.stop("$M1");
+    let early = fleet.run(&format!("{empty}; touch $M1.enabled"));
     assert!(early.starts_with("Installed"), "{early}");
     fleet.run("difato put --dir app greeting unsealed");
     assert_refused(&fleet.try_run("difato cluster change --dir c"), 2, "give --yes");

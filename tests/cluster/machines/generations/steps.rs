@@ -81,14 +81,29 @@ fn one_server_becomes_three_by_hand_and_other_plans_are_refused() {
 }
 
 #[test]
+fn steps_in_the_wrong_order_do_not_disturb_a_switch_that_waits() {
+    let fleet = Fleet::new();
+    fleet.init("--f 0 --machines $M0 --application log");
+    fleet.install(1);
+    let refused = |script: &str, why: &str| assert_refused(&fleet.try_run(script), 2, why);
+    refused("difato cluster seal --dir c", "run `difato cluster plan` first");
+    fleet.run("difato server prepare --dir $M0 >0.pub; difato cluster plan --dir c 0.pub");
+    let switch = fleet.site.script("exec difato server switch --dir $M0 c/plan.toml").spawn();
+    until("the host is ready", || switch.stdout().starts_with("Ready"));
+    refused("difato server switch --dir $M0 --empty c/plan.toml", "leave out --empty");
+    refused("difato server finish --dir $M0", "a switch waits here");
+    fleet.run("difato cluster plan --dir c 0.pub; difato cluster seal --dir c");
+    assert!(switch.wait().done().contains("Switched"));
+}
+
+#[test]
 fn g7_servers_that_all_lack_the_state_do_not_start_empty() {
     let fleet = Fleet::new();
     fleet.init("--f 0 --machines $M0 --application log");
     fleet.install(1);
-    fleet.run(
-        "difato server prepare --dir $M0 >0.pub; difato cluster plan --dir c 0.pub
-         difato server switch --dir $M0 --empty c/plan.toml",
-    );
+    fleet.change("");
+    fleet.stop("$M0");
+    fleet.run("rm -r $M0/{registers,snapshots}/*; touch $M0.enabled");
     until("the guest refuses", || fleet.units[&0].stderr().contains("continues an earlier state"));
     let kept = fleet.try_run("difato server finish --dir $M0");
     assert_refused(&kept, 1, "does not serve yet");

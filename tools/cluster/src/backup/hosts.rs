@@ -126,6 +126,10 @@ impl LocalHost {
         self.words.load(index, Ordering::Acquire)
     }
 
+    pub(super) fn is_linked_with(&self, peer: ServerId) -> bool {
+        self.runs && self.word(hint_word(peer, read::STATE)) == LinkState::Up as u64
+    }
+
     /// How many records of a stream can be read or are reclaimed.
     pub(super) fn exposed(&self, writer: ServerId) -> Seq {
         Seq(self.word(stream_word(writer, read::EXPOSED_SEQ)))

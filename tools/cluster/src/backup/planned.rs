@@ -105,6 +105,11 @@ impl<'a> StableSnapshots<'a> {
     }
 }
 
+/// Whether the host agent has a link to `peer`, which is then in the same generation.
+pub(crate) fn is_linked((paths, cluster, id): Target<'_>, peer: ServerId) -> bool {
+    LocalHost::open(paths, cluster, id).is_ok_and(|host| host.is_linked_with(peer))
+}
+
 /// Writes the records in which all servers have claimed their first snapshot.
 pub(crate) fn write_read_file(
     (paths, cluster, id): Target<'_>,

@@ -169,7 +169,18 @@ fn carry_out(admin: &Admin, file: &PlanFile, args: &ChangeArgs) -> Result<()> {
             .with_context(|| ssh::name(server))?;
     }
     say("All servers serve, and have erased their old keys.");
-    if file.needs_seal() { dismiss(admin, file) } else { Ok(()) }
+    match file.plan().origin {
+        Origin::Seal { .. } => dismiss(admin, file)?,
+        // Their data may be newer than the backup, so the operator decides.
+        Origin::Backup(_) => {
+            for server in file.leaving(&admin.cluster) {
+                let machine = addresses::machine(&server.trusted);
+                say(&format!("The old server on {machine} keeps its data until you delete {DIR}."));
+            }
+        }
+        Origin::Nothing => {}
+    }
+    Ok(())
 }
 
 /// Erases the servers that have left. One that does not answer may be stolen, and gets no ssh.

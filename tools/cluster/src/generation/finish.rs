@@ -5,7 +5,7 @@ use client::directory;
 use shared_registers::cluster::Paths;
 
 use super::args::FinishArgs;
-use super::{admin, host, staging};
+use super::{admin, host, staging, switch};
 use crate::backup::planned::StableSnapshots;
 use crate::error::bad_input;
 use crate::server::UNIT;
@@ -18,13 +18,18 @@ pub(crate) fn run(args: &FinishArgs) -> Result<()> {
     if guard::switching(&paths).exists() {
         return Err(bad_input("a switch is unfinished here; run `difato server switch` again"));
     }
+    if !args.leave && switch::is_under_way(&paths) {
+        return Err(bad_input(
+            "nothing was erased, because a switch waits here; seal the cluster first",
+        ));
+    }
     if args.leave {
         leave(&paths)?
     } else {
         check_serving(&paths)?
     }
     staging::erase_ended(&paths)?;
-    output::print(&format!("Erased the old generation in {}.", args.dir.display()))
+    output::print(&format!("Nothing of an old generation is left in {}.", args.dir.display()))
 }
 
 /// The backup of the switch goes too, so the new generation must have the state.

@@ -34,7 +34,15 @@ pub fn run(args: &PlanArgs) -> Result<()> {
     let file = make(&admin, &offers, backup)?;
     let description = file.describe(&admin.cluster);
     let path = plan_path(&admin.paths);
-    file.write(&path)?;
+    match PlanFile::read(&path) {
+        // Hosts may wait with it already.
+        Ok(earlier) if file.needs_seal() && differ_only_in_time(earlier.plan(), file.plan()) => {}
+        Ok(earlier) if earlier.new.id() != admin.cluster.id() => {
+            file.write(&path)?;
+            output::eprint("this replaces an earlier plan; repeat the next step on all hosts");
+        }
+        _ => file.write(&path)?,
+    }
     let step = match args.backup {
         Some(_) => "difato restore BACKUP --dir DIR --plan plan.toml",
         None => "difato server switch plan.toml",
@@ -45,6 +53,10 @@ pub fn run(args: &PlanArgs) -> Result<()> {
         path.display(),
         quote_path(&args.dir)
     ))
+}
+
+fn differ_only_in_time(one: &Plan, other: &Plan) -> bool {
+    *one == Plan { time: one.time, ..other.clone() }
 }
 
 pub(super) fn check_count(n: usize) -> Result<()> {

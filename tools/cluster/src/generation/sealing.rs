@@ -64,6 +64,10 @@ pub(super) fn next_steps(file: &PlanFile) -> &'static str {
 /// The folder's plan, if it is for the folder's generation or has led to it.
 pub(super) fn read_plan(admin: &Admin) -> Result<PlanFile> {
     let (path, id) = (plan_path(&admin.paths), admin.cluster.id());
+    if !path.exists() {
+        let path = path.display();
+        return Err(bad_input(format!("there is no {path}; run `difato cluster plan` first")));
+    }
     let file = PlanFile::read(&path)?;
     let fits = !file.needs_seal() || [file.old.id(), file.new.id()].contains(&id);
     if !fits || !file.signed.is_signed_by(&admin.key.public()) {

@@ -49,6 +49,10 @@ pub(super) fn begin(paths: &Paths) -> Result<Paths> {
     erase(paths, NEXT).and_then(|()| create(paths, NEXT)).with_context(cannot(paths))
 }
 
+pub(super) fn has_begun(paths: &Paths) -> bool {
+    paths.dir().join(NEXT).exists()
+}
+
 /// Steps 2 to 4.
 pub(super) fn commit(paths: &Paths, next: &Paths) -> Result<()> {
     let commit = || {

@@ -72,6 +72,9 @@ pub(crate) fn restore(backup: &Path, dir: &Path, plan: &Path) -> Result<()> {
 fn switch(dir: &Path, file: &PlanFile, source: Source, patience: Duration) -> Result<()> {
     let (paths, began) = (host::enter(dir)?, Instant::now());
     let is_late = || began.elapsed() > patience;
+    if matches!(source, Source::Recovery) {
+        check_another_has_switched(&paths, file)?;
+    }
     let mut lock = lock(&paths, file, &source, &is_late)?;
     {
         let _lock = cluster_text::lock(&paths)?;
@@ -101,6 +104,32 @@ fn switch(dir: &Path, file: &PlanFile, source: Source, patience: Duration) -> Re
         .context("the switch is done, but its backup is not saved")
 }
 
+/// G7: fails if no other server can have taken the state along. A guest has no say in this.
+fn check_another_has_switched(paths: &Paths, file: &PlanFile) -> Result<()> {
+    // An earlier run may be moving the files.
+    let present = host::present(paths).ok().flatten();
+    let Some((old, me)) = present.filter(|(it, _)| file.needs_seal() && it.id() == file.old.id())
+    else {
+        return Ok(());
+    };
+    let staying = file.new.servers.iter().filter(|new| file.stays(new));
+    let staying = staying.filter_map(|new| old.servers.iter().find(|it| it.trusted == new.trusted));
+    let mut others = staying.map(|server| ServerId(server.id)).filter(|id| *id != me);
+    if others.all(|other| planned::is_linked((paths, &old, me), other)) {
+        return Err(bad_input(
+            "nothing was changed, because no other server has taken the state along; leave out \
+             --empty, and seal the cluster",
+        ));
+    }
+    Ok(())
+}
+
+/// Whether a run is building the next generation's files, or waits for the seal.
+pub(super) fn is_under_way(paths: &Paths) -> bool {
+    let is_locked = |file| Flock::lock(file, FlockArg::LockSharedNonblock).is_err();
+    staging::has_begun(paths) && File::open(paths.dir().join(LOCK)).is_ok_and(is_locked)
+}
+
 /// A closed stdout must not end a switch: the operator's machine may have failed.
 fn say(line: &str) {
     let _ = output::print(line);
@@ -111,7 +140,7 @@ fn say_ready() {
 }
 
 fn not_sealed(why: &str) -> anyhow::Error {
-    let advice = "if another server has switched, give --empty";
+    let advice = "run this again, or give --empty if another host has said `Switched`";
     Exit::with(NOT_SEALED, format!("nothing was changed, because {why}; {advice}"))
 }
 
@@ -273,7 +302,8 @@ impl<'a> Next<'a> {
                     self.copy(old, &mut store).with_context(cannot)?
                 }
                 Some((_, Err(why))) => {
-                    return Err(bad_input(format!("nothing was changed, because {why}")));
+                    let advice = "copy the operator's plan.toml here again";
+                    return Err(bad_input(format!("nothing was changed, because {why}; {advice}")));
                 }
                 None => thread::sleep(LOOK_EVERY),
             }
