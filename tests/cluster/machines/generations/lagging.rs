@@ -71,9 +71,11 @@ fn a_host_that_is_lost_after_the_seal_is_retired_and_replaced_by_the_next_plan()
     let lost = fleet.try_run(&format!("rm -r $M1; {change} 2s"));
     assert_refused(&lost, 1, "If a step fails");
 
+    // The second host may have heard of the retirement already.
     fleet.run(
         "for m in $M0 $M3; do
-             difato server switch --dir $m c/plan.toml; difato retire --dir $m --id 1
+             difato server switch --dir $m c/plan.toml
+             difato retire --dir $m --id 1 2>&1 | grep '1 is retired'
          done; difato cluster seal --dir c",
     );
     assert_refused(&fleet.try_run(&format!("{change} 5m")), 1, "first delete c/plan.toml");
