@@ -80,8 +80,20 @@ kept: set[Handle[Any]] = set()
 """Held locks and leases. The garbage collector must not release them."""
 
 
+def _hide_errors_of_threads() -> None:
+    """Daemon threads still run at the exit. It is no fault that their locks and connections end."""
+    report = threading.excepthook
+
+    def report_unless_ours(failure: threading.ExceptHookArgs) -> None:
+        if not isinstance(failure.exc_value, Error):
+            report(failure)
+
+    threading.excepthook = report_unless_ours
+
+
 @atexit.register
 def _close_all() -> None:
+    _hide_errors_of_threads()
     _exiting.set()
     for reference in _sessions.copy():
         if session := reference():

@@ -37,9 +37,9 @@ def process(*args: str | Path, stderr: int | None = None) -> Iterator[subprocess
                 child.kill()
 
 
-def program(source: str) -> AbstractContextManager[subprocess.Popen[str]]:
+def program(source: str, before_import: str = "") -> AbstractContextManager[subprocess.Popen[str]]:
     """A Python process with `cluster` and `space`. Its errors go to its output."""
-    start = "import difato, os, signal, sys, threading\n"
+    start = f"{before_import}\nimport difato, os, signal, sys, threading\n"
     start += "cluster = difato.connect()\nspace = cluster.space()\n"
     flags = "-I", "-u", "-Wignore::DeprecationWarning", "-c"
     return process(

@@ -54,6 +54,41 @@ def test_an_exit_is_silent_and_releases_locks(space: Space) -> None:
     space.wait(difato.absent(difato.prefix("lock/")))
 
 
+@pytest.mark.parametrize(
+    ("step", "last_line"),
+    [
+        ("pass", []),
+        ("lock.check()", []),
+        ("space.put('k', 'v', fence=lock)", []),
+        ("broadcast.send('')", []),
+        ("broadcast.listen()", []),
+        ("raise KeyError(1)", ["KeyError: 1"]),
+    ],
+)
+def test_a_daemon_thread_reports_only_its_own_errors_at_the_exit(
+    space: Space, step: str, last_line: list[str]
+) -> None:
+    # Exit handlers run in reverse order, so this one runs after the package has closed all.
+    before_import = "import atexit; atexit.register(lambda: (closed.set(), thread.join()))"
+    source = f"""
+        def work():
+            with space.lock("l", ttl=600) as lock:
+                holding.set()
+                closed.wait()
+                {step}
+            print("went on")
+        broadcast = difato.broadcast(client=6)
+        holding, closed = threading.Event(), threading.Event()
+        thread = threading.Thread(target=work, daemon=True)
+        thread.start()
+        holding.wait()
+        """
+    with program(source, before_import) as child:
+        output = child.communicate(timeout=PATIENCE)[0]
+        assert (output.splitlines()[-1:], child.returncode) == (last_line, 0)
+    space.wait(difato.absent(difato.prefix("lock/")))
+
+
 def test_a_forked_child_leaves_the_parent_alone(space: Space) -> None:
     source = """
         with cluster, space.lock("l") as lock:
