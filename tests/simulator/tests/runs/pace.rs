@@ -15,6 +15,16 @@ const fn ms(ms: u64) -> Micros {
     Micros::from_ms(ms)
 }
 
+/// A case takes seconds of processor time. So a sweep has only its ends, unless `CI_LONG` is set.
+fn sweep<T, const N: usize>(cases: [T; N]) -> impl Iterator<Item = T> {
+    let chosen = |(index, case)| (is_long() || index == 0 || index == N - 1).then_some(case);
+    cases.into_iter().enumerate().filter_map(chosen)
+}
+
+fn is_long() -> bool {
+    !testing::setting("CI_LONG", String::new()).is_empty()
+}
+
 /// The number of requests that a fault-free cluster delivers in 2 s.
 fn baseline(f: usize) -> u64 {
     static KNOWN: [OnceLock<u64>; 2] = [OnceLock::new(), OnceLock::new()];
@@ -133,11 +143,11 @@ fn two_slow_sequencers_are_replaced() {
 fn a_slow_sequencer_with_a_backup_that_helps_is_replaced() {
     let fair = baseline(2);
     let always = |attack| Strategy { attack, when: When::Always };
-    for delay in [30, 280] {
+    let ways =
+        [(30, Attack::Slow), (30, Attack::Silent), (280, Attack::Slow), (280, Attack::Silent)];
+    for (delay, helps) in sweep(ways) {
         let slow = always(Attack::Neglect(None, ms(delay)));
-        for helps in [Attack::Slow, Attack::Silent] {
-            assert!(assert_half_throughput_with(&[slow, always(helps)], fair) > 0);
-        }
+        assert!(assert_half_throughput_with(&[slow, always(helps)], fair) > 0);
     }
 }
 
@@ -145,7 +155,7 @@ fn a_slow_sequencer_with_a_backup_that_helps_is_replaced() {
 fn what_is_tolerated_leaves_half() {
     let (one, two) = (baseline(1), baseline(2));
     let mut tolerated = 0;
-    for us in [100, 200, 300, 400, 500, 800] {
+    for us in sweep([100, 200, 300, 400, 500, 800]) {
         let left = assert_half_throughput(1, one, Attack::Delay(Micros(us)), When::Always);
         tolerated += usize::from(left == 0);
     }
@@ -156,7 +166,7 @@ fn what_is_tolerated_leaves_half() {
 #[test]
 fn an_honest_sequencer_on_a_noisy_machine_is_not_taken_for_slow() {
     // PACE_SEEDS sets another number.
-    let seeds = testing::setting("PACE_SEEDS", 8_u64);
+    let seeds = testing::setting("PACE_SEEDS", if is_long() { 8_u64 } else { 2 });
     let mut changed = Vec::new();
     for seed in 1..=seeds {
         let f = 1 + seed as usize % 2;
@@ -183,7 +193,7 @@ fn an_honest_sequencer_on_a_noisy_machine_is_not_taken_for_slow() {
 #[test]
 fn a_network_that_takes_now_so_and_now_so_long_makes_no_sequencer_slow() {
     // A client's wait report may arrive long before or after its request.
-    for seed in 1..=3 {
+    for seed in sweep([1, 2, 3]) {
         let mut load =
             Load::new(seed, 1, CLIENTS, |plan| plan.payload.delay = (Micros(100), ms(60)));
         load.run(ms(80_000));
