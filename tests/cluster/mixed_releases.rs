@@ -115,7 +115,7 @@ fn old_programs_work_until_the_last_step_of_a_change_over_to_expiring_keys() {
             "{said:?}"
         );
     };
-    refused("guest_keys");
+    refused("unknown field `admin_key`");
     fs::write(cluster.folder.paths().cluster_toml(), before).unwrap();
     refused("WrongKey");
 }
