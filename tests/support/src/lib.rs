@@ -15,6 +15,7 @@
 #![forbid(unsafe_code)]
 
 pub mod bodies;
+pub mod first_records;
 pub mod guests;
 pub mod hosts;
 pub mod keys;

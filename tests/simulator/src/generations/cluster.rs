@@ -17,12 +17,11 @@ use rand_chacha::ChaCha8Rng;
 use shared_registers::crypto::{ClusterId, Digest, Secret};
 use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber, ServerId};
 use shared_registers::record::{Accept, Body};
+use testing::first_records::write_read_file;
 use testing::guests::{self, Guests};
 use testing::hosts::{Hosts, id, pairs};
 use testing::keys::{CLUSTER, order_keys};
 use testing::memory::FaultyWords;
-
-use super::switch;
 
 /// The start of the part of a snapshot that names the successor.
 const SEAL_PART: [u8; 4] = (u32::MAX - 2).to_le_bytes();
@@ -210,7 +209,7 @@ impl Generation {
         let (geometry, files) = (hosts.shape.geometry(i), hosts.shape.files(i));
         (hosts.servers[i].read, hosts.servers[i].write) = files.clone();
         if let Some((first, signed)) = first.zip(self.signed.as_ref()) {
-            switch::write_read_file(geometry, files, first.checkpoint(), signed.plan.time);
+            write_read_file(geometry, files, first.checkpoint(), signed.plan.time);
             self.guests.stored(i).push(first);
         }
         (self.servers[i].stage, self.servers[i].boot) = (Stage::Running, 1);

@@ -1,16 +1,12 @@
 //! What `difato server switch` does with a host's files (G5). The claims in the read file and the
-//! guest's store go in. A stable snapshot and the next generation's read file come out.
+//! guest's store go in. A stable snapshot comes out.
 
 use std::sync::Arc;
 
 use protocol::canary::{Canary, broken};
 use protocol::snapshot::Snapshot;
-use shared_registers::host_side::HostRegisters;
-use shared_registers::ids::{Micros, Seq, ServerId};
-use shared_registers::layout::{Geometry, SET, read};
-use shared_registers::record::{Accept, Body, Checkpoint, Record, Stamp};
-use testing::bodies::encoded;
-use testing::memory::Memory;
+use shared_registers::ids::{Seq, ServerId};
+use shared_registers::record::Checkpoint;
 
 use super::cluster::Generation;
 
@@ -37,29 +33,4 @@ fn stable_checkpoint(old: &Generation, i: usize) -> Option<Checkpoint> {
     let needed = old.n() / 2 + usize::from(!broken(Canary::G5OnFClaims));
     let is_stable = |it: &&Checkpoint| claims.iter().filter(|of| of.contains(it)).count() >= needed;
     claims.iter().flatten().filter(is_stable).max_by_key(|claim| claim.height()).cloned()
-}
-
-/// Writes the records in which all servers have claimed their first snapshot, as
-/// `backup/read_file.rs` does.
-pub(super) fn write_read_file(
-    geometry: Geometry,
-    (read, write): (Memory, Memory),
-    first: &Checkpoint,
-    time: Micros,
-) {
-    let mut host = HostRegisters::create(geometry, read, write).expect("files of the right size");
-    host.set_header(read::RECOVERING, SET);
-    host.jump(&first.cut, &vec![None; geometry.n]);
-    host.set_header(read::RECOVERING, 0);
-    let claim = Accept { term: first.term, vote: None, checkpoint: Some(first.clone()) };
-    let body = encoded(&Body::Accept(claim));
-    for writer in ServerId::all(geometry.n) {
-        let (seq, seen) = (host.copied(writer).next(), first.cut.clone().into());
-        let stamp = Stamp { writer, seq, time, elapsed: 0, incarnation: 0, seen };
-        let mut bytes = Vec::new();
-        Record::encode(&stamp, &body, &mut bytes);
-        host.append(&Record { stamp, body: &body }, &bytes).expect("the ring is empty");
-    }
-    host.expose();
-    host.set_header(read::CLEAN, SET);
 }

@@ -104,6 +104,12 @@ fn four_hosts_recover_from_the_only_one_that_has_the_state() {
     }
 }
 
+#[test]
+fn the_only_host_with_the_state_may_lose_power_right_after_its_switch() {
+    let report = simulator::generations::run(4_011_394, &Options::default());
+    assert!(report.failures.is_empty(), "{:?}", report.failures);
+}
+
 fn coordination(blackouts: Option<Durability>) -> Options {
     let overrides = Overrides { f: Some(1), coordination: true, blackouts, ..Overrides::default() };
     Options { overrides, ..Options::default() }
