@@ -569,6 +569,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     /// this host lacks.
     fn on_jump(&mut self, now: Now, peer: ServerId, jump: &Jump) -> Result<Turn, PeerFault> {
         self.peers.note_activity(peer, now.mono);
+        // The registers would sync the waiting records too, but leave them unexposed.
+        self.commit();
         let cut = &jump.checkpoint.cut;
         let (theirs, ours) = (Seq(cut[self.me.index()]), self.registers.copied(self.me));
         if theirs > ours && self.recovery.is_none() {

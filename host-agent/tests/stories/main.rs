@@ -4,6 +4,7 @@
 mod admission;
 mod disks;
 mod hostile;
+mod idle;
 mod laps;
 mod lease_clock;
 mod lines;
