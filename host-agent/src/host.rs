@@ -569,7 +569,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     /// this host lacks.
     fn on_jump(&mut self, now: Now, peer: ServerId, jump: &Jump) -> Result<Turn, PeerFault> {
         self.peers.note_activity(peer, now.mono);
-        // The registers would sync the waiting records too, but leave them unexposed.
+        // `registers.jump` syncs pending records without exposing them, so commit them first.
         self.commit();
         let cut = &jump.checkpoint.cut;
         let (theirs, ours) = (Seq(cut[self.me.index()]), self.registers.copied(self.me));

@@ -81,7 +81,7 @@ kept: set[Handle[Any]] = set()
 
 
 def _hide_errors_of_threads() -> None:
-    """Daemon threads still run at the exit. It is no fault that their locks and connections end."""
+    """Hides the errors that daemon threads get when the exit closes their connections."""
     report = threading.excepthook
 
     def report_unless_ours(failure: threading.ExceptHookArgs) -> None:

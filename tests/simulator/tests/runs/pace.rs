@@ -15,7 +15,7 @@ const fn ms(ms: u64) -> Micros {
     Micros::from_ms(ms)
 }
 
-/// A case takes seconds of processor time. So a sweep has only its ends, unless `CI_LONG` is set.
+/// Each case takes seconds, so only the first and the last run unless `CI_LONG` is set.
 fn sweep<T, const N: usize>(cases: [T; N]) -> impl Iterator<Item = T> {
     let chosen = |(index, case)| (is_long() || index == 0 || index == N - 1).then_some(case);
     cases.into_iter().enumerate().filter_map(chosen)
