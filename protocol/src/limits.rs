@@ -314,7 +314,7 @@ pub const MAX_QUERY_BYTES: usize = 64 << 10;
 pub const SHORT_RESULT_BYTES: usize = 1 << 10;
 /// Q2: bytes of the answers to queries that a guest holds, give or take one answer.
 pub(crate) const QUERY_BYTES_HELD: usize = 32 << 20;
-/// Q7: one connection gets one of this many shares of the answers and bytes that a guest holds.
+/// Q7: one client gets one of this many shares of the answers and bytes that a guest holds.
 pub(crate) const QUERY_SHARES: usize = 4;
 /// Q2: a guest discards an answer that could not leave for this long.
 pub(crate) const QUERY_HELD_FOR: Micros = Micros::from_ms(3_000);

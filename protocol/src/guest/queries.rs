@@ -18,53 +18,74 @@ struct Waiting {
     answer: AnswerFrame,
 }
 
-/// The answers of one connection, oldest first. There is at least one.
-#[derive(Default)]
-struct Queue {
-    waiting: VecDeque<Waiting>,
+/// How many answers wait, and their bytes.
+#[derive(Clone, Copy, Default)]
+struct Amount {
+    count: usize,
     bytes: usize,
+}
+
+impl Amount {
+    /// Whether it is less than one of so many equal shares of what a guest holds.
+    fn is_below_share(self, shares: usize) -> bool {
+        self.count * shares < ANSWERS_HELD && self.bytes * shares < QUERY_BYTES_HELD
+    }
+
+    fn add(&mut self, answer: &AnswerFrame) {
+        self.count += 1;
+        self.bytes += answer.carried_bytes();
+    }
+
+    fn remove(&mut self, answer: &AnswerFrame) {
+        self.count -= 1;
+        self.bytes -= answer.carried_bytes();
+    }
+}
+
+/// The answers of one client. There is at least one.
+#[derive(Default)]
+struct ClientAnswers {
+    /// Each has its oldest first, and is not empty.
+    queues: BTreeMap<Connection, VecDeque<Waiting>>,
+    amount: Amount,
 }
 
 /// The answers that wait for the disk or for their connection.
 #[derive(Default)]
 pub(super) struct QueryAnswers {
-    queues: BTreeMap<Connection, Queue>,
-    /// Of all queues.
-    count: usize,
-    bytes: usize,
+    clients: BTreeMap<ClientId, ClientAnswers>,
+    total: Amount,
     answered: u64,
     declined: u64,
 }
 
 impl QueryAnswers {
-    /// A connection that does not read must leave room for the others.
-    fn has_room(&self, to: Connection) -> bool {
-        let fits = |count, bytes| count < ANSWERS_HELD && bytes < QUERY_BYTES_HELD;
-        let is_in_share =
-            |it: &Queue| fits(it.waiting.len() * QUERY_SHARES, it.bytes * QUERY_SHARES);
-        fits(self.count, self.bytes) && self.queues.get(&to).is_none_or(is_in_share)
+    /// A client whose processes do not read must leave room for the other clients.
+    fn has_room(&self, client: ClientId) -> bool {
+        let own = self.clients.get(&client).map(|it| it.amount).unwrap_or_default();
+        self.total.is_below_share(1) && own.is_below_share(QUERY_SHARES)
     }
 
-    fn push(&mut self, to: Connection, waiting: Waiting) {
-        let (queue, bytes) = (self.queues.entry(to).or_default(), waiting.answer.carried_bytes());
-        queue.waiting.push_back(waiting);
-        queue.bytes += bytes;
-        self.bytes += bytes;
-        self.count += 1;
+    fn push(&mut self, to: Connection, client: ClientId, waiting: Waiting) {
+        let own = self.clients.entry(client).or_default();
+        own.amount.add(&waiting.answer);
+        self.total.add(&waiting.answer);
+        own.queues.entry(to).or_default().push_back(waiting);
         self.answered += 1;
     }
 
     /// Removes each connection's answers, up to the first that is not `done`.
     fn remove_while(&mut self, mut done: impl FnMut(Connection, &Waiting) -> bool) {
-        self.queues.retain(|to, queue| {
-            while let Some(first) = queue.waiting.front().filter(|first| done(*to, first)) {
-                let bytes = first.answer.carried_bytes();
-                queue.waiting.pop_front();
-                queue.bytes -= bytes;
-                self.bytes -= bytes;
-                self.count -= 1;
-            }
-            !queue.waiting.is_empty()
+        self.clients.retain(|_, ClientAnswers { queues, amount }| {
+            queues.retain(|to, queue| {
+                while let Some(first) = queue.front().filter(|first| done(*to, first)) {
+                    amount.remove(&first.answer);
+                    self.total.remove(&first.answer);
+                    queue.pop_front();
+                }
+                !queue.is_empty()
+            });
+            !queues.is_empty()
         });
     }
 
@@ -86,7 +107,7 @@ impl Guest<'_> {
         let is_recovering = self.reads_only && !broken(Canary::Q2Recovering);
         let replica = match &self.core {
             Core::Replica { replica, active } if *active || broken(Canary::Q2CatchingUp) => {
-                Some(replica).filter(|_| allowed && !is_recovering && self.queries.has_room(to))
+                Some(replica).filter(|_| allowed && !is_recovering && self.queries.has_room(client))
             }
             Core::Replica { .. } | Core::CatchingUp(_) => None,
         };
@@ -100,7 +121,7 @@ impl Guest<'_> {
         if !self.held.covers(batch) {
             self.held.sync_at_once(now);
         }
-        self.queries.push(to, Waiting { batch, until: now.plus(QUERY_HELD_FOR), answer });
+        self.queries.push(to, client, Waiting { batch, until: now.plus(QUERY_HELD_FOR), answer });
         None
     }
 
@@ -124,24 +145,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn q7_a_connection_that_does_not_read_leaves_room_and_costs_one_look() {
+    fn q7_processes_that_do_not_read_leave_room_for_other_keys_and_cost_one_look_each() {
         for (len, held) in [(0, ANSWERS_HELD / QUERY_SHARES), (1 << 20, 8)] {
             let result = Some(QueryResult::new(OrderNumber(1), vec![0; len], true));
             let (answer, mut answers) =
                 (AnswerFrame { number: 1, result }, QueryAnswers::default());
-            while answers.has_room(1) {
-                answers
-                    .push(1, Waiting { batch: Batch(1), until: Micros(0), answer: answer.clone() });
+            while answers.has_room(ClientId(1)) {
+                let waiting = Waiting { batch: Batch(1), until: Micros(0), answer: answer.clone() };
+                answers.push(answers.answered % 8, ClientId(1), waiting);
             }
-            assert_eq!((answers.count, answers.has_room(2)), (held, true));
+            assert_eq!((answers.total.count, answers.has_room(ClientId(2))), (held, true));
             let mut looks = 0;
             answers.remove_while(|_, _| {
                 looks += 1;
                 false
             });
-            assert_eq!(looks, 1);
+            assert_eq!(looks, 8);
             answers.remove_while(|_, _| true);
-            assert_eq!((answers.count, answers.bytes, answers.queues.len()), (0, 0, 0));
+            assert_eq!(
+                (answers.total.count, answers.total.bytes, answers.clients.len()),
+                (0, 0, 0)
+            );
         }
     }
 }
