@@ -90,22 +90,29 @@ pub(crate) struct Connection {
 struct FloodLimiter {
     since: Option<Instant>,
     bytes: usize,
+    /// The part of them that may be meant for another process with this key.
+    for_others: usize,
     paused_until: Option<Instant>,
 }
 
 impl FloodLimiter {
-    /// Counts a useless frame of size `bytes`. Returns whether this exceeds the limit.
-    fn count(&mut self, now: Instant, bytes: usize) -> bool {
+    /// Counts a useless frame of size `bytes`, and pauses if this exceeds the limit. Returns
+    /// whether it pauses by the server's fault.
+    fn count(&mut self, now: Instant, bytes: usize, is_for_another: bool) -> bool {
         if self.since.is_none_or(|since| now - since >= FLOOD_WINDOW) {
-            (self.since, self.bytes) = (Some(now), 0);
+            (self.since, self.bytes, self.for_others) = (Some(now), 0, 0);
         }
-        self.bytes += USELESS_MESSAGE_BYTES + bytes;
-        let out = self.bytes > USELESS_BYTES;
-        if out {
-            *self =
-                FloodLimiter { paused_until: Some(now + FLOOD_PAUSE), ..FloodLimiter::default() };
+        let cost = USELESS_MESSAGE_BYTES + bytes;
+        self.bytes += cost;
+        if is_for_another {
+            self.for_others += cost;
         }
-        out
+        if self.bytes <= USELESS_BYTES {
+            return false;
+        }
+        let is_at_fault = self.for_others < self.bytes / 2;
+        *self = FloodLimiter { paused_until: Some(now + FLOOD_PAUSE), ..FloodLimiter::default() };
+        is_at_fault
     }
 
     fn is_paused(&mut self, now: Instant) -> bool {
@@ -182,7 +189,12 @@ impl Connection {
 
     /// Counts the last frame, of size `bytes`, as useless.
     pub(crate) fn count_useless(&mut self, now: Instant, bytes: usize) {
-        if self.flood_limiter.count(now, bytes) {
+        self.count_ignored(now, bytes, false);
+    }
+
+    /// Like [`Connection::count_useless`]. A frame for another process accuses nobody.
+    pub(crate) fn count_ignored(&mut self, now: Instant, bytes: usize, is_for_another: bool) {
+        if self.flood_limiter.count(now, bytes, is_for_another) {
             self.ignored.floods += 1;
             tracing::debug!(address = %self.peer.address, "server is flooding; pausing reads");
         }

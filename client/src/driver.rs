@@ -315,7 +315,9 @@ impl Driver {
             Incoming::Answer(answer, bytes) => {
                 count = bytes;
                 let input = queries::Input::Answer(server, answer);
-                self.count_if_useless((server, bytes), now, |it| it.step_asker(input, now));
+                if self.is_useless(server, |it| it.step_asker(input, now)) {
+                    self.connections[server.index()].count_useless(now, bytes);
+                }
             }
             Incoming::News(news, bytes) => {
                 count = bytes;
@@ -336,9 +338,11 @@ impl Driver {
             }
             Incoming::Message(message, bytes) => {
                 count = bytes;
-                self.count_if_useless((server, bytes), now, |it| {
-                    it.on_message(server, message, now)
-                });
+                let own = self.session.session();
+                let is_for_another = matches!(&message, ToClient::Reply(it) if it.session != own);
+                if self.is_useless(server, |it| it.on_message(server, message, now)) {
+                    self.connections[server.index()].count_ignored(now, bytes, is_for_another);
+                }
             }
         }
         // Apply outputs at once, so that their queues stay short.
@@ -386,18 +390,11 @@ impl Driver {
         }
     }
 
-    /// Handles a server's frame of so many bytes, and counts it if it was of no use.
-    fn count_if_useless(
-        &mut self,
-        (server, bytes): (ServerId, usize),
-        now: Instant,
-        handle: impl FnOnce(&mut Driver),
-    ) {
-        let useless = self.useless(server);
+    /// Handles a server's frame. Returns whether it was of no use.
+    fn is_useless(&mut self, server: ServerId, handle: impl FnOnce(&mut Driver)) -> bool {
+        let before = self.useless(server);
         handle(self);
-        if self.useless(server) > useless {
-            self.connections[server.index()].count_useless(now, bytes);
-        }
+        self.useless(server) > before
     }
 
     /// Reads a bounded amount from each server, and starts with a different server in each pass. So

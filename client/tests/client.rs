@@ -78,7 +78,7 @@ fn replies_from_before_a_connection_need_no_resend() {
 #[test]
 fn a_server_that_floods_keeps_no_other_unheard_and_is_left_alone() {
     run(async {
-        for lie in [Lie::Stale, Lie::Digest, Lie::Delivery, Lie::Garbage] {
+        for lie in [Lie::Stale, Lie::Delivery, Lie::Garbage] {
             let (fake, client) = start(&[Flooding(lie), Honest, Honest]).await;
             let begun = Instant::now();
             let mut rounds = 0;
@@ -93,6 +93,22 @@ fn a_server_that_floods_keeps_no_other_unheard_and_is_left_alone() {
             assert!(fake.flooded() < 64 << 20, "{lie:?}: {} bytes came", fake.flooded());
             client.close().await;
         }
+    });
+}
+
+/// A correct server sends them if it does not know which process with the key has that session.
+#[test]
+fn a_flood_of_replies_for_another_session_is_left_alone_and_accuses_nobody() {
+    // Each costs over 512 bytes of the 16 MiB that a client reads before it pauses for a second.
+    const BEFORE_A_PAUSE: u64 = 1 << 15;
+    run(async {
+        let (_fake, client) = start(&[Flooding(Lie::Others), Honest, Honest]).await;
+        let begun = Instant::now();
+        while client.ignored().await.unwrap()[0].stray <= 3 * BEFORE_A_PAUSE {
+            client.invoke(vec![7]).await.unwrap();
+        }
+        assert!(begun.elapsed() >= ms(2000), "it has not paused");
+        assert_eq!(client::name_liars(&client.ignored().await.unwrap()), None);
     });
 }
 

@@ -27,6 +27,7 @@ pub struct Ignored {
     /// Connections closed because of an invalid MAC.
     pub bad_macs: u64,
     /// How often the client paused reading because the server sent too many ignored messages.
+    /// A pause for replies to another process with the same key does not count.
     pub floods: u64,
     /// The term that the server reports, if it is far beyond the term that `f + 1` servers report.
     pub term: Option<Term>,
