@@ -201,7 +201,7 @@ impl Transfer {
         tracing::info!(
             parts = %format_args!("{}/{}", progress.parts.0, progress.parts.1),
             mib = %format_args!("{}/{}", mib(progress.bytes.0), mib(progress.bytes.1)),
-            from = %source.map_or_else(|| "nobody yet".to_owned(), |s| format!("server {s}")),
+            from = source.map(|server| tracing::field::display(format!("server {server}"))),
             lies = progress.lies,
             seconds = %format_args!("{:.1}", now.since(self.began).0 as f64 / 1e6),
             "{what}",
