@@ -164,6 +164,10 @@ pub(crate) struct Connections {
     unflushed: Vec<Token>,
     /// By client, where its answers go.
     routes: Vec<Route>,
+    /// The operator's connections have the limits of one client's.
+    operator: Route,
+    /// The log says once that all clients together have too many connections.
+    has_logged_limit: bool,
     /// The connections that have named a lane, by the lane's recipient.
     lanes: BTreeSet<(ClientId, Token)>,
     /// A client's own news are not meant for its lanes.
@@ -181,6 +185,8 @@ impl Connections {
     pub(crate) fn new(endpoint: Endpoint, keys: Keys, bounds: Bounds) -> Connections {
         Connections {
             routes: vec![Route::default(); keys.clients()],
+            operator: Route::default(),
+            has_logged_limit: false,
             endpoint,
             succession: None,
             keys,
@@ -327,8 +333,10 @@ impl Connections {
         self.table.insert(token, connection);
         *self.addresses.entry(from).or_default() += 1;
         self.expiries.insert((expiry, token));
+        if let Some(route) = self.route_mut(party) {
+            route.all.push(token);
+        }
         if let Party::Client(client) = party {
-            self.routes[client.index()].all.push(token);
             if self.keys.has_fixed() {
                 self.kinds_used
                     .push((client, if is_fixed { KeyKind::Fixed } else { KeyKind::Ticket }));
@@ -340,7 +348,10 @@ impl Connections {
             Party::Client(id) if self.routes[id.index()].all.len() > self.bounds.per_client => {
                 self.evict(self.least_needed(id, token), counters);
             }
-            _ if !client && self.of(party).count() > self.bounds.per_peer => {
+            Party::Operator if self.operator.all.len() > self.bounds.per_client => {
+                self.evict(self.operator.all[0], counters);
+            }
+            Party::Guest(_) | Party::Host(_) if self.of(party).count() > self.bounds.per_peer => {
                 let oldest = self.of(party).find(|t| *t != token);
                 self.evict(oldest.unwrap_or(token), counters);
             }
@@ -356,6 +367,13 @@ impl Connections {
             }
         }
         if counts.values().sum::<usize>() > self.bounds.of_clients {
+            if !std::mem::replace(&mut self.has_logged_limit, true) {
+                tracing::warn!(
+                    "clients have more than {} connections, so those of the busiest key are closed \
+                     in turn; stop some processes, or let them use `difato etcd`",
+                    self.bounds.of_clients
+                );
+            }
             // The client with the most connections loses one, so it cannot lock others out.
             let most = counts.into_iter().max_by_key(|(_, count)| *count).filter(|(_, c)| *c > 1);
             let victim = most.map(|(client, _)| self.least_needed(client, token));
@@ -381,13 +399,14 @@ impl Connections {
             self.addresses.insert(from, others);
         }
         self.expiries.remove(&(expiry, token));
-        if let Party::Client(client) = party {
-            self.leave_lane(client, lane, token);
-            let route = &mut self.routes[client.index()];
+        if let Some(route) = self.route_mut(party) {
             route.bytes -= bytes;
             route.last = route.last.filter(|t| *t != token);
             route.all.retain(|t| *t != token);
-            if route.all.is_empty() {
+        }
+        if let Party::Client(client) = party {
+            self.leave_lane(client, lane, token);
+            if self.routes[client.index()].all.is_empty() {
                 self.came_or_left.insert(client);
             }
         }

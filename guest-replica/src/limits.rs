@@ -6,20 +6,24 @@ use shared_registers::ids::Micros;
 use shared_registers::limits::{CLAIMS_HELD, MAX_CLIENTS, MAX_SERVERS};
 
 /// Open connections of all kinds.
-pub(crate) const MAX_CONNECTIONS: usize =
-    MAX_CLIENT_CONNECTIONS + MAX_UNPROVEN + MAX_SERVERS * CONNECTIONS_PER_PEER;
+pub(crate) const MAX_CONNECTIONS: usize = MAX_CLIENT_CONNECTIONS
+    + CONNECTIONS_PER_CLIENT
+    + MAX_UNPROVEN
+    + MAX_SERVERS * CONNECTIONS_PER_PEER;
 /// The maximum number of unauthenticated connections. The oldest is closed first.
 pub const MAX_UNPROVEN: usize = 2 * MAX_LANES;
 /// The maximum number of connections per client: for its lanes, for their renewals, and for
 /// processes that wait for a lane. The oldest without a lane is closed first.
+///
+/// The operator has as many, because each waiting command may query the status with its key.
 pub const CONNECTIONS_PER_CLIENT: usize = 3 * MAX_LANES;
-/// Bytes that the buffers of all connections of one client may take.
+/// Bytes that the buffers of all connections of one client, or of the operator, may take.
 pub(crate) const CLIENT_BUFFER_BYTES: usize = 64 << 20;
 /// [`CLIENT_BUFFER_BYTES`] does not apply to so few connections, so the largest frames always fit.
 pub(crate) const UNBOUNDED_CONNECTIONS: usize = 8;
 /// How long a lane's request stays unread while its key has no room for it.
 pub(crate) const ROOM_PAUSE: Micros = Micros::from_ms(2);
-/// Connections per other guest, and of the operator. The oldest is closed first.
+/// Connections per other guest. The oldest is closed first.
 pub(crate) const CONNECTIONS_PER_PEER: usize = 4;
 /// Connections of all clients. Above this, the client with the most connections loses one. The
 /// limit exceeds the number of clients, so no client can lock another out.

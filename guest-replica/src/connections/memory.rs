@@ -1,21 +1,19 @@
-//! Bounds the buffers of all connections of one client. The sizes of buffers go in. Above the
-//! bound, unused memory is freed, and then connections are closed.
+//! Bounds the buffers of all connections of one client, or of the operator. The sizes of buffers go
+//! in. Above the bound, unused memory is freed, and then connections are closed.
 
-use shared_registers::ids::ClientId;
 use shared_registers::link::Party;
 
 use super::Connections;
+use super::routes::Route;
 use crate::limits::{CLIENT_BUFFER_BYTES, CONNECTIONS_PER_CLIENT, UNBOUNDED_CONNECTIONS};
 use crate::net::Token;
 
 impl Connections {
     /// Call this after the buffers of a connection may have grown.
     pub(super) fn limit_memory(&mut self, token: Token) {
-        let Some(client) = self.measure(token) else { return };
-        if !self.is_over_budget(client) {
-            return;
-        }
-        let all = self.routes[client.index()].all.clone();
+        let Some(party) = self.measure(token) else { return };
+        let Some(route) = self.route_over_budget(party) else { return };
+        let all = route.all.clone();
         for token in &all {
             self.table.entry(*token).and_modify(|connection| connection.link.shrink());
             self.measure(*token);
@@ -23,25 +21,27 @@ impl Connections {
         // The oldest may finish what they have begun.
         for token in all.into_iter().rev() {
             let bytes = self.table.get(&token).map_or(0, |connection| connection.bytes);
-            if bytes > CLIENT_BUFFER_BYTES / CONNECTIONS_PER_CLIENT && self.is_over_budget(client) {
+            if bytes > CLIENT_BUFFER_BYTES / CONNECTIONS_PER_CLIENT
+                && self.route_over_budget(party).is_some()
+            {
                 self.close(token);
             }
         }
     }
 
-    fn is_over_budget(&self, client: ClientId) -> bool {
-        let route = &self.routes[client.index()];
-        route.bytes > CLIENT_BUFFER_BYTES && route.all.len() > UNBOUNDED_CONNECTIONS
+    fn route_over_budget(&mut self, party: Party) -> Option<&mut Route> {
+        self.route_mut(party)
+            .filter(|it| it.bytes > CLIENT_BUFFER_BYTES && it.all.len() > UNBOUNDED_CONNECTIONS)
     }
 
-    /// Brings the sum of a client's connection up to date, and returns that client.
-    fn measure(&mut self, token: Token) -> Option<ClientId> {
+    /// Brings the sum of a connection's party up to date, and returns that party.
+    fn measure(&mut self, token: Token) -> Option<Party> {
         let connection = self.table.get_mut(&token)?;
-        let Party::Client(client) = connection.party else { return None };
         let inbox = if connection.inbox.is_empty() { 0 } else { connection.inbox_bytes };
-        let bytes = connection.link.capacity() + inbox;
-        let sum = &mut self.routes[client.index()].bytes;
-        *sum = *sum + bytes - std::mem::replace(&mut connection.bytes, bytes);
-        Some(client)
+        let (party, bytes) = (connection.party, connection.link.capacity() + inbox);
+        let before = std::mem::replace(&mut connection.bytes, bytes);
+        let route = self.route_mut(party)?;
+        route.bytes = route.bytes + bytes - before;
+        Some(party)
     }
 }

@@ -4,11 +4,12 @@
 use protocol::lanes::{self, BIND, PROBE, recipient};
 use protocol::messages::{ToClient, ToServer};
 use shared_registers::ids::ClientId;
+use shared_registers::link::Party;
 
 use super::Connections;
 use crate::net::Token;
 
-/// The connections of one client.
+/// The connections of one client, or of the operator.
 #[derive(Clone, Default)]
 pub(super) struct Route {
     /// The connection that has last sent or mentioned a request outside the lanes. Only the
@@ -23,6 +24,15 @@ pub(super) struct Route {
 }
 
 impl Connections {
+    /// Other servers have none.
+    pub(super) fn route_mut(&mut self, party: Party) -> Option<&mut Route> {
+        match party {
+            Party::Client(client) => self.routes.get_mut(client.index()),
+            Party::Operator => Some(&mut self.operator),
+            Party::Guest(_) | Party::Host(_) => None,
+        }
+    }
+
     /// Notes whose answers a connection waits for, given a message that it has sent.
     pub(crate) fn route(&mut self, client: ClientId, token: Token, message: &ToServer) {
         let Some((session, count)) = lanes::named_by(message) else {

@@ -46,11 +46,14 @@ impl Bench {
 
     /// A connection of `client`, as far as the guest lets it come.
     fn connect(&mut self, client: u32) -> Link<Socket> {
+        self.connect_as(Party::Client(ClientId(client)), &secret(client))
+    }
+
+    fn connect_as(&mut self, me: Party, key: &Secret) -> Link<Socket> {
         let socket = Socket::new(self.open(Micros(0))).unwrap();
-        let (mut hello, me) = (Vec::new(), Party::Client(ClientId(client)));
+        let mut hello = Vec::new();
         let ends = (me, Party::Guest(ServerId(0)));
-        let channel =
-            Channel::dial(ends, &secret(client).mac_key(), CLUSTER, [7; 16], 1000, &mut hello);
+        let channel = Channel::dial(ends, &key.mac_key(), CLUSTER, [7; 16], 1000, &mut hello);
         let mut link = Link::new(socket, channel, hello);
         let before = self.connections.of(me).count();
         let dropped = self.counters.connections_dropped;
@@ -247,4 +250,18 @@ fn the_buffers_of_a_client_that_does_not_read_are_bounded_together() {
         assert!(bench.connections.routes[1].bytes <= limits::CLIENT_BUFFER_BYTES);
     }
     assert!((32..100).contains(&bench.count(1)) && bench.count(2) == 1, "{}", bench.count(1));
+}
+
+#[test]
+fn the_operator_has_the_connections_and_buffers_of_one_client() {
+    let mut bench = Bench::new(Bounds { per_client: 100, ..Bounds::default() });
+    let _links = Vec::from_iter((0..101).map(|_| bench.connect_as(Party::Operator, &secret(100))));
+    let tokens = Vec::from_iter(bench.connections.of(Party::Operator));
+    assert_eq!(tokens.len(), 100);
+    for token in tokens {
+        while bench.connections.send_with(token, |out| out.extend([0; 1000])).is_some() {}
+        bench.turn();
+        assert!(bench.connections.operator.bytes <= limits::CLIENT_BUFFER_BYTES);
+    }
+    assert!((32..100).contains(&bench.connections.len()), "{}", bench.connections.len());
 }
