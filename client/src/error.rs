@@ -289,6 +289,9 @@ impl fmt::Display for NoAnswer {
     }
 }
 
+/// Why a server of a later generation counts as unreachable.
+pub(crate) const HAS_NEW_KEYS: &str = "it has new keys; if this lasts, copy the new cluster.toml";
+
 /// Which servers a client is connected to.
 #[derive(Clone, Debug)]
 pub struct Reach {
@@ -334,7 +337,7 @@ impl fmt::Display for Reach {
         }
         let refusing = self.servers.iter().filter(|why| **why == Some(ServerAccount::WrongKey));
         if refusing.count() >= self.quorum {
-            f.write_str("; the key may be revoked or rotated")?;
+            f.write_str("; the key may be revoked or rotated, or cluster.toml out of date")?;
         }
         Ok(())
     }

@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use crate::connection::{Connection, Incoming, Peer};
-use crate::error::ServerAccount;
+use crate::error::{HAS_NEW_KEYS, ServerAccount};
 
 /// Why a server's status is not known.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -41,6 +41,17 @@ pub enum StatusError {
     /// No answer came in time.
     #[error("no answer in time")]
     TimedOut,
+}
+
+impl StatusError {
+    /// Whether the operator's key or `cluster.toml` does not fit the server.
+    pub fn is_mismatch(&self) -> bool {
+        match self {
+            StatusError::NoKey | StatusError::WrongKey => true,
+            StatusError::Unreachable(why) => why == HAS_NEW_KEYS,
+            StatusError::Ended | StatusError::TimedOut => false,
+        }
+    }
 }
 
 /// Queries the status of all servers in parallel, and waits at most `wait`. Returns one result per

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::Peer;
 use super::wire::{Stream, Wire, WireError, os_error_text};
-use crate::error::ServerAccount;
+use crate::error::{HAS_NEW_KEYS, ServerAccount};
 use crate::limits::{ACK_TIMEOUT, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL};
 
 /// The time limit for a name lookup, and again for connecting plus the handshake.
@@ -183,8 +183,7 @@ fn poll_handshake(
             Ok(Progress::Open(opened)) => return Poll::Ready(Ok(opened)),
             Ok(Progress::NoHost(notice)) => return Poll::Ready(Err(notice.into())),
             Ok(Progress::Moved(plan)) => {
-                let why = "it has new keys; if this lasts, copy the new cluster.toml";
-                let problem = ServerAccount::Unreachable(why.to_owned());
+                let problem = ServerAccount::Unreachable(HAS_NEW_KEYS.to_owned());
                 return Poll::Ready(Err(Failure { plan: Some(plan), ..problem.into() }));
             }
             Ok(_) => {}

@@ -5,10 +5,11 @@
 //! with the same key are in the way.
 
 use std::future::pending;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use client::{Client, Reach};
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use crate::session::Operator;
@@ -31,7 +32,7 @@ pub async fn report(client: &Client, dir: &Path) {
 
 /// Like [`report`], for any client. `reach` returns `None` once the client is closed.
 pub async fn report_with<T>(reach: impl AsyncFn() -> Option<Reach>, dir: &Path) -> T {
-    let mut orders = Operator::load(dir).ok().map(HealthMonitor::new);
+    let mut orders = HealthMonitor::new(dir);
     let (mut enough, mut reported) = (Instant::now(), false);
     let mut key_trouble = None;
     while let Some(reach) = reach().await {
@@ -55,39 +56,75 @@ pub async fn report_with<T>(reach: impl AsyncFn() -> Option<Reach>, dir: &Path) 
     pending().await
 }
 
+/// What a round of status queries shows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Health {
+    Orders,
+    CannotOrder,
+    /// The folder's files do not fit the servers.
+    Unknown,
+}
+
 /// Tracks whether the cluster can order requests, using status queries.
 struct HealthMonitor {
+    dir: PathBuf,
     operator: Operator,
     ask_at: Instant,
-    /// The number of consecutive failed checks. A single failure is not reported.
-    troubles: u32,
+    last_seen: Health,
+    reported: Health,
 }
 
 impl HealthMonitor {
-    fn new(operator: Operator) -> HealthMonitor {
-        HealthMonitor { operator, ask_at: Instant::now() + STATUS_INTERVAL, troubles: 0 }
+    /// Returns `None` if `dir` lacks the operator's keys.
+    fn new(dir: &Path) -> Option<HealthMonitor> {
+        Some(HealthMonitor {
+            dir: dir.to_owned(),
+            operator: Operator::load(dir).ok()?,
+            ask_at: Instant::now() + STATUS_INTERVAL,
+            last_seen: Health::Orders,
+            reported: Health::Orders,
+        })
     }
 
-    /// Runs a check if one is due, and reports a change.
+    /// Runs a check if one is due, and reports a change. A single failure is not reported.
     async fn check_if_due(&mut self) {
         if Instant::now() < self.ask_at {
             return;
         }
-        let (_, orders) = health::check(&self.operator, STATUS_TIMEOUT).await;
-        match orders {
-            Ok(()) => {
-                if std::mem::take(&mut self.troubles) > 1 {
-                    output::eprint("this cluster orders requests again");
-                }
-            }
-            Err(trouble) => {
-                self.troubles = self.troubles.saturating_add(1);
-                if self.troubles == 2 {
-                    output::eprint(&format!("this cluster cannot order requests: {trouble}"));
-                }
-            }
+        if self.last_seen != Health::Orders {
+            self.reload().await;
         }
-        self.ask_at =
-            Instant::now() + if self.troubles == 1 { POLL_INTERVAL } else { STATUS_INTERVAL };
+        let (health, line) = self.check().await;
+        let is_certain = health == Health::Orders || health == self.last_seen;
+        if is_certain && health != self.reported {
+            output::eprint(&line);
+            self.reported = health;
+        }
+        self.last_seen = health;
+        self.ask_at = Instant::now() + if is_certain { STATUS_INTERVAL } else { POLL_INTERVAL };
+    }
+
+    /// Learns of new keys and servers. While the folder is unreadable, the old ones stay.
+    async fn reload(&mut self) {
+        let dir = self.dir.clone();
+        // It looks up host names, which must not hold up the renewal of a lease.
+        if let Ok(Ok(operator)) = spawn_blocking(move || Operator::load(&dir)).await {
+            self.operator = operator;
+        }
+    }
+
+    /// Queries the servers. Returns the result, and the line that reports it.
+    async fn check(&self) -> (Health, String) {
+        let (reports, orders) = health::check(&self.operator, STATUS_TIMEOUT).await;
+        let errors = reports.iter().filter_map(|report| report.as_ref().err());
+        if errors.filter(|error| error.is_mismatch()).count() > self.operator.cluster.f {
+            let line = "cannot check this cluster's health: keys/operator.key or cluster.toml is \
+                        out of date; copy the new ones";
+            return (Health::Unknown, line.to_owned());
+        }
+        match orders {
+            Ok(()) => (Health::Orders, "this cluster orders requests again".to_owned()),
+            Err(why) => (Health::CannotOrder, format!("this cluster cannot order requests: {why}")),
+        }
     }
 }

@@ -4,8 +4,8 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use coordination_client::{Config, Coordination, SpaceOptions, Who, key, secret};
-use testing::processes::PATIENCE;
 use testing::processes::clients::runtime;
+use testing::processes::{PATIENCE, until};
 use tokio::time::{sleep, timeout};
 
 use super::Fleet;
@@ -100,4 +100,17 @@ fn three_servers_become_five_and_three_and_get_new_keys_under_load() {
     );
     fleet.run("difato client rotate 0 --dir c --ssh");
     fleet.await_all();
+}
+
+#[test]
+fn a_waiting_command_checks_the_health_of_the_generation_that_it_has_followed() {
+    let fleet = Fleet::running();
+    fleet.run("cp c/keys/operator.key app/keys");
+    let watcher = fleet.site.script("exec difato watch greeting --dir app").spawn();
+    let says = |words: &str| until(words, || watcher.stderr().contains(words));
+    says("watching the changes");
+    fleet.change("");
+    says("cannot check this cluster's health: keys/operator.key");
+    fleet.run("cp c/keys/operator.key app/keys; cp c/cluster.toml app");
+    until("it has the new files", || watcher.stderr().ends_with("orders requests again\n"));
 }
