@@ -3,8 +3,10 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::thread;
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::Signal;
 use testing::processes::command::{CommandLine, faulty};
 use testing::processes::{Role, path, until};
 
@@ -70,7 +72,7 @@ fn an_outage_of_all_servers_ends_only_the_locks_whose_lease_runs_out() {
     let newcomer = shell.lock("free", "true").spawn();
     let [hasty, patient] = ["take job -w 1", "take job -w 1h"].map(|x| shell.command(x).spawn());
     assert_ended(&shell.lock("free --timeout 5 -E 0", "true").run(), 69, "did not get the lock");
-    assert_ended(&short.wait(), 75, "not renewed in time");
+    assert_ended(&short.wait(), 75, "not renewed in time: connected to 0 of 3");
     assert_ended(&hasty.wait(), 69, "did not answer within 5s");
     for role in ROLES {
         cluster.ids().for_each(|id| cluster.start(role, id));
@@ -88,6 +90,26 @@ fn an_outage_of_all_servers_ends_only_the_locks_whose_lease_runs_out() {
         assert!(token(&waiter) > held);
     } else {
         assert_ended(&waiter.wait(), 75, "lost the lock");
+    }
+}
+
+#[test]
+fn a_command_that_ends_during_an_outage_releases_its_lock_or_says_that_it_stays() {
+    let mut cluster = builder().start();
+    let shell = Shell::new(&cluster);
+    let [early, late] = ["early", "late"].map(|name| shell.holder(name));
+    cluster.ids().for_each(|id| cluster.kill(Role::Guest, id));
+    assert_ended(&early.stop(Signal::SIGTERM), 143, "the lock \"early\" may stay held");
+    let said = thread::scope(|scope| {
+        let stopping = scope.spawn(|| late.stop(Signal::SIGTERM));
+        // The outage lasts until this command gives up.
+        assert_ended(&shell.lock("other -w 1", "true").run(), 69, "connected to 0");
+        cluster.ids().for_each(|id| cluster.start(Role::Guest, id));
+        stopping.join().unwrap()
+    });
+    // A stall of the machine can make this outage too long as well.
+    if !said.stderr.contains("may stay held") {
+        shell.lock("late --no-wait", "true").run().done();
     }
 }
 

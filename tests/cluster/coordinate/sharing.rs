@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use client::{Client, ClientConfig, Fallback};
+use cluster_tools::session::Operator;
 use coordination_client::{Config, Coordination, Error, Request, key};
 use protocol::limits::MAX_LANES;
 use testing::processes::clients::runtime;
@@ -79,6 +80,14 @@ fn three_hundred_commands_at_once_on_two_machines_all_succeed_and_accuse_nobody(
 }
 
 #[test]
+fn no_process_of_a_burst_waits_for_its_own_lock() {
+    let cluster = cluster();
+    let script = "for i in $(seq 100); do $DIFATO lock l$i --ttl 1h -- echo ran & done; wait";
+    let said = Shell::new(&cluster).with_variables(CommandLine::new("sh", ["-c", script])).run();
+    assert!(said.stdout == "ran\n".repeat(100) && !said.stderr.contains("waiting for"), "{said}");
+}
+
+#[test]
 fn three_hundred_handshakes_at_once_all_succeed() {
     guest_replica::raise_open_files(8192);
     let cluster = Builder::new(DIFATO).start();
@@ -90,6 +99,16 @@ fn three_hundred_handshakes_at_once_all_succeed() {
     });
     assert_eq!(cluster.total("connections_dropped"), 0);
     await_lanes(&cluster, 0);
+}
+
+/// Every waiting command sends them, if its folder has the operator's key.
+#[test]
+fn three_hundred_status_queries_at_once_are_all_answered() {
+    let cluster = cluster();
+    let operator = Operator::load(&cluster.folder.dir).unwrap();
+    let queries = (0..300).map(|_| operator.query_status(PATIENCE));
+    let reports = runtime().block_on(futures_util::future::join_all(queries));
+    assert_eq!(reports.into_iter().flatten().find_map(Result::err), None);
 }
 
 #[test]

@@ -32,7 +32,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Result;
-use client::name_liars;
+use client::{Reach, name_liars};
 use cluster_tools::error::{bad_input, is_bad_client_input};
 use cluster_tools::{outages, output, session};
 pub(crate) use coordination_client::key_text as keys;
@@ -107,8 +107,9 @@ impl Target {
         {
             output::eprint(&liars);
         }
-        let reached = !failure.is_some_and(Error::is_transient)
-            && service.reach().await.is_ok_and(|reach| reach.is_enough());
+        let is_served = |it: Reach| it.is_enough() && (done.is_ok() || it.key_trouble().is_none());
+        let reached =
+            !failure.is_some_and(Error::is_transient) && service.reach().await.is_ok_and(is_served);
         let limit = if reached { Duration::MAX } else { UNREACHED_CLOSE };
         // A lease that is not ended runs out by itself.
         let _ = timeout(limit, service.close()).await;

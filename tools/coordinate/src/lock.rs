@@ -15,8 +15,8 @@ use cluster_tools::units::seconds;
 use cluster_tools::{environment, output};
 use coordination_client::escape::escape;
 use coordination_client::{
-    Compare, Entry, Error, Lock, LockBuilder, Loss, Range, Space, Subject, Test, boot_time,
-    lock_key,
+    Compare, Entry, Error, LeaseId, Lock, LockBuilder, Loss, Range, Space, Subject, Test,
+    boot_time, lock_key,
 };
 use serde_json::json;
 use tokio::sync::Notify;
@@ -54,7 +54,12 @@ pub(super) async fn run(args: &LockArgs) -> Result<()> {
             lock = contender.acquire() => lock?,
             never = args.place.report_outages(space) => never,
         };
-        contender.hold(&lock, &mut signals).await
+        let code = contender.hold(&lock, &mut signals).await?;
+        tokio::select! {
+            () = contender.release(lock) => {}
+            _ = signals.next() => {}
+        }
+        Ok(code)
     };
     let code = args.place.connected(work).await?;
     signals.die_if_interrupted(code);
@@ -130,7 +135,7 @@ impl<'a> Contender<'a> {
         let lock = tokio::select! {
             biased;
             lock = self.request.clone().lease(&lease) => lock?,
-            never = self.report_wait() => never,
+            never = self.report_wait(lease.id()) => never,
         };
         self.with_time_left(lock).await
     }
@@ -165,35 +170,32 @@ impl<'a> Contender<'a> {
 
     /// Says who holds the lock. Never returns. Its read follows the wait, so a command that
     /// starts after the report is behind this one in the queue.
-    async fn report_wait<T>(&self) -> T {
+    async fn report_wait<T>(&self, own: LeaseId) -> T {
         sleep(REPORT_AFTER).await;
         if let Ok(holders) = persist(|| self.holders()).await
             && !self.args.quiet
+            // The read can show the grant before the wait does.
+            && holders.iter().all(|holder| holder.lease != Some(own))
         {
-            let name = &self.args.name;
+            let (name, holders) = (&self.args.name, name_holders(&holders));
             output::eprint(&format!("waiting for the lock {name:?}, which is held by {holders}"));
         }
         self.queued.notify_one();
         std::future::pending().await
     }
 
-    async fn holders(&self) -> Result<String, Error> {
+    async fn holders(&self) -> Result<Vec<Entry>, Error> {
         let list = self.space.list(Range::Under(lock_key(&self.args.name)));
-        let entries = match list.limit(NAMED_HOLDERS as u64 + 1).await {
+        match list.limit(NAMED_HOLDERS as u64 + 1).await {
             // Locking does not need the right to read.
-            Err(Error::Refused(_)) => Vec::new(),
-            listing => listing?.entries,
-        };
-        let named = Vec::from_iter(entries.iter().take(NAMED_HOLDERS).map(holder)).join(", ");
-        Ok(match entries.len() {
-            0 => "another client".into(),
-            1..=NAMED_HOLDERS => named,
-            _ => format!("{named} and others"),
-        })
+            Err(Error::Refused(_)) => Ok(Vec::new()),
+            listing => Ok(listing?.entries),
+        }
     }
 
-    fn conflict(&self, holders: &str, within: &str) -> anyhow::Error {
+    fn conflict(&self, holders: &[Entry], within: &str) -> anyhow::Error {
         let LockArgs { name, conflict_exit_code: code, quiet, .. } = self.args;
+        let holders = name_holders(holders);
         let why = format!("did not get the lock {name:?}{within}: it is held by {holders}");
         Exit::with(*code, if *quiet { String::new() } else { why })
     }
@@ -267,7 +269,7 @@ impl<'a> Contender<'a> {
                     false => Instruction::Signal(caught.signal as i32),
                 }),
                 ending = watchdog.ended() => return match ending {
-                    Some(ending) => (ending, cause(&Error::LeaseLost(Loss::NotRenewed))),
+                    Some(ending) => (ending, self.why_not_renewed().await),
                     None => (watchdog.kill(), "its watchdog process has died".into()),
                 },
                 lost = lock.lost() => break lost,
@@ -280,19 +282,46 @@ impl<'a> Contender<'a> {
         watchdog.tell(Instruction::Stop);
         let left = until.saturating_sub(boot_time()).min(self.grace + KILL_MARGIN);
         let ending = timeout(left, watchdog.ended()).await.ok().flatten();
-        (ending.unwrap_or_else(|| watchdog.kill()), cause(&lost))
+        (ending.unwrap_or_else(|| watchdog.kill()), self.why_lost(&lost).await)
+    }
+
+    async fn why_lost(&self, lost: &Error) -> String {
+        match lost {
+            Error::LeaseLost(Loss::NotRenewed) => self.why_not_renewed().await,
+            Error::LockLost(_) | Error::LeaseLost(Loss::Gone) => {
+                "a client deleted its entry or ended its lease, or wrote it without --keep-lease"
+                    .into()
+            }
+            other => other.to_string(),
+        }
+    }
+
+    async fn why_not_renewed(&self) -> String {
+        let failed = "the lease was not renewed in time";
+        match self.space.coordination().reach().await {
+            Ok(reach) if !reach.is_enough() => format!("{failed}: {reach}"),
+            _ => format!("{failed}; see `difato status`, or raise --ttl"),
+        }
+    }
+
+    /// Waits through a short outage, because the next holder would otherwise wait for the lease.
+    async fn release(&self, lock: Lock) {
+        let lease = lock.lease().clone();
+        // Both requests are sent at once, and either frees the lock.
+        let both = async { tokio::join!(lock.release(), lease.end()) };
+        if let Ok((Err(error), Err(_))) = timeout(self.ttl, both).await {
+            let (name, ttl) = (&self.args.name, seconds(self.ttl));
+            output::eprint(&format!("the lock {name:?} may stay held for up to {ttl}: {error}"));
+        }
     }
 }
 
-fn cause(lost: &Error) -> String {
-    match lost {
-        Error::LeaseLost(Loss::NotRenewed) => {
-            "the lease was not renewed in time; see `difato status`, or raise --ttl".into()
-        }
-        Error::LockLost(_) | Error::LeaseLost(Loss::Gone) => {
-            "a client deleted its entry or ended its lease, or wrote it without --keep-lease".into()
-        }
-        other => other.to_string(),
+fn name_holders(entries: &[Entry]) -> String {
+    let named = Vec::from_iter(entries.iter().take(NAMED_HOLDERS).map(holder)).join(", ");
+    match entries.len() {
+        0 => "another client".into(),
+        1..=NAMED_HOLDERS => named,
+        _ => format!("{named} and others"),
     }
 }
 

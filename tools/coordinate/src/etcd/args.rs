@@ -9,7 +9,7 @@ use crate::args::Target;
 
 const ACCESS: &str = "\
 Whoever can connect has this client's rights in the space. Beyond loopback, TLS is required. The
-front end stores nothing: run several, each with its own client id. See docs/etcd.md.
+front end stores nothing: run several, which may share a key. See docs/etcd.md.
 
 It takes all flags and ETCD_ variables of etcd 3.4 to 3.6, and names those that have no meaning
 here. See docs/etcd-settings.md.";
