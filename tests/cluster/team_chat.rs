@@ -162,6 +162,7 @@ fn what_is_typed_without_a_quorum_survives_a_restart_and_goes_out_once() {
     chat(&cluster, "init rui=1 ana=2").run().done();
     let (mut rui, ana) =
         (Person::join(&cluster, 1, "general"), Person::join(&cluster, 2, "general"));
+    assert_refused(script(&cluster, 1, "twice\n"), "client 1 is in use: another chat");
     (1..3).for_each(|id| cluster.pause(Role::Guest, id));
     rui.types("first\na mistake\nsecond\n/unsend 2");
     rui.sees("taken_back");
