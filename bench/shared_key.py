@@ -2,10 +2,14 @@
 
 Two clusters run on this machine, and only one has the other processes. The command runs on each in
 turn. The clusters then swap roles, because even two equal ones differ in speed.
+
+Then the key is revoked under 250 holders of locks, to measure when their commands stop.
 """
 
 import argparse
+import os
 import resource
+import select
 import shutil
 import signal
 import sys
@@ -70,6 +74,24 @@ def measure(program: str, crowded: Path, quiet: Path) -> list[tuple[Cost, Cost]]
         return pairs
 
 
+def seconds_to_stop(program: str, machine: Path) -> float:
+    """The time from a revocation until the last child of a command under a lock has ended."""
+    with ExitStack() as stack:
+        holders, running = Group("difato lock", machine, stack), select.poll()
+        for number in range(OTHERS):
+            holders.start(program, "lock", number, "--dir", machine, "--",
+                          "sh", "-c", "sleep 600 & echo $!; wait", talks=True)
+        for holder in holders.members:
+            child = os.pidfd_open(int(holders.line(holder)))
+            stack.callback(os.close, child)
+            running.register(child)
+        run(program, "client", "revoke", 1, "--dir", machine.parent / "cluster")
+        began = time.monotonic()
+        for _ in holders.members:
+            running.unregister(running.poll()[0][0])
+        return time.monotonic() - began
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("difato", help="the program; use an optimised build")
@@ -81,10 +103,12 @@ def main() -> None:
     with ExitStack() as stack:
         first, second = start_cluster(program, stack), start_cluster(program, stack)
         pairs = measure(program, first, second) + measure(program, second, first)
+        stopped = seconds_to_stop(program, first)
     for field, name in enumerate(Cost._fields):
         alone_ms = 1000 * median(alone[field] for _, alone in pairs)
         ratio = median(beside[field] / alone[field] for beside, alone in pairs)
         print(f"{name}: {alone_ms:.1f} ms alone, {ratio:.2f} times that beside {OTHERS} others")
+    print(f"{OTHERS} commands with a lease of 10 s have ended {stopped:.1f} s after the revocation")
 
 
 if __name__ == "__main__":

@@ -127,7 +127,7 @@ impl Watch {
         let kill_at = self.rules.deadline.min(boot_time() + self.rules.grace);
         if boot_time() < kill_at {
             // A suspended process must run to handle SIGTERM.
-            let asked = tree.signal(&[Signal::SIGTERM, Signal::SIGCONT]).reached;
+            let asked = tree.signal(&[Signal::SIGTERM, Signal::SIGCONT]).reached.len();
             ending.leftovers = if ending.code.is_some() { asked } else { 0 };
         }
         while self.reap()? && boot_time() < kill_at {

@@ -5,7 +5,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use nix::errno::Errno;
@@ -14,10 +14,15 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid, waitpid};
 use nix::unistd::Pid;
 
-use super::procfs::{descendants, runs};
+use super::procfs::{descendants, exits_within, listed_descendants, runs};
 
 /// The pause before we look again whether killed processes are gone.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// Killed processes get this many times a search's duration to exit, before the next search. When
+/// many locks are lost at once, constant searches would leave them no processor to exit on.
+const WAIT_PER_SEARCH: u32 = 100;
+/// The limit of that wait.
+const LONGEST_WAIT: Duration = Duration::from_secs(5);
 /// No process id of Linux is higher.
 const MAX_PID: i32 = 1 << 22;
 
@@ -27,10 +32,10 @@ pub(super) struct Tree {
     strangers: Vec<Pid>,
 }
 
-/// How many processes were signalled.
+/// Which processes were signalled.
 #[derive(Default)]
 pub(super) struct Signalled {
-    pub(super) reached: usize,
+    pub(super) reached: Vec<Pid>,
     /// They belong to another user.
     refused: Vec<Pid>,
 }
@@ -41,7 +46,7 @@ impl Signalled {
             Err(Errno::EPERM) if self.refused.contains(&pid) => {}
             Err(Errno::EPERM) => self.refused.push(pid),
             // One that has just exited counts too, because it may have left a child.
-            _ => self.reached += 1,
+            _ => self.reached.push(pid),
         }
     }
 }
@@ -63,7 +68,8 @@ impl Tree {
         if peek(Id::All) == Err(Errno::ECHILD) {
             return Vec::new();
         }
-        let mut running = descendants(Pid::this(), &self.strangers);
+        let mut running = listed_descendants(Pid::this(), &self.strangers)
+            .unwrap_or_else(|| descendants(Pid::this(), &self.strangers));
         if running.is_empty() && peek(Id::All) == Ok(WaitStatus::StillAlive) {
             running.extend(self.search_children().next());
         }
@@ -92,6 +98,7 @@ impl Tree {
         // One pass can miss a process whose parent exits meanwhile.
         let mut was_empty = false;
         loop {
+            let began = Instant::now();
             let mut signalled = self.signal(&[Signal::SIGKILL]);
             // With a survivor, `waitid` no longer tells whether there are hidden children too.
             let lists_children = || Path::new("/proc/thread-self/children").exists();
@@ -99,15 +106,24 @@ impl Tree {
                 self.search_children().for_each(|pid| signalled.send(pid, &[Signal::SIGKILL]));
             }
             let Signalled { reached, refused } = signalled;
-            if reached > 0 {
-                std::thread::sleep(POLL_INTERVAL);
+            if !reached.is_empty() {
+                await_exits(&reached, (began.elapsed() * WAIT_PER_SEARCH).min(LONGEST_WAIT));
             }
-            let is_empty = !reap() && reached == 0;
+            let is_empty = !reap() && reached.is_empty();
             if is_empty && was_empty {
                 return refused;
             }
             was_empty = is_empty;
         }
+    }
+}
+
+/// Pauses, and waits at most `limit` for these processes to exit.
+fn await_exits(pids: &[Pid], limit: Duration) {
+    let began = Instant::now();
+    std::thread::sleep(POLL_INTERVAL);
+    for pid in pids {
+        exits_within(*pid, limit.saturating_sub(began.elapsed()));
     }
 }
 
