@@ -71,7 +71,8 @@ pub fn json_line(value: &Value) -> String {
 
 /// Prints a warning or an error on stderr. Write errors are ignored.
 pub fn eprint(what: &str) {
-    let _ = writeln!(io::stderr(), "difato: {what}");
+    // One write, so that the lines of several processes do not mix.
+    let _ = io::stderr().write_all(format!("difato: {what}\n").as_bytes());
 }
 
 /// Sends all that is printed to stderr instead. Returns the real stdout, for [`restore`].
