@@ -78,7 +78,7 @@ fn replies_from_before_a_connection_need_no_resend() {
 #[test]
 fn a_server_that_floods_keeps_no_other_unheard_and_is_left_alone() {
     run(async {
-        for lie in [Lie::Stale, Lie::Delivery, Lie::Garbage] {
+        for lie in [Lie::Stale, Lie::Digest, Lie::Delivery, Lie::Garbage] {
             let (fake, client) = start(&[Flooding(lie), Honest, Honest]).await;
             let begun = Instant::now();
             let mut rounds = 0;

@@ -100,6 +100,7 @@ fn a_command_that_ends_during_an_outage_releases_its_lock_or_says_that_it_stays(
     let [early, late] = ["early", "late"].map(|name| shell.holder(name));
     cluster.ids().for_each(|id| cluster.kill(Role::Guest, id));
     assert_ended(&early.stop(Signal::SIGTERM), 143, "the lock \"early\" may stay held");
+    let began = Instant::now();
     let said = thread::scope(|scope| {
         let stopping = scope.spawn(|| late.stop(Signal::SIGTERM));
         // The outage lasts until this command gives up.
@@ -107,8 +108,9 @@ fn a_command_that_ends_during_an_outage_releases_its_lock_or_says_that_it_stays(
         cluster.ids().for_each(|id| cluster.start(Role::Guest, id));
         stopping.join().unwrap()
     });
+    assert_ended(&said, 143, "");
     // A stall of the machine can make this outage too long as well.
-    if !said.stderr.contains("may stay held") {
+    if began.elapsed() < Duration::from_secs(15) {
         shell.lock("late --no-wait", "true").run().done();
     }
 }

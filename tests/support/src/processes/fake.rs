@@ -235,8 +235,7 @@ impl Server {
             if let Behaviour::Flooding(lie) = self.behaviour
                 && channel.is_open()
             {
-                let flooded = self.shared.lock().unwrap().flooded.clone();
-                flood(stream.into_std().unwrap(), channel, lie, flooded);
+                flood(stream.into_std().unwrap(), channel, lie, self.shared.clone());
                 return std::future::pending().await;
             }
             if self.behaviour == Behaviour::Flaky && frames >= 3 {
@@ -338,15 +337,22 @@ fn seal_all(messages: &[Vec<u8>], damaged: bool, channel: &mut Channel, out: &mu
 }
 
 /// Floods from threads of its own until the client is gone: one seals frames, one writes them.
-fn flood(mut stream: std::net::TcpStream, mut channel: Channel, lie: Lie, flooded: Arc<AtomicU64>) {
+fn flood(
+    mut stream: std::net::TcpStream,
+    mut channel: Channel,
+    lie: Lie,
+    shared: Arc<Mutex<Shared>>,
+) {
+    let flooded = shared.lock().unwrap().flooded.clone();
     stream.set_nonblocking(false).unwrap();
     let (full, chunks) = std::sync::mpsc::sync_channel::<Vec<u8>>(8);
     std::thread::spawn(move || {
         let (order, digest, term) = (OrderNumber(1), Digest::default(), Term(0));
-        let truth = Reply { session: 0, count: 1, order, digest, term, body: Body::Elsewhere };
-        let say = lie.instead_of(truth);
         let mut written = Ok(());
         while written.is_ok() {
+            let session = shared.lock().unwrap().delivered.first().map_or(0, |(id, _)| id.session);
+            let truth = Reply { session, count: 1, order, digest, term, body: Body::Elsewhere };
+            let say = lie.instead_of(truth);
             let mut chunk = Vec::new();
             for _ in 0..10_000 {
                 seal_all(&say, lie == Lie::Mac, &mut channel, &mut chunk);
