@@ -117,12 +117,17 @@ impl HealthMonitor {
     async fn check(&self) -> (Health, String) {
         let (reports, orders) = health::check(&self.operator, STATUS_TIMEOUT).await;
         let errors = reports.iter().filter_map(|report| report.as_ref().err());
-        if errors.filter(|error| error.is_mismatch()).count() > self.operator.cluster.f {
+        let mismatches = errors.filter(|error| error.is_mismatch()).count();
+        // Servers that have left the cluster do not answer at all.
+        if mismatches > reports.iter().flatten().count() {
             let line = "cannot check this cluster's health: keys/operator.key or cluster.toml is \
                         out of date; copy the new ones";
             return (Health::Unknown, line.to_owned());
         }
         match orders {
+            Ok(()) if self.reported == Health::Unknown => {
+                (Health::Orders, "the new files fit, and this cluster orders requests".to_owned())
+            }
             Ok(()) => (Health::Orders, "this cluster orders requests again".to_owned()),
             Err(why) => (Health::CannotOrder, format!("this cluster cannot order requests: {why}")),
         }
