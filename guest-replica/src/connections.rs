@@ -367,15 +367,17 @@ impl Connections {
             }
         }
         if counts.values().sum::<usize>() > self.bounds.of_clients {
-            if !std::mem::replace(&mut self.has_logged_limit, true) {
+            // The client with the most connections loses one, so it cannot lock others out.
+            let most = counts.into_iter().max_by_key(|(_, count)| *count).filter(|(_, c)| *c > 1);
+            if let Some((ClientId(id), count)) = most
+                && !std::mem::replace(&mut self.has_logged_limit, true)
+            {
                 tracing::warn!(
-                    "clients have more than {} connections, so those of the busiest key are closed \
-                     in turn; stop some processes, or let them use `difato etcd`",
+                    "clients have more than {} connections, so some are closed; client {id} has \
+                     the most ({count}); stop some processes, or let them use `difato etcd`",
                     self.bounds.of_clients
                 );
             }
-            // The client with the most connections loses one, so it cannot lock others out.
-            let most = counts.into_iter().max_by_key(|(_, count)| *count).filter(|(_, c)| *c > 1);
             let victim = most.map(|(client, _)| self.least_needed(client, token));
             self.evict(victim.unwrap_or(token), counters);
         }

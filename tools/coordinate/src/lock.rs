@@ -309,6 +309,7 @@ impl<'a> Contender<'a> {
         let lease = lock.lease().clone();
         // Both requests are sent at once, and either frees the lock.
         let both = async { tokio::join!(lock.release(), lease.end()) };
+        // After the time-out, the lease has run out anyway.
         if let Ok((Err(error), Err(_))) = timeout(self.ttl, both).await {
             let (name, ttl) = (&self.args.name, seconds(self.ttl));
             output::eprint(&format!("the lock {name:?} may stay held for up to {ttl}: {error}"));
