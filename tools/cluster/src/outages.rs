@@ -126,7 +126,7 @@ impl HealthMonitor {
         }
         match orders {
             Ok(()) if self.reported == Health::Unknown => {
-                (Health::Orders, "the new files fit, and this cluster orders requests".to_owned())
+                (Health::Orders, "the new files work, and this cluster orders requests".to_owned())
             }
             Ok(()) => (Health::Orders, "this cluster orders requests again".to_owned()),
             Err(why) => (Health::CannotOrder, format!("this cluster cannot order requests: {why}")),

@@ -112,5 +112,5 @@ fn a_waiting_command_checks_the_health_of_the_generation_that_it_has_followed() 
     fleet.change("");
     says("cannot check this cluster's health: keys/operator.key");
     fleet.run("cp c/keys/operator.key app/keys; cp c/cluster.toml app");
-    says("the new files fit");
+    says("the new files work");
 }
