@@ -79,6 +79,8 @@ pub struct Plan {
     pub keys: Option<KeyPlan>,
     /// Set if clients read without ordering.
     pub queries: Option<QueryPlan>,
+    /// Whether the cluster has all defaults of a new coordination cluster.
+    pub defaults: bool,
 }
 
 /// Faults of the hosts' files (R6) and the guests' snapshots (section 6).
@@ -352,6 +354,7 @@ impl Plan {
             service: None,
             keys: None,
             queries: None,
+            defaults: false,
         };
         if plan.rings != RingPlan::LARGE {
             plan.timing.note_every = Micros::from_ms(100);
