@@ -11,6 +11,7 @@ import threading
 import unittest
 import urllib.request
 from pathlib import Path
+from unittest import mock
 
 from harness import HOST, PATIENCE_S, REAL_ETCD, Process, lone_etcd, run, until
 
@@ -76,11 +77,13 @@ class Store:
 @unittest.skipIf(REAL_ETCD, "it needs both stores")
 class Moving(unittest.TestCase):
     maxDiff = 2000
+    version = "3.5"
 
     @classmethod
     def setUpClass(cls):
         """Saves an etcd with keys of all kinds, whose last change is a deletion."""
         cls.source = source = cls.start_etcd()
+        assert source.ask("maintenance/status")["version"].startswith(cls.version)
         for lease, ttl in (7, 600), (2**62 + 5, 3600):
             source.ask("lease/grant", ID=lease, TTL=ttl)
         source.put_all([put(f"many/{i}", "v" * i) for i in range(600)])
@@ -105,7 +108,7 @@ class Moving(unittest.TestCase):
         return Store(process, url)
 
     def new_space(self, suffix=""):
-        name = f"{self.id().rpartition('.')[2]}{suffix}"
+        name = f"{self.id().rpartition('.')[2][5:55]}-{self.version[-1]}{suffix}"
         difato(
             "space", "create", name, "--client=0", "--per-client=64MiB", "--max-entry-bytes=1MiB"
         )
@@ -303,3 +306,14 @@ class Moving(unittest.TestCase):
         process.send_signal(signal.SIGINT)
         self.assertEqual(process.wait(PATIENCE_S), 130)
         self.assertEqual(self.import_into(space, self.file)["revision"], self.state[0])
+
+
+@unittest.skipUnless("OLDER_ETCD" in os.environ, "it needs the folder of etcd 3.4")
+class MovingWithOlderEtcd(Moving):
+    version = "3.4"
+
+    @classmethod
+    def setUpClass(cls):
+        path = f"{os.environ['OLDER_ETCD']}:{os.environ['PATH']}"
+        cls.enterClassContext(mock.patch.dict(os.environ, PATH=path))
+        super().setUpClass()

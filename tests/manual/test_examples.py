@@ -50,6 +50,10 @@ def run(folder, script, in_checkout):
     (folder / "bin").mkdir()
     (folder / "home").mkdir()
     shutil.copy(os.environ["DIFATO"], folder / "bin/difato")
+    # They may be in the /tmp that the script does not see.
+    for program in "etcd", "etcdctl", "etcdutl":
+        if program in script:
+            shutil.copy(shutil.which(program), folder / "bin")
     (folder / "script").write_text(PRELUDE + script + JOBS_STILL_RUN)
     env = {name: value for name, value in os.environ.items() if not name.startswith("DIFATO")}
     env |= {"PATH": f"/tmp/bin:{env['PATH']}", "TMPDIR": "/tmp", "CARGO_INSTALL_ROOT": "/tmp/home"}

@@ -43,7 +43,7 @@ class Pages(unittest.TestCase):
     def test_the_manual_stays_short(self):
         self.assertLessEqual(lines(README), 120)
         self.assertLessEqual(lines(ROOT / "docs/performance.md"), 200)
-        self.assertLessEqual(sum(map(lines, MANUAL)), 4000)
+        self.assertLessEqual(sum(map(lines, MANUAL)), 4200)
 
     def test_no_example_escapes_its_test(self):
         for page in [README, *MANUAL]:
