@@ -1,11 +1,14 @@
 //! Draws the parameters of a run from a seeded generator: the cluster, the faulty participants and
 //! the fault rates. The resulting [`Plan`] is plain data, and `faults` executes it.
 
+use protocol::lanes::sharing_from_the_start;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use shared_registers::crypto::ClusterId;
 use shared_registers::ids::Micros;
 use shared_registers::limits::MAX_ORDERS_PER_BATCH;
 
+use crate::cluster::CLUSTER;
 use crate::guest::script::Script;
 use crate::guest::strategies::{self, Strategy};
 use crate::key_changes::KeyPlan;
@@ -303,6 +306,12 @@ impl Plan {
             KeyPlan::add_to(&mut plan, calm, &mut keys);
         }
         plan
+    }
+
+    /// The cluster's id. That of a new cluster switches on lanes (M1) and the large limits.
+    pub fn cluster(&self) -> ClusterId {
+        let new = ClusterId(coordination::with_large_mark(sharing_from_the_start(CLUSTER).0));
+        if self.defaults { new } else { CLUSTER }
     }
 
     /// The number of clients with which the cluster is created.
