@@ -39,7 +39,7 @@ counters! {
     snapshots_fail,
     /// Snapshot bytes loaded from the local store.
     snapshot_bytes_loaded,
-    /// Stored manifests and parts that did not match their digests.
+    /// Stored parts, manifests and indexes that were damaged.
     snapshot_files_damaged,
     /// Pieces of snapshots sent to other guests.
     pieces_sent,

@@ -38,6 +38,7 @@ use crate::Factory;
 use crate::clients::Clients;
 use crate::connections::{Bounds, Connections};
 use crate::counters::Counters;
+use crate::crashes::{self, Noting};
 use crate::error::GuestError;
 use crate::limits::{
     ACCEPT_PAUSE, ACCEPTS_PER_TURN, FILE_RETRY, FORGERIES_BURST, FORGERIES_RATE, RATE_BURST,
@@ -165,7 +166,7 @@ fn run_once(
     listener: &TcpListener,
     Resources { mut poll, writer }: Resources,
 ) -> Result<End, GuestError> {
-    let (store, observed) = (setup.store(writer)?, Observations::new(setup));
+    let (store, mut observed) = (setup.store(writer)?, Observations::new(setup));
     poll.watch(&stop, STOP, EpollFlags::EPOLLIN)
         .map_err(GuestError::system("watch for the stop signal"))?;
     let (clock, mut counters) = (Clock(Instant::now()), Counters::default());
@@ -178,6 +179,10 @@ fn run_once(
         .map_err(GuestError::system("watch the payload address"))?;
     poll.watch(store.event(), STORE, EpollFlags::EPOLLIN)
         .map_err(GuestError::system("watch the store"))?;
+    let header = registers.write_header.clone();
+    observed.crash = crashes::take_note(&header);
+    let application =
+        move || Box::new(Noting { inner: application(), header: header.clone() }) as _;
     let mut core = port::start(setup.config(), Box::new(application), &registers.files);
     core.tick_every(setup.tick);
     let mut connections = Connections::new(setup.endpoint(), setup.keys(), Bounds::default());
@@ -435,6 +440,7 @@ impl Guest<'_> {
     /// Tells the core which snapshots are now stored, so that it can claim them.
     fn on_stored(&mut self, now: Micros) {
         for checkpoint in self.store.take_stored(&mut self.counters) {
+            self.store.report_mended(&self.registers.write_header);
             self.core.step(now, core::Event::Stored(checkpoint), &mut self.out);
         }
     }

@@ -34,6 +34,7 @@
 //! | `rate` | rate limits |
 //! | `net` | sockets and epoll |
 //! | `counters` | status counters |
+//! | `crashes` | finds the request that crashes a guest |
 //! | `trace` | timestamps for latency measurements |
 //! | `faulty` | fault injection, only in builds for figures and tests |
 //! | [`program`] | the entry point of the program `guest-replica` |
@@ -57,6 +58,7 @@ mod built_in;
 mod clients;
 mod connections;
 mod counters;
+mod crashes;
 mod error;
 #[cfg(feature = "faulty-guest")]
 mod faulty;
@@ -76,6 +78,7 @@ mod supply;
 mod trace;
 pub mod vm;
 
+pub use crashes::Crash;
 pub use error::GuestError;
 pub use guest::INVALID_PROPOSAL;
 pub use limits::{CONNECTIONS_PER_CLIENT, MAX_UNPROVEN, SLOW_WRITE_MS};

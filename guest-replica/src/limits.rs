@@ -78,6 +78,10 @@ pub(crate) const PIECES_PER_TURN: usize = 64;
 pub(crate) const SNAPSHOTS_STORED: usize = CLAIMS_HELD + 1;
 /// The write buffer for a virtual machine's disk. Parts consist of many small pieces.
 pub(crate) const STORE_BUFFER_BYTES: usize = 256 << 10;
+/// The most damaged files that are remembered until they are mended.
+pub(crate) const DAMAGED_FILES: usize = protocol::limits::MAX_PARTS;
+/// U10: an active guest of this age drops the note of a request that it has not met.
+pub(crate) const CRASH_NOTE_KEPT: Micros = Micros::from_ms(60_000);
 /// The most that one write to a store folder takes. A typical part needs only one.
 pub(crate) const UNCACHED_BYTES: usize = 2 << 20;
 /// The size of the index on a virtual machine's disk. It fits two snapshots that have the maximum

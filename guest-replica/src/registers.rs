@@ -30,8 +30,10 @@ use crate::supply::Supply;
 
 /// The mapped read file.
 pub(crate) type ReadFile = Arc<MappedReadOnly>;
+/// The mapped write file.
+pub(crate) type WriteFile = Arc<MappedReadWrite>;
 /// The files as this guest maps them.
-pub(crate) type Files = GuestRegisters<ReadFile, MappedReadWrite>;
+pub(crate) type Files = GuestRegisters<ReadFile, WriteFile>;
 
 /// Which file a path named when it was mapped.
 type Inode = (u64, u64);
@@ -115,6 +117,8 @@ pub(crate) struct Registers {
     pub(crate) files: Files,
     /// The read file once more, for its header and what it says about clients.
     pub(crate) header: Arc<MappedReadOnly>,
+    /// The write file once more, for the words of its header that the host does not read.
+    pub(crate) write_header: WriteFile,
     read_path: PathBuf,
     supply: Rc<Supply>,
     inodes: [Inode; 2],
@@ -139,7 +143,8 @@ impl Registers {
         };
         let (geometry, read_path) =
             (setup.cluster.geometry(setup.me), setup.paths.read_file(setup.me));
-        let attached = GuestRegisters::attach(geometry, read.clone(), write);
+        let write = Arc::new(write);
+        let attached = GuestRegisters::attach(geometry, read.clone(), write.clone());
         let files = match attached {
             Ok(files) => files,
             Err(source) => {
@@ -150,6 +155,7 @@ impl Registers {
             host_state: (files.incarnation(), files.recovering().is_some()),
             files,
             header: read,
+            write_header: write,
             sigbus,
             read_path,
             supply: setup.supply.clone(),

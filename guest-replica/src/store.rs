@@ -14,6 +14,7 @@
 //! | `snapshots` | decides which snapshots to keep, and writes and deletes their files |
 //! | `owner` | records which application owns the state |
 //! | `missing` | names the files that a cluster cannot start without |
+//! | `damage` | counts and logs damaged files |
 //! | `files` | the interface of both storage backends |
 //! | `folder` | the backend for a folder |
 //! | `uncached` | writes its files past the page cache |
@@ -24,6 +25,7 @@
 //! | `offline` | access from the host, for backups |
 
 pub(crate) mod convert;
+pub(crate) mod damage;
 mod disk;
 mod files;
 mod folder;
@@ -49,10 +51,12 @@ use shared_registers::cluster::Paths;
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{Batch, ServerId, Term};
 use shared_registers::record::Checkpoint;
+use shared_registers::words::WordsMut;
 
 use crate::counters::Counters;
 use crate::error::GuestError;
 use crate::limits::DISK_TOO_SMALL_TRIES;
+use damage::{Damage, Damaged};
 use disk::Disk;
 use files::{Files, Name};
 use folder::Folder;
@@ -86,6 +90,7 @@ pub(crate) struct Store {
     /// How many servers the cluster has.
     n: usize,
     writer: Writer,
+    damage: Arc<Damage>,
     /// The guard gives the next guest a larger disk if the state needs one.
     can_outgrow: bool,
     /// The size of the newest snapshot that was queued.
@@ -133,8 +138,11 @@ impl Store {
         let timed = Arc::new(TimedFiles(files.clone(), writer.shared.operations.clone()));
         let snapshots = Snapshots::open(timed, owner, n)
             .map_err(|source| GuestError::Store { path: path.to_owned(), source })?;
+        let damage = snapshots.damage.clone();
+        (0..files.damaged_indexes()).for_each(|index| damage.add(Damaged::Index(index)));
         writer.assign((snapshots, path.to_owned(), files.remedy()));
-        Ok(Store { path: path.to_owned(), files, n, writer, can_outgrow: false, newest_bytes: 0 })
+        let path = path.to_owned();
+        Ok(Store { path, files, n, writer, damage, can_outgrow: false, newest_bytes: 0 })
     }
 
     /// The bytes in use and the size, if the store has a fixed one.
@@ -195,6 +203,12 @@ impl Store {
         stored
     }
 
+    /// Logs the damaged files that a stored snapshot has replaced, and counts them in the write
+    /// file's `header`.
+    pub(crate) fn report_mended(&self, header: &impl WordsMut) {
+        self.damage.report_mended(&self.path, header);
+    }
+
     /// Reads a piece of a manifest or part for another guest. The receiver verifies it.
     pub(crate) fn piece_of(&self, digest: &Digest, from: u64) -> Option<(u64, Vec<u8>)> {
         snapshots::read_piece(&*self.files, digest, from, PIECE_BYTES)
@@ -224,6 +238,7 @@ impl Store {
     pub(crate) fn count(&self, counters: &mut Counters) {
         counters.snapshot_bytes_stored = self.writer.shared.bytes.load(Ordering::Relaxed);
         counters.snapshot_store_failures = self.writer.shared.failures.load(Ordering::Relaxed);
+        counters.snapshot_files_damaged = self.damage.found();
         counters.snapshots_fail = self.writer.shared.fails.load(Ordering::Relaxed).into();
     }
 
@@ -245,6 +260,9 @@ impl Store {
             verified_parts.insert(digest);
         } else {
             verified_parts.remove(&digest);
+            let is_manifest = self.files.size(Name::Manifest(digest)).is_some();
+            let name = if is_manifest { Name::Manifest(digest) } else { Name::Part(digest) };
+            self.damage.add(Damaged::File(name));
         }
     }
 }

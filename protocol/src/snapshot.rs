@@ -18,6 +18,7 @@
 
 mod backlog;
 mod continued;
+mod cut;
 mod restored;
 
 use std::sync::{Arc, OnceLock};
@@ -30,6 +31,7 @@ use shared_registers::record::Checkpoint;
 
 pub use self::backlog::{Recorder, restore_application};
 pub use self::continued::NotContinued;
+pub use self::cut::NotCut;
 use crate::canary::{Canary, broken};
 use crate::limits::{MAX_PART_BYTES, MAX_PARTS, MAX_SNAPSHOT_BYTES};
 use crate::reader::{Base, Mark, Start, WriterStart};

@@ -10,7 +10,6 @@ use protocol::trace::Moment;
 use protocol::transfer;
 use shared_registers::ids::{ClientId, Micros, Seq};
 use shared_registers::record::Record;
-use shared_registers::words::MappedReadWrite;
 
 use super::report::{Observations, Transfer, log_note};
 use super::{Clock, Guest};
@@ -20,7 +19,7 @@ use crate::counters::Counters;
 use crate::net::{Poll, Token};
 use crate::peers::Peers;
 use crate::rate::Rate;
-use crate::registers::ReadFile;
+use crate::registers::{ReadFile, WriteFile};
 use crate::store::Store;
 use crate::trace::{Trace, replied};
 
@@ -45,7 +44,7 @@ pub(super) struct Io<'g> {
 
 impl<'a> Guest<'a> {
     /// Borrows the core with its registers, and all the rest as its driver.
-    pub(super) fn split(&mut self) -> (Port<'_, 'a, ReadFile, MappedReadWrite>, Io<'_>) {
+    pub(super) fn split(&mut self) -> (Port<'_, 'a, ReadFile, WriteFile>, Io<'_>) {
         let port = Port::new(self.now, &mut self.core, &mut self.registers.files, &mut self.out);
         let io = Io {
             connections: &mut self.connections,
@@ -93,9 +92,8 @@ impl Driver for Io<'_> {
             }
             Action::Checked { digest, bytes, whole } => {
                 self.store.on_checked(digest, whole);
-                match whole {
-                    true => self.counters.snapshot_bytes_loaded += bytes,
-                    false => self.counters.snapshot_files_damaged += 1,
+                if whole {
+                    self.counters.snapshot_bytes_loaded += bytes;
                 }
             }
             Action::Note(note) => {

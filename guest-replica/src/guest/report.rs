@@ -20,11 +20,12 @@ use super::disks::DiskWatch;
 use super::timing::Timing;
 use super::voters::{Voters, has_left};
 use super::wall::Wall;
+use crate::crashes::{self, Crash};
 use crate::limits::{
     GAUGE_BYTES, LOOK_GAP, SLOW_WRITE_MS, SNAPSHOT_MISSING_AFTER, TRANSFER_LOG_EVERY,
 };
 use crate::setup::Setup;
-use crate::store::missing;
+use crate::store::{damage, missing};
 
 /// With a server's id, the status counter of the milliseconds since that server's last invalid
 /// proposal.
@@ -38,6 +39,8 @@ pub(super) struct Observations {
     voters: Voters,
     pub(super) wall: Wall,
     pub(super) timing: Timing,
+    /// The request in which the guests before this one kept ending (U10).
+    pub(super) crash: Option<Crash>,
     /// By server: when this guest last left a term because of that server's invalid proposal.
     invalid_proposals: Vec<Option<Micros>>,
 }
@@ -52,6 +55,7 @@ impl Observations {
             voters: Voters::new(setup.cluster.n()),
             wall: Wall::new(setup),
             timing: Timing::default(),
+            crash: None,
             invalid_proposals: vec![None; setup.cluster.n()],
         }
     }
@@ -101,6 +105,8 @@ impl Guest<'_> {
             ("snapshot_write_hangs", own_disk.hangs().into()),
             ("answers_wait_for_disk", self.registers.files.answers_wait().into()),
             ("durability_unset", self.setup.unset_durability.is_some().into()),
+            ("crashed_in_order", self.observed.crash.map_or(0, |crash| crash.order.0)),
+            ("crashed_by_client", self.observed.crash.map_or(0, |crash| crash.client.0.into())),
             ("not_voting", voters.not_voting()),
             ("term_left", left.into()),
             ("accepts_fixed_keys", self.connections.keys().has_fixed().into()),
@@ -108,6 +114,7 @@ impl Guest<'_> {
         ];
         let observed =
             observed.into_iter().chain(wall.counters(&self.store)).chain(timing.counters());
+        let observed = observed.chain(damage::counters(&self.registers.write_header));
         status.counters.extend(observed.map(|(name, value)| (name.to_owned(), value)));
         status.counters.extend(self.observed.invalid_proposals(self.now));
         #[cfg(feature = "faulty-guest")]
@@ -141,6 +148,9 @@ impl Guest<'_> {
         own_disk.look(now, passed, Some([self.store.operation()]));
         let replica = self.core.replica().filter(|_| self.core.is_active());
         voters.look(passed, replica.map(Replica::reader));
+        if let Some(replica) = replica {
+            crashes::clear_if_passed(&self.registers.write_header, replica.last_delivered(), now);
+        }
     }
 
     /// Periodically logs the progress of a transfer.

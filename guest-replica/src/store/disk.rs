@@ -24,6 +24,8 @@ use std::os::unix::fs::{FileExt, FileTypeExt};
 use std::path::Path;
 use std::sync::Mutex;
 
+use shared_registers::codec::Malformed;
+
 use super::files::{Files, Name};
 use super::lock;
 use crate::limits::{DISK_INDEX_BYTES, STORE_BUFFER_BYTES};
@@ -81,6 +83,8 @@ struct State {
     generation: u64,
     /// The slot that holds the last index.
     side: usize,
+    /// Which slots are damaged.
+    damaged: [bool; 2],
 }
 
 /// A disk with files.
@@ -104,8 +108,9 @@ impl<D: Device> Disk<D> {
     /// Reads the newest valid index from a device of size `bytes`.
     pub(super) fn on(device: D, bytes: u64) -> Disk<D> {
         let end = u32::try_from(bytes / BLOCK).unwrap_or(u32::MAX);
-        let found =
-            (0..INDEX_AT.len()).filter_map(|side| Some((read_index(&device, side, end)?, side)));
+        let slots = [0, 1].map(|side| read_index(&device, side, end));
+        let damaged = slots.each_ref().map(Result::is_err);
+        let found = slots.into_iter().zip(0..).filter_map(|(slot, side)| Some((slot.ok()??, side)));
         let newest = found.max_by(|((a, _), _), ((b, _), _)| a.cmp_generation(b));
         let ((index, free), side) = newest.unwrap_or_else(|| {
             let empty = Index { generation: 0, files: BTreeMap::new() };
@@ -115,7 +120,8 @@ impl<D: Device> Disk<D> {
         let Index { generation, files } = index;
         let indexed = runs(&files);
         let fresh = BTreeSet::new();
-        let state = State { files, fresh, changed: false, indexed, free, generation, side };
+        let state =
+            State { files, fresh, changed: false, indexed, free, generation, side, damaged };
         Disk { device, end, state: Mutex::new(state) }
     }
 
@@ -133,10 +139,15 @@ impl<D: Device> Disk<D> {
         }
         self.device.sync()?;
         self.device.write_at(&bytes, INDEX_AT[side])?;
+        if lock(&self.state).damaged[1 - side] {
+            // Otherwise the next guest would report it again.
+            self.device.write_at(&[0; HEAD_BYTES], INDEX_AT[1 - side])?;
+        }
         self.device.sync()?;
         let mut state = lock(&self.state);
         state.generation = state.generation.wrapping_add(1);
         state.side = side;
+        state.damaged = [false; 2];
         state.changed = false;
         state.fresh.clear();
         state.indexed = runs(&state.files);
@@ -217,14 +228,26 @@ fn runs(files: &BTreeMap<Name, Allocation>) -> Vec<Run> {
     files.values().flat_map(|place| &place.runs).copied().collect()
 }
 
-/// Returns the index in one slot and its free blocks, or `None` if the index is invalid.
-fn read_index(device: &impl Device, side: usize, end: u32) -> Option<(Index, Vec<Run>)> {
+/// Returns the index in one slot and its free blocks, or `None` if the slot is unused or its index
+/// does not fit this disk. Fails if the slot is damaged.
+fn read_index(
+    device: &impl Device,
+    side: usize,
+    end: u32,
+) -> Result<Option<(Index, Vec<Run>)>, Malformed> {
     let mut head = [0; HEAD_BYTES];
-    device.read_at(&mut head, INDEX_AT[side]).ok()?;
-    let head = Head::decode(&head).ok()?;
+    let head = match device.read_at(&mut head, INDEX_AT[side]) {
+        Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(None),
+        Err(_) => return Err(Malformed),
+        Ok(()) if head == [0; HEAD_BYTES] => return Ok(None),
+        Ok(()) => Head::decode(&head)?,
+    };
     let mut bytes = vec![0; head.len];
-    device.read_at(&mut bytes, INDEX_AT[side] + HEAD_BYTES as u64).ok()?;
-    index::decode(&head, &bytes, end).ok()
+    device.read_at(&mut bytes, INDEX_AT[side] + HEAD_BYTES as u64).map_err(|_| Malformed)?;
+    match index::decode(&head, &bytes, end) {
+        Err(Malformed) if head.covers(&bytes) => Ok(None),
+        decoded => decoded.map(Some),
+    }
 }
 
 impl<D: Device> Files for Disk<D> {
@@ -289,6 +312,10 @@ impl<D: Device> Files for Disk<D> {
         let free: u64 = lock(&self.state).free.iter().map(|run| u64::from(run.blocks)).sum();
         let all = u64::from(self.end);
         Some(((all - free) * BLOCK, all * BLOCK)).filter(|_| self.end < u32::MAX)
+    }
+
+    fn damaged_indexes(&self) -> usize {
+        lock(&self.state).damaged.iter().filter(|damaged| **damaged).count()
     }
 
     fn remedy(&self) -> &'static str {

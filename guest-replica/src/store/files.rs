@@ -39,6 +39,11 @@ pub(super) trait Files: Send + Sync {
         None
     }
 
+    /// How many of the backend's own indexes are damaged.
+    fn damaged_indexes(&self) -> usize {
+        0
+    }
+
     /// Advice for the operator when writes fail.
     fn remedy(&self) -> &'static str;
 }

@@ -9,15 +9,16 @@ use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex};
 
 use protocol::limits::MAX_MANIFEST_BYTES;
-use protocol::snapshot::{Entry, Manifest, Snapshot};
+use protocol::snapshot::{Entry, Manifest, Part, Snapshot};
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{Batch, Term};
 use shared_registers::record::Checkpoint;
 
+use super::damage::{Damage, Damaged};
 use super::files::{Files, Name};
 use super::lock;
 use super::owner::Owner;
-use crate::limits::SNAPSHOTS_STORED;
+use crate::limits::{SNAPSHOTS_STORED, STORE_BUFFER_BYTES};
 
 /// Parts that this process has written or verified. All other parts are written again.
 pub(super) type VerifiedParts = Mutex<BTreeSet<Digest>>;
@@ -44,6 +45,7 @@ pub(super) struct Snapshots {
     leftovers: bool,
     /// Damaged manifests found at startup. `None` after the first cleanup.
     to_clean_up: Option<Vec<Name>>,
+    pub(super) damage: Arc<Damage>,
 }
 
 /// A manifest and its checkpoint.
@@ -79,8 +81,10 @@ impl Snapshots {
         });
         let mut kept: Vec<_> = kept.collect();
         kept.sort_by_key(|kept| kept.at);
+        let damage = Arc::<Damage>::default();
+        damaged.iter().for_each(|name| damage.add(Damaged::File(*name)));
         let to_clean_up = Some(damaged);
-        Ok(Snapshots { files, owner, kept, newest: None, leftovers: false, to_clean_up })
+        Ok(Snapshots { files, owner, kept, newest: None, leftovers: false, to_clean_up, damage })
     }
 
     /// Deletes useless files of an earlier process. Runs once, before the first write.
@@ -141,6 +145,18 @@ impl Snapshots {
         self.files.size(Name::Part(entry.digest)) == Some(entry.size)
     }
 
+    /// Whether a part's file is there, but is unreadable or has other bytes.
+    fn is_damaged(&self, part: &Part) -> bool {
+        let (name, size) = (Name::Part(part.entry().digest), part.entry().size);
+        let differs = |from| {
+            let stored = self.files.read(name, from, STORE_BUFFER_BYTES as u64);
+            stored.ok() != Some(part.read_at(from, STORE_BUFFER_BYTES))
+        };
+        (self.files.size(name)).is_some_and(|found| {
+            found != size || (0..size).step_by(STORE_BUFFER_BYTES).any(differs)
+        })
+    }
+
     /// Stores a snapshot. Returns the bytes written, or `None` if `stopped` interrupted it.
     pub(super) fn put(
         &mut self,
@@ -180,6 +196,10 @@ impl Snapshots {
             }
             if stopped() {
                 return Ok(None);
+            }
+            // A guest that has made this part from records has never loaded its file.
+            if self.is_damaged(part) {
+                self.damage.add(Damaged::File(Name::Part(digest)));
             }
             let pieces = std::iter::once(part.head()).chain(part.bodies());
             let pieces: Vec<_> = pieces.map(|piece| &piece[..]).collect();

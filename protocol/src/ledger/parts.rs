@@ -12,17 +12,18 @@
 //! seal:  2^32 - 3 | cluster id
 //! ```
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use shared_registers::codec::{Malformed, Put, Reader};
 use shared_registers::crypto::{ClusterId, Digest};
-use shared_registers::ids::{Micros, OrderNumber};
+use shared_registers::ids::{ClientId, Micros, OrderNumber};
 use shared_registers::limits::MAX_CLIENTS;
 
 use super::entry::{Bodies, Entry};
 use super::lanes::Lanes;
-use super::{Client, Ledger};
+use super::{Client, Last, Ledger};
 use crate::limits::CLIENTS_PER_PART;
 use crate::snapshot::{Kind, Part};
 
@@ -81,10 +82,21 @@ pub(crate) fn bodies(head: &[u8], rest: &Bytes) -> Result<Vec<Bytes>, Malformed>
 
 /// What a restored cluster keeps of a part: each client's last request, but no reply, lane or seal.
 pub(crate) fn without_replies(part: &Part) -> Result<Option<Arc<Part>>, Malformed> {
+    rewound(part, &BTreeMap::new())
+}
+
+/// [`without_replies`], with an `earlier` last request for some clients (U10).
+pub(crate) fn rewound(
+    part: &Part,
+    earlier: &BTreeMap<ClientId, Last>,
+) -> Result<Option<Arc<Part>>, Malformed> {
     Ok(match decode_part(part)? {
         Decoded::Group(first, group) => {
-            let bare = |entry: &Entry| Entry { last: entry.last, ..Entry::default() };
-            Some(group_part(first, Vec::from_iter(group.iter().map(bare)).iter()))
+            let bare = |(client, entry): (usize, &Entry)| {
+                let last = *earlier.get(&ClientId(client as u32)).unwrap_or(&entry.last);
+                Entry { last, ..Entry::default() }
+            };
+            Some(group_part(first, Vec::from_iter((first..).zip(&group).map(bare)).iter()))
         }
         Decoded::Mark => Some(make(MARK, |_, _| {})),
         Decoded::Lanes(..) | Decoded::Seal(_) => None,

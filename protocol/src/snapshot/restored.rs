@@ -65,7 +65,7 @@ impl Snapshot {
         let manifest = Manifest::decode(&self.manifest, &self.checkpoint)?;
         let (history, rest): (Vec<_>, Vec<_>) =
             self.parts.iter().cloned().partition(|part| part.entry.kind == Kind::History);
-        let mut parts = rebind_history(&manifest, &history, cluster)?;
+        let mut parts = rebind_history(&manifest, &history, cluster, manifest.delivered)?;
         for part in rest {
             parts.extend(keep(part)?);
         }
@@ -74,16 +74,18 @@ impl Snapshot {
     }
 }
 
-/// Listeners verify the digest of each message, and that digest covers the cluster id.
-fn rebind_history(
+/// The history up to `last`. Listeners verify the digest of each message, and that digest covers
+/// the cluster id.
+pub(super) fn rebind_history(
     manifest: &Manifest,
     parts: &[Arc<Part>],
     cluster: &ClusterId,
+    last: OrderNumber,
 ) -> Result<Vec<Arc<Part>>, Malformed> {
     let (unlimited, first) = ((usize::MAX, usize::MAX), manifest.first);
     let old = History::restore(unlimited, first, manifest.delivered, parts)?;
     let mut new = History::restore(unlimited, first, OrderNumber(first.0 - 1), &[])?;
-    for number in first.0..=manifest.delivered.0 {
+    for number in first.0..=last.0 {
         let kept = old.get(OrderNumber(number)).ok_or(Malformed)?;
         new.push(Kept { digest: order::digest(cluster, kept.id, &kept.payload), ..kept.clone() });
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use coordination_client::Who;
 use coordination_client::limits::MAX_TTL_MS;
 pub use guard::units::size;
+use shared_registers::ids::OrderNumber;
 use shared_registers::limits::MAX_CLIENTS;
 
 /// Reads seconds, as `flock` does, or a time with units.
@@ -36,6 +37,12 @@ pub(crate) fn roughly(time: Duration) -> String {
         seconds @ ..172_800 => format!("{} h", seconds / 3_600),
         seconds => format!("{} days", seconds / 86_400),
     }
+}
+
+/// Reads the order number of a request.
+pub(crate) fn order_number(text: &str) -> Result<OrderNumber, &'static str> {
+    let number = text.trim().parse().ok().filter(|number| *number > 0);
+    number.map(OrderNumber).ok_or("expected the order number of a request, which is 1 or more")
 }
 
 /// Reads `all`, `none`, or client ids such as `1,4-6`.

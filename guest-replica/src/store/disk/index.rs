@@ -113,12 +113,17 @@ impl Head {
         }
         Ok(Head { len, digest })
     }
+
+    /// Whether these are the bytes that were written after it.
+    pub(super) fn covers(&self, bytes: &[u8]) -> bool {
+        Digest::of(&[bytes]) == self.digest
+    }
 }
 
 /// Decodes the bytes after the header, for a disk of `end` blocks. Also returns the free blocks,
 /// and checks that no block belongs to two files.
 pub(super) fn decode(head: &Head, bytes: &[u8], end: u32) -> Result<(Index, Vec<Run>), Malformed> {
-    if Digest::of(&[bytes]) != head.digest {
+    if !head.covers(bytes) {
         return Err(Malformed);
     }
     let mut from = Reader::new(bytes);

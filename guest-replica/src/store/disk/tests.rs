@@ -356,3 +356,28 @@ fn a_disk_of_any_size_can_be_opened() {
         assert_eq!(disk.names().unwrap(), []);
     }
 }
+
+#[test]
+fn each_kind_of_damage_is_found_until_the_next_snapshot_is_stored() {
+    let (index, file) = (HEAD_BYTES as u64, u64::from(FIRST_BLOCK) * BLOCK);
+    let only = Snapshot::of_chunks(N, 1, [b"part".to_vec()]);
+    let start_guest = |platter: &Platter| {
+        let (indexes, mut store) = (platter.disk().damaged_indexes(), platter.store());
+        store.put(&only, &VerifiedParts::default(), || false).unwrap();
+        (indexes, store.damage.found())
+    };
+    for (places, found) in [
+        (&[INDEX_AT[0] + index][..], (1, 0)),
+        (&INDEX_AT, (2, 0)),
+        (&[file], (0, 1)),
+        (&[file, file + BLOCK], (0, 2)),
+    ] {
+        let platter = Platter::default();
+        assert_eq!(start_guest(&platter), (0, 0));
+        for at in places {
+            let synced = &mut platter.contents().synced;
+            synced.entry(at / SECTOR as u64).or_insert([0; SECTOR])[*at as usize % SECTOR] ^= 1;
+        }
+        assert_eq!([start_guest(&platter), start_guest(&platter)], [found, (0, 0)], "{places:?}");
+    }
+}

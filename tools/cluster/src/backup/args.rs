@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use serde::{Deserialize, Serialize};
 use shared_registers::cluster::names;
+use shared_registers::ids::OrderNumber;
 
 /// `difato backup`.
 #[derive(Args)]
@@ -52,6 +53,9 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "FILE",
           conflicts_with_all = ["trusted", "payload", "ring_bytes", "guests", "json"])]
     pub(crate) plan: Option<PathBuf>,
+    /// Drop the backup's requests from this order number on, as when that one crashes every guest.
+    #[arg(long, value_name = "NUMBER", value_parser = crate::units::order_number)]
+    pub(crate) before: Option<OrderNumber>,
     /// The address or name, with port, of each host agent, by server id [default: as before].
     #[arg(long, value_name = "A:P,...", value_delimiter = ',', value_parser = names::from_text)]
     pub(crate) trusted: Option<Vec<SocketAddr>>,

@@ -16,7 +16,7 @@ use protocol::roster::GuestPublics;
 use protocol::snapshot::Snapshot;
 use shared_registers::cluster::{Cluster, Paths, decode, parse_keys};
 use shared_registers::crypto::{Digest, PublicKey};
-use shared_registers::ids::{Micros, Seq, ServerId};
+use shared_registers::ids::{Micros, OrderNumber, Seq, ServerId};
 use shared_registers::record::Checkpoint;
 use shared_registers::words::explain_bus_errors;
 
@@ -150,14 +150,19 @@ pub(crate) fn save_sealed(ended: &Paths) -> Result<()> {
     Ok(())
 }
 
-/// A backup that is read and verified.
-pub(crate) struct Backup(Archive);
+/// A backup that is read and verified, and the number of requests that were dropped from it.
+pub(crate) struct Backup(Archive, u64);
 
 impl Backup {
-    /// Reads a file, or stdin for `-`.
-    pub(crate) fn read(file: &Path) -> Result<Backup> {
+    /// Reads a file, or stdin for `-`, up to the request `before`.
+    pub(crate) fn read(file: &Path, before: Option<OrderNumber>) -> Result<Backup> {
         let refused = |why| bad_input(format!("cannot restore {}: {why}", file.display()));
-        restore::read(file).map(Backup).map_err(refused)
+        restore::read(file, before).map(|(it, dropped)| Backup(it, dropped)).map_err(refused)
+    }
+
+    /// A line on the dropped requests, or nothing.
+    pub(crate) fn describe_dropped(&self) -> String {
+        restore::describe_dropped(&self.0, self.1)
     }
 
     /// Covers all on which the restored state depends.

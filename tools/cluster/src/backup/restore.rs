@@ -13,11 +13,11 @@ use anyhow::{Result, anyhow};
 use coordination::{Service, has_large_mark, with_large_mark};
 use guest_replica::offline;
 use protocol::lanes::{shares_from_the_start, sharing_from_the_start};
-use protocol::snapshot::restore_application;
+use protocol::snapshot::{NotCut, restore_application};
 use serde_json::json;
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::crypto::ClusterId;
-use shared_registers::ids::{Micros, ServerId};
+use shared_registers::ids::{Micros, OrderNumber, ServerId};
 
 use super::archive::{Archive, DAMAGED, Format};
 use super::limits::CLOCK_SKEW;
@@ -33,11 +33,12 @@ use crate::{addresses, members, new_folder, next_steps, output, server, server_s
 /// Runs `difato restore`.
 pub fn run(args: &RestoreArgs) -> Result<()> {
     if let Some(plan) = &args.plan {
-        return switch::restore(&args.file, &args.dir, plan);
+        return switch::restore(&args.file, args.before, &args.dir, plan);
     }
     new_folder::check_unused(&args.dir)?;
     let refused = |why: &str| bad_input(format!("cannot restore {}: {why}", args.file.display()));
-    let mut archive = read(&args.file).map_err(|error| refused(&error.to_string()))?;
+    let (mut archive, dropped) =
+        read(&args.file, args.before).map_err(|error| refused(&error.to_string()))?;
     let time = now();
     check_clock(&archive, time).map_err(|why| refused(&why))?;
     let cluster = reconfigure(&mut archive.config, args)?;
@@ -51,14 +52,41 @@ pub fn run(args: &RestoreArgs) -> Result<()> {
         members::keys::remove_fixed_keys(paths)
     })?;
     addresses::warnings(&cluster.servers).iter().for_each(|warning| output::eprint(warning));
-    output::print(&summary(args, &cluster, &archive))
+    output::print(&summary(args, &cluster, &archive, dropped))
 }
 
-pub(super) fn read(file: &Path) -> Result<Archive> {
-    if file == Path::new("-") {
-        Archive::read(io::stdin())
+/// Reads a backup up to the request `before` (U10). Also returns how many requests that drops.
+pub(super) fn read(file: &Path, before: Option<OrderNumber>) -> Result<(Archive, u64)> {
+    let mut archive = if file == Path::new("-") {
+        Archive::read(io::stdin())?
     } else {
-        Archive::read(File::open(file)?)
+        Archive::read(File::open(file)?)?
+    };
+    let last = archive.snapshot.delivered();
+    if let Some(number) = before {
+        let cut = archive.snapshot.before(&archive.config.cluster()?.id(), number);
+        archive.snapshot = cut.map_err(|why| match why {
+            NotCut::Executed(_) => anyhow!("{why}; to drop request {number}, use an older backup"),
+            NotCut::Absent(_) => {
+                anyhow!("{why}, so it has no request {number}; leave out --before")
+            }
+            _ => anyhow!(DAMAGED),
+        })?;
+    }
+    let dropped = last.0 - archive.snapshot.delivered().0;
+    Ok((archive, dropped))
+}
+
+/// A line on the requests that were `dropped` from this backup, or nothing.
+pub(super) fn describe_dropped(archive: &Archive, dropped: u64) -> String {
+    let kept = archive.snapshot.delivered().0;
+    match dropped {
+        0 => String::new(),
+        1 => format!("This drops 1 request of the backup: number {}.\n", kept + 1),
+        _ => {
+            let (first, last) = (kept + 1, kept + dropped);
+            format!("This drops {dropped} requests of the backup: numbers {first} to {last}.\n")
+        }
     }
 }
 
@@ -146,7 +174,7 @@ fn missing_keys(paths: &Paths, cluster: &Cluster) -> Vec<String> {
     missing.filter_map(|file| Some(file.file_name()?.to_str()?.to_owned())).collect()
 }
 
-fn summary(args: &RestoreArgs, cluster: &Cluster, archive: &Archive) -> String {
+fn summary(args: &RestoreArgs, cluster: &Cluster, archive: &Archive, dropped: u64) -> String {
     let (header, order) = (&archive.header, archive.snapshot.delivered().0);
     let (at, id, taken) = (args.dir.display(), hex::encode(cluster.id().0), date(header.taken_us));
     let missing = missing_keys(&Paths::new(&args.dir), cluster);
@@ -154,6 +182,7 @@ fn summary(args: &RestoreArgs, cluster: &Cluster, archive: &Archive) -> String {
         let result = json!({
             "dir": at.to_string(), "cluster_id": id, "order": order, "taken": taken,
             "may_be_stale": header.may_be_stale, "guests": header.guests, "missing_keys": missing,
+            "dropped": dropped,
         });
         return result.to_string();
     }
@@ -161,6 +190,7 @@ fn summary(args: &RestoreArgs, cluster: &Cluster, archive: &Archive) -> String {
         "Restored all requests up to number {order} in {at}, from the backup of {taken}.\n\
          The new cluster id is {id}.\n"
     );
+    text += &describe_dropped(archive, dropped);
     if header.may_be_stale {
         text += "The backup was made with --allow-stale, and may lack earlier answered requests.\n";
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use shared_registers::cluster::names;
+use shared_registers::ids::OrderNumber;
 
 use crate::{server, units};
 
@@ -22,6 +23,9 @@ pub struct ChangeArgs {
     /// Replace the cluster's state by this backup. Stop the cluster first.
     #[arg(long, value_name = "FILE")]
     pub(crate) backup: Option<PathBuf>,
+    /// Drop the backup's requests from this order number on, as when that one crashes every guest.
+    #[arg(long, value_name = "NUMBER", value_parser = units::order_number, requires = "backup")]
+    pub(crate) before: Option<OrderNumber>,
     /// Do not ask before the change.
     #[arg(long)]
     pub(crate) yes: bool,
@@ -48,6 +52,9 @@ pub struct PlanArgs {
     /// Plan to restore this backup, with `difato restore --plan` on each host.
     #[arg(long, value_name = "FILE")]
     pub(crate) backup: Option<PathBuf>,
+    /// Drop the backup's requests from this order number on, as when that one crashes every guest.
+    #[arg(long, value_name = "NUMBER", value_parser = units::order_number, requires = "backup")]
+    pub(crate) before: Option<OrderNumber>,
 }
 
 /// `difato cluster seal`.

@@ -112,12 +112,13 @@ fn unfinished(
 fn plan(admin: &Admin, servers: &[ServerAddresses], args: &ChangeArgs) -> Result<PlanFile> {
     let unchanged = |error: anyhow::Error| error.context("nothing was changed");
     let offers = servers.iter().map(prepare).collect::<Result<Vec<_>>>().map_err(unchanged)?;
-    let backup = args.backup.as_deref().map(Backup::read).transpose()?;
+    let backup = args.backup.as_deref().map(|it| Backup::read(it, args.before)).transpose()?;
+    let dropped = backup.as_ref().map(Backup::describe_dropped).unwrap_or_default();
     let file = planning::make(admin, &offers, backup)?;
     if file.needs_seal() {
         sealing::check_sealable(admin, &file).map_err(unchanged)?;
     }
-    output::print(&file.describe(&admin.cluster))?;
+    output::print(&(dropped + &file.describe(&admin.cluster)))?;
     if !args.yes {
         confirm()?;
     }

@@ -28,11 +28,12 @@ pub fn run(args: &PlanArgs) -> Result<()> {
     let admin = Admin::open(&args.dir)?;
     let read = |path: &Path| Offer::parse(&read_text(path)?, &path.display().to_string());
     let offers = args.offers.iter().map(|path| read(path)).collect::<Result<Vec<_>>>()?;
-    let backup = args.backup.as_deref().map(Backup::read).transpose()?;
+    let backup = args.backup.as_deref().map(|it| Backup::read(it, args.before)).transpose()?;
+    let dropped = backup.as_ref().map(Backup::describe_dropped).unwrap_or_default();
     admin.become_owner()?;
     sealing::check_replaceable(&admin, backup.is_some())?;
     let file = make(&admin, &offers, backup)?;
-    let description = file.describe(&admin.cluster);
+    let description = dropped + &file.describe(&admin.cluster);
     let path = plan_path(&admin.paths);
     match PlanFile::read(&path) {
         // Hosts may wait with it already.
@@ -43,13 +44,14 @@ pub fn run(args: &PlanArgs) -> Result<()> {
         }
         _ => file.write(&path)?,
     }
+    let before = args.before.map(|number| format!(" --before {number}")).unwrap_or_default();
     let step = match args.backup {
         Some(_) => "difato restore BACKUP --dir DIR --plan plan.toml",
         None => "difato server switch plan.toml",
     };
     output::print(&format!(
-        "{description}\nCopy {} to each host, and keep it private. Run there:\n  {step}\n\
-         When all hosts are ready, run here:\n  difato cluster seal --dir {}",
+        "{description}\nCopy {} to each host, and keep it private. Run there:\n  \
+         {step}{before}\nWhen all hosts are ready, run here:\n  difato cluster seal --dir {}",
         path.display(),
         quote_path(&args.dir)
     ))

@@ -59,13 +59,20 @@ pub(crate) fn run(args: &SwitchArgs) -> Result<()> {
     switch(&args.dir, &file, if args.empty { Source::Recovery } else { Source::Seal }, args.timeout)
 }
 
-pub(crate) fn restore(backup: &Path, dir: &Path, plan: &Path) -> Result<()> {
-    let (file, backup) = (PlanFile::read(plan)?, Backup::read(backup)?);
+pub(crate) fn restore(
+    backup: &Path,
+    before: Option<OrderNumber>,
+    dir: &Path,
+    plan: &Path,
+) -> Result<()> {
+    let (file, backup) = (PlanFile::read(plan)?, Backup::read(backup, before)?);
     if file.plan().origin != Origin::Backup(backup.digest()) {
         return Err(bad_input(
-            "the plan is not for this backup; see `difato cluster plan --backup`",
+            "the plan is not for this backup, or has another --before; see `difato cluster plan \
+             --backup`",
         ));
     }
+    backup.describe_dropped().lines().try_for_each(output::print)?;
     switch(dir, &file, Source::Backup(Box::new(backup)), RESTORE_PATIENCE)
 }
 

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
 use shared_registers::cluster::ServerAddresses;
+use shared_registers::ids::OrderNumber;
 
 use super::say;
 use crate::generation::admin::{Admin, plan_path};
@@ -21,11 +22,11 @@ use crate::generation::switch::{NOT_SEALED, READY, SWITCHED};
 use crate::server::{DIR, UNIT};
 use crate::ssh;
 
-/// These get the folder, the unit, and flags or the plan's length. They read the plan on stdin.
+/// These get the folder, the unit, flags, and the plan's length. They read the plan on stdin.
 const SWITCH: &str = r#"difato server switch - --dir "$1" $3; systemctl enable --now "$2""#;
 const RESTORE: &str = concat!(
-    r#"plan=$(mktemp); trap "rm -f \"\$plan\"" EXIT; head -c "$3" >"$plan"; "#,
-    r#"difato restore - --dir "$1" --plan "$plan"; systemctl enable --now "$2""#,
+    r#"plan=$(mktemp); trap "rm -f \"\$plan\"" EXIT; head -c "$4" >"$plan"; "#,
+    r#"difato restore - --dir "$1" --plan "$plan" $3; systemctl enable --now "$2""#,
 );
 /// The most that is read of a host's output.
 const MAX_OUTPUT_BYTES: u64 = 1 << 20;
@@ -54,6 +55,7 @@ pub(super) struct Switches {
     servers: Vec<ServerAddresses>,
     plan: Vec<u8>,
     backup: Option<PathBuf>,
+    before: Option<OrderNumber>,
     channel: (Sender<Event>, Receiver<Event>),
     /// Has only the last run of each server.
     states: BTreeMap<Run, State>,
@@ -66,6 +68,7 @@ pub(super) fn switch_all(admin: &Admin, file: &PlanFile, args: &ChangeArgs) -> R
         servers: file.new.servers.clone(),
         plan: fs::read(plan_path(&admin.paths)).context("cannot read plan.toml")?,
         backup: args.backup.clone(),
+        before: args.before,
         channel: channel(),
         states: BTreeMap::new(),
         any_has_switched: admin.cluster.id() == file.new.id(),
@@ -117,8 +120,10 @@ impl Switches {
         let server = self.servers[usize::from(id)];
         let (events, plan, backup) =
             (self.channel.0.clone(), self.plan.clone(), self.backup.clone());
-        let (script, last) = match backup {
-            Some(_) => (RESTORE, plan.len().to_string()),
+        let (script, flags) = match backup {
+            Some(_) => {
+                (RESTORE, self.before.map(|it| format!("--before={it}")).unwrap_or_default())
+            }
             None => {
                 let empty = if is_empty { " --empty" } else { "" };
                 (SWITCH, format!("--timeout={}ms{empty}", timeout.as_millis()))
@@ -137,7 +142,8 @@ impl Switches {
                 }
                 Ok(())
             };
-            let words = ["sh", "-ec", script, "sh", DIR, UNIT, &last];
+            let length = plan.len().to_string();
+            let words = ["sh", "-ec", script, "sh", DIR, UNIT, &flags, &length];
             let ended =
                 feed(plan, backup).and_then(|it| ssh::exchange(&server, &words, it.into(), follow));
             tell(State::Ended(ended));
