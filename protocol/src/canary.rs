@@ -323,6 +323,48 @@ canaries! {
     G8OnF,
     /// G9: a client follows into a cluster that was restored from a backup.
     G9FollowsRestore,
+    /// U1: no term ends for a server that is out.
+    U1Never,
+    /// U1: a term of any age ends for a server that is out.
+    U1AtOnce,
+    /// U1: that age never doubles.
+    U1NoDoubling,
+    /// U1: only the sequencer follows a server that is out.
+    U1OnlySequencer,
+    /// U1: a server with a full ring does not count as out.
+    U1IgnoresRing,
+    /// U2: a replica waits for an opening for ever, unless a request waits too.
+    U2Unopened,
+    /// U3: a full window excuses a request for ever.
+    U3AlwaysExcused,
+    /// U4: a guest that has left its term writes no beats.
+    U4OnlyVoters,
+    /// U4: a guest counts its beat as its vote (P8).
+    U4Counted,
+    /// U4: beats go into the ring's reserve.
+    U4InReserve,
+    /// U5: a guest that loads its state does not raise its wait word.
+    U5NotLoading,
+    /// U5: a guest that waits for its host does not raise it.
+    U5NotForHost,
+    /// U6: a silent guest stays while other servers are away.
+    U6AsksOthers,
+    /// U6: a guard counts its own pause as its guest's silence.
+    U6CountsPause,
+    /// U6: a guard's patience never doubles.
+    U6NoDoubling,
+    /// U6: a guest that has never raised its wait word is replaced as silent.
+    U6OldGuest,
+    /// U7: a guest exits when `f` others have another digest.
+    U7OnF,
+    /// U7: digests of different batches are compared.
+    U7OtherBatch,
+    /// U7: a guest stays although `f + 1` beats have another digest.
+    U7Stays,
+    /// U7: a guest stays although its snapshot differs from the stable one.
+    U7IgnoresCheckpoint,
+    /// U8: unchanged parts are never hashed again.
+    U8Unchecked,
 }
 
 #[cfg(not(feature = "canaries"))]

@@ -42,6 +42,9 @@
 //! | P8 | count the own vote early | `guest/acting`, `replica/frames` |
 //! | L2 | advance the lease clock | `replica/reading` |
 //! | L3 | tick while idle | `replica/ticks` |
+//! | U1-U3 | end a useless term | `replica/rejoining`, `replica/suspicion` |
+//! | U4, U5 | show that the guest lives | `replica/beats`, `guest/acting` |
+//! | U7, U8 | check the state | `replica/digests`, `replica/scrubbing` |
 //! | N1 | send news | `replica/news`, `guest/answers` |
 //! | N3 | keep the order private | `guest/answers` |
 //! | Q2, Q4 | answer queries | `guest/queries`, `replica/answers` |
@@ -169,6 +172,8 @@ pub struct Guest<'a> {
     connected: BTreeSet<ClientId>,
     pulse: Pulse,
     ticks: TickSettings,
+    /// U5: when the guest last decided whether to raise its wait word.
+    wait_checked: Option<Micros>,
     counters: Counters,
     /// The checkpoint of the last [`Action::Settle`].
     settled: Option<(Term, Batch)>,
@@ -208,6 +213,7 @@ impl<'a> Guest<'a> {
             connected: BTreeSet::new(),
             pulse: Pulse::default(),
             ticks: TickSettings::default(),
+            wait_checked: None,
             counters: Counters::default(),
             settled: None,
             settling: None,
@@ -217,6 +223,12 @@ impl<'a> Guest<'a> {
     /// L3: lets an idle cluster write records this often, so that guards see which guests work.
     pub fn tick_every(&mut self, period: Option<Micros>) {
         self.ticks.for_guard = period;
+    }
+
+    /// Flips a bit of the state, for the simulator to test U8.
+    #[cfg(feature = "canaries")]
+    pub fn damage_memory(&mut self) {
+        self.core.active_replica().expect("the guest is active").damage_memory();
     }
 
     /// Handles an event and appends actions to `out`, in execution order. `out` must hold all

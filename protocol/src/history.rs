@@ -145,6 +145,17 @@ pub(crate) fn bodies(
     if at == rest.len() { Ok(bodies) } else { Err(Malformed) }
 }
 
+/// Compares payloads in memory with the digests in their head.
+pub(crate) fn check_bodies(
+    head: &[u8],
+    bodies: &[Bytes],
+    cluster: &ClusterId,
+) -> Result<(), Malformed> {
+    let mut all = parse(head)?.1.into_iter().zip(bodies);
+    let is_whole = all.all(|((id, digest, ..), body)| order::digest(cluster, id, body) == digest);
+    is_whole.then_some(()).ok_or(Malformed)
+}
+
 /// The newest deliveries.
 pub struct History {
     first: OrderNumber,

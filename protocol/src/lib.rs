@@ -31,6 +31,7 @@
 //! | [`ignored`] | counts messages that a client ignored | P5 |
 //! | [`messages`] | encodes the payload network's messages | section 3 |
 //! | [`bodies`] | encodes the bodies of records | section 3 |
+//! | [`beat`] | encodes a guest's sign of life | U4, U7 |
 //! | [`roster`] | lists added, revoked and rotated clients | K1-K3 |
 //! | [`tickets`] | opens connections with keys that expire | E1-E6 |
 //! | [`generation`] | gives a cluster new keys or another size | G1-G10 |
@@ -43,6 +44,7 @@
 #![forbid(unsafe_code)]
 
 pub mod application;
+pub mod beat;
 pub mod bodies;
 pub mod canary;
 pub mod client_session;

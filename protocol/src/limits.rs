@@ -301,12 +301,48 @@ pub const NEWS_KEPT: usize = 4;
 
 /// L3: the time between ticks while the application waits for the lease clock.
 pub const LEASE_TICK: Micros = Micros::from_ms(2_000);
-/// L3: how often a backup repeats its vote while no proposal comes. That covers a whole period of
-/// the guards' schedule. These records have no weight, so no checkpoint would ever reclaim them.
-pub(crate) const VOTES_REPEATED: u64 = 2 * shared_registers::limits::MAX_SERVERS as u64 + 2;
 /// L3: the environment variable in which a guard tells its guest how often it wants a tick, in
 /// milliseconds.
 pub const TICK_VARIABLE: &str = "DIFATO_TICK_MS";
+
+/// U1: how long a server is out before the others end the term for it.
+pub const OUT_FOR: Micros = Micros::from_ms(10_000);
+/// U1: the first `R`, the age from which such a term ends.
+pub const REJOIN_AGE: Micros = Micros::from_ms(30_000);
+/// U1: `R` doubles up to this.
+pub const REJOIN_AGE_CAP: Micros = Micros::from_ms(600_000);
+/// U1: `R` starts again after this time without such a term.
+pub(crate) const REJOIN_FORGOTTEN: Micros = Micros::from_ms(3_600_000);
+/// U2: how often the wait for an opening doubles, at most.
+pub(crate) const OPENING_DOUBLINGS: u32 = 6;
+/// U3: the stable checkpoints after which a full window no longer excuses a request.
+pub(crate) const EXCUSED_CHECKPOINTS: usize = 4;
+/// U3: that number doubles up to this.
+pub(crate) const EXCUSED_CHECKPOINTS_CAP: usize = 256;
+/// U3: the checkpoints whose times are kept. More become stable while a request's timer runs.
+pub(crate) const STABLE_TIMES_KEPT: usize = 4 * EXCUSED_CHECKPOINTS_CAP;
+/// U4: the longest time between two beats.
+pub const BEAT_EVERY: Micros = Micros::from_ms(10_000);
+/// U4: the body of a beat is shorter than this.
+pub(crate) const BEAT_BYTES: u64 = 64;
+/// U5: how often a guest that cannot beat raises its wait word.
+pub(crate) const WAIT_WORD_EVERY: Micros = Micros::from_ms(1_000);
+/// U6: the wait word in a new file, and of a guest that has let go of its files.
+pub const WAIT_OFF: u64 = 0;
+/// U7: the wait word of a guest that has exited because of its state.
+pub const WAIT_BAD_STATE: u64 = 2;
+/// U7: the shortest period of the state's digests, by the batches' time stamps.
+pub(crate) const DIGEST_EVERY: Micros = Micros::from_ms(20_000);
+/// U7: digests are at least this many times as far apart as one takes.
+pub(crate) const DIGEST_PAUSE_FACTOR: u64 = 100;
+/// U7: the digests that are kept of each server.
+pub(crate) const DIGESTS_KEPT: usize = 4;
+/// U8: the shortest time between the starts of two passes over the state.
+pub(crate) const SCRUB_EVERY: Micros = Micros::from_ms(60_000);
+/// U8: 50 MB a second.
+pub(crate) const SCRUB_BYTES_PER_US: u64 = 50;
+/// U8: the bytes that are hashed between two requests. The bodies of one part may exceed it.
+pub(crate) const SCRUB_STEP_BYTES: usize = 512 << 10;
 
 /// Q1: the longest payload of a query. A longer read is ordered.
 pub const MAX_QUERY_BYTES: usize = 64 << 10;

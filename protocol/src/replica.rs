@@ -20,14 +20,21 @@
 //! | `frames` | tracks frames in flight and handles drops | R1, P8 |
 //! | `sequencing` | builds batches and openings | P1, P4 |
 //! | `room` | reserves space in the own ring | R7 |
-//! | `suspicion` | decides when to write a CHANGE | P3, P4 |
+//! | `suspicion` | decides when to write a CHANGE | P3, P4, U2 |
 //! | `pace` | detects a slow sequencer | P7 |
 //! | `ticks` | proposes ticks while nothing else happens | L3 |
+//! | `rejoining` | ends a term for a server that is out | U1 |
+//! | `window_excuse` | limits what a full window excuses | U3 |
+//! | `beats` | shows guards that this guest works | U4 |
+//! | `digests` | compares the state with the others' | U7 |
+//! | `scrubbing` | finds damage in memory | U8 |
 //! | `queues` | reports the sizes of collections | |
 
 mod answers;
+mod beats;
 mod checkpoints;
 mod clients;
+mod digests;
 mod frames;
 mod intake;
 mod lanes;
@@ -36,16 +43,19 @@ mod pace;
 mod probation;
 mod queues;
 mod reading;
+mod rejoining;
 mod room;
+mod scrubbing;
 mod sealing;
 mod sequencing;
 mod suspicion;
 mod ticks;
+mod window_excuse;
 
 use std::sync::Arc;
 
 use shared_registers::crypto::{ClusterId, PublicKey};
-use shared_registers::ids::{Micros, OrderId, OrderNumber, ServerId, Term};
+use shared_registers::ids::{Batch, Micros, OrderId, OrderNumber, ServerId, Term};
 use shared_registers::record::{Accept, Body, Change, Reason, Record, Stamp, Vote};
 use shared_registers::words::News;
 
@@ -145,6 +155,18 @@ pub enum Lookup {
     Found(ToClient),
 }
 
+/// Why a replica's state cannot be trusted any more. Its guest must be replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum StateFault {
+    /// U7: `f + 1` servers agree on another state after this batch.
+    #[error("this guest's state differs from that of the other servers after batch {0}")]
+    Differs(Batch),
+    /// U8: a part no longer has its digest.
+    #[error("a part of this guest's state was damaged in memory")]
+    Damaged,
+}
+
 /// Counters of the core; see [`Replica::status`].
 #[derive(Default)]
 struct Counters {
@@ -163,6 +185,8 @@ struct Counters {
     checkpoints_claimed: u64,
     replies_too_large: u64,
     previews_too_large: u64,
+    beats_written: u64,
+    state_digests: u64,
 }
 
 /// A replica.
@@ -182,11 +206,21 @@ pub struct Replica {
     probation: Probation,
     pace: Pace,
     ticks: ticks::Ticks,
+    rejoining: rejoining::Rejoining,
+    digests: digests::Digests,
+    scrubbing: scrubbing::Scrubbing,
+    /// When the last beat was written, or the replica first acted.
+    beat_at: Option<Micros>,
+    state_fault: Option<StateFault>,
+    /// P6: the old records are replayed.
+    has_started: bool,
     news: news::NewsSchedule,
     unasked: answers::UnaskedBudget,
     checkpoints: Checkpoints,
     /// The free space in the own ring; `None` until it is reported.
     room: Option<Room>,
+    /// The free space in the fullest ring of all.
+    least_room: u64,
     /// The term that `f + 1` CHANGEs let it enter last.
     term: Term,
     /// P6: the term that this replica leaves, because it found on its start that another had left.
@@ -225,10 +259,17 @@ impl Replica {
             probation: Probation::new(&config),
             pace: Pace::new(&config),
             ticks: ticks::Ticks::default(),
+            rejoining: rejoining::Rejoining::default(),
+            digests: digests::Digests::new(config.n),
+            scrubbing: scrubbing::Scrubbing::default(),
+            beat_at: None,
+            state_fault: None,
+            has_started: false,
             news: news::NewsSchedule::default(),
             unasked: answers::UnaskedBudget::new(config.clients),
             checkpoints: Checkpoints::default(),
             room: None,
+            least_room: u64::MAX,
             term: Term(0),
             deserted: None,
             left: None,
@@ -240,6 +281,7 @@ impl Replica {
 
     /// Handles an input and appends the actions to `out`, in execution order.
     pub fn step(&mut self, now: Micros, input: Input<'_>, out: &mut Vec<Action>) {
+        self.digests.on_time(now);
         match input {
             Input::Order(order) => _ = self.on_order(now, order, out),
             Input::FetchReply(id) => self.on_fetch_reply(id, out),
@@ -254,8 +296,8 @@ impl Replica {
 
     /// P6: the guest has read all that was there at its start, and begins to act.
     pub(crate) fn on_start(&mut self) {
-        let has_left = |server| self.reader.segment(server) > self.term;
-        let is_deserted = self.is_sequencer() && ServerId::all(self.config.n).any(has_left);
+        self.has_started = true;
+        let is_deserted = self.is_sequencer() && self.some_server_has_left();
         self.deserted = (is_deserted && !broken(Canary::P6Stays)).then_some(self.term);
     }
 
@@ -269,12 +311,15 @@ impl Replica {
             return;
         }
         let window_full = self.window_full();
-        self.suspicion.on_window(now, window_full);
+        self.suspicion.window.on_window(now, window_full);
         self.pace.on_act(now, window_full);
         self.follow(now, out);
+        self.note_who_is_out(now);
+        self.beat_if_due(now, out);
         self.act_in_term(now, out);
         // P4: checkpoints are written whatever term it is.
         self.write_claim(out);
+        self.scrub_if_due(now);
     }
 
     fn act_in_term(&mut self, now: Micros, out: &mut Vec<Action>) {
@@ -285,8 +330,8 @@ impl Replica {
             }
             return;
         }
-        let follows = (self.deserted == Some(self.term)).then_some(Reason::Follow);
-        if let Some(reason) = self.suspects(now).or(follows) {
+        let follows = self.deserted == Some(self.term) || self.is_rejoin_due(now);
+        if let Some(reason) = self.suspects(now).or(follows.then_some(Reason::Follow)) {
             self.write_change(self.term, reason, out);
             return self.ask_to_sign(out);
         }
@@ -366,6 +411,11 @@ impl Replica {
         self.left.take()
     }
 
+    /// Why this replica must be replaced, if it must (U7, U8).
+    pub fn state_fault(&self) -> Option<StateFault> {
+        self.state_fault
+    }
+
     /// The events for which the host should ring: those that may make the replica act or deliver.
     /// Each ring costs as much as a hop, so other records wait for the next wake-up. Examples are
     /// the sequencer's own proposal, and votes when everything is already committed.
@@ -401,7 +451,8 @@ impl Replica {
         wanted
     }
 
-    /// When [`Input::Idle`] must be given even if nothing happens before.
+    /// When [`Input::Idle`] must be given even if nothing happens before. The slow timers of U1,
+    /// U4 and U8 are left out, because a guest acts [often](crate::limits::HINTS_EVERY) anyway.
     pub fn next_deadline(&self) -> Option<Micros> {
         let hold = self.frames.held_until();
         if !self.is_active() {
@@ -411,7 +462,8 @@ impl Replica {
         let holding = self.pool.holding().next().is_some();
         let suspicion = self.suspicion.next_deadline(sequencer, holding);
         let tick = self.tick_deadline().filter(|_| hold.is_none());
-        [hold, suspicion, self.forward_again_deadline(), tick].into_iter().flatten().min()
+        let opening = self.opening_deadline().filter(|_| hold.is_none());
+        [hold, suspicion, opening, self.forward_again_deadline(), tick].into_iter().flatten().min()
     }
 
     /// Whether this server sends the payloads to subscribers (section 3). The sequencer does,
@@ -482,6 +534,9 @@ impl Replica {
             ("records_read", c.records_read),
             ("checkpoints_claimed", c.checkpoints_claimed),
             ("checkpoints_differing", self.checkpoints.differing()),
+            ("beats_written", c.beats_written),
+            ("state_digests", c.state_digests),
+            ("parts_checked", self.scrubbing.parts_checked),
             ("stable_batch", self.reader.stable().map_or(0, |stable| stable.batch.0)),
             ("window_used", self.window().0),
             ("register_round_us", round),

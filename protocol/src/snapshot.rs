@@ -17,6 +17,7 @@
 //! application chunk is a head without bodies.
 
 mod backlog;
+mod check;
 mod continued;
 mod cut;
 mod restored;
@@ -30,6 +31,7 @@ use shared_registers::ids::{Batch, Micros, OrderNumber, Seq, Term};
 use shared_registers::record::Checkpoint;
 
 pub use self::backlog::{Recorder, restore_application};
+pub(crate) use self::check::PartCheck;
 pub use self::continued::NotContinued;
 pub use self::cut::NotCut;
 use crate::canary::{Canary, broken};
@@ -95,8 +97,14 @@ pub struct Part {
     bodies: Vec<Bytes>,
 }
 
+fn head_hasher(kind: Kind) -> blake3::Hasher {
+    let mut hasher = blake3::Hasher::new();
+    hasher.update(b"difato part\0").update(&[kind.code()]);
+    hasher
+}
+
 fn head_digest(kind: Kind, head: &[u8]) -> Digest {
-    Digest::of(&[b"difato part\0", &[kind.code()], head])
+    Digest(head_hasher(kind).update(head).finalize().into())
 }
 
 impl Part {

@@ -158,6 +158,10 @@ pub mod write {
     pub const HEEDS: usize = 19;
     /// E2: the guest raises this after it has written a [question](super::question_word).
     pub const ASKED: usize = 20;
+    /// U5: the guest's wait word, which only its guard reads.
+    pub const WAITS: usize = 21;
+    /// Up to six words that the guard writes, for the guest's status.
+    pub const GUARD_NOTICE: usize = 26;
     /// E6: a bit for each client that last used a fixed key. The host does not read them.
     pub const FIXED_CLIENTS: usize = 256;
 }

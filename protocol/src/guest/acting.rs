@@ -7,12 +7,26 @@ use shared_registers::ids::{Micros, Seq, ServerId};
 
 use super::registers::{DropNotice, HostHint};
 use super::{Action, Command, Core, Guest, Note};
-use crate::replica::Input;
+use crate::canary::{Canary, broken};
+use crate::limits::WAIT_WORD_EVERY;
+use crate::replica::{Input, Replica};
 
 impl Guest<'_> {
     /// Whether the guest may append to its stream. It must have read all of it first (P6, R6).
     pub fn may_write(&self) -> bool {
         self.is_active() && !self.reads_only
+    }
+
+    /// U5: whether the wait word is to be raised now. The first time tells the guard that this
+    /// program knows the rule.
+    pub(super) fn raises_wait_word(&mut self, now: Micros) -> bool {
+        if self.wait_checked.is_some_and(|at| now.since(at) < WAIT_WORD_EVERY) {
+            return false;
+        }
+        let is_first = self.wait_checked.replace(now).is_none();
+        let loads = !self.is_active() && !broken(Canary::U5NotLoading);
+        let waits = self.reads_only || self.replica().is_some_and(Replica::cannot_beat);
+        is_first || loads || waits && !broken(Canary::U5NotForHost)
     }
 
     pub(super) fn on_hints(&mut self, now: Micros, hints: &[HostHint], out: &mut Vec<Action>) {

@@ -15,6 +15,7 @@ use shared_registers::layout::SET;
 use shared_registers::record::{ACCEPT, Accept, Body};
 
 use super::Action;
+use crate::beat::Beat;
 use crate::canary::{Canary, broken};
 use crate::limits::{ANSWER_BYTES_HELD, ANSWERS_HELD, DELIVERIES_MARKED, SYNC_PATIENCE};
 use crate::messages::{self, ToClient};
@@ -205,6 +206,9 @@ impl HeldAnswers {
         let Ok(Body::Accept(Accept { term, vote: Some(vote), .. })) = Body::decode(body, n) else {
             return false;
         };
+        if Beat::in_vote(&vote).is_some() {
+            return false;
+        }
         let commits = replica.reader().committed_with((me, term, vote.upto));
         let completes = commits > Some(self.wanted.max(self.synced));
         if completes {

@@ -91,12 +91,15 @@ impl<'p, 'a, R: Words, W: WordsMut> Port<'p, 'a, R, W> {
         if !broken(Canary::R10CountsFirst) {
             self.read_synced();
         }
+        if self.guest.raises_wait_word(self.now) {
+            self.registers.raise_wait_word(false);
+        }
         let drained = !self.guest.is_active() && self.registers.drained();
         let scans = self.guest.replica().is_none();
         let read = self.read_records(watch);
         if scans {
             let reclaimed: Vec<_> = self.writers().map(|w| self.registers.first(w)).collect();
-            self.step(Event::Scanned { more: read.more, reclaimed: &reclaimed });
+            self.long_step(Event::Scanned { more: read.more, reclaimed: &reclaimed });
         } else {
             self.step(Event::Read { read, drained });
         }
@@ -175,6 +178,10 @@ impl<'p, 'a, R: Words, W: WordsMut> Port<'p, 'a, R, W> {
         if look {
             let hints: Vec<_> = self.registers.hints().collect();
             self.step(Event::Hints(&hints));
+            let least = self.writers().map(|writer| self.registers.room(writer)).min();
+            if let Some((replica, least)) = self.guest.core.active_replica().zip(least) {
+                replica.on_least_room(least);
+            }
         }
         self.guest.ticks.admitted = self.registers.takes_ticks();
         self.step(Event::Idle);
@@ -235,6 +242,16 @@ impl<'p, 'a, R: Words, W: WordsMut> Port<'p, 'a, R, W> {
 
     fn step(&mut self, event: Event<'_>) {
         self.guest.step(self.now, event, self.out);
+    }
+
+    /// U5: a step in which the application may restore its whole state.
+    fn long_step(&mut self, event: Event<'_>) {
+        if broken(Canary::U5NotLoading) {
+            return self.step(event);
+        }
+        self.registers.raise_wait_word(true);
+        self.step(event);
+        self.registers.raise_wait_word(false);
     }
 
     fn writers(&self) -> impl Iterator<Item = ServerId> + use<R, W> {

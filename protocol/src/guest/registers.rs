@@ -1,5 +1,5 @@
 //! The guest's access to its two register files. This module reads records and hints, which is all
-//! that a guard needs. `acting` has the rest.
+//! that a guard needs. `acting` and `for_guard` have the rest.
 //!
 //! The host reclaims records that a stable checkpoint covers (section 6), even while the guest
 //! copies one. The guest therefore checks the mark FIRST_AT after each copy, and may get
@@ -7,6 +7,7 @@
 //! ([`GuestRegisters::rewind`]), and continues after that snapshot ([`GuestRegisters::seek`]).
 
 mod acting;
+mod for_guard;
 
 use std::sync::atomic::Ordering;
 

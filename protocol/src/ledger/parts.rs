@@ -80,6 +80,15 @@ pub(crate) fn bodies(head: &[u8], rest: &Bytes) -> Result<Vec<Bytes>, Malformed>
     if rest.is_empty() { Ok(bodies) } else { Err(Malformed) }
 }
 
+/// Compares replies in memory with the digests in their head.
+pub(crate) fn check_bodies(head: &[u8], bodies: &[Bytes]) -> Result<(), Malformed> {
+    let mut bodies = bodies.iter();
+    let decoded = decode(&mut Reader::new(head), &mut |digest, _| {
+        bodies.next().filter(|body| Digest::of(&[body]) == digest).cloned().ok_or(Malformed)
+    });
+    decoded.map(drop)
+}
+
 /// What a restored cluster keeps of a part: each client's last request, but no reply, lane or seal.
 pub(crate) fn without_replies(part: &Part) -> Result<Option<Arc<Part>>, Malformed> {
     rewound(part, &BTreeMap::new())
@@ -142,6 +151,11 @@ impl Ledger {
         }
         parts.extend(self.successor.map(|next| make(SEAL, |head, _| head.extend(next.0))));
         parts
+    }
+
+    #[cfg(feature = "canaries")]
+    pub(crate) fn damage_cached_part(&mut self) {
+        self.parts[0] = Some(Arc::new(self.parts()[0].damaged()));
     }
 
     /// Restores a ledger from snapshot parts, which must hold at least `clients` clients.

@@ -13,12 +13,12 @@ use std::sync::Arc;
 
 use shared_registers::codec::Malformed;
 use shared_registers::crypto::Digest;
-use shared_registers::ids::{Batch, Term};
+use shared_registers::ids::{Batch, Micros, Term};
 use shared_registers::limits::CLAIMS_HELD;
 use shared_registers::record::{Accept, Body, Checkpoint};
 
 use super::frames::FrameSummary;
-use super::{Action, Config, Replica};
+use super::{Action, Config, Replica, StateFault};
 use crate::application::Application;
 use crate::canary::{Canary, broken};
 use crate::history::History;
@@ -35,6 +35,8 @@ struct Pending {
     /// The term whose batch it is, if `K` was passed with it.
     crossed: Option<Term>,
     content: Content,
+    /// Whether it was captured while old records were replayed.
+    is_replayed: bool,
 }
 
 /// The store's contents, for a replica that claims only stored snapshots.
@@ -79,6 +81,11 @@ impl Checkpoints {
 
     pub(super) fn differing(&self) -> u64 {
         self.differing
+    }
+
+    /// The application's parts whose digests are cached.
+    pub(super) fn cached_parts(&self) -> impl Iterator<Item = Arc<Part>> {
+        self.chunks.values().cloned()
     }
 
     pub(super) fn on_taken(&mut self, batch: &CommittedBatch) {
@@ -160,14 +167,21 @@ impl Replica {
         }
         let content = self.content();
         self.checkpoints.evict_oldest();
-        self.checkpoints.pending.push_back(Pending { batch, chain, crossed, content });
+        let is_replayed = !self.has_started;
+        self.checkpoints.pending.push_back(Pending { batch, chain, crossed, content, is_replayed });
+    }
+
+    /// The parts of the client table and of the application.
+    pub(super) fn state_parts(&mut self) -> Vec<Arc<Part>> {
+        let mut parts = self.ledger.parts();
+        parts.extend(self.checkpoints.application(&mut *self.application));
+        parts
     }
 
     /// What was delivered so far, as a snapshot holds it.
     pub fn content(&mut self) -> Content {
         let mut parts: Vec<_> = self.history.parts().collect();
-        parts.extend(self.ledger.parts());
-        parts.extend(self.checkpoints.application(&mut *self.application));
+        parts.extend(self.state_parts());
         let (delivered, time) = (self.ledger.delivered(), self.ledger.time());
         let (skipped, first) = (self.ledger.skipped(), self.history.first());
         Content { delivered, time, skipped, first, parts }
@@ -284,16 +298,23 @@ impl Replica {
     }
 
     /// Prunes to the stable checkpoint, once everything up to it is delivered.
-    pub(super) fn prune_to_stable(&mut self) {
+    pub(super) fn prune_to_stable(&mut self, now: Micros) {
         let Some(stable) = self.reader.stable() else { return };
         let at = (stable.term, stable.batch);
         if self.checkpoints.settled == Some(at) || self.reader.taken().0 < at.1 {
             return;
         }
         self.checkpoints.settled = Some(at);
+        self.suspicion.window.on_stable(now);
         let own = self.snapshot_at(at);
-        self.checkpoints.differing +=
-            u64::from(own.as_ref().is_some_and(|own| own.checkpoint() != stable));
+        if own.as_ref().is_some_and(|own| own.checkpoint() != stable) {
+            self.checkpoints.differing += 1;
+            // U7. A successor would replay the same records, and exit for the same old checkpoint.
+            let is_new = |held: &Pending| held.batch == at.1 && !held.is_replayed;
+            if self.checkpoints.pending.iter().any(is_new) && !broken(Canary::U7IgnoresCheckpoint) {
+                self.state_fault.get_or_insert(StateFault::Differs(at.1));
+            }
+        }
         let own = own.filter(|own| own.checkpoint() == stable);
         // An older snapshot is useless, because the records after it may be reclaimed.
         self.checkpoints.stable = own;

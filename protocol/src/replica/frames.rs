@@ -24,6 +24,7 @@ pub(super) enum FrameSummary {
     Vote { term: Term, upto: Batch, claim: Option<(Term, Batch)> },
     Claim { at: (Term, Batch) },
     Change { term: Term },
+    Beat,
 }
 
 #[derive(Default)]
@@ -80,6 +81,11 @@ impl Frames {
         })
     }
 
+    /// Whether a beat is in flight. There is never more than one.
+    pub(super) fn has_beat(&self) -> bool {
+        self.in_flight.iter().any(|(_, what, _)| matches!(what, FrameSummary::Beat))
+    }
+
     pub(super) fn bytes(&self) -> u64 {
         self.in_flight.iter().map(|(_, _, bytes)| bytes).sum()
     }
@@ -100,7 +106,7 @@ impl Frames {
         for (seq, what, _) in self.in_flight.iter().take_while(|(seq, ..)| *seq <= written) {
             match what {
                 FrameSummary::Vote { term, upto, .. } => last = Some((*seq, (*term, *upto))),
-                FrameSummary::Claim { .. } => {}
+                FrameSummary::Claim { .. } | FrameSummary::Beat => {}
                 FrameSummary::Propose { .. } | FrameSummary::Change { .. }
                     if broken(Canary::P8Behind) => {}
                 FrameSummary::Propose { .. } | FrameSummary::Change { .. } => break,

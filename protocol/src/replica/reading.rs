@@ -32,6 +32,7 @@ impl Replica {
             RecordEffect::Changed(_) if self.reader.entered() > self.term => {
                 self.term = self.reader.entered();
                 self.suspicion.on_term(now);
+                self.rejoining.on_term(now);
                 self.pace.on_term(now);
                 self.ticks.restart(now);
             }
@@ -44,6 +45,7 @@ impl Replica {
                     }
                 }
             }
+            RecordEffect::Nothing => self.read_beat(record),
             _ => {}
         }
         self.deliver_committed(now, out);
@@ -54,13 +56,14 @@ impl Replica {
             // A snapshot holds what was delivered up to exactly one batch.
             self.capture();
             let Some(batch) = self.reader.take_committed() else { break };
+            self.digest_before(now, batch.batch, batch.time);
             let before = self.pace.done();
             self.deliver(now, &batch, out);
             self.pace.on_batch(batch.batch, before);
             self.checkpoints.on_taken(&batch);
         }
         self.time_votes(now);
-        self.prune_to_stable();
+        self.prune_to_stable(now);
         self.suspicion.on_committed(self.reader.committed());
     }
 

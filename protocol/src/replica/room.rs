@@ -17,7 +17,7 @@ use shared_registers::record::HEADER_BYTES;
 
 use super::{Config, Replica};
 use crate::canary::{Canary, broken};
-use crate::limits::LAST_PART;
+use crate::limits::{BEAT_BYTES, LAST_PART};
 
 /// What the host said last.
 #[derive(Clone, Copy)]
@@ -47,6 +47,23 @@ impl Replica {
         let last_part = limits.ring_bytes / LAST_PART;
         let largest = self.config.largest_batch(limits);
         self.room = Some(Room { free, last_part, largest });
+    }
+
+    /// Sets the free bytes in the fullest ring of any server.
+    pub(crate) fn on_least_room(&mut self, free: u64) {
+        self.least_room = free;
+    }
+
+    /// U1: whether some server could not propose a batch.
+    pub(super) fn some_ring_is_full(&self) -> bool {
+        self.room.is_some_and(|room| self.least_room < room.last_part + room.largest)
+    }
+
+    /// U4: whether the last part of the ring stays free after a beat.
+    pub(super) fn has_room_for_a_beat(&self) -> bool {
+        let needed = self.room_in_flight() + self.config.stamp_bytes() + BEAT_BYTES;
+        broken(Canary::U4InReserve)
+            || self.room.is_none_or(|room| room.free >= needed + room.last_part)
     }
 
     /// What frames in flight will take, or took already.

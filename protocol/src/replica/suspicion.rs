@@ -1,7 +1,7 @@
 //! Decides when a replica suspects the sequencer, which may be itself.
 //!
 //! The input is host hints and the times of requests, proposals and deliveries. The output is the
-//! [`Reason`] for a CHANGE (P3). This module also adapts `T_change` (P4).
+//! [`Reason`] for a CHANGE (P3, U2). This module also adapts `T_change` (P4).
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,9 +11,12 @@ use shared_registers::ids::{Batch, ClientId, Micros, ServerId};
 use shared_registers::layout::LinkState;
 use shared_registers::record::Reason;
 
+use super::window_excuse::WindowExcuse;
 use super::{Config, Replica};
 use crate::lanes::Sender;
-use crate::limits::{ABANDONED_US, FIRST_LINK, HALVE_AFTER_DELIVERIES, LANE_PATIENCE};
+use crate::limits::{
+    ABANDONED_US, FIRST_LINK, HALVE_AFTER_DELIVERIES, LANE_PATIENCE, OPENING_DOUBLINGS,
+};
 use crate::pool::Held;
 
 /// How a host looks from here (R8).
@@ -25,6 +28,13 @@ enum HostView {
     Heard(Micros),
     /// Its link is broken since this time.
     Lost(Micros),
+}
+
+/// A request's timer. The one that is due first is the least.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Timer {
+    due: Micros,
+    waits_since: Micros,
 }
 
 /// Timers and what they measure.
@@ -49,10 +59,9 @@ pub(super) struct Suspicion {
     uncommitted: VecDeque<(Batch, Micros)>,
     /// No held request can be overdue before this.
     check_orders_at: Micros,
-    /// Whether the sequencer may propose nothing until a checkpoint is stable (R7), and when that
-    /// ended last.
-    window_full: bool,
-    window_opened: Micros,
+    pub(super) window: WindowExcuse,
+    /// U2: how many terms this replica has left for lack of an opening, since one came in time.
+    unopened: u32,
     /// Each host, as the local host last told of it.
     hosts: Vec<HostView>,
     started: Option<Micros>,
@@ -74,8 +83,8 @@ impl Suspicion {
             patience: BTreeMap::new(),
             uncommitted: VecDeque::new(),
             check_orders_at: Micros(0),
-            window_full: false,
-            window_opened: Micros(0),
+            window: WindowExcuse::new(),
+            unopened: 0,
             hosts: vec![HostView::Unknown; config.n],
             started: None,
         }
@@ -114,13 +123,9 @@ impl Suspicion {
         }
     }
 
-    /// R7: notes whether the window is full. Lagging checkpoints are not the sequencer's fault, and
-    /// another sequencer could not propose more.
-    pub(super) fn on_window(&mut self, now: Micros, full: bool) {
-        if self.window_full && !full {
-            self.window_opened = now;
-        }
-        self.window_full = full;
+    /// How long this replica has acted in its term.
+    pub(super) fn term_age(&self, now: Micros) -> Micros {
+        now.since(self.term_began)
     }
 
     // P4: T_change halves only after M deliveries within one term.
@@ -215,7 +220,26 @@ impl Replica {
         if due(self.suspicion.batch_deadline()) {
             return Some(Reason::Batch);
         }
+        let opening = self.opening_deadline();
+        if due(opening) {
+            self.suspicion.unopened = (self.suspicion.unopened + 1).min(OPENING_DOUBLINGS);
+            return Some(Reason::Batch);
+        }
+        if opening.is_none() {
+            self.suspicion.unopened = 0;
+        }
         self.overdue_order(now).or_else(|| self.sequencer_is_slow(now).then_some(Reason::Slow))
+    }
+
+    /// U2: when the term must have its opening, if it has none yet. The wait doubles beyond the cap
+    /// of `T_change`, or idle servers with slow disks would change terms for ever.
+    pub(super) fn opening_deadline(&self) -> Option<Micros> {
+        if self.reader.term(self.term).is_some() || broken(Canary::U2Unopened) {
+            return None;
+        }
+        let Suspicion { started, term_began, term_timeout, unopened, .. } = self.suspicion;
+        let wait = Micros(term_timeout.0.saturating_mul(1 << unopened));
+        Some(term_began.max(started?.plus(FIRST_LINK)).plus(wait))
     }
 
     /// How long nothing has been delivered although a request was deliverable.
@@ -227,19 +251,22 @@ impl Replica {
         now.since(oldest.max(last.unwrap_or_default()))
     }
 
-    /// When a watched request is overdue for lack of any delivery for its key, and when it is
+    /// The timer of a watched request for lack of any delivery for its key, and the one that runs
     /// although other lanes are served (M7).
-    fn deadlines_of(&self, held: &Held) -> (Micros, Micros) {
+    fn timers_of(&self, held: &Held) -> [Timer; 2] {
         let Suspicion { term_timeout, served_at, patience, delivered_at, .. } = &self.suspicion;
-        let since = held.arrived.max(self.suspicion.term_began).max(self.suspicion.window_opened);
+        let timer = |served: Micros, timeouts: u64| {
+            let waits_since = held.arrived.max(self.suspicion.term_began).max(served);
+            let start = self.suspicion.window.timer_start(waits_since);
+            Timer { due: start.plus(Micros(term_timeout.0.saturating_mul(timeouts))), waits_since }
+        };
         let id = held.message.id;
-        let for_key = since.max(delivered_at[id.client.index()]).plus(*term_timeout);
+        let for_key = timer(delivered_at[id.client.index()], 1);
         if !self.shares_keys() || broken(Canary::M7TimedByKey) {
-            return (for_key, for_key);
+            return [for_key; 2];
         }
         let served = served_at.get(&self.ledger.sender(id)).copied().unwrap_or_default();
-        let patience = patience.get(&id.client).copied().unwrap_or(LANE_PATIENCE);
-        (for_key, since.max(served).plus(Micros(term_timeout.0.saturating_mul(patience))))
+        [for_key, timer(served, patience.get(&id.client).copied().unwrap_or(LANE_PATIENCE))]
     }
 
     /// A request that its client sent directly and that C2 would deliver next, not delivered
@@ -249,10 +276,6 @@ impl Replica {
             return None;
         }
         let term_timeout = self.suspicion.term_timeout;
-        if self.suspicion.window_full {
-            self.suspicion.check_orders_at = now.plus(term_timeout);
-            return None;
-        }
         let (mut abandoned, mut overdue) = (Vec::new(), None);
         // A timer that starts after this check cannot expire within `T_change`.
         let mut earliest = now.plus(term_timeout);
@@ -261,16 +284,17 @@ impl Replica {
                 abandoned.push((source, held.message.id));
                 continue;
             }
-            let (for_key, for_lane) = self.deadlines_of(held);
-            let deadline = for_key.min(for_lane);
-            if now >= deadline {
-                let starved = (now < for_key).then_some(held.message.id.client);
-                overdue = Some((source, held.message.digest, starved));
+            let [for_key, for_lane] = self.timers_of(held);
+            let timer = for_key.min(for_lane);
+            if now >= timer.due {
+                let starved = (now < for_key.due).then_some(held.message.id.client);
+                overdue = Some((source, held.message.digest, starved, timer));
                 break;
             }
-            earliest = earliest.min(deadline);
+            earliest = earliest.min(timer.due);
         }
-        if let Some((source, digest, starved)) = overdue {
+        if let Some((source, digest, starved, timer)) = overdue {
+            self.suspicion.window.on_overdue(timer.waits_since);
             if let Some(client) = starved {
                 let patience = self.suspicion.patience.entry(client).or_insert(LANE_PATIENCE);
                 *patience = patience.saturating_mul(2);

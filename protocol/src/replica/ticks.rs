@@ -1,17 +1,18 @@
 //! Keeps an idle cluster's streams moving (L3). The time goes in, and ticks come out: batches whose
 //! only request belongs to no client, so that every release skips it (C2).
 //!
-//! A tick carries the idle time to the lease clock. Its votes show the guards which guests work.
+//! A tick carries the idle time to the lease clock. Its votes show the guards that guests of older
+//! releases work, which write no beats.
 
 use shared_registers::crypto::MAC_BYTES;
 use shared_registers::ids::{Batch, Micros, ServerId};
 use shared_registers::order::{self, OrderView, Proof, TICK};
-use shared_registers::record::{Accept, Body, Propose, Reason, Vote};
+use shared_registers::record::{Body, Propose, Reason};
 
 use super::frames::FrameSummary;
 use super::{Action, Replica};
 use crate::canary::{Canary, broken};
-use crate::limits::{LEASE_TICK, VOTES_REPEATED};
+use crate::limits::LEASE_TICK;
 
 /// What the guest knows of its surroundings.
 #[derive(Clone, Copy, Default)]
@@ -28,14 +29,16 @@ pub(super) struct Ticks {
     settings: TickSettings,
     /// When the last proposal was read, the term began, or this replica last tried to tick.
     last: Option<Micros>,
-    /// How often this replica has repeated its vote since then.
-    repeated: u64,
 }
 
 impl Ticks {
     /// A proposal was read, or a term began.
     pub(super) fn restart(&mut self, now: Micros) {
-        (self.last, self.repeated) = (Some(now), 0);
+        self.last = Some(now);
+    }
+
+    pub(super) fn for_guard(&self) -> Option<Micros> {
+        self.settings.for_guard
     }
 }
 
@@ -52,16 +55,7 @@ impl Replica {
         let for_leases =
             (follows || self.application.waits_for_lease_clock()).then_some(LEASE_TICK);
         let every = for_leases.into_iter().chain(for_guard).min()?;
-        if self.is_sequencer() {
-            return admitted.then(|| last.plus(every));
-        }
-        if follows {
-            return Some(last.plus(every));
-        }
-        // Half a period after each tick that was due.
-        let halves = 3 + 2 * self.ticks.repeated;
-        let repeat = for_guard.filter(|_| self.ticks.repeated < VOTES_REPEATED);
-        repeat.map(|every| last.plus(Micros((every.0 / 2).saturating_mul(halves))))
+        (follows || self.is_sequencer() && admitted).then(|| last.plus(every))
     }
 
     fn sequencer_has_left(&self) -> bool {
@@ -77,19 +71,17 @@ impl Replica {
         if self.is_sequencer() {
             self.ticks.restart(now);
             self.propose_tick(out);
-        } else if self.sequencer_has_left() {
+        } else {
             // No tick will come in this term, and no request is there to end it.
             self.write_change(self.term, Reason::Follow, out);
-        } else {
-            self.ticks.repeated += 1;
-            self.repeat_vote(out);
         }
     }
 
     fn propose_tick(&mut self, out: &mut Vec<Action>) {
         // A batch that cannot be committed would end the term.
         let away = ServerId::all(self.config.n).filter(|host| self.suspicion.misses_host(*host));
-        let is_needed = self.frames.in_flight() == 0 && away.count() <= self.config.n / 2;
+        let is_idle = self.frames.in_flight() == usize::from(self.frames.has_beat());
+        let is_needed = is_idle && away.count() <= self.config.n / 2;
         let Some(batch) = self.next_batch_number().filter(|_| is_needed) else { return };
         let digest = order::digest(&self.config.cluster, TICK, &[]);
         let tick = OrderView { id: TICK, digest, proof: Proof::Mac(&[0; MAC_BYTES]), payload: &[] };
@@ -99,18 +91,5 @@ impl Replica {
         let summary = FrameSummary::Propose { term, orders: Vec::new(), weight: order::weight(0) };
         let propose = Propose { term, batch, evidence: Vec::new(), orders };
         self.write(summary, &Body::Propose(propose), out);
-    }
-
-    /// Shows the guards that this guest works although the sequencer is silent. Otherwise a
-    /// compromised sequencer could avoid its replacement by sending no tick.
-    fn repeat_vote(&mut self, out: &mut Vec<Action>) {
-        let term = self.term;
-        let has_room = self.frames.in_flight() == 0 && self.has_room_for_a_batch();
-        let Some(state) = self.reader.term(term).filter(|s| has_room && s.is_open()) else {
-            return;
-        };
-        let (upto, chain) = (state.last(), state.chain());
-        let accept = Accept { term, vote: Some(Vote { upto, chain }), checkpoint: None };
-        self.write(FrameSummary::Vote { term, upto, claim: None }, &Body::Accept(accept), out);
     }
 }

@@ -107,16 +107,14 @@ fn l3_they_follow_it_without_a_lease_too() {
 }
 
 #[test]
-fn l3_guarded_guests_keep_writing_even_if_the_sequencer_is_silent_but_not_for_ever() {
+fn u4_guarded_guests_keep_writing_even_if_the_sequencer_is_silent() {
     let mut cluster = cluster();
     (0..3).for_each(|i| cluster.guest_mut(i).tick_every(Some(Micros::from_ms(20))));
     cluster.pass(70);
-    assert_eq!(cluster.hosts.copied_all(0), [3; 3]);
+    assert_eq!(cluster.hosts.copied_all(0), [6; 3], "three ticks and three beats");
     cluster.kill_guest(0);
-    cluster.pass(50);
-    assert_eq!(cluster.hosts.copied_all(0), [3, 5, 5]);
     cluster.pass(2_000);
-    assert_eq!(cluster.hosts.copied_all(0), [3, 67, 67]);
+    assert_eq!(cluster.hosts.copied_all(0), [6, 106, 106]);
     assert_eq!(cluster.status(1), (Term(0), OrderNumber(0)));
 }
 

@@ -1,5 +1,6 @@
 //! Decodes record bytes into the descriptions that the checkers read.
 
+use protocol::beat::Beat;
 use shared_registers::crypto::{ClusterId, Digest};
 use shared_registers::ids::{Seq, ServerId};
 use shared_registers::order;
@@ -50,10 +51,14 @@ pub(crate) fn statement(bytes: &[u8], n: usize, cluster: &ClusterId) -> Statemen
             let content = Digest::of(&[&digests.collect::<Vec<u8>>()]);
             Statement::Propose { term, batch, opens, content }
         }
-        Ok(Body::Accept(accept)) => match accept.vote {
-            Some(vote) => Statement::Vote { term: accept.term, upto: vote.upto, chain: vote.chain },
-            None => Statement::Nothing,
-        },
+        Ok(Body::Accept(accept)) => {
+            match accept.vote.filter(|vote| Beat::in_vote(vote).is_none()) {
+                Some(vote) => {
+                    Statement::Vote { term: accept.term, upto: vote.upto, chain: vote.chain }
+                }
+                None => Statement::Nothing,
+            }
+        }
         Ok(Body::Change(change)) => Statement::Change(change.term),
         Err(_) => Statement::Nothing,
     }

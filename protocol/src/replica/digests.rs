@@ -1,0 +1,159 @@
+//! Notices that this replica's state differs from the others' (U7). Batches and the other servers'
+//! beats go in. Digests for the own beats come out, and possibly a [`StateFault`].
+//!
+//! A replica that replays old records takes and reads no digests. They may be from another version
+//! of the application, and its successor would only meet them again.
+
+use std::collections::VecDeque;
+
+use shared_registers::crypto::Digest;
+use shared_registers::ids::{Batch, Micros, ServerId};
+use shared_registers::record::Record;
+
+use super::{Replica, StateFault};
+use crate::beat::{Beat, StateDigest};
+use crate::canary::{Canary, broken};
+use crate::limits::{BEAT_EVERY, DIGEST_EVERY, DIGEST_PAUSE_FACTOR, DIGESTS_KEPT};
+
+pub(super) struct Digests {
+    /// By server, this one included: its last digests, oldest first, one for each batch.
+    kept: Vec<VecDeque<(Batch, StateDigest)>>,
+    /// The time stamp of the last batch that was executed.
+    batch_time: Option<Micros>,
+    /// When the last digest began.
+    began: Micros,
+    /// How long it took. `None` until the clock has moved on.
+    cost: Option<Micros>,
+}
+
+impl Digests {
+    pub(super) fn new(n: usize) -> Digests {
+        let kept = vec![VecDeque::new(); n];
+        Digests { kept, batch_time: None, began: Micros(0), cost: Some(Micros(0)) }
+    }
+
+    pub(super) fn newest_of(&self, server: ServerId) -> Option<(Batch, StateDigest)> {
+        self.kept[server.index()].back().copied()
+    }
+
+    /// The replica reads no clock, so a digest lasts until the next time that it is given.
+    pub(super) fn on_time(&mut self, now: Micros) {
+        if self.cost.is_none() && now > self.began {
+            self.cost = Some(now.since(self.began));
+        }
+    }
+
+    /// The time between two digests that keeps them within their share.
+    fn pause(&self) -> Micros {
+        Micros(self.cost.unwrap_or_default().0.saturating_mul(DIGEST_PAUSE_FACTOR))
+    }
+
+    /// Whether a batch with this stamp is the first of its period. Costly digests double the period,
+    /// so that slow and quick servers still have batches in common.
+    fn begins_period(&mut self, time: Micros) -> bool {
+        let periods = self.pause().0.div_ceil(DIGEST_EVERY.0).next_power_of_two();
+        let period_of = |time: Micros| time.0 / DIGEST_EVERY.0 / periods;
+        self.batch_time.replace(time).is_some_and(|last| period_of(last) != period_of(time))
+    }
+
+    fn keep(&mut self, server: ServerId, batch: Batch, digest: StateDigest) {
+        let kept = &mut self.kept[server.index()];
+        kept.retain(|(known, _)| *known != batch);
+        if kept.len() == DIGESTS_KEPT {
+            kept.pop_front();
+        }
+        kept.push_back((batch, digest));
+    }
+
+    fn digest_at(&self, server: ServerId, batch: Batch) -> Option<StateDigest> {
+        let mut kept = self.kept[server.index()].iter().rev();
+        kept.find(|(known, _)| *known == batch || broken(Canary::U7OtherBatch)).map(|it| it.1)
+    }
+
+    /// Whether `f + 1` servers agree on another digest for this batch than `me` has.
+    fn is_outvoted(&self, me: ServerId, batch: Batch) -> bool {
+        let Some(own) = self.digest_at(me, batch) else { return false };
+        let n = self.kept.len();
+        let needed = n / 2 + usize::from(!broken(Canary::U7OnF));
+        let all = || ServerId::all(n).filter_map(|server| self.digest_at(server, batch));
+        all().any(|other| other != own && all().filter(|it| *it == other).count() >= needed)
+    }
+}
+
+impl Replica {
+    /// Call this before the batch is executed. `time` is its stamp.
+    pub(super) fn digest_before(&mut self, now: Micros, batch: Batch, time: Micros) {
+        if self.digests.begins_period(time) && self.has_started {
+            self.take_digest(now, Batch(batch.0 - 1));
+        }
+    }
+
+    /// A whole beat without a batch counts as idle. So a period's digest is in one beat at least.
+    pub(super) fn digest_if_idle(&mut self, now: Micros) {
+        let has_rested = now.since(self.digests.began) >= self.digests.pause();
+        if now.since(self.executed_at) >= BEAT_EVERY && has_rested {
+            self.take_digest(now, self.reader.taken().0);
+        }
+    }
+
+    /// The retained messages are left out, because their number is each server's own setting.
+    fn take_digest(&mut self, now: Micros, batch: Batch) {
+        (self.digests.began, self.digests.cost) = (now, None);
+        self.counters.state_digests += 1;
+        let parts = self.state_parts();
+        let parts = Vec::from_iter(parts.iter().flat_map(|part| part.entry().digest.0));
+        let numbers = [self.ledger.delivered().0, self.ledger.time().0, self.ledger.skipped()];
+        let numbers = numbers.map(u64::to_le_bytes);
+        let digest = Digest::of(&[b"difato state\0", numbers.as_flattened(), &parts]);
+        self.compare(self.config.me, batch, std::array::from_fn(|i| digest.0[i]));
+    }
+
+    /// Takes a record that the reader ignores, in case it is another server's beat.
+    pub(super) fn read_beat(&mut self, record: &Record<'_>) {
+        let writer = record.stamp.writer;
+        if self.has_started
+            && writer != self.config.me
+            && let Some(Beat(Some((batch, digest)))) = Beat::in_body(record.body, self.config.n)
+        {
+            self.compare(writer, batch, digest);
+        }
+    }
+
+    fn compare(&mut self, server: ServerId, batch: Batch, digest: StateDigest) {
+        self.digests.keep(server, batch, digest);
+        if self.digests.is_outvoted(self.config.me, batch) && !broken(Canary::U7Stays) {
+            self.state_fault.get_or_insert(StateFault::Differs(batch));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The seconds, of 320 with a batch each, before which a digest is taken.
+    fn digested_seconds(cost_ms: u64) -> Vec<u64> {
+        let mut digests = Digests { cost: None, ..Digests::new(3) };
+        digests.on_time(Micros::from_ms(cost_ms));
+        (0..=320).filter(|second| digests.begins_period(Micros::from_ms(1000 * second))).collect()
+    }
+
+    #[test]
+    fn u7_costly_digests_are_taken_less_often_but_at_batches_that_all_have_in_common() {
+        assert_eq!(digested_seconds(200), Vec::from_iter((1..=16).map(|period| 20 * period)));
+        assert_eq!(digested_seconds(500), [80, 160, 240, 320]);
+        assert_eq!(digested_seconds(1000), [160, 320]);
+    }
+
+    #[test]
+    fn u7_a_flood_of_beats_counts_once_and_takes_no_memory() {
+        let mut digests = Digests::new(3);
+        digests.keep(ServerId(0), Batch(99), [1; 16]);
+        (0..200).for_each(|beat| digests.keep(ServerId(1), Batch(beat / 2), [2; 16]));
+        assert_eq!(digests.kept[1].len(), DIGESTS_KEPT);
+        digests.keep(ServerId(2), Batch(99), [3; 16]);
+        assert!(!digests.is_outvoted(ServerId(0), Batch(99)));
+        digests.keep(ServerId(2), Batch(99), [2; 16]);
+        assert!(digests.is_outvoted(ServerId(0), Batch(99)));
+    }
+}

@@ -1,0 +1,118 @@
+//! Hashes the unchanged parts of the state again, to find damage in memory (U8). Their digests are
+//! cached, so no snapshot or beat would show it. The time goes in, and possibly a [`StateFault`]
+//! comes out.
+
+use std::sync::{Arc, Weak};
+
+use shared_registers::crypto::ClusterId;
+use shared_registers::ids::Micros;
+
+use super::{Replica, StateFault};
+use crate::canary::{Canary, broken};
+use crate::limits::{SCRUB_BYTES_PER_US, SCRUB_EVERY, SCRUB_STEP_BYTES};
+use crate::snapshot::{Part, PartCheck};
+
+#[derive(Default)]
+pub(super) struct Scrubbing {
+    /// What is left of this pass. A part that was replaced meanwhile is not kept alive.
+    parts: Vec<Weak<Part>>,
+    /// The part that the last step did not finish.
+    current: Option<PartCheck>,
+    /// When the last pass began, or the replica first acted.
+    began: Option<Micros>,
+    next_step: Micros,
+    pub(super) parts_checked: u64,
+}
+
+impl Scrubbing {
+    fn next_check(&mut self) -> Option<PartCheck> {
+        let mut alive = std::iter::from_fn(|| self.parts.pop()).filter_map(|part| part.upgrade());
+        self.current.take().or_else(|| alive.next().map(PartCheck::new))
+    }
+
+    /// Hashes for so short a time that requests hardly notice.
+    fn step(&mut self, now: Micros, cluster: &ClusterId) -> Result<(), StateFault> {
+        let mut hashed = 0;
+        while hashed < SCRUB_STEP_BYTES
+            && let Some(mut check) = self.next_check()
+        {
+            hashed += check.hash_head(SCRUB_STEP_BYTES - hashed);
+            if !check.has_whole_head() {
+                self.current = Some(check);
+                break;
+            }
+            hashed += check.finish(cluster).map_err(|_| StateFault::Damaged)?;
+            self.parts_checked += 1;
+        }
+        self.next_step = now.plus(Micros((hashed as u64).div_ceil(SCRUB_BYTES_PER_US)));
+        Ok(())
+    }
+}
+
+impl Replica {
+    pub(super) fn scrub_if_due(&mut self, now: Micros) {
+        let scrubbing = &mut self.scrubbing;
+        if now < scrubbing.next_step || broken(Canary::U8Unchecked) {
+            return;
+        }
+        if scrubbing.parts.is_empty() && scrubbing.current.is_none() {
+            scrubbing.next_step = scrubbing.began.get_or_insert(now).plus(SCRUB_EVERY);
+            if now < scrubbing.next_step {
+                return;
+            }
+            scrubbing.began = Some(now);
+            let parts = self.history.parts().chain(self.ledger.parts());
+            let parts = parts.chain(self.checkpoints.cached_parts());
+            scrubbing.parts = parts.map(|part| Arc::downgrade(&part)).collect();
+        }
+        if let Err(fault) = scrubbing.step(now, &self.config.cluster) {
+            self.state_fault.get_or_insert(fault);
+        }
+    }
+
+    /// Flips a bit in a part whose digest is cached, as bad memory would.
+    #[cfg(feature = "canaries")]
+    pub(crate) fn damage_memory(&mut self) {
+        self.ledger.damage_cached_part();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::snapshot::Kind;
+
+    const CLUSTER: ClusterId = ClusterId([1; 32]);
+
+    fn chunk(bytes: usize) -> Part {
+        Part::new(Kind::Application, vec![7; bytes].into(), Vec::new())
+    }
+
+    /// Returns the number of steps in a pass, and its time.
+    fn pass(parts: &[Arc<Part>]) -> Result<(usize, Micros), StateFault> {
+        let weak = parts.iter().map(Arc::downgrade).collect();
+        let mut scrubbing = Scrubbing { parts: weak, ..Scrubbing::default() };
+        let mut steps = 0;
+        while scrubbing.parts_checked < parts.len() as u64 {
+            scrubbing.step(scrubbing.next_step, &CLUSTER)?;
+            steps += 1;
+        }
+        Ok((steps, scrubbing.next_step))
+    }
+
+    #[test]
+    fn u8_large_and_small_parts_take_short_steps_and_50_mb_a_second() {
+        for (count, bytes) in [(1, 5_000_000), (5_000, 1_000)] {
+            let parts = Vec::from_iter((0..count).map(|_| Arc::new(chunk(bytes))));
+            let (steps, time) = pass(&parts).unwrap();
+            assert_eq!(steps, 5_000_000_usize.div_ceil(SCRUB_STEP_BYTES));
+            assert_eq!(time.0 / 1000, 100);
+        }
+    }
+
+    #[test]
+    fn u8_a_flipped_bit_is_found() {
+        let parts = [chunk(0), chunk(1_000_000).damaged(), chunk(10)].map(Arc::new);
+        assert_eq!(pass(&parts), Err(StateFault::Damaged));
+    }
+}
