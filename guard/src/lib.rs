@@ -1,9 +1,9 @@
 //! The guard runs one server on its host, and keeps the guest behind a wall. It replaces the guest
-//! with a clean one on a schedule (proactive rejuvenation), and when the guest exits. It does so at
-//! once when the guest is *convicted*: `f + 1` servers report that it made an invalid proposal.
+//! with a clean one on a schedule (proactive rejuvenation), and when the guest exits or hangs. It
+//! does so at once when the guest is *convicted*: `f + 1` servers report its invalid proposal.
 //!
 //! The guard is trusted like the host agent. It decides by the clock and the read file, which only
-//! hosts write. A guest cannot delay its replacement.
+//! hosts write. A guest cannot delay its turn.
 //!
 //! | module | job |
 //! |---|---|
@@ -11,8 +11,11 @@
 //! | [`settings`], [`units`] | `server.toml` and the command line |
 //! | [`server`], `slot` | restarts and replaces the processes of a server |
 //! | `started`, [`report`] | whether a server has started, and which wall it has |
-//! | `replacement`, `turns`, `watch` | when a guest is replaced |
-//! | [`read_file`] | read-only access to that file |
+//! | [`replacement`], `turns`, `watch` | when a guest is replaced, without I/O |
+//! | `silence`, `host_hangs` | when a process hangs |
+//! | `observer` | gives these the real clocks and files |
+//! | [`notice`] | what the status says about replacements |
+//! | `registers`, [`read_file`] | access to the register files |
 //! | [`launch`], [`process`] | child processes that do not outlive their owner |
 //! | [`sandbox`] | the wall around a guest process |
 //! | [`opener`], `places` | the files and sockets of a guest |
@@ -22,17 +25,22 @@
 
 mod error;
 mod foreground;
+mod host_hangs;
 pub mod launch;
 pub mod limits;
+pub mod notice;
+mod observer;
 pub mod opener;
 mod places;
 pub mod process;
 pub mod read_file;
-mod replacement;
+mod registers;
+pub mod replacement;
 pub mod report;
 pub mod sandbox;
 pub mod server;
 pub mod settings;
+mod silence;
 mod slot;
 mod started;
 mod turns;

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 /// How often the guard checks its processes and the read file.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How often it checks whether the read file has been created or replaced.
+pub(crate) const FILES_INTERVAL: Duration = Duration::from_millis(200);
 /// The minimum length of a turn. A guest needs part of its turn to restart.
 pub(crate) const MIN_TURN: Duration = Duration::from_secs(1);
 /// A shorter turn gets a warning. Two replacements may be only half a turn apart, and the first
@@ -21,6 +23,14 @@ pub(crate) const SETTLED: Duration = Duration::from_secs(60);
 /// A guest that asks to be replaced is spared a delay up to this. A recovery of its host makes two
 /// guests in a row ask.
 pub(crate) const EXCUSED_PAUSE: Duration = Duration::from_secs(2);
+/// U6: a process hangs if it shows no life for this long.
+pub const SILENCE: Duration = Duration::from_secs(30);
+/// U6: the same during a long step, such as a restore or a sync.
+pub const LONG_STEP: Duration = Duration::from_secs(10 * 60);
+/// U6: both times start again after a process has worked for this long.
+pub(crate) const SILENCE_FORGOTTEN: Duration = Duration::from_secs(60 * 60);
+/// U6: more time between two checks is the guard's own pause, and does not count.
+pub(crate) const LONGEST_GAP: Duration = Duration::from_secs(1);
 /// The time between SIGTERM and SIGKILL for a guest.
 pub(crate) const GUEST_STOP: Duration = Duration::from_secs(5);
 /// The same for a host agent. It first syncs its files, and may have to write all its rings.

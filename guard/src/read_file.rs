@@ -9,13 +9,13 @@ use std::sync::Arc;
 use nix::libc::O_NONBLOCK;
 use protocol::guest::registers::GuestRegisters;
 use shared_registers::layout::{Geometry, LayoutError};
-use shared_registers::words::{MappedReadOnly, VecWords};
+use shared_registers::words::{MappedReadOnly, VecWords, Words};
 
 /// The streams in the file.
-pub type Streams = GuestRegisters<Arc<MappedReadOnly>, VecWords>;
+pub type Streams<R = Arc<MappedReadOnly>> = GuestRegisters<R, VecWords>;
 
 /// Returns the streams in a mapped read file. Each starts at its oldest remaining record.
-pub fn attach(geometry: Geometry, read: Arc<MappedReadOnly>) -> Result<Streams, LayoutError> {
+pub fn attach<R: Words>(geometry: Geometry, read: R) -> Result<Streams<R>, LayoutError> {
     // A reader needs no write file, so use a dummy.
     let write = VecWords::new((geometry.write_file_bytes() / 8) as usize);
     GuestRegisters::attach(geometry, read, write)

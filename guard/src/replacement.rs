@@ -1,114 +1,98 @@
-//! Decides when a guest is replaced by a clean one: in its turn, and when it is convicted. The
-//! clock and the read file go in.
+//! The guard's core: decides when a guest is replaced by a clean one. That is in its turn, when it
+//! is convicted, and when it hangs (U6).
+//!
+//! [`Replacement::step`] takes the time and the guest's wait word, and reads the streams in memory.
+//! It does no I/O and reads no clock, so the simulator runs it too.
 
-use std::time::{Duration, Instant, SystemTime};
+use std::sync::Arc;
+use std::time::Duration;
 
-use humantime::format_duration;
-use shared_registers::cluster::{Cluster, Paths};
+use protocol::canary::{Canary, broken};
 use shared_registers::ids::ServerId;
+use shared_registers::layout::Geometry;
+use shared_registers::words::{MappedReadOnly, Words};
 
-use crate::error::GuardError;
-use crate::limits::SAFE_TURN;
-use crate::turns::Turns;
-use crate::units::NEVER;
-use crate::watch::Watch;
+use crate::notice::Cause;
+use crate::silence::Silence;
+pub use crate::turns::Turns;
+pub use crate::watch::Watch;
 use crate::{Level, Log};
 
-pub(crate) struct Replacement {
-    me: ServerId,
+/// The decisions about one server's guests. In all methods, `now` is the time since it was created.
+pub struct Replacement<R: Words = Arc<MappedReadOnly>> {
+    pub(crate) me: ServerId,
     f: usize,
-    turns: Option<Turns>,
-    watch: Watch,
+    pub(crate) turns: Option<Turns>,
+    /// The driver attaches the read file to this.
+    pub watch: Watch<R>,
+    pub(crate) silence: Silence,
     /// When the guest was last started. Cleared when its first record appears.
-    back: Option<Instant>,
-    began: Instant,
-    /// The turns need a warning, which is not logged yet.
-    is_short: bool,
+    back: Option<Duration>,
+    /// The turns that this guest has outlasted.
+    pub(crate) turns_missed: u64,
+    /// The other servers that are away, one bit each, while a turn is missed.
+    pub(crate) blocked_by: u64,
 }
 
-impl Replacement {
-    /// The guest is replaced once per `period`, if there is one, and if a server can be spared.
-    pub(crate) fn new(
-        paths: &Paths,
-        cluster: &Cluster,
-        me: ServerId,
-        period: Option<Duration>,
-    ) -> Result<Replacement, GuardError> {
-        let turns = period.filter(|period| *period != NEVER && cluster.f > 0).map(|period| {
-            let turns = Turns::new(me, cluster.n(), period, wall());
-            turns.ok_or(GuardError::Period { period, servers: cluster.n() as u32 })
-        });
-        let turns = turns.transpose()?;
-        let watch = Watch::new(cluster.geometry(me), cluster.f, paths.read_file(me));
-        let is_short = turns.as_ref().is_some_and(|turns| turns.turn < SAFE_TURN);
-        Ok(Replacement {
-            me,
-            f: cluster.f,
-            turns,
-            watch,
-            back: None,
-            began: Instant::now(),
-            is_short,
-        })
+impl<R: Words + Clone> Replacement<R> {
+    /// Without `turns`, only a guest that is convicted or hangs is replaced.
+    pub fn new(geometry: Geometry, turns: Option<Turns>) -> Replacement<R> {
+        let (me, f) = (geometry.server, geometry.n / 2);
+        let (watch, silence) = (Watch::new(geometry), Silence::default());
+        Replacement { me, f, turns, watch, silence, back: None, turns_missed: 0, blocked_by: 0 }
     }
 
-    /// How often an idle guest must write a record.
-    pub(crate) fn tick(&self) -> Option<Duration> {
-        self.turns.as_ref().map(Turns::tick)
+    /// A clean guest is about to start. What was read so far concerns earlier guests.
+    pub fn on_start(&mut self, now: Duration, wait_word: u64) {
+        (self.back, self.turns_missed, self.watch.convicted) = (Some(now), 0, None);
+        self.silence.on_start(now, wait_word);
     }
 
-    /// Warns if a guest's stolen keys may still be valid when the next guest is replaced.
-    fn warn_if_short(&mut self, log: &mut Log<'_>) {
-        if std::mem::take(&mut self.is_short) {
-            let least = format_duration(SAFE_TURN * (2 * self.f as u32 + 1));
-            let why = "a replaced guest's keys stay valid for 90 seconds";
-            log(Level::Warn, &format!("`rejuvenate` should be at least {least}, because {why}"));
+    /// Returns why the guest is to be replaced now, also in words. `wall` is the time since 1970.
+    pub fn step(
+        &mut self,
+        (now, wall): (Duration, Duration),
+        wait_word: u64,
+        log: &mut Log<'_>,
+    ) -> Option<(Cause, String)> {
+        self.watch.read_all(Some(now));
+        if self.watch.wrote(self.me) == Some(now) {
+            self.silence.end();
+            if let Some(ms) = self.back.take().map(|since| (now - since).as_millis()) {
+                log(Level::Info, &format!("guest {} is active again after {ms} ms", self.me));
+            }
         }
-    }
-
-    /// Logs the first record of the guest that has just started.
-    pub(crate) fn await_guest(&mut self) {
-        self.back = Some(Instant::now());
-    }
-
-    /// Reads new records, and returns why the guest is to be replaced now.
-    pub(crate) fn reason(&mut self, log: &mut Log<'_>) -> Option<String> {
-        self.warn_if_short(log);
-        self.watch.refresh(Instant::now());
-        if let Some(since) = self.back.take_if(|since| self.watch.wrote(self.me) > Some(*since)) {
-            let (me, ms) = (self.me, since.elapsed().as_millis());
-            log(Level::Info, &format!("guest {me} is active again after {ms} ms"));
+        if let Some(term) = self.watch.convicted.take() {
+            let why = format!("f + 1 servers report its invalid proposal in term {term}");
+            return Some((Cause::Convicted, why));
         }
-        match self.watch.convicted() {
-            Some(term) => Some(format!("f + 1 servers report its invalid proposal in term {term}")),
-            None => self.takes_turn(log).then(|| "it is its turn".to_owned()),
+        // A guest that hangs serves nobody, so it does not matter who else is away.
+        let waits = broken(Canary::U6AsksOthers) && self.watch.away(Duration::ZERO).len() >= self.f;
+        if !waits && self.silence.hangs(now, wait_word, wait_word % 2 == 1) {
+            return Some((Cause::Silent, "it hangs".to_owned()));
         }
+        self.takes_turn(now, wall, log).then(|| (Cause::Turn, "it is its turn".to_owned()))
     }
 
-    /// A guest is replaced in its turn, if enough other guests are active. A silent guest counts as
-    /// inactive, so an idle cluster ticks (L3). Otherwise it could lose the in-memory state of one
-    /// guest after another. The check is repeated throughout the first half of the turn. A server
-    /// that has just started waits for part of that time, so that it is not replaced at once.
-    fn takes_turn(&mut self, log: &mut Log<'_>) -> bool {
+    /// A guest is replaced in its turn, if enough other guests are active, as their beats show (U4).
+    /// Otherwise the cluster could lose the in-memory state of one guest after another. The check
+    /// is repeated throughout the first half of the turn. A server that has just started waits for
+    /// part of that time, so that it is not replaced at once.
+    fn takes_turn(&mut self, now: Duration, wall: Duration, log: &mut Log<'_>) -> bool {
         let Some(turns) = &mut self.turns else { return false };
-        let since = Instant::now().checked_sub(turns.since_all_are_back(wall()));
-        let away = self.watch.away(since);
+        let away = self.watch.away(now.saturating_sub(turns.since_all_are_back(wall)));
         // At most f guests may be away, including this one.
-        if turns.due(wall()) && away.len() < self.f && self.began.elapsed() >= turns.turn / 4 {
-            turns.mark_taken(wall());
+        if turns.due(wall) && away.len() < self.f && now >= turns.turn / 4 {
+            turns.mark_taken(wall);
             return true;
         }
-        if turns.missed(wall()) {
+        if turns.missed(wall) {
+            self.turns_missed += 1;
             let away = Vec::from_iter(away.iter().map(|id| format!("guest {id}"))).join(", ");
-            let line =
-                format!("guest {} was not replaced in its turn: {away} may be down", self.me);
-            log(Level::Warn, &line);
+            let what = format!("guest {} was not replaced in its turn", self.me);
+            log(Level::Warn, &format!("{what}: {away} may be down"));
         }
+        self.blocked_by = away.iter().filter(|_| self.turns_missed > 0).map(|id| 1 << id.0).sum();
         false
     }
-}
-
-/// The system's wall-clock time. The hosts' clocks only have to differ by less than half a turn.
-fn wall() -> Duration {
-    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
 }

@@ -12,8 +12,10 @@ use shared_registers::words::explain_bus_errors;
 
 use crate::error::GuardError;
 use crate::launch::Launch;
+use crate::notice::Cause;
+use crate::observer::Observer;
 use crate::process::Process;
-use crate::replacement::Replacement;
+use crate::replacement::Turns;
 use crate::report::Report;
 use crate::slot::Slot;
 pub use crate::slot::{Exit, Role};
@@ -22,11 +24,10 @@ use crate::{Level, Log};
 
 /// One server. Dropping it kills its processes.
 pub struct Server {
-    paths: Paths,
     me: ServerId,
     /// The host agent, if there is one, and then the guest.
     slots: Vec<Slot>,
-    replacement: Replacement,
+    observer: Observer,
     /// The files before the start, until both processes have started.
     before: Option<Signs>,
     report: Option<Report>,
@@ -41,12 +42,13 @@ impl Server {
         rejuvenate: Option<Duration>,
     ) -> Result<Server, GuardError> {
         explain_bus_errors().map_err(GuardError::system("handle SIGBUS"))?;
-        let replacement = Replacement::new(paths, cluster, me, rejuvenate)?;
+        let observer = Observer::new((paths, cluster, me), rejuvenate)?;
         let report = host.is_some().then(|| Report::claim(paths, me)).transpose()?;
         let host = host.map(|host| Slot::new(Role::HostAgent, host, None));
-        let guest = Slot::new(Role::GuestReplica, guest, replacement.tick());
+        let tick = observer.core.turns.as_ref().map(Turns::tick);
+        let guest = Slot::new(Role::GuestReplica, guest, tick);
         let (slots, before) = (host.into_iter().chain([guest]).collect(), Signs::read(paths, me));
-        Ok(Server { paths: paths.clone(), me, slots, replacement, before: Some(before), report })
+        Ok(Server { me, slots, observer, before: Some(before), report })
     }
 
     /// The server's id.
@@ -69,12 +71,13 @@ impl Server {
 
     /// Starts a process, in place of one that runs.
     pub fn start(&mut self, role: Role, log: &mut Log<'_>) -> Result<(), GuardError> {
+        self.kill(role);
+        self.observer.on_start(role);
         self.slot(role).map_or(Ok(()), |slot| slot.start(log))?;
         if role == Role::GuestReplica {
             let wall =
                 if self.guest_launch().sandbox.is_some() { Wall::Sandbox } else { Wall::None };
             self.report.iter().for_each(|report| report.set(wall));
-            self.replacement.await_guest();
         }
         Ok(())
     }
@@ -96,7 +99,7 @@ impl Server {
 
     /// Whether the host agent and the guest have started, and have their addresses.
     pub fn has_started(&mut self) -> bool {
-        self.before.take_if(|before| before.have_changed(&self.paths, self.me));
+        self.before.take_if(|before| before.have_changed(&self.observer.paths, self.me));
         self.before.is_none()
     }
 
@@ -105,7 +108,9 @@ impl Server {
     pub fn exits(&mut self, log: &mut Log<'_>) -> Vec<Exit> {
         let mut exits = Vec::from_iter(self.slots.iter_mut().filter_map(Slot::take_exit));
         if exits.pop_if(|exit| exit.pause.is_zero()).is_some() {
-            self.replace("it has asked for that; see its log", log);
+            self.replace(Cause::Asked, "it has asked for that; see its log", log);
+        } else if exits.iter().any(|exit| exit.role == Role::GuestReplica) {
+            self.observer.cause = Cause::Exited;
         }
         exits
     }
@@ -116,13 +121,20 @@ impl Server {
         exits.filter(|exit| !exit.pause.is_zero()).collect()
     }
 
-    /// Restarts what has exited, and replaces the guest when that is due. Call this often, after
-    /// [`Self::exits`]. Returns the processes that were restarted.
+    /// Restarts what has exited or hangs, and replaces the guest when that is due. Call this often,
+    /// after [`Self::exits`]. Returns the processes that were restarted.
     pub fn supervise(&mut self, log: &mut Log<'_>) -> Vec<Role> {
-        if let Some(why) = self.replacement.reason(log) {
-            self.replace(&why, log);
+        let runs = self.process(Role::GuestReplica).is_some();
+        if let Some((cause, why)) = self.observer.reason(runs, log) {
+            self.replace(cause, &why, log);
+        }
+        let host = self.process(Role::HostAgent).map(Process::pid);
+        if host.is_some_and(|pid| self.observer.host_hangs(pid)) {
+            log(Level::Warn, &format!("host agent {} hangs; restarting it", self.me));
+            self.try_start(Role::HostAgent, log);
         }
         if let Some(why) = self.guest().stop_offender() {
+            self.observer.cause = Cause::Offence;
             log(Level::Warn, &format!("guest {} is replaced by a clean one: {why}", self.me));
         }
         let due = self.slots.iter().filter(|slot| slot.is_due());
@@ -131,7 +143,8 @@ impl Server {
         due
     }
 
-    fn replace(&mut self, why: &str, log: &mut Log<'_>) {
+    fn replace(&mut self, cause: Cause, why: &str, log: &mut Log<'_>) {
+        self.observer.cause = cause;
         log(Level::Info, &format!("guest {} is replaced by a clean one: {why}", self.me));
         self.try_start(Role::GuestReplica, log);
     }

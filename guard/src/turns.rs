@@ -11,9 +11,9 @@ use shared_registers::ids::ServerId;
 use crate::limits::MIN_TURN;
 
 /// The turns of one server.
-pub(crate) struct Turns {
+pub struct Turns {
     me: ServerId,
-    n: usize,
+    pub(crate) n: usize,
     pub(crate) turn: Duration,
     /// The last turn that was taken or reported as missed.
     last: u128,
@@ -22,7 +22,7 @@ pub(crate) struct Turns {
 impl Turns {
     /// The schedule of a server whose guest starts clean at the time `wall`. Returns `None` if the
     /// turns would be too short.
-    pub(crate) fn new(me: ServerId, n: usize, period: Duration, wall: Duration) -> Option<Turns> {
+    pub fn new(me: ServerId, n: usize, period: Duration, wall: Duration) -> Option<Turns> {
         let turn = period / n as u32;
         let mut this = Turns { me, n, turn, last: 0 };
         this.last = this.at(wall);
@@ -50,7 +50,7 @@ impl Turns {
     }
 
     /// How often every guest must write, so that each turn begins with all known to be active.
-    pub(crate) fn tick(&self) -> Duration {
+    pub fn tick(&self) -> Duration {
         self.turn / 2
     }
 

@@ -2,27 +2,21 @@
 //! convicted. Only hosts write the file, so it reliably shows what each guest wrote.
 
 use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use protocol::guest::registers::Next;
 use shared_registers::ids::{ServerId, Term};
 use shared_registers::layout::{Geometry, LinkState, floor_from_word, floor_word, is_retired};
 use shared_registers::record::{Body, Reason};
-use shared_registers::words::{MappedReadOnly, SigbusGuard, Words};
+use shared_registers::words::Words;
 
-use crate::read_file::{Streams, attach, open_regular};
+use crate::read_file::{Streams, attach};
 
 /// Votes to convict are kept for this many of the newest terms.
 const TERMS_HELD: usize = 16;
-/// How often to check whether the file has been created or replaced.
-const SAME_FILE: Duration = Duration::from_millis(200);
-/// A guest is inactive if `f + 1` others wrote this long after its last record. Active guests write
-/// within moments of each other. Mistaking a slow guest for an inactive one only delays a
-/// replacement.
+/// A guest is inactive if `f + 1` others wrote this long after its last record. Active guests beat
+/// this often (U4). Mistaking a slow guest for an inactive one only delays a replacement.
 const LEFT_BEHIND: Duration = Duration::from_secs(10);
 
 /// Votes to convict a sequencer, by term. A CHANGE with the reason `Dead` reports an invalid
@@ -50,79 +44,48 @@ impl Convictions {
 }
 
 /// Reads a server's read file, and tracks activity and convictions.
-pub(crate) struct Watch {
+pub struct Watch<R: Words> {
     geometry: Geometry,
     f: usize,
-    path: PathBuf,
-    open: Option<Open>,
-    checked_at: Option<Instant>,
+    open: Option<Open<R>>,
     /// When each guest was last seen to write.
-    wrote: Vec<Option<Instant>>,
+    wrote: Vec<Option<Duration>>,
     convictions: Convictions,
-    convicted: Option<Term>,
+    /// The term for which the guarded guest was last convicted.
+    pub(crate) convicted: Option<Term>,
 }
 
-struct Open {
-    /// Keeps the guard alive if the file is cut short. Declared first, so that it is dropped before
-    /// the mapping that it covers.
-    sigbus: SigbusGuard,
-    registers: Streams,
-    header: Arc<MappedReadOnly>,
-    inode: u64,
+struct Open<R: Words> {
+    registers: Streams<R>,
+    header: R,
 }
 
-impl Watch {
-    /// Ignores convictions that are already in the file. A new guard starts a clean guest, so they
-    /// concern earlier guests.
-    pub(crate) fn new(geometry: Geometry, f: usize, path: PathBuf) -> Watch {
-        let mut this = Watch {
-            wrote: vec![None; geometry.n],
-            geometry,
-            f,
-            path,
-            open: None,
-            checked_at: None,
-            convictions: Convictions::default(),
-            convicted: None,
-        };
-        this.refresh(Instant::now());
-        this.convicted = None;
-        this
+impl<R: Words + Clone> Watch<R> {
+    pub(crate) fn new(geometry: Geometry) -> Watch<R> {
+        let (wrote, convictions) = (vec![None; geometry.n], Convictions::default());
+        Watch { geometry, f: geometry.n / 2, open: None, wrote, convictions, convicted: None }
+    }
+
+    /// Whether it has a valid read file. If not, [attach](Self::attach) the file again.
+    pub fn is_attached(&self) -> bool {
+        self.open.is_some()
+    }
+
+    /// Reads a file from its start. These records are of unknown age, so they do not count as
+    /// activity. A known term causes no second conviction.
+    pub fn attach(&mut self, file: Option<R>) {
+        let registers = file.clone().and_then(|file| attach(self.geometry, file).ok());
+        self.open = registers.zip(file).map(|(registers, header)| Open { registers, header });
+        self.read_all(None);
     }
 
     /// Reads new records.
-    pub(crate) fn refresh(&mut self, now: Instant) {
-        if self.checked_at.is_none_or(|at| now.duration_since(at) >= SAME_FILE) {
-            self.checked_at = Some(now);
-            // The file was truncated. The host agent repairs it when it starts.
-            if self.open.as_ref().is_some_and(|open| open.sigbus.faulted()) {
-                self.open = None;
-            }
-            let inode = std::fs::metadata(&self.path).map(|data| data.ino()).ok();
-            if self.open.as_ref().map(|open| open.inode) != inode {
-                // A process has only one `SigbusGuard` for each server.
-                self.open = None;
-                self.open = self.open();
-                // These records are of unknown age, so they do not count as activity.
-                ServerId::all(self.geometry.n).for_each(|writer| self.read(writer, None));
-            }
-        }
-        ServerId::all(self.geometry.n).for_each(|writer| self.read(writer, Some(now)));
-    }
-
-    /// Maps the file, if the host agent has created it. The file is read from the start, but a
-    /// known term causes no second conviction.
-    fn open(&self) -> Option<Open> {
-        let file = open_regular(&self.path).ok()?;
-        let inode = file.metadata().ok()?.ino();
-        let header = Arc::new(MappedReadOnly::map(&file).ok()?);
-        let sigbus = SigbusGuard::new(&header, None);
-        let registers = attach(self.geometry, header.clone()).ok()?;
-        Some(Open { sigbus, registers, header, inode })
+    pub(crate) fn read_all(&mut self, now: Option<Duration>) {
+        ServerId::all(self.geometry.n).for_each(|writer| self.read(writer, now));
     }
 
     /// Reads a stream to its end.
-    fn read(&mut self, writer: ServerId, now: Option<Instant>) {
+    fn read(&mut self, writer: ServerId, now: Option<Duration>) {
         let n = self.geometry.n;
         while let Some(open) = &mut self.open {
             match open.registers.next(writer) {
@@ -153,22 +116,17 @@ impl Watch {
         }
     }
 
-    /// The term for which the guarded guest was convicted since the last call.
-    pub(crate) fn convicted(&mut self) -> Option<Term> {
-        self.convicted.take()
-    }
-
     /// When a guest was last seen to write.
-    pub(crate) fn wrote(&self, server: ServerId) -> Option<Instant> {
+    pub(crate) fn wrote(&self, server: ServerId) -> Option<Duration> {
         self.wrote[server.index()]
     }
 
     /// The other servers whose guests are not known to be active: they have not written after
     /// `since`, they were left behind, or their host is disconnected. Retired servers (R6) do not
     /// count.
-    pub(crate) fn away(&self, since: Option<Instant>) -> Vec<ServerId> {
+    pub(crate) fn away(&self, since: Duration) -> Vec<ServerId> {
         let active = |server: ServerId| {
-            let wrote = self.wrote(server).filter(|at| since.is_some_and(|since| *at >= since));
+            let wrote = self.wrote(server).filter(|at| *at >= since);
             wrote.is_some_and(|at| !self.left_behind(at)) && !self.is_cut_off(server)
         };
         let away = |server: &ServerId| {
@@ -180,8 +138,8 @@ impl Watch {
     /// Whether `f + 1` guests wrote long after `at`, the time of some guest's last record. That
     /// many can order requests without it. `f` compromised guests, which may include the guarded
     /// one, cannot fake this.
-    fn left_behind(&self, at: Instant) -> bool {
-        let later = |other: &&Instant| **other > at + LEFT_BEHIND;
+    fn left_behind(&self, at: Duration) -> bool {
+        let later = |other: &&Duration| **other > at + LEFT_BEHIND;
         self.wrote.iter().flatten().filter(later).count() > self.f
     }
 
@@ -192,10 +150,12 @@ impl Watch {
     }
 
     fn is_retired(&self, server: ServerId) -> bool {
-        self.open.as_ref().is_some_and(|open| {
-            let floor = open.header.load(floor_word(server), Ordering::Acquire);
-            floor_from_word(floor).is_some_and(is_retired)
-        })
+        floor_from_word(self.header(floor_word(server))).is_some_and(is_retired)
+    }
+
+    /// A word of the file's header, or 0 without a file.
+    pub(crate) fn header(&self, word: usize) -> u64 {
+        self.open.as_ref().map_or(0, |open| open.header.load(word, Ordering::Acquire))
     }
 }
 
@@ -204,7 +164,6 @@ mod tests {
     use std::fs::OpenOptions;
     use std::path::Path;
 
-    use nix::sys::stat::Mode;
     use protocol::bodies::EncodeBody;
     use shared_registers::crypto::ClusterId;
     use shared_registers::host_side::HostRegisters;
@@ -214,6 +173,10 @@ mod tests {
     use shared_registers::words::{MappedReadWrite, VecWords};
 
     use super::*;
+    use crate::registers::follow;
+    use crate::replacement::Replacement;
+
+    const MOMENT: Duration = Duration::from_millis(200);
 
     #[test]
     fn it_takes_f_plus_1_others_to_convict_and_once_a_term() {
@@ -264,48 +227,56 @@ mod tests {
     fn nothing_is_missed_in_a_file_that_is_made_later_or_anew_and_nobody_is_convicted_twice() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("read");
-        let mut watch = Watch::new(geometry(), 1, path.clone());
-        let mut host = None;
+        let (mut core, mut mapping, mut host) = (core(), None, None);
+        let mut refresh = |core: &mut Replacement| {
+            follow(&path, &mut mapping, core);
+            core.watch.read_all(Some(MOMENT));
+        };
+        refresh(&mut core);
         vote_dead(&mut host, &path, ServerId(0));
         vote_dead(&mut host, &path, ServerId(2));
-        let later = |times| Instant::now() + SAME_FILE * times;
-        watch.refresh(later(1));
-        assert_eq!((watch.convicted(), watch.convicted()), (Some(Term(1)), None));
-        assert_eq!(watch.away(Some(Instant::now())).len(), 2, "when is not known");
+        refresh(&mut core);
+        assert_eq!(core.watch.convicted.take(), Some(Term(1)));
+        assert_eq!(core.watch.away(Duration::ZERO).len(), 2, "when is not known");
         // A host that has lost its file gets all of it again.
         std::fs::rename(&path, folder.path().join("old")).unwrap();
         let mut host = None;
         vote_dead(&mut host, &path, ServerId(2));
-        watch.refresh(later(2));
+        refresh(&mut core);
         vote_dead(&mut host, &path, ServerId(0));
-        watch.refresh(later(2));
-        assert!(watch.wrote(ServerId(0)).is_some() && watch.wrote(ServerId(2)).is_none());
-        assert_eq!(watch.convicted(), None);
+        refresh(&mut core);
+        assert!(core.watch.wrote(ServerId(0)).is_some() && core.watch.wrote(ServerId(2)).is_none());
+        assert_eq!(core.watch.convicted, None);
         // A new guard starts a clean guest.
-        let mut watch = Watch::new(geometry(), 1, path);
-        watch.refresh(later(1));
-        assert!(watch.convicted().is_none() && watch.wrote(ME).is_none());
+        let mut core = self::core();
+        refresh(&mut core);
+        core.on_start(MOMENT, 0);
+        assert!(core.watch.convicted.is_none() && core.watch.wrote(ME).is_none());
+    }
+
+    fn core() -> Replacement {
+        Replacement::new(geometry(), None)
     }
 
     #[test]
     fn whoever_was_not_seen_to_write_lately_is_away_however_much_others_write() {
-        let mut watch = Watch::new(geometry(), 1, PathBuf::from("/nonexistent"));
-        let now = Instant::now();
-        let lately = now.checked_sub(SAME_FILE);
+        let mut watch = core().watch;
+        let now = MOMENT;
+        let lately = now - MOMENT;
         assert_eq!(watch.away(lately).len(), 2, "nobody has written");
         watch.wrote = vec![Some(now), None, Some(now)];
         assert_eq!(watch.away(lately), [], "the guarded one does not count");
-        assert_eq!(watch.away(Some(now + SAME_FILE)), [ServerId(0), ServerId(2)]);
+        assert_eq!(watch.away(now + MOMENT), [ServerId(0), ServerId(2)]);
         watch.wrote[2] = None;
         assert_eq!(watch.away(lately), [ServerId(2)]);
     }
 
     #[test]
     fn whoever_is_silent_while_f_plus_1_others_write_is_away_long_before_its_turn_is_over() {
-        let mut watch = Watch::new(geometry(), 1, PathBuf::from("/nonexistent"));
-        let then = Instant::now();
-        let (since, later) = (Some(then), then + LEFT_BEHIND + SAME_FILE);
-        let mut away = |wrote: [Instant; 3]| {
+        let mut watch = core().watch;
+        let then = MOMENT;
+        let (since, later) = (then, then + LEFT_BEHIND + MOMENT);
+        let mut away = |wrote: [Duration; 3]| {
             watch.wrote = wrote.map(Some).to_vec();
             watch.away(since)
         };
@@ -325,29 +296,19 @@ mod tests {
         let mut host = None;
         vote_dead(&mut host, &path, ServerId(0));
         let host = host.unwrap();
-        let mut watch = Watch::new(geometry(), 1, path);
-        let now = Instant::now();
+        let (mut core, mut mapping) = (core(), None);
+        follow(&path, &mut mapping, &mut core);
+        let watch = &mut core.watch;
+        let now = MOMENT;
         watch.wrote = vec![Some(now); 3];
         let mut away = |state: LinkState| {
             host.hint(ServerId(0), state, Micros(0));
             host.hint(ServerId(2), LinkState::Up, Micros(0));
-            watch.refresh(now);
-            watch.away(Some(now))
+            watch.read_all(Some(now));
+            watch.away(now)
         };
         assert_eq!(away(LinkState::Never), [ServerId(0)]);
         assert_eq!(away(LinkState::Up), []);
         assert_eq!(away(LinkState::Lost), [ServerId(0)]);
-    }
-
-    #[test]
-    fn what_is_no_file_keeps_nobody_waiting() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("read");
-        nix::unistd::mkfifo(&path, Mode::S_IRWXU).unwrap();
-        let (say, hear) = std::sync::mpsc::channel();
-        std::thread::spawn(move || {
-            let _ = say.send(Watch::new(geometry(), 1, path).open.is_none());
-        });
-        assert!(hear.recv_timeout(Duration::from_secs(20)).expect("it did not wait"));
     }
 }

@@ -28,6 +28,7 @@ use protocol::guest::port;
 use protocol::guest::{self as core, Action, NotRestored};
 use protocol::limits::HINTS_EVERY;
 use protocol::messages::ToClient;
+use protocol::replica::{Replica, StateFault};
 use protocol::tickets::Questions;
 use shared_registers::ids::Micros;
 use shared_registers::limits::MAX_CLIENTS;
@@ -74,6 +75,12 @@ enum End {
     FileFailed,
     /// The state needs higher limits than this sandbox has.
     Outgrown,
+    /// U7, U8: the state is wrong.
+    BadState {
+        fault: StateFault,
+        /// Whether a guard is known to start the next guest.
+        is_guarded: bool,
+    },
 }
 
 /// What one run of the event loop needs, and a locked process cannot make (W2).
@@ -146,6 +153,16 @@ fn starts_over(setup: &Setup, end: End, stop: impl AsFd) -> Result<bool, GuestEr
             );
             Ok(true)
         }
+        End::BadState { fault, is_guarded } => {
+            let advice = "if this happens again, test this machine's memory, and check that all \
+                          servers run the same deterministic application";
+            if is_guarded {
+                let why = format!("{fault}; a clean guest takes over; {advice}");
+                return Err(GuestError::system("go on")(std::io::Error::other(why)));
+            }
+            tracing::error!("{fault}; building the state anew; {advice}");
+            Ok(true)
+        }
         End::FileFailed => {
             tracing::error!(
                 "a register file in {} was cut short, or its disk is full or broken; this guest \
@@ -170,9 +187,10 @@ fn run_once(
     poll.watch(&stop, STOP, EpollFlags::EPOLLIN)
         .map_err(GuestError::system("watch for the stop signal"))?;
     let (clock, mut counters) = (Clock(Instant::now()), Counters::default());
-    let Some(registers) = waiting::for_host(setup, &mut poll, &clock, &mut counters)? else {
+    let Some(mut registers) = waiting::for_host(setup, &mut poll, &clock, &mut counters)? else {
         return Ok(End::Stopped);
     };
+    registers.files.forget_guard_notice();
     missing::check_restored(setup, &registers, &store)?;
     let listener = listener.try_clone().map_err(GuestError::system("share the listener"))?;
     poll.watch(&listener, LISTENER, EpollFlags::EPOLLIN)
@@ -276,9 +294,14 @@ impl Guest<'_> {
         let mut ready = Vec::new();
         loop {
             if self.registers.is_stale() {
+                self.registers.files.suspend_wait_word();
                 return Ok(if self.registers.faulted() { End::FileFailed } else { End::Stale });
             }
             let more = self.turn(&ready)?;
+            if let Some(fault) = self.core.replica().and_then(Replica::state_fault) {
+                self.registers.files.report_bad_state();
+                return Ok(End::BadState { fault, is_guarded: self.guard_notice().is_some() });
+            }
             if self.is_outgrown {
                 if let Some(manifest) = self.core.fetched_manifest() {
                     let left = self.store.leave_manifest(manifest);

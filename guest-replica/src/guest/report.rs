@@ -3,6 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
+use guard::notice;
 use protocol::application::GAUGE_PREFIX;
 use protocol::guest::{Note, port};
 use protocol::messages::Status;
@@ -115,11 +116,19 @@ impl Guest<'_> {
         let observed =
             observed.into_iter().chain(wall.counters(&self.store)).chain(timing.counters());
         let observed = observed.chain(damage::counters(&self.registers.write_header));
+        let from_guard =
+            notice::COUNTERS.into_iter().zip(self.guard_notice().into_iter().flatten());
+        let observed = observed.chain(from_guard);
         status.counters.extend(observed.map(|(name, value)| (name.to_owned(), value)));
         status.counters.extend(self.observed.invalid_proposals(self.now));
         #[cfg(feature = "faulty-guest")]
         status.counters.push(("wrong_proposals".to_owned(), self.connections.faulty.wrong()));
         status
+    }
+
+    /// The values of the guard's counters, if there is a guard and it has written them.
+    pub(super) fn guard_notice(&self) -> Option<[u64; notice::COUNTERS.len()]> {
+        Some(self.registers.files.guard_notice()).filter(|words| words[0] != 0)
     }
 
     /// The counters that only the operator gets, as many as fit into a frame beside the status: the
@@ -223,11 +232,13 @@ impl Transfer {
 fn log_left(term: Term, sequencer: ServerId, reason: Reason) {
     let why = match reason {
         Reason::Order(digest) => format!("request {digest:?} was not delivered in time"),
-        Reason::Batch => "a batch was not committed in time".to_owned(),
+        Reason::Batch => "a batch was not committed in time, or the term was not opened".to_owned(),
         Reason::Dead => "it made an invalid proposal".to_owned(),
         Reason::Slow => "it kept requests waiting".to_owned(),
         Reason::HostDown => "its host or its guest is down".to_owned(),
-        Reason::Follow => "the sequencer or other servers have left its term".to_owned(),
+        Reason::Follow => {
+            "the sequencer or other servers have left its term, or a ring is full".to_owned()
+        }
     };
     tracing::warn!(%term, "voting to replace sequencer {sequencer}: {why}");
 }

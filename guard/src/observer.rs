@@ -1,0 +1,104 @@
+//! Drives the guard's [core](crate::replacement) with the real clocks and files, and keeps the
+//! [notice](crate::notice) up to date.
+
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+use humantime::format_duration;
+use protocol::limits::{WAIT_BAD_STATE, WAIT_OFF};
+use shared_registers::cluster::{Cluster, Paths};
+use shared_registers::ids::ServerId;
+
+use crate::error::GuardError;
+use crate::limits::{FILES_INTERVAL, SAFE_TURN};
+use crate::notice::Cause;
+use crate::registers::{Mapping, exchange, follow};
+use crate::replacement::{Replacement, Turns};
+use crate::silence::Silence;
+use crate::slot::Role;
+use crate::units::NEVER;
+use crate::{Level, Log, host_hangs};
+
+pub(crate) struct Observer {
+    pub(crate) paths: Paths,
+    began: Instant,
+    /// When the read file's path is checked next.
+    follow_at: Duration,
+    mapping: Option<Mapping>,
+    pub(crate) core: Replacement,
+    period: Duration,
+    /// Why the last guest has ended.
+    pub(crate) cause: Cause,
+    host: Silence,
+    host_hangs: u64,
+}
+
+impl Observer {
+    /// The guest is replaced once per `period`, if there is one, and if a server can be spared.
+    pub(crate) fn new(
+        (paths, cluster, me): (&Paths, &Cluster, ServerId),
+        period: Option<Duration>,
+    ) -> Result<Observer, GuardError> {
+        let period = period.filter(|period| *period != NEVER && cluster.f > 0);
+        let turns = period.map(|period| {
+            let turns = Turns::new(me, cluster.n(), period, wall());
+            turns.ok_or(GuardError::Period { period, servers: cluster.n() as u32 })
+        });
+        let core = Replacement::new(cluster.geometry(me), turns.transpose()?);
+        let (paths, began, period) = (paths.clone(), Instant::now(), period.unwrap_or_default());
+        let (cause, (follow_at, mapping, host, host_hangs)) = (Cause::Start, Default::default());
+        Ok(Observer { paths, began, follow_at, mapping, core, period, cause, host, host_hangs })
+    }
+
+    /// Call this between the end of a process and the start of the next.
+    pub(crate) fn on_start(&mut self, role: Role) {
+        let (now, me) = (self.began.elapsed(), self.core.me);
+        follow(&self.paths.read_file(me), &mut self.mapping, &mut self.core);
+        if role == Role::HostAgent {
+            return self.host.on_start(now, host_hangs::pulse(&self.core));
+        }
+        let word = exchange(&self.paths.write_file(me), &[]).unwrap_or(WAIT_OFF);
+        if word == WAIT_BAD_STATE {
+            self.cause = Cause::StateDiffers;
+        }
+        self.core.on_start(now, word);
+    }
+
+    /// Warns if a guest's stolen keys may still be valid when the next guest is replaced.
+    fn warn_if_short(&self, log: &mut Log<'_>) {
+        if let Some(turns) = self.core.turns.as_ref().filter(|turns| turns.turn < SAFE_TURN) {
+            let least = format_duration(SAFE_TURN * turns.n as u32);
+            let why = "a replaced guest's keys stay valid for 90 seconds";
+            log(Level::Warn, &format!("`rejuvenate` should be at least {least}, because {why}"));
+        }
+    }
+
+    /// Returns why the guest is to be replaced now. Only one that `runs` can hang.
+    pub(crate) fn reason(&mut self, runs: bool, log: &mut Log<'_>) -> Option<(Cause, String)> {
+        let (now, me) = (self.began.elapsed(), self.core.me);
+        if self.follow_at.is_zero() {
+            self.warn_if_short(log);
+        }
+        if now >= self.follow_at {
+            self.follow_at = now + FILES_INTERVAL;
+            follow(&self.paths.read_file(me), &mut self.mapping, &mut self.core);
+        }
+        let (core, ms) = (&mut self.core, self.period.as_millis() as u64);
+        let notice = [self.cause as u64, ms, core.turns_missed, core.blocked_by, self.host_hangs];
+        // The guest must be the first to change the header, which shows that it has started.
+        let notice = if core.silence.quiet.is_some() { &notice[..] } else { &[] };
+        let word = exchange(&self.paths.write_file(me), notice).filter(|_| runs);
+        core.step((now, wall()), word.unwrap_or(WAIT_OFF), log)
+    }
+
+    /// Returns true once if the host agent with this process id hangs.
+    pub(crate) fn host_hangs(&mut self, pid: u32) -> bool {
+        let hangs = host_hangs::hangs(&mut self.host, self.began.elapsed(), &self.core, pid);
+        self.host_hangs += u64::from(hangs);
+        hangs
+    }
+}
+
+/// The system's wall-clock time. The hosts' clocks only have to differ by less than half a turn.
+fn wall() -> Duration {
+    UNIX_EPOCH.elapsed().unwrap_or_default()
+}

@@ -1,0 +1,86 @@
+//! The guard's I/O with a server's register files. It maps the read file whenever that is new, reads
+//! the guest's wait word, and writes the [notice](crate::notice).
+
+use std::fs::{self, OpenOptions};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::path::Path;
+use std::sync::Arc;
+
+use nix::libc::O_NONBLOCK;
+use shared_registers::layout::{WRITE_MAGIC, write};
+use shared_registers::words::{MappedReadOnly, SigbusGuard};
+
+use crate::read_file::open_regular;
+use crate::replacement::Replacement;
+
+/// A mapped read file.
+pub(crate) struct Mapping {
+    /// Keeps the guard alive if the file is cut short. Declared first, so that it is dropped before
+    /// the mapping that it covers.
+    sigbus: SigbusGuard,
+    file: Arc<MappedReadOnly>,
+    inode: u64,
+}
+
+impl Mapping {
+    fn open(path: &Path) -> Option<Mapping> {
+        let file = open_regular(path).ok()?;
+        let (inode, file) = (file.metadata().ok()?.ino(), MappedReadOnly::map(&file).ok()?);
+        Some(Mapping { sigbus: SigbusGuard::new(&file, None), file: Arc::new(file), inode })
+    }
+}
+
+/// Maps the read file again if it was created, replaced, cut short or damaged.
+pub(crate) fn follow(path: &Path, mapping: &mut Option<Mapping>, core: &mut Replacement) {
+    let inode = fs::metadata(path).map(|file| file.ino()).ok();
+    let is_current = |it: &Mapping| Some(it.inode) == inode && !it.sigbus.faulted();
+    if !core.watch.is_attached() || !mapping.as_ref().is_some_and(is_current) {
+        // A process has only one `SigbusGuard` for each server.
+        *mapping = None;
+        *mapping = Mapping::open(path);
+        core.watch.attach(mapping.as_ref().map(|it| it.file.clone()));
+    }
+}
+
+/// Returns the wait word of a write file, and puts the `notice` there unless it is there already.
+pub(crate) fn exchange(path: &Path, notice: &[u64]) -> Option<u64> {
+    let file =
+        OpenOptions::new().read(true).write(true).custom_flags(O_NONBLOCK).open(path).ok()?;
+    let mut header = vec![[0; 8]; write::GUARD_NOTICE + notice.len()];
+    file.read_exact_at(header.as_flattened_mut(), 0).ok()?;
+    let notice = Vec::from_iter(notice.iter().map(|word| word.to_le_bytes()));
+    // A guard may be root, and the path another user's link to any file.
+    if header[write::MAGIC] == WRITE_MAGIC.to_le_bytes() && !header.ends_with(&notice) {
+        let _ = file.write_all_at(notice.as_flattened(), 8 * write::GUARD_NOTICE as u64);
+    }
+    Some(u64::from_le_bytes(header[write::WAITS]))
+}
+
+#[cfg(test)]
+mod tests {
+    use nix::sys::stat::Mode;
+
+    use super::*;
+
+    #[test]
+    fn what_is_no_file_keeps_nobody_waiting() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("read");
+        nix::unistd::mkfifo(&path, Mode::S_IRWXU).unwrap();
+        let (say, hear) = std::sync::mpsc::channel();
+        std::thread::spawn(move || {
+            let _ = say.send(Mapping::open(&path).is_none() && exchange(&path, &[1]).is_none());
+        });
+        assert!(hear.recv_timeout(std::time::Duration::from_secs(20)).expect("it did not wait"));
+    }
+
+    #[test]
+    fn the_notice_goes_only_into_a_write_file() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (magic, expected) in [(1, 0), (WRITE_MAGIC, 9)] {
+            fs::write(&file, [&magic.to_le_bytes()[..], &[0; 500]].concat()).unwrap();
+            assert_eq!(exchange(file.path(), &[9]), Some(0));
+            assert_eq!(fs::read(&file).unwrap()[8 * write::GUARD_NOTICE], expected);
+        }
+    }
+}
