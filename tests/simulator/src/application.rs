@@ -11,12 +11,12 @@ use coordination::{Request, Service};
 use protocol::application::{Application, Bytes, Delivered, Query};
 use protocol::canary::{Canary, broken};
 use shared_registers::codec::Malformed;
-use shared_registers::crypto::Digest;
+use shared_registers::crypto::{ClusterId, Digest};
 use shared_registers::ids::{Micros, OrderId, OrderNumber};
 
 /// A new coordination service, or else a new [`Tally`].
-pub(crate) fn new(coordination: bool) -> Box<dyn Application> {
-    let service = || Service::with_sizes(crate::service::SIZES);
+pub(crate) fn new(coordination: bool, cluster: &ClusterId) -> Box<dyn Application> {
+    let service = || crate::service::first_state(cluster);
     match coordination {
         true if broken(Canary::Q4EndsLease) => Box::new(EndsLeases(RefCell::new(service()))),
         true => Box::new(service()),

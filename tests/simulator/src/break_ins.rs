@@ -18,7 +18,6 @@ mod attacker;
 mod client;
 mod guest;
 mod memory;
-mod pipe;
 mod server;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -31,11 +30,11 @@ use shared_registers::channel::{NONCE_BYTES, Party};
 use shared_registers::ids::{ClientId, Micros, ServerId};
 
 use crate::cluster::CLUSTER;
+use crate::pipe::Pipe;
 use crate::plan::ms;
 use crate::{Options, Report};
 use attacker::Attacker;
 use client::Client;
-use pipe::Pipe;
 use server::Server;
 
 const CLIENTS: u32 = 2;

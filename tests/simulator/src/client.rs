@@ -3,25 +3,28 @@
 //! A correct client drives the production session and listener. It broadcasts unique messages and
 //! records its requests and replies. After a crash, it starts a new session numbered by its clock.
 //! With the coordination service, a [`Program`] or a [`Caller`] supplies the messages instead.
-//! A lying client has valid keys and sends arbitrary requests with them.
+//! In a cluster with the defaults, each process opens a lane.
 
 use std::collections::BTreeSet;
 
-use protocol::client_session::{self as session, ClientSession, Failure, SessionConfig, Ticket};
+use protocol::client_session::{
+    self as session, ClientSession, Failure, Fallback, SessionConfig, Ticket,
+};
+use protocol::lanes::Token;
 use protocol::listener::{self, Listener, ListenerConfig};
 use protocol::messages::{Delivery, OrderMessage, Reply, ToClient, ToServer};
 use protocol::news::News;
 use protocol::queries::{AnswerFrame, QueryFrame};
-use rand::{Rng, RngExt, SeedableRng};
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use shared_registers::crypto::{MacKey, Secret};
 use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber, ServerId};
 use shared_registers::order;
 
-use crate::cluster::{self, CLUSTER};
+use crate::cluster;
 use crate::history::{Event, HighWaterMarks};
-use crate::plan::{ClientPlan, Plan, RingPlan, Timing, Trick};
+use crate::plan::Plan;
 use crate::queries::caller::Caller;
+use crate::service::Observation;
 use crate::service::program::Program;
 
 /// Deliveries and bytes that a listener's caller can take at once.
@@ -65,6 +68,8 @@ pub(crate) enum Output {
 pub(crate) struct Client {
     id: ClientId,
     session: ClientSession,
+    /// With a lane: whether the program's requests waited for room after the last step.
+    is_blocked: Option<bool>,
     connected: BTreeSet<ServerId>,
     /// The listener's configuration.
     listening: ListenerConfig,
@@ -83,21 +88,22 @@ pub(crate) struct Client {
 
 impl Client {
     /// Starts a client process whose first session is `now`. It has the test keys of `keys`.
+    /// With a `token`, it opens a lane.
     pub(crate) fn start(
         (id, keys): (ClientId, ClientId),
-        f: usize,
-        plan: &ClientPlan,
-        (timing, rings): (&Timing, &RingPlan),
+        plan: &Plan,
         (now, leap): (u64, u32),
+        token: Option<Token>,
         program: Option<Program>,
     ) -> Client {
-        let n = 2 * f + 1;
+        let Plan { f, n, timing, rings, .. } = *plan;
+        let (cluster, plan) = (plan.cluster(), &plan.clients[id.index()]);
         let (resend, fetch) = (timing.resend, Micros(timing.resend.0 / 2));
         let config = SessionConfig {
             client: id,
             n,
             f,
-            cluster: CLUSTER,
+            cluster,
             order_keys: cluster::order_keys(keys, n),
             signing: cluster::signing_key(keys),
             signs: timing.signatures,
@@ -110,10 +116,14 @@ impl Client {
             max_in_flight: plan.in_flight,
             max_payload_bytes: rings.max_payload_bytes,
         };
-        let listening = ListenerConfig { n, f, cluster: CLUSTER, from: OrderNumber(1), fetch };
+        let listening = ListenerConfig { n, f, cluster, from: OrderNumber(1), fetch };
         let mut client = Client {
             id,
-            session: ClientSession::new(config),
+            session: match token {
+                Some(token) => ClientSession::in_lane(config, token, Fallback::Refuse),
+                None => ClientSession::new(config),
+            },
+            is_blocked: token.map(|_| false),
             connected: BTreeSet::new(),
             listening,
             listener: None,
@@ -208,8 +218,10 @@ impl Client {
             }
         }
         self.apply_actions(now, to_do, out);
+        self.want_room(now, out);
         self.drain_program(now, tickets, out);
         self.drain_caller(now, tickets, out);
+        self.report_blocking(out);
         self.handle_listener_outputs(now, heard, out);
         self.measure(out);
     }
@@ -225,6 +237,24 @@ impl Client {
             Input::Probe => program.workload.finish(),
             Input::Timer => program.on_timer(now),
             Input::FromServer(..) | Input::Connected(_) | Input::Answer(..) => {}
+        }
+    }
+
+    /// Lets the session open, confirm or widen its lane for the requests that wait.
+    fn want_room(&mut self, now: Micros, out: &mut Vec<Output>) {
+        let waiting = self.program.as_ref().map_or(0, Program::waiting)
+            + self.caller.as_ref().map_or(0, Caller::waiting);
+        let mut to_do = Vec::new();
+        self.session.want_room(now, waiting, &mut to_do).expect("f + 1 servers have lanes");
+        self.apply_actions(now, to_do, out);
+    }
+
+    fn report_blocking(&mut self, out: &mut Vec<Output>) {
+        let is_blocked = self.program.as_ref().is_some_and(|program| program.waiting() > 0);
+        if self.is_blocked == Some(!is_blocked) {
+            self.is_blocked = Some(is_blocked);
+            let what = Box::new(Observation::Blocked(is_blocked));
+            out.push(Output::Note(Event::Observed { client: self.id, what }));
         }
     }
 
@@ -307,7 +337,7 @@ impl Client {
                     if let ToServer::Order(OrderMessage { id, payload, .. }) = &message
                         && self.sent.insert((id.session, id.count))
                     {
-                        let digest = order::digest(&CLUSTER, *id, payload);
+                        let digest = order::digest(&self.listening.cluster, *id, payload);
                         out.push(Output::Note(Event::Sent { id: *id, digest }));
                     }
                     out.push(Output::Send(server, message));
@@ -422,169 +452,5 @@ fn server_report_event(client: ClientId, server: ServerId, message: &ToClient) -
             Some(Event::ServerReported { client, server, id, order, digest, time })
         }
         _ => None,
-    }
-}
-
-/// A client that lies with the keys that it has.
-pub(crate) struct Liar {
-    id: ClientId,
-    trick: Option<Trick>,
-    /// The generator used only for tricks.
-    rng: ChaCha8Rng,
-    /// The generator for false wait reports (P7), if clients report waits in this plan.
-    sent: Option<ChaCha8Rng>,
-    keys: Vec<MacKey>,
-    session: u64,
-    count: u64,
-    max_payload_bytes: usize,
-}
-
-impl Liar {
-    /// Creates a lying client.
-    pub(crate) fn new(id: ClientId, plan: &Plan) -> Liar {
-        let (keys, trick) = (cluster::order_keys(id, plan.n), plan.clients[id.index()].trick);
-        let rng = ChaCha8Rng::seed_from_u64(plan.duration.0 + u64::from(id.0));
-        let max_payload_bytes = plan.rings.max_payload_bytes;
-        let says = plan.timing.note_every != Micros(u64::MAX);
-        let sent = says.then(|| ChaCha8Rng::seed_from_u64(!plan.duration.0 - u64::from(id.0)));
-        Liar { id, trick, rng, sent, keys, session: 1, count: 0, max_payload_bytes }
-    }
-
-    /// Reports arbitrary waiting times for recent requests, whether delivered or not.
-    fn report_false_waits(&mut self, out: &mut Vec<Output>) {
-        let Some(rng) = &mut self.sent else { return };
-        for server in ServerId::all(self.keys.len()) {
-            let count = self.count.saturating_sub(rng.random_range(0..4));
-            let ago = rng.next_u64() >> rng.random_range(0..64);
-            let sent = ToServer::Sent { session: self.session, count, ago };
-            out.push(Output::Send(server, sent));
-        }
-    }
-
-    /// Sends one lie, or a few related ones. Returns the name of the fault.
-    pub(crate) fn lie(&mut self, rng: &mut ChaCha8Rng, out: &mut Vec<Output>) -> &'static str {
-        self.report_false_waits(out);
-        match self.trick {
-            Some(Trick::OneHost) => return self.send_with_one_valid_mac(out),
-            Some(Trick::Forges) if self.rng.random_bool(0.7) => return self.forge(out),
-            _ => {}
-        }
-        let n = self.keys.len();
-        let kind = rng.random_range(0..5);
-        if rng.random_bool(0.2) {
-            (self.session, self.count) = (self.session + rng.random_range(1..5), 0);
-        }
-        self.count += 1;
-        let mut id = OrderId { client: self.id, session: self.session, count: self.count };
-        let payload = |rng: &mut ChaCha8Rng| {
-            let mut payload = b"a lie ".to_vec();
-            payload.extend_from_slice(&rng.next_u64().to_le_bytes());
-            payload
-        };
-        if kind == 0 {
-            // Right MACs for some hosts only.
-            let wrong = Secret::new([0xee; 32]).mac_key();
-            let keys: Vec<_> = (0..n)
-                .map(|i| if rng.random_bool(0.5) { self.keys[i].clone() } else { wrong.clone() })
-                .collect();
-            let message = cluster::order(id, payload(rng), &keys);
-            self.send_to_some(rng, out, |_| message.clone());
-            return "lying client: right MACs for some hosts only";
-        }
-        if kind == 1 {
-            // One request id for different payloads.
-            let orders: Vec<_> =
-                (0..n).map(|_| cluster::order(id, payload(rng), &self.keys)).collect();
-            self.send_to_some(rng, out, |server| orders[server].clone());
-            return "lying client: one name for many payloads";
-        }
-        if kind == 2 {
-            id.session = [0, 1, u64::MAX, u64::MAX - 1, rng.next_u64()][rng.random_range(0..5)];
-            id.count = [1, 1, 2, 600, u64::MAX][rng.random_range(0..5)];
-            let message = cluster::order(id, payload(rng), &self.keys);
-            self.send_to_some(rng, out, |_| message.clone());
-            return "lying client: wild session";
-        }
-        if kind == 3 {
-            // Too large, or of a client that is not there.
-            let payload = vec![b'x'; self.max_payload_bytes + 1];
-            let mut message = cluster::order(id, payload, &self.keys);
-            if rng.random_bool(0.5) {
-                message.id.client = ClientId(self.id.0 + 1000);
-            }
-            self.send_to_some(rng, out, |_| message.clone());
-            return "lying client: too large, or another's name";
-        }
-        let message = cluster::order(id, payload(rng), &self.keys);
-        self.send_to_some(rng, out, |_| message.clone());
-        "lying client: an order like any other"
-    }
-
-    /// Sends a request with a MAC that is valid for only one host. It opens a new session, so it is
-    /// next whatever happened to the previous request. The other guests then wait for a sequencer
-    /// that cannot propose it.
-    fn send_with_one_valid_mac(&mut self, out: &mut Vec<Output>) -> &'static str {
-        self.session += 1;
-        let id = OrderId { client: self.id, session: self.session, count: 1 };
-        let (wrong, right) =
-            (Secret::new([0xee; 32]).mac_key(), self.rng.random_range(0..self.keys.len()));
-        let key = |(i, key): (usize, &MacKey)| if i == right { key.clone() } else { wrong.clone() };
-        let keys: Vec<_> = self.keys.iter().enumerate().map(key).collect();
-        let message = cluster::order(id, b"a lie for one".to_vec(), &keys);
-        for server in ServerId::all(keys.len()) {
-            out.push(Output::Send(server, ToServer::Order(message.clone())));
-        }
-        "lying client: a right MAC for one host alone"
-    }
-
-    /// Sends a signed request. The signature is invalid in one of several ways, or valid.
-    fn forge(&mut self, out: &mut Vec<Output>) -> &'static str {
-        self.count += 1;
-        let id = OrderId { client: self.id, session: self.session, count: self.count };
-        let order = cluster::order(id, self.rng.next_u64().to_le_bytes().to_vec(), &self.keys);
-        let signed = |client| order.clone().signed(&cluster::signing_key(client));
-        let mut message = signed(self.id);
-        let signature = message.signature.as_mut().expect("it was signed just now");
-        match self.rng.random_range(0..5) {
-            0 => self.rng.fill_bytes(&mut signature[..]),
-            1 => malleate(&mut signature[..]),
-            2 => message = signed(ClientId(0)),
-            3 => message.payload.push(b'!'),
-            _ => {}
-        }
-        for server in ServerId::all(self.keys.len()) {
-            out.push(Output::Send(server, ToServer::Order(message.clone())));
-        }
-        "lying client: a signature, forged or not"
-    }
-
-    fn send_to_some(
-        &self,
-        rng: &mut ChaCha8Rng,
-        out: &mut Vec<Output>,
-        message: impl Fn(usize) -> OrderMessage,
-    ) {
-        let all = rng.random_bool(0.5);
-        for server in ServerId::all(self.keys.len()) {
-            if all || rng.random_bool(0.5) {
-                let message = ToServer::Order(message(server.index()));
-                out.push(Output::Send(server, message));
-            }
-        }
-    }
-}
-
-/// Adds the group order to `S` of a valid signature. A verifier that does not check the range of
-/// `S` accepts the result.
-fn malleate(signature: &mut [u8]) {
-    const ORDER: [u8; 32] = [
-        0xed, 0xd3, 0xf5, 0x5c, 0x1a, 0x63, 0x12, 0x58, 0xd6, 0x9c, 0xf7, 0xa2, 0xde, 0xf9, 0xde,
-        0x14, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x10,
-    ];
-    let mut carry = 0;
-    for (byte, more) in signature[32..].iter_mut().zip(ORDER) {
-        carry += u16::from(*byte) + u16::from(more);
-        *byte = carry as u8;
-        carry >>= 8;
     }
 }

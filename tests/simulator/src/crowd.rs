@@ -7,11 +7,12 @@ use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use shared_registers::ids::{ClientId, Micros, OrderNumber, ServerId};
 
-use crate::client::{Client, Input, Liar, Output};
+use crate::client::{Client, Input, Output};
 use crate::clock::Clock;
 use crate::engine::{Event, Sim};
 use crate::faults::{Fault, Timer};
 use crate::history::Event as Happened;
+use crate::liar::Liar;
 use crate::plan::Plan;
 use crate::queries::Call;
 use crate::queries::caller::Caller;
@@ -123,11 +124,9 @@ impl Sim {
             let session = slot.clock.show(self.now).plus(slot.wall).0;
             // 24 bits, as real clients draw them.
             let life = (session, slot.rng.random::<u32>() >> 8);
-            let settings = (&self.plan.timing, &self.plan.rings);
+            let token = self.plan.defaults.then(|| slot.rng.random());
             let run = u64::from(client.0) * 1_000_000 + epoch;
-            let queries = self.plan.queries.as_ref();
-            let queries = queries.filter(|it| !it.with_programs || client.0.is_multiple_of(2));
-            let caller = queries.map(|queries| {
+            let caller = self.plan.queries_of(client).map(|queries| {
                 Caller::new((client, epoch), &self.plan, queries, Sim::derive(&mut slot.rng))
             });
             let program = self.plan.service.filter(|_| caller.is_none()).map(|service| {
@@ -135,7 +134,7 @@ impl Sim {
                 self.history.push(self.now, Happened::Observed { client, what });
                 Program::new(run, &self.plan, service, Sim::derive(&mut slot.rng))
             });
-            let new = Client::start((client, keys), self.plan.f, &plan, settings, life, program);
+            let new = Client::start((client, keys), &self.plan, life, token, program);
             *mind = Some(Box::new(new.with_caller(caller)));
             slot.timer = None;
             self.history.push(self.now, Happened::ClientStarted { client, session });
@@ -148,6 +147,9 @@ impl Sim {
         for server in ServerId::all(self.plan.n) {
             self.break_connection(client, server);
             self.dial_later(client, server);
+        }
+        if self.plan.defaults {
+            self.start_renewals(client);
         }
     }
 
@@ -211,7 +213,10 @@ impl Sim {
         self.count("client clock went back");
         let slot = &mut self.crowd.slots[client.index()];
         slot.wall = Micros(slot.wall.0 - self.rng.random_range(1..20_000_000));
-        self.history.push(self.now, Happened::ClockWentBack { client });
+        // The checkers excuse such a client. One with a lane needs no excuse.
+        if !self.plan.defaults {
+            self.history.push(self.now, Happened::ClockWentBack { client });
+        }
     }
 
     /// Changes the rate of a client's clock.

@@ -28,6 +28,7 @@ use crate::network::Payload;
 use crate::plan::Plan;
 use crate::queries::traffic::Traffic;
 use crate::servers::Server;
+use crate::tickets::{TicketEvent, Tickets};
 
 /// A scheduled event.
 #[derive(Clone, Debug)]
@@ -105,6 +106,8 @@ pub(crate) enum Event {
     Query { client: ClientId, server: ServerId, generation: u64, query: QueryFrame },
     /// A guest's answer to a query comes to a client.
     Answer { server: ServerId, client: ClientId, generation: u64, answer: AnswerFrame },
+    /// A step in the life of a connection whose key expires.
+    Ticket(TicketEvent),
 }
 
 /// A process that can be paused.
@@ -130,6 +133,7 @@ impl Event {
             | Event::Query { server, .. }
             | Event::ToServer { server, .. } => Some(Process::Guest(*server)),
             Event::Forward { to, .. } | Event::Transfer { to, .. } => Some(Process::Guest(*to)),
+            Event::Ticket(event) => event.process(),
             _ => None,
         }
     }
@@ -191,6 +195,7 @@ pub struct Sim {
     pub(crate) crowd: Clients,
     pub(crate) lists: Lists,
     pub(crate) traffic: Traffic,
+    pub(crate) tickets: Tickets,
     pub(crate) history: History,
     pub(crate) faults: FaultCounts,
     /// Servers that were retired, and which of their incarnations are over.
@@ -212,6 +217,7 @@ impl Sim {
             crowd: Clients::new(&plan, &mut rng),
             lists: Lists::new(&plan),
             traffic: Traffic::default(),
+            tickets: Tickets::default(),
             now: Micros(0),
             heap: BinaryHeap::new(),
             tie: 0,
@@ -421,6 +427,7 @@ impl Sim {
                     self.hear_notice(to, from, version);
                 }
             }
+            Event::Ticket(event) => self.handle_ticket_event(event),
             Event::ClientKeys(client) => self.restart_with_new_keys(client),
             Event::Query { client, server, generation, query } => {
                 self.query_arrives(client, server, generation, query);

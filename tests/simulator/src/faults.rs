@@ -272,6 +272,7 @@ impl Sim {
     /// stop. Byzantine guests stay Byzantine, and crashed hosts stay down if the plan says so.
     pub(crate) fn heal(&mut self) {
         self.healed = true;
+        self.tickets.healed_at = Some(self.now);
         self.plan.payload = crate::plan::PayloadPlan::calm();
         self.plan.trusted = crate::plan::TrustedPlan::calm();
         self.plan.processes.early_timers = 0;

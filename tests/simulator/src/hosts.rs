@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 use host_agent::{Host, HostConfig, Input, Now, PeerFault};
 use protocol::canary::{Canary, broken};
 use rand::RngExt;
-use shared_registers::crypto::{Digest, Secret};
+use shared_registers::crypto::{ClusterId, Digest, Secret};
 use shared_registers::host_side::{HostRegisters, Sync};
 use shared_registers::ids::{Micros, Seq, ServerId};
 use shared_registers::layout::read;
@@ -23,7 +23,7 @@ use shared_registers::record::Record;
 use shared_registers::words::{Words, WordsMut};
 use testing::memory::Memory;
 
-use crate::cluster::{self, CLUSTER};
+use crate::cluster;
 use crate::engine::{Event, Sim};
 use crate::faults::STORES_BEFORE_DEATH;
 use crate::history::{Event as Happened, RecordSeen};
@@ -537,14 +537,14 @@ impl Trusted {
     }
 
     /// Describes a record for the history. Identical copies share one description.
-    fn note(&mut self, writer: ServerId, seq: Seq, bytes: &[u8]) -> Arc<RecordSeen> {
+    fn note(&mut self, writer: ServerId, seq: Seq, bytes: &[u8], id: ClusterId) -> Arc<RecordSeen> {
         let digest = Digest::of(&[bytes]);
         let stream = &mut self.records[writer.index()];
         let index = (seq.0 - 1) as usize;
         if let Some(known) = stream.get(index).filter(|known| known.digest == digest) {
             return known.clone();
         }
-        let record = Arc::new(records::describe(writer, seq, bytes, self.n, &CLUSTER));
+        let record = Arc::new(records::describe(writer, seq, bytes, self.n, &id));
         if index == stream.len() {
             stream.push(record.clone());
             self.streams[writer.index()].push(bytes.to_vec());

@@ -11,6 +11,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | [`plan`] | the parameters drawn from a seed |
+//! | [`defaults`], `tickets` | runs with a new cluster's defaults; their expiring keys |
 //! | [`engine`] | the event queue and virtual time |
 //! | `hosts`, `servers`, `network`, `crowd` | hosts and links, guests, payload network, clients |
 //! | `faults`, `recovery`, [`phases`] | fault injection and the phases of a run |
@@ -26,7 +27,7 @@
 //! | [`recorded`] | histories of real processes, for the same checkers |
 //! | [`rivals`] | Streamlet and BFT2F under the same faults and checkers |
 //! | [`pace`] | throughput and the reasons for sequencer changes |
-//! | [`clock`], [`cluster`], [`application`], `client` | building blocks |
+//! | [`clock`], [`cluster`], [`application`], `client`, `liar`, `pipe` | building blocks |
 
 #![forbid(unsafe_code)]
 
@@ -37,6 +38,7 @@ mod client;
 pub mod clock;
 pub mod cluster;
 mod crowd;
+pub mod defaults;
 pub mod engine;
 mod faults;
 pub mod generations;
@@ -44,9 +46,11 @@ pub mod guest;
 pub mod history;
 mod hosts;
 pub mod key_changes;
+mod liar;
 mod network;
 pub mod pace;
 pub mod phases;
+mod pipe;
 pub mod plan;
 pub mod queries;
 pub mod recorded;
@@ -58,6 +62,7 @@ pub mod service;
 pub mod sharing;
 mod sync_first;
 mod tampering;
+mod tickets;
 
 pub use protocol::canary;
 
@@ -70,6 +75,7 @@ use shared_registers::ids::Micros;
 
 use checkers::Facts;
 use checkers::service::ServiceCounts;
+use defaults::Defaults;
 use engine::{FaultCounts, Sim};
 use history::{BodySummary, Event, History};
 use plan::{Durability, Overrides, Plan};
@@ -110,6 +116,11 @@ impl Options {
         if self.overrides.key_changes {
             command.push_str(" --key-changes");
         }
+        match self.overrides.defaults {
+            Defaults::Always => command.push_str(" --defaults"),
+            Defaults::Never if self.overrides.is_plain() => command.push_str(" --no-defaults"),
+            Defaults::Never | Defaults::Mostly => {}
+        }
         match self.overrides.blackouts {
             Some(Durability::Disk) => command.push_str(" --blackouts disk"),
             Some(Durability::Process) => command.push_str(" --blackouts process"),
@@ -123,8 +134,10 @@ impl Options {
 pub const DEFAULT_STEPS: u64 = 30_000;
 
 impl Default for Options {
+    /// The options of the command without any flag.
     fn default() -> Options {
-        Options { overrides: Overrides::default(), steps: DEFAULT_STEPS, verbose: false }
+        let overrides = Overrides { defaults: Defaults::Mostly, ..Overrides::default() };
+        Options { overrides, steps: DEFAULT_STEPS, verbose: false }
     }
 }
 
@@ -155,6 +168,8 @@ pub struct Report {
     pub section6: Section6,
     /// What happened in the coordination service, if it ran.
     pub service: ServiceCounts,
+    /// Whether the cluster had the defaults of a new coordination cluster.
+    pub defaults: bool,
 }
 
 /// Statistics on checkpoints, reclaiming and snapshots (section 6).
@@ -223,18 +238,24 @@ fn guarded(seed: u64, run: impl FnOnce() -> Report) -> Report {
 
 fn run_unguarded(seed: u64, options: &Options) -> Report {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
-    let plan = Plan::draw(&mut rng, &options.overrides);
+    let defaults = options.overrides.defaults.for_seed(seed);
+    let plan = Plan::draw(&mut rng, &Overrides { defaults, ..options.overrides.clone() });
     if options.verbose {
         println!("{plan:#?}");
     }
     let mut sim = Sim::new(plan.clone(), rng, History::new(options.verbose));
     let course = sim.run(options.steps);
     let facts = Facts::new(&plan, course.complaint);
-    let (mut failures, service) = match facts.coordination {
+    let (mut failures, mut service) = match facts.coordination {
         true if plan.queries.is_some() => checkers::reads::check(sim.history().events(), &facts),
         true => checkers::service::check(sim.history().events(), &facts),
         false => Default::default(),
     };
+    if plan.defaults {
+        let (violations, counts) = checkers::service::check(sim.history().events(), &facts);
+        failures.extend(violations);
+        service.extend(counts.into_iter().chain(defaults::counts(&sim)));
+    }
     failures.extend(checkers::check(sim.history().events(), &facts));
     failures.append(&mut sim.lists.violations);
     failures.extend(sim.traffic.violation.take());
@@ -253,6 +274,7 @@ fn run_unguarded(seed: u64, options: &Options) -> Report {
         sequencer_changes: sequencer_changes(sim.history()),
         section6: Section6::of(sim.history()),
         service,
+        defaults: plan.defaults,
         delivered: sim.servers.iter().map(|server| server.delivered.0).max().unwrap_or(0),
     }
 }

@@ -15,6 +15,7 @@ use std::time::Instant;
 
 use clap::{Parser, ValueEnum};
 use simulator::checkers::service::ServiceCounts;
+use simulator::defaults::Defaults;
 use simulator::engine::FaultCounts;
 use simulator::plan::{self, Overrides};
 use simulator::rivals::{self, Rival};
@@ -48,6 +49,13 @@ struct Args {
     /// Run without any fault
     #[arg(long)]
     calm: bool,
+    /// Give every seed the defaults of a new coordination cluster, not only four in seven
+    #[arg(long, conflicts_with_all = ["no_defaults", "large_rings", "coordination", "queries",
+        "key_changes", "break_ins", "sharing", "generations", "rival"])]
+    defaults: bool,
+    /// Give no seed those defaults
+    #[arg(long)]
+    no_defaults: bool,
     /// Use rings large enough for a whole run, so that no record is reclaimed
     #[arg(long)]
     large_rings: bool,
@@ -97,7 +105,7 @@ impl Args {
             Durability::Process => plan::Durability::Process,
             Durability::Disk => plan::Durability::Disk,
         });
-        let overrides = Overrides {
+        let mut overrides = Overrides {
             f: self.f.map(usize::from),
             calm,
             large_rings,
@@ -105,7 +113,13 @@ impl Args {
             coordination,
             queries,
             key_changes,
+            defaults: Defaults::Never,
         };
+        if self.defaults {
+            overrides.defaults = Defaults::Always;
+        } else if overrides.is_plain() && !self.no_defaults {
+            overrides.defaults = Defaults::Mostly;
+        }
         Options { overrides, steps: self.steps, verbose: self.verbose }
     }
 
@@ -136,6 +150,7 @@ impl Args {
 struct Summary {
     seeds: u64,
     failed: u64,
+    defaults: u64,
     compared: u64,
     time_us: u64,
     steps: u64,
@@ -150,6 +165,7 @@ struct Summary {
 impl Summary {
     fn add(&mut self, report: Report, compared: bool, args: &Args) {
         self.seeds += 1;
+        self.defaults += u64::from(report.defaults);
         self.compared += u64::from(compared);
         self.time_us += report.time.0;
         self.steps += report.steps;
@@ -184,6 +200,7 @@ impl Summary {
              {} sequencer changes; {rate:.1} seeds/s",
             self.seeds, self.failed, self.steps, self.delivered, self.sequencer_changes
         );
+        println!("{} seeds ran with the defaults of a new coordination cluster", self.defaults);
         let Section6 { stable, reclaimed, jumps, behind, restored } = self.section6;
         println!(
             "{stable} stable checkpoints, {reclaimed} records reclaimed, {jumps} stream jumps; \
@@ -251,6 +268,10 @@ fn main() -> ExitCode {
             "simulator: --first-seed {first} with --seeds {count} exceeds the largest seed (2^64 - \
              1); lower one of them"
         );
+        return ExitCode::from(2);
+    }
+    if args.defaults && matches!(args.blackouts, Some(Durability::Process)) {
+        eprintln!("simulator: --defaults has durability disk; use it with --blackouts disk");
         return ExitCode::from(2);
     }
     let options = args.options();

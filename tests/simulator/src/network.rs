@@ -72,6 +72,20 @@ impl Payload {
         &mut self.connections[client.index() * self.n + server.index()]
     }
 
+    pub(crate) fn is_up(&self, client: ClientId, server: ServerId) -> bool {
+        self.connections[client.index() * self.n + server.index()].up
+    }
+
+    pub(crate) fn generation(&self, client: ClientId, server: ServerId) -> u64 {
+        self.connections[client.index() * self.n + server.index()].generation
+    }
+
+    /// Whether a partition separates the two in either direction.
+    pub(crate) fn is_cut(&self, client: ClientId, server: ServerId) -> bool {
+        let (here, there) = (Node::Client(client), Node::Guest(server));
+        self.blocked(here, there) || self.blocked(there, here)
+    }
+
     fn blocked(&self, from: Node, to: Node) -> bool {
         self.partitions.values().any(|pairs| pairs.contains(&(from, to)))
     }
@@ -407,8 +421,7 @@ impl Sim {
 
     /// A client connects to a guest, if it can; else it tries again later.
     pub(crate) fn dial(&mut self, client: ClientId, server: ServerId) {
-        let (here, there) = (Node::Client(client), Node::Guest(server));
-        let blocked = self.payload.blocked(here, there) || self.payload.blocked(there, here);
+        let blocked = self.payload.is_cut(client, server);
         let guest = self.servers[server.index()].guest.as_ref();
         let serves = guest.is_some_and(|guest| guest.accepts());
         let refuses =
@@ -427,6 +440,13 @@ impl Sim {
         if blocked || !serves || refuses {
             return self.dial_later(client, server);
         }
+        match self.plan.defaults {
+            true => self.begin_handshake((client, server)),
+            false => self.open_connection(client, server),
+        }
+    }
+
+    pub(crate) fn open_connection(&mut self, client: ClientId, server: ServerId) {
         let connection = self.payload.connection(client, server);
         connection.up = true;
         connection.generation += 1;
@@ -439,19 +459,23 @@ impl Sim {
         self.client_link(client, server, epoch, true);
     }
 
-    /// E4: a client's new connection to this server takes the place of its open one. Messages in
-    /// flight are lost.
+    /// Some client renews its connection to this server, without a handshake.
     pub(crate) fn renew_a_connection(&mut self, server: ServerId) {
         let client = ClientId(self.rng.random_range(0..self.plan.clients.len() as u32));
-        let connection = self.payload.connection(client, server);
-        if connection.up {
-            (connection.generation, connection.floors) = (connection.generation + 1, [self.now; 2]);
+        if self.payload.is_up(client, server) {
             self.count("payload: renewed connection");
-            let epoch = self.servers[server.index()].guest_epoch;
-            self.after(Micros(1), Event::GuestLost { server, client, epoch });
-            self.after(Micros(1), Event::GuestAccepts { server, client, epoch });
-            self.step_client(client, client::Input::Renewed(server));
+            self.replace_connection(client, server);
         }
+    }
+
+    /// E4: a client's new connection takes the place of its open one. Messages in flight are lost.
+    pub(crate) fn replace_connection(&mut self, client: ClientId, server: ServerId) {
+        let connection = self.payload.connection(client, server);
+        (connection.generation, connection.floors) = (connection.generation + 1, [self.now; 2]);
+        let epoch = self.servers[server.index()].guest_epoch;
+        self.after(Micros(1), Event::GuestLost { server, client, epoch });
+        self.after(Micros(1), Event::GuestAccepts { server, client, epoch });
+        self.step_client(client, client::Input::Renewed(server));
     }
 
     pub(crate) fn dial_later(&mut self, client: ClientId, server: ServerId) {

@@ -9,6 +9,7 @@ use shared_registers::ids::Micros;
 use shared_registers::limits::MAX_ORDERS_PER_BATCH;
 
 use crate::cluster::CLUSTER;
+use crate::defaults::Defaults;
 use crate::guest::script::Script;
 use crate::guest::strategies::{self, Strategy};
 use crate::key_changes::KeyPlan;
@@ -38,6 +39,16 @@ pub struct Overrides {
     pub queries: bool,
     /// Clients are added, revoked and rotated, and renew their connections.
     pub key_changes: bool,
+    /// Which seeds have a new cluster's defaults. They heed only `f`, `calm` and `blackouts`.
+    pub defaults: Defaults,
+}
+
+impl Overrides {
+    /// Whether no mode is chosen. The command then gives most seeds the defaults.
+    pub fn is_plain(&self) -> bool {
+        let has_mode = self.large_rings || self.coordination || self.queries || self.key_changes;
+        !has_mode && self.blackouts.is_none()
+    }
 }
 
 /// The guarantee that hosts give for exposed records.
@@ -84,6 +95,8 @@ pub struct Plan {
     pub queries: Option<QueryPlan>,
     /// Whether the cluster has all defaults of a new coordination cluster.
     pub defaults: bool,
+    /// With the defaults, tickets age this many times as quickly during the faults.
+    pub ticket_haste: u64,
 }
 
 /// Faults of the hosts' files (R6) and the guests' snapshots (section 6).
@@ -275,6 +288,9 @@ pub(crate) fn interval_and_duration(
 impl Plan {
     /// Draws everything.
     pub fn draw(rng: &mut ChaCha8Rng, overrides: &Overrides) -> Plan {
+        if overrides.defaults == Defaults::Always {
+            return Plan::draw_with_defaults(rng, overrides);
+        }
         if !overrides.queries {
             return Plan::draw_without_queries(rng, overrides);
         }
@@ -286,7 +302,7 @@ impl Plan {
         plan
     }
 
-    fn draw_without_queries(rng: &mut ChaCha8Rng, overrides: &Overrides) -> Plan {
+    pub(crate) fn draw_without_queries(rng: &mut ChaCha8Rng, overrides: &Overrides) -> Plan {
         let mut disks = rng.clone();
         disks.set_stream(5);
         let mut keys = rng.clone();
@@ -299,6 +315,7 @@ impl Plan {
         if overrides.coordination {
             service::plan::add_service(&mut plan, rng, overrides);
         }
+        plan.hosts.durable |= plan.defaults;
         if !overrides.calm && !overrides.large_rings {
             plan.draw_disks_and_ticks(&mut disks);
         }
@@ -363,7 +380,8 @@ impl Plan {
             service: None,
             keys: None,
             queries: None,
-            defaults: false,
+            defaults: overrides.defaults == Defaults::Always,
+            ticket_haste: 1,
         };
         if plan.rings != RingPlan::LARGE {
             plan.timing.note_every = Micros::from_ms(100);
@@ -428,7 +446,8 @@ impl RingPlan {
 
     /// Usually draws small rings, which wrap several times in a run.
     fn draw(rng: &mut ChaCha8Rng, overrides: &Overrides) -> RingPlan {
-        if overrides.large_rings || rng.random_bool(0.25) {
+        if overrides.large_rings || rng.random_bool(0.25) && overrides.defaults != Defaults::Always
+        {
             return RingPlan::LARGE;
         }
         let max_payload_bytes = [512, 1024, 2048][rng.random_range(0..3)];

@@ -11,11 +11,11 @@ use rand::{Rng, RngExt};
 use rand_chacha::ChaCha8Rng;
 use shared_registers::host_side::Tags;
 use shared_registers::ids::{Batch, ClientId, Micros, OrderNumber, ServerId};
-use shared_registers::layout::{read, write};
+use shared_registers::layout::{Geometry, read, write};
 use shared_registers::words::Words;
 
 use crate::clock::Clock;
-use crate::cluster::{self, CLUSTER};
+use crate::cluster;
 use crate::engine::{Event, Sim};
 use crate::faults::Timer;
 use crate::guest::store::Disk;
@@ -101,7 +101,8 @@ pub(crate) struct Server {
 
 impl Server {
     pub(crate) fn new(me: ServerId, plan: &Plan, rng: &mut ChaCha8Rng) -> Server {
-        let geometry = cluster::geometry(me, plan.n, &plan.rings);
+        let geometry =
+            Geometry { cluster: plan.cluster(), ..cluster::geometry(me, plan.n, &plan.rings) };
         let mut clock = |offset: u64| Clock {
             offset: Micros(rng.random_range(0..offset)).plus(plan.least_offset()),
             drift_ppm: rng.random_range(-plan.processes.drift_ppm..=plan.processes.drift_ppm),
@@ -113,7 +114,7 @@ impl Server {
             me,
             n: plan.n,
             clients: plan.clients.len(),
-            cluster: CLUSTER,
+            cluster: plan.cluster(),
             geometry,
             core: core_config(me, plan),
             coordination: plan.service.is_some(),
@@ -184,7 +185,7 @@ pub(crate) fn memory(bytes: u64, plan: &Plan) -> Memory {
 fn core_config(me: ServerId, plan: &Plan) -> guest::Config {
     guest::Config {
         replica: replica_config(me, plan),
-        verifier: cluster::verifier(plan.initial_clients()),
+        verifier: cluster::verifier_of(plan),
         exchange: plan.timing.exchange,
         silence: SILENCE,
         records_at_once: RECORDS_AT_ONCE,
@@ -198,7 +199,7 @@ fn replica_config(me: ServerId, plan: &Plan) -> replica::Config {
         me,
         n: plan.n,
         clients: plan.initial_clients(),
-        cluster: CLUSTER,
+        cluster: plan.cluster(),
         max_payload_bytes: limits.max_payload_bytes,
         window: plan.timing.window,
         checkpoint_weight: limits.checkpoint_weight(),

@@ -18,9 +18,9 @@ use shared_registers::order::Proof;
 use testing::keys::{host_key, reply_key};
 
 use super::guest::{Guest, delivery, endpoint, frames, reply_to, send};
-use super::pipe::Pipe;
 use super::server::Server;
 use super::{ATTACK, CLIENTS, Scene};
+use crate::pipe::Pipe;
 use crate::plan::ms;
 
 const LIE: &[u8] = b"a lie";

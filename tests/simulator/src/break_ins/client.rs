@@ -14,10 +14,10 @@ use shared_registers::ticket;
 use testing::keys::{order_keys, reply_key, signing_key};
 
 use super::guest::{HANDSHAKE, TRUTH, endpoint, frames, last_delivery, send};
-use super::pipe::Pipe;
 use super::server::lasting_key;
 use super::{ATTACK, SETTLED, Scene};
 use crate::cluster::CLUSTER;
+use crate::pipe::Pipe;
 use crate::plan::ms;
 
 /// The client's way to one server.

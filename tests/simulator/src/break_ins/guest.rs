@@ -12,9 +12,9 @@ use shared_registers::{order, ticket};
 use testing::keys::reply_key;
 
 use super::Scene;
-use super::pipe::Pipe;
 use super::server::{Registers, lasting_key};
 use crate::cluster::CLUSTER;
+use crate::pipe::Pipe;
 
 /// The payload of every delivery, and every reply.
 pub(super) const TRUTH: &[u8] = b"the truth";

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use protocol::lanes::{is_lane, shares_from_the_start};
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{ClientId, OrderId, OrderNumber};
 
@@ -27,7 +28,9 @@ struct State {
     names: BTreeMap<OrderId, OrderNumber>,
     /// By client and ticket: the order number.
     tickets: BTreeMap<(ClientId, u64), OrderNumber>,
-    last: BTreeMap<ClientId, (u64, u64)>,
+    has_lanes: bool,
+    /// By client and lane: the last request.
+    last: BTreeMap<(ClientId, Option<u64>), (u64, u64)>,
     last_ticket: BTreeMap<(ClientId, u64), u64>,
 }
 
@@ -55,7 +58,8 @@ impl State {
             ));
         }
         let name = (id.session, id.count);
-        if self.last.insert(id.client, name).is_some_and(|last| last >= name) {
+        let lane = (self.has_lanes && is_lane(id.session)).then_some(id.session);
+        if self.last.insert((id.client, lane), name).is_some_and(|last| last >= name) {
             return Err(format!("{id} was delivered after a later request of its client"));
         }
         let Some(&(incarnation, ticket)) = self.broadcast.get(&(id.client, payload.to_vec()))
@@ -82,7 +86,7 @@ impl State {
 
 /// Returns the first violation of the properties in the [module](self) documentation.
 pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
-    let mut seen = State::default();
+    let mut seen = State { has_lanes: shares_from_the_start(&facts.cluster), ..State::default() };
     for (_, event) in events {
         match event {
             Event::ClientStarted { client, .. } => {

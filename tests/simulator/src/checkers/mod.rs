@@ -19,7 +19,7 @@
 //! | [`bounds`] | no queue exceeds its bound |
 //! | [`liveness`] | DA1: after the faults, every request is delivered everywhere in time |
 //! | [`service`] | the promises of the coordination service; called apart from [`ALL`] |
-//! | [`reads`] | Q1-Q9: reads without ordering are linearizable; called in place of [`service`] |
+//! | [`reads`] | Q1-Q9: reads without ordering are linearizable; called apart from [`ALL`] |
 //!
 //! If hosts lost records (R6), all checkers except [`registers`] see only the [`surviving`] events.
 
@@ -37,13 +37,13 @@ pub mod registers;
 pub mod replay;
 pub mod replies;
 pub mod service;
+mod steps;
 pub mod surviving;
 pub mod total_order;
 
 use shared_registers::crypto::ClusterId;
 use shared_registers::ids::Micros;
 
-use crate::cluster::CLUSTER;
 use crate::history::Event;
 use crate::phases::LIVENESS_BOUND;
 use crate::plan::Plan;
@@ -78,7 +78,7 @@ impl Facts {
     /// Builds the facts from a plan and the work pending at the end of its run.
     pub fn new(plan: &Plan, complaint: Option<String>) -> Facts {
         let lying = plan.clients.iter().map(|client| client.lying).collect();
-        let (cluster, liveness_bound) = (CLUSTER, LIVENESS_BOUND);
+        let (cluster, liveness_bound) = (plan.cluster(), LIVENESS_BOUND);
         let coordination = plan.service.is_some();
         let (n, f, held_up) = (plan.n, plan.f, plan.payload.held_up);
         let guarded = plan.timing.tick_every.is_some();

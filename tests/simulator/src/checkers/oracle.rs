@@ -43,7 +43,7 @@ fn compare(stable: &BTreeSet<Checkpoint>, all: &Streams, facts: &Facts) -> Resul
         turn = turn.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (turn >> 33) % among.max(1)
     };
-    let application = || application::new(facts.coordination);
+    let application = || application::new(facts.coordination, &facts.cluster);
     let mut full = FullReading::new(config(facts, all), &application, &all.streams, &mut choose);
     full.compare(None, ClaimsAre::Read, &mut choose).map_err(|differs| differs.to_string())?;
     let of = |c: &Checkpoint| (c.term, c.batch);

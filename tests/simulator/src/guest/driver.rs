@@ -13,11 +13,13 @@ use protocol::guest::{self as core, Action, Event, Receipt};
 use protocol::messages::{ToClient, ToGuest, ToServer};
 use protocol::replica::Replica;
 use protocol::roster::slots::Standing;
+use protocol::tickets::{Question, Questions};
+use shared_registers::crypto::Secret;
 use shared_registers::ids::{Batch, ClientId, Micros, OrderNumber, Seq, ServerId, Term};
 use testing::memory::{FaultyWords, Memory};
 
 use super::byzantine::Byzantine;
-use super::network::connection_of;
+use super::network::{Routes, connection_of};
 use super::outputs::Outputs;
 use super::report::{Reporter, counter};
 use super::store::Store;
@@ -39,6 +41,7 @@ pub struct Guest {
     hints_at: Micros,
     start_pause: Option<Micros>,
     actions: Vec<Action>,
+    questions: Questions,
     /// P6: a term of this server that another had left before this guest began to act.
     deserted: Option<Term>,
 }
@@ -56,8 +59,8 @@ impl Guest {
             let write = if correct { write.clone() } else { unread() };
             let registers = GuestRegisters::attach(config.geometry, read.clone(), write);
             let registers = registers.expect("the engine made the files for this geometry");
-            let coordination = config.coordination;
-            let application = Box::new(move || application::new(coordination));
+            let (coordination, cluster) = (config.coordination, config.cluster);
+            let application = Box::new(move || application::new(coordination, &cluster));
             let settings = core::Config { stores: store.is_some(), ..config.core.clone() };
             let mut core = port::start(settings, application, &registers);
             core.tick_every(config.tick_every);
@@ -70,12 +73,22 @@ impl Guest {
             attacker: attacker.map(Box::new),
             store: store.map(|(disk, takes)| Store::new(disk, takes)),
             reporter: Reporter::new(config),
+            routes: Routes::new(&config.cluster),
             written: Seq(0),
             notes: Vec::new(),
             out: Vec::new(),
         };
         let (n, start_pause) = (config.n, config.start_pause.filter(|_| correct));
-        Guest { n, cores, io, hints_at: now, start_pause, actions: Vec::new(), deserted: None }
+        Guest {
+            n,
+            cores,
+            io,
+            hints_at: now,
+            start_pause,
+            actions: Vec::new(),
+            questions: Questions::default(),
+            deserted: None,
+        }
     }
 
     /// Handles an input and appends the resulting outputs to `out`, in execution order.
@@ -164,6 +177,24 @@ impl Guest {
         self.start_pause.is_some() || self.serves()
     }
 
+    /// E2: asks the host for the tickets of these handshakes, and returns those that have come.
+    pub(crate) fn exchange_tickets(
+        &mut self,
+        waiting: Vec<(ClientId, Question)>,
+    ) -> Vec<(ClientId, Secret)> {
+        let registers = match &mut self.io.attacker {
+            Some(attacker) => &mut attacker.registers,
+            None => &mut self.cores[0].1,
+        };
+        self.questions.exchange(waiting, registers)
+    }
+
+    fn leave_lane(&mut self, client: ClientId) {
+        if let Some(recipient) = self.io.routes.leave(client) {
+            self.tell_all(&Event::Disconnected(recipient));
+        }
+    }
+
     fn take(&mut self, input: GuestInput) {
         let from_guest = |from: ServerId, message| Event::Guest(u64::from(from.0), from, message);
         match input {
@@ -188,6 +219,7 @@ impl Guest {
             GuestInput::SourceLost(source) => self.tell_all(&Event::SourceLost(source)),
             GuestInput::ClientConnected(client) => self.tell_all(&Event::Connected(client)),
             GuestInput::ClientLost(client) => {
+                self.leave_lane(client);
                 self.tell_all(&Event::Disconnected(client));
                 self.tell_all(&Event::Closed(connection_of(client)));
             }
@@ -196,6 +228,11 @@ impl Guest {
     }
 
     fn take_from_client(&mut self, client: ClientId, message: ToServer) {
+        if let Some(lane) = self.io.routes.new_lane(client, &message) {
+            self.leave_lane(client);
+            let recipient = self.io.routes.join(client, lane);
+            self.tell_all(&Event::Connected(recipient));
+        }
         let id = if let ToServer::Order(order) = &message { Some(order.id) } else { None };
         let (server, from) = (self.io.me, self.io.out.len());
         let event = Event::Client(connection_of(client), client, message);

@@ -11,7 +11,7 @@ use shared_registers::ids::{Micros, Seq, ServerId};
 
 use super::GuestOutput;
 use super::byzantine::Byzantine;
-use super::network::{client_of, server_of};
+use super::network::{Routes, client_of, server_of};
 use super::report::Reporter;
 use super::store::Store;
 use crate::history;
@@ -23,6 +23,7 @@ pub(super) struct Outputs {
     pub(super) attacker: Option<Box<Byzantine>>,
     pub(super) store: Option<Store>,
     pub(super) reporter: Reporter,
+    pub(super) routes: Routes,
     /// The last record that was written, or waits for room.
     pub(super) written: Seq,
     /// The core's notes in this turn.
@@ -60,9 +61,12 @@ impl Driver for Outputs {
         let (now, out) = (self.now, &mut self.out);
         match action {
             Action::Write { .. } | Action::Port(_) => unreachable!("the port executes these"),
+            Action::ToClient(client, answer) if !self.routes.takes(client, &answer) => {}
             Action::ToClient(client, answer) => out.push(GuestOutput::ToClient(client, answer)),
             Action::Reply(on, answer) => out.push(GuestOutput::ToClient(client_of(on), answer)),
-            Action::News(client, news) => out.push(GuestOutput::News(client, news)),
+            Action::News(to, news) => {
+                out.extend(self.routes.reader_of(to).map(|client| GuestOutput::News(client, news)));
+            }
             Action::Private(_) => unreachable!("no client listens to a private order"),
             Action::Forward(to, order) => out.push(GuestOutput::ToGuest(to, order)),
             Action::Ask(to, question) => out.push(GuestOutput::Transfer(to, question)),

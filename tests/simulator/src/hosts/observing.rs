@@ -8,7 +8,6 @@ use shared_registers::ids::{Batch, Seq, ServerId};
 use shared_registers::layout::{hint_word, read, stream_word};
 use shared_registers::words::{Words, padded};
 
-use crate::cluster::CLUSTER;
 use crate::engine::Sim;
 use crate::history::{Event as Happened, RecordSeen, Statement};
 use crate::records;
@@ -39,7 +38,7 @@ impl Sim {
                 bytes.clear();
                 assert!(process.registers().record(writer, seq, &mut bytes), "it is copied");
                 let known = self.trusted.records[writer.index()].len() as u64;
-                let record = self.trusted.note(writer, seq, &bytes);
+                let record = self.trusted.note(writer, seq, &bytes, self.plan.cluster());
                 // A record that returns to a recovering host was admitted earlier (R6).
                 if host == writer && seq.0 > known {
                     self.note_admitted(&record, &bytes);
@@ -97,7 +96,8 @@ impl Sim {
 
     fn note_admitted(&mut self, record: &RecordSeen, bytes: &[u8]) {
         let (host, seq, n, now) = (record.writer, record.seq, self.plan.n, self.now);
-        let (seen, says) = (record.seen.clone(), records::statement(bytes, n, &CLUSTER));
+        let (seen, says) =
+            (record.seen.clone(), records::statement(bytes, n, &self.plan.cluster()));
         let proposes = matches!(says, Statement::Propose { batch, .. } if batch != Batch(0));
         self.history.push(now, Happened::Admitted { host, seq, seen, says });
         self.measure_ring(host, seq, proposes);

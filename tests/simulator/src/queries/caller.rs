@@ -47,7 +47,7 @@ impl Caller {
         Caller {
             client,
             asker: Asker::new(plan.n, plan.timing.resend),
-            workload: Workload::new(client, queries, rng),
+            workload: Workload::new(client, queries, plan.defaults, rng),
             last: epoch * 1_000_000,
             asked: BTreeMap::new(),
             backlog: VecDeque::new(),
@@ -93,6 +93,11 @@ impl Caller {
         if self.ordered() == InFlight::Nothing {
             self.ask(now, queries::Input::Drained);
         }
+    }
+
+    /// The number of requests that wait for room in the client session.
+    pub(crate) fn waiting(&self) -> usize {
+        self.backlog.len()
     }
 
     /// The next payload, if there is one. The client must broadcast it with this ticket.

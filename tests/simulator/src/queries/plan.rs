@@ -29,7 +29,7 @@ pub struct QueryPlan {
     pub start_pause: Option<Micros>,
     /// Bytes without effect in each write of an entry. They make the rings wrap.
     pub padding: usize,
-    /// Whether every second client takes locks and watches instead.
+    /// Whether some clients take locks and watch instead.
     pub with_programs: bool,
 }
 
@@ -96,7 +96,20 @@ impl QueryPlan {
         Overrides { f: overrides.f.or(Some(f)), coordination: true, blackouts, ..overrides.clone() }
     }
 
-    /// Adds queries to a finished plan.
+    /// Adds queries to a finished plan, and leaves its length and its faults as they are.
+    pub(crate) fn add_to_long_run(plan: &mut Plan, rng: &mut ChaCha8Rng) {
+        let history = Scene::History(ms(rng, 200, 1_000));
+        plan.queries = Some(QueryPlan {
+            scene: [Scene::Entries, Scene::Leases, Scene::Spaces, history][rng.random_range(0..4)],
+            rhythm: (ms(rng, 200, 1_500), ms(rng, 0, 600)),
+            lies: (0..rng.random_range(1..=4)).map(|_| draw_lie(rng)).collect(),
+            start_pause: rng.random_bool(0.5).then(|| ms(rng, 1, 20)),
+            padding: rng.random_range(0..1_500),
+            with_programs: true,
+        });
+    }
+
+    /// Adds queries to a finished plan, and makes it short.
     pub(crate) fn add_to(plan: &mut Plan, overrides: &Overrides, rng: &mut ChaCha8Rng) {
         let history = Scene::History(ms(rng, 120, 250));
         let scene = [Scene::Entries, Scene::Leases, Scene::Spaces, history][rng.random_range(0..4)];

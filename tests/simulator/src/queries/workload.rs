@@ -47,6 +47,8 @@ pub(super) struct Workload {
     client: ClientId,
     scene: Scene,
     padding: usize,
+    /// Whether its reads ask for large replies.
+    marks: bool,
     rng: ChaCha8Rng,
     phase: Phase,
     /// The last revision that it has seen.
@@ -57,13 +59,19 @@ pub(super) struct Workload {
 }
 
 impl Workload {
-    pub(super) fn new(client: ClientId, plan: &QueryPlan, rng: ChaCha8Rng) -> Workload {
+    pub(super) fn new(
+        client: ClientId,
+        plan: &QueryPlan,
+        is_large: bool,
+        rng: ChaCha8Rng,
+    ) -> Workload {
         let QueryPlan { scene, padding, .. } = *plan;
         let phase = if client.0 == 0 { Phase::Starting } else { Phase::Working };
         Workload {
             client,
             scene,
             padding,
+            marks: (is_large || matches!(scene, Scene::History(_))) && client.0.is_multiple_of(2),
             rng,
             phase,
             revision: 1,
@@ -216,7 +224,7 @@ impl Workload {
     fn read(&mut self, kind: CallKind, request: SpaceRequest) {
         let mut payload = Request::Space(self.space(), request).encode();
         // Only marked reads have results so long that a single server sends their bytes.
-        if matches!(self.scene, Scene::History(_)) && self.client.0.is_multiple_of(2) {
+        if self.marks {
             Request::mark(&mut payload);
         }
         self.call(kind, payload);

@@ -36,8 +36,8 @@ impl Sim {
     pub(crate) fn invent_grant(&mut self, server: ServerId, client: ClientId, message: &ToServer) {
         if self.news_lie(server) == Some(NewsLie::Grant)
             && let ToServer::Order(order) = message
-            && let Ok(Request::Space(_, SpaceRequest::Wait { ticket, lease, .. })) =
-                Request::decode(&order.payload)
+            && let Some(Request::Space(_, SpaceRequest::Wait { ticket, lease, .. })) =
+                super::decode(&order.payload)
         {
             let latest = self.servers.iter().map(|server| server.delivered).max();
             let upto = latest.unwrap_or(OrderNumber(0)).next();

@@ -19,8 +19,9 @@ pub(crate) mod workload;
 use std::hash::{Hash, Hasher};
 
 use coordination::session::{Handle, Output};
-use coordination::{Position, Range, Sizes};
+use coordination::{Position, Range, Request, Service, Sizes};
 use protocol::news::News;
+use shared_registers::crypto::ClusterId;
 
 use crate::clock::Clock;
 
@@ -29,6 +30,23 @@ pub use plan::{NewsLie, ServicePlan};
 /// Limits so small that a run fills segments, splits pages and drops history.
 pub(crate) const SIZES: Sizes =
     Sizes { segment_bytes: 512, history_changes: 32, page_bytes: 300, reply_bytes: 600 };
+
+/// The first state of the service in this cluster.
+pub(crate) fn first_state(cluster: &ClusterId) -> Service {
+    let mut service = Service::with_sizes(SIZES);
+    if coordination::has_large_mark(&cluster.0) {
+        service.raise_limits();
+    }
+    service
+}
+
+/// Decodes a request, with or without the [mark](Request::mark).
+pub(crate) fn decode(payload: &[u8]) -> Option<Request> {
+    let plain = [&Request::Tick.encode()[..1], payload.get(1..)?].concat();
+    let mut marked = plain.clone();
+    Request::mark(&mut marked);
+    Request::decode(if payload == marked { &plain } else { payload }).ok()
+}
 
 /// What the program of a client did or learned.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,6 +77,8 @@ pub enum Observation {
     },
     /// It no longer relies on this lease, or on the lock that this wait got.
     Released(Handle),
+    /// Its requests begin or cease to wait for room in its lane (M2, M5, M6).
+    Blocked(bool),
 }
 
 impl Hash for Observation {

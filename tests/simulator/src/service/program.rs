@@ -8,6 +8,7 @@ use coordination::session::{Call, Input, Output, Session, shortest_lease};
 use coordination::{Batch, DEFAULT_SPACE, Reply, Request, SpaceRequest};
 use protocol::client_session::{self, Failure};
 use protocol::news::{News, Tally};
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use shared_registers::ids::{Micros, ServerId};
 
@@ -26,6 +27,8 @@ enum Caller {
 pub(crate) struct Program {
     session: Session,
     tally: Tally,
+    /// Whether its requests ask for large replies. A real process does once it has needed one.
+    marks: bool,
     pub(crate) workload: Workload,
     /// Requests for which the client session has no room. The workload rests while there are any.
     backlog: VecDeque<(Caller, Request)>,
@@ -36,11 +39,12 @@ pub(crate) struct Program {
 }
 
 impl Program {
-    pub(crate) fn new(run: u64, plan: &Plan, service: ServicePlan, rng: ChaCha8Rng) -> Program {
+    pub(crate) fn new(run: u64, plan: &Plan, service: ServicePlan, mut rng: ChaCha8Rng) -> Program {
         let safe_ttl = shortest_lease(plan.f, plan.timing.change_cap.0.div_ceil(1000));
         Program {
             session: Session::new(run, service.ttl),
             tally: Tally::new(plan.n),
+            marks: plan.defaults && rng.random_bool(0.7),
             workload: Workload::new(run, (service.ttl, safe_ttl), rng),
             backlog: VecDeque::new(),
             in_flight: BTreeMap::new(),
@@ -103,11 +107,20 @@ impl Program {
         }
     }
 
+    /// The number of requests that wait for room in the client session.
+    pub(crate) fn waiting(&self) -> usize {
+        self.backlog.len()
+    }
+
     /// The next payload, if there is one. The caller must broadcast it with this ticket.
     pub(crate) fn next_payload(&mut self, ticket: u64) -> Option<Vec<u8>> {
         let (caller, request) = self.backlog.pop_front()?;
         self.in_flight.insert(ticket, caller);
-        Some(request.encode())
+        let mut payload = request.encode();
+        if self.marks {
+            Request::mark(&mut payload);
+        }
+        Some(payload)
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Micros> {

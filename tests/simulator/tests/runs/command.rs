@@ -12,13 +12,15 @@ fn text(bytes: &[u8]) -> String {
 
 #[test]
 fn bad_input_is_one_sentence() {
-    let bad: [&[&str]; 8] = [
+    let bad: [&[&str]; 10] = [
         &["--f", "4"],
         &["--seeds", "many"],
         &["--seeds", "0"],
         &["--seed", "18446744073709551616"],
         &["--seed", "1", "--seeds", "2"],
         &["--verbose"],
+        &["--defaults", "--no-defaults"],
+        &["--defaults", "--blackouts", "process"],
         &["--first-seed", "18446744073709551615", "--seeds", "2"],
         &["--no-such-flag"],
     ];
@@ -35,6 +37,7 @@ fn a_summary_tells_what_was_run() {
     let output = simulator(&["--seeds", "2", "--first-seed", "100"]);
     let said = text(&output.stdout);
     assert!(output.status.success(), "{said}");
+    assert!(said.contains("1 seeds ran with the defaults"), "{said}");
     for part in ["2 seeds, 0 failed", "simulated hours", "worst time to recover", "run twice"] {
         assert!(said.contains(part), "{part} is missing in {said}");
     }
@@ -62,7 +65,7 @@ fn the_last_seeds_there_are_can_be_run() {
 #[test]
 fn the_faults_last_for_as_many_events_as_was_said() {
     let events = |steps: &str| {
-        let said = stdout_of(&["--seed", "3", "--f", "1", "--steps", steps]);
+        let said = stdout_of(&["--seed", "3", "--f", "1", "--no-defaults", "--steps", steps]);
         let parts: Vec<_> = said.split_whitespace().collect();
         let at = parts.iter().position(|part| *part == "events,").expect("it tells of them");
         parts[at - 1].parse::<u64>().expect("a number")

@@ -7,6 +7,11 @@
 use simulator::plan::{Durability, Overrides};
 use simulator::{Options, run};
 
+/// The options of `--no-defaults`.
+fn without_defaults() -> Options {
+    Options { overrides: Overrides::default(), ..Options::default() }
+}
+
 fn passes(seed: u64, options: &Options) {
     let report = run(seed, options);
     let again = options.command(seed);
@@ -43,9 +48,9 @@ fn a_client_whose_clock_went_back_twice_gets_its_own_answers() {
 /// `a_writers_later_claims_do_not_hide_what_is_stable` in `protocol/src/guest/wanted.rs`.
 #[test]
 fn guests_that_all_come_back_find_what_is_stable() {
-    passes(583, &Options::default());
+    passes(583, &without_defaults());
     // Claims of two Byzantine guests that fall and rise, between those that are right.
-    passes(2_111_330_402, &Options::default());
+    passes(2_111_330_402, &without_defaults());
 }
 
 /// R6: the only disk with the records before a checkpoint was destroyed in a power failure, after
@@ -72,7 +77,7 @@ fn answers_leave_promptly_after_their_votes_are_pruned() {
 fn rare_crashes_raise_no_false_alarm() {
     [1_007_677, 1_040_671, 1_060_234]
         .into_iter()
-        .for_each(|seed| passes(seed, &Options::default()));
+        .for_each(|seed| passes(seed, &without_defaults()));
 }
 
 /// A frame that was delayed just before the faults ended keeps the news behind it waiting.
@@ -97,5 +102,5 @@ fn news_is_not_due_after_the_run_has_stopped_the_guests() {
 /// `a_retired_host_takes_no_record_before_f_hosts_know_of_its_return`.
 #[test]
 fn a_returning_host_keeps_no_record_that_a_recovery_gave_up() {
-    passes(2_026_593, &Options::default());
+    passes(2_026_593, &without_defaults());
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use simulator::checkers::service::ServiceCounts;
+use simulator::defaults::Defaults;
 use simulator::plan::{Durability, Overrides};
 use simulator::{Options, Report, Section6, break_ins, run};
 
@@ -26,6 +27,54 @@ fn seeds_pass_and_something_happened_in_them() {
     let all = reports.iter().fold(Section6::default(), |all, report| all.plus(report.section6));
     assert!(all.stable > 100 && all.reclaimed > 500 && all.restored > 0, "{all:?}");
     assert!(all.behind >= all.restored, "{all:?}");
+    let with_defaults = Vec::from_iter(reports.iter().filter(|report| report.defaults));
+    assert!((reports.len() / 2..reports.len()).contains(&with_defaults.len()));
+    assert_all_defaults_were_used(&with_defaults);
+}
+
+fn assert_all_defaults_were_used(reports: &[&Report]) {
+    let runs_with = |kinds: &[&str]| {
+        let has = |report: &Report, kind: &str| report.service.get(kind) > Some(&0);
+        reports.iter().filter(|report| kinds.iter().all(|kind| has(report, kind))).count()
+    };
+    for kind in [
+        "lanes opened and used",
+        "connections opened with a ticket",
+        "runs with tags on all hosts",
+        "runs with durability disk",
+    ] {
+        assert_eq!(runs_with(&[kind]), reports.len(), "{kind}");
+    }
+    let together = [
+        "locks granted",
+        "changes watched",
+        "queries checked: current",
+        "connections renewed with a ticket",
+    ];
+    assert!(runs_with(&together) > 0, "no run has all of {together:?}");
+    for kind in [
+        "replies that need the large limits",
+        "connections expired",
+        "leases expired",
+        "previews believed",
+        "queries checked: in order",
+        "queries checked: of any age",
+    ] {
+        assert!(runs_with(&[kind]) > 0, "{kind}");
+    }
+    for fault in ["power failure everywhere", "broken-in guest", "lying client", "host crash"] {
+        let mut faults = reports.iter().flat_map(|report| report.faults.keys());
+        assert!(faults.any(|kind| kind.starts_with(fault)), "{fault}");
+    }
+}
+
+#[test]
+fn at_least_half_of_the_first_seeds_have_the_defaults_however_many_run() {
+    let (share, mut count) = (Options::default().overrides.defaults, 0);
+    for seed in 1..=1_000 {
+        count += u64::from(share.for_seed(seed) == Defaults::Always);
+        assert!(2 * count >= seed, "{count} of {seed}");
+    }
 }
 
 #[test]

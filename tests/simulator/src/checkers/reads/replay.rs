@@ -3,17 +3,15 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::mpsc::{Sender, channel};
 
 use coordination::{QueryReply, Reply, Service};
-use protocol::application::{Application, Bytes, Delivered, Malformed, Query};
-use protocol::oracle::FullReading;
-use shared_registers::ids::{Micros, OrderId, OrderNumber};
+use protocol::application::{Application, Delivered, Query};
+use shared_registers::ids::{Micros, OrderNumber};
 
 use super::{Accepted, CallId};
-use crate::checkers::{Events, Facts, oracle};
-use crate::history::Event;
-use crate::service::SIZES;
+use crate::checkers::steps::{self, Step};
+use crate::checkers::{Events, Facts};
+use crate::service::first_state;
 
 /// A state of the service. The lease clock can change it without a new order number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,47 +25,6 @@ impl fmt::Display for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}+{}", self.order, self.batches)
     }
-}
-
-/// What a replica does to its application.
-enum Step {
-    Advance(u64),
-    Execute(OrderNumber, OrderId, Micros, Vec<u8>),
-}
-
-/// Reports each step.
-struct Recorder(Sender<Step>);
-
-impl Application for Recorder {
-    fn advance(&mut self, micros: u64) {
-        self.0.send(Step::Advance(micros)).expect("the receiver outlives the reading");
-    }
-
-    fn execute(&mut self, message: &Delivered<'_>) -> Vec<u8> {
-        let step = Step::Execute(message.order, message.id, message.time, message.payload.to_vec());
-        self.0.send(step).expect("the receiver outlives the reading");
-        Vec::new()
-    }
-
-    fn snapshot(&mut self) -> Vec<Bytes> {
-        Vec::new()
-    }
-
-    fn restore(&mut self, _: &[Bytes]) -> Result<(), Malformed> {
-        Err(Malformed)
-    }
-}
-
-/// Reads the steps from the records, independently of the guests and their snapshots.
-fn steps(events: &Events, facts: &Facts) -> Vec<Step> {
-    let (sender, steps) = channel();
-    let application = || Box::new(Recorder(sender.clone())) as _;
-    for (_, event) in events {
-        if let Event::Streams(all) = event {
-            FullReading::new(oracle::config(facts, all), &application, &all.streams, &mut |_| 0);
-        }
-    }
-    steps.try_iter().collect()
 }
 
 /// What the final order gives.
@@ -86,21 +43,14 @@ impl Replay {
     ) -> Result<Replay, String> {
         let matches = reads.keys().map(|call| (*call, Vec::new())).collect();
         let mut replay = Replay { matches, ..Replay::default() };
-        let (mut service, mut state) = (Service::with_sizes(SIZES), State::default());
+        let (mut service, mut state) = (first_state(&facts.cluster), State::default());
         replay.match_reads(&service, state, reads);
-        for step in steps(events, facts) {
-            match step {
-                Step::Advance(micros) => {
-                    service.advance(micros);
-                    state.batches += 1;
-                }
-                Step::Execute(order, id, time, payload) => {
-                    let message = Delivered { order, id, time, payload: &payload };
-                    let reply = service.execute(&message);
-                    compare_with_query(&service, &message, &reply)?;
-                    replay.replies.insert(order, reply);
-                    state = State::after(order);
-                }
+        for step in steps::of(events, facts) {
+            state.batches += u64::from(matches!(step, Step::Advance(_)));
+            if let Some((request, reply)) = step.apply(&mut service) {
+                compare_with_query(&service, &request.message(), &reply)?;
+                replay.replies.insert(request.order, reply);
+                state = State::after(request.order);
             }
             replay.match_reads(&service, state, reads);
         }

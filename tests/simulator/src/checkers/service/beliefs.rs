@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use coordination::session::{Executed, Handle, Output, Stop};
 use coordination::{Event as Change, LeaseId, Position, Range, Ticket};
+use protocol::lanes::{is_lane, recipient};
 use protocol::news::News;
 use shared_registers::ids::{ClientId, Micros, OrderNumber};
 
@@ -37,6 +38,8 @@ pub(super) struct Watch {
 #[derive(Clone)]
 pub(super) struct Process {
     pub(super) client: ClientId,
+    /// Whose news it gets: its lane's, or else its client's (M8).
+    pub(super) recipient: ClientId,
     run: u64,
     clock: Clock,
     pub(super) start: Micros,
@@ -50,7 +53,7 @@ pub(super) struct Process {
     pub(super) results: BTreeMap<Handle, (Micros, Result<Executed, Stop>)>,
     pub(super) released: BTreeMap<Handle, Micros>,
     pub(super) news: Vec<(Micros, News)>,
-    /// The periods without an unanswered request.
+    /// The periods without a request that is unanswered, or waits for its lane.
     pub(super) idle: Vec<(Micros, Micros)>,
     unanswered: usize,
     /// Requests that ended without a reply.
@@ -97,6 +100,7 @@ impl Process {
     fn new(client: ClientId, run: u64, clock: Clock, (start, end): (Micros, Micros)) -> Process {
         Process {
             client,
+            recipient: client,
             run,
             clock,
             start,
@@ -147,17 +151,28 @@ impl Process {
         match event {
             Event::Observed { what, .. } => self.note_observation(at, what.as_ref().clone()),
             Event::ClientCrashed { .. } => (self.end, self.died) = (at, true),
-            Event::Broadcast { .. } => {
-                self.unanswered += 1;
-                self.idle.last_mut().into_iter().for_each(|(_, end)| *end = at.min(*end));
-            }
+            Event::Broadcast { .. } => self.begin_waiting(at),
             result => {
-                self.unanswered -= 1;
+                if let Event::Answered { id, .. } = result
+                    && is_lane(id.session)
+                {
+                    self.recipient = recipient(id.client, id.session);
+                }
                 self.failures +=
                     u64::from(!matches!(result, Event::Answered { reply: Some(_), .. }));
-                self.idle.extend((self.unanswered == 0).then_some((at, self.end)));
+                self.end_waiting(at);
             }
         }
+    }
+
+    fn begin_waiting(&mut self, at: Micros) {
+        self.unanswered += 1;
+        self.idle.last_mut().into_iter().for_each(|(_, end)| *end = at.min(*end));
+    }
+
+    fn end_waiting(&mut self, at: Micros) {
+        self.unanswered -= 1;
+        self.idle.extend((self.unanswered == 0).then_some((at, self.end)));
     }
 
     fn note_observation(&mut self, at: Micros, observation: Observation) {
@@ -167,6 +182,8 @@ impl Process {
                 let valid = self.leases.values_mut().filter(|trust| trust.until > at);
                 valid.for_each(|trust| trust.until = clock.when(trust.shown));
             }
+            Observation::Blocked(true) => self.begin_waiting(at),
+            Observation::Blocked(false) => self.end_waiting(at),
             Observation::Believed(news) => self.news.push((at, news)),
             Observation::Waits { id, lease } => drop(self.waits.insert(id, lease)),
             Observation::Watches { id, range, from } => {

@@ -42,13 +42,14 @@ pub(super) fn check_watches(truth: &Truth, beliefs: &Beliefs) -> Result<(), Stri
 
 /// N2: the client's number has reached a believed number, and a believed preview was the real one.
 pub(super) fn check_believed(truth: &Truth, beliefs: &Beliefs) -> Result<(), String> {
-    for Process { client, news, .. } in &beliefs.0 {
+    for Process { client, recipient, news, .. } in &beliefs.0 {
         for (at, news) in news.iter().filter(|(_, news)| news.upto.0 > 0) {
             let upto = news.upto;
-            if truth.news_from(*client, upto).next().is_none_or(|real| truth.time_of(real) > *at) {
+            if truth.news_from(*recipient, upto).next().is_none_or(|real| truth.time_of(real) > *at)
+            {
                 return Err(format!("client {client} believed the false number {upto} at {at:?}"));
             }
-            let real = truth.news.get(&(*client, upto));
+            let real = truth.news.get(&(*recipient, upto));
             if !news.preview.is_empty() && !real.is_some_and(|real| real.contains(&*news.preview)) {
                 return Err(format!("client {client} believed a false preview for number {upto}"));
             }
@@ -61,7 +62,7 @@ pub(super) fn check_believed(truth: &Truth, beliefs: &Beliefs) -> Result<(), Str
 pub(super) fn check_announced(truth: &Truth, beliefs: &Beliefs) -> Result<(), String> {
     for process in &beliefs.0 {
         let client = process.client;
-        for upto in truth.news_from(client, OrderNumber(1)) {
+        for upto in truth.news_from(process.recipient, OrderNumber(1)) {
             let due = truth.order[&upto].everywhere.max(process.start).plus(ANNOUNCE_WITHIN);
             if due < process.believed_at(upto).min(process.end).min(truth.guests_stopped) {
                 return Err(format!("client {client} had not learned of {upto} at {due:?}"));
@@ -103,7 +104,7 @@ fn check_item(
     if to <= truth.time_of(order) || end.is_some_and(|end| end.order <= order) {
         return Ok(());
     }
-    if !truth.news.contains_key(&(process.client, order)) {
+    if !truth.news.contains_key(&(process.recipient, order)) {
         return Err(format!("order number {order} concerns {ticket:?}, but is no news"));
     }
     let from = process.believed_at(order);

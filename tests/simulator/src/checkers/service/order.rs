@@ -1,14 +1,12 @@
 //! Takes a history, and returns its final order with the lease clock and the true times.
 
 use std::collections::BTreeMap;
-use std::sync::mpsc::{Sender, channel};
 
-use protocol::application::{Application, Bytes, Delivered, Malformed};
-use protocol::oracle::FullReading;
 use shared_registers::ids::{Micros, OrderId, OrderNumber};
 
 use super::NEVER;
-use crate::checkers::{Events, Facts, oracle};
+use crate::checkers::steps::Step;
+use crate::checkers::{Events, Facts};
 use crate::history::Event;
 
 /// A request in the final order.
@@ -27,47 +25,27 @@ pub(super) struct Ordered {
     pub(super) everywhere: Micros,
 }
 
-/// Reports the lease clock of each request.
-struct ClockReader(u64, Sender<(OrderNumber, u64)>);
-
-impl Application for ClockReader {
-    fn advance(&mut self, micros: u64) {
-        self.0 += micros;
-    }
-
-    fn execute(&mut self, message: &Delivered<'_>) -> Vec<u8> {
-        self.1.send((message.order, self.0)).expect("the receiver outlives the reading");
-        Vec::new()
-    }
-
-    fn snapshot(&mut self) -> Vec<Bytes> {
-        Vec::new()
-    }
-
-    fn restore(&mut self, _: &[Bytes]) -> Result<(), Malformed> {
-        Err(Malformed)
-    }
-}
-
-/// Reads the lease clock from the records, independently of the guests and their snapshots.
-fn lease_clocks(events: &Events, facts: &Facts) -> BTreeMap<OrderNumber, u64> {
-    let (sender, clocks) = channel();
-    let application = || Box::new(ClockReader(0, sender.clone())) as _;
-    for (_, event) in events {
-        if let Event::Streams(all) = event {
-            FullReading::new(oracle::config(facts, all), &application, &all.streams, &mut |_| 0);
+/// The lease clock of each request.
+fn lease_clocks(steps: &[Step]) -> BTreeMap<OrderNumber, u64> {
+    let (mut clock, mut clocks) = (0, BTreeMap::new());
+    for step in steps {
+        match step {
+            Step::Advance(micros) => clock += micros,
+            Step::Execute(request) => drop(clocks.insert(request.order, clock)),
+            Step::CloseLane(_) => {}
         }
     }
-    clocks.try_iter().collect()
+    clocks
 }
 
 /// Returns the order, and when the first request was executed that a power failure has undone.
 pub(super) fn of(
     events: &Events,
     survived: &Events,
+    steps: &[Step],
     facts: &Facts,
 ) -> Result<(BTreeMap<OrderNumber, Ordered>, Option<Micros>), String> {
-    let (clocks, mut all) = (lease_clocks(events, facts), BTreeMap::new());
+    let (clocks, mut all) = (lease_clocks(steps), BTreeMap::new());
     for (_, event) in survived {
         if let Event::Delivered { order, id, time, payload, .. } = event {
             let missing = || format!("the records do not lead to order number {order}");

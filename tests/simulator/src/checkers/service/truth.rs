@@ -13,10 +13,10 @@ use protocol::application::{Application, Delivered};
 use shared_registers::ids::{ClientId, Micros, OrderNumber};
 
 use super::order::{self, Ordered};
-use crate::checkers::{Events, Facts, replay, surviving};
+use crate::checkers::{Events, Facts, replay, steps, surviving};
 use crate::history::Event;
-use crate::service::SIZES;
 use crate::service::workload::ticket_in;
+use crate::service::{decode, first_state};
 
 /// The end of a lease.
 #[derive(Clone, Copy)]
@@ -55,28 +55,31 @@ pub(super) struct Truth {
     alive: BTreeMap<LeaseId, u64>,
     pub(super) ended: BTreeMap<LeaseId, LeaseEnd>,
     pub(super) tickets: BTreeMap<Ticket, Accepted>,
-    /// Every number that a client's news had, with all previews for it.
+    /// Every number that the news of a client or lane had, with all previews for it.
     pub(super) news: BTreeMap<(ClientId, OrderNumber), BTreeSet<Vec<u8>>>,
 }
 
 impl Truth {
     pub(super) fn replay(events: &Events, facts: &Facts) -> Result<Truth, String> {
         let survived = surviving::of(events);
-        let (all, undone) = order::of(events, &survived, facts)?;
+        let steps = steps::of(events, facts);
+        let (mut all, undone) = order::of(events, &survived, &steps, facts)?;
         let end = undone.or(events.last().map(|(at, _)| *at)).unwrap_or_default();
         let stop = events.iter().rfind(|(_, event)| matches!(event, Event::GuestStopped { .. }));
         let guests_stopped = stop.map_or(end, |(at, _)| *at);
         let mut truth = Truth { end, undone: undone.is_some(), guests_stopped, ..Truth::default() };
-        let (mut service, mut replies) = (Service::with_sizes(SIZES), BTreeMap::new());
-        for (order, request) in all {
+        let (mut service, mut replies) = (first_state(&facts.cluster), BTreeMap::new());
+        let mut recipients = BTreeSet::from_iter((0..facts.lying.len() as u32).map(ClientId));
+        for step in &steps {
+            let Some((execution, reply)) = step.apply(&mut service) else { continue };
+            let Some((order, request)) = all.remove_entry(&execution.order) else { continue };
+            recipients.extend(execution.lane);
             let Ordered { id, time, clock, ref payload, .. } = request;
             let message = Delivered { order, id, time, payload };
-            service.advance(clock - service.clock_us());
-            let reply = service.execute(&message);
             if request.executed <= end {
                 truth.note_request(&message, clock, &reply);
-                truth.note_changes(&mut service, message)?;
-                truth.note_news(&service, facts);
+                truth.note_changes(&mut service, message, facts)?;
+                truth.note_news(&service, &recipients);
                 truth.compare_leases(&service, order)?;
                 truth.order.insert(order, request);
             }
@@ -104,7 +107,7 @@ impl Truth {
         let over = self.alive.iter().filter(|(_, end)| **end <= clock);
         self.ended.extend(over.map(|(lease, _)| (*lease, LeaseEnd { order, expired: true })));
         self.alive.retain(|_, end| *end > clock);
-        let Ok(request) = Request::decode(message.payload) else { return };
+        let Some(request) = decode(message.payload) else { return };
         let Ok(Reply { answer: Ok(answer), revision, .. }) = Reply::decode(reply) else { return };
         match (request, answer) {
             (_, Answer::Lease(lease)) => {
@@ -139,11 +142,19 @@ impl Truth {
     }
 
     /// Reads the new part of the space's history. That request changes nothing.
-    fn note_changes(&mut self, service: &mut Service, last: Delivered<'_>) -> Result<(), String> {
+    fn note_changes(
+        &mut self,
+        service: &mut Service,
+        last: Delivered<'_>,
+        facts: &Facts,
+    ) -> Result<(), String> {
         let mut from = Position::after(self.changes.last().map_or(1, |(_, last)| last.at.revision));
         loop {
             let request = SpaceRequest::Changes { range: Range::ALL, from, old: true };
-            let payload = &Request::Space(DEFAULT_SPACE.to_owned(), request).encode();
+            let payload = &mut Request::Space(DEFAULT_SPACE.to_owned(), request).encode();
+            if coordination::has_large_mark(&facts.cluster.0) {
+                Request::mark(payload);
+            }
             let reply = Reply::decode(&service.execute(&Delivered { payload, ..last }));
             let Ok(Reply { answer: Ok(Answer::Changes(page)), .. }) = reply else {
                 return Err(format!("the changes from {from:?} on are unreadable: {reply:?}"));
@@ -163,9 +174,8 @@ impl Truth {
         }
     }
 
-    fn note_news(&mut self, service: &Service, facts: &Facts) {
-        let clients = (0..facts.lying.len() as u32).map(ClientId);
-        for client in clients.filter(|client| service.news(*client).0 > 0) {
+    fn note_news(&mut self, service: &Service, recipients: &BTreeSet<ClientId>) {
+        for client in recipients.iter().copied().filter(|client| service.news(*client).0 > 0) {
             let previews = self.news.entry((client, service.news(client))).or_default();
             previews.insert(service.news_preview(client));
         }

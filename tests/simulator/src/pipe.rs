@@ -13,24 +13,24 @@ struct Shared {
     is_attackers: [Cell<bool>; 2],
 }
 
-pub(super) struct Pipe {
+pub(crate) struct Pipe {
     shared: Rc<Shared>,
     end: usize,
 }
 
 impl Pipe {
-    pub(super) fn pair() -> [Pipe; 2] {
+    pub(crate) fn pair() -> [Pipe; 2] {
         let shared = Rc::new(Shared::default());
         [0, 1].map(|end| Pipe { shared: shared.clone(), end })
     }
 
     /// Marks this end as the attacker's.
-    pub(super) fn seized(self) -> Pipe {
+    pub(crate) fn seized(self) -> Pipe {
         self.shared.is_attackers[self.end].set(true);
         self
     }
 
-    pub(super) fn leads_to_attacker(&self) -> bool {
+    pub(crate) fn leads_to_attacker(&self) -> bool {
         self.shared.is_attackers[1 - self.end].get()
     }
 }
