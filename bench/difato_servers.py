@@ -25,12 +25,15 @@ def children(pid: int) -> list[int]:
 
 
 @contextmanager
-def native(program: str, setup: Setup) -> Iterator[Cluster]:
-    """Runs the servers with default settings. The cluster's address is its folder."""
+def native(program: str, setup: Setup, quick: bool = False) -> Iterator[Cluster]:
+    """Runs the servers with default settings, or in the quick mode. The address is the folder."""
     folder, network = setup.folder / "cluster", setup.network
     program = located(program)
     machines = ["--machines", ",".join(network.hosts)] if network.group else []
     run(program, "cluster", "init", folder, "--application", "coordination", *machines)
+    if quick:
+        settings = folder / "server.toml"
+        settings.write_text(settings.read_text().replace("always_sync_first = true", ""))
 
     def status() -> list[dict[str, Any]]:
         """The servers that are up."""

@@ -29,6 +29,8 @@ class Setup(NamedTuple):
     pin: bool = False
     # Whether a member that does not lead stops when the cluster is up.
     one_down: bool = False
+    # The program of etcd.
+    etcd: str = "etcd"
 
 
 class Cluster(NamedTuple):
@@ -134,7 +136,7 @@ def etcd(setup: Setup, tls: bool = False) -> AbstractContextManager[Cluster]:
     ports, hosts, scheme = free_ports(2), setup.network.hosts, "https" if tls else "http"
     clients, peers = ([f"{scheme}://{hosts[i]}:{kind[i]}" for i in MEMBERS] for kind in ports)
     flags, ca = certify(setup) if tls else [], setup.folder / "ca.crt"
-    commands = [["etcd", "--name", f"m{i}", "--data-dir", f"m{i}", *flags,
+    commands = [[setup.etcd, "--name", f"m{i}", "--data-dir", f"m{i}", *flags,
                  "--listen-client-urls", clients[i], "--advertise-client-urls", clients[i],
                  "--listen-peer-urls", peers[i], "--initial-advertise-peer-urls", peers[i],
                  "--initial-cluster", ",".join(f"m{j}={peers[j]}" for j in MEMBERS)]
@@ -165,7 +167,7 @@ def zookeeper(setup: Setup) -> AbstractContextManager[Cluster]:
 
 
 PEERS = {
-    "etcd": Peer(etcd, {"etcd": "etcd-server"}),
-    "etcd-tls": Peer(partial(etcd, tls=True), {"etcd": "etcd-server", "openssl": "openssl"}),
+    "etcd": Peer(etcd, {}),
+    "etcd-tls": Peer(partial(etcd, tls=True), {"openssl": "openssl"}),
     "zookeeper": Peer(zookeeper, {"java": "zookeeper", ZOOKEEPER_JAR: "zookeeper"}, jit=True),
 }

@@ -38,6 +38,8 @@ def test_sequencer_changes_count_once_for_each_round(capsys: pytest.CaptureFixtu
     ("--round-trip-ms -1", "must be from 0 to"),
     ("--round-trip-ms 0 --plain", "--round-trip-ms does not work with --plain"),
     ("--one-down --rows idle", "--one-down does not work with the row idle"),
+    ("--systems difato-quick --pin", "difato-quick does not work with --pin"),
+    ("--systems etcd --driver true --etcd /none", "cannot find /none; run `.ci/newer-etcd"),
     ("--systems corosync-encrypted", "needs --plain"),
 ])
 def test_wrong_arguments_are_refused(words: str, problem: str) -> None:
