@@ -92,6 +92,9 @@ pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), Ag
     let opened = files::open(&paths, cluster.geometry(me), durability, settings.record_tags)?;
     let (start, exchange) = (Instant::now(), Micros::from_ms(cluster.timing.exchange_ms));
     let config = HostConfig { order_keys, exchange, lease_clock: cluster.lease_clock };
+    if opened.damaged {
+        opened.registers.note_damage(now(start).wall);
+    }
     let mut host = Host::new(config, opened.registers, now(start));
     host.registers().set_header(read::TAKES_PATHS, 1);
     host.registers().set_header(read::MAX_PAYLOAD, cluster.limits.max_payload_bytes as u64);
@@ -255,6 +258,8 @@ impl Agent {
             }
             self.net.expire(now, &mut self.host, log);
             self.net.dial(now.mono);
+            // Sending may need a sync, and the guest can vote meanwhile (R10).
+            self.ring();
             more |= self.net.send(now, &mut self.host, log);
             self.ring();
         }

@@ -23,7 +23,7 @@ use nix::fcntl::{FallocateFlags, Flock, FlockArg, fallocate};
 use nix::sys::statvfs::fstatvfs;
 use shared_registers::cluster::{Durability, Paths};
 use shared_registers::crypto::Digest;
-use shared_registers::host_side::{HostRegisters, Tags};
+use shared_registers::host_side::{HostRegisters, ReopenError, Tags};
 use shared_registers::ids::ServerId;
 use shared_registers::layout::{Geometry, HEADER_BYTES, LayoutError, SET, SYNC_FAILED, read};
 use shared_registers::words::{MappedReadOnly, MappedReadWrite, Words};
@@ -86,6 +86,8 @@ pub(crate) struct Opened {
     pub(crate) read: File,
     /// What is wrong with it, if the host has to recover.
     pub(crate) wrong: Option<String>,
+    /// Whether that is damage, and not what a power failure or an operator leaves.
+    pub(crate) damaged: bool,
     /// Whether there was a usable file `tags`.
     pub(crate) had_tags: bool,
 }
@@ -113,7 +115,7 @@ pub(crate) fn open(
     let opened = match (exists(&read)?, exists(&fresh)?) {
         (true, _) => reopen(&read, geometry, write, (boot, durable), tags.clone())?,
         (false, true) => Ok(create(&read, geometry, write()?, (boot, durable))?),
-        (false, false) => Err("is missing".to_owned()),
+        (false, false) => Err(("is missing".to_owned(), false)),
     };
     let mut opened = match opened {
         Ok(opened) => opened,
@@ -229,16 +231,17 @@ fn create(
         .map_err(|why| AgentError::registers(path, why.into()))?;
     registers.set_header(read::BOOT, boot);
     read.sync_all().and_then(|()| fs::rename(&new, path)).map_err(AgentError::file(path))?;
-    Ok(Opened { registers, read, wrong: None, had_tags: false })
+    Ok(Opened { registers, read, wrong: None, damaged: false, had_tags: false })
 }
 
+/// The inner error says why the host must recover, and whether the file is damaged.
 fn reopen(
     path: &Path,
     geometry: Geometry,
     write: impl FnOnce() -> Result<MappedReadOnly, AgentError>,
     (boot, durable): (u64, bool),
     tags: Option<Tags>,
-) -> Result<Result<Opened, String>, AgentError> {
+) -> Result<Result<Opened, (String, bool)>, AgentError> {
     let read = open_file(path).map_err(AgentError::file(path))?;
     let actual = read.metadata().map_err(AgentError::file(path))?.len();
     let expected = geometry.read_file_bytes();
@@ -251,23 +254,28 @@ fn reopen(
         }
     }
     if actual != expected {
-        return Ok(Err(LayoutError::Size { actual, expected }.to_string()));
+        return Ok(Err((LayoutError::Size { actual, expected }.to_string(), true)));
     }
     reserve(&read, geometry.read_bytes()).map_err(AgentError::file(path))?;
     let words = map(&read, durable).map_err(AgentError::file(path))?;
     let had_tags = tags.is_some();
+    let word = |which| words.load(which, Ordering::Relaxed);
+    // Otherwise a power failure may have torn it.
+    let was_whole =
+        word(read::BOOT) == boot || [read::DURABLE, read::CLEAN].map(word).contains(&SET);
     let mut registers = match HostRegisters::reopen_tagged(geometry, words, write()?, tags) {
         Ok(registers) => registers,
-        Err(why) => return Ok(Err(why.to_string())),
+        Err(why @ ReopenError::Layout(_)) => return Ok(Err((why.to_string(), true))),
+        Err(why) => return Ok(Err((why.to_string(), was_whole && why != ReopenError::Recovering))),
     };
     // R6: the unsynced pages may have held records that other hosts have seen.
     let stale = durable && ServerId::all(geometry.n).any(|writer| registers.has_uncounted(writer));
     if stale || registers.may_lack_records(boot) {
         let why = "was in use when the machine went down, so its last records may be lost";
-        return Ok(Err(why.to_owned()));
+        return Ok(Err((why.to_owned(), false)));
     }
     registers.begin_use(boot);
-    Ok(Ok(Opened { registers, read, wrong: None, had_tags }))
+    Ok(Ok(Opened { registers, read, wrong: None, damaged: false, had_tags }))
 }
 
 fn recover(
@@ -276,7 +284,7 @@ fn recover(
     write: MappedReadOnly,
     (boot, durable): (u64, bool),
     tags: Option<Tags>,
-    wrong: String,
+    (wrong, damaged): (String, bool),
 ) -> Result<Opened, AgentError> {
     let open = || {
         let file = open_file(path)?;
@@ -300,7 +308,7 @@ fn recover(
     let mut registers = HostRegisters::recover_tagged(geometry, words, write, tags)
         .map_err(|why| AgentError::registers(path, why.into()))?;
     registers.begin_use(boot);
-    Ok(Opened { registers, read, wrong: Some(wrong), had_tags })
+    Ok(Opened { registers, read, wrong: Some(wrong), damaged, had_tags })
 }
 
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";

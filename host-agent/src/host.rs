@@ -220,7 +220,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     /// The next frame for `peer` replaces what is in `out`; false if there is none now. The frame
     /// counts as sent: drop the link rather than the frame.
     pub fn next_frame(&mut self, peer: ServerId, out: &mut Vec<u8>) -> bool {
-        self.commit();
+        self.commit_if_due();
         out.clear();
         // R6: an unexposed record may depend on lost ones, so it is neither counted nor forwarded.
         let held = |writer| {
@@ -237,9 +237,16 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         if unnamed && !self.peers.owes_lengths(peer) {
             return false; // R6: peers ignore a host without an incarnation.
         }
-        match self.peers.owed(peer, held, stable.map(|stable| &stable.cut[..])) {
-            None => return false,
-            Some(Owed::Lengths) => {
+        let owed = self.peers.owed(peer, held, stable.map(|stable| &stable.cut[..]));
+        let Some(owed) = owed else { return false };
+        // R10: an own record is synced, with all that it has seen. Other frames may tell of copies.
+        // Those are exposed already, so this commit changes nothing but the disk.
+        let is_own = matches!(owed, Owed::Record(writer, _) if writer == self.me);
+        if !is_own && !broken(Canary::R10PassesCopy) && self.registers.commit() {
+            self.registers.publish_commit();
+        }
+        match owed {
+            Owed::Lengths => {
                 let held = match broken(Canary::R6Unexposed) {
                     false => self.registers.exposed_all(),
                     true => self.copied_all(),
@@ -252,12 +259,12 @@ impl<R: WordsMut, W: Words> Host<R, W> {
                 let full: Vec<bool> = self.full.iter().map(|full| *full || !oriented).collect();
                 self.peers.encode_lengths(peer, &own, &full, out);
             }
-            Some(Owed::Record(writer, seq)) => {
+            Owed::Record(writer, seq) => {
                 out.push(RECORD);
                 assert!(self.registers.record(writer, seq, out), "owed, and not here");
                 self.registers.count(Counter::RecordFramesSent, 1);
             }
-            Some(Owed::Jump) => {
+            Owed::Jump => {
                 let checkpoint = stable.expect("its cut was given").clone();
                 let last = |(writer, cut)| self.registers.last_change(writer, Seq(cut));
                 let cut = checkpoint.cut.iter().copied();
@@ -271,7 +278,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
 
     /// Whether the guest sleeps and must be rung, because something was published for it.
     pub fn must_ring(&mut self) -> bool {
-        self.commit();
+        self.commit_if_due();
         let news = std::mem::take(&mut self.news);
         self.registers.must_ring(news)
     }
@@ -454,7 +461,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         // A retired host that comes back with its old files may hold what this one lost since.
         let lacks_records = theirs > ours && said.floors[peer.index()] >= floor;
         if lacks_records && self.is_unconfirmed() {
-            self.recover_after_all();
+            self.recover_after_all(now);
         }
         match &mut self.recovery {
             Some(recovery) => {
@@ -598,8 +605,13 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         let stable = self.checkpoints.scan(&self.registers);
         if stable > 0 {
             self.registers.count(Counter::Checkpoints, stable);
+            // R10: the claims may be unsynced copies.
+            if self.registers.syncs_first() && !broken(Canary::R10ReclaimsEarly) {
+                self.commit();
+            }
             self.reclaim();
         }
+        self.registers.publish_commit();
         let (copied, exposed) = (self.registers.copied(self.me), self.registers.exposed(self.me));
         let whole = copied == exposed || self.recovery.is_some();
         assert!(whole, "own records see nothing that is not exposed");

@@ -1,4 +1,4 @@
-//! Decides when a host with durability `disk` syncs each record before it counts (R10). The state
+//! Decides when a host with durability `disk` syncs each record before it leaves (R10). The state
 //! of the peers goes in. Out comes whether the host must do so now.
 //!
 //! A host that loses power otherwise has to ask every peer where its stream ends. So it syncs first

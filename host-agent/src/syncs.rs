@@ -100,9 +100,10 @@ impl Syncs {
         }
     }
 
-    /// Whether [`Self::poll`] would begin a sync that the guest or a full ring waits for.
+    /// Whether [`Self::poll`] would begin a sync that the guest or a full ring waits for, or the
+    /// host itself would (R10).
     pub(crate) fn is_wanted(&self, host: &MappedHost) -> bool {
-        self.under_way.is_none() && host.registers().wants_sync()
+        self.under_way.is_none() && host.registers().wants_sync() || host.registers().wants_commit()
     }
 
     fn log_slow(&mut self, now: Micros, how: &str, time: Micros, log: &mut Log<'_>) {

@@ -44,6 +44,9 @@ impl WordsMut for TimedFile {
     fn sync(&self) -> io::Result<()> {
         timed(&self.0, read::SYNCING[0], || self.0.sync())
     }
+    fn sync_part(&self, from: u64, to: u64) -> io::Result<()> {
+        timed(&self.0, read::SYNCING[0], || self.0.sync_range(from, to))
+    }
     fn clear(&self, start: usize, count: usize) {
         self.0.clear(start, count);
     }

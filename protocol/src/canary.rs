@@ -187,6 +187,11 @@ canaries! {
     R10EndsRecovery in host,
     R10FullRing in host,
     R10Restart in host,
+    R10PassesCopy in host,
+    R10ReclaimsEarly in host,
+    R10ShowsToAll in host,
+    R10KeepsVote in host,
+    R10CountsCopy in host,
     L3AnyEmpty in host,
     /// L3: a tick is a proposal without requests.
     L3Empty,

@@ -105,6 +105,16 @@ pub enum Canary {
     E2CheckWithoutTicket,
     /// E2: a party without a key gets a ticket of zeros.
     E2ZeroTicket,
+    /// R10: a marked host forwards an unsynced copy, or counts it in `LENGTHS`.
+    R10PassesCopy,
+    /// R10: unsynced claims make a checkpoint stable.
+    R10ReclaimsEarly,
+    /// R10: a guest that has not opted in is shown unsynced copies.
+    R10ShowsToAll,
+    /// R10: a reboot keeps an unsent record whose causal past is lost.
+    R10KeepsVote,
+    /// R10: the header counts a copy before it is synced.
+    R10CountsCopy,
 }
 
 #[cfg(feature = "canaries")]

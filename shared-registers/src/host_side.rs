@@ -151,11 +151,20 @@ pub struct HostRegisters<R: WordsMut, W: Words> {
     copy: Vec<u8>,
     /// Whether the durability setting is `disk` (R6).
     disk: bool,
-    /// Whether records count only after they are synced (R6).
+    /// Whether the host syncs first (R10).
     durable: bool,
-    /// Since the last sync, state that peers rely on has changed, or a record was appended that
-    /// does not count yet.
+    /// R10: the host syncs first, and its guest has opted in to R9. Copies then count at once.
+    shows_copies: bool,
+    /// R10: such a copy was appended since the last commit.
+    unsynced_copies: bool,
+    /// R10: a record was appended that counts only after the next commit.
+    uncounted: bool,
+    /// Since the last sync, a word of the header that peers rely on has changed.
     unsynced: Cell<bool>,
+    /// The number of commits so far.
+    commits: u64,
+    /// R10: this start has not found all the copies that were exposed.
+    lost_copies: bool,
     /// Whether the file must survive a power failure (R6).
     lasts: bool,
     /// An append failed because the reclaiming of the space that it needs is not yet synced (R6).
@@ -217,6 +226,9 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         }
         for writer in ServerId::all(geometry.n) {
             this.scan(writer)?;
+        }
+        if this.durable {
+            this.expose_anew();
         }
         this.check_own_past()?;
         Ok(this)
@@ -380,6 +392,11 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             copy: Vec::new(),
             disk: false,
             durable: false,
+            shows_copies: false,
+            unsynced_copies: false,
+            uncounted: false,
+            commits: 0,
+            lost_copies: false,
             unsynced: Cell::new(false),
             lasts: false,
             starved: false,
@@ -501,10 +518,22 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     }
 
     /// Whether the latest records may be lost (R6). That is the case if the file is from another
-    /// `boot` and could hold unsynced records when the machine went down.
+    /// `boot` and could hold unsynced records when the machine went down. It is also the case if
+    /// copies are gone without a reboot, because the guest may have read them (R10).
     pub fn may_lack_records(&self, boot: u64) -> bool {
+        if self.header(read::BOOT) == boot {
+            return self.lost_copies;
+        }
         let kept = self.header(read::DURABLE) == SET || self.header(read::CLEAN) == SET;
-        self.header(read::BOOT) != boot && !kept && !broken(Canary::R6OtherBoot)
+        !kept && !broken(Canary::R6OtherBoot)
+    }
+
+    /// Notes for the guest's status that the file was found damaged, at this time since 1970.
+    pub fn note_damage(&self, at: Micros) {
+        let count = self.header(read::MENDED).saturating_add(1);
+        self.read.store(read::MENDED, count, Ordering::Relaxed);
+        self.read.store(read::MENDED_AT, at.0, Ordering::Relaxed);
+        self.unsynced.set(true);
     }
 
     /// Adds to a counter.

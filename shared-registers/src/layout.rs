@@ -51,7 +51,7 @@ pub mod read {
     pub const RECOVERING: usize = 11;
     /// One bit per host that the recovery waits for.
     pub const WAITS: usize = 12;
-    /// [`super::SET`] while records count only once they are synced (R10).
+    /// [`super::SET`] while records leave this host only once they are synced (R10).
     pub const DURABLE: usize = 13;
     /// Nonzero if the host publishes [synced counts](super::Geometry::synced_word) (R9). The value
     /// changes with each guest connection, and is odd with durability `disk`. A guest that
@@ -97,6 +97,10 @@ pub mod read {
     pub const ONLY_TICKETS: usize = 51;
     /// The `max_payload_bytes` with which the host was started. Older releases leave it 0.
     pub const MAX_PAYLOAD: usize = 52;
+    /// How often a start has found this file damaged. An ordinary power failure does not count.
+    pub const MENDED: usize = 56;
+    /// When that last happened: microseconds since 1970, or 0 for never.
+    pub const MENDED_AT: usize = 57;
     /// The host's counters: see [`crate::host_side::Counter`].
     pub const COUNTERS: usize = 64;
     /// Room for this many counters.
@@ -127,7 +131,7 @@ pub mod read {
     /// Stream state: the offset of the first retained record. After a kill it may point to a
     /// reclaimed record; that record's own number shows this.
     pub const FIRST_AT: usize = 1;
-    /// Stream state: records that the host has.
+    /// Stream state: records that the host has. With [`DURABLE`], only the synced ones.
     pub const COPIED_SEQ: usize = 2;
     /// Stream state: the offset after the records that the host has.
     pub const COPIED_AT: usize = 3;

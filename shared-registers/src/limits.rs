@@ -40,6 +40,8 @@ pub const CLAIMS_HELD: usize = 16;
 /// at most this much more than it uses, per ring. A chunk takes a fraction of a millisecond. Fewer
 /// than one record in 100 should wait for that, even with 4 KiB records.
 pub const POPULATED_BYTES: usize = 1 << 20;
+/// R10: a host that syncs first includes the header in one of this many syncs of records.
+pub const SYNCS_PER_HEADER: u64 = 16;
 /// Frames that a host takes from its guest in one step. It looks at its peers after two steps.
 pub const MAX_FRAMES_PER_TURN: usize = 64;
 /// Bytes that wait in a link's send buffer before its sender holds back.

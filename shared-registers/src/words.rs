@@ -57,6 +57,10 @@ pub trait WordsMut: Words {
     fn sync(&self) -> io::Result<()> {
         Ok(())
     }
+    /// Like [`Self::sync`], but need only cover the bytes `from..to`.
+    fn sync_part(&self, _from: u64, _to: u64) -> io::Result<()> {
+        self.sync()
+    }
     /// Makes `count` words from `start` on zero.
     fn clear(&self, start: usize, count: usize) {
         (start..start + count).for_each(|index| self.store(index, 0, Ordering::Relaxed));
@@ -124,6 +128,9 @@ impl<W: WordsMut + ?Sized> WordsMut for std::sync::Arc<W> {
     }
     fn sync(&self) -> io::Result<()> {
         (**self).sync()
+    }
+    fn sync_part(&self, from: u64, to: u64) -> io::Result<()> {
+        (**self).sync_part(from, to)
     }
     fn clear(&self, start: usize, count: usize) {
         (**self).clear(start, count);

@@ -200,8 +200,12 @@ fn missing(mut answers: Vec<Answer>, heard: &[(u64, Vec<u8>)]) -> Vec<Answer> {
     left
 }
 
-fn blackouts(durability: &str, one_down: bool, port: u16) {
-    let up = if one_down { two_up } else { up };
+/// Server 2 is down from boot number `down_from` on. The first boot has the number 0.
+fn blackouts(durability: &str, always_sync_first: bool, down_from: Option<u32>, port: u16) {
+    let up = |dir: &Path, boot: &Path, number| match down_from {
+        Some(from) if number >= from => two_up(dir, boot, number),
+        _ => up(dir, boot, number),
+    };
     let Some(mut disk) = Disk::new() else { return };
     let _permit = Permit::wait();
     let rounds = std::env::var("DIFATO_BLACKOUTS").map_or(2, |rounds| rounds.parse().unwrap());
@@ -211,7 +215,13 @@ fn blackouts(durability: &str, one_down: bool, port: u16) {
     let dir = |disk: &Disk| -> PathBuf { disk.cluster() };
     init(&dir(&disk), durability, port);
     small_rings(&dir(&disk));
-    if one_down && durability == "process" {
+    if !always_sync_first {
+        let file = dir(&disk).join("server.toml");
+        let text = fs::read_to_string(&file).unwrap().replace("always_sync_first = true", "");
+        fs::write(&file, text).unwrap();
+        fs::File::open(file).unwrap().sync_all().unwrap();
+    }
+    if down_from.is_some() && durability == "process" {
         // In this mode a recovery waits for every server that is not retired.
         difato(["retire", "--dir", path(&dir(&disk)), "--id", "2"]).run().done();
     }
@@ -271,21 +281,21 @@ fn blackouts(durability: &str, one_down: bool, port: u16) {
 }
 
 #[test]
-fn with_durability_disk_a_power_failure_of_all_machines_costs_no_answered_request() {
-    blackouts("disk", false, 9008);
+fn in_the_quick_mode_a_power_failure_of_all_machines_costs_no_answered_request() {
+    blackouts("disk", false, None, 9008);
 }
 
 #[test]
 fn with_durability_process_it_costs_the_last_seconds_and_the_clients_go_on() {
-    blackouts("process", false, 9010);
+    blackouts("process", true, None, 9010);
 }
 
 #[test]
-fn with_durability_disk_and_one_server_down_the_others_go_on_by_themselves_and_lose_nothing() {
-    blackouts("disk", true, 9040);
+fn by_default_two_servers_go_on_by_themselves_and_lose_nothing_if_the_third_never_boots_again() {
+    blackouts("disk", true, Some(1), 9040);
 }
 
 #[test]
 fn with_durability_process_and_one_server_retired_it_costs_the_last_seconds() {
-    blackouts("process", true, 9042);
+    blackouts("process", true, Some(0), 9042);
 }

@@ -2,14 +2,17 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt, PermissionsExt};
+use std::time::UNIX_EPOCH;
 
 use protocol::application::KeyValue;
+use shared_registers::cluster::ServerSettings;
 use shared_registers::ids::ServerId;
-use shared_registers::layout::{SET, read};
+use shared_registers::layout::{SET, read, stream_word};
 use testing::processes::clients::Caller;
 use testing::processes::{Builder, Cluster, Role, until};
 
 use crate::DIFATO;
+use crate::backup::{back_up, restore};
 use crate::recovery::{await_log, log, read_file, word};
 
 const PAGE: usize = 4096;
@@ -28,6 +31,16 @@ fn await_mark(cluster: &Cluster, id: u16, marked: bool) {
 /// Makes the files of a killed host look as they do after a reboot.
 pub(crate) fn reboot(cluster: &Cluster, id: u16) {
     open(cluster, id).write_all_at(&[0x55; 8], 8 * read::BOOT as u64).unwrap();
+}
+
+/// A cluster with durability `disk` whose hosts sync first only while another is away.
+pub(crate) fn in_the_quick_mode() -> Cluster {
+    let mut cluster = Builder::new(DIFATO).set("durability", "\"disk\"").start();
+    cluster.kill_all();
+    // As Notepad saves it.
+    let settings = "\u{feff}record_tags = true\r\nalways_sync_first = false\r\n";
+    fs::write(cluster.folder.paths().server_toml(), settings).unwrap();
+    cluster.serving()
 }
 
 fn start_server(cluster: &mut Cluster, id: u16) {
@@ -66,13 +79,14 @@ fn a_page_with_the_crc_of_zeros_that_misses_two_disks_changes_no_value() {
         assert!(reply[1..] == value[..], "the value of {} has changed", char::from(*key));
     }
     assert!(log(&cluster, 0).contains("holds a damaged record"));
+    assert_eq!(mended(&cluster, 0), [0, 0], "a power failure explains that");
     let tags = fs::metadata(cluster.folder.paths().tags(ServerId(0))).unwrap();
     assert_eq!(tags.permissions().mode() & 0o777, 0o600, "no guest may read the key");
 }
 
 #[test]
 fn with_one_server_down_the_cluster_goes_on_after_another_has_lost_power() {
-    let mut cluster = Builder::new(DIFATO).set("durability", "\"disk\"").start();
+    let mut cluster = in_the_quick_mode();
     let caller = Caller::new(&cluster.folder, 0);
     let mut orders = caller.invoke_all("all are up", 10);
     await_mark(&cluster, 1, false);
@@ -92,21 +106,47 @@ fn with_one_server_down_the_cluster_goes_on_after_another_has_lost_power() {
 }
 
 #[test]
-fn hosts_that_always_sync_first_go_on_although_one_never_returns_from_a_blackout() {
+fn by_default_two_servers_go_on_although_the_sequencer_never_returns_from_a_blackout() {
     let mut cluster = Builder::new(DIFATO).set("durability", "\"disk\"").start();
-    cluster.kill_all();
-    // As Notepad saves it.
-    let settings = "\u{feff}record_tags = true\r\nalways_sync_first = true\r\n";
-    fs::write(cluster.folder.paths().server_toml(), settings).unwrap();
-    let mut cluster = cluster.serving();
     let caller = Caller::new(&cluster.folder, 0);
     caller.invoke_all("before", 50);
     cluster.kill_all();
-    for id in [0, 1] {
+    for id in [1, 2] {
         reboot(&cluster, id);
         start_server(&mut cluster, id);
     }
     assert_eq!(caller.invoke("after").order.0, 51);
+    assert_eq!(mended(&cluster, 1), [0, 0]);
+}
+
+/// How often a host has found its file damaged, and when it last did.
+fn mended(cluster: &Cluster, id: u16) -> [u64; 2] {
+    ["host_files_mended", "host_mended_at_ms"].map(|name| cluster.counter(id, name))
+}
+
+#[test]
+fn a_host_counts_damage_to_its_file_also_after_a_reboot() {
+    let mut cluster = Builder::new(DIFATO).set("durability", "\"disk\"").start();
+    let caller = Caller::new(&cluster.folder, 0);
+    let now = || UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
+    for count in 1..=2 {
+        caller.invoke_all("some", 10);
+        let file = open(&cluster, 1);
+        until("it has synced a record, and does not recover", || {
+            let synced = word(&file, stream_word(ServerId(0), read::COPIED_SEQ));
+            synced > 0 && word(&file, read::RECOVERING) == 0
+        });
+        kill_server(&mut cluster, 1);
+        file.write_all_at(b"rot", PAGE as u64 + 20).unwrap();
+        if count == 2 {
+            reboot(&cluster, 1);
+        }
+        let before = now();
+        start_server(&mut cluster, 1);
+        cluster.await_counter(1, "host_files_mended", count);
+        let [found, at] = mended(&cluster, 1);
+        assert!(found == count && (before..=now()).contains(&at), "{found} at {at}");
+    }
 }
 
 #[test]
@@ -135,5 +175,20 @@ fn tags_go_off_and_on_while_the_cluster_serves_and_a_mistake_in_server_toml_is_n
         fs::write(paths.server_toml(), settings).unwrap();
         let said = cluster.folder.command("host-agent", &["--id", "0"]);
         assert!(said.code == Some(2) && said.stderr.contains(cause), "{said}");
+    }
+}
+
+#[test]
+fn a_restored_cluster_keeps_its_mode() {
+    let mut cluster = Builder::new(DIFATO).start();
+    let paths = cluster.folder.paths();
+    Caller::new(&cluster.folder, 0).invoke("one");
+    let (new, _) = back_up(&cluster.folder, "new");
+    fs::remove_file(paths.server_toml()).unwrap();
+    let (old, _) = back_up(&cluster.folder, "old");
+    cluster.kill_all();
+    for (file, always) in [(new, true), (old, false)] {
+        restore(&cluster.folder, &[&file]);
+        assert_eq!(ServerSettings::load(&paths).unwrap().always_sync_first, always);
     }
 }

@@ -122,8 +122,8 @@ fn a_machine_that_went_down_in_mid_work_asks_the_others() {
 
 /// Its disk has what its guest answered for (R9), and the others have the rest.
 #[test]
-fn with_durability_disk_a_machine_that_went_down_asks_the_others_too() {
-    let mut cluster = Builder::new(DIFATO).set("durability", "\"disk\"").start();
+fn in_the_quick_mode_a_machine_that_went_down_asks_the_others_too() {
+    let mut cluster = crate::power::in_the_quick_mode();
     let caller = Caller::new(&cluster.folder, 0);
     caller.invoke_all("before", 20);
     let file = File::open(read_file(&cluster, 1)).unwrap();

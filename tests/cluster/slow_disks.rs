@@ -14,9 +14,9 @@ use crate::monitoring::Web;
 
 const HOST: &str = "host-agent";
 const GUEST: &str = "guest-replica";
-/// The call with which a host syncs in the background.
+/// The call with which a host syncs its records.
 const BACKGROUND: &str = "msync";
-/// The call with which a host syncs while it waits, and a guest syncs a snapshot.
+/// The call with which a host syncs its whole file, and a guest syncs a snapshot.
 const INLINE: &str = "fdatasync";
 const SLOW_MS: u32 = 1_500;
 /// Longer than any test.

@@ -118,9 +118,6 @@ pub(super) fn apply_settings(
     }
     if settings.always_sync_first {
         host.always_sync_first();
-        if !host.registers().answers_wait() {
-            say("`always_sync_first` has no effect, because the durability is not `disk`");
-        }
     }
     if host.is_unconfirmed() {
         let line = format!("all records were synced before the reboot; continuing with {f} of the");

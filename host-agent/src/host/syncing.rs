@@ -1,4 +1,4 @@
-//! When a host's records reach its disk: in the background (R9), or before they count (R10). Time
+//! When a host's records reach its disk: in the background (R9), or before they leave (R10). Time
 //! and the state of the peers go in. Syncs and changes of the mode come out.
 
 use shared_registers::canary::{Canary, broken};
@@ -28,7 +28,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
 
     /// R10: whether the host syncs first because a peer is away, or has been lately.
     pub(crate) fn misses_a_peer(&self, now: Micros) -> bool {
-        self.sync_first.lingers(now)
+        !self.sync_first.always && self.sync_first.lingers(now)
     }
 
     /// R10: enters or leaves sync-first mode.
@@ -54,6 +54,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
                 self.resume_full_streams();
             }
         }
+        self.registers.show_copies();
     }
 
     /// R10: lets the guest write again once `f` peers have found nothing missing in its stream.
@@ -66,17 +67,28 @@ impl<R: WordsMut, W: Words> Host<R, W> {
 
     /// R10: the disk has dropped writes that it reported as synced. Nothing was admitted since the
     /// reboot, so a recovery can still repair that.
-    pub(super) fn recover_after_all(&mut self) {
+    pub(super) fn recover_after_all(&mut self, now: Now) {
         self.commit();
+        self.registers.note_damage(now.wall);
         self.registers.begin_recovery();
         self.forget_unexposed();
         self.recovery = Some(Recovery::new(self.me, self.n, true));
         self.news |= News::ELSE;
     }
 
-    /// R6, durability `disk`: syncs all pending records at once, before any is exposed or sent.
+    /// R10: commits, unless only copies are pending and the guest does not wait for their sync.
+    pub(super) fn commit_if_due(&mut self) {
+        if self.registers.take_sync_request() {
+            self.news |= News::ELSE;
+        } else if !self.registers.must_commit() {
+            return;
+        }
+        self.commit();
+    }
+
+    /// R10: syncs all pending records at once, before any is sent.
     pub(super) fn commit(&mut self) {
-        if self.registers.commit() {
+        while self.registers.commit() {
             self.expose();
             self.advance_recovery();
         }

@@ -2,6 +2,7 @@
 //! real processes.
 
 mod admission;
+mod copies;
 mod disks;
 mod hostile;
 mod idle;

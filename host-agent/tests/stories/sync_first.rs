@@ -10,14 +10,14 @@ use testing::hosts::{Hosts, id};
 
 use crate::synced::heeded;
 
-fn marked(world: &Hosts, i: usize) -> bool {
+pub(crate) fn marked(world: &Hosts, i: usize) -> bool {
     let on_disk = world.files(i).0.is_synced(read::DURABLE..read::DURABLE + 1);
     assert!(on_disk, "host {i} has not synced its mark");
     world.peek(i, read::DURABLE) == SET
 }
 
 /// Host `i` loses all that is not synced, and starts in a new boot as the agent does.
-fn reboot(world: &mut Hosts, i: usize) {
+pub(crate) fn reboot(world: &mut Hosts, i: usize) {
     world.crash(i);
     let (read, write) = world.files(i);
     read.power_failure(|| false);
@@ -143,6 +143,7 @@ fn r10_a_disk_that_dropped_synced_writes_is_repaired_by_a_recovery() {
     world.exchanges(5);
     assert_eq!((world.waits(1), world.copied(1, 1)), (None, 2));
     assert_eq!(world.body(1, 1, 2), Some(accept(2)));
+    assert_eq!(world.guest(1).mended().0, 1);
 }
 
 #[test]

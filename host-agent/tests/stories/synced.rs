@@ -20,7 +20,7 @@ pub(crate) fn heeded() -> Hosts {
 }
 
 /// What the guest of `i` sees to be synced.
-fn synced(world: &mut Hosts, i: usize) -> Vec<u64> {
+pub(crate) fn synced(world: &mut Hosts, i: usize) -> Vec<u64> {
     world.guest(i).refresh_synced();
     assert!(world.guest(i).answers_wait());
     world.guest(i).synced().to_vec()

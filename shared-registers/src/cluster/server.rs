@@ -18,7 +18,7 @@ const HINT: &str =
 pub struct ServerSettings {
     /// Whether the host follows each record with a tag (T1).
     pub record_tags: bool,
-    /// With durability `disk`: whether the host always syncs a record before it counts (R10).
+    /// With durability `disk`: whether the host always syncs a record before it leaves (R10).
     pub always_sync_first: bool,
     /// The wall that the guard puts around the guest (W8).
     pub wall: Wall,

@@ -18,13 +18,13 @@
 //! it was synced. In sync-first mode the host waits for that sync. Otherwise it runs in the
 //! background ([`HostRegisters::begin_sync`]), far enough ahead that appends rarely wait.
 //!
-//! **In sync-first mode** ([`HostRegisters::syncs_first`], R6) an appended record counts only after
-//! a sync ([`HostRegisters::commit`]). Until then it is neither exposed nor sent. The counts are
-//! stored after that sync. On disk they never include a missing record, but may lag by one sync.
-//! Intact records beyond the count were admitted too, so a restart keeps them.
+//! **In sync-first mode** ([`HostRegisters::syncs_first`], R10) an own record counts only after a
+//! sync ([`HostRegisters::commit`]). Until then it is neither exposed nor sent. A copy may count at
+//! once. `COPIED_SEQ` is stored after the sync for both, so on disk it never includes a missing
+//! record. The exposed counts may, so a restart works them out anew.
 //!
-//! **Most other syncs with durability `disk` skip the header**, which saves a write. Recovery
-//! therefore also keeps the intact records beyond the count.
+//! **Most syncs with durability `disk` skip the header**, which saves a write. A start therefore
+//! also keeps the intact records beyond the count.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -155,7 +155,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.read.store(stream_word(writer, which), value, Ordering::Release);
     }
 
-    /// Reloads a stream from the file of an earlier run.
+    /// Reloads a stream from the file of an earlier run. A marked file then needs
+    /// [`Self::expose_anew`].
     pub(super) fn scan(&mut self, writer: ServerId) -> Result<(), ReopenError> {
         let reclaimed = self.load(writer, read::FIRST_SEQ);
         let jumping = reclaimed > self.load(writer, read::COPIED_SEQ);
@@ -163,19 +164,37 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             self.finish_jump(writer, reclaimed);
         }
         self.store(writer, read::ARRIVING, 0);
-        let exposed = self.load(writer, read::EXPOSED_SEQ);
+        let exposed = if self.durable { 0 } else { self.load(writer, read::EXPOSED_SEQ) };
         match self.find(writer, exposed) {
+            (stream, None) if self.durable => {
+                self.streams[writer.index()] = Stream { exposed: stream.first, ..stream };
+                Ok(())
+            }
             (stream, None) if (stream.first..=stream.copied).contains(&exposed) => {
-                let copied = stream.copied;
                 self.install(writer, Stream { exposed, ..stream });
-                if self.durable {
-                    self.trim_ring(writer, copied);
-                }
                 Ok(())
             }
             (stream, seq) => {
                 Err(ReopenError::Damaged { writer, seq: seq.unwrap_or(stream.copied) })
             }
+        }
+    }
+
+    /// R10: exposes all reloaded records that have their causal past. Only the result is published,
+    /// because the guest may be running. An own record without its past is dropped unless the
+    /// header counts it: its sync has not ended, so it has not left this host.
+    pub(super) fn expose_anew(&mut self) {
+        self.advance_exposed(false);
+        for writer in ServerId::all(self.geometry.n) {
+            let empty = Stream::empty(0, 0, None);
+            let mut stream = std::mem::replace(&mut self.streams[writer.index()], empty);
+            if writer == self.geometry.server && !broken(Canary::R10KeepsVote) {
+                stream.truncate(stream.exposed.max(self.load(writer, read::COPIED_SEQ)));
+            }
+            stream.waiting.shrink_to_fit();
+            self.lost_copies |= stream.exposed < self.load(writer, read::EXPOSED_SEQ);
+            self.install(writer, stream);
+            self.trim_ring(writer, self.appended(writer).0);
         }
     }
 
@@ -240,7 +259,10 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         if end > first_at {
             // An uncounted first record was never admitted, so the stream is then empty.
             let first = self.intact_record(writer, first_at, end, &mut bytes);
-            let Some((record, _)) = first else { return torn() };
+            let Some((record, _)) = first else {
+                // R10: an unsynced copy may be missing.
+                return if self.durable && reclaimed == copied { (stream, None) } else { torn() };
+            };
             let seq = record.stamp.seq.0;
             if seq != copied + 1 {
                 stream = Stream::empty(seq.saturating_sub(1), first_at, changed);
@@ -354,7 +376,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
 
     pub(super) fn count_appended(&mut self, writer: ServerId) {
         let stream = &mut self.streams[writer.index()];
-        if stream.counted < stream.copied {
+        if stream.counted < stream.copied || self.unsynced_copies {
             stream.counted = stream.copied;
             let (seq, end) = (stream.counted, stream.end());
             self.store(writer, read::COPIED_AT, end);
@@ -409,9 +431,19 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         stream.push(record, at + len);
         stream.waiting.push_back(record.stamp.seen.clone());
         self.mark_end(writer, trailer);
-        match self.durable && !broken(Canary::R10CountsUnsynced) {
-            true => self.unsynced.set(true),
-            false => self.count_appended(writer),
+        let shows = self.shows_copies || broken(Canary::R10ShowsToAll);
+        if !self.durable || broken(Canary::R10CountsUnsynced) {
+            self.count_appended(writer);
+        } else if shows && writer != self.geometry.server && !self.recovering() && !self.uncounted {
+            // R10: the sync of the guest's vote will cover this copy too.
+            self.streams[writer.index()].counted += 1;
+            self.store(writer, read::COPIED_AT, at + len);
+            self.unsynced_copies = true;
+            if broken(Canary::R10CountsCopy) {
+                self.count_appended(writer);
+            }
+        } else {
+            self.uncounted = true;
         }
         Ok(())
     }
@@ -557,6 +589,10 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
 
     /// Exposes every record whose causal past is exposed (R4). Returns the streams that grew.
     pub fn expose(&mut self) -> News {
+        self.advance_exposed(true)
+    }
+
+    fn advance_exposed(&mut self, publish: bool) -> News {
         let mut news = News::default();
         loop {
             let mut progress = false;
@@ -568,8 +604,10 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
                     let seq = stream.exposed;
                     let end = stream.place(seq + 1);
                     let word = |which| stream_word(writer, which);
-                    self.read.store(word(read::EXPOSED_SEQ), seq, Ordering::Relaxed);
-                    self.read.store(word(read::EXPOSED_AT), end, Ordering::Release);
+                    if publish {
+                        self.read.store(word(read::EXPOSED_SEQ), seq, Ordering::Relaxed);
+                        self.read.store(word(read::EXPOSED_AT), end, Ordering::Release);
+                    }
                     progress = true;
                     news |= News::of(writer);
                 }

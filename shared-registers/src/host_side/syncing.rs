@@ -6,9 +6,9 @@
 //!
 //! * The guest [opts in](HostRegisters::poll_opt_in) to tracking what is synced. Records then count
 //!   at once. The guest requests a sync and holds its replies until the sync completes.
-//! * In sync-first mode a record counts only after it is synced ([`HostRegisters::commit`]). This
-//!   mode applies at the start, during recovery, while a peer is away, and to guests of older
-//!   releases, which do not opt in (R10).
+//! * In sync-first mode a record leaves the host only after it is synced
+//!   ([`HostRegisters::commit`], R10). A guest that has opted in sees copies of other hosts' records
+//!   at once, and holds its replies as above. Any other guest sees only synced records.
 //!
 //! The mode is negotiated again with each new guest ([`HostRegisters::reset_sync_mode`]).
 
@@ -19,7 +19,7 @@ use super::HostRegisters;
 use crate::canary::{Canary, broken};
 use crate::ids::ServerId;
 use crate::layout::{HEADER_BYTES, SET, SYNC_FAILED, read, write};
-use crate::limits::SYNC_AHEAD;
+use crate::limits::{SYNC_AHEAD, SYNCS_PER_HEADER};
 use crate::words::{Words, WordsMut};
 
 /// What a sync in progress covers.
@@ -55,11 +55,16 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             (self.header(read::SAYS_SYNCED) | 1).wrapping_add(if self.disk { 2 } else { 1 });
         self.read.store(read::CHECKS_KEPT, greeting, Ordering::Relaxed);
         self.read.store(read::SAYS_SYNCED, greeting, Ordering::Release);
+        // Otherwise a later boot could repeat a number that an earlier guest has echoed.
+        self.unsynced.set(true);
     }
 
     /// R10: enters sync-first mode, and tells the guest that all is synced. Only for durability
     /// `disk`.
     pub fn sync_first(&mut self) {
+        if std::mem::take(&mut self.shows_copies) && self.unsynced_copies {
+            self.must_sync();
+        }
         if !self.durable {
             if broken(Canary::R10MarkEarly) {
                 self.set_header(read::DURABLE, SET);
@@ -81,12 +86,43 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.disk
     }
 
+    /// Whether the host syncs first, although its guest could be shown unsynced records.
+    fn may_show_unsynced(&self) -> bool {
+        let opted_in =
+            || self.write.load(write::HEEDS, Ordering::Acquire) == self.header(read::SAYS_SYNCED);
+        self.disk && self.durable && !self.recovering() && opted_in()
+    }
+
+    /// R10: stays in sync-first mode, and shows copies at once if the guest has opted in (R9).
+    pub fn show_copies(&mut self) {
+        if !self.shows_copies && self.may_show_unsynced() {
+            self.mark_exposed_synced();
+            self.shows_copies = true;
+        }
+    }
+
+    /// R10: after a commit and [`Self::expose`], tells the guest what is synced.
+    pub fn publish_commit(&self) {
+        if self.shows_copies && !self.unsynced_copies {
+            self.mark_exposed_synced();
+        }
+    }
+
+    /// R10: whether more than the copies that the guest is shown waits for a commit.
+    pub fn must_commit(&self) -> bool {
+        self.uncounted || self.unsynced.get()
+    }
+
+    /// R10: takes the guest's sync request, if the next commit fulfils it.
+    pub fn take_sync_request(&mut self) -> bool {
+        let request = self.requested_sync().filter(|_| self.shows_copies);
+        request.inspect(|request| self.begun = *request).is_some()
+    }
+
     /// Leaves sync-first mode if the guest has opted in (R9). Returns whether the mode changed, in
     /// which case pending records now count.
     pub fn poll_opt_in(&mut self) -> bool {
-        let opted_in =
-            || self.write.load(write::HEEDS, Ordering::Acquire) == self.header(read::SAYS_SYNCED);
-        if !self.disk || !self.durable || self.recovering() || !opted_in() {
+        if !self.may_show_unsynced() {
             return false;
         }
         // Without this mark, a file that was in use when the machine went down is recovered.
@@ -96,7 +132,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         }
         self.commit();
         self.mark_exposed_synced();
-        self.durable = false;
+        (self.durable, self.shows_copies) = (false, false);
         true
     }
 
@@ -110,7 +146,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.read.store(self.geometry.synced_word(writer), records, Ordering::Release);
     }
 
-    /// Whether a record counts only once it is synced.
+    /// Whether a record leaves this host only once it is synced.
     pub fn syncs_first(&self) -> bool {
         self.durable
     }
@@ -127,13 +163,18 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     ///
     /// As [`Self::fail`], if the file cannot be synced.
     pub fn commit(&mut self) -> bool {
-        if !self.disk || !self.unsynced.replace(false) {
+        if !self.disk || !(self.must_commit() || self.unsynced_copies) {
             return false;
         }
+        // Each page makes a sync slower. The counts on disk only serve to notice damage.
+        self.commits += 1;
+        let header = self.unsynced.replace(false) || self.commits.is_multiple_of(SYNCS_PER_HEADER);
+        let (from, to) = (if header { 0 } else { HEADER_BYTES }, self.geometry.kept_bytes());
         if !self.recovering() || !broken(Canary::R6Unsynced) {
-            self.must_sync();
+            self.read.sync_part(from, to).unwrap_or_else(|error| self.fail(&error));
         }
         ServerId::all(self.geometry.n).for_each(|writer| self.count_appended(writer));
+        (self.uncounted, self.unsynced_copies) = (false, false);
         true
     }
 
@@ -167,6 +208,11 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         !self.durable && (self.requested_sync().is_some() || self.needs_room())
     }
 
+    /// R10: whether the guest waits for a commit.
+    pub fn wants_commit(&self) -> bool {
+        self.shows_copies && self.requested_sync().is_some()
+    }
+
     fn needs_room(&self) -> bool {
         let soon = |writer: ServerId| {
             let (stream, bytes) = (&self.streams[writer.index()], self.geometry.limits.ring_bytes);
@@ -179,7 +225,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// The guest's pending sync request, once all records that it must cover are here (R9).
     fn requested_sync(&self) -> Option<u64> {
         let wants = self.write.load(write::WANTS_SYNC, Ordering::Acquire);
-        let own = self.streams[self.geometry.server.index()].exposed;
+        let me = self.geometry.server;
+        let own = if self.durable { self.appended(me) } else { self.exposed(me) }.0;
         (wants != self.begun && own >= wants >> 16).then_some(wants)
     }
 

@@ -15,7 +15,7 @@ use host_agent::{Host, HostConfig, Input, Now, PeerFault};
 use protocol::canary::{Canary, broken};
 use rand::RngExt;
 use shared_registers::crypto::{ClusterId, Digest, Secret};
-use shared_registers::host_side::{HostRegisters, Sync};
+use shared_registers::host_side::{Counter, HostRegisters, Sync};
 use shared_registers::ids::{Micros, Seq, ServerId};
 use shared_registers::layout::read;
 use shared_registers::limits::{LINK_SEND_BYTES, MAX_FRAMES_PER_TURN};
@@ -348,9 +348,11 @@ impl Sim {
         }
         let is_full = |file: &Memory| file.load(read::STREAM_FULL, Ordering::Relaxed) != 0;
         let was_full = is_full(&server.read) && !matches!(input, Input::Greet);
+        let checkpoints = process.registers().counter(Counter::Checkpoints);
         // The step runs on after a kill, and may trip over its own lost stores. A real process does
         // not get that far.
         let step = catch_unwind(AssertUnwindSafe(|| process.step(now, input)));
+        let reclaims = process.registers().counter(Counter::Checkpoints) > checkpoints;
         server.ring_waits = was_full && is_full(&server.read);
         if dies.is_some() || server.read.is_killed() {
             assert!(server.read.has_lost() || step.is_ok(), "host {host} panicked before its kill");
@@ -375,6 +377,9 @@ impl Sim {
             self.measure(host, ("records admitted in one turn", admitted, MAX_FRAMES_PER_TURN));
         }
         self.observe(host);
+        if reclaims {
+            self.check_copies(host, "takes a checkpoint for stable");
+        }
         self.check_mark(host);
         self.after_host_step(host);
     }
@@ -426,7 +431,7 @@ impl Sim {
         }
         let Some(process) = &mut self.servers[host.index()].host else { return };
         process.registers_mut().doze();
-        if process.has_frames() {
+        if process.has_frames() || process.registers().wants_commit() {
             self.after(Micros(20), Event::HostPoll(host));
         }
         if self.plan.hosts.durable {
@@ -468,9 +473,7 @@ impl Sim {
         let server = &self.servers[host.index()];
         let registers = server.host.as_ref().map(Host::registers);
         if self.plan.hosts.durable && registers.is_some_and(|registers| !registers.syncs_first()) {
-            let geometry = cluster::geometry(host, self.plan.n, &self.plan.rings);
-            let said = |writer| server.read.load(geometry.synced_word(writer), Ordering::Relaxed);
-            let upto = ServerId::all(self.plan.n).map(said).collect();
+            let upto = ServerId::all(self.plan.n).map(|w| server.said_synced(w)).collect();
             self.history.push(self.now, Happened::Synced { host, upto });
         }
     }
@@ -510,6 +513,9 @@ impl Sim {
             if counts_more(&bytes, |writer| host.registers().exposed(writer)) {
                 let what = "counts unexposed records in its LENGTHS (R6)".to_owned();
                 self.history.push(self.now, Happened::HostFault { host: to, peer: from, what });
+            }
+            if !Record::decode(&bytes[1..], self.plan.n).is_ok_and(|it| it.stamp.writer == from) {
+                self.check_copies(from, "tells a peer of other streams");
             }
             if broken(Canary::R3Twin) && to.0 % 2 == 1 {
                 bytes = forked_frame(bytes, self.plan.n);

@@ -341,7 +341,8 @@ impl Plan {
         hosts.seed = rng.random();
         // All hosts, some as during an upgrade, or none.
         hosts.tagged = [u32::MAX, u32::MAX, rng.random(), 0][rng.random_range(0..4)];
-        hosts.always_first = if rng.random_bool(0.1) { rng.random() } else { 0 };
+        hosts.always_first =
+            [u32::MAX, u32::MAX, u32::MAX, rng.random(), 0][rng.random_range(0..5)];
         hosts.linger = ms(rng, 0, 200);
         let power_every = interval_and_duration(rng, (200, 2_000), 300);
         hosts.power_every = power_every.filter(|_| hosts.durable && hosts.store.is_some());

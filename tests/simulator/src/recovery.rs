@@ -140,6 +140,8 @@ impl Sim {
     /// Applies the pending loss to a server's files, and opens them.
     pub(crate) fn reopen_files(&mut self, host: ServerId) -> OpenedFiles {
         let loss = self.servers[host.index()].loss.take();
+        let said = |writer| self.servers[host.index()].said_synced(writer);
+        let said = Vec::from_iter(ServerId::all(self.plan.n).map(said));
         if let Some(loss) = loss {
             self.count(loss.name());
             self.apply_loss(host, loss);
@@ -163,7 +165,10 @@ impl Sim {
             self.count("host recovers");
         } else if loss == Some(Loss::Damaged) {
             // A flipped bit that lowers a count by unexposed records alone goes unnoticed.
-            self.note_forgotten(host);
+            let left = |writer| registers.copied(writer).0;
+            self.note_left(host, ServerId::all(self.plan.n).map(left).collect());
+        } else if loss.is_some_and(Loss::is_power) {
+            self.note_lost_copies(host, &said, &registers.exposed_all());
         }
         let lags = loss.is_some_and(Loss::is_power);
         OpenedFiles { registers, recovers, lags }
@@ -349,6 +354,7 @@ impl Sim {
         if self.plan.hosts.blackouts {
             self.destroy_disks(most);
         }
+        let gone = (what == 2).then(|| self.draw_never_returning()).flatten();
         for server in ServerId::all(self.plan.n) {
             let back = self.draw_duration((Micros(100), most));
             if what > 0 && self.servers[server.index()].host.is_some() {
@@ -357,7 +363,12 @@ impl Sim {
                     *loss = Some(power);
                 }
                 self.crash_host(server);
-                self.servers[server.index()].crashed_with_all = true;
+                self.servers[server.index()].crashed_with_all = gone != Some(server);
+                if gone == Some(server) {
+                    self.count("power failure everywhere, and one never returns");
+                    self.stop_guest(server);
+                    continue;
+                }
                 self.after(back, Event::HostStart(server));
             }
             self.stop_guest(server);
@@ -365,6 +376,15 @@ impl Sim {
             let later = if late == Some(server) { GUEST_LATE } else { Micros(0) };
             self.after(back.plus(later), Event::GuestStart(server));
         }
+    }
+
+    /// R10: a server that does not boot again after a power failure of all, if the others can do
+    /// without it.
+    fn draw_never_returning(&mut self) -> Option<ServerId> {
+        let (hosts, n) = (&self.plan.hosts, self.plan.n);
+        let all_marked = hosts.durable && hosts.always_first.trailing_ones() as usize >= n;
+        let server = ServerId(self.disk_rng.random_range(0..n as u16));
+        (all_marked && self.plan.processes.stay_down && self.may_fail(server)).then_some(server)
     }
 
     /// Ends the faulty state of servers whose losses this stable checkpoint covers.

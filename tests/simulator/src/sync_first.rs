@@ -1,7 +1,8 @@
 //! Cuts the power of single hosts with durability `disk`, and checks after each step that the
 //! `DURABLE` mark and the guests' answers keep their promises (R9, R10).
 //!
-//! The power fails whatever else is faulty, and often in the middle of a change of the mode.
+//! The power fails whatever else is faulty, and often in the middle of a sync or of a change of
+//! the mode.
 
 use std::sync::atomic::Ordering;
 
@@ -32,6 +33,19 @@ impl Server {
         self.read.is_synced(read::DURABLE..read::DURABLE + 1)
     }
 
+    /// Whether the disk lacks the last exposed record of a stream.
+    fn shows_unsynced(&self, writer: ServerId) -> bool {
+        let word = |which| self.read.load(stream_word(writer, which), Ordering::Relaxed);
+        let (end, ring) = (word(read::EXPOSED_AT), self.config.geometry.stream_ring(writer));
+        let last = ring.base + (end.wrapping_sub(8) % ring.bytes / 8) as usize;
+        end > word(read::FIRST_AT) && !self.read.is_synced(last..last + 1)
+    }
+
+    /// R9: how many records of a stream the guest may take for synced.
+    pub(crate) fn said_synced(&self, writer: ServerId) -> u64 {
+        self.read.load(self.config.geometry.synced_word(writer), Ordering::Relaxed)
+    }
+
     /// Whether the file promises that its next start needs no recovery.
     pub(crate) fn needs_no_recovery(&self, loss: Option<Loss>) -> bool {
         let recovering = self.read.load(read::RECOVERING, Ordering::Relaxed) != 0;
@@ -40,13 +54,20 @@ impl Server {
 }
 
 impl Sim {
-    /// Cuts a host's power now, or during its next change of the mode.
+    /// Cuts a host's power now, during its next change of the mode, or during the sync of its
+    /// next own record.
     pub(crate) fn cut_power(&mut self, host: ServerId, back: Micros) {
         let server = &mut self.servers[host.index()];
         if server.host.is_none() || server.loss.is_some() || server.dies_after.is_some() {
             return;
         }
-        if self.disk_rng.random_bool(0.5) {
+        let always = self.plan.hosts.always_first >> host.0 & 1 == 1;
+        if server.is_marked() && self.disk_rng.random_bool(0.5) {
+            // The step stores all that it wants to. The sync would follow it.
+            (server.dies_after, server.dies_admitting) = (Some(u64::MAX - 1), true);
+            return self.lose_power(host);
+        }
+        if !always && self.disk_rng.random_bool(0.5) {
             let steps = self.disk_rng.random_range(0..STEPS_OF_A_SWITCH);
             return server.read.kill_at_word(read::DURABLE, steps);
         }
@@ -78,12 +99,10 @@ impl Sim {
         let (marked, synced) = (server.is_marked(), server.mark_is_synced());
         let was_marked = std::mem::replace(&mut server.was_marked, marked);
         let word = |which| server.read.load(which, Ordering::Relaxed);
+        // Only a copy may be unsynced, and only if the guest is told so.
         let shows_unsynced = |writer: ServerId| {
-            let (end, ring) = (word(stream_word(writer, read::EXPOSED_AT)), server.config.geometry);
-            let ring = ring.stream_ring(writer);
-            let last = ring.base + (end.wrapping_sub(8) % ring.bytes / 8) as usize;
-            end > word(stream_word(writer, read::FIRST_AT))
-                && !server.read.is_synced(last..last + 1)
+            let is_told = server.said_synced(writer) < word(stream_word(writer, read::EXPOSED_SEQ));
+            server.shows_unsynced(writer) && (writer == host || !is_told)
         };
         let running = server.host.as_ref().map(|process| process.registers());
         let is_down = |peer: ServerId| {
@@ -93,8 +112,8 @@ impl Sim {
         let all = || ServerId::all(self.plan.n);
         let fault = if (marked || !synced) && all().any(shows_unsynced) {
             "has exposed unsynced records while its disk may have the mark (R10)"
-        } else if running.is_some() && marked && !synced {
-            "syncs first, but has not synced the mark (R10)"
+        } else if running.is_some() && !synced {
+            "has changed its mode, but has not synced the mark (R10)"
         } else if was_marked && !marked && all().any(is_down) {
             "has cleared the mark while a peer is down (R10)"
         } else if running.is_some() && !was_marked && marked && server.ring_waits {
@@ -103,6 +122,29 @@ impl Sim {
             return;
         };
         self.blame(host, fault);
+    }
+
+    /// R10: a marked host `does` something for which all its copies must be synced.
+    pub(crate) fn check_copies(&mut self, host: ServerId, does: &str) {
+        let server = &self.servers[host.index()];
+        if server.is_marked() && ServerId::all(self.plan.n).any(|w| server.shows_unsynced(w)) {
+            self.blame(host, format!("{does} while it has unsynced copies (R10)"));
+        }
+    }
+
+    /// R10: notes the copies that a marked host has lost with its power. It had `said` that so many
+    /// records were synced, and has `found` so many.
+    pub(crate) fn note_lost_copies(&mut self, host: ServerId, said: &[u64], found: &[u64]) {
+        let server = &mut self.servers[host.index()];
+        let least = |a: &[u64], b: &[u64]| Vec::from_iter(a.iter().zip(b).map(|(a, b)| *a.min(b)));
+        let (upto, copied) = (least(said, &server.exposed), least(found, &server.copied));
+        let exposed = least(found, &server.exposed);
+        server.copied = copied.clone();
+        if std::mem::replace(&mut server.exposed, exposed) != server.exposed {
+            self.count("power failure takes exposed copies");
+        }
+        self.history.push(self.now, Happened::Synced { host, upto });
+        self.history.push(self.now, Happened::Forgot { host, copied });
     }
 
     /// R9, R10: whether a guest's step answers a request that it has just delivered, although its
@@ -125,8 +167,7 @@ impl Sim {
                 _ => false,
             };
         let has_voted = |writer: &ServerId| {
-            let word = server.config.geometry.synced_word(*writer);
-            let synced = server.read.load(word, Ordering::Relaxed) as usize;
+            let synced = server.said_synced(*writer) as usize;
             self.trusted.streams[writer.index()].iter().take(synced).rev().any(may_be_a_vote)
         };
         // The streams here lack what a host has exposed in the step in which it died.

@@ -99,6 +99,13 @@ fn options(canary: Canary) -> Options {
 fn can_catch(canary: Canary, seed: u64, options: &Options) -> bool {
     let plan = Plan::draw(&mut ChaCha8Rng::seed_from_u64(seed), &options.overrides);
     let copies = |strategy: &Strategy| strategy.attack == Attack::Claim(ClaimLie::Told);
+    let switches = matches!(
+        canary,
+        Canary::R10MarkEarly | Canary::R10LeavesEarly | Canary::R10FullRing | Canary::R9Unexposed
+    );
+    if switches && plan.hosts.always_first == u32::MAX {
+        return false;
+    }
     let Some(queries) = &plan.queries else {
         let copiers = plan.guests.iter().flatten().filter(|guest| guest.iter().any(copies));
         return canary != Canary::S6Seen || copiers.count() >= 2;

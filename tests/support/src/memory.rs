@@ -217,11 +217,15 @@ impl WordsMut for FaultyWords {
     }
 
     fn sync(&self) -> io::Result<()> {
+        self.sync_part(0, u64::MAX)
+    }
+
+    fn sync_part(&self, from: u64, _: u64) -> io::Result<()> {
         if self.stores_left.load(Ordering::Relaxed) == 0 {
             self.lost.store(true, Ordering::Relaxed);
             return Ok(());
         }
-        self.sync_from(0)
+        self.sync_from(from)
     }
 }
 

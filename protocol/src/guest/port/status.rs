@@ -22,6 +22,9 @@ pub fn status<R: Words, W: WordsMut>(
     status.rings = ServerId::all(n).map(used).collect();
     let lost_at = registers.lost_at().unwrap_or_default();
     status.counters.push(("host_lost_at_ms".to_owned(), lost_at.0 / 1_000));
+    let (mended, mended_at) = registers.mended();
+    status.counters.push(("host_files_mended".to_owned(), mended));
+    status.counters.push(("host_mended_at_ms".to_owned(), mended_at.0 / 1_000));
     let (full, recovering) = (registers.stream_full(), registers.recovering());
     list_host(&registers.counters(), full, recovering, &mut status.counters);
     list_connected(me, registers.hints(), &mut status.counters);

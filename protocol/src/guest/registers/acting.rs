@@ -62,6 +62,12 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
         Some(Micros(self.read.load(read::LOST_AT, Ordering::Relaxed))).filter(|at| at.0 != 0)
     }
 
+    /// How often the local host has found its read file damaged, and when it last did.
+    pub fn mended(&self) -> (u64, Micros) {
+        let word = |which| self.read.load(which, Ordering::Relaxed);
+        (word(read::MENDED), Micros(word(read::MENDED_AT)))
+    }
+
     /// The local host's incarnation (R6). If it changes, the guest must reread the streams.
     pub fn incarnation(&self) -> u64 {
         self.read.load(read::INCARNATION, Ordering::Acquire)

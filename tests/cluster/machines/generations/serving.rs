@@ -20,6 +20,8 @@ fn three_servers_become_five_and_three_and_get_new_keys_under_load() {
     fleet.init("--machines $M0,$M1,$M2");
     // G9: the keys that `init` has made for the servers are never used.
     assert!(fleet.change("").contains("has never run"));
+    // From here on, the operator's folder is that of a cluster in the quick mode.
+    fleet.run("sed -i /^always_sync_first/d c/server.toml");
     fleet.run(
         "[ ! -e c/keys/host-0.key ]; difato client add --dir c --ssh
          difato client export --dir c --id 1,4 | difato client install - --dir app; cp -a app old",
@@ -88,6 +90,9 @@ fn three_servers_become_five_and_three_and_get_new_keys_under_load() {
         anyhow::Ok(())
     };
     runtime().block_on(async { timeout(10 * PATIENCE, check).await }).unwrap().unwrap();
+
+    let modes = fleet.run("sed -n 's/^always_sync_first = //p' $M1/server.toml $M3/server.toml");
+    assert_eq!(modes.trim(), "true\nfalse", "a new server gets the operator's mode, and keeps it");
 
     // A client that has slept through all of it finds the one address that it still knows.
     fleet.run("difato put --dir old greeting hello; cmp old/cluster.toml app/cluster.toml");

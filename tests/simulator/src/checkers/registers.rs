@@ -8,6 +8,7 @@
 //! * **R6** A host that lost records resumes after the longest copy of its stream on any host that
 //!   is not retired. It admits nothing until then.
 //! * **R9** A host reports a record as synced only after exposing it.
+//! * **R10** A host that needs no recovery has lost only copies that it had not reported as synced.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,6 +31,9 @@ struct Registers {
     /// For each recovering host: how many records of its own stream it found.
     found: Vec<Option<u64>>,
     retired: Vec<bool>,
+    down: Vec<bool>,
+    /// For each host that has lost its power: what it had reported as synced.
+    kept: Vec<Option<Vec<u64>>>,
 }
 
 impl Registers {
@@ -44,6 +48,8 @@ impl Registers {
             exposed: vec![vec![0; n]; n],
             found: vec![None; n],
             retired: vec![false; n],
+            down: vec![false; n],
+            kept: vec![None; n],
         }
     }
 
@@ -188,10 +194,16 @@ impl Registers {
         self.found[host.index()] = Some(copied[host.index()]);
     }
 
-    /// R6: a host may discard only records that it has not exposed.
+    /// R6: a host may discard only records that it has not exposed. R10: a power failure may also
+    /// take unsynced copies.
     fn forget(&mut self, host: ServerId, left: &[u64]) -> Result<(), String> {
-        let (copied, exposed) = (&mut self.copied[host.index()], &self.exposed[host.index()]);
-        if left.iter().zip(exposed).any(|(left, shown)| left < shown) {
+        let (copied, exposed) = (&mut self.copied[host.index()], &mut self.exposed[host.index()]);
+        if let Some(kept) = self.kept[host.index()].take() {
+            for writer in (0..self.n).filter(|writer| *writer != host.index()) {
+                exposed[writer] = exposed[writer].min(left[writer].max(kept[writer]));
+            }
+        }
+        if left.iter().zip(&*exposed).any(|(left, shown)| left < shown) {
             return Err(format!("R6: host {host} discarded exposed records; {left:?} are left"));
         }
         copied.iter_mut().zip(left).for_each(|(copied, left)| *copied = (*copied).min(*left));
@@ -277,7 +289,8 @@ impl Registers {
     }
 
     /// R9: a power failure loses a record whose causal past is missing, even if it was synced.
-    fn synced(&self, host: ServerId, upto: &[u64]) -> Result<(), String> {
+    fn synced(&mut self, host: ServerId, upto: &[u64]) -> Result<(), String> {
+        self.kept[host.index()] = self.down[host.index()].then(|| upto.to_vec());
         let exposed = &self.exposed[host.index()];
         match upto.iter().zip(exposed).any(|(synced, exposed)| synced > exposed) {
             true => Err(format!(
@@ -314,7 +327,9 @@ pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
             Event::Forgot { host, copied } => registers.forget(*host, copied)?,
             Event::Exposed { host, upto } => registers.expose(*host, upto)?,
             Event::Synced { host, upto } => registers.synced(*host, upto)?,
+            Event::HostCrashed { host } => registers.down[host.index()] = true,
             Event::HostStarted { host, recovers, copied, exposed, changes } => {
+                registers.down[host.index()] = false;
                 match recovers {
                     true => registers.begin_to_recover(*host, copied, exposed),
                     false => registers.start(*host, copied, exposed)?,
@@ -426,6 +441,21 @@ mod tests {
         let with = |upto| [&one[..], &[exposed(0, [1, 0, 0]), synced(upto)]].concat();
         assert_eq!(judge(check, &with([1, 0, 0])), Ok(()));
         rejected(&with([2, 0, 0]), "R9");
+    }
+
+    #[test]
+    fn r10_a_power_failure_may_take_only_unsynced_copies() {
+        let loses = |host: u16, synced: u64| {
+            let mut events = Vec::from([0, 1].map(|host| copied(host, accept(0, 1, [0; 3]))));
+            events.push(exposed(host, [1, 0, 0]));
+            let (host, upto, copied) = (ServerId(host), vec![synced, 0, 0], vec![0; 3]);
+            events.push(Event::HostCrashed { host });
+            events.extend([Event::Synced { host, upto }, Event::Forgot { host, copied }]);
+            events
+        };
+        assert_eq!(judge(check, &loses(1, 0)), Ok(()));
+        rejected(&loses(1, 1), "R6");
+        rejected(&loses(0, 0), "R6");
     }
 
     #[test]

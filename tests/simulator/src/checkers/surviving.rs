@@ -96,6 +96,16 @@ impl State {
                 shown.push(upto.0);
                 self.current_period(*server).shown.push((at, shown));
             }
+            // R10: a power failure has taken copies that the guest was shown.
+            Event::Forgot { host, copied } => {
+                let Some((_, shown)) = self.current_period(*host).shown.last() else { return };
+                let left = Vec::from_iter(shown.iter().zip(copied).map(|(a, b)| *a.min(b)));
+                if shown.iter().zip(&left).enumerate().any(|(k, (a, b))| k != host.index() && a > b)
+                {
+                    self.begin_to_recover(*host, at);
+                    self.current_period(*host).shown.push((at, left));
+                }
+            }
             Event::HostCrashed { host } => {
                 self.died.insert(*host, at);
                 self.intact.remove(host);

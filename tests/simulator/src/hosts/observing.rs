@@ -51,12 +51,19 @@ impl Sim {
 
     /// R6: a host may forget what it has not exposed.
     pub(crate) fn note_forgotten(&mut self, host: ServerId) {
-        let server = &mut self.servers[host.index()];
+        let server = &self.servers[host.index()];
+        let word = |writer, which| server.read.load(stream_word(writer, which), Ordering::Relaxed);
         let left = |writer| match &server.host {
             Some(process) => process.registers().copied(writer).0,
-            None => server.read.load(stream_word(writer, read::COPIED_SEQ), Ordering::Relaxed),
+            // R10: the count leaves out unsynced copies.
+            None => word(writer, read::COPIED_SEQ).max(word(writer, read::EXPOSED_SEQ)),
         };
-        let left: Vec<_> = ServerId::all(self.plan.n).map(left).collect();
+        self.note_left(host, ServerId::all(self.plan.n).map(left).collect());
+    }
+
+    /// A host has only this many records `left`.
+    pub(crate) fn note_left(&mut self, host: ServerId, left: Vec<u64>) {
+        let server = &mut self.servers[host.index()];
         if server.copied.iter().zip(&left).any(|(known, left)| left < known) {
             server
                 .copied
