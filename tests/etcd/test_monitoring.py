@@ -15,7 +15,7 @@ from etcd3 import etcdrpc
 from harness import HOST, PATIENCE_S, REAL_ETCD, Process, Suite, run, until
 from prometheus_client.parser import text_string_to_metric_families
 
-only_difato = unittest.skipIf(REAL_ETCD, "etcd 3.4 lacks this, or has other settings")
+only_difato = unittest.skipIf(REAL_ETCD, "etcd has other checks and settings")
 FULL = "database space exceeded"
 # Answers of gRPC's health service.
 SERVING, SERVICE_UNKNOWN = b"\x08\x01", b"\x08\x03"

@@ -36,7 +36,7 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
 const DETAILS: &str = "\
 Keys keep their revisions, versions and leases, and the revision continues. The import takes effect
 whole or not at all. It needs the right administer, which client 0 has. Snapshots of etcd 3.4 are
-tested; those of 3.5 and 3.6 are read, but untested.";
+tested, and so are those of 3.5. Those of 3.6 are read, but untested.";
 
 /// The subcommands of `difato etcd`.
 #[derive(Subcommand)]

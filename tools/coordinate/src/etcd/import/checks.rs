@@ -51,9 +51,11 @@ pub(super) fn check_summary(input: &Input, ignore_users: bool) -> Result<()> {
         }
         output::eprint(&format!("{} {fact}", input.path.display()));
     }
-    if let Some(version) = etcd_version.as_ref().filter(|version| !version.starts_with("3.4.")) {
+    let is_tested = |version: &str| version.starts_with("3.4.") || version.starts_with("3.5.");
+    if let Some(version) = etcd_version.as_ref().filter(|version| !is_tested(version)) {
         output::eprint(&format!(
-            "{} is from etcd {version}, and only 3.4 is tested; compare the keys afterwards",
+            "{} is from etcd {version}, and only 3.4 and 3.5 are tested; compare the keys \
+             afterwards",
             input.path.display()
         ));
     }
