@@ -141,10 +141,13 @@ mod tests {
     }
 
     #[test]
-    fn every_command_and_flag_of_937869b_is_accepted() {
+    fn every_command_and_flag_of_earlier_releases_is_accepted() {
         let mut root = Cli::command();
         root.build();
-        let released = include_str!("../tests/released/flags-937869b.tsv");
+        let released = concat!(
+            include_str!("../tests/released/flags-937869b.tsv"),
+            include_str!("../tests/released/flags-b4d88ef.tsv")
+        );
         for (words, flags) in released.lines().map(|line| line.split_once('\t').unwrap()) {
             let command = words.split(' ').try_fold(&root, |at, word| at.find_subcommand(word));
             let command = command.unwrap_or_else(|| panic!("`difato {words}` is gone"));

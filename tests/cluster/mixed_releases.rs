@@ -1,5 +1,7 @@
 //! Tests clusters in which some processes are of release 937869b. `.ci/released` builds those
-//! programs and runs these tests.
+//! programs and runs these tests, and those of [`guarded`] with release b4d88ef.
+
+mod guarded;
 
 use std::fs;
 use std::path::{Path, PathBuf};

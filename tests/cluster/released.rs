@@ -1,9 +1,10 @@
-//! Tests compatibility with the releases e720b25 and 937869b. `tests/released` holds unchanged
-//! programs that were written for them, and the folders of clusters that they stopped.
+//! Tests compatibility with the releases e720b25, 937869b and b4d88ef. `tests/released` holds
+//! unchanged programs that were written for them, and the folders of clusters that they stopped.
 
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -11,10 +12,12 @@ use coordination_client::Coordination;
 use ring::digest::{SHA256, digest};
 use ruzstd::decoding::StreamingDecoder;
 use testing::processes::clients::runtime;
+use testing::processes::command::CommandLine;
 use testing::processes::permit::Permit;
-use testing::processes::{Builder, Folder, Role, path};
+use testing::processes::{Builder, Folder, Role, path, until_ok};
 
 use crate::backup::{back_up, restore, token};
+use crate::server_run::{await_line, stop};
 use crate::up::{interrupt, up};
 use crate::{DIFATO, difato, example, members};
 
@@ -201,6 +204,62 @@ fn read_coordination_state(folder: &Folder, title: &str) -> String {
     lines.extend(BTreeSet::from_iter(messages));
     interrupt(running);
     lines.join("\n") + "\n"
+}
+
+/// The archive has the folders of three servers in their second generation, and the operator's.
+#[test]
+fn the_servers_of_b4d88ef_and_their_backup_open_whole() {
+    let _permit = Permit::wait();
+    // The old client takes the addresses from the signed plan. So they stay, and runs take turns.
+    let _addresses = until_ok("no other run uses the stored addresses", || {
+        TcpListener::bind("127.0.0.1:27300").map_err(|error| error.to_string())
+    });
+    let folder = Folder::existing(DIFATO, tempfile::tempdir().unwrap(), "c");
+    unpack(&released("data-b4d88ef.tar.zst"), folder.beside());
+    let run = |text: &str| script(&folder, text).run().done();
+    let start = |name: &str| {
+        let flags = format!("--supervised-by {} --dir {name}", std::process::id());
+        [0, 1, 2].map(|id| script(&folder, &format!("exec \"$0\" server run {flags}{id}")).spawn())
+    };
+    run("difato client install --dir app client.bundle");
+    let mut servers = start("s");
+    servers.iter_mut().for_each(|server| await_line(server, "is ready"));
+    let mut read = run(&format!(
+        r#"echo == servers {READ_B4D88EF}
+        echo "history: $(etcd_get bytes:/changed --revision 33)"
+        echo "client of the first generation: $(difato get --dir app greeting)""#
+    ));
+    drop(servers.map(stop));
+
+    run("for id in 0 1 2; do
+             difato server prepare --dir n$id --trusted 127.0.0.1:$((27301 + id)) \
+                 --payload 127.0.0.1:$((27401 + id)) >$id.pub
+         done
+         difato cluster plan --dir c --backup monday.backup 0.pub 1.pub 2.pub
+         for id in 0 1 2; do difato restore monday.backup --dir n$id --plan c/plan.toml; done");
+    let servers = start("n");
+    run("difato cluster seal --dir c");
+    read += &run(&format!("echo == restored {READ_B4D88EF}"));
+    drop(servers.map(stop));
+    assert_eq!(read, std::fs::read_to_string(released("expected-b4d88ef.txt")).unwrap());
+}
+
+/// Prints the lines that both sections of `expected-b4d88ef.txt` have.
+const READ_B4D88EF: &str = r#"
+    etcd_get() { difato get --dir c --client 1 --space etcd "$@"; }
+    difato get --dir c --client 24 --all
+    for prefix in /registry/ /large /later/ /last; do etcd_get --prefix bytes:$prefix | cksum; done
+    etcd_get bytes:/registry/item/000007 --json |
+        grep -oE '"(created|changed|version)":[0-9]+' | sort | xargs
+    echo "leased: $(etcd_get bytes:/leased)"
+    echo "secret: $(difato get --dir c --client 4 --space billing db-password)"
+    difato get --dir c --client 6 greeting 2>&1 | grep -q revoked
+"#;
+
+/// A script that runs beside the cluster's folder.
+fn script(folder: &Folder, text: &str) -> CommandLine {
+    let text = format!("cd \"$1\"; difato() {{ \"$0\" \"$@\"; }}\n{text}");
+    CommandLine::new("bash", ["-ec", &text, DIFATO, path(folder.beside())])
 }
 
 /// The stopped cluster in an archive of `tests/released`.
