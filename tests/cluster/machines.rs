@@ -9,11 +9,12 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use tempfile::TempDir;
 use testing::processes::command::{CommandLine, CommandOutput, Running};
-use testing::processes::{path, until};
+use testing::processes::{path, poll};
 
 use crate::DIFATO;
 
@@ -117,19 +118,24 @@ impl Site {
     fn start_all(&self, dir: &str) -> Vec<Running> {
         let mut servers = Vec::from_iter((0..3).map(|id| self.start(id)));
         let mut printed = [0; 3];
-        until("all servers serve", || {
+        until_repaired(|| {
             // A test that fails shows the logs.
             for (server, printed) in servers.iter_mut().zip(&mut printed) {
                 let (has_ended, log) = (server.has_ended(), server.stderr());
                 print!("{}", log.get(std::mem::replace(printed, log.len())..).unwrap_or_default());
                 assert!(!has_ended);
             }
-            self.all_serve(dir)
+            self.is_healthy(dir)
         });
         servers
     }
 
-    /// After a restart, one server may have left its term alone. It votes again when it is needed.
+    fn is_healthy(&self, dir: &str) -> bool {
+        let said = self.run(&format!("difato status --dir {dir}"));
+        said.code == Some(0) && !said.stdout.contains("not all of its servers")
+    }
+
+    /// What an upgrade waits for. A server that has left its term alone votes when it is needed.
     fn all_serve(&self, dir: &str) -> bool {
         let said = self.run(&format!("difato status --dir {dir}"));
         let problems =
@@ -139,6 +145,13 @@ impl Site {
         });
         said.code == Some(0) && problems.all(|it| it.contains("has left its term without"))
     }
+}
+
+/// After a restart, one server may have left its term alone, until rule U1 brings it back.
+#[track_caller]
+fn until_repaired(mut is_healthy: impl FnMut() -> bool) {
+    let (patience, every) = (Duration::from_secs(150), Duration::from_millis(50));
+    poll("all servers are healthy", patience, every, || is_healthy().then_some(()));
 }
 
 fn stop(server: Running) {

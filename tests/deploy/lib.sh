@@ -68,7 +68,7 @@ expect_failure() {
 }
 
 # Succeeds if the command, a `difato status`, finds three active servers and $1 sandboxed guests.
-# After a start, one server may have left its term alone. It votes again when it is needed.
+# After a start, one server may have left its term alone. Waiting for rule U1 would take 30 s.
 active_with_sandboxes() {
     local status
     status=$("${@:2}") || true

@@ -64,7 +64,7 @@ impl Fleet {
     }
 
     fn await_all(&self) {
-        until("all servers serve", || self.site.all_serve("c"));
+        super::until_repaired(|| self.site.is_healthy("c"));
     }
 
     #[track_caller]

@@ -150,7 +150,7 @@ fn an_upgrade_restarts_one_server_at_a_time_and_stops_at_the_first_problem() {
     assert_eq!(installed(), [true, false, false]);
 
     servers[0] = Some(site.start(0));
-    until("all servers serve", || site.all_serve("c"));
+    super::until_repaired(|| site.is_healthy("c"));
     assert_eq!(upgrade(&site, &mut servers, None).done().lines().count(), 3);
     assert_eq!(installed(), [true; 3]);
     assert_eq!(site.run("difato get greeting --dir c").done(), "hello\n");
@@ -168,7 +168,7 @@ fn a_server_of_plain_processes_moves_to_a_new_folder_with_its_records() {
     site.run("difato put greeting hello --dir c").done();
     let mut servers = Vec::new();
     for (id, processes) in old.into_iter().enumerate() {
-        until("all servers serve", || site.all_serve("c"));
+        super::until_repaired(|| site.is_healthy("c"));
         let export = format!("difato server export --dir c --id {id}");
         assert_refused(&site.run(&export), 2, "is running");
         processes.into_iter().for_each(stop);
@@ -187,7 +187,7 @@ fn a_server_of_plain_processes_moves_to_a_new_folder_with_its_records() {
         assert!(!site.file(&format!("c/registers/{id}/read")).exists());
         servers.push(site.start(id));
     }
-    until("all servers serve", || site.all_serve("c"));
+    super::until_repaired(|| site.is_healthy("c"));
     assert_eq!(site.run("difato get greeting --dir c").done(), "hello\n");
     servers.iter().for_each(|server| assert!(!server.stderr().contains("is recovering")));
 }
