@@ -7,6 +7,7 @@ use std::process::Command;
 
 use nix::unistd::geteuid;
 use tempfile::TempDir;
+use testing::processes::until;
 
 /// Room for a cluster with small rings.
 const IMAGE_BYTES: u64 = 192 << 20;
@@ -21,13 +22,18 @@ pub(crate) struct Disk {
 impl Disk {
     /// Creates a disk, or returns `None` if this machine cannot mount one.
     pub(crate) fn new() -> Option<Disk> {
+        Disk::with_bytes(IMAGE_BYTES)
+    }
+
+    /// As [`Disk::new`], with this size.
+    pub(crate) fn with_bytes(bytes: u64) -> Option<Disk> {
         if !geteuid().is_root() {
             eprintln!("not run: mounting a disk needs root");
             return None;
         }
         let folder = tempfile::Builder::new().prefix("difato-test-").tempdir().unwrap();
         let image = folder.path().join("image");
-        fs::File::create(&image).unwrap().set_len(IMAGE_BYTES).unwrap();
+        fs::File::create(&image).unwrap().set_len(bytes).unwrap();
         let made = done(Command::new("mkfs.ext4").args(["-q", "-F"]).arg(&image));
         let disk = Disk { folder };
         if !made || !disk.mount() {
@@ -41,7 +47,7 @@ impl Disk {
         let at = self.folder.path().join("disk");
         fs::create_dir(&at).unwrap();
         let image = self.folder.path().join("image");
-        done(Command::new("mount").args(["-o", "loop,commit=600"]).arg(image).arg(at))
+        done(Command::new("mount").args(["-o", "loop,commit=600,noinit_itable"]).arg(image).arg(at))
     }
 
     /// The folder of a cluster on it.
@@ -52,7 +58,13 @@ impl Disk {
     /// The disk as its machine finds it after a power failure now.
     pub(crate) fn after_power_failure(&self) -> Disk {
         let folder = tempfile::Builder::new().prefix("difato-test-").tempdir().unwrap();
-        fs::copy(self.folder.path().join("image"), folder.path().join("image")).unwrap();
+        let image = self.folder.path().join("image");
+        let changed = || fs::metadata(&image).unwrap().modified().unwrap();
+        until("the image is copied while the kernel writes nothing back", || {
+            let before = changed();
+            assert!(done(Command::new("cp").arg("--sparse=always").arg(&image).arg(folder.path())));
+            changed() == before
+        });
         let disk = Disk { folder };
         assert!(disk.mount(), "what is left of the disk cannot be mounted");
         disk

@@ -3,7 +3,7 @@
 //! Requests are written as JSON in which `'` stands for `"`, and `<text>` for that text in base64.
 
 mod bad_days;
-mod http;
+pub(crate) mod http;
 mod keys;
 mod old_limits;
 mod ports;

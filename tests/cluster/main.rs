@@ -65,6 +65,7 @@ mod stolen_keys;
 mod team_chat;
 mod ticks;
 mod trace;
+mod unattended;
 mod up;
 mod walls;
 mod warnings;

@@ -6,22 +6,22 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-pub(super) fn connect(address: &str) -> TcpStream {
+pub(crate) fn connect(address: &str) -> TcpStream {
     let stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     stream.set_nodelay(true).unwrap();
     stream
 }
 
-pub(super) struct Exchange {
+pub(crate) struct Exchange {
     stream: BufReader<TcpStream>,
     /// 0 until the first answer is read.
-    pub(super) status: u16,
+    pub(crate) status: u16,
 }
 
 impl Exchange {
     /// Each of the headers ends with CRLF.
-    pub(super) fn open(address: &str, request: &str, headers: &str) -> Exchange {
+    pub(crate) fn open(address: &str, request: &str, headers: &str) -> Exchange {
         let mut stream = connect(address);
         let host = if headers.contains("Host:") { "" } else { "Host: LocalHost:1\r\n" };
         let head =
@@ -31,12 +31,12 @@ impl Exchange {
     }
 
     /// Sends a part of the body. An empty one ends it.
-    pub(super) fn send(&mut self, text: &str) {
+    pub(crate) fn send(&mut self, text: &str) {
         let chunk = format!("{:x}\r\n{text}\r\n", text.len());
         self.stream.get_mut().write_all(chunk.as_bytes()).unwrap();
     }
 
-    pub(super) fn last(mut self, text: &str) -> Exchange {
+    pub(crate) fn last(mut self, text: &str) -> Exchange {
         self.send(text);
         if !text.is_empty() {
             self.send("");
@@ -57,7 +57,7 @@ impl Exchange {
     }
 
     /// The answer. For a stream: the next `result`, the line with its `error`, or null at its end.
-    pub(super) fn next(&mut self) -> Value {
+    pub(crate) fn next(&mut self) -> Value {
         let text = self.text();
         let mut line =
             if text.is_empty() { Value::Null } else { serde_json::from_slice(&text).unwrap() };
@@ -65,7 +65,7 @@ impl Exchange {
     }
 
     /// The body, or the chunks up to the end of a line.
-    pub(super) fn text(&mut self) -> Vec<u8> {
+    pub(crate) fn text(&mut self) -> Vec<u8> {
         if self.status == 0 {
             self.status = self.line()[9..12].parse().unwrap();
             let headers = std::iter::repeat_with(|| self.line()).take_while(|it| !it.is_empty());

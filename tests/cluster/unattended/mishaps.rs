@@ -1,0 +1,143 @@
+//! What goes wrong, and what must hold afterwards.
+
+use std::fs;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::Signal;
+use rand::RngExt;
+use rand_chacha::ChaCha8Rng;
+use testing::processes::{path, until};
+
+use super::machine::{Machine, Part, boot_all, cut_power, signal};
+use super::{Site, difato, file, say, shell};
+
+/// `RestartSec` of the unit difato-server.
+const RESTART: Duration = Duration::from_secs(1);
+
+/// Each has one machine as its victim.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Mishap {
+    /// Its guest and its host agent stand still.
+    Pause(Duration),
+    /// No packet passes between it and the next machine.
+    CutLink(Duration),
+    /// No packet reaches or leaves it.
+    CutOff(Duration),
+    Kill(Part),
+    /// The guard dies too, and starts again as under systemd.
+    KillServer,
+    /// The process stands still for ever.
+    Hang(Part),
+    /// It boots after that time.
+    PowerFailure(Duration),
+    /// All machines lose power, and boot.
+    Blackout,
+    /// The victim boots only after the others have served without it.
+    BlackoutAndOneStaysOff,
+    /// Its guest lies to clients until it is replaced.
+    Liar,
+}
+
+impl Mishap {
+    /// One of each kind.
+    pub(super) fn all(draw: &mut ChaCha8Rng) -> Vec<Mishap> {
+        let mut time = || Duration::from_millis(draw.random_range(500..8000));
+        vec![
+            Mishap::Pause(time()),
+            Mishap::CutLink(time()),
+            Mishap::CutOff(time()),
+            Mishap::Kill(Part::Guest),
+            Mishap::Kill(Part::Host),
+            Mishap::KillServer,
+            Mishap::Hang(Part::Guest),
+            Mishap::Hang(Part::Host),
+            Mishap::PowerFailure(time()),
+            Mishap::Blackout,
+            Mishap::BlackoutAndOneStaysOff,
+            Mishap::Liar,
+        ]
+    }
+}
+
+impl Site {
+    /// Causes the mishap, and waits until the cluster has repaired itself.
+    pub(super) fn suffer(&mut self, mishap: Mishap, victim: usize) {
+        self.clients.assert_lock_is_held();
+        say(&format!("{mishap:?} at machine {victim}, while {} leads", self.health.sequencer));
+        let start = Instant::now();
+        cause(mishap, &mut self.machines, victim);
+        self.await_health(start);
+        if matches!(mishap, Mishap::Blackout | Mishap::BlackoutAndOneStaysOff) {
+            self.clients.take_lock();
+        }
+        if !self.machines[victim].is_on() {
+            say(&format!("machine {victim} boots"));
+            self.machines[victim].boot();
+            self.await_health(Instant::now());
+        }
+    }
+}
+
+fn cause(mishap: Mishap, machines: &mut [Machine; 3], victim: usize) {
+    let machine = &mut machines[victim];
+    match mishap {
+        Mishap::Pause(time) => {
+            let both = [Part::Guest, Part::Host].map(|part| machine.pid(part));
+            signal(&both, Signal::SIGSTOP);
+            sleep(time);
+            signal(&both, Signal::SIGCONT);
+        }
+        Mishap::CutLink(time) => {
+            // Isolated ports reach all others, but not each other.
+            let isolate = |state| {
+                for id in [victim, (victim + 1) % 3] {
+                    shell(&format!("bridge link set dev m{id} isolated {state}"));
+                }
+            };
+            isolate("on");
+            sleep(time);
+            isolate("off");
+        }
+        Mishap::CutOff(time) => {
+            shell(&format!("ip link set m{victim} nomaster"));
+            sleep(time);
+            shell(&format!("ip link set m{victim} master switch"));
+        }
+        Mishap::Kill(part) => signal(&[machine.pid(part)], Signal::SIGKILL),
+        Mishap::KillServer => {
+            machine.kill_server();
+            sleep(RESTART);
+            machine.start_server();
+        }
+        Mishap::Hang(part) => signal(&[machine.pid(part)], Signal::SIGSTOP),
+        Mishap::PowerFailure(time) => {
+            cut_power(std::slice::from_mut(machine));
+            sleep(time);
+            machine.boot();
+        }
+        Mishap::Blackout => {
+            cut_power(machines);
+            boot_all(machines);
+        }
+        Mishap::BlackoutAndOneStaysOff => {
+            cut_power(machines);
+            boot_all(machines.iter_mut().filter(|it| it.id != victim));
+        }
+        Mishap::Liar => plant_liar(machine),
+    }
+}
+
+/// Lets the guard start the faulty build as its guest, until a client has seen a lie.
+fn plant_liar(machine: &Machine) {
+    let (program, faulty) = (machine.program(), file("faulty"));
+    let script = format!("#!/bin/sh\nDIFATO_FAULT=liar exec {} \"$@\"\n", path(&faulty));
+    fs::write(file("liar"), script).unwrap();
+    shell(&format!("chmod +x liar; mv liar {}", path(&program)));
+    signal(&[machine.pid(Part::Guest)], Signal::SIGKILL);
+    let named = format!("ignored from server {}", machine.id);
+    until("a client names the liar", || {
+        difato("put probe 1 --client 2").run().stderr.contains(&named) && machine.has_a_liar()
+    });
+    shell(&format!("ln difato clean; mv clean {}", path(&program)));
+}
