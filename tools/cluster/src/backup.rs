@@ -135,6 +135,7 @@ fn archive_of(
         clients: None,
         keys: Vec::new(),
         publics: members::first_publics(paths, cluster),
+        always_sync_first: crate::server_settings::always_syncs_first(paths),
     };
     Ok(Archive {
         format: Format::Two,

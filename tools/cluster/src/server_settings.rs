@@ -2,7 +2,7 @@
 
 use std::{fs, io};
 
-use shared_registers::cluster::Paths;
+use shared_registers::cluster::{Paths, ServerSettings};
 
 const NEW: &str = "\
 # Settings of the DifATo server on this machine. Copy this file to each host. Hosts may differ.
@@ -22,12 +22,21 @@ wall = \"sandbox\"
 # Follow each stored record with a tag, so that a start notices any damage from a power failure.
 record_tags = true
 
-# With durability `disk`: sync each record before it counts, not only while another server is away.
-# The cluster then also continues if all servers lose power and up to f never return. Each request
-# waits for two syncs instead of one.
-always_sync_first = false
+# With durability `disk`: sync each record before it leaves this host. The cluster then continues
+# even if all servers lose power and up to f never return. With false, a host does so only while
+# another is away, and a request waits for one sync instead of two.
 ";
 
 pub(crate) fn write_new(paths: &Paths) -> io::Result<()> {
-    fs::write(paths.server_toml(), NEW)
+    write(paths, true)
+}
+
+/// Writes the settings of a server that continues a cluster, and keeps that cluster's mode (R10).
+pub(crate) fn write(paths: &Paths, always_sync_first: bool) -> io::Result<()> {
+    fs::write(paths.server_toml(), format!("{NEW}always_sync_first = {always_sync_first}\n"))
+}
+
+/// The mode in a folder. A mistake in the file must not prevent a backup, so it gives the default.
+pub(crate) fn always_syncs_first(paths: &Paths) -> bool {
+    ServerSettings::load(paths).map_or(true, |settings| settings.always_sync_first)
 }

@@ -66,6 +66,9 @@ pub(super) struct Header {
     pub(super) keys: Vec<String>,
     /// The public keys of the first clients, for a restore with new keys.
     pub(super) publics: Option<Vec<PublicKey>>,
+    /// That setting of `server.toml`. Earlier releases leave it out.
+    #[serde(default)]
+    pub(super) always_sync_first: bool,
 }
 
 /// The contents of a backup.
@@ -193,6 +196,7 @@ mod tests {
                 clients: None,
                 keys,
                 publics: None,
+                always_sync_first: true,
             },
             config: ClusterText::new(&config).unwrap(),
             key_contents: vec![b"key".to_vec().into()],

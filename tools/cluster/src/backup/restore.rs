@@ -146,7 +146,7 @@ fn write_all(paths: &Paths, cluster: &Cluster, archive: &Archive, time: Micros) 
     let folder = |path: &Path| DirBuilder::new().recursive(true).mode(0o700).create(path);
     let file = |path: &Path| OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
     fs::write(paths.cluster_toml(), config.as_bytes())?;
-    server_settings::write_new(paths)?;
+    server_settings::write(paths, header.always_sync_first)?;
     header.clients.iter().try_for_each(|text| fs::write(paths.dir().join(CLIENTS), text))?;
     folder(&paths.keys())?;
     for (name, contents) in header.keys.iter().zip(key_contents) {

@@ -30,6 +30,10 @@ pub(super) struct Attachment {
     pub(super) clients: String,
     /// The `cluster.toml` that the plan replaces.
     pub(super) settings: String,
+    /// That setting of the operator's `server.toml`, for new servers. Without it, the plan and its
+    /// digest are those of earlier releases.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) always_sync_first: bool,
 }
 
 impl Attachment {

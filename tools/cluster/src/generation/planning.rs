@@ -90,6 +90,7 @@ pub(super) fn make(admin: &Admin, offers: &[Offer], backup: Option<Backup>) -> R
         publics: publics(admin, offers, backup.as_ref(), &list.first_signer)?,
         clients: list.text,
         settings: decode(settings.as_bytes()).map_err(bad_input)?,
+        always_sync_first: crate::server_settings::always_syncs_first(&admin.paths),
     };
     let server = |Offer { key, trusted, payload, .. }: &Offer| PlannedServer {
         trusted: trusted.clone(),

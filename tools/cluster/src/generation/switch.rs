@@ -265,7 +265,9 @@ impl<'a> Next<'a> {
         };
         fs::write(next.cluster_toml(), advance(&text, &self.file.signed).map_err(bad_input)?)?;
         if !self.paths.server_toml().exists() {
-            server_settings::write_new(next)?;
+            // A server without the file has had the setting off.
+            let is_on = self.old.is_none() && self.file.attachment.always_sync_first;
+            server_settings::write(next, is_on)?;
         }
         Ok(())
     }
