@@ -55,9 +55,15 @@ impl Defaults {
 impl Plan {
     pub(crate) fn draw_with_defaults(rng: &mut ChaCha8Rng, overrides: &Overrides) -> Plan {
         let own = &mut Sim::derive(rng);
+        // These runs cost more than others, above all in large clusters.
+        let f = match own.random_range(0..20) {
+            0 => 3,
+            1..5 => 2,
+            _ => 1,
+        };
         let has_blackouts = own.random_bool(BLACKOUTS) || overrides.blackouts.is_some();
         let overrides = &Overrides {
-            f: overrides.f,
+            f: overrides.f.or(Some(f)),
             calm: overrides.calm,
             blackouts: has_blackouts.then_some(Durability::Disk),
             coordination: true,

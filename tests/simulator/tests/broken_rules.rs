@@ -1,6 +1,10 @@
-//! Tests the mechanism with which `canaries.rs` breaks one rule at a time.
+//! Tests the mechanism with which `canaries.rs` breaks one rule at a time, and that runs with a new
+//! cluster's defaults notice broken rules too.
 
 use simulator::canary::{Canary, broken, with};
+use simulator::defaults::Defaults;
+use simulator::plan::Overrides;
+use simulator::{Options, run};
 
 #[test]
 fn one_rule_is_broken_and_mended_again_even_by_a_panic() {
@@ -13,4 +17,22 @@ fn one_rule_is_broken_and_mended_again_even_by_a_panic() {
         })
     });
     assert!(panicked.is_err() && is_broken() == 0);
+}
+
+#[test]
+fn runs_with_the_defaults_notice_broken_tickets_leases_news_and_reads() {
+    let overrides = Overrides { f: Some(1), defaults: Defaults::Always, ..Overrides::default() };
+    let options = Options { overrides, ..Options::default() };
+    for (canary, checker) in [
+        (Canary::E2NoCheck, "panicked: a host's ticket fits"),
+        (Canary::WaitWithoutLease, "grants:"),
+        (Canary::NewsFromOne, "believed news:"),
+        (Canary::Q6PassesWrite, "reads:"),
+    ] {
+        let notices = |seed| {
+            let report = with(canary, || run(seed, &options));
+            report.failures.iter().any(|failure| failure.starts_with(checker))
+        };
+        assert!((1..=300).any(notices), "{canary:?} survived");
+    }
 }
