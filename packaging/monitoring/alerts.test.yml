@@ -131,3 +131,41 @@ tests:
           - {labels: '{alertname="DifatoGuestWritesNoise"}', value: 1}
           - {labels: '{alertname="DifatoStrangerOnTrustedNetwork"}', value: 1}
           - {labels: '{alertname="DifatoRequestsMayBeLost"}', value: 1}
+
+  - name: repairs are reported for a while, and ordinary replacements are not
+    interval: 5m
+    input_series:
+      - {series: 'up{job="difato"}', values: 1x300}
+      - {series: 'difato_guest_uptime_seconds{server="0"}', values: 0+300x300}
+      - {series: 'difato_guest_uptime_seconds{server="1"}', values: 0+300x300}
+      - {series: 'difato_guest_uptime_seconds{server="2"}', values: 0+300x300}
+      - {series: 'difato_guest_replaced{server="0", cause="turn"}', values: 1x300}
+      - {series: 'difato_guest_replaced{server="1", cause="silent"}', values: 1x300}
+      - {series: 'difato_guest_replaced{server="2", cause="state_differs"}', values: 1x300}
+      - {series: 'difato_guest_replacement_overdue{server="0"}', values: 1x10 0x290}
+      - {series: 'difato_guest_replacement_overdue{server="1"}', values: 0x3 1 0x290}
+      - {series: 'difato_host_agent_hangs_total{server="0"}', values: 0 1x300}
+      - {series: 'difato_guest_crashing_request{server="0"}', values: 0x300}
+      - {series: 'difato_guest_crashing_request{server="1"}', values: 7x10 0x290}
+      - {series: 'difato_guest_snapshot_mended_timestamp_seconds{server="0"}', values: 60x300}
+      - {series: 'difato_guest_snapshot_mended_timestamp_seconds{server="2"}', values: 1e15x300}
+      - {series: 'difato_host_mended_timestamp_seconds{server="1"}', values: 60x300}
+      - {series: 'difato_host_mended_timestamp_seconds{server="2"}', values: 0x300}
+    promql_expr_test:
+      - expr: count by (alertname, server) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="DifatoReplacementOverdue", server="0"}', value: 1}
+          - {labels: '{alertname="DifatoGuestReplacedForFault", server="1"}', value: 1}
+          - {labels: '{alertname="DifatoStateDiffers", server="2"}', value: 1}
+          - {labels: '{alertname="DifatoHostAgentHung", server="0"}', value: 1}
+          - {labels: '{alertname="DifatoRequestCrashesGuest", server="1"}', value: 1}
+          - {labels: '{alertname="DifatoFilesMended", server="0"}', value: 1}
+          - {labels: '{alertname="DifatoFilesMended", server="1"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 23h
+        exp_samples:
+          - {labels: '{alertname="DifatoFilesMended"}', value: 2}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 25h
+        exp_samples: []

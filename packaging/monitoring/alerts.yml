@@ -29,7 +29,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Server {{ $labels.server }} is not healthy.
-          description: It is down, cut off or does not vote. `difato status` gives the reason.
+          description: >-
+            It is down, cut off or does not vote, and has not come back by itself yet.
+            `difato status` gives the reason.
 
       - alert: DifatoNoSpareServer
         expr: >-
@@ -136,11 +138,60 @@ groups:
           description: Its limit is fixed. Delete entries or spaces.
 
       - alert: DifatoStateDiffers
-        expr: increase(difato_guest_checkpoints_differing_total[1h]) > 0
+        expr: >-
+          increase(difato_guest_checkpoints_differing_total[1h]) > 0
+          or (difato_guest_uptime_seconds < 3600
+          and ignoring (cause) difato_guest_replaced{cause="state_differs"})
         labels: {severity: warning}
         annotations:
-          summary: The state of server {{ $labels.server }} differs from the others.
-          description: The application is not deterministic, or the guest is damaged.
+          summary: The state of server {{ $labels.server }} differed from the others.
+          description: >-
+            Such a guest replaces itself. If this repeats, the application is not deterministic,
+            or the machine's memory is faulty.
+
+      - alert: DifatoReplacementOverdue
+        expr: difato_guest_replacement_overdue == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Guest {{ $labels.server }} was not replaced in its turn.
+          description: >-
+            A break-in would last. A guard waits while other servers are away:
+            `difato status` and difato_guest_replacement_blocked name them.
+
+      - alert: DifatoGuestReplacedForFault
+        expr: >-
+          difato_guest_replaced{cause=~"convicted|offence|silent|exited"}
+          and ignoring (cause) difato_guest_uptime_seconds < 3600
+        labels: {severity: warning}
+        annotations:
+          summary: Guest {{ $labels.server }} was replaced out of turn ({{ $labels.cause }}).
+          description: >-
+            A clean guest runs, and the server's log has the details.
+            After "convicted" or "offence", assume a break-in.
+
+      - alert: DifatoHostAgentHung
+        expr: increase(difato_host_agent_hangs_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The host agent of server {{ $labels.server }} hung, and was restarted.
+          description: If this repeats, check the machine and its disk.
+
+      - alert: DifatoRequestCrashesGuest
+        expr: max_over_time(difato_guest_crashing_request[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The guests of server {{ $labels.server }} keep ending in one request.
+          description: Its log names it. See "A request crashes every guest" in troubleshooting.md.
+
+      - alert: DifatoFilesMended
+        expr: >-
+          abs(time() - (difato_guest_snapshot_mended_timestamp_seconds > 0)) < 86400
+          or abs(time() - (difato_host_mended_timestamp_seconds > 0)) < 86400
+        labels: {severity: warning}
+        annotations:
+          summary: Server {{ $labels.server }} has mended damaged files.
+          description: Unless it lost power, its disk may be dying. Check `dmesg` and `smartctl -a`.
 
       - alert: DifatoGuestWritesNoise
         expr: >-

@@ -78,6 +78,19 @@ class Operator(BrowserTest):
         servers[1].stop()
         self.wait_for_text("#headline", "cannot order requests")
 
+    def test_an_overdue_replacement_is_shown_until_it_is_made(self) -> None:
+        cluster, _ = self.servers()
+        run = ["server", "run", "--dir", cluster, "--rejuvenate", "6s", "--id"]
+        self.start(*run, "0")
+        self.start(*run, "1")
+        self.open(cluster)
+        self.wait_for_text("#problems", "its guard waits for server 2")
+        self.wait_for_text(".replaced", "(overdue)")
+        self.screenshot("operator-overdue")
+        self.start(*run, "2")
+        self.wait_for_text(".reason", "turn")
+        until("nothing is overdue", lambda: "overdue" not in self.text("main"))
+
     def test_a_client_sees_locks_and_spaces_but_no_other_value(self):
         cluster = self.cluster("--application", "coordination")
         as_admin = ["--dir", cluster, "--client", "0"]

@@ -1,5 +1,7 @@
 //! Tests `difato backup` and `difato restore`.
 
+mod crashes;
+
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;

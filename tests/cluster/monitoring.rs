@@ -1,6 +1,8 @@
 //! `difato exporter`, `dashboard` and `status --watch`, and the files in `packaging/monitoring/`.
 //! `tests/browser` tests the page and the demo's buttons.
 
+mod repairs;
+
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -9,8 +11,10 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 use testing::processes::clients::Caller;
 use testing::processes::command::{CommandLine, Running};
+use testing::processes::permit::Permit;
 use testing::processes::{Builder, Folder, PATIENCE, Role, until};
 
+use crate::server_run::start_all;
 use crate::{DIFATO, difato};
 
 const NAMING_METRICS: [&str; 3] = [
@@ -83,8 +87,11 @@ fn metric_names(text: &str) -> BTreeSet<&str> {
 
 #[test]
 fn all_metrics_that_are_named_anywhere_are_served() {
-    let cluster = Builder::new(DIFATO).application("coordination").start();
-    let exporter = Web::start(&cluster.folder, "exporter");
+    let _permit = Permit::wait();
+    let folder = Builder::new(DIFATO).application("coordination").init();
+    let _servers = start_all(&folder, &[]);
+    let exporter = Web::start(&folder, "exporter");
+    exporter.await_answer("/metrics", 200, "\ndifato_guest_replaced");
     exporter.await_answer("/metrics", 200, "\ndifato_space_used_bytes");
     let (_, metrics) = exporter.get("/metrics");
     for named in NAMING_METRICS.map(metric_names) {

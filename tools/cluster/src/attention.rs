@@ -102,12 +102,23 @@ fn remedy(now: &Snapshot, problem: &Problem, machine: &Machine) -> Item {
     use Step::{Log, Restart, Run};
     let (advice, steps): (_, &[Step]) = match problem.cause {
         Cause::Silent if machine.runner == Runner::Unit && silent_servers(now) <= now.f() => (
-            "read its log, and start it again; if it runs, check the firewall; if the machine is \
-             gone, see \"Replace a dead machine\" in the manual's operations.md",
+            "a guest that ends or hangs is replaced within a minute; if this lasts, read its log, \
+             and start it again; if it runs, check the firewall; if the machine is gone, see \
+             \"Replace a dead machine\" in the manual's operations.md",
             &[Log, Restart],
         ),
-        Cause::Silent | Cause::HostStopped => ("read its log, and start it again", &[Log, Restart]),
+        Cause::Silent | Cause::HostStopped => (
+            "a running server restarts its processes by itself; if this lasts over a minute, read \
+             its log, and start it again",
+            &[Log, Restart],
+        ),
+        Cause::Crashes => ("its guests keep crashing; its log shows how", &[Log]),
         Cause::WrongKey => ("use this cluster's current cluster.toml and keys/operator.key", &[]),
+        Cause::HostStalled if machine.runner != Runner::VirtualMachine => (
+            "its server restarts a host agent that hangs for 30 s; if this lasts, look for disk \
+             errors",
+            &[Run("dmesg -l err"), Log],
+        ),
         Cause::HostStalled | Cause::DiskHangs => {
             ("look for disk errors, and for a suspended process", &[Run("dmesg -l err"), Log])
         }
@@ -118,9 +129,11 @@ fn remedy(now: &Snapshot, problem: &Problem, machine: &Machine) -> Item {
             ("free disk space, or raise `disk` in its server.toml", &[Run("df -h"), Log])
         }
         Cause::NotVoting if now.orders.is_err() => ("it waits for the others", &[]),
-        Cause::NotVoting => {
-            ("it votes again when it is needed, unless its log shows a fault", &[Log])
-        }
+        Cause::NotVoting => (
+            "it comes back by itself, normally within 40 s; if this lasts over 10 minutes, read \
+             its log",
+            &[Log],
+        ),
         Cause::Retired => ("", &[]),
     };
     machine.item(&problem.why, advice, steps.iter().copied())

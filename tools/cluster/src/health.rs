@@ -67,6 +67,8 @@ pub(crate) struct Problem {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
     Silent,
+    /// It is silent, and its write file names a request (U10).
+    Crashes,
     WrongKey,
     HostStopped,
     HostStalled,
@@ -229,9 +231,7 @@ fn why_not_voting(id: ServerId, reports: &[StatusReport]) -> Option<String> {
         return None;
     }
     let why = match counter(own, "term_left") {
-        Some(1) => {
-            "it has left its term without the others, and votes again under the next sequencer"
-        }
+        Some(1) => "it has left its term without the others, and comes back with the next term",
         _ => "see its guest's log",
     };
     Some(format!("server {id} does not vote ({why})"))

@@ -23,6 +23,7 @@
 //! | `snapshot`, `liars`, `attention` | one round of reports; who has lied; what to do |
 //! | `readiness`, [`large_limits`] | whether all servers can switch; who has the large limits |
 //! | [`capacity`] | whether the guests can hold a space |
+//! | `repairs` | replaced guests, mended files, and requests that crash guests |
 //! | `fixed_keys` | which servers accept fixed keys, and which clients use them |
 //! | `walls` | each guest's wall and limits, and who vouches for them |
 //! | `files`, `cluster_text`, [`registers`] | a cluster's files, its `cluster.toml`, a read file |
@@ -62,6 +63,7 @@ pub mod outages;
 pub mod output;
 mod readiness;
 pub mod registers;
+mod repairs;
 pub mod retire;
 pub mod send;
 pub mod server;

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use client::StatusError;
+use guest_replica::Crash;
 use serde_json::json;
 use shared_registers::advice::unset_durability;
 use shared_registers::cluster::{Cluster, OperatorKeys, Paths, Wall, load_keys};
@@ -30,7 +31,7 @@ use self::limits::{RELOAD_INTERVAL, ROUND_WAIT};
 use crate::health::{self, StatusReport, Verdicts};
 use crate::snapshot::Snapshot;
 use crate::status::STATUS_TIMEOUT;
-use crate::{output, retire, walls};
+use crate::{output, repairs, retire, walls};
 
 /// What the cluster's folder says.
 struct Settings {
@@ -40,6 +41,8 @@ struct Settings {
     retired: Vec<bool>,
     /// What the guards in the folder enforce, by server id.
     enforced: Vec<Option<Wall>>,
+    /// What the write files in the folder say, by server id.
+    crashes: Vec<Option<Crash>>,
     durability_unset: bool,
 }
 
@@ -52,7 +55,8 @@ impl Settings {
         let retired = ServerId::all(cluster.n()).map(is_retired).collect();
         let durability_unset = unset_durability(&paths, &cluster).is_some();
         let enforced = walls::enforced(&paths, cluster.n());
-        Ok(Settings { cluster, keys, retired, enforced, durability_unset })
+        let crashes = repairs::noted_crashes(&paths, cluster.n());
+        Ok(Settings { cluster, keys, retired, enforced, crashes, durability_unset })
     }
 }
 
@@ -131,6 +135,7 @@ impl Monitor {
         let orders = self.verdicts.settle(self.round_began.into_std(), now);
         let Settings { retired, enforced, durability_unset, .. } = &*self.settings;
         Snapshot::new(self.reports.clone(), orders, retired.clone(), enforced, *durability_unset)
+            .with_crashes(&self.settings.crashes)
     }
 }
 

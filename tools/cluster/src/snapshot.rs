@@ -2,11 +2,13 @@
 
 use std::time::{Duration, SystemTime};
 
+use guest_replica::Crash;
 use protocol::messages::Status;
 use shared_registers::cluster::Wall;
 use shared_registers::ids::{ServerId, Term};
 
 use crate::health::{self, Cause, Problem, StatusReport, Trouble};
+use crate::repairs::{self, Replacement};
 use crate::walls::{self, ServerWall};
 use crate::warnings::{self, Warning};
 use crate::{lost, usage};
@@ -27,6 +29,8 @@ pub(crate) struct Snapshot {
     pub(crate) retired: Vec<bool>,
     /// By server id.
     pub(crate) walls: Vec<ServerWall>,
+    /// By server id: the request that its guests do not get past.
+    pub(crate) crashes: Vec<Option<Crash>>,
 }
 
 impl Snapshot {
@@ -40,7 +44,21 @@ impl Snapshot {
         let problems = health::problems(&reports, |id| retired[id.index()]);
         let walls = walls::find(enforced, &reports);
         let warnings = warnings::find(&reports, &walls, durability_unset);
-        Snapshot { reports, orders, problems, warnings, retired, walls }
+        let crashes = vec![None; reports.len()];
+        Snapshot { reports, orders, problems, warnings, retired, walls, crashes }
+    }
+
+    /// Adds the crashes that guests report, and for silent ones those `noted` in their files.
+    pub(crate) fn with_crashes(mut self, noted: &[Option<Crash>]) -> Snapshot {
+        let ahead = |of: &Status| repairs::reported_crash(of).filter(|it| it.order > of.delivered);
+        self.crashes = self.servers().map(|(_, status)| ahead(status?)).collect();
+        for problem in self.problems.iter_mut().filter(|problem| problem.cause == Cause::Silent) {
+            if let Some(crash @ Some(_)) = noted.get(problem.server.index()) {
+                (self.crashes[problem.server.index()], problem.cause) = (*crash, Cause::Crashes);
+            }
+        }
+        self.warnings.splice(..0, repairs::crash_warnings(&self.crashes));
+        self
     }
 
     /// How many faulty servers the cluster tolerates.
@@ -109,9 +127,9 @@ impl Snapshot {
         health::counter(self.reports[id.index()].as_ref().ok()?, name)
     }
 
-    /// How long ago a guest was started or replaced, by its own word.
-    pub(crate) fn guest_age(&self, id: ServerId) -> Option<Duration> {
-        self.counter(id, "uptime_ms").map(Duration::from_millis)
+    /// When and why a guest was started or replaced, by its own word.
+    pub(crate) fn replacement(&self, id: ServerId) -> Option<Replacement> {
+        Replacement::reported_by(id, self.reports.len(), self.reports[id.index()].as_ref().ok()?)
     }
 
     /// How many requests a server is behind those that `f + 1` have delivered.
@@ -129,6 +147,7 @@ impl Snapshot {
         };
         match problem.cause {
             Cause::Silent => "no answer",
+            Cause::Crashes => "crashes",
             Cause::WrongKey => "wrong key",
             Cause::HostStopped => "host down",
             Cause::HostStalled => "host stalled",
@@ -171,6 +190,7 @@ pub(crate) mod tests {
         let names = ["stalled_ms", "host_connected_to", "bad_frames", "\"} 1\n<b>lie", "lie_1"];
         let names = names.into_iter().chain(["host_records_propose", "host_records_accept"]);
         let names = names.chain(["wall", "memory_bytes", "memory_limit_bytes"]);
+        let names = names.chain(["uptime_ms", "replaced_for", "turns_missed", "turn_blocked_by"]);
         Status {
             host_up: true,
             term: Term(value),

@@ -25,10 +25,12 @@ use shared_registers::ids::ServerId;
 use shared_registers::layout::waits_in_words;
 
 use crate::error::{CheckFailed, OutputClosed};
+use crate::repairs::{self, Mended, Replacement};
 use crate::session::{self, Operator};
 use crate::snapshot::Snapshot;
 use crate::status::args::StatusArgs;
-use crate::table::columns;
+use crate::table::{columns, left_aligned};
+use crate::units::roughly;
 use crate::walls::{self, ServerWall};
 use crate::{health, output, retire, usage};
 
@@ -54,6 +56,14 @@ struct Server<'a> {
     #[serde(flatten)]
     answer: &'a Answer,
     wall: ServerWall,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    crashes_in: Option<Request>,
+}
+
+#[derive(Serialize)]
+struct Request {
+    order: u64,
+    client: u32,
 }
 
 #[derive(Serialize)]
@@ -71,6 +81,10 @@ struct Up {
     rings: Vec<Ring>,
     held: HeldBytes,
     catching_up: Option<Progress>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    guest: Option<Replacement>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mended: Option<Mended>,
     counters: BTreeMap<String, u64>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     spaces: Vec<spaces::Space>,
@@ -161,6 +175,8 @@ impl Up {
         Up {
             id: id.0,
             up: true,
+            guest: Replacement::reported_by(id, n, &reported),
+            mended: Mended::reported_by(&reported),
             term: reported.term.0,
             sequencer: reported.term.sequencer(n).0,
             committed: reported.committed,
@@ -204,12 +220,19 @@ impl Check {
         let unset = unset_durability(&paths, &operator.cluster).is_some();
         let answers = Answer::all(reports.clone());
         let enforced = walls::enforced(&paths, n);
-        Check { now: Snapshot::new(reports, orders, retired.collect(), &enforced, unset), answers }
+        let now = Snapshot::new(reports, orders, retired.collect(), &enforced, unset);
+        Check { now: now.with_crashes(&repairs::noted_crashes(&paths, n)), answers }
     }
 
     fn json(&self) -> Vec<Server<'_>> {
-        let servers = self.answers.iter().zip(&self.now.walls);
-        servers.map(|(answer, wall)| Server { answer, wall: *wall }).collect()
+        let servers = self.answers.iter().zip(&self.now.walls).zip(&self.now.crashes);
+        servers
+            .map(|((answer, wall), crash)| Server {
+                answer,
+                wall: *wall,
+                crashes_in: crash.map(|it| Request { order: it.order.0, client: it.client.0 }),
+            })
+            .collect()
     }
 
     /// The warnings, and the verdict as the last line.
@@ -231,7 +254,8 @@ impl Check {
         let servers =
             if args.watch { render_servers(&self.answers) } else { render(&self.answers) };
         let spaces = spaces::render(&usage::spaces(reports));
-        let tables = append_table(guests::render(walls, reports), &spaces);
+        let tables = append_table(guests::render(walls, reports), &render_repairs(&self.answers));
+        let tables = append_table(tables, &spaces);
         format!("{servers}\n\n{tables}\n\n{end}")
     }
 }
@@ -365,6 +389,28 @@ fn render_memory<'a>(up: impl Iterator<Item = &'a Up>) -> String {
         ]);
     }
     if lines.len() == 1 { String::new() } else { columns(&lines) }
+}
+
+/// Each guest's replacements, and the files that its server has mended.
+fn render_repairs(answers: &[Answer]) -> String {
+    let head = ["server", "guest's age", "reason", "rejuvenate", "overdue", "files mended"];
+    let mut lines = vec![head.map(str::to_owned).to_vec()];
+    for Up { id, guest, mended, .. } in up(answers) {
+        let Some(guest) = guest else { continue };
+        lines.push(vec![
+            id.to_string(),
+            guest.age(),
+            guest.reason().unwrap_or("-".into()),
+            match guest.rejuvenate_ms {
+                None => "-".to_owned(),
+                Some(0) => "off".to_owned(),
+                Some(ms) => roughly(Duration::from_millis(ms)),
+            },
+            if guest.overdue { "yes" } else { "no" }.to_owned(),
+            mended.as_ref().map_or(0, Mended::files).to_string(),
+        ]);
+    }
+    if lines.len() == 1 { String::new() } else { left_aligned(&lines) }
 }
 
 /// A note for each host that does not accept its guest's writes, with the reason.

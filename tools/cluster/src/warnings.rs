@@ -1,19 +1,21 @@
 //! Finds what needs the operator's attention although every server may take part: slow disks,
 //! guests near their limits, full spaces, fixed keys, and a durability that nobody has chosen.
-//! Status reports go in. [`Warning`]s come out.
+//! It adds those of [`repairs`]. Status reports go in. [`Warning`]s come out.
 
 use std::fmt;
+use std::time::SystemTime;
 
 use coordination::limits::LARGE_MESSAGE_BYTES;
 use coordination::usage::Usage;
 use guest_replica::SLOW_WRITE_MS;
 use protocol::messages::Status;
 use shared_registers::advice::SET_DURABILITY;
+use shared_registers::ids::ServerId;
 use shared_registers::limits::SLOW_SYNC_MS;
 
 use crate::health::{StatusReport, counter, is_set};
 use crate::walls::{Resource, ServerWall, WallKind};
-use crate::{fixed_keys, large_limits, usage};
+use crate::{fixed_keys, large_limits, repairs, usage};
 
 /// A space, or a guest's memory or disk, is reported from this percentage on.
 /// `packaging/monitoring/alerts.yml` has the same.
@@ -48,6 +50,12 @@ pub(crate) fn find(
     for (id, status) in answers() {
         let resources = Resource::reported_by(status).into_iter();
         all.extend(resources.filter_map(|resource| near_limit(id, resource, walls[id])));
+        all.extend(repairs::warnings(
+            ServerId(id as u16),
+            reports.len(),
+            status,
+            SystemTime::now(),
+        ));
     }
     let spaces = usage::spaces(reports);
     all.extend(spaces.iter().filter_map(|(name, usage)| full(name, usage)).take(SPACES_NAMED));

@@ -55,6 +55,7 @@ pub struct RestoreArgs {
     pub(crate) plan: Option<PathBuf>,
     /// Drop the backup's requests from this order number on, as when that one crashes every guest.
     #[arg(long, value_name = "NUMBER", value_parser = crate::units::order_number)]
+    #[arg(allow_negative_numbers = true)]
     pub(crate) before: Option<OrderNumber>,
     /// The address or name, with port, of each host agent, by server id [default: as before].
     #[arg(long, value_name = "A:P,...", value_delimiter = ',', value_parser = names::from_text)]

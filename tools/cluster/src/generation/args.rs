@@ -25,6 +25,7 @@ pub struct ChangeArgs {
     pub(crate) backup: Option<PathBuf>,
     /// Drop the backup's requests from this order number on, as when that one crashes every guest.
     #[arg(long, value_name = "NUMBER", value_parser = units::order_number, requires = "backup")]
+    #[arg(allow_negative_numbers = true)]
     pub(crate) before: Option<OrderNumber>,
     /// Do not ask before the change.
     #[arg(long)]
@@ -54,6 +55,7 @@ pub struct PlanArgs {
     pub(crate) backup: Option<PathBuf>,
     /// Drop the backup's requests from this order number on, as when that one crashes every guest.
     #[arg(long, value_name = "NUMBER", value_parser = units::order_number, requires = "backup")]
+    #[arg(allow_negative_numbers = true)]
     pub(crate) before: Option<OrderNumber>,
 }
 

@@ -91,6 +91,7 @@ pub(super) fn render(snapshot: &Snapshot) -> String {
     for (id, status) in snapshot.servers() {
         let mut server = all.with("server", id);
         add_server(&mut server, snapshot, id);
+        add_repairs(&mut server, snapshot, id);
         if let Some(status) = status {
             add_status(&mut server, snapshot, id, status);
             add_counters(&mut server, status);
@@ -138,6 +139,20 @@ fn add_server(to: &mut Scope, of: &Snapshot, id: ServerId) {
     let help = "The server's wall. With the source guest, it is only a claim";
     let (kind, source): (&str, &str) = (kind.into(), source.into());
     to.with("kind", kind).with("source", source).flag("server_wall", true, help);
+}
+
+fn add_repairs(to: &mut Scope, of: &Snapshot, id: ServerId) {
+    let order = of.crashes[id.index()].map_or(0, |crash| crash.order.0);
+    to.number("guest_crashing_request", order, "The request that its guests keep ending in, or 0");
+    let Some(guest) = of.replacement(id) else { return };
+    to.flag("guest_replacement_overdue", guest.overdue, "1 if the guest has outlived its turn");
+    for peer in ServerId::all(of.reports.len()).filter(|peer| *peer != id) {
+        let (blocks, help) = (guest.blocked_by.contains(&peer.0), "1 if it waits for this peer");
+        to.with("peer", peer).flag("guest_replacement_blocked", blocks, help);
+    }
+    if let Some(cause) = guest.replaced_for {
+        to.with("cause", cause.name()).flag("guest_replaced", true, "Why the last guest went");
+    }
 }
 
 fn add_status(to: &mut Scope, of: &Snapshot, id: ServerId, status: &Status) {

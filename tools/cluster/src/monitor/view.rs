@@ -17,7 +17,6 @@ use crate::attention::Item;
 use crate::health::{counter, reaches};
 use crate::liars::Lie;
 use crate::snapshot::Snapshot;
-use crate::units::roughly;
 use crate::walls::{Resource, ServerWall};
 
 /// The present state and the recent past.
@@ -60,6 +59,9 @@ struct Server {
     wall: ServerWall,
     /// How long ago the guest was started or replaced.
     guest_age: Option<String>,
+    /// Why, as a phrase.
+    replaced_for: Option<String>,
+    overdue: bool,
     behind: Option<u64>,
     /// The last report, which is kept while the guest does not answer.
     report: Option<Report>,
@@ -174,7 +176,9 @@ impl View {
             answers: status.is_some(),
             problem: now.problem(id).map(|problem| problem.why.clone()),
             state: now.state(id),
-            guest_age: now.guest_age(id).map(roughly),
+            guest_age: now.replacement(id).map(|it| it.age()),
+            replaced_for: now.replacement(id).and_then(|it| Some(it.replaced_for?.to_string())),
+            overdue: now.replacement(id).is_some_and(|it| it.overdue),
             behind: now.behind(id),
             wall: now.walls[id.index()],
             report: status

@@ -44,6 +44,7 @@ last line the verdict with every problem. With --json, those lines go to stderr.
   up           whether the guest answers and its host agent is running
   wall         kind (sandbox, vm, none or unknown), and source: guard if a guard in this folder
                reports it, guest if it is only the guest's claim, or nobody
+  crashes_in   only while its guests keep ending in one request: its order and client
   why          the reason, if the server is not up; the keys below are then absent
   term         the current term
   sequencer    the sequencer of that term
@@ -58,6 +59,9 @@ last line the verdict with every problem. With --json, those lines go to stderr.
   held         bytes held for history, snapshot and orders (requests)
   catching_up  null, or the progress: stage (reading, looking or fetching); parts, all_parts,
                bytes and all_bytes of the snapshot; from (the last server that sent data)
+  guest        age_ms; replaced_for (why the last guest went) and rejuvenate_ms, or null without
+               a guard; whether its replacement is overdue, and blocked_by which servers
+  mended       only if it has mended damaged files: snapshot_files, register_files, and at_ms
   counters     the server's counters, by name
   spaces       only for the coordination service: name, used_bytes, bytes (the limit),
                largest_share_bytes, per_client (its limit) and drop_oldest of each space";

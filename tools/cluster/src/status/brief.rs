@@ -9,18 +9,20 @@ use crate::attention::{self, Item};
 use crate::liars::{self, Lie};
 use crate::snapshot::Snapshot;
 use crate::table::left_aligned;
-use crate::units::roughly;
 
 /// Sentences are wrapped to fit a terminal of 80 columns. Commands stay whole.
 const WIDTH: usize = 79;
 
 pub(super) fn render(now: &Snapshot, dir: &Path, cluster: &Cluster) -> String {
-    let head = ["server", "address", "state", "wall", "replaced", "behind"];
+    let head = ["server", "address", "state", "wall", "replaced", "reason", "behind"];
     let mut rows = vec![head.map(str::to_owned).to_vec()];
     for ((id, _), address) in now.servers().zip(cluster.payload_addresses()) {
-        let replaced = now.guest_age(id).map_or("-".into(), |age| format!("{} ago", roughly(age)));
+        let guest = now.replacement(id);
+        let replaced = guest.as_ref().map_or("-".into(), |it| format!("{} ago", it.age()));
+        let reason = guest.and_then(|it| it.reason()).unwrap_or("-".into());
+        let behind = or_dash(now.behind(id));
         let (state, wall) = (now.state(id).to_owned(), now.walls[id.index()].to_string());
-        rows.push(vec![id.to_string(), address, state, wall, replaced, or_dash(now.behind(id))]);
+        rows.push(vec![id.to_string(), address, state, wall, replaced, reason, behind]);
     }
     let can = if now.orders.is_ok() { "orders" } else { "cannot order" };
     let verdict = format!("this cluster {can} requests: {}", now.margin());

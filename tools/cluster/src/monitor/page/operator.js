@@ -24,15 +24,18 @@ function showAttention({ ready, margin, attention }) {
 function showServers({ servers, addresses }) {
   const percent = (value) => [Number.isFinite(value) ? `${value}%` : "–"];
   // Only what is shown goes in, so that the rows are rebuilt only if that changes.
-  const rows = servers.map(({ answers, problem, state, wall, guest_age, behind, report }, id) => ({
-    id, address: addresses[id][0], tone: problem ? "bad" : "good", state, wall, guest_age, behind,
+  const rows = servers.map(({ answers, problem, state, wall, behind, report, ...guest }, id) => ({
+    id, address: addresses[id][0], tone: problem ? "bad" : "good", state, wall, behind,
+    guest: { age: guest.guest_age, why: guest.replaced_for, overdue: guest.overdue },
     used: answers ? report.percent_used : [null, null],
   }));
-  setRows("#servers", rows, ({ id, address, tone, state, wall, guest_age, behind, used }) => [
+  setRows("#servers", rows, ({ id, address, tone, state, wall, guest, behind, used }) => [
     [element("b", "", `${id}`), element("code", "note", address)],
     [element("span", `state ${tone}`, state)],
     [element("span", wall.kind === "none" ? "wall some" : "wall", wallText(wall))],
-    [element("span", "replaced", guest_age ? `${guest_age} ago` : "–")],
+    [element("span", guest.overdue ? "replaced some" : "replaced",
+      guest.age ? `${guest.age} ago${guest.overdue ? " (overdue)" : ""}` : "–")],
+    [element("span", "reason", guest.why ?? "–")],
     [number(behind)],
     ...used.map(percent),
   ]);
