@@ -184,3 +184,22 @@ fn a_restore_replaces_the_present_generation_and_not_that_of_its_backup() {
     fleet.run("difato client export --dir c --id 1 | difato client install - --dir app");
     assert_eq!(fleet.run("difato get --dir app greeting"), "hello\n");
 }
+
+#[test]
+fn u10_a_restore_with_new_keys_drops_the_same_requests_on_all_hosts() {
+    let fleet = Fleet::running();
+    let early = fleet.run("difato backup --dir c --ssh --json early");
+    let kept = serde_json::from_str::<serde_json::Value>(&early).unwrap()["order"].as_u64();
+    let before = format!("--before {}", kept.unwrap() + 1);
+    fleet.run("difato put --dir app greeting later; difato backup --dir c --ssh late");
+    fleet.stop("$M0 $M1 $M2");
+    fleet.run("difato server prepare --dir $M0 >0.pub");
+    let planned = fleet.run(&format!("difato cluster plan --dir c --backup late {before} 0.pub"));
+    assert!(planned.contains(&format!("--plan plan.toml {before}\n")), "{planned}");
+    let whole = fleet.try_run("difato restore late --dir $M0 --plan c/plan.toml");
+    assert_refused(&whole, 2, "another --before");
+    fleet.run("rm c/plan.toml");
+    let said = fleet.change(&format!("--backup late {before}"));
+    assert!(said.contains("This drops "), "{said}");
+    assert_eq!(fleet.run("difato get --dir c greeting"), "hello\n");
+}
