@@ -277,13 +277,15 @@ class Moving(unittest.TestCase):
         difato("space", "change", space, "--client=0", "--per-client=100KiB")
         for puts, cause in [
             ([put(key, "v" * 60_000) for key in "ab"], "point of its history"),
-            ([put("k" * 20_000, "")], "a key has at most 16384"),
+            ([put("k" * 20_000, "")], "at most 16384; delete it, write any other key"),
         ]:
             etcd.put_all(puts)
             etcd.ask("kv/deleterange", key="AA==", range_end="AA==")
             self.refuses(space, etcd.save(), cause)
+            if "other key" in cause:
+                etcd.put_all([put("other", "")])
             etcd.etcdctl("compact", "--physical", etcd.dump()[0])
-        self.assertEqual(self.import_into(space, etcd.save())["revision"], 5)
+        self.assertEqual(self.import_into(space, etcd.save())["revision"], 6)
 
     def test_an_interrupted_import_changes_nothing(self):
         space, folder = self.new_space(), Path(tempfile.mkdtemp())

@@ -190,8 +190,10 @@ fn check_key(input: &Input, key: &[u8]) -> Result<()> {
     if key.len() <= MAX_KEY_BYTES {
         return Ok(());
     }
+    // etcd 3.5 keeps a deletion at the very revision of a compaction.
     Err(input.refuse(format!(
-        "has the key {} of {} bytes, and a key has at most {MAX_KEY_BYTES}; delete it, {SHRINK}",
+        "has the key {} of {} bytes, and a key has at most {MAX_KEY_BYTES}; delete it, write any \
+         other key, {SHRINK}",
         shown(key),
         key.len()
     )))
