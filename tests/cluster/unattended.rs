@@ -16,7 +16,7 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use testing::processes::command::{CommandLine, faulty};
-use testing::processes::{PATIENCE, path};
+use testing::processes::{PATIENCE, path, print_reproduction_on_failure};
 
 use self::clients::Clients;
 use self::health::Health;
@@ -36,7 +36,7 @@ const ROUND: usize = 3;
 #[ignore = "needs root, and takes minutes: .ci/unattended"]
 fn seeded_mishaps_lose_nothing_and_every_guest_goes_on_being_replaced() {
     isolated(|| {
-        let seed = number("UNATTENDED_SEED").unwrap_or(1);
+        let seed = seed();
         let time = Duration::from_secs(60 * number("UNATTENDED_MINUTES").unwrap_or(0));
         say(&format!("UNATTENDED_SEED={seed}"));
         fs::copy(faulty("a lying guest").expect("no faulty build"), file("faulty")).unwrap();
@@ -169,6 +169,9 @@ fn install(rejuvenate: Option<Duration>) -> [Machine; 3] {
 fn isolated(test: impl FnOnce()) {
     if env::var_os(INSIDE).is_some() {
         let program = env::var_os("DIFATO").unwrap_or(crate::DIFATO.into());
+        // `cargo test` alone would skip this test, so no failure is to advise that command.
+        print_reproduction_on_failure();
+        drop(std::panic::take_hook());
         fs::copy(program, file("difato")).expect("DIFATO names a program");
         return test();
     }
@@ -180,7 +183,8 @@ fn isolated(test: impl FnOnce()) {
         .args(["--quiet", "--ignored", "--nocapture", "--exact", thread::current().name().unwrap()])
         .envs([(INSIDE, "1"), ("TMPDIR", FILES)])
         .status();
-    assert!(status.unwrap().success(), "it failed in its namespaces; see above");
+    let again = format!("UNATTENDED_SEED={} .ci/run unattended", seed());
+    assert!(status.unwrap().success(), "it failed as shown above; reproduce: {again}");
 }
 
 fn file(name: &str) -> PathBuf {
@@ -195,6 +199,10 @@ fn difato(line: &str) -> CommandLine {
 #[track_caller]
 fn shell(script: &str) -> String {
     CommandLine::new("bash", ["-ec", &format!("cd {FILES}\n{script}")]).run().done()
+}
+
+fn seed() -> u64 {
+    number("UNATTENDED_SEED").unwrap_or(1)
 }
 
 fn number(variable: &str) -> Option<u64> {

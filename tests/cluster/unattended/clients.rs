@@ -14,11 +14,13 @@ use serde_json::{Value, json};
 use testing::processes::command::{CommandLine, Running};
 use testing::processes::{PATIENCE, until, until_ok};
 
-use super::difato;
+use super::{difato, say};
 use crate::etcd::http::Exchange;
 
 /// The default of both the front end and `etcdctl`.
 const FRONT_END: &str = "127.0.0.1:2379";
+/// That of the first change.
+const FIRST_REVISION: u64 = 2;
 const WRITERS: usize = 2;
 /// Other tests need the processor too.
 const BETWEEN_WRITES: Duration = Duration::from_millis(100);
@@ -46,7 +48,7 @@ impl Clients {
             writers: std::array::from_fn(Writer::start),
             _front_end: front_end,
             holder: None,
-            watcher: etcdctl(&["watch", "", "--prefix", "--rev=1", "--write-out=json"]),
+            watcher: watch(FIRST_REVISION),
             parsed: 0,
             watched: BTreeMap::new(),
             answered: Vec::new(),
@@ -89,17 +91,27 @@ impl Clients {
 
     /// Each revision changes one key here, so the watch must show each once, in order.
     fn read_watch(&mut self) {
-        assert!(!self.watcher.has_ended(), "the watch has ended");
+        let has_ended = self.watcher.has_ended();
         let output = self.watcher.stdout();
         for line in output[self.parsed..].split_inclusive('\n').filter(|it| it.ends_with('\n')) {
             self.parsed += line.len();
             let answer: Value = serde_json::from_str(line).expect(line);
             for event in answer["Events"].as_array().into_iter().flatten() {
-                let next = self.watched.last_key_value().map_or(2, |(last, _)| last + 1);
+                let next = self.next_revision();
                 assert_eq!(event["kv"]["mod_revision"], next, "the watch has a gap, or repeats");
                 self.watched.insert(next, text(&event["kv"]["key"]));
             }
         }
+        if has_ended {
+            // `etcdctl` asks to be told so when the quorum is lost. Its user resumes the watch.
+            assert!(self.watcher.stderr().contains("etcdserver: no leader"), "the watch has ended");
+            say("the watch was told `no leader`, and resumes");
+            (self.watcher, self.parsed) = (watch(self.next_revision()), 0);
+        }
+    }
+
+    fn next_revision(&self) -> u64 {
+        FIRST_REVISION + self.watched.len() as u64
     }
 
     /// Each answered write is stored, under the revision of its answer. Returns their number.
@@ -163,6 +175,10 @@ fn ask(call: &str, request: &Value) -> Result<Value, String> {
     let mut exchange = exchange.last(&request.to_string());
     let answer = exchange.next();
     if exchange.status == 200 { Ok(answer) } else { Err(answer.to_string()) }
+}
+
+fn watch(from: u64) -> Running {
+    etcdctl(&["watch", "", "--prefix", &format!("--rev={from}"), "--write-out=json"])
 }
 
 fn etcdctl(words: &[&str]) -> Running {
