@@ -371,7 +371,9 @@ impl<'a> Guest<'a> {
         match &self.core {
             Core::Replica { replica, active: true } => {
                 let (news, sync) = (replica.news_deadline(), self.held.next_deadline());
-                [replica.next_deadline(), news, sync].into_iter().flatten().min()
+                // R6: a replica that may not act would leave its deadline in the past.
+                let act = replica.next_deadline().filter(|_| !self.reads_only);
+                [act, news, sync].into_iter().flatten().min()
             }
             Core::Replica { .. } => None,
             Core::CatchingUp(catch_up) => catch_up.wanted.next_deadline(),

@@ -560,3 +560,20 @@ fn p8_a_backup_delivers_once_its_vote_is_written_unless_answers_wait_for_the_dis
     assert!(delivers_before_its_host_looks(false));
     assert!(!delivers_before_its_host_looks(true));
 }
+
+#[test]
+fn r6_a_guest_sleeps_while_its_host_recovers() {
+    let mut cluster = Guests::new(1);
+    cluster.kill_guest(1);
+    cluster.kill_host(2);
+    // This batch stays uncommitted.
+    cluster.send(0, order(3, 2, 1, 1, b"x"));
+    cluster.settle();
+    cluster.kill_host(0);
+    cluster.hosts.recover(0);
+    cluster.restart_guest(0);
+    cluster.pass(10 * CHANGE_MS);
+    let is_due = |deadline: Option<Micros>| deadline.is_some_and(|at| at <= cluster.now());
+    assert!(cluster.guest(0).reads_only() && is_due(cluster.replica(0).next_deadline()));
+    assert!(!is_due(cluster.guest(0).next_deadline()), "its event loop would spin");
+}
