@@ -16,7 +16,7 @@ use shared_registers::ids::{Micros, Seq, ServerId, Term};
 use shared_registers::layout::{DropReason, is_retired, read};
 use shared_registers::limits::MAX_FRAMES_PER_TURN;
 use shared_registers::order::OrderKey;
-use shared_registers::record::{Checkpoint, Record, proposes};
+use shared_registers::record::{ACCEPT, Checkpoint, Record, proposes};
 use shared_registers::words::{News, Words, WordsMut};
 
 use crate::admission::{Admission, Moment, Refusal};
@@ -130,6 +130,8 @@ pub struct Host<R: WordsMut, W: Words> {
     /// Whether a background sync is running.
     sync_runs: bool,
     sync_first: SyncFirst,
+    /// R10: a copy has arrived for whose sync the guest is about to ask.
+    commit_due: bool,
     /// The guest's frames waited for a checkpoint, and it is stable.
     resumed: bool,
     /// What was published that a sleeping guest may act on.
@@ -158,6 +160,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             synced: None,
             syncing: None,
             sync_runs: false,
+            commit_due: false,
             sync_first: SyncFirst::new(config.exchange, now.mono),
             resumed: false,
             news: News::ALL,
@@ -566,6 +569,9 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             }
             return Ok(Turn { more: false, full });
         } else {
+            // R10: with two of three servers, each vote commits, and the guest would ask at once.
+            let is_vote = record.body.first() == Some(&ACCEPT);
+            self.commit_due |= is_vote && self.n == 3 && self.sync_first.lingers(now.mono);
             self.expose();
             self.advance_recovery();
         }

@@ -78,9 +78,10 @@ impl<R: WordsMut, W: Words> Host<R, W> {
 
     /// R10: commits, unless only copies are pending and the guest does not wait for their sync.
     pub(super) fn commit_if_due(&mut self) {
+        let is_due = std::mem::take(&mut self.commit_due) || self.registers.must_commit();
         if self.registers.take_sync_request() {
             self.news |= News::ELSE;
-        } else if !self.registers.must_commit() {
+        } else if !is_due {
             return;
         }
         self.commit();

@@ -52,6 +52,19 @@ fn r10_one_sync_covers_a_copy_and_the_vote_for_it() {
 }
 
 #[test]
+fn r10_while_one_of_three_is_away_a_vote_is_synced_unasked_and_a_proposal_is_not() {
+    let mut world = with_a_copy(1);
+    world.crash(2);
+    world.settle();
+    world.write(0, &crate::propose(0, &[(0, b"request")]));
+    world.settle();
+    assert!(world.exposed(1)[0] == 2 && !on_disk(&world, 1, 0));
+    world.write(1, &accept(1));
+    world.settle();
+    assert_eq!(synced(&mut world, 0), [2, 1, 0]);
+}
+
+#[test]
 fn r10_a_copy_is_synced_before_it_is_counted_or_forwarded() {
     let mut world = with_a_copy(1);
     world.exchanges(1);
