@@ -26,8 +26,8 @@ from tables import show
 ROOT = Path(__file__).resolve().parent.parent
 SECTOR_BYTES = 512
 DAY_S = 86_400
-# The kernel writes a dirty page after at most this time. What the start has left is gone by then.
-SETTLE_S = 35
+# The start of the servers and of a client is over after this time.
+SETTLE_S = 15
 
 
 def mount_disk(folder: Path, stack: ExitStack) -> Path:
@@ -48,6 +48,8 @@ def gb_per_day(disks: list[Path], seconds: int, group: Group) -> list[str]:
         return [int(disk.read_text().split()[6]) * SECTOR_BYTES for disk in disks]
 
     time.sleep(SETTLE_S)
+    # What the start has written must not count, and the kernel may hold it back for long.
+    run("sync", "--file-system", *(group.folder / str(i) for i in MEMBERS))
     before = written()
     time.sleep(seconds)
     group.check()

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use testing::processes::clients::{Caller, Traffic};
-use testing::processes::{Builder, Cluster, Role, path};
+use testing::processes::{Builder, Cluster, Role, counter, path, until};
 
 use crate::DIFATO;
 use crate::health::{await_log, await_verdict};
@@ -67,7 +67,10 @@ fn slow_syncs_and_syncs_that_hang_name_the_disk() {
     Web::start(folder, "dashboard").await_answer("/state.json", 200, "disk of server 0 is slow");
 
     delay_all(HANG_MS);
-    cluster.await_counter(0, "host_sync_hangs", 1);
+    // A host that waits for its sync gives no tickets, so this status is unverified.
+    until("server 0 says that a sync hangs", || {
+        cluster.query_status()[0].as_ref().is_ok_and(|it| counter(it, "host_sync_hangs") == 1)
+    });
     let said = await_verdict(folder, "cannot order requests");
     assert!(said.code == Some(1) && said.stdout.contains("the disk of server 0"), "{said}");
     delay_all(0);
