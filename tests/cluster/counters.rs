@@ -37,8 +37,9 @@ fn a_request_costs_what_the_protocol_says() {
     let wanted: Vec<u64> = PER_REQUEST.iter().map(|(_, each)| each * REQUESTS).collect();
     let mut counted = Vec::new();
     // On a busy machine a client may resend a request, or an exchange of lengths may resend a
-    // record that is in transit. So measure up to three times. One run must match exactly.
-    for _ in 0..3 {
+    // record that is in transit. Guests also beat now and then (U4). So measure several times. One
+    // run must match exactly.
+    for _ in 0..6 {
         let before = totals(&cluster);
         for i in 0..REQUESTS {
             let order = caller.invoke(format!("counted {i}")).order.0;

@@ -10,6 +10,7 @@ mod attack;
 mod attacker;
 mod backup;
 mod bad_input;
+mod bad_memory;
 mod bench;
 mod blackouts;
 mod command_line;

@@ -4,13 +4,18 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::time::Instant;
 
+use guard::limits::SILENCE;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use testing::processes::clients::{Caller, Traffic};
-use testing::processes::{Builder, Cluster, Role, counter, path, until};
+use testing::processes::{Builder, Cluster, Folder, Role, counter, path, poll, until};
 
 use crate::DIFATO;
 use crate::health::{await_log, await_verdict};
 use crate::monitoring::Web;
+use crate::server_run::{await_line, await_status, child, command};
 
 const HOST: &str = "host-agent";
 const GUEST: &str = "guest-replica";
@@ -31,12 +36,16 @@ fn process(role: &str, dir: &Path, id: u16) -> Command {
     command
 }
 
-fn start(builder: Builder) -> Cluster {
-    let folder = builder.init();
+fn compile_delays(folder: &Folder) {
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/slow_disks.c");
     let mut compile = Command::new("cc");
     compile.args(["-shared", "-fPIC", source, "-o"]).arg(folder.beside().join("slow.so"));
     assert!(compile.status().unwrap().success());
+}
+
+fn start(builder: Builder) -> Cluster {
+    let folder = builder.init();
+    compile_delays(&folder);
     Cluster::idle(folder, |dir, id| process(HOST, dir, id), |dir, id| process(GUEST, dir, id))
         .serving()
 }
@@ -110,4 +119,33 @@ fn a_snapshot_that_waits_for_the_disk_is_named() {
     exporter.await_metric("difato_guest_snapshot_write_seconds{server=\"1\"}", |s| s >= 5.0);
     delay(&cluster, GUEST, INLINE, 0);
     cluster.await_counter(1, "snapshots_stored", 1);
+}
+
+#[test]
+fn u6_a_host_agent_that_waits_for_its_disk_stays_but_one_that_is_stopped_there_does_not() {
+    let folder = Builder::new(DIFATO).f(0).application("coordination").init();
+    compile_delays(&folder);
+    let run = command(&folder, 0, &[]).env("LD_PRELOAD", folder.beside().join("slow.so"));
+    let mut server = run.env("SLOW_DISK", folder.beside().join("slow-")).spawn();
+    await_line(&mut server, "is ready");
+    let delay_all = |ms: u32| {
+        let file = |call| folder.beside().join(format!("slow-{call}"));
+        [BACKGROUND, INLINE].map(|call| fs::write(file(call), ms.to_string()).unwrap())
+    };
+    let host = child(&server, HOST);
+    delay_all(HANG_MS);
+    await_line(&mut server, "a sync of host agent 0");
+    let began = Instant::now();
+    poll("the guard's usual patience is over", 4 * SILENCE, SILENCE / 100, || {
+        let log = server.stderr();
+        assert!(!log.contains("restarting it") && !log.contains("a clean one"), "{log}");
+        (began.elapsed() > SILENCE * 7 / 6).then_some(())
+    });
+    assert_eq!(child(&server, HOST), host);
+
+    kill(Pid::from_raw(host), Signal::SIGSTOP).unwrap();
+    await_line(&mut server, "host agent 0 hangs; restarting it");
+    delay_all(0);
+    await_status(&folder, 0, |said| said.counters.contains(&("host_agent_hangs".to_owned(), 1)));
+    folder.command("put", &["--client", "1", "it", "serves"]).done();
 }

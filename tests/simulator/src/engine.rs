@@ -29,6 +29,7 @@ use crate::plan::Plan;
 use crate::queries::traffic::Traffic;
 use crate::servers::Server;
 use crate::tickets::{TicketEvent, Tickets};
+use crate::unattended::Unattended;
 
 /// A scheduled event.
 #[derive(Clone, Debug)]
@@ -196,6 +197,7 @@ pub struct Sim {
     pub(crate) lists: Lists,
     pub(crate) traffic: Traffic,
     pub(crate) tickets: Tickets,
+    pub(crate) unattended: Unattended,
     pub(crate) history: History,
     pub(crate) faults: FaultCounts,
     /// Servers that were retired, and which of their incarnations are over.
@@ -218,6 +220,7 @@ impl Sim {
             lists: Lists::new(&plan),
             traffic: Traffic::default(),
             tickets: Tickets::default(),
+            unattended: Unattended::default(),
             now: Micros(0),
             heap: BinaryHeap::new(),
             tie: 0,

@@ -23,6 +23,8 @@
 //! | [`break_ins`] | an attacker who moves from guest to guest, in a world of its own |
 //! | [`sharing`] | processes that share keys, in a world of their own |
 //! | [`generations`] | seals, switches and clients that follow, in a world of their own |
+//! | `guard`, `unattended` | guards, and the checks that a cluster repairs itself |
+//! | [`self_repair`] | mishaps that take minutes, in a world of their own |
 //! | [`history`], [`checkers`] | the events of a run and their verification |
 //! | [`recorded`] | histories of real processes, for the same checkers |
 //! | [`rivals`] | Streamlet and BFT2F under the same faults and checkers |
@@ -42,6 +44,7 @@ pub mod defaults;
 pub mod engine;
 mod faults;
 pub mod generations;
+mod guard;
 pub mod guest;
 pub mod history;
 mod hosts;
@@ -57,12 +60,14 @@ pub mod recorded;
 mod records;
 mod recovery;
 pub mod rivals;
+pub mod self_repair;
 mod servers;
 pub mod service;
 pub mod sharing;
 mod sync_first;
 mod tampering;
 mod tickets;
+mod unattended;
 
 pub use protocol::canary;
 
@@ -258,6 +263,7 @@ fn run_unguarded(seed: u64, options: &Options) -> Report {
     }
     failures.extend(checkers::check(sim.history().events(), &facts));
     failures.append(&mut sim.lists.violations);
+    failures.append(&mut sim.unattended.violations);
     failures.extend(sim.traffic.violation.take());
     if plan.keys.is_some_and(|keys| keys.is_calm) && key_changes::has_opening(sim.history()) {
         failures.push("client lists: a change of keys has replaced the sequencer (K4, E4)".into());

@@ -19,7 +19,9 @@ use simulator::defaults::Defaults;
 use simulator::engine::FaultCounts;
 use simulator::plan::{self, Overrides};
 use simulator::rivals::{self, Rival};
-use simulator::{DEFAULT_STEPS, Options, Report, Section6, break_ins, generations, run, sharing};
+use simulator::{
+    DEFAULT_STEPS, Options, Report, Section6, break_ins, generations, run, self_repair, sharing,
+};
 
 /// Multiples of this seed number run twice.
 const TWICE_EVERY: u64 = 100;
@@ -83,6 +85,10 @@ struct Args {
     #[arg(long, conflicts_with_all = ["f", "calm", "large_rings", "blackouts", "coordination",
         "queries", "key_changes", "break_ins", "sharing", "rival"])]
     generations: bool,
+    /// Run one mishap that takes minutes to repair: a hang, a wrong state, a server that is out
+    #[arg(long, conflicts_with_all = ["calm", "defaults", "large_rings", "blackouts", "coordination",
+        "queries", "key_changes", "break_ins", "sharing", "generations", "rival", "verbose"])]
+    self_repair: bool,
     /// Run another protocol instead of DifATo
     #[arg(long, ignore_case = true,
         conflicts_with_all = ["large_rings", "blackouts", "coordination", "key_changes"])]
@@ -129,6 +135,7 @@ impl Args {
             None if self.break_ins => break_ins::run(seed, options),
             None if self.sharing => sharing::run(seed, options),
             None if self.generations => generations::run(seed, options),
+            None if self.self_repair => self_repair::run(seed, options),
             None => run(seed, options),
         }
     }
@@ -140,6 +147,7 @@ impl Args {
             None if self.break_ins => self.options().command(seed) + " --break-ins",
             None if self.sharing => self.options().command(seed) + " --sharing",
             None if self.generations => self.options().command(seed) + " --generations",
+            None if self.self_repair => self.options().command(seed) + " --self-repair",
             None => self.options().command(seed),
         }
     }

@@ -1,7 +1,8 @@
 //! Drives a run through its three phases and returns the outcome.
 //!
 //! In the first phase, faults are injected. In the second, the faults stop and all requests must
-//! complete. In the third, the guests stop and all hosts must converge on the same records.
+//! complete, and the cluster must repair itself. In the third, the guests stop and all hosts must
+//! converge on the same records.
 
 use std::sync::Arc;
 
@@ -34,6 +35,7 @@ impl Sim {
     pub(crate) fn run(&mut self, steps: u64) -> RunOutcome {
         while self.now() < self.plan.duration && self.steps() < steps {
             self.step();
+            self.run_guards();
         }
         self.heal();
         let healed = self.now();
@@ -42,22 +44,34 @@ impl Sim {
         let pause = if self.plan.queries.is_some() { QUERIES_PROBE_AFTER } else { PROBE_AFTER };
         self.run_until(healed.plus(pause));
         self.probe();
-        let mut recovered = None;
-        while self.now() < healed.plus(LIVENESS_BOUND) {
-            if self.pending_work(&correct).is_none() {
-                recovered = Some(self.now().since(healed));
-                break;
-            }
-            self.run_until(self.now().plus(POLL_EVERY));
+        let recovered = self.finish_work(&correct, healed).map(|at| at.since(healed));
+        // Runs that only test queries or changes of keys stay short.
+        let is_short =
+            !self.plan.defaults && (self.plan.queries.is_some() || self.plan.keys.is_some());
+        if recovered.is_some() && !is_short {
+            self.check_self_repair(&correct);
+            self.finish_work(&correct, self.now());
         }
         let complaint = self.pending_work(&correct);
         self.drain_hosts();
         RunOutcome { recovered, complaint }
     }
 
-    fn run_until(&mut self, end: Micros) {
+    /// Runs until no work is pending, and returns when that was. The time counts `from` then.
+    fn finish_work(&mut self, correct: &[ServerId], from: Micros) -> Option<Micros> {
+        while self.now() < from.plus(LIVENESS_BOUND) {
+            if self.pending_work(correct).is_none() {
+                return Some(self.now());
+            }
+            self.run_until(self.now().plus(POLL_EVERY));
+        }
+        None
+    }
+
+    pub(crate) fn run_until(&mut self, end: Micros) {
         while self.now() < end {
             self.step();
+            self.run_guards();
         }
     }
 

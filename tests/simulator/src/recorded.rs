@@ -65,7 +65,6 @@ impl Recorded {
             liveness_bound,
             complaint: None,
             coordination: false,
-            guarded: false,
         };
         match self.into_events() {
             Ok(events) => checkers::check(&events, &facts),

@@ -18,6 +18,7 @@ use crate::clock::Clock;
 use crate::cluster;
 use crate::engine::{Event, Sim};
 use crate::faults::Timer;
+use crate::guard::Guard;
 use crate::guest::store::Disk;
 use crate::guest::{Guest, GuestConfig, GuestInput, GuestOutput};
 use crate::history::{Event as Happened, HighWaterMarks};
@@ -83,6 +84,7 @@ pub(crate) struct Server {
     pub(crate) ring_waits: bool,
     /// Per stream: the reclaimed records that the history knows of.
     pub(crate) first: Vec<u64>,
+    pub(crate) guard: Guard,
     pub(crate) guest: Option<Guest>,
     /// Whether the host knows that a guest is at its doorbell.
     pub(crate) attended: bool,
@@ -153,6 +155,7 @@ impl Server {
             was_marked: false,
             ring_waits: false,
             first: vec![0; plan.n],
+            guard: Guard::new(geometry, None, Micros(0)),
             guest: None,
             attended: false,
             guest_epoch: 0,
@@ -239,6 +242,7 @@ impl Sim {
         let (read_file, write_file) = (entry.read.clone(), entry.write.clone());
         let head = |entry: &Server| entry.write.load(write::HEAD, Ordering::Relaxed);
         let before = head(entry);
+        entry.guard.on_start(self.now, (read_file.clone(), write_file.clone()));
         entry.guest = Some(Guest::start(now, &entry.config, read_file, write_file));
         entry.began_under = entry.host_generation();
         entry.inherited = correct.then(|| head(entry));

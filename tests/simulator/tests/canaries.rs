@@ -24,7 +24,7 @@ use simulator::canary::{self, Canary};
 use simulator::guest::strategies::{Attack, ClaimLie, Strategy, When};
 use simulator::plan::{Durability, Overrides, Plan};
 use simulator::queries::{AnswerLie, Scene};
-use simulator::{Options, break_ins, generations, run, sharing};
+use simulator::{Options, break_ins, generations, run, self_repair, sharing};
 
 /// Seeds that a canary may survive.
 const SEEDS: usize = 2500;
@@ -137,6 +137,7 @@ fn find_failing_seed(canary: Canary, first: Option<u64>) -> Outcome {
         Some('E') => break_ins::run,
         Some('G') => generations::run,
         Some('M') => sharing::run,
+        Some('U') => self_repair::run,
         _ => run,
     };
     let suited = (1..).filter(|seed| can_catch(canary, *seed, &options));

@@ -1,7 +1,7 @@
 //! Checks the behaviour of guests that were never Byzantine.
 //!
 //! * A guest proposes only in its own terms, with consecutive batch numbers (V2).
-//! * Its votes increase and belong to its current term (V3, P4). Only L3 repeats one.
+//! * Its votes increase and belong to its current term (V3, P4).
 //! * It writes nothing in a term that it has left.
 //! * It leaves its predecessor's frames in the write file for the host (P8).
 //! * With durability `disk`, it answers for no batch that is not synced (R9).
@@ -48,7 +48,7 @@ impl Writer {
                     return Err(format!("vote in term {term} while in term {}", self.segment));
                 }
                 let last = self.voted.insert(*term, *upto);
-                if last > Some(*upto) || last == Some(*upto) && !facts.guarded {
+                if last >= Some(*upto) {
                     return Err(format!("vote for {upto} of term {term} after {last:?}"));
                 }
             }

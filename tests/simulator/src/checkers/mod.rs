@@ -70,8 +70,6 @@ pub struct Facts {
     pub complaint: Option<String>,
     /// Whether the application is the coordination service.
     pub coordination: bool,
-    /// Whether guards want ticks, so that a backup may repeat its vote (L3).
-    pub guarded: bool,
 }
 
 impl Facts {
@@ -81,8 +79,7 @@ impl Facts {
         let (cluster, liveness_bound) = (plan.cluster(), LIVENESS_BOUND);
         let coordination = plan.service.is_some();
         let (n, f, held_up) = (plan.n, plan.f, plan.payload.held_up);
-        let guarded = plan.timing.tick_every.is_some();
-        Facts { cluster, n, f, lying, liveness_bound, held_up, complaint, coordination, guarded }
+        Facts { cluster, n, f, lying, liveness_bound, held_up, complaint, coordination }
     }
 
     /// Whether a client follows the protocol.
@@ -143,17 +140,7 @@ mod made_up {
         let lying = vec![false, true];
         let (cluster, liveness_bound) = (CLUSTER, LIVENESS_BOUND);
         let (held_up, complaint, coordination) = (Micros(0), None, false);
-        Facts {
-            cluster,
-            n: 3,
-            f: 1,
-            lying,
-            liveness_bound,
-            held_up,
-            complaint,
-            coordination,
-            guarded: false,
-        }
+        Facts { cluster, n: 3, f: 1, lying, liveness_bound, held_up, complaint, coordination }
     }
 
     /// Runs a checker on these events, spaced one millisecond apart.

@@ -149,6 +149,23 @@ impl Guest {
         Some((replica.reader().taken().0, replica.last_delivered()))
     }
 
+    /// Whether a correct guest takes part in the present term.
+    pub(crate) fn votes(&self) -> bool {
+        let votes = |replica: &Replica| crate::guard::votes(replica.reader(), self.io.me);
+        self.cores[0].0.may_write() && self.replica().is_some_and(votes)
+    }
+
+    /// Whether the guest's ring is too full for many beats (U4).
+    pub(crate) fn lacks_room(&self) -> bool {
+        let registers = &self.cores[0].1;
+        registers.room(self.io.me) < registers.geometry().limits.ring_bytes / 4
+    }
+
+    /// Takes the wish of a new guard (L3).
+    pub(crate) fn tick_every(&mut self, period: Option<Micros>) {
+        self.cores.iter_mut().for_each(|(core, _)| core.tick_every(period));
+    }
+
     /// The current term of a correct guest, if it has a replica.
     pub(crate) fn term(&self) -> Option<Term> {
         self.replica().map(|replica| replica.status().term)
@@ -282,6 +299,7 @@ impl Guest {
         let turn = port.turn(look, io).expect("a snapshot with f + 1 claims is valid");
         assert_eq!(turn.damaged, None, "a host exposed a damaged record");
         let (core, registers) = &mut self.cores[0];
+        assert_eq!(core.replica().and_then(Replica::state_fault), None, "of a correct guest");
         self.io.report_notes(core);
         let wanted = core.wanted();
         registers.doze(wanted);
