@@ -119,8 +119,8 @@ pub mod read {
     pub const SILENCE: usize = 1;
     /// Hint: how many records of its stream the last stable checkpoint covers (section 6).
     pub const STABLE_SEQ: usize = 2;
-    /// Hint: the offset after those records. Later records count against the window (R7). For
-    /// the own stream it is lower by the trailers that those lack (T3).
+    /// Hint: the offset after those records. Later records count against the window (R7). It is
+    /// lower by the trailers that those lack (T3), so that all guests see the same room (U1).
     pub const STABLE_AT: usize = 3;
     /// Per stream: its state.
     pub const STREAMS: usize = 256;

@@ -381,7 +381,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             let (seq, end) = (stream.counted, stream.end());
             self.store(writer, read::COPIED_AT, end);
             self.store(writer, read::COPIED_SEQ, seq);
-            if writer == self.geometry.server && self.missing_trailers() > 0 {
+            if self.missing_trailers(writer) > 0 {
                 self.publish_stable(writer);
             }
         }
@@ -531,7 +531,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
 
     fn publish_stable(&self, writer: ServerId) {
         let stream = &self.streams[writer.index()];
-        let missing = if writer == self.geometry.server { self.missing_trailers() } else { 0 };
+        let missing = self.missing_trailers(writer);
         let (seq, at) = (stream.stable, stream.place(stream.stable + 1).wrapping_sub(missing));
         self.read.store(hint_word(writer, read::STABLE_SEQ), seq, Ordering::Relaxed);
         self.read.store(hint_word(writer, read::STABLE_AT), at, Ordering::Relaxed);

@@ -122,10 +122,10 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         (unchecked || tags.is_none_or(right)).then_some(end)
     }
 
-    /// T3: the bytes that the own records after the stable cut would need more if all had trailers.
-    pub(super) fn missing_trailers(&self) -> u64 {
-        let me = self.geometry.server.index();
-        let (stream, from) = (&self.streams[me], self.tags.as_ref().map(|tags| tags.from[me]));
+    /// T3: the bytes that a stream after the stable cut would need more if all had trailers.
+    pub(super) fn missing_trailers(&self, writer: ServerId) -> u64 {
+        let stream = &self.streams[writer.index()];
+        let from = self.tags.as_ref().map(|tags| tags.from[writer.index()]);
         let untagged = stream.records_before(from.unwrap_or(u64::MAX));
         untagged.saturating_sub(stream.stable) * TRAILER_BYTES
     }
@@ -134,7 +134,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     pub fn check_room_with_tags(&self, len: usize) -> Result<(), StreamFull> {
         let me = self.geometry.server;
         let stream = &self.streams[me.index()];
-        let used = stream.end() - stream.place(stream.stable + 1) + self.missing_trailers();
+        let used = stream.end() - stream.place(stream.stable + 1) + self.missing_trailers(me);
         let fits = used + padded(len) + TRAILER_BYTES <= self.geometry.limits.ring_bytes;
         if fits || broken(Canary::T3Room) { Ok(()) } else { Err(StreamFull(me)) }
     }
