@@ -58,7 +58,9 @@ impl<R: Words + Clone> Replacement<R> {
         self.watch.read_all(Some(now));
         if self.watch.wrote(self.me) == Some(now) {
             self.silence.end();
-            if let Some(ms) = self.back.take().map(|since| (now - since).as_millis()) {
+            // Until the guest has changed its wait word, the records are those of an earlier one.
+            if let Some(since) = self.back.take_if(|_| self.silence.quiet.is_some()) {
+                let ms = (now - since).as_millis();
                 log(Level::Info, &format!("guest {} is active again after {ms} ms", self.me));
             }
         }
