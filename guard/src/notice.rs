@@ -1,8 +1,6 @@
 //! What a guard tells the operator. It writes a few words into the write file, and the guest copies
 //! them into its status. So they reach every wall's guest, and are only as true as that guest.
 
-use std::fmt;
-
 /// The status counters in the notice, in the order of its words. The first is never 0.
 pub const COUNTERS: [&str; 5] =
     ["replaced_for", "rejuvenate_ms", "turns_missed", "turn_blocked_by", "host_agent_hangs"];
@@ -27,34 +25,4 @@ pub enum Cause {
     Offence,
     /// It crashed, or was killed.
     Exited,
-}
-
-/// Each cause with its name and its description, in the order of their numbers.
-const CAUSES: [(Cause, &str, &str); 8] = [
-    (Cause::Start, "start", "the server started"),
-    (Cause::Turn, "turn", "it was its turn"),
-    (Cause::Convicted, "convicted", "it made an invalid proposal"),
-    (Cause::Silent, "silent", "it hung"),
-    (Cause::Asked, "asked", "it asked for that"),
-    (Cause::StateDiffers, "state_differs", "its state was wrong"),
-    (Cause::Offence, "offence", "it broke a rule of the sandbox"),
-    (Cause::Exited, "exited", "it crashed or was killed"),
-];
-
-impl Cause {
-    /// The cause with this number.
-    pub fn from_code(code: u64) -> Option<Cause> {
-        CAUSES.into_iter().map(|(cause, ..)| cause).find(|cause| *cause as u64 == code)
-    }
-
-    /// One word, for labels and JSON.
-    pub fn name(self) -> &'static str {
-        CAUSES[self as usize - 1].1
-    }
-}
-
-impl fmt::Display for Cause {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(CAUSES[*self as usize - 1].2)
-    }
 }

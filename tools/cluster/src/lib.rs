@@ -64,6 +64,7 @@ pub mod output;
 mod readiness;
 pub mod registers;
 mod repairs;
+mod replacement_cause;
 pub mod retire;
 pub mod send;
 pub mod server;

@@ -7,14 +7,14 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use guard::notice::Cause;
 use guest_replica::Crash;
 use protocol::messages::Status;
-use serde::{Serialize, Serializer};
+use serde::Serialize;
 use shared_registers::cluster::Paths;
 use shared_registers::ids::{ClientId, OrderNumber, ServerId};
 
 use crate::health::counter;
+use crate::replacement_cause::ReplacementCause;
 use crate::units::roughly;
 use crate::warnings::Warning;
 
@@ -28,8 +28,7 @@ const CRASH_SHOWN_FOR: Duration = Duration::from_secs(60 * 60);
 pub(crate) struct Replacement {
     pub(crate) age_ms: u64,
     /// Why the guest before this one went. Only a guard tells.
-    #[serde(serialize_with = "by_name")]
-    pub(crate) replaced_for: Option<Cause>,
+    pub(crate) replaced_for: Option<ReplacementCause>,
     /// 0 if the guard has no schedule.
     pub(crate) rejuvenate_ms: Option<u64>,
     pub(crate) overdue: bool,
@@ -37,10 +36,6 @@ pub(crate) struct Replacement {
     pub(crate) blocked_by: Vec<u16>,
     #[serde(skip)]
     has_missed_turn: bool,
-}
-
-fn by_name<S: Serializer>(cause: &Option<Cause>, to: S) -> Result<S::Ok, S::Error> {
-    cause.map(|cause| cause.name()).serialize(to)
 }
 
 impl Replacement {
@@ -55,7 +50,7 @@ impl Replacement {
         let blocked_by = ServerId::all(n).filter(|other| *other != id && away >> other.0 & 1 == 1);
         Some(Replacement {
             age_ms,
-            replaced_for: counter(status, "replaced_for").and_then(Cause::from_code),
+            replaced_for: counter(status, "replaced_for").and_then(ReplacementCause::from_code),
             rejuvenate_ms,
             overdue: has_missed_turn || is_too_old,
             blocked_by: blocked_by.map(|other| other.0).collect(),
@@ -69,7 +64,7 @@ impl Replacement {
 
     /// A word or two for [`Self::replaced_for`].
     pub(crate) fn reason(&self) -> Option<String> {
-        self.replaced_for.map(|cause| cause.name().replace('_', " "))
+        self.replaced_for.map(|cause| cause.name.replace('_', " "))
     }
 
     fn warning(&self, id: ServerId) -> Option<Warning> {

@@ -151,7 +151,7 @@ fn add_repairs(to: &mut Scope, of: &Snapshot, id: ServerId) {
         to.with("peer", peer).flag("guest_replacement_blocked", blocks, help);
     }
     if let Some(cause) = guest.replaced_for {
-        to.with("cause", cause.name()).flag("guest_replaced", true, "Why the last guest went");
+        to.with("cause", cause.name).flag("guest_replaced", true, "Why the last guest went");
     }
 }
 

@@ -177,7 +177,9 @@ impl View {
             problem: now.problem(id).map(|problem| problem.why.clone()),
             state: now.state(id),
             guest_age: now.replacement(id).map(|it| it.age()),
-            replaced_for: now.replacement(id).and_then(|it| Some(it.replaced_for?.to_string())),
+            replaced_for: now
+                .replacement(id)
+                .and_then(|it| Some(it.replaced_for?.description.to_owned())),
             overdue: now.replacement(id).is_some_and(|it| it.overdue),
             behind: now.behind(id),
             wall: now.walls[id.index()],
