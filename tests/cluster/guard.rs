@@ -59,7 +59,7 @@ fn count(cluster: &Cluster, id: u16, what: &str) -> usize {
 #[test]
 fn every_guest_is_replaced_twice_under_load_and_no_request_is_lost() {
     // A replacement takes less than this timeout. Otherwise a single guest might suspect the
-    // sequencer, stay silent until the next term, and so block further replacements.
+    // sequencer, and the next replacement would need a new term.
     let builder = Builder::new(DIFATO).clients(2000).set("host_down_ms", 1_000);
     let mut cluster = builder.guest(rejuvenated).start();
     let mut traffic = Traffic::start_large(&cluster.folder, 0, 8, 256);
@@ -83,9 +83,7 @@ fn every_guest_is_replaced_twice_under_load_and_no_request_is_lost() {
 /// A guard recognises active guests by their records, so an idle cluster ticks (L3).
 #[test]
 fn guests_of_an_idle_cluster_are_replaced_without_any_request() {
-    // A guest that suspects the sequencer alone writes no more until the others follow.
-    let patient = Builder::new(DIFATO).set("change_ms", 1_000).set("host_down_ms", 1_000);
-    let cluster = patient.guest(rejuvenated).start();
+    let cluster = Builder::new(DIFATO).guest(rejuvenated).start();
     let replaced = |id| count(&cluster, id, "is replaced by a clean one: it is its turn");
     until("all are replaced, and back", || {
         cluster.ids().all(|id| replaced(id) > 0 && count(&cluster, id, "is active again") > 1)
@@ -103,7 +101,7 @@ fn rejuvenated_slowly(dir: &Path, id: u16) -> Command {
 #[test]
 fn while_others_order_without_one_guest_no_other_is_replaced_until_it_is_back() {
     // With this many clients, each reports its latency so rarely that no guest finds the sequencer
-    // slow during the test. A guest that leaves its term alone is silent until the others follow.
+    // slow during the test.
     let mut cluster = Builder::new(DIFATO).clients(2000).guest(rejuvenated_slowly).start();
     let wall = || SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
     // The next turn, or the one after that, if the next begins too soon.

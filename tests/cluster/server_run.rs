@@ -127,8 +127,7 @@ fn the_small_guard_finds_its_id_and_tells_systemd() {
 #[test]
 fn guests_of_an_idle_cluster_are_replaced_on_the_schedule_of_server_toml() {
     let _permit = Permit::wait();
-    // A guest that suspects the sequencer alone writes no more until the others follow.
-    let folder = Builder::new(DIFATO).set("change_ms", 1_000).set("host_down_ms", 1_000).init();
+    let folder = Builder::new(DIFATO).init();
     fs::write(folder.paths().server_toml(), "wall = 'sandbox'\nrejuvenate = '6S'").unwrap();
     let mut servers = start_all(&folder, &[]);
     servers.iter_mut().for_each(|it| await_line(it, "is replaced by a clean one: it is its turn"));

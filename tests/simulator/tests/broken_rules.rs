@@ -36,3 +36,21 @@ fn runs_with_the_defaults_notice_broken_tickets_leases_news_and_reads() {
         assert!((1..=300).any(notices), "{canary:?} survived");
     }
 }
+
+#[test]
+fn ordinary_runs_notice_a_server_that_never_votes_again_and_a_guest_that_stays() {
+    let overrides = Overrides { f: Some(1), defaults: Defaults::Always, ..Overrides::default() };
+    let options = Options { overrides, ..Options::default() };
+    for (canary, complaint) in [
+        (Canary::U1Never, "does not vote again"),
+        (Canary::U4OnlyVoters, "was not replaced within its period"),
+    ] {
+        let notices = |seed: &u64| {
+            let report = with(canary, || run(*seed, &options));
+            report.failures.iter().any(|failure| failure.ends_with(complaint))
+        };
+        let seed = (1..=300).find(notices).unwrap_or_else(|| panic!("{canary:?} survived"));
+        println!("seed {seed} notices {canary:?}");
+        assert_eq!(run(seed, &options).failures, [""; 0]);
+    }
+}
