@@ -46,6 +46,12 @@ impl Crash {
         Crash::decode(word).filter(|_| word & REPEATED != 0)
     }
 
+    /// Whether an active guest of this `age` should have `delivered` the request, and has not. A
+    /// compromised guest may have noted one that never comes.
+    pub(crate) fn is_invented(self, delivered: OrderNumber, age: Micros) -> bool {
+        self.order > delivered && age >= CRASH_NOTE_KEPT
+    }
+
     /// One word, so that no kill can tear the note. It holds order numbers below 2^51.
     fn encode(self) -> u64 {
         (self.order.0.wrapping_mul(MAX_CLIENTS as u64) | u64::from(self.client.0)) & !REPEATED
@@ -83,11 +89,10 @@ pub(crate) fn take_note(header: &impl WordsMut) -> Option<Crash> {
     Crash::repeated(header.load(ENDED_IN, Relaxed))
 }
 
-/// Clears the note once an active guest of this `age` has `delivered` its request. A compromised
-/// guest may have noted one that never comes.
+/// Clears the note once an active guest of this `age` has `delivered` its request, or never will.
 pub(crate) fn clear_if_passed(header: &impl WordsMut, delivered: OrderNumber, age: Micros) {
     let noted = Crash::decode(header.load(ENDED_IN, Relaxed));
-    if noted.is_some_and(|noted| noted.order <= delivered || age >= CRASH_NOTE_KEPT) {
+    if noted.is_some_and(|noted| noted.order <= delivered || noted.is_invented(delivered, age)) {
         header.store(ENDED_IN, 0, Relaxed);
     }
 }
@@ -223,7 +228,9 @@ mod tests {
     fn u10_an_invented_note_does_not_stay() {
         let header = VecWords::new(32);
         header.store(ENDED_IN, u64::MAX, Relaxed);
-        assert!(take_note(&header).is_some());
+        let note = take_note(&header).unwrap();
+        assert!(!note.is_invented(OrderNumber(1), Micros(0)));
+        assert!(!note.is_invented(note.order, CRASH_NOTE_KEPT));
         clear_if_passed(&header, OrderNumber(1), CRASH_NOTE_KEPT);
         assert_eq!(take_note(&header), None);
     }

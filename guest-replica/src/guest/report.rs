@@ -159,6 +159,7 @@ impl Guest<'_> {
         voters.look(passed, replica.map(Replica::reader));
         if let Some(replica) = replica {
             crashes::clear_if_passed(&self.registers.write_header, replica.last_delivered(), now);
+            self.observed.crash.take_if(|crash| crash.is_invented(replica.last_delivered(), now));
         }
     }
 
