@@ -18,11 +18,15 @@ pub(crate) fn pulse(core: &Replacement) -> u64 {
 /// Returns true once if the host agent with this process id hangs.
 pub(crate) fn hangs(silence: &mut Silence, now: Duration, core: &Replacement, pid: u32) -> bool {
     let status = || fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let status = if silence.quiet > Some(LONGEST_GAP) { status() } else { String::new() };
+    let is_quiet = silence.quiet.is_none_or(|quiet| quiet > LONGEST_GAP);
+    let status = if is_quiet { status() } else { String::new() };
     // No signal ends a wait in the kernel, and the next agent would wait for the same disk.
     if status.contains("\nState:\tD") {
         silence.end();
     }
-    let syncs = core.watch.header(read::SYNCING[0]) % 2 == 1 && !status.contains("\nState:\tT");
+    let is_stopped = status.contains("\nState:\tT");
+    // Before its first pulse it checks its files, which may take any time.
+    silence.quiet = silence.quiet.or(is_stopped.then_some(Duration::ZERO));
+    let syncs = core.watch.header(read::SYNCING[0]) % 2 == 1 && !is_stopped;
     silence.hangs(now, pulse(core), syncs)
 }

@@ -54,10 +54,11 @@ impl Observer {
         let (now, me) = (self.began.elapsed(), self.core.me);
         follow(&self.paths.read_file(me), &mut self.mapping, &mut self.core);
         if role == Role::HostAgent {
-            return self.host.on_start(now, host_hangs::pulse(&self.core));
+            return self.host.on_start(host_hangs::pulse(&self.core));
         }
         let word = exchange(&self.paths.write_file(me), &[]).unwrap_or(WAIT_OFF);
-        if word == WAIT_BAD_STATE {
+        // A guest that the guard has ended must not choose another reason.
+        if word == WAIT_BAD_STATE && self.cause == Cause::Exited {
             self.cause = Cause::StateDiffers;
         }
         self.core.on_start(now, word);

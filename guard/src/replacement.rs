@@ -45,7 +45,7 @@ impl<R: Words + Clone> Replacement<R> {
     /// A clean guest is about to start. What was read so far concerns earlier guests.
     pub fn on_start(&mut self, now: Duration, wait_word: u64) {
         (self.back, self.turns_missed, self.watch.convicted) = (Some(now), 0, None);
-        self.silence.on_start(now, wait_word);
+        self.silence.on_start(wait_word);
     }
 
     /// Returns why the guest is to be replaced now, also in words. `wall` is the time since 1970.

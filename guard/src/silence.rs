@@ -11,7 +11,8 @@ use crate::limits::{LONG_STEP, LONGEST_GAP, SILENCE, SILENCE_FORGOTTEN};
 /// The silence of a guest or a host agent, through all its runs.
 #[derive(Default)]
 pub(crate) struct Silence {
-    started: Duration,
+    /// When a process last hung.
+    hung: Duration,
     looked: Duration,
     word: u64,
     /// For how long it has shown no life. `None` until it has changed its word.
@@ -22,8 +23,8 @@ pub(crate) struct Silence {
 
 impl Silence {
     /// A process is about to start. Its predecessor has left this `word`.
-    pub(crate) fn on_start(&mut self, now: Duration, word: u64) {
-        (self.started, self.word) = (now, word);
+    pub(crate) fn on_start(&mut self, word: u64) {
+        self.word = word;
         self.quiet = broken(Canary::U6OldGuest).then_some(Duration::ZERO);
     }
 
@@ -41,13 +42,15 @@ impl Silence {
             self.quiet = (word != WAIT_OFF).then_some(Duration::ZERO);
         }
         // Only the time up to its last sign of life counts, or no step could take over an hour.
-        if self.quiet.is_some_and(|quiet| now >= self.started + SILENCE_FORGOTTEN + quiet) {
+        if self.quiet.is_some_and(|quiet| now >= self.hung + SILENCE_FORGOTTEN + quiet) {
             self.hangs = 0;
         }
         let patience =
             if long_step { LONG_STEP } else { SILENCE } * 2u32.saturating_pow(self.hangs);
         let hangs = self.quiet.take_if(|quiet| *quiet >= patience).is_some();
-        self.hangs += u32::from(hangs && !broken(Canary::U6NoDoubling));
+        if hangs && !broken(Canary::U6NoDoubling) {
+            (self.hangs, self.hung) = (self.hangs + 1, now);
+        }
         hangs
     }
 }
@@ -60,7 +63,7 @@ mod tests {
     /// counts as hanging.
     fn patience(silence: &mut Silence, works: u64, long_step: bool) -> Option<u64> {
         let start = silence.looked;
-        silence.on_start(start, 7);
+        silence.on_start(7);
         let mut hangs = |second: u64| {
             silence.hangs(start + Duration::from_secs(second), 7 + second.min(works), long_step)
         };
@@ -76,5 +79,16 @@ mod tests {
         assert_eq!(patience(&mut silence, 5, true), Some(2_400));
         assert_eq!(patience(&mut silence, 5, true), Some(4_800));
         assert_eq!(patience(&mut silence, 3_600, true), Some(600));
+    }
+
+    #[test]
+    fn u6_the_hour_goes_on_through_replacements_in_turn() {
+        let mut silence = Silence::default();
+        assert_eq!(patience(&mut silence, 5, false), Some(30));
+        for _ in 0..60 {
+            silence.on_start(7);
+            assert!(!silence.hangs(silence.looked + Duration::from_secs(60), 8, false));
+        }
+        assert_eq!(patience(&mut silence, 5, false), Some(30));
     }
 }
