@@ -26,7 +26,7 @@ use shared_registers::crypto::Digest;
 use shared_registers::host_side::{HostRegisters, ReopenError, Tags};
 use shared_registers::ids::ServerId;
 use shared_registers::layout::{Geometry, HEADER_BYTES, LayoutError, SET, SYNC_FAILED, read};
-use shared_registers::words::{MappedReadOnly, MappedReadWrite, Words};
+use shared_registers::words::{MappedReadOnly, MappedReadWrite, Words, WordsMut};
 
 use crate::agent::AgentError;
 use crate::limits::{
@@ -263,6 +263,11 @@ fn reopen(
     // Otherwise a power failure may have torn it.
     let was_whole =
         word(read::BOOT) == boot || [read::DURABLE, read::CLEAN].map(word).contains(&SET);
+    // R10: a killed agent leaves unsynced copies, which must reach the disk before their count.
+    if word(read::DURABLE) == SET {
+        let note_failure = |_: &_| words.store(read::RECOVERING, SYNC_FAILED, Ordering::Release);
+        read.sync_all().inspect_err(note_failure).map_err(AgentError::file(path))?;
+    }
     let mut registers = match HostRegisters::reopen_tagged(geometry, words, write()?, tags) {
         Ok(registers) => registers,
         Err(why @ ReopenError::Layout(_)) => return Ok(Err((why.to_string(), true))),
