@@ -83,8 +83,9 @@ pub trait Application: Send {
     /// Returns the state in chunks. Equal states must give equal chunks, whatever their history.
     ///
     /// Keep chunks to about 256 KiB. Larger ones work, but an interrupted transfer repeats more. A
-    /// snapshot is taken every few thousand messages (section 6). Return the same `Bytes` for an
-    /// unchanged chunk, so that it is not hashed again.
+    /// snapshot is taken every few thousand messages (section 6), and every 10 to 20 s (U7). The
+    /// times differ by server, so a call must not affect later chunks. Return the same `Bytes` for
+    /// an unchanged chunk, so that it is not hashed again.
     fn snapshot(&mut self) -> Vec<Bytes>;
 
     /// Restores the state from the chunks that [`Self::snapshot`] returned. If the application

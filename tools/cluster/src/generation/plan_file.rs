@@ -8,7 +8,7 @@ use client::generation::advance;
 use protocol::generation::{Origin, Plan, SignedPlan};
 use protocol::messages;
 use serde::{Deserialize, Serialize};
-use shared_registers::cluster::{Cluster, ServerAddresses, parse_keys};
+use shared_registers::cluster::{Cluster, Durability, ServerAddresses, parse_keys};
 use shared_registers::crypto::{Digest, PublicKey};
 
 use super::read_text;
@@ -139,6 +139,11 @@ impl PlanFile {
         for server in self.leaving(present).iter().filter(|_| self.plan().origin != Origin::Nothing)
         {
             text += &format!("\n  the present {} leaves", ssh::name(server));
+        }
+        let is_quick =
+            self.new.limits.durability == Durability::Disk && !self.attachment.always_sync_first;
+        if is_quick && self.attachment.stays.contains(&false) {
+            text += "\nNew machines get `always_sync_first = false`, as in this folder.";
         }
         if f == 0 {
             text += &format!("\n{}", warnings::alone());
