@@ -31,6 +31,7 @@ mod expiring_keys;
 mod failures;
 mod figures;
 mod flood;
+mod folder_rules;
 mod full_disk;
 mod guard;
 mod health;
