@@ -15,21 +15,22 @@ mod tests;
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{self, BufWriter, IsTerminal, Write};
+use std::io;
+use std::io::{BufWriter, IsTerminal, Write};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use client::directory;
+pub(crate) use input::{Bundle, Input};
 use serde::{Deserialize, Serialize};
 use shared_registers::cluster::Paths;
 use shared_registers::ids::{ClientId, ServerId};
 
+use crate::commands::generation::host;
+use crate::commands::members;
 use crate::error::bad_input;
 use crate::files::{is_plain_name, open_regular};
-use crate::generation::host;
-use crate::members;
-pub(crate) use input::{Bundle, Input};
 
 /// The name of the first entry.
 const LABEL: &str = "bundle.json";

@@ -1,10 +1,11 @@
 //! Changes values in the text of a `cluster.toml`. Its comments and its layout stay as they are.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs::File;
+use std::io::Write;
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
+use std::{fs, io};
 
 use anyhow::{Context, Result};
 use nix::fcntl::{Flock, FlockArg};

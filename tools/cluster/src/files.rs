@@ -2,10 +2,11 @@
 //!
 //! Opening needs care, because `difato retire` runs as root on files that another user owns.
 
-use std::fs::{self, File, Metadata};
-use std::io::{self, ErrorKind, Write};
+use std::fs::{File, Metadata};
+use std::io::{ErrorKind, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::{fs, io};
 
 use anyhow::anyhow;
 pub(crate) use guard::read_file::open_regular;

@@ -10,6 +10,21 @@
 //! A compromised guest can report anything, so the result is only for people and scripts. No server
 //! acts on it. A counter that an older version does not report counts as healthy.
 
+pub(crate) mod attention;
+pub mod capacity;
+pub(crate) mod fixed_keys;
+pub mod large_limits;
+pub(crate) mod liars;
+pub(crate) mod lost;
+pub mod outages;
+pub(crate) mod readiness;
+pub(crate) mod repairs;
+pub(crate) mod replacement_cause;
+pub(crate) mod snapshot;
+pub(crate) mod usage;
+pub(crate) mod walls;
+pub(crate) mod warnings;
+
 use std::fmt;
 use std::time::{Duration, Instant};
 
@@ -21,8 +36,8 @@ use shared_registers::ids::{ServerId, Term};
 use shared_registers::layout::waits_in_words;
 use tokio::time::sleep;
 
+use crate::health::warnings::Warning;
 use crate::session::Operator;
-use crate::warnings::Warning;
 
 /// The status of one server, or why it is unknown.
 pub(crate) type StatusReport = Result<Status, StatusError>;

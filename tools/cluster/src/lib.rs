@@ -37,48 +37,26 @@
 #![allow(rustdoc::private_intra_doc_links)]
 
 mod addresses;
-mod attention;
-pub mod backup;
 mod bundle;
-pub mod capacity;
 mod cluster_text;
-pub mod demo;
+mod commands;
 pub mod environment;
 pub mod error;
 mod files;
-mod fixed_keys;
-pub mod generation;
 mod health;
-pub mod init;
-pub mod large_limits;
-mod liars;
-pub mod listen;
-pub mod load;
-mod lost;
-pub mod members;
-pub mod monitor;
+mod local;
 mod new_folder;
-mod next_steps;
-pub mod outages;
 pub mod output;
-mod readiness;
 pub mod registers;
-mod repairs;
-mod replacement_cause;
-pub mod retire;
-pub mod send;
-pub mod server;
+mod remote;
 mod server_settings;
 pub mod session;
 mod shell;
-mod snapshot;
-mod ssh;
-pub mod status;
-pub mod supervisor;
 pub mod table;
-pub mod temp_cluster;
 pub mod units;
-pub mod up;
-mod usage;
-mod walls;
-mod warnings;
+
+pub use commands::{
+    backup, demo, generation, init, listen, members, monitor, retire, send, server, status, up,
+};
+pub use health::{capacity, large_limits, outages};
+pub use local::{load, supervisor, temp_cluster};

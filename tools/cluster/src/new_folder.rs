@@ -4,10 +4,11 @@
 //! renamed, so the folder appears whole or not at all. A volume cannot be replaced like that. There
 //! the hidden folder is inside, and its entries move up, with `cluster.toml` last.
 
-use std::fs::{self, File, Permissions};
-use std::io::{self, ErrorKind};
+use std::fs::{File, Permissions};
+use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use anyhow::{Context, Result};
 use nix::fcntl::{Flock, FlockArg};

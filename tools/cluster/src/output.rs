@@ -5,7 +5,8 @@
 //! [`log`] does.
 
 use std::fmt::Write as _;
-use std::io::{self, ErrorKind, StdoutLock, Write};
+use std::io;
+use std::io::{ErrorKind, StdoutLock, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{LazyLock, Mutex, PoisonError};
 

@@ -5,11 +5,12 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::fs::{self, DirBuilder, File, Permissions};
-use std::io::{self, BufReader, ErrorKind, IsTerminal, Read};
+use std::fs::{DirBuilder, File, Permissions};
+use std::io::{BufReader, ErrorKind, IsTerminal, Read};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
 use std::rc::Rc;
+use std::{fs, io};
 
 use anyhow::{Result, anyhow};
 use shared_registers::cluster::{Cluster, Paths};

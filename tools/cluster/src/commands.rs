@@ -1,0 +1,17 @@
+//! The commands: their arguments, the order of their steps, and what they print.
+//!
+//! A command's module has its `run` function. Its submodule `args` has the arguments, whose doc
+//! comments are the text of `--help`.
+
+pub mod backup;
+pub mod demo;
+pub mod generation;
+pub mod init;
+pub mod listen;
+pub mod members;
+pub mod monitor;
+pub mod retire;
+pub mod send;
+pub mod server;
+pub mod status;
+pub mod up;

@@ -1,0 +1,235 @@
+//! The file of a backup. An [`Archive`] becomes bytes, and checked bytes become an [`Archive`].
+//!
+//! ```text
+//! file:    "difato backup 2\n" | header (JSON) | cluster.toml | key files | manifest | parts
+//! section: length u64 | bytes | digest of the previous digest and these bytes
+//! ```
+//!
+//! The digests detect damage. They do not show who wrote the file.
+
+use std::io;
+use std::io::{BufReader, BufWriter, ErrorKind, Read, Write};
+use std::sync::Arc;
+
+use anyhow::{Result, anyhow, bail};
+use protocol::limits::MAX_MANIFEST_BYTES;
+use protocol::snapshot::{Manifest, Part, Snapshot};
+use serde::{Deserialize, Serialize};
+use shared_registers::crypto::{Digest, PublicKey};
+use zeroize::Zeroizing;
+
+use super::limits::MAX_FILE_BYTES;
+use crate::cluster_text::ClusterText;
+use crate::commands::backup::args::Guests;
+use crate::files::is_plain_name;
+
+const NAME: &[u8; 14] = b"difato backup ";
+pub(super) const DAMAGED: &str = "it is damaged; use another copy";
+
+/// A new layout or meaning gets a new number.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Format {
+    /// Its revisions continue at the microseconds since 1970.
+    One,
+    /// It has the same sections. No release that knows only that rule can have restored it.
+    Two,
+}
+
+impl Format {
+    pub(super) fn line(self) -> [u8; 2] {
+        match self {
+            Format::One => *b"1\n",
+            Format::Two => *b"2\n",
+        }
+    }
+
+    /// The digest before the first section. It keeps damage from changing the format.
+    fn first_digest(self) -> Digest {
+        match self {
+            Format::One => Digest::default(),
+            Format::Two => Digest::of(&[&self.line()]),
+        }
+    }
+}
+
+/// What a backup says about itself.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Header {
+    /// When the backup began, in microseconds since 1970.
+    pub(super) taken_us: u64,
+    pub(super) may_be_stale: bool,
+    pub(super) guests: Guests,
+    /// The name of the application, if the guests have recorded one.
+    pub(super) owner: Option<String>,
+    /// The text of `clients.toml`, if clients were added, revoked or rotated.
+    pub(super) clients: Option<String>,
+    /// The names of the key files.
+    pub(super) keys: Vec<String>,
+    /// The public keys of the first clients, for a restore with new keys.
+    pub(super) publics: Option<Vec<PublicKey>>,
+    /// That setting of `server.toml`. Earlier releases leave it out.
+    #[serde(default)]
+    pub(super) always_sync_first: bool,
+}
+
+/// The contents of a backup.
+pub(super) struct Archive {
+    pub(super) format: Format,
+    pub(super) header: Header,
+    pub(super) config: ClusterText,
+    /// One for each of [`Header::keys`].
+    pub(super) key_contents: Vec<Zeroizing<Vec<u8>>>,
+    pub(super) snapshot: Snapshot,
+}
+
+impl Archive {
+    pub(super) fn write(&self, to: impl Write) -> io::Result<()> {
+        let mut to = Sections { stream: BufWriter::new(to), digest: self.format.first_digest() };
+        to.stream.write_all(NAME)?;
+        to.stream.write_all(&self.format.line())?;
+        to.write(&serde_json::to_vec(&self.header)?)?;
+        to.write(self.config.as_bytes())?;
+        self.key_contents.iter().try_for_each(|file| to.write(file))?;
+        to.write(self.snapshot.manifest())?;
+        self.snapshot.parts().iter().try_for_each(|part| to.write(&part.read_at(0, usize::MAX)))?;
+        to.stream.flush()
+    }
+
+    /// Reads and verifies a whole backup. An error completes "cannot restore FILE: ".
+    pub(super) fn read(from: impl Read) -> Result<Archive> {
+        let mut from = Sections { stream: BufReader::new(from), digest: Digest::default() };
+        let mut name = Vec::new();
+        from.stream.by_ref().take(NAME.len() as u64).read_to_end(&mut name)?;
+        if !NAME.starts_with(&name) {
+            bail!("it is not a file of `difato backup`; decompress or decrypt it if necessary");
+        }
+        let line = from.array()?;
+        let Some(format) = [Format::One, Format::Two].into_iter().find(|it| it.line() == line)
+        else {
+            bail!("its format is unknown to this release; use the release that wrote it");
+        };
+        from.digest = format.first_digest();
+        let header: Header =
+            serde_json::from_slice(&from.read(MAX_FILE_BYTES)?).map_err(damaged)?;
+        let config = ClusterText::new(&from.read(MAX_FILE_BYTES)?)?;
+        let cluster = config.cluster()?;
+        let keys = header.keys.iter().map(|_| from.read(MAX_FILE_BYTES).map(Zeroizing::new));
+        let key_contents = keys.collect::<Result<_>>()?;
+        let encoded = from.read(MAX_MANIFEST_BYTES)?;
+        let (checkpoint, manifest) =
+            Manifest::decode_kept(&encoded, cluster.n()).map_err(damaged)?;
+        let mut parts = Vec::new();
+        for entry in manifest.parts {
+            let part = Part::verified(entry, from.read(entry.size)?.into(), &cluster.id());
+            parts.push(Arc::new(part.map_err(damaged)?));
+        }
+        let snapshot = Snapshot::assemble(checkpoint, encoded.into(), parts).map_err(damaged)?;
+        if from.stream.read(&mut [0])? != 0 || !header.keys.iter().all(|name| is_plain_name(name)) {
+            bail!(DAMAGED);
+        }
+        Ok(Archive { format, header, config, key_contents, snapshot })
+    }
+}
+
+fn damaged<E>(_: E) -> anyhow::Error {
+    anyhow!(DAMAGED)
+}
+
+struct Sections<S> {
+    stream: S,
+    /// The digest after the previous section.
+    digest: Digest,
+}
+
+impl<S: Write> Sections<S> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.digest = Digest::of(&[&self.digest.0, bytes]);
+        self.stream.write_all(&(bytes.len() as u64).to_le_bytes())?;
+        self.stream.write_all(bytes)?;
+        self.stream.write_all(&self.digest.0)
+    }
+}
+
+impl<S: Read> Sections<S> {
+    fn read(&mut self, max: u64) -> Result<Vec<u8>> {
+        let length = u64::from_le_bytes(self.array()?);
+        if length > max {
+            bail!(DAMAGED);
+        }
+        let mut bytes = vec![0; length as usize];
+        self.fill(&mut bytes)?;
+        self.digest = Digest::of(&[&self.digest.0, &bytes]);
+        if Digest(self.array()?) != self.digest {
+            bail!(DAMAGED);
+        }
+        Ok(bytes)
+    }
+
+    fn array<const N: usize>(&mut self) -> Result<[u8; N]> {
+        let mut bytes = [0; N];
+        self.fill(&mut bytes).map(|()| bytes)
+    }
+
+    fn fill(&mut self, bytes: &mut [u8]) -> Result<()> {
+        self.stream.read_exact(bytes).map_err(|error| match error.kind() {
+            ErrorKind::UnexpectedEof => anyhow!("it is incomplete; use another copy"),
+            _ => error.into(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use testing::processes::Folder;
+
+    use super::*;
+
+    fn sample(key_file: &str) -> Vec<u8> {
+        let config = std::fs::read(Folder::made(1, 1, |_| {}).paths().cluster_toml()).unwrap();
+        let (guests, keys) = (Guests::Vm, vec![key_file.to_owned()]);
+        let archive = Archive {
+            format: Format::Two,
+            header: Header {
+                taken_us: 1,
+                may_be_stale: false,
+                guests,
+                owner: None,
+                clients: None,
+                keys,
+                publics: None,
+                always_sync_first: true,
+            },
+            config: ClusterText::new(&config).unwrap(),
+            key_contents: vec![b"key".to_vec().into()],
+            snapshot: Snapshot::of_chunks(3, 1, [b"state".to_vec()]),
+        };
+        let mut bytes = Vec::new();
+        archive.write(&mut bytes).unwrap();
+        bytes
+    }
+
+    #[test]
+    fn every_cut_and_every_changed_byte_is_noticed() {
+        let mut bytes = sample("host-0.key");
+        assert_eq!(*Archive::read(&bytes[..]).unwrap().key_contents[0], b"key");
+        for at in 0..bytes.len() {
+            let error = Archive::read(&bytes[..at]).err().unwrap();
+            assert!(error.to_string().contains("incomplete"), "{at}: {error}");
+            bytes[at] ^= 1;
+            assert!(Archive::read(&bytes[..]).is_err(), "{at}");
+            bytes[at] ^= 1;
+        }
+        let mut relabelled = bytes.clone();
+        relabelled[NAME.len()] = b'1';
+        assert!(Archive::read(&relabelled[..]).is_err());
+        bytes.push(0);
+        assert!(Archive::read(&bytes[..]).is_err());
+    }
+
+    #[test]
+    fn no_file_name_leads_out_of_the_folder() {
+        for name in ["../host-0.key", "/host-0.key", ""] {
+            assert!(Archive::read(&sample(name)[..]).is_err(), "{name}");
+        }
+    }
+}

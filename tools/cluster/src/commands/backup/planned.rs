@@ -1,0 +1,217 @@
+//! The state with which a plan's generation starts on a host. It comes from the host's own stable
+//! snapshots (G5), or from a backup (G9).
+
+use std::fs::{DirBuilder, File, OpenOptions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use client::directory::Directory;
+use guest_replica::offline;
+use guest_replica::offline::StoreWriter;
+use nix::errno::Errno;
+use nix::fcntl::{FallocateFlags, fallocate};
+use protocol::roster::GuestPublics;
+use protocol::snapshot::Snapshot;
+use shared_registers::cluster::{Cluster, Paths, decode, parse_keys};
+use shared_registers::crypto::{Digest, PublicKey};
+use shared_registers::ids::{Micros, OrderNumber, Seq, ServerId};
+use shared_registers::record::Checkpoint;
+use shared_registers::words::explain_bus_errors;
+
+use super::archive::{Archive, DAMAGED};
+use super::args::Guests;
+use super::capture::{capture, stable_checkpoints};
+use super::hosts::LocalHost;
+use super::stores::Stores;
+use super::{read_file, restore};
+use crate::cluster_text::ClusterText;
+use crate::error::bad_input;
+
+/// A server of the next generation, and the folder of its files.
+type Target<'a> = (&'a Paths, &'a Cluster, ServerId);
+
+/// Follows the stable checkpoints of a host: those with `f + 1` equal claims in its read file.
+pub(crate) struct StableSnapshots<'a> {
+    of: Target<'a>,
+    stores: Stores,
+    /// The cut of the last one that the host was seen to have.
+    cut: Vec<Seq>,
+    /// That checkpoint, until its snapshot is found.
+    wanted: Option<Checkpoint>,
+}
+
+impl<'a> StableSnapshots<'a> {
+    pub(crate) fn new(paths: &'a Paths, cluster: &'a Cluster, id: ServerId) -> StableSnapshots<'a> {
+        let (stores, cut) = (Stores::new(paths, cluster), vec![Seq(0); cluster.n()]);
+        StableSnapshots { of: (paths, cluster, id), stores, cut, wanted: None }
+    }
+
+    /// The newest one's snapshot, once the guest has stored bytes that match. Each comes once.
+    pub(crate) fn next(&mut self) -> Result<Option<Snapshot>> {
+        self.find_newest()?;
+        let snapshot = self.wanted.as_ref().and_then(|wanted| self.stores.load(wanted));
+        Ok(snapshot.inspect(|_| self.wanted = None))
+    }
+
+    /// The size of the newest one's snapshot, if the guest has stored it.
+    pub(crate) fn bytes(mut self) -> Option<u64> {
+        self.find_newest().ok()?;
+        self.stores.bytes(&self.wanted?)
+    }
+
+    fn find_newest(&mut self) -> Result<()> {
+        let (paths, cluster, id) = self.of;
+        explain_bus_errors().context("cannot handle SIGBUS")?;
+        // A recovery replaces the file.
+        let mut host = LocalHost::open(paths, cluster, id)
+            .with_context(|| format!("cannot read {}", paths.read_file(id).display()))?;
+        let cut = Vec::from_iter(ServerId::all(cluster.n()).map(|it| host.streams.stable(it)));
+        if cut != self.cut {
+            for (writer, after) in ServerId::all(cluster.n()).zip(&cut) {
+                // If the records are reclaimed just now, the next look finds a later cut.
+                let _ = host.streams.seek(writer, *after);
+            }
+            self.wanted = stable_checkpoints(&mut host, cluster.n()).pop_front();
+            if self.wanted.is_some() {
+                self.cut = cut;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the guest has yet to store the newest one.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.wanted.is_some()
+    }
+
+    /// A store of the same kind as the guest's, for server `id` of `n`.
+    pub(crate) fn new_store(
+        &self,
+        next: &Paths,
+        id: ServerId,
+        n: usize,
+    ) -> io::Result<StoreWriter> {
+        let (paths, _, old) = self.of;
+        let owner = self.stores.owner();
+        if !paths.snapshot_disk(old).exists() {
+            return StoreWriter::folder(&next.snapshots(id), n, owner.as_deref());
+        }
+        if owner.is_some() {
+            StoreWriter::folder(&next.snapshots(id), n, owner.as_deref())?;
+        }
+        StoreWriter::disk(&next.snapshot_disk(id), n)
+    }
+}
+
+/// Whether the host agent has a link to `peer`, which is then in the same generation.
+pub(crate) fn is_linked((paths, cluster, id): Target<'_>, peer: ServerId) -> bool {
+    LocalHost::open(paths, cluster, id).is_ok_and(|host| host.is_linked_with(peer))
+}
+
+/// Writes the records in which all servers have claimed their first snapshot.
+pub(crate) fn write_read_file(
+    (paths, cluster, id): Target<'_>,
+    first: &Snapshot,
+    time: Micros,
+) -> io::Result<()> {
+    read_file::write(&open_read_file(paths, id)?, cluster.geometry(id), first.checkpoint(), time)
+}
+
+/// Reserves the read file's space ahead. On some file systems that would prolong the pause.
+pub(crate) fn reserve_read_file((paths, cluster, id): Target<'_>) -> io::Result<()> {
+    let (file, bytes) = (open_read_file(paths, id)?, cluster.geometry(id).read_bytes());
+    match fallocate(&file, FallocateFlags::empty(), 0, bytes as i64) {
+        Err(Errno::EOPNOTSUPP) => Ok(()),
+        reserved => Ok(reserved?),
+    }
+}
+
+fn open_read_file(paths: &Paths, id: ServerId) -> io::Result<File> {
+    DirBuilder::new().recursive(true).mode(0o700).create(paths.registers(id))?;
+    let mut how = OpenOptions::new();
+    how.write(true).create(true).truncate(false).mode(0o600).open(paths.read_file(id))
+}
+
+/// Saves `sealed.backup` in the folder of an ended generation, if that has the sealed state.
+pub(crate) fn save_sealed(ended: &Paths) -> Result<()> {
+    let path = ended.dir().join("sealed.backup");
+    let Some(cluster) = Cluster::load(ended).ok().filter(|_| !path.exists()) else { return Ok(()) };
+    let mut hosts = ServerId::all(cluster.n()).flat_map(|id| LocalHost::open(ended, &cluster, id));
+    let mut stores = Stores::new(ended, &cluster);
+    let state =
+        hosts.find_map(|mut it| capture(&mut it, &cluster, &mut stores, Duration::ZERO).ok());
+    let Some(state) = state else { return Ok(()) };
+    let archive = super::archive_of((ended, &cluster), &stores, &state.content, super::now())?;
+    if archive.snapshot.successor().is_some() {
+        super::save(&archive, ended.dir(), &path)?;
+    }
+    Ok(())
+}
+
+/// A backup that is read and verified, and the number of requests that were dropped from it.
+pub(crate) struct Backup(Archive, u64);
+
+impl Backup {
+    /// Reads a file, or stdin for `-`, up to the request `before`.
+    pub(crate) fn read(file: &Path, before: Option<OrderNumber>) -> Result<Backup> {
+        let refused = |why| bad_input(format!("cannot restore {}: {why}", file.display()));
+        restore::read(file, before).map(|(it, dropped)| Backup(it, dropped)).map_err(refused)
+    }
+
+    /// A line on the dropped requests, or nothing.
+    pub(crate) fn describe_dropped(&self) -> String {
+        restore::describe_dropped(&self.0, self.1)
+    }
+
+    /// Covers all on which the restored state depends.
+    pub(crate) fn digest(&self) -> [u8; 32] {
+        let Archive { format, header, snapshot, .. } = &self.0;
+        let owner = header.owner.as_deref().unwrap_or_default();
+        Digest::of(&[&format.line(), &snapshot.checkpoint().digest.0, owner.as_bytes()]).0
+    }
+
+    pub(crate) fn settings(&self) -> &ClusterText {
+        &self.0.config
+    }
+
+    /// The version of the client list when it was taken.
+    pub(crate) fn client_list(&self) -> u32 {
+        let directory = self.0.header.clients.as_deref().map(toml::from_str::<Directory>);
+        directory.and_then(Result::ok).map_or(0, |it| it.version)
+    }
+
+    /// The first clients' public keys. A backup of 937869b has them only in its key files.
+    pub(crate) fn publics(&self) -> Option<Vec<PublicKey>> {
+        let parse = |file: &[u8]| parse_keys::<GuestPublics>(&decode(file).ok()?).ok();
+        let in_files = || self.0.key_contents.iter().find_map(|file| Some(parse(file)?.publics));
+        self.0.header.publics.clone().or_else(in_files)
+    }
+
+    pub(crate) fn check_clock(&self, now: Micros) -> Result<()> {
+        let refused = |why| bad_input(format!("cannot restore the backup: {why}"));
+        restore::check_clock(&self.0, now).map_err(refused)
+    }
+
+    /// Writes a server's records and its snapshot. `time` is the plan's, so all hosts agree.
+    pub(crate) fn restore(&self, target: Target<'_>, time: Micros) -> Result<()> {
+        let ((paths, cluster, id), Archive { header, snapshot, .. }) = (target, &self.0);
+        let first = snapshot.restored_on(
+            cluster.n(),
+            &cluster.id(),
+            restore::clock(&self.0, cluster, time),
+        );
+        let first =
+            first.map_err(|_| bad_input(format!("cannot restore the backup: {DAMAGED}")))?;
+        let stored = match header.guests {
+            Guests::Process => {
+                offline::create_folder(&paths.snapshots(id), &first, header.owner.as_deref())
+            }
+            Guests::Vm => offline::create_disk(&paths.snapshot_disk(id), &first),
+        };
+        (stored.and_then(|()| write_read_file(target, &first, time)))
+            .with_context(|| format!("cannot store the state in {}", paths.dir().display()))
+    }
+}

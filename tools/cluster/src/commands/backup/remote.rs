@@ -1,0 +1,53 @@
+//! `difato backup --ssh`: the operator's folder goes in, and the state on a server's machine comes
+//! out. No key leaves that machine.
+
+use anyhow::{Result, anyhow, ensure};
+use shared_registers::cluster::{Cluster, ServerAddresses};
+
+use super::archive::Archive;
+use crate::commands::backup::args::BackupArgs;
+use crate::commands::server;
+use crate::output;
+use crate::remote::ssh;
+
+/// The backup of the first host that has every answered request. With `--allow-stale`, and without
+/// such a host, the newest of all.
+pub(super) fn fetch(cluster: &Cluster, args: &BackupArgs) -> Result<Archive> {
+    let (mut newest, mut failures) = (None::<Archive>, Vec::new());
+    for server in &cluster.servers {
+        match fetch_from(server, cluster, args) {
+            Ok(archive) => {
+                let rank = |it: &Archive| (!it.header.may_be_stale, it.snapshot.delivered());
+                newest = newest.into_iter().chain([archive]).max_by_key(rank);
+            }
+            Err(error) => failures.push(format!("{}: {error:#}", ssh::name(server))),
+        }
+        if newest.as_ref().is_some_and(|it| !it.header.may_be_stale) {
+            break;
+        }
+    }
+    let archive =
+        newest.ok_or_else(|| anyhow!("no host gave a backup: {}", failures.join("; ")))?;
+    failures.iter().for_each(|failure| output::eprint(&format!("skipped {failure}")));
+    Ok(archive)
+}
+
+fn fetch_from(server: &ServerAddresses, cluster: &Cluster, args: &BackupArgs) -> Result<Archive> {
+    let timeout = humantime::format_duration(args.timeout).to_string();
+    let mut words = vec!["difato", "backup", "--dir", server::DIR, "--no-keys", "-"];
+    words.extend(["--timeout", &timeout]);
+    words.extend(args.allow_stale.then_some("--allow-stale"));
+    let read =
+        |output| Archive::read(output).map_err(|why| anyhow!("its backup is unusable: {why}"));
+    let mut archive = ssh::read(server, &words, read)?;
+    ensure!(archive.config.cluster()?.id() == cluster.id(), "it belongs to another cluster");
+    // The keys come from this folder, which may be prepared although the servers are not.
+    if cluster.dials_with_tickets() {
+        archive.config.set_guest_keys(if cluster.keys_expire() {
+            "expiring"
+        } else {
+            "prepared"
+        })?;
+    }
+    Ok(archive)
+}

@@ -1,0 +1,212 @@
+//! `difato cluster change`: the machines of the next generation go in, and all steps run over ssh.
+//!
+//! `DIR/plan.toml` is the only record of a change. While it is there, a run repeats every step with
+//! that plan, and each step skips what is done.
+
+mod switching;
+
+use std::io::{IsTerminal, Read};
+use std::{fs, io};
+
+use anyhow::{Context, Result, anyhow, bail};
+use protocol::generation::Origin;
+use shared_registers::cluster::{Paths, ServerAddresses, decode, names};
+
+use super::admin::{Admin, plan_path};
+use super::args::ChangeArgs;
+use super::offer::Offer;
+use super::plan_file::PlanFile;
+use super::{MAX_FILE_BYTES, planning, replaced, sealing};
+use crate::commands::backup::date;
+use crate::commands::backup::planned::Backup;
+use crate::commands::init::machines;
+use crate::commands::members;
+use crate::commands::server::{DIR, UNIT};
+use crate::error::bad_input;
+use crate::health::is_verified;
+use crate::remote::ssh;
+use crate::shell::quote_path;
+use crate::{addresses, output};
+
+/// Stops and erases the server in the folder `$1`.
+const LEAVE: &str = r#"systemctl disable --now "$2"; difato server finish --leave --dir "$1""#;
+
+/// Runs `difato cluster change`.
+pub fn run(args: &ChangeArgs) -> Result<()> {
+    let admin = Admin::open(&args.dir)?;
+    admin.check_owner()?;
+    let servers = args.machines.as_deref().map(|words| servers(&admin, words)).transpose()?;
+    let file = match unfinished(&admin, servers.as_deref(), args)? {
+        Some(file) => file,
+        None => plan(&admin, servers.as_ref().unwrap_or(&admin.cluster.servers), args)?,
+    };
+    carry_out(&admin, &file, args).map_err(|error| {
+        anyhow!(
+            "the change is unfinished: {error:#}; correct that, and run the command again; if a \
+             host has lost its files for good, {}",
+            way_out(args)
+        )
+    })?;
+    fs::remove_file(plan_path(&admin.paths)).context("cannot remove plan.toml")?;
+    say(&format!("The change is done. {}", sealing::next_steps(&file)));
+    Ok(())
+}
+
+/// What to do if the plan has become impossible.
+fn way_out(args: &ChangeArgs) -> String {
+    let check = |admin: Admin| sealing::check_replaceable(&admin, args.backup.is_some());
+    match Admin::open(&args.dir).and_then(check) {
+        Ok(()) => format!("first delete {}", quote_path(&plan_path(&Paths::new(&args.dir)))),
+        Err(_) => "see \"If a step fails\" in the manual's new-keys.md".to_owned(),
+    }
+}
+
+/// A closed stdout must not end the change halfway.
+fn say(line: &str) {
+    let _ = output::print(line);
+}
+
+/// The servers of `--machines`. A machine that has a server keeps its ports.
+fn servers(admin: &Admin, words: &[String]) -> Result<Vec<ServerAddresses>> {
+    let machines = machines::addresses(words)?;
+    planning::check_count(machines.len())?;
+    let server = |(id, (trusted, payload)): (u16, (std::net::SocketAddr, _))| {
+        let present = admin.cluster.servers.iter().find(|it| it.trusted.ip() == trusted.ip());
+        present.map_or(ServerAddresses { id, trusted, payload }, |it| ServerAddresses { id, ..*it })
+    };
+    Ok((0..).zip(machines).map(server).collect())
+}
+
+/// The plan of an earlier run, unless this one asks for something else.
+fn unfinished(
+    admin: &Admin,
+    servers: Option<&[ServerAddresses]>,
+    args: &ChangeArgs,
+) -> Result<Option<PlanFile>> {
+    if !plan_path(&admin.paths).exists() {
+        return Ok(None);
+    }
+    let file = sealing::read_plan(admin)?;
+    let hosts = |servers: &[ServerAddresses]| Vec::from_iter(servers.iter().map(|it| it.trusted));
+    let restores = matches!(file.plan().origin, Origin::Backup(_));
+    let is_adopted = file.new.id() == admin.cluster.id();
+    if restores && !is_adopted && args.backup.is_none() {
+        return Err(bad_input("a restore is unfinished; give --backup again, or delete plan.toml"));
+    }
+    let same_hosts = servers.is_none_or(|servers| hosts(servers) == hosts(&file.new.servers));
+    if same_hosts && restores == args.backup.is_some() {
+        say(&format!("Continuing the plan of {} in plan.toml.", date(file.plan().time.0)));
+        if restores {
+            replaced::check_stopped(admin, &file)?;
+        }
+        // It may be an abandoned one, or one of `cluster plan`.
+        if !is_adopted && !args.yes && sealing::check_replaceable(admin, restores).is_ok() {
+            output::print(&file.describe(&admin.cluster))?;
+            confirm()?;
+        }
+        if restores {
+            replaced::disable_leaving(admin, &file);
+        }
+        return Ok(Some(file));
+    }
+    sealing::check_replaceable(admin, args.backup.is_some()).map(|()| None)
+}
+
+fn plan(admin: &Admin, servers: &[ServerAddresses], args: &ChangeArgs) -> Result<PlanFile> {
+    let unchanged = |error: anyhow::Error| error.context("nothing was changed");
+    let offers = servers.iter().map(prepare).collect::<Result<Vec<_>>>().map_err(unchanged)?;
+    let backup = args.backup.as_deref().map(|it| Backup::read(it, args.before)).transpose()?;
+    let dropped = backup.as_ref().map(Backup::describe_dropped).unwrap_or_default();
+    let file = planning::make(admin, &offers, backup)?;
+    if file.needs_seal() {
+        sealing::check_sealable(admin, &file).map_err(unchanged)?;
+    }
+    output::print(&(dropped + &file.describe(&admin.cluster)))?;
+    if !args.yes {
+        confirm()?;
+    }
+    // This needs the plan that is about to be overwritten.
+    if args.backup.is_some() {
+        replaced::disable_leaving(admin, &file);
+    }
+    file.write(&plan_path(&admin.paths))?;
+    Ok(file)
+}
+
+fn prepare(server: &ServerAddresses) -> Result<Offer> {
+    let [trusted, payload] = [&server.trusted, &server.payload].map(names::to_text);
+    let words = ["difato", "server", "prepare", "--dir", DIR];
+    let words = [&words[..], &["--trusted", &trusted, "--payload", &payload]].concat();
+    let (machine, mut bytes) = (addresses::machine(&server.trusted), Vec::new());
+    ssh::read(server, &words, |said| Ok(said.take(MAX_FILE_BYTES).read_to_end(&mut bytes)?))
+        .with_context(|| format!("cannot prepare {machine}"))?;
+    Offer::parse(&decode(&bytes).unwrap_or_default(), &format!("the answer of {machine}"))
+}
+
+fn confirm() -> Result<()> {
+    if !io::stdin().is_terminal() {
+        return Err(bad_input("nothing was changed; give --yes to carry out this plan"));
+    }
+    output::print("Carry out this plan? It cannot be undone. [y/N]")?;
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer).context("cannot read the answer")?;
+    if !["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()) {
+        bail!("nothing was changed");
+    }
+    Ok(())
+}
+
+fn carry_out(admin: &Admin, file: &PlanFile, args: &ChangeArgs) -> Result<()> {
+    let switched = switching::switch_all(admin, file, args)?;
+    let new = admin.operator_of(&file.new)?;
+    // The folder follows as soon as it can, so that `difato status` shows what is left to mend.
+    let started = sealing::await_servers(&new, file.new.f + 1, switched.patience(args.timeout));
+    if started.is_ok() {
+        sealing::adopt(admin, file)?;
+        say("The new generation serves.");
+    }
+    switched.check().and(started)?;
+    members::apply_everywhere(&admin.paths, &file.attachment.clients)?;
+    sealing::await_servers(&new, file.new.n(), args.timeout)?;
+    for server in &file.new.servers {
+        ssh::run_plain(server, &["difato", "server", "finish", "--dir", DIR])
+            .with_context(|| ssh::name(server))?;
+    }
+    say("All servers serve, and have erased their old keys.");
+    match file.plan().origin {
+        Origin::Seal { .. } => dismiss(admin, file)?,
+        // Their data may be newer than the backup, so the operator decides.
+        Origin::Backup(_) => {
+            for server in file.leaving(&admin.cluster) {
+                let machine = addresses::machine(&server.trusted);
+                say(&format!("The old server on {machine} keeps its data until you delete {DIR}."));
+            }
+        }
+        Origin::Nothing => {}
+    }
+    Ok(())
+}
+
+/// Erases the servers that have left. One that does not answer may be stolen, and gets no ssh.
+fn dismiss(admin: &Admin, file: &PlanFile) -> Result<()> {
+    let leaving = file.leaving(&file.old);
+    if leaving.is_empty() {
+        return Ok(());
+    }
+    let reports = sealing::query(&admin.operator_of(&file.old)?)?;
+    for server in &leaving {
+        let machine = addresses::machine(&server.trusted);
+        let erased = match reports[usize::from(server.id)].as_ref().is_ok_and(is_verified) {
+            true => ssh::run_plain(server, &["sh", "-ec", LEAVE, "sh", DIR, UNIT]),
+            false => Err(anyhow!("it does not answer")),
+        };
+        say(&match erased {
+            Ok(()) => format!("Stopped and erased the server on {machine}."),
+            Err(why) => format!(
+                "The server on {machine} was not erased: {why:#}. Its keys are worthless, but it \
+                 has a copy of the data."
+            ),
+        });
+    }
+    Ok(())
+}

@@ -1,0 +1,195 @@
+//! Runs the switch on all hosts at once, and sends the seal when all are ready. A plan goes in, and
+//! each host's outcome comes out.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::path::PathBuf;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::{Duration, Instant};
+use std::{fs, io, thread};
+
+use anyhow::{Context, Result, anyhow};
+use shared_registers::cluster::ServerAddresses;
+use shared_registers::ids::OrderNumber;
+
+use super::say;
+use crate::commands::generation::admin::{Admin, plan_path};
+use crate::commands::generation::args::ChangeArgs;
+use crate::commands::generation::plan_file::PlanFile;
+use crate::commands::generation::sealing;
+use crate::commands::generation::switch::{NOT_SEALED, READY, SWITCHED};
+use crate::commands::server::{DIR, UNIT};
+use crate::remote::ssh;
+
+/// These get the folder, the unit, flags, and the plan's length. They read the plan on stdin.
+const SWITCH: &str = r#"difato server switch - --dir "$1" $3; systemctl enable --now "$2""#;
+const RESTORE: &str = concat!(
+    r#"plan=$(mktemp); trap "rm -f \"\$plan\"" EXIT; head -c "$4" >"$plan"; "#,
+    r#"difato restore - --dir "$1" --plan "$plan" $3; systemctl enable --now "$2""#,
+);
+/// The most that is read of a host's output.
+const MAX_OUTPUT_BYTES: u64 = 1 << 20;
+
+/// After a failure, how long to wait for signs that an earlier run's seal has taken effect.
+const GRACE: Duration = Duration::from_secs(10);
+/// G7: once a server has switched, the others get at least this long to see the seal. New servers
+/// wait for them meanwhile.
+const LAG: Duration = Duration::from_secs(2);
+
+/// The last word of a host's switch.
+enum State {
+    Started,
+    Ready,
+    /// It has taken the sealed state along.
+    Switched,
+    Ended(Result<()>),
+}
+
+/// Names a run of the switch: its server, and whether it has `--empty`.
+type Run = (u16, bool);
+type Event = (Run, State);
+
+/// The switches that run.
+pub(super) struct Switches {
+    servers: Vec<ServerAddresses>,
+    plan: Vec<u8>,
+    backup: Option<PathBuf>,
+    before: Option<OrderNumber>,
+    channel: (Sender<Event>, Receiver<Event>),
+    /// Has only the last run of each server.
+    states: BTreeMap<Run, State>,
+    any_has_switched: bool,
+}
+
+/// Returns when all switches have ended, and fails if the cluster is not known to be sealed.
+pub(super) fn switch_all(admin: &Admin, file: &PlanFile, args: &ChangeArgs) -> Result<Switches> {
+    let mut all = Switches {
+        servers: file.new.servers.clone(),
+        plan: fs::read(plan_path(&admin.paths)).context("cannot read plan.toml")?,
+        backup: args.backup.clone(),
+        before: args.before,
+        channel: channel(),
+        states: BTreeMap::new(),
+        any_has_switched: admin.cluster.id() == file.new.id(),
+    };
+    file.new.servers.iter().for_each(|server| all.start((server.id, false), args.timeout));
+    all.wait(None, |all| !all.states.values().any(|state| matches!(state, State::Started)));
+    if file.needs_seal() {
+        all.seal(admin, file, args.timeout)?;
+        let sealed = Instant::now();
+        all.wait(None, |all| all.any_has_switched || all.have_ended());
+        all.wait(Some(sealed.elapsed().max(LAG)), |all| {
+            !all.states.values().any(|state| matches!(state, State::Ready))
+        });
+        for id in all.lagging() {
+            all.states.remove(&(id, false));
+            all.start((id, true), args.timeout);
+        }
+    }
+    all.wait(None, Switches::have_ended);
+    Ok(all)
+}
+
+impl Switches {
+    fn seal(&mut self, admin: &Admin, file: &PlanFile, patience: Duration) -> Result<()> {
+        if self.any_has_switched {
+            return Ok(());
+        }
+        match self.check().and_then(|()| sealing::send_seal(admin, file, patience)) {
+            Ok(()) => say("All hosts are ready, and the cluster is sealed."),
+            Err(error) if sealing::check_replaceable(admin, false).is_ok() => return Err(error),
+            Err(error) if !self.wait(Some(GRACE), |all| all.any_has_switched) => return Err(error),
+            Err(_) => {}
+        }
+        Ok(())
+    }
+
+    /// The servers that have missed the seal, if another has the state for them.
+    fn lagging(&self) -> Vec<u16> {
+        let has_missed = |state: &State| match state {
+            State::Ended(Err(error)) => ssh::exit_code(error) == Some(NOT_SEALED.into()),
+            state => matches!(state, State::Ready),
+        };
+        let lagging = self.states.iter().filter(|(_, it)| self.any_has_switched && has_missed(it));
+        lagging.map(|((id, _), _)| *id).collect()
+    }
+
+    fn start(&mut self, run @ (id, is_empty): Run, timeout: Duration) {
+        self.states.insert(run, State::Started);
+        let server = self.servers[usize::from(id)];
+        let (events, plan, backup) =
+            (self.channel.0.clone(), self.plan.clone(), self.backup.clone());
+        let (script, flags) = match backup {
+            Some(_) => {
+                (RESTORE, self.before.map(|it| format!("--before={it}")).unwrap_or_default())
+            }
+            None => {
+                let empty = if is_empty { " --empty" } else { "" };
+                (SWITCH, format!("--timeout={}ms{empty}", timeout.as_millis()))
+            }
+        };
+        thread::spawn(move || {
+            // The command may have given up.
+            let tell = |state| _ = events.send((run, state));
+            let follow = |output: std::process::ChildStdout| {
+                for line in BufReader::new(output.take(MAX_OUTPUT_BYTES)).lines() {
+                    match line? {
+                        line if line.starts_with(READY) => tell(State::Ready),
+                        line if line.starts_with(SWITCHED) => tell(State::Switched),
+                        _ => {}
+                    }
+                }
+                Ok(())
+            };
+            let length = plan.len().to_string();
+            let words = ["sh", "-ec", script, "sh", DIR, UNIT, &flags, &length];
+            let ended =
+                feed(plan, backup).and_then(|it| ssh::exchange(&server, &words, it.into(), follow));
+            tell(State::Ended(ended));
+        });
+    }
+
+    /// Takes events until `is_done`, or for so long. Returns whether it is done.
+    fn wait(&mut self, most: Option<Duration>, is_done: impl Fn(&Switches) -> bool) -> bool {
+        let began = Instant::now();
+        while !is_done(self) {
+            let left = most.map_or(Duration::MAX, |most| most.saturating_sub(began.elapsed()));
+            let Ok((run, state)) = self.channel.1.recv_timeout(left) else { return false };
+            self.any_has_switched |= matches!(state, State::Switched);
+            self.states.entry(run).and_modify(|last| *last = state);
+        }
+        true
+    }
+
+    fn have_ended(&self) -> bool {
+        self.states.values().all(|state| matches!(state, State::Ended(_)))
+    }
+
+    /// Fails if a switch has failed.
+    pub(super) fn check(&self) -> Result<()> {
+        let failed = self.states.iter().filter_map(|((id, _), state)| {
+            let State::Ended(Err(error)) = state else { return None };
+            Some(format!("{}: {error:#}", ssh::name(&self.servers[usize::from(*id)])))
+        });
+        let failed = Vec::from_iter(failed);
+        if failed.is_empty() { Ok(()) } else { Err(anyhow!(failed.join("; "))) }
+    }
+
+    /// How long to wait for the new generation. After a failure, it may be unable to start.
+    pub(super) fn patience(&self, usual: Duration) -> Duration {
+        if self.check().is_ok() { usual } else { usual.min(GRACE) }
+    }
+}
+
+/// A pipe with the plan, and then the backup.
+fn feed(plan: Vec<u8>, backup: Option<PathBuf>) -> Result<io::PipeReader> {
+    let backup = backup.map(File::open).transpose().context("cannot read the backup")?;
+    let (reader, mut writer) = io::pipe().context("cannot create a pipe")?;
+    // The host reports an input that is cut off.
+    thread::spawn(move || {
+        writer.write_all(&plan)?;
+        backup.map(|mut backup| io::copy(&mut backup, &mut writer)).transpose()
+    });
+    Ok(reader)
+}

@@ -1,0 +1,74 @@
+//! `difato server finish`: erases the keys and the data that a host has of an ended generation.
+
+use anyhow::{Context, Result, bail};
+use client::directory;
+use shared_registers::cluster::Paths;
+
+use super::args::FinishArgs;
+use super::{admin, host, staging, switch};
+use crate::commands::backup::planned::StableSnapshots;
+use crate::commands::members;
+use crate::commands::server::UNIT;
+use crate::commands::status::STATUS_TIMEOUT;
+use crate::error::bad_input;
+use crate::{cluster_text, health, output, session};
+
+pub(crate) fn run(args: &FinishArgs) -> Result<()> {
+    let paths = host::enter(&args.dir)?;
+    let _lock = cluster_text::lock(&paths)?;
+    if guard::switching(&paths).exists() {
+        return Err(bad_input("a switch is unfinished here; run `difato server switch` again"));
+    }
+    if !args.leave && switch::is_under_way(&paths) {
+        return Err(bad_input(
+            "nothing was erased, because a switch waits here; seal the cluster first",
+        ));
+    }
+    if args.leave {
+        leave(&paths)?
+    } else {
+        check_serving(&paths)?
+    }
+    staging::erase_ended(&paths)?;
+    output::print(&format!("Nothing of an old generation is left in {}.", args.dir.display()))
+}
+
+/// The backup of the switch goes too, so the new generation must have the state.
+fn check_serving(paths: &Paths) -> Result<()> {
+    let at = paths.dir().display();
+    let (cluster, me) =
+        host::present(paths)?.ok_or_else(|| bad_input(format!("no server runs in {at}")))?;
+    let keys = members::keys::operator_keys_of_host(paths, me)?;
+    let query = client::query_server(&cluster, &keys, me, STATUS_TIMEOUT);
+    let report = session::runtime()?.block_on(query);
+    let is_active = |it: &client::Status| {
+        it.host_up && it.catching_up.is_none() && !health::is_set(it, "host_recovers")
+    };
+    if !report.is_ok_and(|status| health::is_verified(&status) && is_active(&status)) {
+        bail!("nothing was erased, because server {me} does not serve yet; see `difato status`");
+    }
+    Ok(())
+}
+
+/// Removes `cluster.toml` first, so that a second run only erases the rest.
+fn leave(paths: &Paths) -> Result<()> {
+    let refuse = |why: &str| Err(bad_input(format!("nothing was erased, because {why}")));
+    if admin::key_path(paths).exists() || paths.operator_keys().exists() {
+        return refuse("this is the operator's folder");
+    }
+    if staging::is_running(paths) {
+        return refuse(&format!("the server runs; run `systemctl disable --now {UNIT}` first"));
+    }
+    if let Some((cluster, me)) = host::present(paths)? {
+        let stable = StableSnapshots::new(paths, &cluster, me).next()?;
+        if stable.is_none_or(|snapshot| snapshot.successor().is_none()) {
+            return refuse("this server has not seen a seal; if it has left, delete its folder");
+        }
+    }
+    let lists = [members::list_path(paths), directory::path(paths), host::next_path(paths)];
+    let files = [paths.cluster_toml()].into_iter().chain(lists);
+    for file in files {
+        staging::remove(&file).with_context(|| format!("cannot remove {}", file.display()))?;
+    }
+    staging::erase_servers(paths)
+}

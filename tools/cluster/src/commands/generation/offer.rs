@@ -1,0 +1,134 @@
+//! `difato server prepare`: makes a host's next key on that host (G10). An [`Offer`] comes out,
+//! which holds no secret.
+
+use std::fs::DirBuilder;
+use std::net::SocketAddr;
+use std::os::unix::fs::{DirBuilderExt, chown};
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use client::directory;
+use client::generation::HostSecret;
+use serde::{Deserialize, Serialize};
+use shared_registers::cluster::{Cluster, Paths, ServerAddresses, names, parse_keys};
+use shared_registers::crypto::{Digest, PublicKey};
+
+use super::args::PrepareArgs;
+use super::{first_id, host};
+use crate::commands::backup::planned::StableSnapshots;
+use crate::commands::server::install;
+use crate::commands::{members, server};
+use crate::error::bad_input;
+use crate::files::cannot_replace;
+use crate::{addresses, cluster_text, output};
+
+/// What a host tells the operator.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Offer {
+    #[serde(with = "hex::serde")]
+    pub(super) key: [u8; 32],
+    pub(super) trusted: String,
+    pub(super) payload: String,
+    /// Missing on a new machine.
+    pub(super) server: Option<PresentServer>,
+}
+
+/// The server that a host has now.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct PresentServer {
+    pub(super) id: u16,
+    #[serde(with = "hex::serde")]
+    pub(super) cluster_id: [u8; 32],
+    pub(super) first_cluster_id: String,
+    pub(super) keys_expire: bool,
+    /// See [`settings_digest`].
+    pub(super) settings: String,
+    /// The version of its client list.
+    pub(super) client_list: u32,
+    /// The size of its stable snapshot, or 0.
+    pub(super) state_bytes: u64,
+    pub(super) publics: Vec<PublicKey>,
+}
+
+impl Offer {
+    /// `from` names the file or the machine.
+    pub(super) fn parse(text: &str, from: &str) -> Result<Offer> {
+        let offer = parse_keys::<Offer>(text).ok();
+        offer.filter(|it| HostSecret::is_public_half(&it.key)).ok_or_else(|| {
+            bad_input(format!("{from} is damaged, or is not the output of `difato server prepare`"))
+        })
+    }
+
+    pub(super) fn addresses(&self, id: u16) -> Result<ServerAddresses> {
+        let parse = |text| names::from_text(text).map_err(bad_input);
+        Ok(ServerAddresses { id, trusted: parse(&self.trusted)?, payload: parse(&self.payload)? })
+    }
+}
+
+/// Covers the settings that all servers must have in common.
+pub(super) fn settings_digest(cluster: &Cluster) -> String {
+    let Cluster { clients, application, client_auth, lease_clock, limits, .. } = cluster;
+    let settings = (clients, application.to_ascii_lowercase(), client_auth, lease_clock, limits);
+    Digest::of(&[&protocol::messages::encode(&settings)]).to_string()
+}
+
+pub(crate) fn run(args: &PrepareArgs) -> Result<()> {
+    let paths = Paths::new(&args.dir);
+    if guard::switching(&paths).exists() {
+        return Err(bad_input("a switch is unfinished here; run `difato server switch` again"));
+    }
+    let present = host::present(&paths)?;
+    let own = present.as_ref().map(|(cluster, id)| cluster.servers[id.index()]);
+    let given = args.trusted.zip(args.payload);
+    let Some((trusted, payload)) = given.or(own.map(|own| (own.trusted, own.payload))) else {
+        return Err(bad_input(format!(
+            "{} has no server yet; give its addresses with --trusted and --payload",
+            args.dir.display()
+        )));
+    };
+    check_address(&trusted)?;
+    if present.is_none() {
+        create_folder(&paths)?;
+    }
+    host::enter(&args.dir)?;
+    let _lock = cluster_text::lock(&paths)?;
+    let keys = DirBuilder::new().recursive(true).mode(0o700).create(paths.keys());
+    keys.map_err(|error| cannot_replace(&paths.keys(), error))?;
+    let describe = |(cluster, id): (Cluster, shared_registers::ids::ServerId)| -> Result<_> {
+        Ok(PresentServer {
+            id: id.0,
+            cluster_id: cluster.id().0,
+            first_cluster_id: first_id(&cluster),
+            keys_expire: cluster.keys_expire(),
+            settings: settings_digest(&cluster),
+            client_list: directory::load(&paths)?.version,
+            state_bytes: StableSnapshots::new(&paths, &cluster, id).bytes().unwrap_or(0),
+            publics: members::first_publics(&paths, &cluster).unwrap_or_default(),
+        })
+    };
+    let [trusted, payload] = [trusted, payload].map(|address| names::to_text(&address));
+    let server = present.map(describe).transpose()?;
+    let key = host::make_next_key(&paths)?.public();
+    output::print(toml::to_string_pretty(&Offer { key, trusted, payload, server })?.trim_end())
+}
+
+fn check_address(trusted: &SocketAddr) -> Result<()> {
+    let machine = addresses::machine(trusted);
+    match install::is_here(trusted) {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(bad_input(format!("this machine does not have the address {machine}"))),
+        Err(why) => Err(bad_input(why)),
+    }
+}
+
+fn create_folder(paths: &Paths) -> Result<()> {
+    let dir = paths.dir();
+    let owner = (dir == Path::new(server::DIR)).then(install::unit_user).transpose()?;
+    let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
+    made.map_err(|error| cannot_replace(dir, error))?;
+    let Some(owner) = owner else { return Ok(()) };
+    chown(dir, Some(owner.uid.as_raw()), Some(owner.gid.as_raw()))
+        .with_context(|| format!("cannot give {} to the user {}", dir.display(), owner.name))
+}

@@ -1,0 +1,225 @@
+//! `difato cluster plan`: the hosts' offers go in, and a signed plan comes out (G2, G9).
+//!
+//! It checks all that the offers and the operator's folder can show.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use anyhow::Result;
+use protocol::generation::{Origin, Plan, PlannedServer, SignedPlan, seal};
+use shared_registers::cluster::{Cluster, decode};
+use shared_registers::crypto::PublicKey;
+use shared_registers::ids::ServerId;
+use shared_registers::limits::MAX_SERVERS;
+
+use super::admin::{Admin, plan_path};
+use super::args::PlanArgs;
+use super::offer::{Offer, PresentServer, settings_digest};
+use super::plan_file::{Attachment, PlanFile};
+use super::{first_id, read_text, replaced, sealing};
+use crate::cluster_text::{ClusterText, check_addresses};
+use crate::commands::backup::planned::Backup;
+use crate::commands::{backup, members};
+use crate::error::bad_input;
+use crate::remote::ssh;
+use crate::shell::quote_path;
+use crate::{addresses, output};
+
+/// Runs `difato cluster plan`.
+pub fn run(args: &PlanArgs) -> Result<()> {
+    let admin = Admin::open(&args.dir)?;
+    let read = |path: &Path| Offer::parse(&read_text(path)?, &path.display().to_string());
+    let offers = args.offers.iter().map(|path| read(path)).collect::<Result<Vec<_>>>()?;
+    let backup = args.backup.as_deref().map(|it| Backup::read(it, args.before)).transpose()?;
+    let dropped = backup.as_ref().map(Backup::describe_dropped).unwrap_or_default();
+    admin.become_owner()?;
+    sealing::check_replaceable(&admin, backup.is_some())?;
+    let file = make(&admin, &offers, backup)?;
+    let description = dropped + &file.describe(&admin.cluster);
+    let path = plan_path(&admin.paths);
+    match PlanFile::read(&path) {
+        // Hosts may wait with it already.
+        Ok(earlier) if file.needs_seal() && differ_only_in_time(earlier.plan(), file.plan()) => {}
+        Ok(earlier) if earlier.new.id() != admin.cluster.id() => {
+            file.write(&path)?;
+            output::eprint("this replaces an earlier plan; repeat the next step on all hosts");
+        }
+        _ => file.write(&path)?,
+    }
+    let before = args.before.map(|number| format!(" --before {number}")).unwrap_or_default();
+    let step = match args.backup {
+        Some(_) => "difato restore BACKUP --dir DIR --plan plan.toml",
+        None => "difato server switch plan.toml",
+    };
+    output::print(&format!(
+        "{description}\nCopy {} to each host, and keep it private. Run there:\n  \
+         {step}{before}\nWhen all hosts are ready, run here:\n  difato cluster seal --dir {}",
+        path.display(),
+        quote_path(&args.dir)
+    ))
+}
+
+fn differ_only_in_time(one: &Plan, other: &Plan) -> bool {
+    *one == Plan { time: one.time, ..other.clone() }
+}
+
+pub(super) fn check_count(n: usize) -> Result<()> {
+    if n % 2 == 1 && n <= MAX_SERVERS {
+        return Ok(());
+    }
+    Err(bad_input(format!("a cluster needs an odd number of servers up to {MAX_SERVERS}, not {n}")))
+}
+
+/// Signs a plan for these hosts, by id.
+pub(super) fn make(admin: &Admin, offers: &[Offer], backup: Option<Backup>) -> Result<PlanFile> {
+    check_offers(admin, offers)?;
+    let (origin, settings) = match &backup {
+        Some(backup) => (Origin::Backup(backup.digest()), settings_of(admin, backup)?),
+        None => (origin(admin, offers)?, ClusterText::load(&admin.paths)?),
+    };
+    let list = members::signed_list(&admin.paths)?;
+    let newest = present_servers(offers).map(|it| it.client_list).max().unwrap_or(0);
+    if newest.max(backup.as_ref().map_or(0, Backup::client_list)) > list.version {
+        return Err(bad_input(
+            "a host or the backup has a newer client list than this folder; run `difato client \
+             apply` here with the newest keys/clients.key",
+        ));
+    }
+    let stays = |offer| backup.is_none() && staying(offer, &admin.cluster).is_some();
+    let attachment = Attachment {
+        stays: offers.iter().map(stays).collect(),
+        state_bytes: present_servers(offers).map(|it| it.state_bytes).max().unwrap_or(0),
+        publics: publics(admin, offers, backup.as_ref(), &list.first_signer)?,
+        clients: list.text,
+        settings: decode(settings.as_bytes()).map_err(bad_input)?,
+        always_sync_first: crate::server_settings::always_syncs_first(&admin.paths),
+    };
+    let server = |Offer { key, trusted, payload, .. }: &Offer| PlannedServer {
+        trusted: trusted.clone(),
+        payload: payload.clone(),
+        key: *key,
+    };
+    let (base, servers) = (settings.cluster()?.id().0, offers.iter().map(server).collect());
+    let plan = Plan { base, origin, time: backup::now(), servers, attachment: attachment.digest() };
+    backup.iter().try_for_each(|backup| backup.check_clock(plan.time))?;
+    let file = PlanFile::new(plan.sign(&admin.key), attachment);
+    let file = file.map_err(|why| bad_input(format!("cannot make a plan: {why}")))?;
+    if !file.needs_seal() {
+        replaced::check_stopped(admin, &file)?;
+    }
+    addresses::warnings(&file.new.servers).iter().for_each(|warning| output::eprint(warning));
+    Ok(file)
+}
+
+fn present_servers(offers: &[Offer]) -> impl Iterator<Item = &PresentServer> {
+    offers.iter().flat_map(|offer| &offer.server)
+}
+
+/// The host's server, if it belongs to the present generation.
+fn staying<'a>(offer: &'a Offer, cluster: &Cluster) -> Option<&'a PresentServer> {
+    offer.server.as_ref().filter(|server| server.cluster_id == cluster.id().0)
+}
+
+fn check_offers(admin: &Admin, offers: &[Offer]) -> Result<()> {
+    check_count(offers.len())?;
+    let (mut servers, mut keys) = (Vec::new(), BTreeSet::new());
+    for (id, offer) in (0..).zip(offers) {
+        let server = offer.addresses(id)?;
+        let (name, first) = (ssh::name(&server), first_id(&admin.cluster));
+        if !keys.insert(offer.key) {
+            return Err(bad_input(format!("the host of {name} is named twice")));
+        }
+        if offer.server.as_ref().is_some_and(|it| it.first_cluster_id != first) {
+            return Err(bad_input(format!(
+                "the host of {name} has a server of another cluster; stop it, and move its folder \
+                 away"
+            )));
+        }
+        servers.push(server);
+    }
+    check_addresses(&servers)
+}
+
+fn origin(admin: &Admin, offers: &[Offer]) -> Result<Origin> {
+    let Admin { paths, cluster, .. } = admin;
+    // Earlier releases made empty markers. Those were copied by hand, so they may be used up.
+    let is_unused = |id| paths.fresh(id).metadata().is_ok_and(|marker| marker.len() > 0);
+    if ServerId::all(cluster.n()).all(is_unused) && present_servers(offers).next().is_none() {
+        return Ok(Origin::Nothing);
+    }
+    check_staying(cluster, offers)?;
+    if cluster.limits.max_payload_bytes < seal::BYTES {
+        let least = seal::BYTES;
+        return Err(bad_input(format!("a seal needs max_payload_bytes of at least {least}")));
+    }
+    let own = SignedPlan::of(cluster)?.filter(|signed| signed.plan.id() == cluster.id());
+    Ok(own.map_or(Origin::Seal { earlier: Vec::new() }, |signed| signed.plan.as_origin()))
+}
+
+/// G2: `f + 1` servers stay, so that a correct guest has the state and clients find it.
+fn check_staying(cluster: &Cluster, offers: &[Offer]) -> Result<()> {
+    let mut ids = BTreeSet::new();
+    for (offer, server) in offers.iter().filter_map(|it| Some((it, staying(it, cluster)?))) {
+        let (old, new) = (cluster.server(server.id)?.1, offer.addresses(server.id)?);
+        let why = if (old.trusted, old.payload) != (new.trusted, new.payload) {
+            "has other addresses than in this folder; see `difato server move`"
+        } else if !server.keys_expire {
+            "still accepts fixed keys; run `difato keys expire` first"
+        } else if server.settings != settings_digest(cluster) {
+            "has other settings than this folder; make the copies of cluster.toml agree"
+        } else {
+            ids.insert(server.id);
+            continue;
+        };
+        return Err(bad_input(format!("{} {why}", ssh::name(&old))));
+    }
+    if ids.len() > cluster.f {
+        return Ok(());
+    }
+    Err(bad_input(format!(
+        "at least {} of the {} present servers must stay, but the plan has {}; make the change in \
+         several steps, or restore a backup with --backup",
+        cluster.f + 1,
+        cluster.n(),
+        ids.len()
+    )))
+}
+
+fn settings_of(admin: &Admin, backup: &Backup) -> Result<ClusterText> {
+    let mut settings = backup.settings().clone();
+    if first_id(&settings.cluster()?) != first_id(&admin.cluster) {
+        return Err(bad_input(format!(
+            "the backup is of another cluster than {}",
+            admin.paths.dir().display()
+        )));
+    }
+    settings.set_admin_key(&admin.key.public())?;
+    Ok(settings)
+}
+
+/// The public keys of the first clients, on which all sources must agree.
+fn publics(
+    admin: &Admin,
+    offers: &[Offer],
+    backup: Option<&Backup>,
+    client_0: &PublicKey,
+) -> Result<Vec<PublicKey>> {
+    let mut all = Vec::from_iter(present_servers(offers).map(|server| server.publics.clone()));
+    all.extend(members::first_publics(&admin.paths, &admin.cluster));
+    all.extend(backup.and_then(Backup::publics));
+    all.retain(|publics| !publics.is_empty());
+    all.dedup();
+    match &all[..] {
+        [only] if only.len() == admin.cluster.clients as usize && only[0] == *client_0 => {
+            Ok(only.clone())
+        }
+        [] => Err(bad_input(
+            "the clients' public keys are missing; put any keys/guest-I.key of this cluster into \
+             this folder",
+        )),
+        _ => Err(bad_input(
+            "the hosts and this folder have different public keys of the clients; check that all \
+             key files are of this cluster",
+        )),
+    }
+}

@@ -1,0 +1,235 @@
+//! `difato cluster seal`: ends the present generation (G3), waits for the next, and moves the
+//! operator's folder to it.
+
+use std::fs;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, anyhow, bail};
+use client::generation::advance;
+use client::{Client, ClientConfig, Fallback, query_server};
+use protocol::generation::{ADMIN_KEY, SEALED_FOR, fingerprint, seal, serves};
+use shared_registers::cluster::{Cluster, decode, names};
+use shared_registers::ids::{ClientId, ServerId};
+use tokio::time::sleep;
+
+use super::admin::{Admin, plan_path};
+use super::args::SealArgs;
+use super::plan_file::PlanFile;
+use super::staging;
+use crate::cluster_text::ClusterText;
+use crate::commands::members;
+use crate::commands::status::STATUS_TIMEOUT;
+use crate::error::bad_input;
+use crate::health::{StatusReport, counter, is_verified};
+use crate::remote::ssh;
+use crate::session::Operator;
+use crate::{cluster_text, health, output, session};
+
+/// How long a new server may take from its start to its first answer.
+const START_PATIENCE: Duration = Duration::from_secs(30);
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// Runs `difato cluster seal`.
+pub fn run(args: &SealArgs) -> Result<()> {
+    let admin = Admin::open(&args.dir)?;
+    admin.become_owner()?;
+    let file = read_plan(&admin)?;
+    let new = admin.operator_of(&file.new)?;
+    if file.needs_seal() && serving(&query(&new)?) <= file.new.f {
+        match send_seal(&admin, &file, args.timeout) {
+            Ok(()) => output::print("Sealed. The cluster orders nothing until its hosts switch.")?,
+            // The hosts may be switching after an earlier run's seal.
+            Err(why) if file.seal_sent => {
+                await_servers(&new, file.new.f + 1, args.timeout).map_err(|_| why)?
+            }
+            Err(why) => return Err(why),
+        }
+    }
+    await_servers(&new, file.new.f + 1, args.timeout).map_err(|why| {
+        anyhow!("{why}; run `difato server switch` on each host, and then this command again")
+    })?;
+    adopt(&admin, &file)?;
+    output::print(&format!(
+        "The new generation serves. {}\nWhen `difato status` shows all servers, run `difato server \
+         finish` on each host, and delete plan.toml everywhere.",
+        next_steps(&file)
+    ))
+}
+
+pub(super) fn next_steps(file: &PlanFile) -> &'static str {
+    match file.needs_seal() {
+        true => "Give the exporter and the dashboard the new cluster.toml and keys/operator.key.",
+        false => "Give every client the new cluster.toml, and the exporter keys/operator.key too.",
+    }
+}
+
+/// The folder's plan, if it is for the folder's generation or has led to it.
+pub(super) fn read_plan(admin: &Admin) -> Result<PlanFile> {
+    let (path, id) = (plan_path(&admin.paths), admin.cluster.id());
+    if !path.exists() {
+        let path = path.display();
+        return Err(bad_input(format!("there is no {path}; run `difato cluster plan` first")));
+    }
+    let file = PlanFile::read(&path)?;
+    let fits = !file.needs_seal() || [file.old.id(), file.new.id()].contains(&id);
+    if !fits || !file.signed.is_signed_by(&admin.key.public()) {
+        let path = path.display();
+        return Err(bad_input(format!("{path} is old or for another cluster; delete it")));
+    }
+    Ok(file)
+}
+
+pub(super) fn query(operator: &Operator) -> Result<Vec<StatusReport>> {
+    Ok(session::runtime()?.block_on(operator.query_status(STATUS_TIMEOUT)))
+}
+
+fn serving(reports: &[StatusReport]) -> usize {
+    let has_state = |report: &StatusReport| report.as_ref().is_ok_and(serves);
+    let away = health::not_serving(reports);
+    let is_away = |id| away.iter().any(|problem| problem.server.index() == id);
+    reports.iter().enumerate().filter(|(id, it)| has_state(it) && !is_away(*id)).count()
+}
+
+/// Whether `f + 1` servers are sealed for the generation with this fingerprint. 0 is for none.
+fn is_sealed_for(operator: &Operator, next: u64) -> Result<bool> {
+    let reports = query(operator)?;
+    let current = reports.iter().flatten().filter(|it| it.catching_up.is_none());
+    Ok(current.filter(|it| counter(it, SEALED_FOR) == Some(next)).count() > operator.cluster.f)
+}
+
+/// Fails if the folder has a plan that may be under way, so that no other may take its place. A
+/// `restore` does not depend on the seal.
+pub(super) fn check_replaceable(admin: &Admin, restore: bool) -> Result<()> {
+    if restore || !plan_path(&admin.paths).exists() {
+        return Ok(());
+    }
+    let file = read_plan(admin)?;
+    let is_open = file.needs_seal() && file.new.id() != admin.cluster.id();
+    if !is_open || (!file.seal_sent && is_sealed_for(&admin.operator_of(&file.old)?, 0)?) {
+        return Ok(());
+    }
+    Err(bad_input(format!(
+        "the cluster may be sealed for {}; finish that change first, with `difato cluster change` \
+         without --machines, or with `difato cluster seal`",
+        plan_path(&admin.paths).display()
+    )))
+}
+
+/// Fails unless the present generation can order the seal, and all its guests will obey it.
+pub(super) fn check_sealable(admin: &Admin, file: &PlanFile) -> Result<()> {
+    let operator = admin.operator_of(&file.old)?;
+    let (reports, orders) = session::runtime()?.block_on(health::check(&operator, STATUS_TIMEOUT));
+    orders.map_err(|why| anyhow!("the cluster cannot order: {why}"))?;
+    let key = fingerprint(admin.key.public().bytes());
+    for (server, report) in file.old.servers.iter().zip(&reports) {
+        // A guest that catches up does not report its key yet.
+        let known = report.as_ref().ok().filter(|it| is_verified(it) && it.catching_up.is_none());
+        let why = match known.map(|status| counter(status, ADMIN_KEY)) {
+            Some(None) => "runs a release that cannot be sealed; upgrade it",
+            Some(Some(found)) if found != key => {
+                "does not have this admin key; run `difato keys expire --ssh`, and then restart the \
+                 servers one at a time"
+            }
+            // It is dead or unplugged, and counts as faulty. Its replacement may have its address.
+            None | Some(Some(_)) => continue,
+        };
+        bail!("{} {why}", ssh::name(server));
+    }
+    Ok(())
+}
+
+/// Waits until each server that is new proves its key. The next generation cannot start without it.
+fn await_new_servers(admin: &Admin, file: &PlanFile, patience: Duration) -> Result<()> {
+    let (new, runtime, began) =
+        (admin.operator_of(&file.new)?, session::runtime()?, Instant::now());
+    for server in file.new.servers.iter().filter(|server| !file.stays(server)) {
+        loop {
+            let query = query_server(&file.new, new.keys(), ServerId(server.id), STATUS_TIMEOUT);
+            let why = match runtime.block_on(query) {
+                Ok(status) if is_verified(&status) => break,
+                Ok(_) => "its host agent is not running".to_owned(),
+                Err(error) => error.to_string(),
+            };
+            if began.elapsed() > patience {
+                bail!(
+                    "nothing was sealed, because the new {} does not answer: {why}; check that it \
+                     has switched and runs, and that this machine may connect to {}",
+                    ssh::name(server),
+                    names::to_text(&server.payload)
+                );
+            }
+            std::thread::sleep(LOOK_EVERY);
+        }
+    }
+    Ok(())
+}
+
+/// Orders the seal, unless that is done.
+pub(super) fn send_seal(admin: &Admin, file: &PlanFile, patience: Duration) -> Result<()> {
+    let (old, next) = (&file.old, file.new.id());
+    let operator = admin.operator_of(old)?;
+    let is_sealed = || is_sealed_for(&operator, fingerprint(&next.0));
+    if is_sealed()? {
+        return Ok(());
+    }
+    check_sealable(admin, file)?;
+    if !file.seal_sent {
+        await_new_servers(admin, file, patience.min(START_PATIENCE))?;
+        PlanFile::mark_seal_sent(&plan_path(&admin.paths))?;
+    }
+    // In the next generation, the seal would be an ordinary request.
+    let config = ClientConfig::new(old, ClientId(0), &admin.client_0)?.without_following();
+    let answer = session::runtime()?.block_on(async {
+        let client = Client::connect(config.in_lane(Fallback::TakeOver));
+        client.invoke(seal::payload(&admin.key, &old.id(), &next)).await
+    });
+    match answer {
+        Err(error) if !is_sealed()? => bail!("the seal got no answer: {error}"),
+        _ => Ok(()),
+    }
+}
+
+/// Waits until so many servers of a plan serve.
+pub(super) fn await_servers(new: &Operator, needed: usize, patience: Duration) -> Result<()> {
+    let began = Instant::now();
+    // A cluster that starts empty has no snapshot to show.
+    let has_state = new.cluster.first_cluster_id.is_some();
+    session::runtime()?.block_on(async {
+        loop {
+            let reports = new.query_status(STATUS_TIMEOUT).await;
+            let away = health::not_serving(&reports);
+            if needed <= if has_state { serving(&reports) } else { reports.len() - away.len() } {
+                return Ok(());
+            }
+            if began.elapsed() > patience {
+                let why = away.into_iter().next().map_or("none has the state".into(), |it| it.why);
+                bail!(
+                    "in the new generation after {}, {why}",
+                    humantime::format_duration(patience)
+                );
+            }
+            sleep(LOOK_EVERY).await;
+        }
+    })
+}
+
+/// Moves the operator's folder to the plan's generation, which serves. Erases what the folder has
+/// of the old servers. `cluster.toml` comes last.
+pub(super) fn adopt(admin: &Admin, file: &PlanFile) -> Result<()> {
+    let paths = &admin.paths;
+    let _lock = cluster_text::lock(paths)?;
+    members::write_operator_keys(paths, admin.operator_of(&file.new)?.keys())?;
+    // A server that shares this folder has done the rest with its switch.
+    if Cluster::load(paths)?.id() == file.new.id() {
+        return Ok(());
+    }
+    if super::host::next_path(paths).exists() {
+        bail!("the server in this folder has not switched; run `difato server switch` here first");
+    }
+    staging::erase_servers(paths)?;
+    let text = match file.needs_seal() {
+        true => decode(&fs::read(paths.cluster_toml())?).map_err(bad_input)?,
+        false => file.attachment.settings.clone(),
+    };
+    ClusterText::new(advance(&text, &file.signed).map_err(bad_input)?.as_bytes())?.save(paths)
+}

@@ -1,0 +1,262 @@
+//! Exchanges the files of a server with those of its next generation (G5).
+//!
+//! 1. The new files are built in `DIR/next`, while the server runs.
+//! 2. That folder becomes `DIR/switching`. This commits the switch, and the guard stops the server.
+//! 3. The old files move to `DIR/ended`, `cluster.toml` first. The new ones move in, with it last.
+//! 4. `DIR/switching` goes, and the guard starts the server.
+//!
+//! After a crash, [`complete`] repeats what is left of steps 3 and 4. `keys`, `registers` and
+//! `snapshots` may be on other disks. So `next` and `ended` have links to folders inside them.
+
+use std::fs::{DirBuilder, File};
+use std::io::ErrorKind;
+use std::os::unix::fs::{DirBuilderExt, symlink};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use std::{fs, io, thread};
+
+use anyhow::{Context, Result, bail};
+use nix::fcntl::{Flock, FlockArg};
+use shared_registers::cluster::Paths;
+use shared_registers::ids::ServerId;
+use shared_registers::limits::MAX_SERVERS;
+
+use super::host;
+use crate::files::{sync, sync_all};
+use crate::output;
+
+const NEXT: &str = "next";
+const ENDED: &str = "ended";
+const FOLDERS: [&str; 3] = ["keys", "registers", "snapshots"];
+/// In `switching`: the old files are gone.
+const EMPTIED: &str = "emptied";
+const LOOK_EVERY: Duration = Duration::from_millis(5);
+/// When the user is told that the server does not stop by itself, and when the command gives up.
+const STOP_HINT: Duration = Duration::from_secs(5);
+const STOP_PATIENCE: Duration = Duration::from_secs(300);
+
+/// The folder of the generation before the last switch.
+pub(super) fn ended(paths: &Paths) -> Paths {
+    Paths::new(paths.dir().join(ENDED))
+}
+
+fn cannot(paths: &Paths) -> impl FnOnce() -> String {
+    move || format!("cannot change the files in {}", paths.dir().display())
+}
+
+/// Step 1: returns an empty folder for the next generation.
+pub(super) fn begin(paths: &Paths) -> Result<Paths> {
+    erase(paths, NEXT).and_then(|()| create(paths, NEXT)).with_context(cannot(paths))
+}
+
+pub(super) fn has_begun(paths: &Paths) -> bool {
+    paths.dir().join(NEXT).exists()
+}
+
+/// Steps 2 to 4.
+pub(super) fn commit(paths: &Paths, next: &Paths) -> Result<()> {
+    let commit = || {
+        erase(paths, ENDED)?;
+        create(paths, ENDED)?;
+        FOLDERS.iter().try_for_each(|folder| sync_all(&next.dir().join(folder), 0))?;
+        sync_all(next.dir(), 0)?;
+        rename(next.dir(), guard::switching(paths))?;
+        sync(paths.dir())
+    };
+    commit().with_context(cannot(paths))?;
+    complete(paths)
+}
+
+/// Steps 3 and 4, if a switch is committed.
+pub(super) fn complete(paths: &Paths) -> Result<()> {
+    let switching = guard::switching(paths);
+    if !switching.exists() {
+        return Ok(());
+    }
+    let exchange = || -> Result<()> {
+        if !switching.join(EMPTIED).exists() {
+            await_stop(paths)?;
+            move_out(paths)?;
+            File::create(switching.join(EMPTIED))?;
+            sync(&switching)?;
+        }
+        move_in(paths, &switching)?;
+        remove(&host::next_path(paths))?;
+        sync(&paths.keys())?;
+        rename(&switching, paths.dir().join(NEXT))?;
+        sync(paths.dir())?;
+        Ok(erase(paths, NEXT)?)
+    };
+    exchange().context("the switch is unfinished; run the command again")
+}
+
+/// Whether a guard or a host agent runs in the folder.
+pub(super) fn is_running(paths: &Paths) -> bool {
+    ServerId::all(MAX_SERVERS).any(|id| {
+        let registers = File::open(paths.registers(id));
+        registers.is_ok_and(|it| Flock::lock(it, FlockArg::LockSharedNonblock).is_err())
+            || guard::report::running_wall(paths, id).is_some()
+    })
+}
+
+fn await_stop(paths: &Paths) -> Result<()> {
+    let (began, mut has_hinted) = (Instant::now(), false);
+    while is_running(paths) {
+        if began.elapsed() > STOP_PATIENCE {
+            bail!("the server still runs");
+        }
+        if began.elapsed() > STOP_HINT && !std::mem::replace(&mut has_hinted, true) {
+            output::eprint("the server does not stop by itself; stop its guest and its host agent");
+        }
+        thread::sleep(LOOK_EVERY);
+    }
+    Ok(())
+}
+
+/// The files of the folder's servers, by their paths in it.
+fn server_files(paths: &Paths) -> io::Result<Vec<PathBuf>> {
+    let mut files = Vec::from_iter(paths.retired().exists().then(|| Paths::new("").retired()));
+    for folder in FOLDERS.iter().filter(|folder| paths.dir().join(folder).exists()) {
+        for entry in fs::read_dir(paths.dir().join(folder))? {
+            let name = entry?.file_name().to_string_lossy().into_owned();
+            let id = name.strip_prefix("host-").or(name.strip_prefix("guest-")).unwrap_or(&name);
+            if id.starts_with(|c: char| c.is_ascii_digit()) && (*folder != "keys" || id != name) {
+                files.push(Path::new(folder).join(name));
+            }
+        }
+    }
+    Ok(files)
+}
+
+fn move_out(paths: &Paths) -> io::Result<()> {
+    let ended = ended(paths);
+    if paths.cluster_toml().exists() {
+        rename(paths.cluster_toml(), ended.cluster_toml())?;
+    }
+    for file in server_files(paths)? {
+        rename(paths.dir().join(&file), ended.dir().join(&file))?;
+    }
+    sync_folders(ended.dir()).and_then(|()| sync_folders(paths.dir()))
+}
+
+fn move_in(paths: &Paths, from: &Path) -> io::Result<()> {
+    for folder in FOLDERS {
+        for entry in fs::read_dir(from.join(folder))? {
+            let entry = entry?;
+            rename(entry.path(), paths.dir().join(folder).join(entry.file_name()))?;
+        }
+    }
+    sync_folders(paths.dir())?;
+    for name in ["clients.toml", "server.toml", "cluster.toml"] {
+        if from.join(name).exists() {
+            rename(from.join(name), paths.dir().join(name))?;
+        }
+    }
+    Ok(())
+}
+
+fn sync_folders(dir: &Path) -> io::Result<()> {
+    FOLDERS.iter().try_for_each(|folder| sync(&dir.join(folder))).and_then(|()| sync(dir))
+}
+
+fn create(paths: &Paths, name: &str) -> io::Result<Paths> {
+    let (dir, mut private) = (paths.dir().join(name), DirBuilder::new());
+    private.recursive(true).mode(0o700).create(&dir)?;
+    for folder in FOLDERS {
+        let inside = Path::new(folder).join(format!(".{name}"));
+        private.create(paths.dir().join(&inside))?;
+        symlink(Path::new("..").join(inside), dir.join(folder))?;
+    }
+    sync(&dir).and_then(|()| sync_folders(paths.dir()))?;
+    Ok(Paths::new(dir))
+}
+
+fn erase(paths: &Paths, name: &str) -> io::Result<()> {
+    FOLDERS.iter().try_for_each(|it| remove(&paths.dir().join(it).join(format!(".{name}"))))?;
+    remove(&paths.dir().join(name))
+}
+
+/// Erases the generation before the last switch, and what an abandoned plan has left.
+pub(super) fn erase_ended(paths: &Paths) -> Result<()> {
+    erase(paths, ENDED).and_then(|()| erase(paths, NEXT)).with_context(cannot(paths))
+}
+
+/// Erases the keys, records and snapshots of the folder's servers.
+pub(super) fn erase_servers(paths: &Paths) -> Result<()> {
+    let erase_all = |files: Vec<_>| files.iter().try_for_each(|it| remove(&paths.dir().join(it)));
+    server_files(paths).and_then(erase_all).with_context(cannot(paths))
+}
+
+/// Removes a file or a tree, if it is there.
+pub(super) fn remove(path: &Path) -> io::Result<()> {
+    match path.symlink_metadata() {
+        Ok(found) if found.is_dir() => fs::remove_dir_all(path),
+        Ok(_) => fs::remove_file(path),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+fn rename(from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
+    #[cfg(test)]
+    tests::may_crash()?;
+    fs::rename(from, to)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    thread_local! {
+        /// How many more renames succeed.
+        static LEFT: Cell<u32> = const { Cell::new(u32::MAX) };
+    }
+
+    pub(super) fn may_crash() -> io::Result<()> {
+        LEFT.set(LEFT.get().checked_sub(1).ok_or(ErrorKind::Interrupted)?);
+        Ok(())
+    }
+
+    fn files(paths: &Paths) -> [PathBuf; 5] {
+        let id = ServerId(0);
+        let [keys, guest] = [paths.host_keys(id), paths.guest_keys(id)];
+        let [records, snapshots] = [paths.read_file(id), paths.snapshot_disk(id)];
+        [paths.cluster_toml(), keys, guest, records, snapshots]
+    }
+
+    fn fill(paths: &Paths, text: &str) {
+        for file in files(paths) {
+            fs::create_dir_all(file.parent().unwrap()).unwrap();
+            fs::write(file, text).unwrap();
+        }
+    }
+
+    fn has(paths: &Paths, text: &str) -> bool {
+        files(paths).iter().all(|file| fs::read_to_string(file).is_ok_and(|it| it == text))
+    }
+
+    #[test]
+    fn g5_a_crash_at_any_rename_leaves_no_mixed_server_and_the_next_run_finishes() {
+        for renames in 1.. {
+            let temp = tempfile::tempdir().unwrap();
+            let paths = Paths::new(temp.path());
+            fill(&paths, "old");
+            fs::write(host::next_path(&paths), "key").unwrap();
+            let next = begin(&paths).unwrap();
+            fill(&next, "new");
+            LEFT.set(renames);
+            let has_crashed = commit(&paths, &next).is_err();
+            assert!(!paths.cluster_toml().exists() || has(&paths, "old") || has(&paths, "new"));
+            assert_eq!(guard::switching(&paths).exists(), has_crashed);
+            LEFT.set(u32::MAX);
+            complete(&paths).unwrap();
+            assert!(has(&paths, "new") && has(&ended(&paths), "old"), "after {renames}");
+            assert!(!host::next_path(&paths).exists());
+            if !has_crashed {
+                return assert!(renames > 10);
+            }
+        }
+    }
+}

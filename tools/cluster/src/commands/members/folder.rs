@@ -1,0 +1,349 @@
+//! Writes a client list, and all that derives from it, into a cluster's folder.
+//!
+//! A change takes three steps, so that a crash loses no key:
+//!
+//! 1. New key files are written to `keys/.staged`.
+//! 2. `keys/clients.key` is replaced. This commits the change.
+//! 3. The staged files that the list names move into place, and the derived files are replaced.
+//!
+//! Every command that writes repeats step 3 first.
+
+use std::fs::{DirBuilder, File, OpenOptions, Permissions};
+use std::io::Write;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use anyhow::{Context, Result};
+use client::directory;
+use client::generation::{HostSecret, SignedPlan, request_keys};
+use coordination_client::sealing_key;
+use nix::fcntl::{Flock, FlockArg};
+use protocol::roster::{Conflict, GuestPublics, Roster};
+use protocol::signing::SigningKey;
+use shared_registers::cluster::{
+    ClientKeys, Cluster, HostKeys, OperatorKeys, Paths, load_keys, parse_keys,
+};
+use shared_registers::crypto::{ClusterId, Secret};
+use shared_registers::ids::{ClientId, ServerId};
+use zeroize::Zeroizing;
+
+use super::list::{ClientList, roster_in_host_file};
+use crate::commands::generation::host;
+use crate::error::bad_input;
+use crate::files::{become_owner, cannot_replace, sync, sync_all};
+use crate::session::operator_keys;
+
+/// A cluster's folder.
+pub(super) struct Folder {
+    pub(super) paths: Paths,
+    pub(super) cluster: Cluster,
+}
+
+impl Folder {
+    pub(super) fn open(dir: &Path) -> Result<Folder> {
+        let paths = Paths::new(dir);
+        Ok(Folder { cluster: Cluster::load(&paths)?, paths })
+    }
+
+    /// Waits until no other command changes the folder. Root becomes the folder's owner: the host
+    /// agent must be able to read the new files, and its links must not lead root elsewhere.
+    pub(super) fn lock(&self) -> Result<Flock<File>> {
+        let folder = File::open(self.paths.dir()).context("cannot open the cluster's folder")?;
+        become_owner(&folder.metadata()?)
+            .context("cannot become the owner of the cluster's folder")?;
+        let lock = Flock::lock(folder, FlockArg::LockExclusive).map_err(|(_, error)| error);
+        lock.context("cannot lock the cluster's folder")
+    }
+
+    /// The servers whose host keys are here.
+    pub(super) fn hosts(&self) -> impl Iterator<Item = ServerId> {
+        ServerId::all(self.cluster.n()).filter(|id| self.paths.host_keys(*id).exists())
+    }
+
+    pub(super) fn list_path(&self) -> PathBuf {
+        super::list_path(&self.paths)
+    }
+
+    fn host_file(&self, host: ServerId) -> PathBuf {
+        self.paths.host_keys(host).with_extension("clients")
+    }
+
+    fn staging(&self) -> PathBuf {
+        self.paths.keys().join(".staged")
+    }
+
+    /// The folder's list, if it has one.
+    pub(super) fn list(&self) -> Result<Option<ClientList>> {
+        let path = self.list_path();
+        path.exists().then(|| ClientList::read(&path)).transpose()
+    }
+
+    /// K1: checks that a list is this cluster's, and follows every list of which there is a trace.
+    pub(super) fn check(&self, new: &Roster, allow_fork: bool) -> Result<()> {
+        let foreign = |path: PathBuf| {
+            bad_input(format!(
+                "the client list or the key of client 0 does not match {}; use files of the same \
+                 cluster, and its newest keys/clients.key",
+                path.display()
+            ))
+        };
+        let mut earlier = Vec::from_iter(self.list().ok().flatten().map(|list| list.roster));
+        if earlier.iter().any(|old| old.first_signer != new.first_signer) {
+            return Err(foreign(self.list_path()));
+        }
+        for host in self.hosts() {
+            let keys: HostKeys = load_keys(&self.paths.host_keys(host))?;
+            if keys.publics.first() != Some(&new.first_signer) || keys.orders.is_empty() {
+                return Err(foreign(self.paths.host_keys(host)));
+            }
+            let file = Zeroizing::new(fs::read(self.host_file(host)).unwrap_or_default());
+            let old = roster_in_host_file(&file);
+            earlier.extend(old.filter(|old| old.first_signer == new.first_signer));
+        }
+        for old in earlier {
+            match new.follows(&old) {
+                Err(Conflict::Forked(_)) if allow_fork => {}
+                done => done.map_err(|why| self.conflict(why, new.version, old.version))?,
+            }
+        }
+        match directory::load(&self.paths).unwrap_or_default().version {
+            old if old > new.version => Err(self.conflict(Conflict::NotNewer, new.version, old)),
+            _ => Ok(()),
+        }
+    }
+
+    fn conflict(&self, conflict: Conflict, new: u32, old: u32) -> anyhow::Error {
+        let forked = "clients were changed in two folders; see docs/client-keys.md";
+        let why = match conflict {
+            Conflict::NotNewer if new == old => format!("they differ, because {forked}"),
+            Conflict::NotNewer => {
+                "it is older; run `difato client apply` with the newest keys/clients.key".to_owned()
+            }
+            Conflict::FormerSigner => "it is signed with a former key of client 0".to_owned(),
+            Conflict::Revives(id) => format!("it does not revoke client {id}, because {forked}"),
+            Conflict::Forked(id) => format!("it has other keys for client {id}, because {forked}"),
+        };
+        bad_input(format!(
+            "version {new} of the client list cannot replace version {old} in {}: {why}",
+            self.paths.dir().display()
+        ))
+    }
+
+    /// Refuses to add a client that has a key file.
+    pub(super) fn check_unused(&self, client: ClientId) -> Result<()> {
+        let path = self.paths.client_keys(client);
+        if !path.exists() {
+            return Ok(());
+        }
+        Err(bad_input(format!(
+            "{} exists, but client {client} is not in this folder's list; run `difato client \
+             apply` with the newest keys/clients.key, or remove that file",
+            path.display()
+        )))
+    }
+
+    /// Saves the key that opens a client's secrets, before a rotation replaces it.
+    pub(super) fn keep_key(&self, client: ClientId, list: &ClientList, lose: bool) -> Result<()> {
+        let initial = &self.cluster.sealing_keys;
+        if initial.is_empty() {
+            return Ok(());
+        }
+        let current = list.sealing_keys(client.0).last().or(initial.get(client.index()));
+        let is_current = |signing| Some(&sealing_key(&signing)) == current;
+        let path = self.paths.client_keys(client);
+        let keys = match load_keys::<ClientKeys>(&path) {
+            Ok(keys) if is_current(keys.signing.clone()) => keys,
+            _ if lose => return Ok(()),
+            Err(error) if path.exists() => return Err(error.into()),
+            _ => {
+                return Err(bad_input(format!(
+                    "client {client} needs its present key to open its secrets after a rotation; \
+                     copy its key file to {}, or give --lose-secrets",
+                    path.display()
+                )));
+            }
+        };
+        let mut former = directory::former_keys(&self.paths, client)?;
+        // An interrupted rotation may have saved it already.
+        if !former.signing.last().cloned().is_some_and(is_current) {
+            former.signing.push(keys.signing);
+        }
+        let path = directory::former_keys_path(&self.paths, client);
+        let earlier =
+            list.sealing_keys(client.0).len() + usize::from(client.index() < initial.len());
+        if former.signing.len() < earlier && !lose {
+            return Err(bad_input(format!(
+                "client {client} needs the keys from its earlier rotations to open old secrets; \
+                 copy them to {}, or give --lose-secrets",
+                path.display()
+            )));
+        }
+        let text = Zeroizing::new(toml::to_string(&former)?);
+        replace(&path, text.as_bytes(), Readers::Like(&self.paths.client_keys(client)))
+    }
+
+    /// Step 1.
+    pub(super) fn stage(&self, client: ClientId, keys: &ClientKeys) -> Result<()> {
+        let (folder, text) = (self.staging(), Zeroizing::new(toml::to_string(keys)?));
+        let (new, old) = (folder.join(client.to_string()), self.paths.client_keys(client));
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&folder)
+            .and_then(|()| create(&new, text.as_bytes(), Readers::Like(&old)))
+            .map(drop)
+            .map_err(cannot_write(&self.paths.keys()))
+    }
+
+    /// Steps 2 and 3.
+    pub(super) fn install(&self, list: &ClientList) -> Result<()> {
+        let (staging, keys) = (self.staging(), self.paths.keys());
+        let staged = fs::read_dir(&staging).map(Iterator::count).ok();
+        if let Some(files) = staged {
+            sync_all(&staging, files).and_then(|()| sync(&keys)).map_err(cannot_write(&keys))?;
+        }
+        replace(&self.list_path(), list.text()?.as_bytes(), Readers::Like(&self.list_path()))?;
+        let unfinished = "the change is stored, but needs `difato client apply` to take effect";
+        if staged.is_some() {
+            self.move_staged(&list.roster).map_err(cannot_write(&keys)).context(unfinished)?;
+        }
+        self.write_derived(list).context(unfinished)
+    }
+
+    fn move_staged(&self, roster: &Roster) -> io::Result<()> {
+        for (id, member) in &roster.members {
+            let path = self.staging().join(id.to_string());
+            if !path.try_exists()? {
+                continue;
+            }
+            let bytes = Zeroizing::new(fs::read(&path)?);
+            let keys = parse_keys::<ClientKeys>(str::from_utf8(&bytes).unwrap_or_default());
+            if keys.is_ok_and(|keys| Some(SigningKey::new(&keys.signing).public()) == member.key) {
+                fs::rename(path, self.paths.client_keys(ClientId(*id)))?;
+            }
+        }
+        sync(&self.paths.keys())?;
+        fs::remove_dir_all(self.staging())
+    }
+
+    fn write_derived(&self, list: &ClientList) -> Result<()> {
+        for host in self.hosts() {
+            let keys = self.paths.host_keys(host);
+            let bytes = list.host_file(
+                &self.cluster,
+                (host, self.planned(host)?.as_ref()),
+                &load_keys(&keys)?,
+            );
+            replace(&self.host_file(host), &bytes, Readers::Like(&keys))?;
+        }
+        if self.cluster.dials_with_tickets()
+            && self.paths.operator_keys().exists()
+            && let Some(client_0) = self.rotated_keys_of_client_0(list)?
+        {
+            self.write_operator_keys(&operator_keys(&client_0))?;
+        }
+        let text = toml::to_string(&list.directory(&self.cluster))?;
+        let text = format!("# Written by `difato client`. It holds no secrets.\n{text}");
+        replace(&directory::path(&self.paths), text.as_bytes(), Readers::Everyone)
+    }
+
+    /// The id of the cluster's plan and a host's secret, if there is a plan (G1).
+    pub(super) fn planned(&self, id: ServerId) -> Result<Option<(ClusterId, HostSecret)>> {
+        let Some(signed) = SignedPlan::of(&self.cluster)? else { return Ok(None) };
+        Ok(Some((signed.plan.id(), host::load_secret(&host::secret_path(&self.paths, id))?)))
+    }
+
+    /// With a plan, they derive from client 0's key file, which the folder may lack.
+    fn rotated_keys_of_client_0(&self, list: &ClientList) -> Result<Option<Vec<Secret>>> {
+        if self.cluster.plan().is_empty() {
+            return Ok(list.rotated_keys_of_client_0(self.cluster.n()));
+        }
+        let keys = load_keys::<ClientKeys>(&self.paths.client_keys(ClientId(0))).ok();
+        let keys = keys.filter(|it| SigningKey::new(&it.signing).public() == list.roster.signer());
+        Ok(keys.map(|keys| request_keys(&self.cluster, ClientId(0), &keys)).transpose()?)
+    }
+
+    pub(super) fn write_operator_keys(&self, keys: &OperatorKeys) -> Result<()> {
+        let (path, text) = (self.paths.operator_keys(), Zeroizing::new(toml::to_string(keys)?));
+        replace(&path, text.as_bytes(), Readers::Like(&path))
+    }
+
+    /// E6: replaces each guest's key file by one without secrets.
+    pub(super) fn remove_guests_secrets(&self) -> Result<()> {
+        for id in ServerId::all(self.cluster.n()).filter(|id| self.paths.guest_keys(*id).exists()) {
+            // Only root can read the file of a virtual machine. Its host has the same public keys.
+            let (path, of_host) = (self.paths.guest_keys(id), self.paths.host_keys(id));
+            let publics = match load_keys::<GuestPublics>(&path) {
+                Ok(keys) if !keys.has_secrets() => continue,
+                Ok(keys) => keys.publics,
+                Err(_) if of_host.exists() => load_keys::<HostKeys>(&of_host)?.publics,
+                Err(error) => return Err(error.into()),
+            };
+            let text = toml::to_string(&GuestPublics::new(publics))?;
+            replace(&path, text.as_bytes(), Readers::Like(&path))?;
+        }
+        Ok(())
+    }
+}
+
+/// Who may read a new file.
+#[derive(Clone, Copy)]
+enum Readers<'a> {
+    Everyone,
+    /// The owner of this key file, and its group if that can read it. They run the program that
+    /// needs the new file. Without the key file, only this user.
+    Like(&'a Path),
+}
+
+impl Readers<'_> {
+    fn mode(self) -> u32 {
+        match self {
+            Readers::Everyone => 0o644,
+            Readers::Like(key) => 0o600 | key.metadata().map_or(0, |key| key.mode() & 0o040),
+        }
+    }
+}
+
+fn create(path: &Path, bytes: &[u8], readers: Readers<'_>) -> io::Result<File> {
+    // An interrupted command may have left the file. If it stays, `open` reports that.
+    let _ = fs::remove_file(path);
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    let mut mode = readers.mode();
+    if let Readers::Like(key) = readers
+        && let Ok(key) = key.metadata()
+    {
+        if fchown(&file, None, Some(key.gid())).is_err() {
+            mode = 0o600;
+        }
+        // Only root can give a file away.
+        let _ = fchown(&file, Some(key.uid()), None);
+    }
+    file.set_permissions(Permissions::from_mode(mode))?;
+    file.write_all(bytes).map(|()| file)
+}
+
+/// Replaces a file atomically and durably, unless it is as wanted.
+fn replace(path: &Path, bytes: &[u8], readers: Readers<'_>) -> Result<()> {
+    let same = fs::read(path).is_ok_and(|found| *Zeroizing::new(found) == bytes);
+    if same && path.metadata().is_ok_and(|file| file.mode() & 0o077 == readers.mode() & 0o077) {
+        return Ok(());
+    }
+    let new = path.with_file_name(".clients-new");
+    create(&new, bytes, readers)
+        .and_then(|file| file.sync_all())
+        .and_then(|()| fs::rename(&new, path))
+        .and_then(|()| sync(&path.with_file_name(".")))
+        .map_err(cannot_write(path))
+}
+
+fn cannot_write(path: &Path) -> impl FnOnce(io::Error) -> anyhow::Error {
+    move |error| match error.kind() {
+        io::ErrorKind::PermissionDenied => bad_input(format!(
+            "no permission to write {}; run this as root or as the owner of the cluster's folder, \
+             who must also own keys/",
+            path.display()
+        )),
+        _ => cannot_replace(path, error),
+    }
+}

@@ -1,0 +1,227 @@
+//! `difato keys`: moves a cluster from fixed keys to keys that expire, while it serves (E6).
+//!
+//! A folder goes in. Its `cluster.toml` gets another `guest_keys`, and its key files follow.
+//! Each command can be repeated, and then finishes what an interrupted one has left.
+
+pub mod args;
+
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use args::{ExpireArgs, KeysCommand};
+use client::StatusError;
+use client::generation::{SignedPlan, request_keys};
+use shared_registers::cluster::{Cluster, HostKeys, OperatorKeys, Paths, load_keys};
+use shared_registers::crypto::PublicKey;
+use shared_registers::ids::{ClientId, ServerId};
+
+use super::folder::Folder;
+use super::{remote, servers};
+use crate::cluster_text::ClusterText;
+use crate::commands::generation::admin;
+use crate::commands::status::STATUS_TIMEOUT;
+use crate::error::bad_input;
+use crate::health::{StatusReport, counter, fixed_keys, is_verified};
+use crate::session::operator_keys;
+use crate::shell::quote_path;
+use crate::{environment, output, session};
+
+/// Runs `difato keys`.
+pub fn run(command: &KeysCommand) -> Result<()> {
+    match command {
+        KeysCommand::Prepare(args) => match args.dir.clone().or_else(environment::client_dir) {
+            Some(dir) => prepare(&dir, args.admin_key),
+            None => Err(bad_input("this user has no home folder; name a folder with --dir")),
+        },
+        KeysCommand::Expire(args) => expire(args),
+        KeysCommand::Share(args) => super::sharing::run(&args.dir),
+    }
+}
+
+fn prepare(dir: &Path, admin_key: Option<PublicKey>) -> Result<()> {
+    let (folder, at) = (Folder::open(dir)?, dir.display());
+    let _lock = folder.lock()?;
+    let operator = new_operator_keys(&folder)?;
+    check_servers(&folder, operator.as_ref())?;
+    operator.iter().try_for_each(|keys| folder.write_operator_keys(keys))?;
+    let follow = match set_admin_key(&folder, admin_key)? {
+        Some(key) if operator.is_some() => format!(
+            "\nSo that a client can follow `difato cluster change`, run in its folder:\n  \
+             difato keys prepare --admin-key {}",
+            hex::encode(key.bytes())
+        ),
+        Some(_) => String::new(),
+        None => {
+            "\nThey cannot follow `difato cluster change` until you give --admin-key, with the \
+                 `admin_key` of the operator's cluster.toml."
+                .to_owned()
+        }
+    };
+    if folder.cluster.dials_with_tickets() {
+        return output::print(&format!(
+            "The programs in {at} use keys that expire already.{follow}"
+        ));
+    }
+    set_guest_keys(&folder.paths, "prepared")?;
+    let next = match operator {
+        Some(_) => format!(
+            "\nGive the exporter and the dashboard new copies of cluster.toml and keys/operator.key.\n\
+             When `difato status` names no client with fixed keys, run:\n  \
+             difato keys expire --dir {}{}",
+            quote_path(dir),
+            if servers_in(&folder).count() == folder.cluster.n() { "" } else { " --ssh" }
+        ),
+        None => String::new(),
+    };
+    output::print(&format!(
+        "The programs in {at} use keys that expire once you restart them. Older ones need a \
+         rebuild.{follow}{next}"
+    ))
+}
+
+fn expire(args: &ExpireArgs) -> Result<()> {
+    let (folder, at) = (Folder::open(&args.dir)?, args.dir.display());
+    if !args.ssh && servers_in(&folder).next().is_none() {
+        return Err(bad_input(format!(
+            "no server runs in {at}; give --ssh, or run this in the folder of each server"
+        )));
+    }
+    let lock = folder.lock()?;
+    let operator = new_operator_keys(&folder)?;
+    if !args.force
+        && let Some(clients) = fixed_keys::clients(&check_servers(&folder, operator.as_ref())?)
+    {
+        return Err(bad_input(format!(
+            "nothing was changed, because {clients} last connected with fixed keys; run `difato \
+             keys prepare` for them and restart them, or give --force to have them refused until \
+             then"
+        )));
+    }
+    operator.iter().try_for_each(|keys| folder.write_operator_keys(keys))?;
+    let admin_key = set_admin_key(&folder, args.admin_key)?;
+    if !folder.cluster.keys_expire() {
+        set_guest_keys(&folder.paths, "expiring")?;
+    }
+    remove_fixed_keys(&folder.paths)
+        .context("the change is stored; run this again to finish it")?;
+    drop(lock);
+    servers::await_only_tickets(&Folder::open(&args.dir)?)?;
+    if args.ssh {
+        remote::expire_keys(&folder, args.force, admin_key).check(&folder)?;
+    }
+    let which = if args.ssh { "All servers".to_owned() } else { format!("The servers in {at}") };
+    output::print(&format!(
+        "{which} are set to accept only keys that expire. `difato status` warns of any that does not."
+    ))
+}
+
+/// The servers that run in a folder, or will. An export leaves only a server's keys behind.
+fn servers_in(Folder { paths, cluster }: &Folder) -> impl Iterator<Item = ServerId> {
+    ServerId::all(cluster.n())
+        .filter(|id| paths.read_file(*id).exists() || paths.fresh(*id).exists())
+}
+
+/// If the folder's keys expire, removes all fixed keys that its guests could read.
+pub(crate) fn remove_fixed_keys(paths: &Paths) -> Result<()> {
+    let folder = Folder::open(paths.dir())?;
+    if folder.cluster.keys_expire() {
+        folder.remove_guests_secrets()?;
+        super::write_derived(paths)?;
+    }
+    Ok(())
+}
+
+/// The operator's keys for tickets, if this is a folder of the operator.
+fn new_operator_keys(Folder { paths, cluster }: &Folder) -> Result<Option<OperatorKeys>> {
+    let (operator, client_0) = (paths.operator_keys(), paths.client_keys(ClientId(0)));
+    if !operator.exists() {
+        return Ok(None);
+    }
+    match client_0.exists() {
+        true => {
+            Ok(Some(operator_keys(&request_keys(cluster, ClientId(0), &load_keys(&client_0)?)?)))
+        }
+        false if cluster.dials_with_tickets() => Ok(Some(load_keys(&operator)?)),
+        false => Err(bad_input(format!(
+            "the new {} derives from client 0's key, which is not in this folder; run `difato \
+             keys prepare` where that key is, and copy cluster.toml and keys/operator.key from there",
+            operator.display()
+        ))),
+    }
+}
+
+/// Fails if a running server cannot use tickets. Returns the servers' reports. `new` are the
+/// operator's keys for tickets, if this is its folder.
+fn check_servers(folder: &Folder, new: Option<&OperatorKeys>) -> Result<Vec<StatusReport>> {
+    let (Folder { paths, cluster }, runtime) = (folder, session::runtime()?);
+    let with_tickets = cluster.clone().with_expiring_keys();
+    let query = |cluster: &Cluster, keys: &OperatorKeys, id| {
+        runtime.block_on(client::query_server(cluster, keys, id, STATUS_TIMEOUT))
+    };
+    let old = new.map(|_| load_keys::<OperatorKeys>(&paths.operator_keys())).transpose()?;
+    let mut reports = Vec::new();
+    for id in ServerId::all(cluster.n()) {
+        // An older guest would take a query with a ticket for an attack, so ask without one first.
+        let before = old.as_ref().and_then(|keys| query(cluster, keys, id).ok());
+        let before = before.filter(|it| it.host_up && is_verified(it));
+        if before.as_ref().is_some_and(|it| counter(it, fixed_keys::ACCEPTS).is_none()) {
+            return Err(bad_input(format!(
+                "guest {id} runs a release without expiring keys; upgrade all servers first"
+            )));
+        }
+        let report = match new {
+            Some(keys) => query(&with_tickets, keys, id),
+            None if servers_in(folder).any(|it| it == id) && paths.host_keys(id).exists() => {
+                query(&with_tickets, &operator_keys_of_host(paths, id)?, id)
+            }
+            None => continue,
+        };
+        match &report {
+            Err(why) if before.is_some() || matches!(why, StatusError::Ended) => {
+                return Err(bad_input(format!(
+                    "server {id} does not accept a key that expires: {why}; upgrade and restart its \
+                     host agent and its guest, or use the current keys/client-0.key"
+                )));
+            }
+            _ => reports.push(report),
+        }
+    }
+    Ok(reports)
+}
+
+/// Keys with which a host can ask its own guest. It has the key from which the operator's derives.
+pub(crate) fn operator_keys_of_host(paths: &Paths, id: ServerId) -> Result<OperatorKeys> {
+    let folder = Folder::open(paths.dir())?;
+    let (planned, HostKeys { orders, .. }) =
+        (folder.planned(id)?, load_keys(&paths.host_keys(id))?);
+    let rotated = folder.list()?.and_then(|list| list.request_key(0, (id, planned.as_ref())));
+    let key = rotated.iter().chain(&orders).take(1);
+    Ok(operator_keys(&Vec::from_iter(key.cycle().take(folder.cluster.n()).cloned())))
+}
+
+/// Gives `cluster.toml` its admin key: the one that is `given`, or a new one in the operator's
+/// folder (G2). Returns the key that it then has.
+fn set_admin_key(folder: &Folder, given: Option<PublicKey>) -> Result<Option<PublicKey>> {
+    let Folder { paths, cluster } = folder;
+    let is_operators = paths.operator_keys().exists() && paths.client_keys(ClientId(0)).exists();
+    let key = match given.or(cluster.admin_key()) {
+        None if is_operators => Some(admin::make_key(paths)?),
+        key => key,
+    };
+    if let Some(key) = key.filter(|key| Some(*key) != cluster.admin_key()) {
+        // Before the first plan, a mistyped key can be corrected.
+        if SignedPlan::of(cluster)?.is_some_and(|plan| !plan.is_signed_by(&key)) {
+            return Err(bad_input("this cluster has another admin key; leave out --admin-key"));
+        }
+        let mut text = ClusterText::load(paths)?;
+        text.set_admin_key(&key)?;
+        text.save(paths)?;
+    }
+    Ok(key)
+}
+
+fn set_guest_keys(paths: &Paths, mode: &str) -> Result<()> {
+    let mut text = ClusterText::load(paths)?;
+    text.set_guest_keys(mode)?;
+    text.save(paths)
+}

@@ -1,0 +1,76 @@
+//! `--ssh` of `difato client` and `difato keys`: a change goes in, and every server's machine
+//! applies it.
+
+use std::fs::File;
+
+use anyhow::{Context, Result, bail};
+use shared_registers::cluster::Retired;
+use shared_registers::crypto::PublicKey;
+
+use super::folder::Folder;
+use crate::commands::server;
+use crate::output;
+use crate::remote::ssh;
+use crate::shell::quote_path;
+
+/// The servers that have applied a change, and those that have not.
+pub(super) struct Applied {
+    pub(super) servers: Vec<u16>,
+    missed: Vec<String>,
+    /// The subcommand that makes the change.
+    command: [&'static str; 2],
+}
+
+/// Applies the folder's client list.
+pub(super) fn apply(folder: &Folder) -> Applied {
+    let list = || File::open(folder.list_path()).context("cannot read the list");
+    run_everywhere(folder, ["client", "apply"], &["-"], list)
+}
+
+/// Turns the fixed keys off, and sets the admin key.
+pub(super) fn expire_keys(folder: &Folder, force: bool, admin_key: Option<PublicKey>) -> Applied {
+    let admin_key = admin_key.map(|key| format!("--admin-key={}", hex::encode(key.bytes())));
+    let flags = Vec::from_iter(force.then_some("--force").into_iter().chain(admin_key.as_deref()));
+    run_everywhere(folder, ["keys", "expire"], &flags, || Ok(File::open("/dev/null")?))
+}
+
+/// Tries every server, also after a failure: a revocation takes effect with the first.
+fn run_everywhere(
+    folder: &Folder,
+    command: [&'static str; 2],
+    last_words: &[&str],
+    input: impl Fn() -> Result<File>,
+) -> Applied {
+    let retired = Retired::load(&folder.paths).unwrap_or_default().retired;
+    let mut applied = Applied { servers: Vec::new(), missed: Vec::new(), command };
+    for server in &folder.cluster.servers {
+        let mut words = vec!["difato", command[0], command[1], "--dir", server::DIR];
+        words.extend(last_words);
+        let Err(error) = input().and_then(|input| ssh::run(server, &words, input)) else {
+            applied.servers.push(server.id);
+            continue;
+        };
+        let missed = format!("{}: {error:#}", ssh::name(server));
+        match retired.iter().any(|it| it.id == server.id) {
+            true => output::eprint(&format!("the change did not reach the retired {missed}")),
+            false => applied.missed.push(missed),
+        }
+    }
+    applied
+}
+
+impl Applied {
+    /// Fails if a server was missed.
+    pub(super) fn check(&self, folder: &Folder) -> Result<()> {
+        if !self.missed.is_empty() {
+            bail!(
+                "the change is stored, but not in effect on {}; correct that, and finish with \
+                 `difato {} --dir {} --ssh`",
+                self.missed.join(", nor on "),
+                self.command.join(" "),
+                quote_path(folder.paths.dir())
+            );
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,171 @@
+//! Prints the results of `difato client`, as text or JSON. Next steps go to stderr.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use client::directory;
+use client::directory::Directory;
+use protocol::roster::slots::Notice;
+use serde::Serialize;
+use shared_registers::ids::ClientId;
+use shared_registers::limits::MAX_CLIENTS;
+
+use super::folder::Folder;
+use super::list::ClientList;
+use super::remote::Applied;
+use super::servers;
+use crate::output;
+use crate::shell::quote_path;
+
+#[derive(Serialize)]
+struct Report {
+    version: u32,
+    clients: Vec<ClientRow>,
+    hosts: Vec<HostRow>,
+}
+
+#[derive(Serialize)]
+struct ClientRow {
+    id: u32,
+    state: &'static str,
+    /// Set if the client is active and its key file is in this folder.
+    key_file: Option<String>,
+}
+
+#[derive(Serialize)]
+struct HostRow {
+    id: u16,
+    version: u32,
+    /// Whether the host uses this folder's list.
+    current: bool,
+}
+
+impl Report {
+    fn new(
+        folder: &Folder,
+        list: Option<&ClientList>,
+        directory: &Directory,
+        ids: impl IntoIterator<Item = u32>,
+    ) -> Report {
+        let client = |id| {
+            let (active, path) =
+                (!directory.revoked.contains(&id), folder.paths.client_keys(ClientId(id)));
+            let key_file = (active && path.exists()).then(|| path.display().to_string());
+            ClientRow { id, state: if active { "active" } else { "revoked" }, key_file }
+        };
+        let expected = list.map(|list| Notice::of(&list.roster)).unwrap_or_default();
+        let hosts = servers::notices(folder).into_iter();
+        let hosts = hosts.map(|(id, its)| HostRow {
+            id: id.0,
+            version: its.version,
+            current: its == expected,
+        });
+        let clients = ids.into_iter().map(client).collect();
+        Report { version: directory.version, clients, hosts: hosts.collect() }
+    }
+
+    /// Replaces what the folder knows of the hosts by what they have just confirmed.
+    fn confirmed_by(mut self, remote: Option<&Applied>) -> Report {
+        if let Some(Applied { servers, .. }) = remote {
+            let row = |id: &u16| HostRow { id: *id, version: self.version, current: true };
+            self.hosts = servers.iter().map(row).collect();
+        }
+        self
+    }
+
+    fn client_lines(&self) -> String {
+        let line = |ClientRow { id, state, key_file }: &ClientRow| {
+            let line = format!("{id:<6}  {state:<7}  {}", key_file.as_deref().unwrap_or_default());
+            line.trim_end().to_owned()
+        };
+        Vec::from_iter(self.clients.iter().map(line)).join("\n")
+    }
+
+    fn version_lines(&self) -> String {
+        let mut text = format!("This folder has version {} of the client list.", self.version);
+        for HostRow { id, version, current } in &self.hosts {
+            let remark = match current {
+                true => "",
+                false if *version < self.version => " (stopped, or needs `difato client apply`)",
+                false if *version > self.version => " (apply its list here)",
+                false => " (a different list)",
+            };
+            text += &format!("\n  host {id}: version {version}{remark}");
+        }
+        text
+    }
+
+    fn print(&self, json: bool, text: String) -> Result<()> {
+        output::print(&if json { serde_json::to_string(self)? } else { text })
+    }
+}
+
+/// Runs `difato client list`.
+pub(super) fn list(folder: &Folder, json: bool) -> Result<()> {
+    let list = folder.list()?;
+    let directory = match &list {
+        Some(list) => list.directory(&folder.cluster),
+        None => directory::load(&folder.paths)?,
+    };
+    let clients = directory.clients.clamp(folder.cluster.clients, MAX_CLIENTS as u32);
+    let report = Report::new(folder, list.as_ref(), &directory, 0..clients);
+    let (clients, versions) = (report.client_lines(), report.version_lines());
+    report.print(json, format!("client  state    key file\n{clients}\n\n{versions}"))
+}
+
+/// Prints the result of `difato client apply`.
+pub(super) fn applied(
+    folder: &Folder,
+    list: &ClientList,
+    remote: Option<&Applied>,
+    json: bool,
+) -> Result<()> {
+    let report = Report::new(folder, Some(list), &list.directory(&folder.cluster), []);
+    let report = report.confirmed_by(remote);
+    report.print(json, report.version_lines())
+}
+
+/// Prints the clients that were changed, and what is left to do.
+pub(super) fn changed(
+    folder: &Folder,
+    list: &ClientList,
+    ids: &BTreeSet<u32>,
+    remote: Option<&Applied>,
+    json: bool,
+) -> Result<()> {
+    let Folder { paths, cluster } = folder;
+    let report = Report::new(folder, Some(list), &list.directory(cluster), ids.iter().copied());
+    let report = report.confirmed_by(remote);
+    report.print(json, report.client_lines())?;
+    let lags = report.hosts.is_empty() || report.hosts.iter().any(|host| !host.current);
+    if lags && remote.is_none() {
+        output::eprint(&format!(
+            "on each host that does not use this folder, run `difato client apply FILE` with a \
+             copy of {}, or run `difato client apply --dir {} --ssh` here",
+            folder.list_path().display(),
+            quote_path(paths.dir())
+        ));
+    }
+    if cluster.dials_with_tickets() && ids.contains(&0) {
+        output::eprint(&format!(
+            "the operator's key derives from client 0's, so `difato status` and the exporter in \
+             other folders need a new copy of {}",
+            paths.operator_keys().display()
+        ));
+    }
+    if !cluster.sealing_keys.is_empty() {
+        let rotated = |id: &u32| {
+            !list.roster.is_revoked(*id)
+                && directory::former_keys_path(paths, ClientId(*id)).exists()
+        };
+        let former = match ids.iter().any(rotated) {
+            true => ", and a rotated client also needs its keys/client-ID.former.key",
+            false => "",
+        };
+        output::eprint(&format!(
+            "to use secrets, clients in other folders need a copy of {}{former}",
+            directory::path(paths).display()
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,157 @@
+//! Keeps asking all servers for their status, for `difato exporter` and `difato dashboard`.
+//!
+//! A cluster's folder goes in, and one [`Snapshot`] per round comes out. The monitor uses the
+//! operator's key and orders no request, so it takes no client's id, session or connections. HTTP
+//! requests are answered from the last snapshot, and cost the servers nothing.
+
+pub mod args;
+mod counters;
+pub mod dashboard;
+pub mod exporter;
+pub(crate) mod limits;
+mod metrics;
+mod service;
+mod view;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use client::StatusError;
+use guest_replica::Crash;
+use serde_json::json;
+use shared_registers::advice::unset_durability;
+use shared_registers::cluster::{Cluster, OperatorKeys, Paths, Wall, load_keys};
+use shared_registers::ids::ServerId;
+use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use self::limits::{RELOAD_INTERVAL, ROUND_WAIT};
+use crate::commands::retire;
+use crate::commands::status::STATUS_TIMEOUT;
+use crate::health::snapshot::Snapshot;
+use crate::health::{StatusReport, Verdicts, repairs, walls};
+use crate::{health, output};
+
+/// What the cluster's folder says.
+struct Settings {
+    cluster: Cluster,
+    keys: OperatorKeys,
+    /// By server id.
+    retired: Vec<bool>,
+    /// What the guards in the folder enforce, by server id.
+    enforced: Vec<Option<Wall>>,
+    /// What the write files in the folder say, by server id.
+    crashes: Vec<Option<Crash>>,
+    durability_unset: bool,
+}
+
+impl Settings {
+    fn load(dir: &Path) -> Result<Settings> {
+        let paths = Paths::new(dir);
+        let cluster = Cluster::load(&paths)?;
+        let keys = load_keys(&paths.operator_keys())?;
+        let is_retired = |id| retire::is_retired(&paths, &cluster, id);
+        let retired = ServerId::all(cluster.n()).map(is_retired).collect();
+        let durability_unset = unset_durability(&paths, &cluster).is_some();
+        let enforced = walls::enforced(&paths, cluster.n());
+        let crashes = repairs::noted_crashes(&paths, cluster.n());
+        Ok(Settings { cluster, keys, retired, enforced, crashes, durability_unset })
+    }
+}
+
+/// The queries to one cluster.
+struct Monitor {
+    dir: PathBuf,
+    settings: Arc<Settings>,
+    /// The next reading of the folder. It looks up host names, so no round waits for it.
+    reload: JoinHandle<Option<Settings>>,
+    /// By server id. A server has at most one query outstanding.
+    queries: Vec<Option<JoinHandle<StatusReport>>>,
+    /// The last result, by server id.
+    reports: Vec<StatusReport>,
+    verdicts: Verdicts,
+    round_began: Instant,
+}
+
+impl Monitor {
+    /// Reads the folder, and waits for a first result from every server.
+    async fn start(dir: &Path) -> Result<(Monitor, Snapshot)> {
+        let settings = Arc::new(Settings::load(dir)?);
+        let round_began = Instant::now();
+        let reports = client::query_status(&settings.cluster, &settings.keys, STATUS_TIMEOUT).await;
+        let mut monitor = Monitor {
+            dir: dir.to_owned(),
+            settings,
+            reload: reload_later(dir.to_owned()),
+            queries: reports.iter().map(|_| None).collect(),
+            reports,
+            verdicts: Verdicts::default(),
+            round_began,
+        };
+        let first = monitor.snapshot();
+        Ok((monitor, first))
+    }
+
+    /// Runs a round, `interval` after the last one. A slow server keeps its last result until its
+    /// query ends, so it cannot hold back the others' reports.
+    async fn next(&mut self, interval: Duration) -> Snapshot {
+        sleep_until(self.round_began + interval).await;
+        self.round_began = Instant::now();
+        self.follow_folder().await;
+        for (id, query) in ServerId::all(self.reports.len()).zip(&mut self.queries) {
+            let with = self.settings.clone();
+            let ask = async move {
+                client::query_server(&with.cluster, &with.keys, id, STATUS_TIMEOUT).await
+            };
+            query.get_or_insert_with(|| tokio::spawn(ask));
+        }
+        for (query, report) in self.queries.iter_mut().zip(&mut self.reports) {
+            if let Some(task) = query
+                && let Ok(ended) = timeout_at(self.round_began + ROUND_WAIT, task).await
+            {
+                *report = ended.unwrap_or(Err(StatusError::Ended));
+                *query = None;
+            }
+        }
+        self.snapshot()
+    }
+
+    /// Learns of moved and retired servers. While the folder is unreadable, the old settings stay.
+    async fn follow_folder(&mut self) {
+        if !self.reload.is_finished() {
+            return;
+        }
+        let loaded = std::mem::replace(&mut self.reload, reload_later(self.dir.clone())).await;
+        if let Ok(Some(settings)) = loaded {
+            self.queries.resize_with(settings.cluster.n(), || None);
+            self.reports.resize(settings.cluster.n(), Err(StatusError::TimedOut));
+            self.settings = Arc::new(settings);
+        }
+    }
+
+    fn snapshot(&mut self) -> Snapshot {
+        let now = health::can_order(self.settings.cluster.f, &self.reports);
+        let orders = self.verdicts.settle(self.round_began.into_std(), now);
+        let Settings { retired, enforced, durability_unset, .. } = &*self.settings;
+        Snapshot::new(self.reports.clone(), orders, retired.clone(), enforced, *durability_unset)
+            .with_crashes(&self.settings.crashes)
+    }
+}
+
+fn reload_later(dir: PathBuf) -> JoinHandle<Option<Settings>> {
+    tokio::spawn(async move {
+        tokio::time::sleep(RELOAD_INTERVAL).await;
+        spawn_blocking(move || Settings::load(&dir)).await.ok()?.ok()
+    })
+}
+
+/// Prints where a command serves.
+pub(crate) fn announce(what: &str, url: &str, json: bool) {
+    output::print_nonblocking(&if json {
+        json!({"url": url}).to_string()
+    } else {
+        format!("serving {what} until Ctrl-C on {url}")
+    });
+}

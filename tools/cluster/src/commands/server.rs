@@ -1,0 +1,41 @@
+//! `difato server`: the commands for one server and its machine.
+//!
+//! | module | command |
+//! |---|---|
+//! | `run` | runs one server in the foreground |
+//! | `export`, `install` | take a server's files to its machine, and start it there |
+//! | `upgrade` | installs a package on all machines, one at a time |
+//! | `new_address` | `server move` |
+//!
+//! `prepare`, `switch` and `finish` are in [`crate::commands::generation`].
+
+pub mod args;
+mod export;
+pub(crate) mod install;
+mod new_address;
+mod run;
+mod upgrade;
+
+use anyhow::Result;
+
+use crate::commands::generation::{finish, offer, switch};
+use crate::commands::server::args::ServerCommand;
+
+/// The name of the systemd unit, and of its user.
+pub(crate) const UNIT: &str = "difato-server";
+/// The unit's folder.
+pub(crate) const DIR: &str = "/var/lib/difato-server";
+
+/// Runs `difato server`.
+pub fn run(command: &ServerCommand) -> Result<()> {
+    match command {
+        ServerCommand::Run(args) => run::run(args),
+        ServerCommand::Export(args) => export::run(args),
+        ServerCommand::Install(args) => install::run(args),
+        ServerCommand::Upgrade(args) => upgrade::run(args),
+        ServerCommand::Move(args) => new_address::run(args),
+        ServerCommand::Prepare(args) => offer::run(args),
+        ServerCommand::Switch(args) => switch::run(args),
+        ServerCommand::Finish(args) => finish::run(args),
+    }
+}

@@ -1,0 +1,106 @@
+//! `difato server upgrade`: a package goes in, and every server runs it, one after the other.
+//!
+//! The command keeps no record of its progress. A second run upgrades all servers again.
+
+use std::io::Read;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, anyhow};
+use shared_registers::ids::ServerId;
+use tokio::time::sleep;
+
+use super::UNIT;
+use crate::commands::server::args::UpgradeArgs;
+use crate::commands::status::STATUS_TIMEOUT;
+use crate::error::bad_input;
+use crate::files::open_regular;
+use crate::health::StatusReport;
+use crate::remote::ssh;
+use crate::session::Operator;
+use crate::{health, output, session};
+
+/// Installs the package on stdin, and restarts the unit `$1`. Unlike `apt`, `dpkg` needs no network
+/// and never skips a package because of its version.
+const SCRIPT: &str = concat!(
+    r#"fail() { echo "$1" >&2; exit 1; }; "#,
+    r#"systemctl is-active --quiet "$1" || fail "the unit $1 does not run this server"; "#,
+    r#"deb=$(mktemp); trap "rm -f \"\$deb\"" EXIT; cat >"$deb"; "#,
+    r#"[ "$(dpkg-deb --field "$deb" Package)" = difato ] || fail "the package is not difato"; "#,
+    r#"dpkg --force-confold --install "$deb"; systemctl restart "$1""#,
+);
+/// The first bytes of every Debian package.
+const MAGIC: &[u8; 21] = b"!<arch>\ndebian-binary";
+/// How long all servers must serve before the next one restarts.
+const STEADY: Duration = Duration::from_secs(1);
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+pub(super) fn run(args: &UpgradeArgs) -> Result<()> {
+    check_package(&args.package)?;
+    let (operator, runtime) = (Operator::load(&args.dir)?, session::runtime()?);
+    let cluster = &operator.cluster;
+    let (mut reports, _) = runtime.block_on(health::check(&operator, STATUS_TIMEOUT));
+    if let Some(why) = trouble(cluster.f, &reports) {
+        return Err(anyhow!("nothing was upgraded, because not all servers serve: {why}"));
+    }
+    for server in &cluster.servers {
+        let name = ssh::name(server);
+        let stopped = |why: String| {
+            anyhow!("the upgrade stopped at {name}: {why}; correct that, and run it again")
+        };
+        // A liar cannot raise this above what a correct server has.
+        let mut delivered = Vec::from_iter(reports.iter().flatten().map(|it| it.delivered.0));
+        delivered.sort_unstable();
+        let (id, delivered) = (ServerId(server.id), delivered[cluster.f]);
+        ssh::run(server, &["sh", "-ec", SCRIPT, "sh", UNIT], open_regular(&args.package)?)
+            .map_err(|error| stopped(format!("{error:#}")))?;
+        let serving = await_serving(&operator, id, delivered, args.timeout);
+        reports = runtime.block_on(serving).map_err(stopped)?;
+        // A closed stdout must not end the upgrade halfway.
+        let _ = output::print(&format!("Upgraded {name}. All servers serve."));
+    }
+    Ok(())
+}
+
+fn check_package(path: &Path) -> Result<()> {
+    let (at, mut start) = (path.display(), Vec::new());
+    open_regular(path)
+        .and_then(|file| file.take(MAGIC.len() as u64).read_to_end(&mut start))
+        .map_err(|error| bad_input(format!("cannot read {at}: {error}")))?;
+    if start != MAGIC {
+        return Err(bad_input(format!("{at} is not a Debian package; name the file difato.deb")));
+    }
+    Ok(())
+}
+
+/// Why no server may be stopped now.
+fn trouble(f: usize, reports: &[StatusReport]) -> Option<String> {
+    let away = health::not_serving(reports).into_iter().next().map(|problem| problem.why);
+    away.or_else(|| health::can_order(f, reports).err().map(|why| why.to_string()))
+}
+
+/// Waits until all servers serve, and server `id` has delivered as much as before its restart.
+async fn await_serving(
+    operator: &Operator,
+    id: ServerId,
+    delivered: u64,
+    patience: Duration,
+) -> Result<Vec<StatusReport>, String> {
+    let (began, mut since) = (Instant::now(), None);
+    loop {
+        let reports = operator.query_status(STATUS_TIMEOUT).await;
+        let lags = reports[id.index()].as_ref().is_ok_and(|it| it.delivered.0 < delivered);
+        let lags = lags.then(|| format!("server {id} has not caught up"));
+        match trouble(operator.cluster.f, &reports).or(lags) {
+            None if since.get_or_insert_with(Instant::now).elapsed() >= STEADY => {
+                return Ok(reports);
+            }
+            None => {}
+            Some(why) if began.elapsed() > patience => {
+                return Err(format!("after {}, {why}", humantime::format_duration(patience)));
+            }
+            Some(_) => since = None,
+        }
+        sleep(LOOK_EVERY).await;
+    }
+}

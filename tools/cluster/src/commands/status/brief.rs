@@ -1,0 +1,73 @@
+//! The status for a person at a terminal: a row for each server, the verdict, and what to do.
+
+use std::path::Path;
+
+use shared_registers::cluster::Cluster;
+
+use super::or_dash;
+use crate::health::attention::Item;
+use crate::health::liars::Lie;
+use crate::health::snapshot::Snapshot;
+use crate::health::{attention, liars};
+use crate::table::left_aligned;
+
+/// Sentences are wrapped to fit a terminal of 80 columns. Commands stay whole.
+const WIDTH: usize = 79;
+
+pub(super) fn render(now: &Snapshot, dir: &Path, cluster: &Cluster) -> String {
+    let head = ["server", "address", "state", "wall", "replaced", "reason", "behind"];
+    let mut rows = vec![head.map(str::to_owned).to_vec()];
+    for ((id, _), address) in now.servers().zip(cluster.payload_addresses()) {
+        let guest = now.replacement(id);
+        let replaced = guest.as_ref().map_or("-".into(), |it| format!("{} ago", it.age()));
+        let reason = guest.and_then(|it| it.reason()).unwrap_or("-".into());
+        let behind = or_dash(now.behind(id));
+        let (state, wall) = (now.state(id).to_owned(), now.walls[id.index()].to_string());
+        rows.push(vec![id.to_string(), address, state, wall, replaced, reason, behind]);
+    }
+    let can = if now.orders.is_ok() { "orders" } else { "cannot order" };
+    let verdict = format!("this cluster {can} requests: {}", now.margin());
+    let lies = liars::find(now);
+    let items = attention::find(now, &lies, dir, &cluster.servers);
+    let mut parts = vec![left_aligned(&rows), wrap("", "", &verdict)];
+    parts.extend(items.iter().map(item));
+    parts.extend(lies.iter().filter(|lie| !lie.is_recent()).map(Lie::to_string));
+    parts.join("\n\n")
+}
+
+fn item(Item { what, advice, commands }: &Item) -> String {
+    let advice = (!advice.is_empty()).then(|| wrap("  ", "  ", advice));
+    let commands = commands.iter().map(|command| format!("    {command}"));
+    Vec::from_iter([wrap("* ", "  ", what)].into_iter().chain(advice).chain(commands)).join("\n")
+}
+
+/// Breaks lines between words, but not inside backticks, which hold words to type.
+fn wrap(first: &str, indent: &str, text: &str) -> String {
+    let mut is_quoted = false;
+    let mut words = text.split(|letter| {
+        is_quoted ^= letter == '`';
+        letter == ' ' && !is_quoted
+    });
+    let mut lines = vec![format!("{first}{}", words.next().unwrap_or_default())];
+    for word in words {
+        match lines.last_mut() {
+            Some(line) if line.len() + 1 + word.len() <= WIDTH => *line += &format!(" {word}"),
+            _ => lines.push(format!("{indent}{word}")),
+        }
+    }
+    lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn words_to_type_stay_on_one_line() {
+        let long = "x".repeat(WIDTH - 10);
+        assert_eq!(
+            wrap("* ", "  ", &format!("{long} run `a b c` now")),
+            format!("* {long} run\n  `a b c` now")
+        );
+    }
+}

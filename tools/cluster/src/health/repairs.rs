@@ -1,0 +1,228 @@
+//! What a server has done to repair itself, and where that is stuck: replaced guests, mended files
+//! and crashes. A status goes in. Checked values and [`Warning`]s come out.
+//!
+//! All of it is the word of one guest, and none of it keeps a server from voting. So it makes no
+//! server unhealthy, and changes no exit code.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use guest_replica::Crash;
+use protocol::messages::Status;
+use serde::Serialize;
+use shared_registers::cluster::Paths;
+use shared_registers::ids::{ClientId, OrderNumber, ServerId};
+
+use crate::health::counter;
+use crate::health::replacement_cause::ReplacementCause;
+use crate::health::warnings::Warning;
+use crate::units::roughly;
+
+/// How long mended files get a warning. `packaging/monitoring/alerts.yml` has the same.
+const MENDED_SHOWN_FOR: Duration = Duration::from_secs(24 * 60 * 60);
+/// How long a guest that has survived its predecessors' crash gets a warning.
+const CRASH_SHOWN_FOR: Duration = Duration::from_secs(60 * 60);
+
+/// A guest's last and next replacement. The names are those of `status --json`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Replacement {
+    pub(crate) age_ms: u64,
+    /// Why the guest before this one went. Only a guard tells.
+    pub(crate) replaced_for: Option<ReplacementCause>,
+    /// 0 if the guard has no schedule.
+    pub(crate) rejuvenate_ms: Option<u64>,
+    pub(crate) overdue: bool,
+    /// The servers that an overdue replacement waits for.
+    pub(crate) blocked_by: Vec<u16>,
+    #[serde(skip)]
+    has_missed_turn: bool,
+}
+
+impl Replacement {
+    /// What server `id` of `n` reports.
+    pub(crate) fn reported_by(id: ServerId, n: usize, status: &Status) -> Option<Replacement> {
+        let (age_ms, rejuvenate_ms) =
+            (counter(status, "uptime_ms")?, counter(status, "rejuvenate_ms"));
+        let has_missed_turn = counter(status, "turns_missed") > Some(0);
+        // A guard that hangs counts no turns.
+        let is_too_old = rejuvenate_ms.is_some_and(|period| period > 0 && age_ms / 2 > period);
+        let away = counter(status, "turn_blocked_by").filter(|_| has_missed_turn).unwrap_or(0);
+        let blocked_by = ServerId::all(n).filter(|other| *other != id && away >> other.0 & 1 == 1);
+        Some(Replacement {
+            age_ms,
+            replaced_for: counter(status, "replaced_for").and_then(ReplacementCause::from_code),
+            rejuvenate_ms,
+            overdue: has_missed_turn || is_too_old,
+            blocked_by: blocked_by.map(|other| other.0).collect(),
+            has_missed_turn,
+        })
+    }
+
+    pub(crate) fn age(&self) -> String {
+        roughly(Duration::from_millis(self.age_ms))
+    }
+
+    /// A word or two for [`Self::replaced_for`].
+    pub(crate) fn reason(&self) -> Option<String> {
+        self.replaced_for.map(|cause| cause.name.replace('_', " "))
+    }
+
+    fn warning(&self, id: ServerId) -> Option<Warning> {
+        let remedy = match &self.blocked_by[..] {
+            _ if !self.overdue => return None,
+            [] if self.has_missed_turn => "nothing blocks its next turn".to_owned(),
+            [] => "its guard takes no turns; read that server's log, and restart it".to_owned(),
+            away => format!("its guard waits for {} to come back", servers(away)),
+        };
+        Some(Warning {
+            what: format!("the replacement of guest {id} is overdue"),
+            advice: format!("it has run for {}, and a break-in would last; {remedy}", self.age()),
+        })
+    }
+}
+
+fn servers(ids: &[u16]) -> String {
+    let list = Vec::from_iter(ids.iter().map(u16::to_string)).join(", ");
+    format!("{} {list}", if ids.len() == 1 { "server" } else { "servers" })
+}
+
+/// The damaged files that a server has mended. The names are those of `status --json`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Mended {
+    register_files: u64,
+    snapshot_files: u64,
+    /// Of the last one, since 1970.
+    at_ms: u64,
+}
+
+impl Mended {
+    /// `None` if there are none.
+    pub(crate) fn reported_by(status: &Status) -> Option<Mended> {
+        let get = |name| counter(status, name).unwrap_or(0);
+        let mended = Mended {
+            register_files: get("host_files_mended"),
+            snapshot_files: get("snapshot_files_mended"),
+            at_ms: get("host_mended_at_ms").max(get("snapshot_mended_at_ms")),
+        };
+        (mended.files() > 0).then_some(mended)
+    }
+
+    pub(crate) fn files(&self) -> u64 {
+        self.register_files.saturating_add(self.snapshot_files)
+    }
+
+    fn warning(&self, id: ServerId, now: SystemTime) -> Option<Warning> {
+        let (now, at) = (now.duration_since(UNIX_EPOCH).ok()?, Duration::from_millis(self.at_ms));
+        // A time far ahead must not make the warning stay.
+        (now.abs_diff(at) < MENDED_SHOWN_FOR).then(|| Warning {
+            what: format!("server {id} has mended damaged files"),
+            advice: format!(
+                "so far {} of snapshots and {} of registers, the last {} ago; unless it lost \
+                 power then, its disk may be dying: check `dmesg` and `smartctl -a` there",
+                self.snapshot_files,
+                self.register_files,
+                roughly(now.saturating_sub(at))
+            ),
+        })
+    }
+}
+
+/// The request in which the guests before this one kept ending (U10).
+pub(crate) fn reported_crash(status: &Status) -> Option<Crash> {
+    let order = OrderNumber(counter(status, "crashed_in_order").filter(|order| *order > 0)?);
+    Some(Crash { order, client: ClientId(counter(status, "crashed_by_client")?.try_into().ok()?) })
+}
+
+/// The same from the write files in this folder, by server id. A guest that crashes cannot answer.
+pub(crate) fn noted_crashes(paths: &Paths, n: usize) -> Vec<Option<Crash>> {
+    ServerId::all(n).map(|id| Crash::noted_in(&paths.write_file(id))).collect()
+}
+
+/// One warning for each request that guests do not get past. `crashes` is by server id. A restore
+/// loses data, so it is advised only on the word of `f + 1` servers.
+pub(crate) fn crash_warnings(crashes: &[Option<Crash>]) -> Vec<Warning> {
+    let mut by_request = BTreeMap::<Crash, Vec<u16>>::new();
+    for (id, crash) in (0..).zip(crashes).filter_map(|(id, crash)| Some((id, (*crash)?))) {
+        by_request.entry(crash).or_default().push(id);
+    }
+    let warning = |(crash, ids): (Crash, Vec<u16>)| {
+        let remedy = if ids.len() > crashes.len() / 2 {
+            let number = crash.order;
+            format!("mend the cause, or take a backup and restore it with `--before {number}`;")
+        } else {
+            "its log shows how; if most servers log this number,".to_owned()
+        };
+        Warning {
+            what: format!("the guests of {} keep ending in {crash}", servers(&ids)),
+            advice: format!(
+                "{remedy} see \"A request crashes every guest\" in the manual's troubleshooting.md"
+            ),
+        }
+    };
+    by_request.into_iter().map(warning).collect()
+}
+
+fn survived_crash(id: ServerId, status: &Status) -> Option<Warning> {
+    let crash = reported_crash(status).filter(|crash| crash.order <= status.delivered)?;
+    (Duration::from_millis(counter(status, "uptime_ms")?) < CRASH_SHOWN_FOR).then(|| Warning {
+        what: format!("earlier guests of server {id} ended in {crash}"),
+        advice: "the present one has got past it; the log shows how they ended".to_owned(),
+    })
+}
+
+/// The warnings about server `id` of `n`.
+pub(crate) fn warnings(id: ServerId, n: usize, status: &Status, now: SystemTime) -> Vec<Warning> {
+    let overdue = Replacement::reported_by(id, n, status).and_then(|it| it.warning(id));
+    let mended = Mended::reported_by(status).and_then(|it| it.warning(id, now));
+    [overdue, mended, survived_crash(id, status)].into_iter().flatten().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::health::walls::tests::reporting;
+
+    const DAY_MS: u64 = 86_400_000;
+
+    /// The warnings about server 0 on the tenth day.
+    fn said(counters: &[(&str, u64)]) -> String {
+        let now = UNIX_EPOCH + Duration::from_millis(10 * DAY_MS);
+        let status = Status { delivered: OrderNumber(9), ..reporting(counters) };
+        warnings(ServerId(0), 3, &status, now).iter().map(Warning::to_string).collect()
+    }
+
+    #[test]
+    fn an_overdue_replacement_names_only_other_servers_that_exist() {
+        let guest = |period, missed, away| {
+            let turns = [("turns_missed", missed), ("turn_blocked_by", away)];
+            said(&[[("uptime_ms", 5_000), ("rejuvenate_ms", period)], turns].concat())
+        };
+        assert_eq!([guest(0, 0, 6), guest(4_000, 0, 6), said(&[])], [""; 3]);
+        assert!(guest(u64::MAX, u64::MAX, u64::MAX).contains("waits for servers 1, 2 to"));
+        assert!(guest(2_000, 1, 0).contains("nothing blocks"));
+        assert!(guest(2_000, 0, 0).contains("takes no turns"));
+    }
+
+    #[test]
+    fn the_warnings_about_the_past_end_by_themselves() {
+        for at in ["host_mended_at_ms", "snapshot_mended_at_ms"] {
+            let mended = |ms| {
+                said(&[("host_files_mended", u64::MAX), ("snapshot_files_mended", 1), (at, ms)])
+            };
+            assert!(mended(9 * DAY_MS + 1).contains("the last 23 h ago"));
+            assert!(mended(10 * DAY_MS + 5_000).contains("the last 0 s ago"));
+            assert_eq!([0, 9 * DAY_MS, u64::MAX].map(mended), [""; 3]);
+        }
+        let crash =
+            |ms| said(&[("crashed_in_order", 9), ("crashed_by_client", 2), ("uptime_ms", ms)]);
+        assert!(crash(0).contains("ended in request 9 of client 2"));
+        assert_eq!(crash(DAY_MS), "");
+    }
+
+    #[test]
+    fn one_guest_cannot_advise_a_restore() {
+        let at = |order| Some(Crash { order: OrderNumber(order), client: ClientId(1) });
+        let [liar, most] = &crash_warnings(&[at(7), at(2), at(7)])[..] else { panic!() };
+        assert!(!liar.advice.contains("--before") && most.advice.contains("`--before 7`"));
+    }
+}

@@ -1,0 +1,188 @@
+//! Finds what needs the operator's attention although every server may take part: slow disks,
+//! guests near their limits, full spaces, fixed keys, and a durability that nobody has chosen.
+//! It adds those of [`repairs`]. Status reports go in. [`Warning`]s come out.
+
+use std::fmt;
+use std::time::SystemTime;
+
+use coordination::limits::LARGE_MESSAGE_BYTES;
+use coordination::usage::Usage;
+use guest_replica::SLOW_WRITE_MS;
+use protocol::messages::Status;
+use shared_registers::advice::SET_DURABILITY;
+use shared_registers::ids::ServerId;
+use shared_registers::limits::SLOW_SYNC_MS;
+
+use crate::health::walls::{Resource, ServerWall, WallKind};
+use crate::health::{StatusReport, counter, fixed_keys, is_set, large_limits, repairs, usage};
+
+/// A space, or a guest's memory or disk, is reported from this percentage on.
+/// `packaging/monitoring/alerts.yml` has the same.
+const NEARLY_FULL: u64 = 80;
+/// How many spaces get a warning: the fullest.
+const SPACES_NAMED: usize = 8;
+
+/// Something that needs attention.
+#[derive(Debug)]
+pub(crate) struct Warning {
+    /// A clause for the verdict.
+    pub(crate) what: String,
+    /// The details, and what to do.
+    pub(crate) advice: String,
+}
+
+impl fmt::Display for Warning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.what, self.advice)
+    }
+}
+
+/// All warnings. `durability_unset` is about the local `cluster.toml`; each server reports its own.
+pub(crate) fn find(
+    reports: &[StatusReport],
+    walls: &[ServerWall],
+    durability_unset: bool,
+) -> Vec<Warning> {
+    let answers =
+        || reports.iter().enumerate().filter_map(|(id, got)| Some((id, got.as_ref().ok()?)));
+    let mut all = Vec::from_iter(answers().filter_map(|(id, status)| slow_disk(id, status)));
+    for (id, status) in answers() {
+        let resources = Resource::reported_by(status).into_iter();
+        all.extend(resources.filter_map(|resource| near_limit(id, resource, walls[id])));
+        all.extend(repairs::warnings(
+            ServerId(id as u16),
+            reports.len(),
+            status,
+            SystemTime::now(),
+        ));
+    }
+    let spaces = usage::spaces(reports);
+    all.extend(spaces.iter().filter_map(|(name, usage)| full(name, usage)).take(SPACES_NAMED));
+    if let Some(fill) = usage::service(reports).filter(|fill| fill.percent() >= NEARLY_FULL) {
+        let what = format!("the coordination service is {}% full", fill.percent());
+        let advice = "its limit is fixed; delete entries or spaces".to_owned();
+        all.push(Warning { what, advice });
+    }
+    if usage::has_large_limits(reports) {
+        all.extend(answers().filter_map(|(id, status)| low_payload_limit(id, status)));
+    }
+    all.extend(accepts_fixed_keys(reports));
+    all.extend((reports.len() == 1).then(alone));
+    let unset = answers().filter(|(_, status)| is_set(status, "durability_unset"));
+    let what = match &Vec::from_iter(unset.map(|(id, _)| id.to_string()))[..] {
+        _ if durability_unset => "cluster.toml has no `durability` line".to_owned(),
+        [] => return all,
+        [id] => format!("server {id} was started without a `durability` line"),
+        ids => format!("servers {} were started without a `durability` line", ids.join(", ")),
+    };
+    all.push(Warning { what, advice: SET_DURABILITY.to_owned() });
+    all
+}
+
+/// The warning about `f = 0`.
+pub(crate) fn alone() -> Warning {
+    Warning {
+        what: "one server (f = 0) survives no failure and no break-in".to_owned(),
+        advice: "use it only for development; `difato cluster change` adds servers".to_owned(),
+    }
+}
+
+fn low_payload_limit(id: usize, status: &Status) -> Option<Warning> {
+    let (process, _) = large_limits::too_low(status).filter(|_| status.host_up)?;
+    Some(Warning {
+        what: format!("the {process} of server {id} cannot take the largest entries"),
+        advice: format!(
+            "the cluster has the large limits; set max_payload_bytes = {LARGE_MESSAGE_BYTES} in \
+             that server's cluster.toml, and restart it with this release"
+        ),
+    })
+}
+
+fn accepts_fixed_keys(reports: &[StatusReport]) -> Option<Warning> {
+    let servers = fixed_keys::servers(reports)?;
+    let next = match fixed_keys::clients(reports) {
+        _ if !fixed_keys::all_can_name_clients(reports) => "upgrade all servers".to_owned(),
+        Some(clients) => format!("they are still used by {clients}"),
+        None => "no client is known to use them".to_owned(),
+    };
+    Some(Warning {
+        what: format!("fixed keys are accepted by {servers}"),
+        advice: format!("a stolen one stays valid; {next}; see `difato keys --help`"),
+    })
+}
+
+fn slow_disk(id: usize, status: &Status) -> Option<Warning> {
+    let operations = [
+        ("host_sync_ms", SLOW_SYNC_MS, "a sync of its host"),
+        ("snapshot_write_ms", SLOW_WRITE_MS, "a write of its guest's snapshots"),
+    ];
+    let slow = operations.into_iter().filter_map(|(name, slow, what)| {
+        let ms = counter(status, name).filter(|ms| *ms >= slow)?;
+        Some(format!("{what} has taken {ms} ms"))
+    });
+    let slow = Vec::from_iter(slow);
+    (!slow.is_empty()).then(|| Warning {
+        what: format!("the disk of server {id} is slow"),
+        advice: format!("{}; check the disk, and what else writes to it", slow.join(", and ")),
+    })
+}
+
+fn near_limit(id: usize, resource: Resource, wall: ServerWall) -> Option<Warning> {
+    let percent = resource.percent().filter(|percent| *percent >= NEARLY_FULL)?;
+    let (name, used, limit) = (resource.name, resource.used?, resource.limit?);
+    let remedy = match wall.kind {
+        WallKind::VirtualMachine => format!("give its virtual machine more {name}"),
+        _ => format!("raise `{name}` in its server.toml, and restart the server"),
+    };
+    Some(Warning {
+        what: format!("the guest of server {id} uses {percent}% of its {name} limit"),
+        advice: format!("it reports {used} of {limit} bytes; {remedy}"),
+    })
+}
+
+fn full(name: &str, usage: &Usage) -> Option<Warning> {
+    let percent = Some(usage.urgency()).filter(|percent| *percent >= NEARLY_FULL)?;
+    let (what, fill, flag) = if usage.space.percent() == percent {
+        let both = usage.share.percent() >= NEARLY_FULL;
+        ("the space", usage.space, if both { "--per-client SIZE --bytes" } else { "--bytes" })
+    } else {
+        ("one client's share of the space", usage.share, "--per-client")
+    };
+    // A valid name needs no quotes, but may look like a flag.
+    let command = if name.starts_with('-') {
+        format!("difato space change --client 0 {flag} SIZE -- {name}")
+    } else {
+        format!("difato space change {name} --client 0 {flag} SIZE")
+    };
+    Some(Warning {
+        what: format!("{what} {name:?} is {percent}% full"),
+        advice: format!(
+            "it holds {} of {} bytes; delete entries, or enlarge it with `{command}`",
+            fill.used, fill.limit
+        ),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use shared_registers::cluster::Wall;
+
+    use super::*;
+    use crate::health::walls;
+    use crate::health::walls::tests::reporting;
+
+    #[test]
+    fn a_guest_near_a_limit_is_named_with_the_setting() {
+        let reports = [
+            &[("memory_bytes", 79), ("memory_limit_bytes", 100), ("disk_bytes", u64::MAX)][..],
+            &[("memory_bytes", 80), ("memory_limit_bytes", 100)],
+            &[("disk_bytes", u64::MAX), ("disk_limit_bytes", u64::MAX), ("wall", 2)],
+        ];
+        let reports = reports.map(|said| Ok(reporting(said)));
+        let walls = walls::find(&[Some(Wall::Sandbox); 3], &reports);
+        let found = Vec::from_iter(find(&reports, &walls, false).iter().map(Warning::to_string));
+        let [memory, disk, _fixed_keys] = &found[..] else { panic!("{found:?}") };
+        assert!(memory.contains("server 1 uses 80%") && memory.contains("`memory` in"), "{memory}");
+        assert!(disk.contains("server 2 uses 100%") && disk.contains("`disk` in"), "{disk}");
+    }
+}

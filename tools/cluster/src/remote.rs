@@ -1,0 +1,4 @@
+//! Other machines: ssh, the unit, and every command line that is sent to a host.
+
+pub(crate) mod next_steps;
+pub(crate) mod ssh;
