@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 const PUBLIC: [&str; 2] = ["protocol", "shared-registers"];
-const READERS: [&str; 10] = [
+const READERS: [&str; 11] = [
     "bench",
     "client",
     "guard",
@@ -15,6 +15,7 @@ const READERS: [&str; 10] = [
     "shared-registers",
     "tools/cluster",
     "tools/coordinate",
+    "tools/folder",
     ".",
 ];
 

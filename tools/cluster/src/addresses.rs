@@ -2,9 +2,14 @@
 //! out. They are no errors, because one machine can have all the addresses.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
+use anyhow::{Context, Result};
+use nix::ifaddrs::getifaddrs;
+use nix::sys::socket::SockaddrStorage;
 use shared_registers::cluster::{ServerAddresses, names};
+
+use crate::error::bad_input;
 
 /// Whether the addresses of one network name more than one machine.
 pub(crate) fn span_machines(servers: &[ServerAddresses]) -> bool {
@@ -50,6 +55,55 @@ pub(crate) fn is_local(address: &SocketAddr) -> bool {
     let ip = address.ip().to_canonical();
     let name = names::name_of(address).unwrap_or_default();
     ip.is_loopback() || ip.is_unspecified() || format!(".{name}").contains(".localhost:")
+}
+
+const HOST_PORT: u16 = 7000;
+const GUEST_PORT: u16 = 7001;
+
+/// The addresses of each machine's host agent and guest.
+pub(crate) fn of_machines(words: &[String]) -> Result<Vec<(SocketAddr, SocketAddr)>> {
+    let is_separator = |c: char| c == ',' || c.is_whitespace();
+    let machines = words.iter().flat_map(|word| word.split(is_separator));
+    let hosts = machines.filter(|machine| !machine.is_empty()).map(address);
+    hosts.map(|host| host.map(|host| (host, SocketAddr::new(host.ip(), GUEST_PORT)))).collect()
+}
+
+/// The address of a machine's host agent.
+fn address(machine: &str) -> Result<SocketAddr> {
+    let bare = machine.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    let is_name = machine.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && machine.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
+    let found = match bare.unwrap_or(machine).parse::<IpAddr>() {
+        Ok(ip) => (!ip.is_unspecified()).then(|| SocketAddr::new(ip, HOST_PORT)),
+        Err(_) if is_name => names::from_text(&format!("{machine}:{HOST_PORT}")).ok(),
+        Err(_) => None,
+    };
+    found.ok_or_else(|| {
+        let advice = if machine.contains('@') {
+            "; put the user for ssh into ~/.ssh/config"
+        } else if names::from_text(machine).is_ok() {
+            "; for other ports than 7000 and 7001, use --trusted and --payload"
+        } else {
+            ""
+        };
+        bad_input(format!("{machine:?} is not the name or the address of a machine{advice}"))
+    })
+}
+
+/// Whether this machine has the address.
+pub(crate) fn is_here(address: &SocketAddr) -> Result<bool, String> {
+    let found = names::find(address, 0).map_err(|why| why.replace("; trying again", ""))?;
+    let (ip, own) = (found.ip().to_canonical(), own_addresses().map_err(|it| format!("{it:#}"))?);
+    Ok(ip.is_loopback() || ip.is_unspecified() || own.contains(&ip))
+}
+
+fn own_addresses() -> Result<Vec<IpAddr>> {
+    let ip = |address: SockaddrStorage| {
+        let v4 = address.as_sockaddr_in().map(|it| it.ip().into());
+        v4.or(address.as_sockaddr_in6().map(|it| it.ip().into()))
+    };
+    let interfaces = getifaddrs().context("cannot list this machine's addresses")?;
+    Ok(interfaces.filter_map(|interface| ip(interface.address?)).collect())
 }
 
 #[cfg(test)]

@@ -6,18 +6,7 @@
 use std::fmt;
 
 use client::ClientError;
-
-/// Invalid input. The text says what is wrong, where, and what to do. Exit code 2.
-#[derive(Debug)]
-pub struct BadInput(pub String);
-
-impl fmt::Display for BadInput {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for BadInput {}
+pub use cluster_folder::error::{BadInput, bad_input};
 
 /// The reader closed stdout, as in `difato listen | head`. This is not a failure.
 #[derive(Debug)]
@@ -74,11 +63,6 @@ impl fmt::Display for Exit {
 }
 
 impl std::error::Error for Exit {}
-
-/// [`BadInput`] as the error that the command's functions return.
-pub fn bad_input(why: impl Into<String>) -> anyhow::Error {
-    anyhow::Error::new(BadInput(why.into()))
-}
 
 /// Whether the user has to correct a key file or an argument.
 pub fn is_bad_client_input(error: &ClientError) -> bool {

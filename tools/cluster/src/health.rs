@@ -42,6 +42,8 @@ use crate::session::Operator;
 /// The status of one server, or why it is unknown.
 pub(crate) type StatusReport = Result<Status, StatusError>;
 
+/// The time limit for a status query.
+pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to retry before reporting a transient problem. This covers the first sequencer change,
 /// with a margin.
 const TRANSIENT_WAIT: Duration = Duration::from_secs(2);

@@ -37,24 +37,18 @@
 #![allow(rustdoc::private_intra_doc_links)]
 
 mod addresses;
-mod bundle;
-mod cluster_text;
 mod commands;
 pub mod environment;
 pub mod error;
-mod files;
 mod health;
 mod local;
-mod new_folder;
 pub mod output;
-pub mod registers;
 mod remote;
-mod server_settings;
 pub mod session;
-mod shell;
 pub mod table;
 pub mod units;
 
+pub use cluster_folder::registers;
 pub use commands::{
     backup, demo, generation, init, listen, members, monitor, retire, send, server, status, up,
 };

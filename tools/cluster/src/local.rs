@@ -1,5 +1,9 @@
 //! A cluster on this machine: its processes, a temporary one, and measured loads.
 
+pub(crate) mod first_commands;
+pub(crate) mod guest;
 pub mod load;
+pub(crate) mod new_cluster;
+pub(crate) mod serving;
 pub mod supervisor;
 pub mod temp_cluster;

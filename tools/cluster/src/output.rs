@@ -5,8 +5,9 @@
 //! [`log`] does.
 
 use std::fmt::Write as _;
+use std::fs::File;
 use std::io;
-use std::io::{ErrorKind, StdoutLock, Write};
+use std::io::{BufWriter, ErrorKind, IsTerminal, StdoutLock, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{LazyLock, Mutex, PoisonError};
 
@@ -18,7 +19,7 @@ use nix::unistd::dup2_stdout;
 use serde_json::Value;
 use shared_registers::lines::Lines;
 
-use crate::error::OutputClosed;
+use crate::error::{OutputClosed, bad_input};
 
 /// Buffered stdout that the caller flushes.
 pub struct Output(io::BufWriter<StdoutLock<'static>>);
@@ -132,4 +133,15 @@ fn closed(done: io::Result<()>) -> Result<()> {
         }
         done => done.context("cannot write to stdout"),
     }
+}
+
+/// Stdout, unless it is a terminal. `command` completes the advice.
+pub(crate) fn for_bundle(command: &str) -> Result<BufWriter<File>> {
+    if io::stdout().is_terminal() {
+        return Err(bad_input(format!(
+            "a bundle holds keys and is not for a terminal; add `| ssh MACHINE {command} -`"
+        )));
+    }
+    let stdout = io::stdout().as_fd().try_clone_to_owned().context("cannot open stdout")?;
+    Ok(BufWriter::new(stdout.into()))
 }

@@ -2,3 +2,4 @@
 
 pub(crate) mod next_steps;
 pub(crate) mod ssh;
+pub(crate) mod unit;

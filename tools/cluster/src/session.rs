@@ -9,12 +9,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use client::generation::request_keys;
 use client::{Client, ClientConfig, Ignored, StatusError, name_liars};
+use cluster_folder::clients::operator_keys;
 use protocol::messages::Status;
 use protocol::trace::Points;
 use shared_registers::cluster::{ClientKeys, Cluster, ConfigError, OperatorKeys, Paths, load_keys};
-use shared_registers::crypto::Secret;
 use shared_registers::ids::{ClientId, ServerId};
-use shared_registers::ticket::operator_key;
 use tokio::runtime;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
@@ -131,11 +130,6 @@ pub fn force_exit_after_interrupt() {
     });
 }
 
-/// E1: the operator's keys, from the request keys of client 0.
-pub(crate) fn operator_keys(client_0: &[Secret]) -> OperatorKeys {
-    OperatorKeys { replies: client_0.iter().map(|key| operator_key(&key.mac_key())).collect() }
-}
-
 /// The configuration and keys for status queries.
 pub struct Operator {
     /// The cluster's description.
@@ -164,14 +158,14 @@ impl Operator {
             if !cluster.dials_with_tickets() {
                 return Err(error);
             }
-            Operator::of_client_0(cluster, &load_keys(&paths.client_keys(ClientId(0)))?)
+            Operator::of_client_0(&cluster, &load_keys(&paths.client_keys(ClientId(0)))?)
         })
     }
 
     /// E1: for a cluster whose keys expire.
-    pub(crate) fn of_client_0(cluster: Cluster, keys: &ClientKeys) -> Result<Operator> {
-        let keys = operator_keys(&request_keys(&cluster, ClientId(0), keys)?);
-        Ok(Operator { cluster, keys })
+    pub(crate) fn of_client_0(cluster: &Cluster, keys: &ClientKeys) -> Result<Operator> {
+        let keys = operator_keys(&request_keys(cluster, ClientId(0), keys)?);
+        Ok(Operator { cluster: cluster.clone(), keys })
     }
 
     pub(crate) fn keys(&self) -> &OperatorKeys {

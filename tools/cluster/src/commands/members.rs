@@ -6,9 +6,7 @@
 //! `difato keys`, which changes the same files.
 
 pub mod args;
-mod folder;
 pub mod keys;
-mod list;
 mod machine;
 mod remote;
 mod report;
@@ -16,21 +14,17 @@ mod servers;
 mod sharing;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::Result;
-use client::directory;
-use folder::Folder;
-use list::{ClientList, NewKeys};
+use cluster_folder::Folder;
+use cluster_folder::clients::current_list;
+use cluster_folder::clients::list::{ClientList, NewKeys};
 use protocol::limits::MAX_ROTATIONS;
-use protocol::roster::{GuestPublics, Roster};
-use protocol::signing::SigningKey;
-use shared_registers::cluster::{ClientKeys, Cluster, OperatorKeys, Paths, load_keys};
-use shared_registers::crypto::PublicKey;
-use shared_registers::ids::{ClientId, ServerId};
+use shared_registers::cluster::Paths;
+use shared_registers::ids::ClientId;
 use shared_registers::limits::MAX_CLIENTS;
 
-use crate::cluster_text;
 use crate::commands::members::args::{ChangeArgs, ClientCommand};
 use crate::error::bad_input;
 
@@ -56,71 +50,6 @@ pub fn run(command: ClientCommand) -> Result<()> {
         ClientCommand::Export(args) => machine::export(&args),
         ClientCommand::Install(args) => machine::install(&args),
     }
-}
-
-/// The path of the signed list.
-pub(crate) fn list_path(paths: &Paths) -> PathBuf {
-    paths.keys().join("clients.key")
-}
-
-/// Fails if a folder knows of changes that its list lacks. A host would then admit revoked keys.
-pub(crate) fn check_list(paths: &Paths) -> Result<()> {
-    let folder = Folder::open(paths.dir())?;
-    match folder.list()? {
-        Some(list) => folder.check(&list.roster, false),
-        None if directory::load(paths)?.version == 0 => Ok(()),
-        None => Err(bad_input(format!(
-            "clients were changed, but there is no {}; run `difato client apply` here with the \
-             newest copy of that file",
-            folder.list_path().display()
-        ))),
-    }
-}
-
-/// Replaces `keys/operator.key`. Whoever could read the file still can.
-pub(crate) fn write_operator_keys(paths: &Paths, keys: &OperatorKeys) -> Result<()> {
-    Folder::open(paths.dir())?.write_operator_keys(keys)
-}
-
-/// Writes the files that derive from a new folder's list, if it has one.
-pub(crate) fn write_derived(paths: &Paths) -> Result<()> {
-    let folder = Folder::open(paths.dir())?;
-    folder.list()?.map_or(Ok(()), |list| folder.install(&list))
-}
-
-/// The public keys of the clients with which the cluster was created, from any server's key file.
-pub(crate) fn first_publics(paths: &Paths, cluster: &Cluster) -> Option<Vec<PublicKey>> {
-    let files =
-        ServerId::all(cluster.n()).flat_map(|id| [paths.host_keys(id), paths.guest_keys(id)]);
-    files.flat_map(|file| load_keys::<GuestPublics>(&file)).map(|keys| keys.publics).next()
-}
-
-/// The operator's client list.
-pub(crate) struct SignedList {
-    pub(crate) version: u32,
-    /// Client 0's key when the cluster was created.
-    pub(crate) first_signer: PublicKey,
-    /// Empty if no client was ever changed.
-    pub(crate) text: String,
-}
-
-/// Fails unless the folder has the newest list that it knows of, and client 0's current key.
-pub(crate) fn signed_list(paths: &Paths) -> Result<SignedList> {
-    let _lock = cluster_text::lock(paths)?;
-    let (list, _) = current_list(&Folder::open(paths.dir())?)?;
-    let Roster { version, first_signer, .. } = list.roster;
-    let text = if version == 0 { String::new() } else { list.text()?.to_string() };
-    Ok(SignedList { version, first_signer, text })
-}
-
-/// Gives the folder of a host's next generation the newer of its present list and the plan's.
-pub(crate) fn take_newer_list(next: &Paths, present: &Paths, planned: &str) -> Result<()> {
-    let path = list_path(present);
-    let own = path.exists().then(|| ClientList::read(&path)).transpose()?;
-    let lists = ClientList::parse(planned.as_bytes()).into_iter().chain(own);
-    let Some(list) = lists.max_by_key(|list| list.roster.version) else { return Ok(()) };
-    let folder = Folder::open(next.dir())?;
-    folder.check(&list.roster, false).and_then(|()| folder.install(&list))
 }
 
 /// Takes the folder's list to all hosts, if it has changed since a plan was made.
@@ -163,32 +92,6 @@ fn make(change: &Change, args: &ChangeArgs) -> Result<()> {
     let printed = report::changed(&folder, &new, &ids, remote.as_ref(), args.folder.json);
     remote.map_or(Ok(()), |remote| remote.check(&folder))?;
     printed.and(followed)
-}
-
-/// The folder's list and the key that may change it. Completes an interrupted command first.
-fn current_list(folder: &Folder) -> Result<(ClientList, SigningKey)> {
-    let stored = folder.list()?;
-    if let Some(list) = &stored {
-        folder.check(&list.roster, false)?;
-        folder.install(list)?;
-    }
-    let path = folder.paths.client_keys(ClientId(0));
-    let at = path.display();
-    if !path.try_exists().unwrap_or(true) {
-        return Err(bad_input(format!(
-            "client 0 must sign the change, but there is no {at}; run this command in the folder \
-             that has that key, then `difato client apply` here with its keys/clients.key"
-        )));
-    }
-    let signer = SigningKey::new(&load_keys::<ClientKeys>(&path)?.signing);
-    let list = stored.unwrap_or_else(|| ClientList::new(signer.public()));
-    folder.check(&list.roster, false)?;
-    if signer.public() != list.roster.signer() {
-        return Err(bad_input(format!(
-            "{at} is not the current key of client 0; use the file from its last rotation"
-        )));
-    }
-    Ok((list, signer))
 }
 
 /// The clients that a change concerns, if the change is possible.

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use client::StatusError;
+use cluster_folder::retired;
 use guest_replica::Crash;
 use serde_json::json;
 use shared_registers::advice::unset_durability;
@@ -28,10 +29,8 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use self::limits::{RELOAD_INTERVAL, ROUND_WAIT};
-use crate::commands::retire;
-use crate::commands::status::STATUS_TIMEOUT;
 use crate::health::snapshot::Snapshot;
-use crate::health::{StatusReport, Verdicts, repairs, walls};
+use crate::health::{STATUS_TIMEOUT, StatusReport, Verdicts, repairs, walls};
 use crate::{health, output};
 
 /// What the cluster's folder says.
@@ -52,7 +51,7 @@ impl Settings {
         let paths = Paths::new(dir);
         let cluster = Cluster::load(&paths)?;
         let keys = load_keys(&paths.operator_keys())?;
-        let is_retired = |id| retire::is_retired(&paths, &cluster, id);
+        let is_retired = |id| retired::is_retired(&paths, &cluster, id);
         let retired = ServerId::all(cluster.n()).map(is_retired).collect();
         let durability_unset = unset_durability(&paths, &cluster).is_some();
         let enforced = walls::enforced(&paths, cluster.n());

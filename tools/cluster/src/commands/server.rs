@@ -11,7 +11,7 @@
 
 pub mod args;
 mod export;
-pub(crate) mod install;
+mod install;
 mod new_address;
 mod run;
 mod upgrade;
@@ -20,11 +20,6 @@ use anyhow::Result;
 
 use crate::commands::generation::{finish, offer, switch};
 use crate::commands::server::args::ServerCommand;
-
-/// The name of the systemd unit, and of its user.
-pub(crate) const UNIT: &str = "difato-server";
-/// The unit's folder.
-pub(crate) const DIR: &str = "/var/lib/difato-server";
 
 /// Runs `difato server`.
 pub fn run(command: &ServerCommand) -> Result<()> {

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use client::StatusError;
+use cluster_folder::retired;
 use protocol::messages::{CatchingUp, Held, StableAt, Stage, Status};
 use serde::Serialize;
 use shared_registers::advice::unset_durability;
@@ -25,20 +26,17 @@ use shared_registers::cluster::Paths;
 use shared_registers::ids::ServerId;
 use shared_registers::layout::waits_in_words;
 
-use crate::commands::retire;
 use crate::commands::status::args::StatusArgs;
 use crate::error::{CheckFailed, OutputClosed};
 use crate::health::repairs::{Mended, Replacement};
 use crate::health::snapshot::Snapshot;
 use crate::health::walls::ServerWall;
-use crate::health::{repairs, usage, walls};
+use crate::health::{STATUS_TIMEOUT, repairs, usage, walls};
 use crate::session::Operator;
 use crate::table::{columns, left_aligned};
 use crate::units::roughly;
 use crate::{health, output, session};
 
-/// The time limit for a status query.
-pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Limits on the number of counters per server and the length of their names. A correct guest stays
 /// within both.
 const COUNTERS: usize = 256;
@@ -219,7 +217,7 @@ impl Check {
     async fn run(dir: &Path, operator: &Operator) -> Check {
         let (reports, orders) = health::check(operator, STATUS_TIMEOUT).await;
         let (paths, n) = (Paths::new(dir), reports.len());
-        let retired = ServerId::all(n).map(|id| retire::is_retired(&paths, &operator.cluster, id));
+        let retired = ServerId::all(n).map(|id| retired::is_retired(&paths, &operator.cluster, id));
         let unset = unset_durability(&paths, &operator.cluster).is_some();
         let answers = Answer::all(reports.clone());
         let enforced = walls::enforced(&paths, n);

@@ -5,14 +5,13 @@
 
 pub mod args;
 mod events;
-pub(crate) mod guest;
 mod start;
 
-use std::fmt;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use client::StatusError;
+use cluster_folder::retired;
 use guest_replica::log;
 use serde_json::json;
 use shared_registers::advice::unset_durability;
@@ -21,24 +20,19 @@ use shared_registers::ids::ServerId;
 
 use self::events::Events;
 use self::start::Start;
-use crate::commands::retire;
 use crate::commands::up::args::UpArgs;
-use crate::error::bad_input;
 use crate::health::{StatusReport, lost};
-use crate::local::supervisor::{Role, Supervisor};
+use crate::local::guest;
+pub use crate::local::serving::until_serving;
+use crate::local::serving::{POLL_INTERVAL, STATUS_TIMEOUT, State, state_of};
+use crate::local::supervisor::Supervisor;
 use crate::session::{Interrupt, Operator};
-use crate::{health, output, session};
+use crate::{output, session};
 
-/// How often we look for dead processes.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The time limit for a status query.
-const STATUS_TIMEOUT: Duration = Duration::from_millis(400);
 /// The time between status queries while the cluster is healthy.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 /// A problem is reported after it has lasted this long.
 const REPORT_AFTER: Duration = Duration::from_secs(5);
-/// The time in which a new cluster must start.
-const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs `difato cluster up`.
 pub fn run(args: UpArgs) -> Result<()> {
@@ -87,7 +81,7 @@ async fn watch(
         for death in supervisor.deaths() {
             match death.bad_input() {
                 // R6: the others continue without a retired server, and its guest has no host.
-                Some(why) if retire::is_retired(paths, cluster, death.id()) => {
+                Some(why) if retired::is_retired(paths, cluster, death.id()) => {
                     events.problem(&death.to_json(), &why);
                     supervisor.give_up(death.id());
                 }
@@ -149,37 +143,6 @@ async fn query_own(supervisor: &mut Supervisor, operator: &Operator) -> Vec<Stat
     reports
 }
 
-/// The health of a cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum State {
-    /// It can order requests, and every running server takes part.
-    Healthy,
-    /// It can order requests, but some running servers take no part.
-    Degraded(String),
-    /// It cannot order requests.
-    Unavailable(String),
-}
-
-impl State {
-    fn name(&self) -> &'static str {
-        match self {
-            State::Healthy => "serving",
-            State::Degraded(_) => "degraded",
-            State::Unavailable(_) => "unavailable",
-        }
-    }
-}
-
-impl fmt::Display for State {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            State::Healthy => write!(f, "all servers are healthy"),
-            State::Degraded(missed) => f.write_str(&health::degraded_message(missed)),
-            State::Unavailable(why) => write!(f, "this cluster cannot order requests: {why}"),
-        }
-    }
-}
-
 /// The last reported state of the cluster.
 struct Reported {
     last: Option<State>,
@@ -198,36 +161,6 @@ impl Reported {
         self.since = now;
         self.last = Some(state.clone());
         (!known).then_some(state)
-    }
-}
-
-fn state_of(supervisor: &Supervisor, f: usize, reports: &[StatusReport]) -> State {
-    if let Err(trouble) = health::can_order(f, reports) {
-        return State::Unavailable(trouble.to_string());
-    }
-    // Dead processes were already reported.
-    let runs = |id| supervisor.runs(Role::GuestReplica, id) && supervisor.runs(Role::HostAgent, id);
-    let missed = health::not_serving(reports).into_iter().filter(|problem| runs(problem.server));
-    let missed: Vec<String> = missed.map(|problem| problem.why).collect();
-    if missed.is_empty() { State::Healthy } else { State::Degraded(missed.join("; ")) }
-}
-
-/// Waits until all servers are serving. Fails if a process dies or the time limit passes.
-pub async fn until_serving(supervisor: &mut Supervisor, operator: &Operator) -> Result<()> {
-    let started = Instant::now();
-    loop {
-        if let Some(death) = supervisor.deaths().into_iter().next() {
-            return Err(death.bad_input().map_or_else(|| anyhow::anyhow!("{death}"), bad_input));
-        }
-        let reports = operator.query_status(STATUS_TIMEOUT).await;
-        let state = state_of(supervisor, operator.cluster.f, &reports);
-        if state == State::Healthy {
-            return Ok(());
-        }
-        if started.elapsed() > START_TIMEOUT {
-            bail!("not serving after {} s: {state}", START_TIMEOUT.as_secs());
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

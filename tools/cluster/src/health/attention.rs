@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use cluster_folder::shell::{quote, quote_path};
 use serde::Serialize;
 use shared_registers::cluster::{Paths, ServerAddresses};
 use shared_registers::ids::ServerId;
@@ -12,7 +13,6 @@ use crate::health::liars::Lie;
 use crate::health::snapshot::Snapshot;
 use crate::health::walls::{SET_WALL, Source, WallKind, without_wall};
 use crate::health::{Cause, Problem};
-use crate::shell::{quote, quote_path};
 
 /// One thing that needs the operator.
 #[derive(Clone, Debug, Serialize)]

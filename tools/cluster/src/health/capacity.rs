@@ -10,9 +10,8 @@ use anyhow::Result;
 use coordination::limits::{DEFAULT_SPACE_BYTES, HISTORY_BYTES};
 use guard::limits::BASE_MEMORY;
 
-use crate::commands::status::STATUS_TIMEOUT;
 use crate::error::bad_input;
-use crate::health::{StatusReport, counter, usage};
+use crate::health::{STATUS_TIMEOUT, StatusReport, counter, usage};
 use crate::output;
 use crate::session::Operator;
 

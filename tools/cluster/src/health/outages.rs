@@ -12,6 +12,7 @@ use client::{Client, Reach};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
+use crate::health::STATUS_TIMEOUT;
 use crate::session::Operator;
 use crate::{health, output};
 
@@ -21,8 +22,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const UNREACHED: Duration = Duration::from_secs(3);
 /// How often to query the servers' status.
 const STATUS_INTERVAL: Duration = Duration::from_secs(5);
-/// The time limit for a status query.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Reports when too few servers are connected for a while, and when enough are back. If `dir` has
 /// the operator's keys, also reports when the cluster cannot order. Never returns.

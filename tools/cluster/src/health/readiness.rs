@@ -9,9 +9,8 @@ use anyhow::Result;
 use protocol::messages::Status;
 use shared_registers::cluster::{Paths, Retired};
 
-use crate::commands::status::STATUS_TIMEOUT;
 use crate::error::bad_input;
-use crate::health::is_verified;
+use crate::health::{STATUS_TIMEOUT, is_verified};
 use crate::session::Operator;
 
 /// Asks all servers, and returns whether all have switched already. `has_switched` says that of one

@@ -20,6 +20,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use cluster_folder::shell::quote_path;
 pub use death::Death;
 use death::with_process_name;
 use guard::Level;
@@ -39,7 +40,6 @@ use shared_registers::ids::ServerId;
 
 use crate::error::bad_input;
 use crate::output;
-use crate::shell::quote_path;
 
 const ROLES: [Role; 2] = [Role::HostAgent, Role::GuestReplica];
 

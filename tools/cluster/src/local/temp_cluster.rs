@@ -16,10 +16,9 @@ use shared_registers::ids::{ServerId, Term};
 use tempfile::TempDir;
 use tokio::time::sleep;
 
-use crate::commands::init::ClusterSettings;
-use crate::commands::init::args::ApplicationName;
-use crate::commands::{init, up};
+use crate::local::new_cluster::ClusterSettings;
 use crate::local::supervisor::{Programs, Supervisor};
+use crate::local::{new_cluster, serving};
 use crate::session::Operator;
 
 /// The timeout of one status query.
@@ -53,7 +52,7 @@ impl Spec {
     /// An `echo-sized` cluster of 2`f`+1 servers with keys for `clients`, durability `process`.
     pub fn new(f: usize, clients: u32) -> Spec {
         let (durability, client_auth) = (Durability::Process, ClientAuth::Mac);
-        let (application, programs) = (ApplicationName::EchoSized.name(), Programs::new());
+        let (application, programs) = ("echo-sized", Programs::new());
         let wall = Wall::Sandbox;
         Spec { application, f, clients, durability, client_auth, spin_us: 0, programs, wall }
     }
@@ -89,11 +88,11 @@ impl TempCluster {
             spin_us: spec.spin_us,
             fixed_keys: false,
         };
-        let cluster = init::create(&dir, &wanted)?;
+        let cluster = new_cluster::create(&dir, &wanted)?;
         let operator = Operator::load(&dir)?;
         let supervisor = Supervisor::start(&dir, &cluster, &spec.programs, Some(spec.wall))?;
         let mut this = TempCluster { supervisor, operator, dir, folder };
-        up::until_serving(&mut this.supervisor, &this.operator).await?;
+        serving::until_serving(&mut this.supervisor, &this.operator).await?;
         Ok(this)
     }
 

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::Path;
 
+use cluster_folder::shell::{quote, quote_path};
 use shared_registers::cluster::{Cluster, ServerAddresses};
 
 use crate::addresses;
-use crate::shell::{quote, quote_path};
 
 /// The steps for a cluster on several machines.
 pub(crate) fn on_machines(dir: &Path, cluster: &Cluster) -> String {

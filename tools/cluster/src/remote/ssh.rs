@@ -9,10 +9,10 @@ use std::io::{Read, Seek, SeekFrom};
 use std::process::{ChildStdout, Command, Stdio};
 
 use anyhow::{Context, Result, anyhow};
+use cluster_folder::shell::quote;
 use shared_registers::cluster::ServerAddresses;
 
 use crate::addresses;
-use crate::shell::quote;
 
 /// No terminal may change the bytes, and a dead machine must not hold up the command for long.
 const OPTIONS: [&str; 5] = ["-T", "-o", "ConnectTimeout=20", "-o", "ServerAliveInterval=15"];

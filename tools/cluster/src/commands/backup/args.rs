@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use cluster_folder::state::archive::GuestKind;
 use serde::{Deserialize, Serialize};
 use shared_registers::cluster::names;
 use shared_registers::ids::OrderNumber;
@@ -88,4 +89,13 @@ pub enum Guests {
     Process,
     /// Virtual machines, with snapshots in DIR/snapshots/ID.disk.
     Vm,
+}
+
+impl From<Guests> for GuestKind {
+    fn from(guests: Guests) -> GuestKind {
+        match guests {
+            Guests::Process => GuestKind::Process,
+            Guests::Vm => GuestKind::Vm,
+        }
+    }
 }

@@ -2,13 +2,12 @@
 //! out. No key leaves that machine.
 
 use anyhow::{Result, anyhow, ensure};
+use cluster_folder::state::archive::Archive;
 use shared_registers::cluster::{Cluster, ServerAddresses};
 
-use super::archive::Archive;
 use crate::commands::backup::args::BackupArgs;
-use crate::commands::server;
 use crate::output;
-use crate::remote::ssh;
+use crate::remote::{ssh, unit};
 
 /// The backup of the first host that has every answered request. With `--allow-stale`, and without
 /// such a host, the newest of all.
@@ -34,7 +33,7 @@ pub(super) fn fetch(cluster: &Cluster, args: &BackupArgs) -> Result<Archive> {
 
 fn fetch_from(server: &ServerAddresses, cluster: &Cluster, args: &BackupArgs) -> Result<Archive> {
     let timeout = humantime::format_duration(args.timeout).to_string();
-    let mut words = vec!["difato", "backup", "--dir", server::DIR, "--no-keys", "-"];
+    let mut words = vec!["difato", "backup", "--dir", unit::DIR, "--no-keys", "-"];
     words.extend(["--timeout", &timeout]);
     words.extend(args.allow_stale.then_some("--allow-stale"));
     let read =

@@ -13,8 +13,8 @@ use shared_registers::ids::ServerId;
 use tokio::time::{sleep, timeout};
 
 use super::{DEADLINE, Print, liar};
-use crate::commands::up;
 use crate::health::counter;
+use crate::local::serving;
 use crate::local::supervisor::{Program, Role};
 use crate::local::temp_cluster::{Spec, TempCluster};
 
@@ -108,7 +108,7 @@ async fn replace_guest(
     cluster.supervisor.kill(Role::GuestReplica, id)?;
     cluster.supervisor.set_guest(id, program);
     cluster.supervisor.start_again(Role::GuestReplica, id)?;
-    up::until_serving(&mut cluster.supervisor, &cluster.operator).await
+    serving::until_serving(&mut cluster.supervisor, &cluster.operator).await
 }
 
 /// The rival asks for the lock until `enough`, because `f + 1` servers may answer before it is

@@ -8,7 +8,7 @@ use clap::Args;
 use shared_registers::cluster::names;
 use shared_registers::ids::OrderNumber;
 
-use crate::commands::server;
+use crate::remote::unit;
 use crate::units;
 
 /// `difato cluster change`.
@@ -77,7 +77,7 @@ pub struct SealArgs {
 #[command(after_help = STEPS)]
 pub struct PrepareArgs {
     /// The server's folder. A new machine gets one.
-    #[arg(long, default_value = server::DIR)]
+    #[arg(long, default_value = unit::DIR)]
     pub(crate) dir: PathBuf,
     /// The address or name, with port, of its host agent [default: as now].
     #[arg(long, value_name = "HOST:PORT", requires = "payload", value_parser = names::from_text)]
@@ -94,7 +94,7 @@ pub struct SwitchArgs {
     /// A copy of the operator's plan.toml, or - for stdin.
     pub(crate) plan: PathBuf,
     /// The server's folder.
-    #[arg(long, default_value = server::DIR)]
+    #[arg(long, default_value = unit::DIR)]
     pub(crate) dir: PathBuf,
     /// Get the state from the other servers. Give it only after one of them has switched.
     #[arg(long)]
@@ -109,7 +109,7 @@ pub struct SwitchArgs {
 #[command(after_help = STEPS)]
 pub struct FinishArgs {
     /// The server's folder.
-    #[arg(long, default_value = server::DIR)]
+    #[arg(long, default_value = unit::DIR)]
     pub(crate) dir: PathBuf,
     /// Erase a server that the plan has left out. Stop it first.
     #[arg(long)]

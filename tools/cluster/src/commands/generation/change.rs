@@ -9,23 +9,25 @@ use std::io::{IsTerminal, Read};
 use std::{fs, io};
 
 use anyhow::{Context, Result, anyhow, bail};
+use cluster_folder::admin::{Admin, plan_path};
+use cluster_folder::files::MAX_FILE_BYTES;
+use cluster_folder::plan_file::PlanFile;
+use cluster_folder::shell::quote_path;
+use cluster_folder::state::date;
+use cluster_folder::state::planned::Backup;
 use protocol::generation::Origin;
 use shared_registers::cluster::{Paths, ServerAddresses, decode, names};
 
-use super::admin::{Admin, plan_path};
 use super::args::ChangeArgs;
 use super::offer::Offer;
-use super::plan_file::PlanFile;
-use super::{MAX_FILE_BYTES, planning, replaced, sealing};
-use crate::commands::backup::date;
-use crate::commands::backup::planned::Backup;
-use crate::commands::init::machines;
+use super::{planning, replaced, sealing};
+use crate::commands::generation::description::describe;
 use crate::commands::members;
-use crate::commands::server::{DIR, UNIT};
 use crate::error::bad_input;
 use crate::health::is_verified;
 use crate::remote::ssh;
-use crate::shell::quote_path;
+use crate::remote::unit::{DIR, UNIT};
+use crate::session::Operator;
 use crate::{addresses, output};
 
 /// Stops and erases the server in the folder `$1`.
@@ -68,7 +70,7 @@ fn say(line: &str) {
 
 /// The servers of `--machines`. A machine that has a server keeps its ports.
 fn servers(admin: &Admin, words: &[String]) -> Result<Vec<ServerAddresses>> {
-    let machines = machines::addresses(words)?;
+    let machines = addresses::of_machines(words)?;
     planning::check_count(machines.len())?;
     let server = |(id, (trusted, payload)): (u16, (std::net::SocketAddr, _))| {
         let present = admin.cluster.servers.iter().find(|it| it.trusted.ip() == trusted.ip());
@@ -101,7 +103,7 @@ fn unfinished(
         }
         // It may be an abandoned one, or one of `cluster plan`.
         if !is_adopted && !args.yes && sealing::check_replaceable(admin, restores).is_ok() {
-            output::print(&file.describe(&admin.cluster))?;
+            output::print(&describe(&file, &admin.cluster))?;
             confirm()?;
         }
         if restores {
@@ -121,7 +123,7 @@ fn plan(admin: &Admin, servers: &[ServerAddresses], args: &ChangeArgs) -> Result
     if file.needs_seal() {
         sealing::check_sealable(admin, &file).map_err(unchanged)?;
     }
-    output::print(&(dropped + &file.describe(&admin.cluster)))?;
+    output::print(&(dropped + &describe(&file, &admin.cluster)))?;
     if !args.yes {
         confirm()?;
     }
@@ -158,7 +160,7 @@ fn confirm() -> Result<()> {
 
 fn carry_out(admin: &Admin, file: &PlanFile, args: &ChangeArgs) -> Result<()> {
     let switched = switching::switch_all(admin, file, args)?;
-    let new = admin.operator_of(&file.new)?;
+    let new = Operator::of_client_0(&file.new, &admin.client_0)?;
     // The folder follows as soon as it can, so that `difato status` shows what is left to mend.
     let started = sealing::await_servers(&new, file.new.f + 1, switched.patience(args.timeout));
     if started.is_ok() {
@@ -193,7 +195,7 @@ fn dismiss(admin: &Admin, file: &PlanFile) -> Result<()> {
     if leaving.is_empty() {
         return Ok(());
     }
-    let reports = sealing::query(&admin.operator_of(&file.old)?)?;
+    let reports = sealing::query(&Operator::of_client_0(&file.old, &admin.client_0)?)?;
     for server in &leaving {
         let machine = addresses::machine(&server.trusted);
         let erased = match reports[usize::from(server.id)].as_ref().is_ok_and(is_verified) {

@@ -2,16 +2,16 @@
 
 use anyhow::{Context, Result, bail};
 use client::directory;
+use cluster_folder::state::planned::StableSnapshots;
+use cluster_folder::{admin, clients, cluster_text, host, staging};
 use shared_registers::cluster::Paths;
 
 use super::args::FinishArgs;
-use super::{admin, host, staging, switch};
-use crate::commands::backup::planned::StableSnapshots;
-use crate::commands::members;
-use crate::commands::server::UNIT;
-use crate::commands::status::STATUS_TIMEOUT;
+use super::switch;
 use crate::error::bad_input;
-use crate::{cluster_text, health, output, session};
+use crate::health::STATUS_TIMEOUT;
+use crate::remote::unit::UNIT;
+use crate::{health, output, session};
 
 pub(crate) fn run(args: &FinishArgs) -> Result<()> {
     let paths = host::enter(&args.dir)?;
@@ -38,7 +38,7 @@ fn check_serving(paths: &Paths) -> Result<()> {
     let at = paths.dir().display();
     let (cluster, me) =
         host::present(paths)?.ok_or_else(|| bad_input(format!("no server runs in {at}")))?;
-    let keys = members::keys::operator_keys_of_host(paths, me)?;
+    let keys = clients::operator_keys_of_host(paths, me)?;
     let query = client::query_server(&cluster, &keys, me, STATUS_TIMEOUT);
     let report = session::runtime()?.block_on(query);
     let is_active = |it: &client::Status| {
@@ -65,7 +65,7 @@ fn leave(paths: &Paths) -> Result<()> {
             return refuse("this server has not seen a seal; if it has left, delete its folder");
         }
     }
-    let lists = [members::list_path(paths), directory::path(paths), host::next_path(paths)];
+    let lists = [clients::list_path(paths), directory::path(paths), host::next_path(paths)];
     let files = [paths.cluster_toml()].into_iter().chain(lists);
     for file in files {
         staging::remove(&file).with_context(|| format!("cannot remove {}", file.display()))?;

@@ -9,18 +9,18 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use client::directory;
 use client::generation::HostSecret;
+use cluster_folder::cluster_text::first_id;
+use cluster_folder::files::cannot_replace;
+use cluster_folder::state::planned::StableSnapshots;
+use cluster_folder::{clients, cluster_text, host};
 use serde::{Deserialize, Serialize};
 use shared_registers::cluster::{Cluster, Paths, ServerAddresses, names, parse_keys};
 use shared_registers::crypto::{Digest, PublicKey};
 
 use super::args::PrepareArgs;
-use super::{first_id, host};
-use crate::commands::backup::planned::StableSnapshots;
-use crate::commands::server::install;
-use crate::commands::{members, server};
 use crate::error::bad_input;
-use crate::files::cannot_replace;
-use crate::{addresses, cluster_text, output};
+use crate::remote::unit;
+use crate::{addresses, output};
 
 /// What a host tells the operator.
 #[derive(Serialize, Deserialize)]
@@ -105,7 +105,7 @@ pub(crate) fn run(args: &PrepareArgs) -> Result<()> {
             settings: settings_digest(&cluster),
             client_list: directory::load(&paths)?.version,
             state_bytes: StableSnapshots::new(&paths, &cluster, id).bytes().unwrap_or(0),
-            publics: members::first_publics(&paths, &cluster).unwrap_or_default(),
+            publics: clients::first_publics(&paths, &cluster).unwrap_or_default(),
         })
     };
     let [trusted, payload] = [trusted, payload].map(|address| names::to_text(&address));
@@ -116,7 +116,7 @@ pub(crate) fn run(args: &PrepareArgs) -> Result<()> {
 
 fn check_address(trusted: &SocketAddr) -> Result<()> {
     let machine = addresses::machine(trusted);
-    match install::is_here(trusted) {
+    match addresses::is_here(trusted) {
         Ok(true) => Ok(()),
         Ok(false) => Err(bad_input(format!("this machine does not have the address {machine}"))),
         Err(why) => Err(bad_input(why)),
@@ -125,7 +125,7 @@ fn check_address(trusted: &SocketAddr) -> Result<()> {
 
 fn create_folder(paths: &Paths) -> Result<()> {
     let dir = paths.dir();
-    let owner = (dir == Path::new(server::DIR)).then(install::unit_user).transpose()?;
+    let owner = (dir == Path::new(unit::DIR)).then(unit::unit_user).transpose()?;
     let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
     made.map_err(|error| cannot_replace(dir, error))?;
     let Some(owner) = owner else { return Ok(()) };

@@ -6,23 +6,25 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::Result;
+use cluster_folder::admin::{Admin, plan_path};
+use cluster_folder::cluster_text::{ClusterText, check_addresses, first_id};
+use cluster_folder::files::read_text;
+use cluster_folder::plan_file::{Attachment, PlanFile};
+use cluster_folder::shell::quote_path;
+use cluster_folder::state::planned::Backup;
+use cluster_folder::{clients, server_settings, state};
 use protocol::generation::{Origin, Plan, PlannedServer, SignedPlan, seal};
 use shared_registers::cluster::{Cluster, decode};
 use shared_registers::crypto::PublicKey;
 use shared_registers::ids::ServerId;
 use shared_registers::limits::MAX_SERVERS;
 
-use super::admin::{Admin, plan_path};
 use super::args::PlanArgs;
 use super::offer::{Offer, PresentServer, settings_digest};
-use super::plan_file::{Attachment, PlanFile};
-use super::{first_id, read_text, replaced, sealing};
-use crate::cluster_text::{ClusterText, check_addresses};
-use crate::commands::backup::planned::Backup;
-use crate::commands::{backup, members};
+use super::{replaced, sealing};
+use crate::commands::generation::description::describe;
 use crate::error::bad_input;
 use crate::remote::ssh;
-use crate::shell::quote_path;
 use crate::{addresses, output};
 
 /// Runs `difato cluster plan`.
@@ -35,7 +37,7 @@ pub fn run(args: &PlanArgs) -> Result<()> {
     admin.become_owner()?;
     sealing::check_replaceable(&admin, backup.is_some())?;
     let file = make(&admin, &offers, backup)?;
-    let description = dropped + &file.describe(&admin.cluster);
+    let description = dropped + &describe(&file, &admin.cluster);
     let path = plan_path(&admin.paths);
     match PlanFile::read(&path) {
         // Hosts may wait with it already.
@@ -77,7 +79,7 @@ pub(super) fn make(admin: &Admin, offers: &[Offer], backup: Option<Backup>) -> R
         Some(backup) => (Origin::Backup(backup.digest()), settings_of(admin, backup)?),
         None => (origin(admin, offers)?, ClusterText::load(&admin.paths)?),
     };
-    let list = members::signed_list(&admin.paths)?;
+    let list = clients::signed_list(&admin.paths)?;
     let newest = present_servers(offers).map(|it| it.client_list).max().unwrap_or(0);
     if newest.max(backup.as_ref().map_or(0, Backup::client_list)) > list.version {
         return Err(bad_input(
@@ -92,7 +94,7 @@ pub(super) fn make(admin: &Admin, offers: &[Offer], backup: Option<Backup>) -> R
         publics: publics(admin, offers, backup.as_ref(), &list.first_signer)?,
         clients: list.text,
         settings: decode(settings.as_bytes()).map_err(bad_input)?,
-        always_sync_first: crate::server_settings::always_syncs_first(&admin.paths),
+        always_sync_first: server_settings::always_syncs_first(&admin.paths),
     };
     let server = |Offer { key, trusted, payload, .. }: &Offer| PlannedServer {
         trusted: trusted.clone(),
@@ -100,7 +102,7 @@ pub(super) fn make(admin: &Admin, offers: &[Offer], backup: Option<Backup>) -> R
         key: *key,
     };
     let (base, servers) = (settings.cluster()?.id().0, offers.iter().map(server).collect());
-    let plan = Plan { base, origin, time: backup::now(), servers, attachment: attachment.digest() };
+    let plan = Plan { base, origin, time: state::now(), servers, attachment: attachment.digest() };
     backup.iter().try_for_each(|backup| backup.check_clock(plan.time))?;
     let file = PlanFile::new(plan.sign(&admin.key), attachment);
     let file = file.map_err(|why| bad_input(format!("cannot make a plan: {why}")))?;
@@ -205,7 +207,7 @@ fn publics(
     client_0: &PublicKey,
 ) -> Result<Vec<PublicKey>> {
     let mut all = Vec::from_iter(present_servers(offers).map(|server| server.publics.clone()));
-    all.extend(members::first_publics(&admin.paths, &admin.cluster));
+    all.extend(clients::first_publics(&admin.paths, &admin.cluster));
     all.extend(backup.and_then(Backup::publics));
     all.retain(|publics| !publics.is_empty());
     all.dedup();

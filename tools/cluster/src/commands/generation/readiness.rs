@@ -10,12 +10,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use cluster_folder::plan_file::PlanFile;
 use indicatif::HumanBytes;
 use nix::sys::statvfs::statvfs;
 use shared_registers::cluster::{Paths, names};
 use shared_registers::ids::ServerId;
-
-use super::plan_file::PlanFile;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A server may be restarting, so its port is tried for this long.

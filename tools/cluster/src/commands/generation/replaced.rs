@@ -3,15 +3,16 @@
 //! They come from the operator's folder. The backup may name servers that left long ago.
 
 use anyhow::Result;
+use cluster_folder::admin::{Admin, plan_path};
+use cluster_folder::plan_file::PlanFile;
 use shared_registers::cluster::Cluster;
 
-use super::admin::{Admin, plan_path};
-use super::plan_file::PlanFile;
 use super::sealing;
-use crate::commands::server::UNIT;
 use crate::error::bad_input;
 use crate::health::is_verified;
 use crate::remote::ssh;
+use crate::remote::unit::UNIT;
+use crate::session::Operator;
 use crate::{addresses, output};
 
 /// The folder's generation, and the one that an unfinished change may have started.
@@ -24,7 +25,7 @@ fn generations(admin: &Admin, file: &PlanFile) -> impl Iterator<Item = Cluster> 
 /// Fails if `f + 1` of their servers run. Even if those cannot order now, they may do so later.
 pub(super) fn check_stopped(admin: &Admin, file: &PlanFile) -> Result<()> {
     for cluster in generations(admin, file) {
-        let reports = sealing::query(&admin.operator_of(&cluster)?)?;
+        let reports = sealing::query(&Operator::of_client_0(&cluster, &admin.client_0)?)?;
         if reports.iter().flatten().filter(|it| is_verified(it)).count() > cluster.f {
             let machines = cluster.servers.iter().map(|it| addresses::machine(&it.trusted));
             return Err(bad_input(format!(

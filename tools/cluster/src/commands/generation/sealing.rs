@@ -7,23 +7,21 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, anyhow, bail};
 use client::generation::advance;
 use client::{Client, ClientConfig, Fallback, query_server};
+use cluster_folder::admin::{Admin, plan_path};
+use cluster_folder::cluster_text::ClusterText;
+use cluster_folder::plan_file::PlanFile;
+use cluster_folder::{clients, cluster_text, host, staging};
 use protocol::generation::{ADMIN_KEY, SEALED_FOR, fingerprint, seal, serves};
 use shared_registers::cluster::{Cluster, decode, names};
 use shared_registers::ids::{ClientId, ServerId};
 use tokio::time::sleep;
 
-use super::admin::{Admin, plan_path};
 use super::args::SealArgs;
-use super::plan_file::PlanFile;
-use super::staging;
-use crate::cluster_text::ClusterText;
-use crate::commands::members;
-use crate::commands::status::STATUS_TIMEOUT;
 use crate::error::bad_input;
-use crate::health::{StatusReport, counter, is_verified};
+use crate::health::{STATUS_TIMEOUT, StatusReport, counter, is_verified};
 use crate::remote::ssh;
 use crate::session::Operator;
-use crate::{cluster_text, health, output, session};
+use crate::{health, output, session};
 
 /// How long a new server may take from its start to its first answer.
 const START_PATIENCE: Duration = Duration::from_secs(30);
@@ -34,7 +32,7 @@ pub fn run(args: &SealArgs) -> Result<()> {
     let admin = Admin::open(&args.dir)?;
     admin.become_owner()?;
     let file = read_plan(&admin)?;
-    let new = admin.operator_of(&file.new)?;
+    let new = Operator::of_client_0(&file.new, &admin.client_0)?;
     if file.needs_seal() && serving(&query(&new)?) <= file.new.f {
         match send_seal(&admin, &file, args.timeout) {
             Ok(()) => output::print("Sealed. The cluster orders nothing until its hosts switch.")?,
@@ -105,7 +103,10 @@ pub(super) fn check_replaceable(admin: &Admin, restore: bool) -> Result<()> {
     }
     let file = read_plan(admin)?;
     let is_open = file.needs_seal() && file.new.id() != admin.cluster.id();
-    if !is_open || (!file.seal_sent && is_sealed_for(&admin.operator_of(&file.old)?, 0)?) {
+    if !is_open
+        || (!file.seal_sent
+            && is_sealed_for(&Operator::of_client_0(&file.old, &admin.client_0)?, 0)?)
+    {
         return Ok(());
     }
     Err(bad_input(format!(
@@ -117,7 +118,7 @@ pub(super) fn check_replaceable(admin: &Admin, restore: bool) -> Result<()> {
 
 /// Fails unless the present generation can order the seal, and all its guests will obey it.
 pub(super) fn check_sealable(admin: &Admin, file: &PlanFile) -> Result<()> {
-    let operator = admin.operator_of(&file.old)?;
+    let operator = Operator::of_client_0(&file.old, &admin.client_0)?;
     let (reports, orders) = session::runtime()?.block_on(health::check(&operator, STATUS_TIMEOUT));
     orders.map_err(|why| anyhow!("the cluster cannot order: {why}"))?;
     let key = fingerprint(admin.key.public().bytes());
@@ -141,7 +142,7 @@ pub(super) fn check_sealable(admin: &Admin, file: &PlanFile) -> Result<()> {
 /// Waits until each server that is new proves its key. The next generation cannot start without it.
 fn await_new_servers(admin: &Admin, file: &PlanFile, patience: Duration) -> Result<()> {
     let (new, runtime, began) =
-        (admin.operator_of(&file.new)?, session::runtime()?, Instant::now());
+        (Operator::of_client_0(&file.new, &admin.client_0)?, session::runtime()?, Instant::now());
     for server in file.new.servers.iter().filter(|server| !file.stays(server)) {
         loop {
             let query = query_server(&file.new, new.keys(), ServerId(server.id), STATUS_TIMEOUT);
@@ -167,7 +168,7 @@ fn await_new_servers(admin: &Admin, file: &PlanFile, patience: Duration) -> Resu
 /// Orders the seal, unless that is done.
 pub(super) fn send_seal(admin: &Admin, file: &PlanFile, patience: Duration) -> Result<()> {
     let (old, next) = (&file.old, file.new.id());
-    let operator = admin.operator_of(old)?;
+    let operator = Operator::of_client_0(old, &admin.client_0)?;
     let is_sealed = || is_sealed_for(&operator, fingerprint(&next.0));
     if is_sealed()? {
         return Ok(());
@@ -218,12 +219,12 @@ pub(super) fn await_servers(new: &Operator, needed: usize, patience: Duration) -
 pub(super) fn adopt(admin: &Admin, file: &PlanFile) -> Result<()> {
     let paths = &admin.paths;
     let _lock = cluster_text::lock(paths)?;
-    members::write_operator_keys(paths, admin.operator_of(&file.new)?.keys())?;
+    clients::write_operator_keys(paths, Operator::of_client_0(&file.new, &admin.client_0)?.keys())?;
     // A server that shares this folder has done the rest with its switch.
     if Cluster::load(paths)?.id() == file.new.id() {
         return Ok(());
     }
-    if super::host::next_path(paths).exists() {
+    if host::next_path(paths).exists() {
         bail!("the server in this folder has not switched; run `difato server switch` here first");
     }
     staging::erase_servers(paths)?;

@@ -12,6 +12,12 @@ use std::{fs, thread};
 
 use anyhow::{Context, Result, bail};
 use client::generation::{HostSecret, advance};
+use cluster_folder::cluster_text::first_id;
+use cluster_folder::files::replace_private;
+use cluster_folder::plan_file::PlanFile;
+use cluster_folder::state::planned;
+use cluster_folder::state::planned::{Backup, StableSnapshots};
+use cluster_folder::{clients, cluster_text, creation, host, server_settings, staging};
 use guest_replica::offline::StoreWriter;
 use nix::fcntl::{Flock, FlockArg};
 use protocol::generation::Origin;
@@ -21,15 +27,10 @@ use shared_registers::cluster::{Cluster, HostKeys, Paths, PeerKey, decode};
 use shared_registers::ids::{ClientId, Micros, OrderNumber, ServerId};
 
 use super::args::SwitchArgs;
-use super::plan_file::PlanFile;
-use super::{first_id, host, readiness, staging};
-use crate::commands::backup::planned;
-use crate::commands::backup::planned::{Backup, StableSnapshots};
-use crate::commands::server::UNIT;
-use crate::commands::{init, members};
+use super::readiness;
 use crate::error::{Exit, bad_input};
-use crate::files::replace_private;
-use crate::{cluster_text, output, server_settings};
+use crate::output;
+use crate::remote::unit::UNIT;
 
 /// The lines that `difato cluster change` waits for begin with these words.
 pub(super) const READY: &str = "Ready";
@@ -87,7 +88,7 @@ fn switch(dir: &Path, file: &PlanFile, source: Source, patience: Duration) -> Re
     let mut lock = lock(&paths, file, &source, &is_late)?;
     {
         let _lock = cluster_text::lock(&paths)?;
-        staging::complete(&paths)?;
+        staging::complete(&paths, ask_to_stop)?;
     }
     let me = match host::present(&paths)? {
         // Building its files again would fork its stream (R3).
@@ -142,6 +143,10 @@ pub(super) fn is_under_way(paths: &Paths) -> bool {
 /// A closed stdout must not end a switch: the operator's machine may have failed.
 fn say(line: &str) {
     let _ = output::print(line);
+}
+
+fn ask_to_stop() {
+    output::eprint("the server does not stop by itself; stop its guest and its host agent");
 }
 
 fn say_ready() {
@@ -240,7 +245,9 @@ impl<'a> Next<'a> {
                 planned::write_read_file((&next, &cluster, self.me), &first, time)?;
                 File::create(next.registers(self.me).join(CONTINUED))?;
             }
-            _ if self.file.plan().origin == Origin::Nothing => init::mark_fresh(&next, self.me)?,
+            _ if self.file.plan().origin == Origin::Nothing => {
+                creation::mark_fresh(&next, self.me)?
+            }
             // G7: these start without files, and recover.
             (Source::Seal, None) => {
                 readiness::check(&next, self.file, self.me).context("nothing was changed")?
@@ -249,8 +256,8 @@ impl<'a> Next<'a> {
         }
         // No client may be revoked between the choice of the list and the exchange.
         let _lock = cluster_text::lock(self.paths)?;
-        members::take_newer_list(&next, self.paths, &self.file.attachment.clients)?;
-        staging::commit(self.paths, &next)
+        clients::take_newer_list(&next, self.paths, &self.file.attachment.clients)?;
+        staging::commit(self.paths, &next, ask_to_stop)
     }
 
     /// Frees the room of files that were not committed.

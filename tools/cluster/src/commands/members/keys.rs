@@ -11,19 +11,17 @@ use anyhow::{Context, Result};
 use args::{ExpireArgs, KeysCommand};
 use client::StatusError;
 use client::generation::{SignedPlan, request_keys};
-use shared_registers::cluster::{Cluster, HostKeys, OperatorKeys, Paths, load_keys};
+use cluster_folder::clients::{operator_keys, operator_keys_of_host, remove_fixed_keys};
+use cluster_folder::cluster_text::ClusterText;
+use cluster_folder::shell::quote_path;
+use cluster_folder::{Folder, admin};
+use shared_registers::cluster::{Cluster, OperatorKeys, Paths, load_keys};
 use shared_registers::crypto::PublicKey;
 use shared_registers::ids::{ClientId, ServerId};
 
-use super::folder::Folder;
 use super::{remote, servers};
-use crate::cluster_text::ClusterText;
-use crate::commands::generation::admin;
-use crate::commands::status::STATUS_TIMEOUT;
 use crate::error::bad_input;
-use crate::health::{StatusReport, counter, fixed_keys, is_verified};
-use crate::session::operator_keys;
-use crate::shell::quote_path;
+use crate::health::{STATUS_TIMEOUT, StatusReport, counter, fixed_keys, is_verified};
 use crate::{environment, output, session};
 
 /// Runs `difato keys`.
@@ -121,16 +119,6 @@ fn servers_in(Folder { paths, cluster }: &Folder) -> impl Iterator<Item = Server
         .filter(|id| paths.read_file(*id).exists() || paths.fresh(*id).exists())
 }
 
-/// If the folder's keys expire, removes all fixed keys that its guests could read.
-pub(crate) fn remove_fixed_keys(paths: &Paths) -> Result<()> {
-    let folder = Folder::open(paths.dir())?;
-    if folder.cluster.keys_expire() {
-        folder.remove_guests_secrets()?;
-        super::write_derived(paths)?;
-    }
-    Ok(())
-}
-
 /// The operator's keys for tickets, if this is a folder of the operator.
 fn new_operator_keys(Folder { paths, cluster }: &Folder) -> Result<Option<OperatorKeys>> {
     let (operator, client_0) = (paths.operator_keys(), paths.client_keys(ClientId(0)));
@@ -187,16 +175,6 @@ fn check_servers(folder: &Folder, new: Option<&OperatorKeys>) -> Result<Vec<Stat
         }
     }
     Ok(reports)
-}
-
-/// Keys with which a host can ask its own guest. It has the key from which the operator's derives.
-pub(crate) fn operator_keys_of_host(paths: &Paths, id: ServerId) -> Result<OperatorKeys> {
-    let folder = Folder::open(paths.dir())?;
-    let (planned, HostKeys { orders, .. }) =
-        (folder.planned(id)?, load_keys(&paths.host_keys(id))?);
-    let rotated = folder.list()?.and_then(|list| list.request_key(0, (id, planned.as_ref())));
-    let key = rotated.iter().chain(&orders).take(1);
-    Ok(operator_keys(&Vec::from_iter(key.cycle().take(folder.cluster.n()).cloned())))
 }
 
 /// Gives `cluster.toml` its admin key: the one that is `given`, or a new one in the operator's

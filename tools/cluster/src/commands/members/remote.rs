@@ -4,14 +4,13 @@
 use std::fs::File;
 
 use anyhow::{Context, Result, bail};
+use cluster_folder::Folder;
+use cluster_folder::shell::quote_path;
 use shared_registers::cluster::Retired;
 use shared_registers::crypto::PublicKey;
 
-use super::folder::Folder;
-use crate::commands::server;
 use crate::output;
-use crate::remote::ssh;
-use crate::shell::quote_path;
+use crate::remote::{ssh, unit};
 
 /// The servers that have applied a change, and those that have not.
 pub(super) struct Applied {
@@ -44,7 +43,7 @@ fn run_everywhere(
     let retired = Retired::load(&folder.paths).unwrap_or_default().retired;
     let mut applied = Applied { servers: Vec::new(), missed: Vec::new(), command };
     for server in &folder.cluster.servers {
-        let mut words = vec!["difato", command[0], command[1], "--dir", server::DIR];
+        let mut words = vec!["difato", command[0], command[1], "--dir", unit::DIR];
         words.extend(last_words);
         let Err(error) = input().and_then(|input| ssh::run(server, &words, input)) else {
             applied.servers.push(server.id);

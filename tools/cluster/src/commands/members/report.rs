@@ -5,17 +5,17 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use client::directory;
 use client::directory::Directory;
+use cluster_folder::Folder;
+use cluster_folder::clients::list::ClientList;
+use cluster_folder::shell::quote_path;
 use protocol::roster::slots::Notice;
 use serde::Serialize;
 use shared_registers::ids::ClientId;
 use shared_registers::limits::MAX_CLIENTS;
 
-use super::folder::Folder;
-use super::list::ClientList;
 use super::remote::Applied;
 use super::servers;
 use crate::output;
-use crate::shell::quote_path;
 
 #[derive(Serialize)]
 struct Report {

@@ -7,6 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use cluster_folder::{Folder, registers};
 use nix::fcntl::{Flock, FlockArg};
 use protocol::roster::slots::{Notice, Table};
 use protocol::roster::{Roster, slots};
@@ -15,10 +16,9 @@ use shared_registers::ids::ServerId;
 use shared_registers::layout::read;
 use shared_registers::words::{MappedReadOnly, Words};
 
-use super::folder::Folder;
 use crate::error::bad_input;
 use crate::health::{counter, is_verified};
-use crate::{registers, session};
+use crate::session;
 
 /// How long a running host agent may take to use a new list.
 const FOLLOW_WITHIN: Duration = Duration::from_secs(15);

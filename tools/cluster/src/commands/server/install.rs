@@ -1,28 +1,24 @@
 //! `difato server install`: a server's [bundle](crate::bundle) goes in. Its folder comes out, whole
 //! or not at all, and the unit runs.
 
-use std::net::{IpAddr, SocketAddr};
-use std::os::unix::fs::{chown, lchown};
+use std::net::SocketAddr;
+use std::os::unix::fs::chown;
 use std::path::Path;
-use std::process::{Command, Stdio};
-use std::{fs, io};
 
-use anyhow::{Context, Result, anyhow, bail};
-use nix::ifaddrs::getifaddrs;
-use nix::sys::socket::SockaddrStorage;
-use nix::unistd::{Uid, User};
-use shared_registers::cluster::{Cluster, Paths, ServerAddresses, names};
+use anyhow::{Context, Result, anyhow};
+use cluster_folder::bundle::{Input, Party};
+use cluster_folder::files::sync_all;
+use cluster_folder::server_bundle::{check_files, give};
+use cluster_folder::shell::quote_path;
+use cluster_folder::{clients, new_folder};
+use shared_registers::cluster::{Cluster, Paths, ServerAddresses};
 use shared_registers::ids::ServerId;
 
-use super::{DIR, UNIT, export};
-use crate::bundle::{Input, Party};
-use crate::commands::members;
+use crate::addresses::is_here;
 use crate::commands::server::args::InstallArgs;
 use crate::error::bad_input;
-use crate::files::sync_all;
-use crate::remote::ssh;
-use crate::shell::quote_path;
-use crate::{addresses, new_folder, output};
+use crate::remote::unit::{DIR, UNIT, start_unit, unit_user};
+use crate::{addresses, output};
 
 pub(super) fn run(args: &InstallArgs) -> Result<()> {
     let owner = if args.dir.is_none() { Some(unit_user()?) } else { None };
@@ -41,9 +37,9 @@ pub(super) fn run(args: &InstallArgs) -> Result<()> {
     }
     new_folder::create(dir, |paths| {
         bundle.unpack(paths)?;
-        export::check_files(paths, id)?;
-        members::write_derived(paths)?;
-        members::keys::remove_fixed_keys(paths)?;
+        check_files(paths, id)?;
+        clients::write_derived(paths)?;
+        clients::remove_fixed_keys(paths)?;
         owner
             .iter()
             .try_for_each(|user| give(paths.dir(), user))
@@ -72,19 +68,6 @@ pub(super) fn run(args: &InstallArgs) -> Result<()> {
         )
     })?;
     output::print(&format!("Installed server {id} in {DIR}. The unit {UNIT} runs it."))
-}
-
-pub(crate) fn unit_user() -> Result<User> {
-    if !Uid::effective().is_root() {
-        return Err(bad_input(format!(
-            "only root can install a server in {DIR}; use sudo, or name a folder with --dir"
-        )));
-    }
-    User::from_name(UNIT).context("cannot look up users")?.ok_or_else(|| {
-        bad_input(format!(
-            "there is no user {UNIT}; install the package difato first, or name a folder with --dir"
-        ))
-    })
 }
 
 fn check_unused(dir: &Path, new: &Cluster, id: ServerId) -> Result<()> {
@@ -127,39 +110,4 @@ fn check_address(cluster: &Cluster, id: ServerId, address: &SocketAddr) -> Resul
     Err(bad_input(format!(
         "this machine does not have {address}, the address of server {id}; {advice}"
     )))
-}
-
-/// Whether this machine has the address.
-pub(crate) fn is_here(address: &SocketAddr) -> Result<bool, String> {
-    let found = names::find(address, 0).map_err(|why| why.replace("; trying again", ""))?;
-    let (ip, own) = (found.ip().to_canonical(), own_addresses().map_err(|it| format!("{it:#}"))?);
-    Ok(ip.is_loopback() || ip.is_unspecified() || own.contains(&ip))
-}
-
-fn own_addresses() -> Result<Vec<IpAddr>> {
-    let ip = |address: SockaddrStorage| {
-        let v4 = address.as_sockaddr_in().map(|it| it.ip().into());
-        v4.or(address.as_sockaddr_in6().map(|it| it.ip().into()))
-    };
-    let interfaces = getifaddrs().context("cannot list this machine's addresses")?;
-    Ok(interfaces.filter_map(|interface| ip(interface.address?)).collect())
-}
-
-/// Gives a tree to a user. A folder comes after its entries, so the user cannot redirect root.
-fn give(path: &Path, user: &User) -> io::Result<()> {
-    if path.symlink_metadata()?.is_dir() {
-        fs::read_dir(path)?.try_for_each(|entry| give(&entry?.path(), user))?;
-    }
-    lchown(path, Some(user.uid.as_raw()), Some(user.gid.as_raw()))
-}
-
-fn start_unit() -> Result<()> {
-    for words in [["enable", "--now"], ["is-active", "--quiet"]] {
-        let ended = Command::new("systemctl").args(words).arg(UNIT).stdin(Stdio::null()).output();
-        let ended = ended.map_err(|error| anyhow!("cannot run systemctl: {error}"))?;
-        if !ended.status.success() {
-            bail!(ssh::one_line(&ended.stderr).unwrap_or_else(|| "the unit is not active".into()));
-        }
-    }
-    Ok(())
 }

@@ -6,13 +6,14 @@
 use std::net::SocketAddr;
 
 use anyhow::Result;
+use cluster_folder::cluster_text;
+use cluster_folder::cluster_text::ClusterText;
 use serde_json::json;
 use shared_registers::cluster::{Cluster, Paths, ServerAddresses, names};
 
-use super::UNIT;
-use crate::cluster_text::ClusterText;
 use crate::commands::server::args::MoveArgs;
-use crate::{addresses, cluster_text, output};
+use crate::remote::unit::UNIT;
+use crate::{addresses, output};
 
 pub(super) fn run(args: &MoveArgs) -> Result<()> {
     let (old, new) = set_addresses(args)?;

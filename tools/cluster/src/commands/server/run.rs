@@ -13,8 +13,8 @@ use guest_replica::log;
 use nix::sys::signal::Signal;
 use shared_registers::cluster::Wall;
 
-use crate::commands::up::guest::find;
 use crate::environment;
+use crate::local::guest::find;
 
 /// `difato server run`.
 #[derive(Args)]

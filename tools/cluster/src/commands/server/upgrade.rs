@@ -7,16 +7,15 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
+use cluster_folder::files::open_regular;
 use shared_registers::ids::ServerId;
 use tokio::time::sleep;
 
-use super::UNIT;
 use crate::commands::server::args::UpgradeArgs;
-use crate::commands::status::STATUS_TIMEOUT;
 use crate::error::bad_input;
-use crate::files::open_regular;
-use crate::health::StatusReport;
+use crate::health::{STATUS_TIMEOUT, StatusReport};
 use crate::remote::ssh;
+use crate::remote::unit::UNIT;
 use crate::session::Operator;
 use crate::{health, output, session};
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 use shared_registers::cluster::Cluster;
 
-use crate::commands::init;
+use crate::local::first_commands::first_commands;
 use crate::output;
 
 /// Prints events without blocking.
@@ -30,7 +30,7 @@ impl Events {
     pub(super) fn suggest_commands(self, dir: &Path, cluster: &Cluster) {
         if !self.json && cluster.application == coordination::NAME {
             output::print_nonblocking("Try in another terminal:");
-            init::first_commands(dir, cluster).lines().for_each(output::print_nonblocking);
+            first_commands(dir, cluster).lines().for_each(output::print_nonblocking);
         }
     }
 

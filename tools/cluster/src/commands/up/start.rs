@@ -8,13 +8,14 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Result, bail};
+use cluster_folder::registers::has_written_records;
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::ServerId;
 
-use super::{START_TIMEOUT, State};
+use super::State;
 use crate::error::bad_input;
+use crate::local::serving::START_TIMEOUT;
 use crate::local::supervisor::{Death, Role, Supervisor};
-use crate::registers::has_written_records;
 
 /// After an exit without a known cause, other exits are reported for this long.
 const LINGER: Duration = Duration::from_secs(2);

@@ -10,10 +10,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use cluster_folder::files::open_regular;
 use nix::libc::O_NONBLOCK;
 use nix::sys::memfd::{MFdFlags, memfd_create};
-
-use crate::files::open_regular;
 
 /// A longer log is rotated, which replaces the previous old log. A guest may write without limit.
 const MAX_BYTES: u64 = 16 << 20;

@@ -10,17 +10,17 @@ use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
 use anyhow::{Context, Result, anyhow};
+use cluster_folder::admin::{Admin, plan_path};
+use cluster_folder::plan_file::PlanFile;
 use shared_registers::cluster::ServerAddresses;
 use shared_registers::ids::OrderNumber;
 
 use super::say;
-use crate::commands::generation::admin::{Admin, plan_path};
 use crate::commands::generation::args::ChangeArgs;
-use crate::commands::generation::plan_file::PlanFile;
 use crate::commands::generation::sealing;
 use crate::commands::generation::switch::{NOT_SEALED, READY, SWITCHED};
-use crate::commands::server::{DIR, UNIT};
 use crate::remote::ssh;
+use crate::remote::unit::{DIR, UNIT};
 
 /// These get the folder, the unit, flags, and the plan's length. They read the plan on stdin.
 const SWITCH: &str = r#"difato server switch - --dir "$1" $3; systemctl enable --now "$2""#;

@@ -27,24 +27,23 @@ use super::capture::{State, capture};
 use super::limits::{CLOCK_SKEW, POLL, QUIET, QUIET_HEARTBEATS};
 use super::now;
 use super::stores::Stores;
-use crate::commands::backup::args::BackupArgs;
-use crate::commands::retire;
 use crate::error::bad_input;
 use crate::files::open_regular;
-use crate::registers;
+use crate::{registers, retired};
 
 /// Returns the newest state on this machine, and whether it may lack answered requests.
 pub(super) fn newest_state(
     paths: &Paths,
     cluster: &Cluster,
     stores: &mut Stores,
-    args: &BackupArgs,
+    timeout: Duration,
+    allow_stale: bool,
 ) -> Result<(Content, bool)> {
     let mut hosts = local_hosts(paths, cluster)?;
     let running = hosts.iter().filter(|host| host.runs && host.is_complete()).count();
     let (mut newest, mut witnesses, mut failure) = (None::<State>, 0, None);
     let began = Instant::now();
-    let patience = || args.timeout.saturating_sub(began.elapsed());
+    let patience = || timeout.saturating_sub(began.elapsed());
     for host in &mut hosts {
         let (complete, alone) = (host.is_complete(), host.runs && running <= cluster.f);
         let caught_up = complete && alone && host.await_peers(cluster, patience());
@@ -65,7 +64,7 @@ pub(super) fn newest_state(
     }
     let may_be_stale = witnesses <= cluster.f;
     match newest {
-        Some(state) if !may_be_stale || args.allow_stale => Ok((state.content, may_be_stale)),
+        Some(state) if !may_be_stale || allow_stale => Ok((state.content, may_be_stale)),
         _ => Err(failure.unwrap_or_else(|| {
             anyhow!(
                 "{} may lack answered requests, because its host agent is stopped, recovering or \
@@ -79,7 +78,7 @@ pub(super) fn newest_state(
 /// The hosts whose read files are here, the running ones first.
 fn local_hosts(paths: &Paths, cluster: &Cluster) -> Result<Vec<LocalHost>> {
     let (mut hosts, mut failure) = (Vec::new(), None);
-    for id in ServerId::all(cluster.n()).filter(|id| !retire::is_retired(paths, cluster, *id)) {
+    for id in ServerId::all(cluster.n()).filter(|id| !retired::is_retired(paths, cluster, *id)) {
         let file = paths.read_file(id);
         let cannot = || format!("cannot read {}", file.display());
         match LocalHost::open(paths, cluster, id).with_context(cannot) {

@@ -19,7 +19,7 @@ use crate::files::{become_owner, cannot_replace, sync};
 
 /// The text of a valid `cluster.toml`.
 #[derive(Clone)]
-pub(crate) struct ClusterText(String);
+pub struct ClusterText(String);
 
 /// The values that can be changed, and where they are in the text.
 #[derive(Deserialize)]
@@ -46,7 +46,7 @@ struct ServerSpans {
 
 impl ClusterText {
     /// Takes a file's bytes. Other encodings become UTF-8.
-    pub(crate) fn new(bytes: &[u8]) -> Result<ClusterText> {
+    pub fn new(bytes: &[u8]) -> Result<ClusterText> {
         let text = ClusterText(match str::from_utf8(bytes) {
             Ok(text) if Cluster::parse(text).is_ok() => text.to_owned(),
             _ => decode(bytes).map_err(invalid)?,
@@ -55,28 +55,28 @@ impl ClusterText {
     }
 
     /// Reads a folder's file.
-    pub(crate) fn load(paths: &Paths) -> Result<ClusterText> {
+    pub fn load(paths: &Paths) -> Result<ClusterText> {
         let path = paths.cluster_toml();
         let bytes = fs::read(&path).with_context(|| format!("cannot change {}", path.display()))?;
         ClusterText::new(&bytes)
     }
 
     /// Replaces a folder's file.
-    pub(crate) fn save(&self, paths: &Paths) -> Result<()> {
+    pub fn save(&self, paths: &Paths) -> Result<()> {
         let path = paths.cluster_toml();
         replace(&path, self.as_bytes()).map_err(|error| cannot_replace(&path, error))
     }
 
-    pub(crate) fn as_bytes(&self) -> &[u8] {
+    pub fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }
 
-    pub(crate) fn cluster(&self) -> Result<Cluster> {
+    pub fn cluster(&self) -> Result<Cluster> {
         Cluster::parse(&self.0).map_err(invalid)
     }
 
     /// Sets the addresses of all servers, which are given by id.
-    pub(crate) fn set_addresses(&mut self, servers: &[ServerAddresses]) -> Result<()> {
+    pub fn set_addresses(&mut self, servers: &[ServerAddresses]) -> Result<()> {
         check_addresses(servers)?;
         let spans: Spans = toml::from_str(&self.0)?;
         let mut edits = Vec::new();
@@ -100,7 +100,7 @@ impl ClusterText {
     }
 
     /// Sets the cluster id. The first id is kept, because stored secrets are bound to it.
-    pub(crate) fn set_id(&mut self, id: ClusterId) -> Result<()> {
+    pub fn set_id(&mut self, id: ClusterId) -> Result<()> {
         let Spans { cluster_id: old, first_cluster_id, .. } = toml::from_str(&self.0)?;
         if first_cluster_id.is_none() {
             let comment = "# Written by `difato restore`. Do not change it: secrets depend on it.";
@@ -111,7 +111,7 @@ impl ClusterText {
     }
 
     /// Sets `ring_bytes`, for a cluster that has no register files yet.
-    pub(crate) fn set_ring_bytes(&mut self, bytes: u64) -> Result<()> {
+    pub fn set_ring_bytes(&mut self, bytes: u64) -> Result<()> {
         let Spans { limits, .. } = toml::from_str(&self.0)?;
         let missing = || bad_input("cluster.toml has no line `ring_bytes` to change");
         let old = limits.and_then(|limits| limits.ring_bytes).ok_or_else(missing)?;
@@ -120,7 +120,7 @@ impl ClusterText {
     }
 
     /// Sets `guest_keys`.
-    pub(crate) fn set_guest_keys(&mut self, mode: &str) -> Result<()> {
+    pub fn set_guest_keys(&mut self, mode: &str) -> Result<()> {
         let Spans { cluster_id, guest_keys, .. } = toml::from_str(&self.0)?;
         let comment = "# Written by `difato keys`: connections get keys that last 90 seconds.";
         match guest_keys {
@@ -131,7 +131,7 @@ impl ClusterText {
     }
 
     /// Sets `admin_key`.
-    pub(crate) fn set_admin_key(&mut self, key: &PublicKey) -> Result<()> {
+    pub fn set_admin_key(&mut self, key: &PublicKey) -> Result<()> {
         let Spans { cluster_id, admin_key, .. } = toml::from_str(&self.0)?;
         let (key, comment) = (hex::encode(key.bytes()), "# The public half of keys/admin.key.");
         match admin_key {
@@ -151,7 +151,7 @@ impl ClusterText {
 }
 
 /// Keeps other commands from changing the configuration and the keys, until it is dropped.
-pub(crate) fn lock(paths: &Paths) -> Result<Flock<File>> {
+pub fn lock(paths: &Paths) -> Result<Flock<File>> {
     File::open(paths.dir())
         .and_then(|dir| Flock::lock(dir, FlockArg::LockExclusive).map_err(|(_, why)| why.into()))
         .with_context(|| format!("cannot lock {}", paths.dir().display()))
@@ -186,7 +186,7 @@ fn invalid(why: String) -> anyhow::Error {
     bad_input(format!("cluster.toml: {why}"))
 }
 
-pub(crate) fn check_addresses(servers: &[ServerAddresses]) -> Result<()> {
+pub fn check_addresses(servers: &[ServerAddresses]) -> Result<()> {
     let mut taken = BTreeSet::new();
     let mut all = servers.iter().flat_map(|server| [server.trusted, server.payload]);
     match all.find(|address| !taken.insert(*address)) {
@@ -196,4 +196,10 @@ pub(crate) fn check_addresses(servers: &[ServerAddresses]) -> Result<()> {
         ))),
         None => Ok(()),
     }
+}
+
+/// The id with which a cluster began. All its generations and restores have it in common.
+pub fn first_id(cluster: &Cluster) -> String {
+    let first = cluster.first_cluster_id.as_deref().map(str::to_ascii_lowercase);
+    first.unwrap_or_else(|| hex::encode(cluster.id().0))
 }

@@ -13,7 +13,7 @@ use shared_registers::crypto::{ClusterId, Digest};
 use shared_registers::ids::ServerId;
 use shared_registers::record::Checkpoint;
 
-use crate::commands::backup::args::Guests;
+use crate::state::archive::GuestKind;
 
 pub(super) struct Stores {
     cluster: ClusterId,
@@ -63,7 +63,7 @@ impl Stores {
     }
 
     /// A sandboxed guest has a disk too. Beside it is a folder that has no snapshot.
-    pub(super) fn guests(&self) -> Guests {
+    pub(super) fn guests(&self) -> GuestKind {
         let has_snapshot = |folder: &Path| {
             let mut files = fs::read_dir(folder).into_iter().flatten().flatten();
             files.any(|file| file.file_name().as_encoded_bytes().starts_with(b"manifest-"))
@@ -71,7 +71,11 @@ impl Stores {
         let is_vm = |(disk, folder): (&PathBuf, &PathBuf)| {
             disk.exists() && (!folder.is_dir() || has_snapshot(folder))
         };
-        if self.disks.iter().zip(&self.folders).any(is_vm) { Guests::Vm } else { Guests::Process }
+        if self.disks.iter().zip(&self.folders).any(is_vm) {
+            GuestKind::Vm
+        } else {
+            GuestKind::Process
+        }
     }
 
     /// The application that most of the stores name. The name cannot be verified. It only keeps

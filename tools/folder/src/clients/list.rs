@@ -20,7 +20,7 @@ use shared_registers::crypto::{ClusterId, Digest, MAC_BYTES, PublicKey, Secret};
 use shared_registers::ids::{ClientId, ServerId};
 use zeroize::Zeroizing;
 
-use crate::commands::init::secret;
+use crate::creation::secret;
 use crate::error::bad_input;
 
 /// More than the file has with all clients and rotations.
@@ -29,10 +29,10 @@ const REQUEST: &[u8] = b"difato request key\0";
 const REPLY: &[u8] = b"difato reply key\0";
 
 /// A server, and in a cluster with a plan, that plan's id and the host's secret.
-pub(super) type Host<'a> = (ServerId, Option<&'a (ClusterId, HostSecret)>);
+pub type Host<'a> = (ServerId, Option<&'a (ClusterId, HostSecret)>);
 
 /// A client's new secrets. They depend on no earlier key.
-pub(super) struct NewKeys {
+pub struct NewKeys {
     /// Only the client's key file holds this.
     signing: Secret,
     /// The request and reply keys derive from this.
@@ -40,12 +40,12 @@ pub(super) struct NewKeys {
 }
 
 impl NewKeys {
-    pub(super) fn random() -> Result<NewKeys> {
+    pub fn random() -> Result<NewKeys> {
         Ok(NewKeys { signing: secret()?, seed: secret()? })
     }
 
     /// The client's key file in a cluster of `n` servers.
-    pub(super) fn client_file(&self, n: usize) -> ClientKeys {
+    pub fn client_file(&self, n: usize) -> ClientKeys {
         let all = |kind| ServerId::all(n).map(|server| derive(&self.seed, kind, server)).collect();
         ClientKeys { signing: self.signing.clone(), orders: all(REQUEST), replies: all(REPLY) }
     }
@@ -71,8 +71,8 @@ impl Attachment {
 
 /// The contents of `keys/clients.key`.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct ClientList {
-    pub(super) roster: Roster,
+pub struct ClientList {
+    pub roster: Roster,
     attachment: Attachment,
 }
 
@@ -84,12 +84,12 @@ struct ListFile {
 
 impl ClientList {
     /// The list of a cluster without changes.
-    pub(super) fn new(client_0: PublicKey) -> ClientList {
+    pub fn new(client_0: PublicKey) -> ClientList {
         ClientList { roster: Roster::new(client_0), attachment: Attachment::default() }
     }
 
     /// Reads a list and checks its signature, but not whose cluster it is. `-` is stdin.
-    pub(super) fn read(path: &Path) -> Result<ClientList> {
+    pub fn read(path: &Path) -> Result<ClientList> {
         let mut bytes = Zeroizing::new(Vec::new());
         let mut read = |from: &mut dyn Read| from.take(MAX_FILE_BYTES).read_to_end(&mut bytes);
         let (at, done) = match path == Path::new("-") {
@@ -107,7 +107,7 @@ impl ClientList {
         })
     }
 
-    pub(super) fn parse(bytes: &[u8]) -> Option<ClientList> {
+    pub fn parse(bytes: &[u8]) -> Option<ClientList> {
         let file: ListFile = parse_keys(&Zeroizing::new(decode(bytes).ok()?)).ok()?;
         let bytes = Zeroizing::new(hex::decode(&*Zeroizing::new(file.list)).ok()?);
         messages::decode(&bytes).ok().filter(|ClientList { roster, attachment }| {
@@ -116,7 +116,7 @@ impl ClientList {
     }
 
     /// The file's text. Fails if it is too large to be read again.
-    pub(super) fn text(&self) -> Result<Zeroizing<String>> {
+    pub fn text(&self) -> Result<Zeroizing<String>> {
         let list = Zeroizing::new(hex::encode(&*Zeroizing::new(messages::encode(self))));
         let text = Zeroizing::new(format!(
             "# Version {} of the client list, written by `difato client`. Keep it secret.\n\
@@ -128,7 +128,7 @@ impl ClientList {
     }
 
     /// The next version. `None` revokes a client.
-    pub(super) fn changed(
+    pub fn changed(
         &self,
         changes: &BTreeMap<u32, Option<NewKeys>>,
         signer: &SigningKey,
@@ -148,12 +148,12 @@ impl ClientList {
     }
 
     /// The sealing keys that `difato client` has given a client, oldest first.
-    pub(super) fn sealing_keys(&self, client: u32) -> &[PublicKey] {
+    pub fn sealing_keys(&self, client: u32) -> &[PublicKey] {
         self.attachment.sealing.get(&client).map_or(&[], Vec::as_slice)
     }
 
     /// The contents of `clients.toml`.
-    pub(super) fn directory(&self, cluster: &Cluster) -> Directory {
+    pub fn directory(&self, cluster: &Cluster) -> Directory {
         let clients = self.roster.clients(cluster.clients);
         let keys =
             |client| self.sealing_keys(client).iter().map(move |&key| SealingKey { client, key });
@@ -177,13 +177,13 @@ impl ClientList {
     }
 
     /// By server, client 0's request keys, if it was ever rotated.
-    pub(super) fn rotated_keys_of_client_0(&self, n: usize) -> Option<Vec<Secret>> {
+    pub fn rotated_keys_of_client_0(&self, n: usize) -> Option<Vec<Secret>> {
         let seed = self.attachment.seeds.get(&0)?;
         Some(ServerId::all(n).map(|server| derive(seed, REQUEST, server)).collect())
     }
 
     /// The key that a client of the list shares with a host. `None` if it is revoked.
-    pub(super) fn request_key(&self, client: u32, (server, planned): Host<'_>) -> Option<Secret> {
+    pub fn request_key(&self, client: u32, (server, planned): Host<'_>) -> Option<Secret> {
         let public = self.roster.members.get(&client)?.key?;
         match planned {
             // G1: every host has the seeds, so a stolen one must not learn keys from them.
@@ -195,7 +195,7 @@ impl ClientList {
     }
 
     /// The contents of `keys/host-I.clients`. The host agent's module `clients` gives the format.
-    pub(super) fn host_file(
+    pub fn host_file(
         &self,
         cluster: &Cluster,
         host: Host<'_>,
@@ -226,6 +226,6 @@ impl ClientList {
 }
 
 /// The list from which a host's file was made, unless the file is damaged.
-pub(super) fn roster_in_host_file(file: &[u8]) -> Option<Roster> {
+pub fn roster_in_host_file(file: &[u8]) -> Option<Roster> {
     slots::decode(file.get(MAC_BYTES + 8..)?).map(|table: Table| table.roster)
 }

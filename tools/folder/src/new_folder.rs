@@ -23,7 +23,7 @@ const HIDDEN: &str = ".difato-init-";
 
 /// Fails unless `dir` is missing or empty. A new volume's `lost+found` and an interrupted command's
 /// hidden folder do not count.
-pub(crate) fn check_unused(dir: &Path) -> Result<()> {
+pub fn check_unused(dir: &Path) -> Result<()> {
     match fs::symlink_metadata(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(cannot_create(dir, &error)),
@@ -49,7 +49,7 @@ pub(crate) fn check_unused(dir: &Path) -> Result<()> {
 }
 
 /// Creates `dir` with the files that `write` makes and syncs. Never changes an existing cluster.
-pub(crate) fn create(dir: &Path, write: impl FnOnce(&Paths) -> Result<()>) -> Result<()> {
+pub fn create(dir: &Path, write: impl FnOnce(&Paths) -> Result<()>) -> Result<()> {
     check_unused(dir)?;
     let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
     let parent = parent.unwrap_or(Path::new("."));
@@ -101,7 +101,7 @@ fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// A private folder, which is removed when it is dropped.
-pub(crate) fn hidden_in(folder: &Path) -> io::Result<TempDir> {
+pub fn hidden_in(folder: &Path) -> io::Result<TempDir> {
     let private = Permissions::from_mode(0o700);
     tempfile::Builder::new().prefix(HIDDEN).permissions(private).tempdir_in(folder)
 }

@@ -27,16 +27,16 @@ record_tags = true
 # another is away, and a request waits for one sync instead of two.
 ";
 
-pub(crate) fn write_new(paths: &Paths) -> io::Result<()> {
+pub fn write_new(paths: &Paths) -> io::Result<()> {
     write(paths, true)
 }
 
 /// Writes the settings of a server that continues a cluster, and keeps that cluster's mode (R10).
-pub(crate) fn write(paths: &Paths, always_sync_first: bool) -> io::Result<()> {
+pub fn write(paths: &Paths, always_sync_first: bool) -> io::Result<()> {
     fs::write(paths.server_toml(), format!("{NEW}always_sync_first = {always_sync_first}\n"))
 }
 
 /// The mode in a folder. A mistake in the file must not prevent a backup, so it gives the default.
-pub(crate) fn always_syncs_first(paths: &Paths) -> bool {
+pub fn always_syncs_first(paths: &Paths) -> bool {
     ServerSettings::load(paths).map_or(true, |settings| settings.always_sync_first)
 }

@@ -16,21 +16,18 @@ mod tests;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
-use std::io::{BufWriter, IsTerminal, Write};
-use std::os::fd::AsFd;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use client::directory;
-pub(crate) use input::{Bundle, Input};
+pub use input::{Bundle, Input};
 use serde::{Deserialize, Serialize};
 use shared_registers::cluster::Paths;
 use shared_registers::ids::{ClientId, ServerId};
 
-use crate::commands::generation::host;
-use crate::commands::members;
-use crate::error::bad_input;
 use crate::files::{is_plain_name, open_regular};
+use crate::{clients, host};
 
 /// The name of the first entry.
 const LABEL: &str = "bundle.json";
@@ -41,7 +38,7 @@ const BLOCK: usize = 512;
 /// Whose files a bundle has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Party {
+pub enum Party {
     Server(u16),
     Clients(BTreeSet<u32>),
 }
@@ -54,7 +51,7 @@ struct Label {
 
 impl Party {
     /// The files that it may have besides `cluster.toml`, except those in its snapshot folder.
-    pub(crate) fn files(&self, paths: &Paths) -> Vec<PathBuf> {
+    pub fn files(&self, paths: &Paths) -> Vec<PathBuf> {
         match self {
             Party::Server(id) => {
                 let id = ServerId(*id);
@@ -64,7 +61,7 @@ impl Party {
                     paths.host_keys(id),
                     host::secret_path(paths, id),
                     paths.guest_keys(id),
-                    members::list_path(paths),
+                    clients::list_path(paths),
                     paths.fresh(id),
                     paths.read_file(id),
                     paths.write_file(id),
@@ -89,26 +86,15 @@ impl Party {
     }
 }
 
-/// Stdout, unless it is a terminal. `command` completes the advice.
-pub(crate) fn stdout(command: &str) -> Result<BufWriter<File>> {
-    if io::stdout().is_terminal() {
-        return Err(bad_input(format!(
-            "a bundle holds keys and is not for a terminal; add `| ssh MACHINE {command} -`"
-        )));
-    }
-    let stdout = io::stdout().as_fd().try_clone_to_owned().context("cannot open stdout")?;
-    Ok(BufWriter::new(stdout.into()))
-}
-
 /// Writes a bundle. Nobody can install it before [`Writer::finish`].
-pub(crate) struct Writer<'a, W: Write> {
+pub struct Writer<'a, W: Write> {
     archive: tar::Builder<Hashing<W>>,
     paths: &'a Paths,
 }
 
 impl<'a, W: Write> Writer<'a, W> {
     /// Writes all of the party's [files](Party::files) that are in the folder.
-    pub(crate) fn start(to: W, paths: &'a Paths, party: &Party) -> Result<Writer<'a, W>> {
+    pub fn start(to: W, paths: &'a Paths, party: &Party) -> Result<Writer<'a, W>> {
         let mut archive = tar::Builder::new(Hashing { to, hasher: blake3::Hasher::new() });
         let label = serde_json::to_vec(&Label { format: FORMAT, party: party.clone() })?;
         let mut header = tar::Header::new_gnu();
@@ -131,13 +117,13 @@ impl<'a, W: Write> Writer<'a, W> {
     }
 
     /// Adds a file of the folder. Its holes take no space.
-    pub(crate) fn add(&mut self, path: &Path, mut file: File) -> Result<()> {
+    pub fn add(&mut self, path: &Path, mut file: File) -> Result<()> {
         let name = path.strip_prefix(self.paths.dir()).expect("the file is in the folder");
         self.archive.append_file(name, &mut file).map_err(cannot_send)
     }
 
     /// Sends the archive, calls `commit`, and then sends the digest.
-    pub(crate) fn finish(self, commit: impl FnOnce() -> Result<()>) -> Result<()> {
+    pub fn finish(self, commit: impl FnOnce() -> Result<()>) -> Result<()> {
         let Hashing { mut to, hasher } = self.archive.into_inner().map_err(cannot_send)?;
         to.flush().map_err(cannot_send)?;
         commit()?;
@@ -146,7 +132,7 @@ impl<'a, W: Write> Writer<'a, W> {
 }
 
 /// Opens a file that a guest without a wall could have replaced by a link to another party's keys.
-pub(crate) fn open_unlinked(paths: &Paths, path: &Path) -> io::Result<File> {
+pub fn open_unlinked(paths: &Paths, path: &Path) -> io::Result<File> {
     let file = open_regular(path)?;
     let folder = path.parent().unwrap_or(path);
     // `registers` and `snapshots` themselves may lead to another disk.

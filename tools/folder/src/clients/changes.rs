@@ -18,50 +18,21 @@ use anyhow::{Context, Result};
 use client::directory;
 use client::generation::{HostSecret, SignedPlan, request_keys};
 use coordination_client::sealing_key;
-use nix::fcntl::{Flock, FlockArg};
 use protocol::roster::{Conflict, GuestPublics, Roster};
 use protocol::signing::SigningKey;
-use shared_registers::cluster::{
-    ClientKeys, Cluster, HostKeys, OperatorKeys, Paths, load_keys, parse_keys,
-};
+use shared_registers::cluster::{ClientKeys, HostKeys, OperatorKeys, load_keys, parse_keys};
 use shared_registers::crypto::{ClusterId, Secret};
 use shared_registers::ids::{ClientId, ServerId};
 use zeroize::Zeroizing;
 
 use super::list::{ClientList, roster_in_host_file};
-use crate::commands::generation::host;
+use crate::clients::operator_keys;
 use crate::error::bad_input;
-use crate::files::{become_owner, cannot_replace, sync, sync_all};
-use crate::session::operator_keys;
-
-/// A cluster's folder.
-pub(super) struct Folder {
-    pub(super) paths: Paths,
-    pub(super) cluster: Cluster,
-}
+use crate::files::{cannot_replace, sync, sync_all};
+use crate::{Folder, host};
 
 impl Folder {
-    pub(super) fn open(dir: &Path) -> Result<Folder> {
-        let paths = Paths::new(dir);
-        Ok(Folder { cluster: Cluster::load(&paths)?, paths })
-    }
-
-    /// Waits until no other command changes the folder. Root becomes the folder's owner: the host
-    /// agent must be able to read the new files, and its links must not lead root elsewhere.
-    pub(super) fn lock(&self) -> Result<Flock<File>> {
-        let folder = File::open(self.paths.dir()).context("cannot open the cluster's folder")?;
-        become_owner(&folder.metadata()?)
-            .context("cannot become the owner of the cluster's folder")?;
-        let lock = Flock::lock(folder, FlockArg::LockExclusive).map_err(|(_, error)| error);
-        lock.context("cannot lock the cluster's folder")
-    }
-
-    /// The servers whose host keys are here.
-    pub(super) fn hosts(&self) -> impl Iterator<Item = ServerId> {
-        ServerId::all(self.cluster.n()).filter(|id| self.paths.host_keys(*id).exists())
-    }
-
-    pub(super) fn list_path(&self) -> PathBuf {
+    pub fn list_path(&self) -> PathBuf {
         super::list_path(&self.paths)
     }
 
@@ -74,13 +45,13 @@ impl Folder {
     }
 
     /// The folder's list, if it has one.
-    pub(super) fn list(&self) -> Result<Option<ClientList>> {
+    pub fn list(&self) -> Result<Option<ClientList>> {
         let path = self.list_path();
         path.exists().then(|| ClientList::read(&path)).transpose()
     }
 
     /// K1: checks that a list is this cluster's, and follows every list of which there is a trace.
-    pub(super) fn check(&self, new: &Roster, allow_fork: bool) -> Result<()> {
+    pub fn check(&self, new: &Roster, allow_fork: bool) -> Result<()> {
         let foreign = |path: PathBuf| {
             bad_input(format!(
                 "the client list or the key of client 0 does not match {}; use files of the same \
@@ -131,7 +102,7 @@ impl Folder {
     }
 
     /// Refuses to add a client that has a key file.
-    pub(super) fn check_unused(&self, client: ClientId) -> Result<()> {
+    pub fn check_unused(&self, client: ClientId) -> Result<()> {
         let path = self.paths.client_keys(client);
         if !path.exists() {
             return Ok(());
@@ -144,7 +115,7 @@ impl Folder {
     }
 
     /// Saves the key that opens a client's secrets, before a rotation replaces it.
-    pub(super) fn keep_key(&self, client: ClientId, list: &ClientList, lose: bool) -> Result<()> {
+    pub fn keep_key(&self, client: ClientId, list: &ClientList, lose: bool) -> Result<()> {
         let initial = &self.cluster.sealing_keys;
         if initial.is_empty() {
             return Ok(());
@@ -184,7 +155,7 @@ impl Folder {
     }
 
     /// Step 1.
-    pub(super) fn stage(&self, client: ClientId, keys: &ClientKeys) -> Result<()> {
+    pub fn stage(&self, client: ClientId, keys: &ClientKeys) -> Result<()> {
         let (folder, text) = (self.staging(), Zeroizing::new(toml::to_string(keys)?));
         let (new, old) = (folder.join(client.to_string()), self.paths.client_keys(client));
         DirBuilder::new()
@@ -197,7 +168,7 @@ impl Folder {
     }
 
     /// Steps 2 and 3.
-    pub(super) fn install(&self, list: &ClientList) -> Result<()> {
+    pub fn install(&self, list: &ClientList) -> Result<()> {
         let (staging, keys) = (self.staging(), self.paths.keys());
         let staged = fs::read_dir(&staging).map(Iterator::count).ok();
         if let Some(files) = staged {
@@ -249,7 +220,7 @@ impl Folder {
     }
 
     /// The id of the cluster's plan and a host's secret, if there is a plan (G1).
-    pub(super) fn planned(&self, id: ServerId) -> Result<Option<(ClusterId, HostSecret)>> {
+    pub fn planned(&self, id: ServerId) -> Result<Option<(ClusterId, HostSecret)>> {
         let Some(signed) = SignedPlan::of(&self.cluster)? else { return Ok(None) };
         Ok(Some((signed.plan.id(), host::load_secret(&host::secret_path(&self.paths, id))?)))
     }
@@ -264,13 +235,13 @@ impl Folder {
         Ok(keys.map(|keys| request_keys(&self.cluster, ClientId(0), &keys)).transpose()?)
     }
 
-    pub(super) fn write_operator_keys(&self, keys: &OperatorKeys) -> Result<()> {
+    pub fn write_operator_keys(&self, keys: &OperatorKeys) -> Result<()> {
         let (path, text) = (self.paths.operator_keys(), Zeroizing::new(toml::to_string(keys)?));
         replace(&path, text.as_bytes(), Readers::Like(&path))
     }
 
     /// E6: replaces each guest's key file by one without secrets.
-    pub(super) fn remove_guests_secrets(&self) -> Result<()> {
+    pub fn remove_guests_secrets(&self) -> Result<()> {
         for id in ServerId::all(self.cluster.n()).filter(|id| self.paths.guest_keys(*id).exists()) {
             // Only root can read the file of a virtual machine. Its host has the same public keys.
             let (path, of_host) = (self.paths.guest_keys(id), self.paths.host_keys(id));

@@ -23,7 +23,6 @@ use shared_registers::limits::MAX_SERVERS;
 
 use super::host;
 use crate::files::{sync, sync_all};
-use crate::output;
 
 const NEXT: &str = "next";
 const ENDED: &str = "ended";
@@ -36,7 +35,7 @@ const STOP_HINT: Duration = Duration::from_secs(5);
 const STOP_PATIENCE: Duration = Duration::from_secs(300);
 
 /// The folder of the generation before the last switch.
-pub(super) fn ended(paths: &Paths) -> Paths {
+pub fn ended(paths: &Paths) -> Paths {
     Paths::new(paths.dir().join(ENDED))
 }
 
@@ -45,16 +44,16 @@ fn cannot(paths: &Paths) -> impl FnOnce() -> String {
 }
 
 /// Step 1: returns an empty folder for the next generation.
-pub(super) fn begin(paths: &Paths) -> Result<Paths> {
+pub fn begin(paths: &Paths) -> Result<Paths> {
     erase(paths, NEXT).and_then(|()| create(paths, NEXT)).with_context(cannot(paths))
 }
 
-pub(super) fn has_begun(paths: &Paths) -> bool {
+pub fn has_begun(paths: &Paths) -> bool {
     paths.dir().join(NEXT).exists()
 }
 
 /// Steps 2 to 4.
-pub(super) fn commit(paths: &Paths, next: &Paths) -> Result<()> {
+pub fn commit(paths: &Paths, next: &Paths, on_slow_stop: fn()) -> Result<()> {
     let commit = || {
         erase(paths, ENDED)?;
         create(paths, ENDED)?;
@@ -64,18 +63,18 @@ pub(super) fn commit(paths: &Paths, next: &Paths) -> Result<()> {
         sync(paths.dir())
     };
     commit().with_context(cannot(paths))?;
-    complete(paths)
+    complete(paths, on_slow_stop)
 }
 
 /// Steps 3 and 4, if a switch is committed.
-pub(super) fn complete(paths: &Paths) -> Result<()> {
+pub fn complete(paths: &Paths, on_slow_stop: fn()) -> Result<()> {
     let switching = guard::switching(paths);
     if !switching.exists() {
         return Ok(());
     }
     let exchange = || -> Result<()> {
         if !switching.join(EMPTIED).exists() {
-            await_stop(paths)?;
+            await_stop(paths, on_slow_stop)?;
             move_out(paths)?;
             File::create(switching.join(EMPTIED))?;
             sync(&switching)?;
@@ -91,7 +90,7 @@ pub(super) fn complete(paths: &Paths) -> Result<()> {
 }
 
 /// Whether a guard or a host agent runs in the folder.
-pub(super) fn is_running(paths: &Paths) -> bool {
+pub fn is_running(paths: &Paths) -> bool {
     ServerId::all(MAX_SERVERS).any(|id| {
         let registers = File::open(paths.registers(id));
         registers.is_ok_and(|it| Flock::lock(it, FlockArg::LockSharedNonblock).is_err())
@@ -99,14 +98,14 @@ pub(super) fn is_running(paths: &Paths) -> bool {
     })
 }
 
-fn await_stop(paths: &Paths) -> Result<()> {
+fn await_stop(paths: &Paths, on_slow_stop: fn()) -> Result<()> {
     let (began, mut has_hinted) = (Instant::now(), false);
     while is_running(paths) {
         if began.elapsed() > STOP_PATIENCE {
             bail!("the server still runs");
         }
         if began.elapsed() > STOP_HINT && !std::mem::replace(&mut has_hinted, true) {
-            output::eprint("the server does not stop by itself; stop its guest and its host agent");
+            on_slow_stop();
         }
         thread::sleep(LOOK_EVERY);
     }
@@ -177,18 +176,18 @@ fn erase(paths: &Paths, name: &str) -> io::Result<()> {
 }
 
 /// Erases the generation before the last switch, and what an abandoned plan has left.
-pub(super) fn erase_ended(paths: &Paths) -> Result<()> {
+pub fn erase_ended(paths: &Paths) -> Result<()> {
     erase(paths, ENDED).and_then(|()| erase(paths, NEXT)).with_context(cannot(paths))
 }
 
 /// Erases the keys, records and snapshots of the folder's servers.
-pub(super) fn erase_servers(paths: &Paths) -> Result<()> {
+pub fn erase_servers(paths: &Paths) -> Result<()> {
     let erase_all = |files: Vec<_>| files.iter().try_for_each(|it| remove(&paths.dir().join(it)));
     server_files(paths).and_then(erase_all).with_context(cannot(paths))
 }
 
 /// Removes a file or a tree, if it is there.
-pub(super) fn remove(path: &Path) -> io::Result<()> {
+pub fn remove(path: &Path) -> io::Result<()> {
     match path.symlink_metadata() {
         Ok(found) if found.is_dir() => fs::remove_dir_all(path),
         Ok(_) => fs::remove_file(path),
@@ -247,11 +246,11 @@ mod tests {
             let next = begin(&paths).unwrap();
             fill(&next, "new");
             LEFT.set(renames);
-            let has_crashed = commit(&paths, &next).is_err();
+            let has_crashed = commit(&paths, &next, || ()).is_err();
             assert!(!paths.cluster_toml().exists() || has(&paths, "old") || has(&paths, "new"));
             assert_eq!(guard::switching(&paths).exists(), has_crashed);
             LEFT.set(u32::MAX);
-            complete(&paths).unwrap();
+            complete(&paths, || ()).unwrap();
             assert!(has(&paths, "new") && has(&ended(&paths), "old"), "after {renames}");
             assert!(!host::next_path(&paths).exists());
             if !has_crashed {

@@ -20,15 +20,14 @@ use zeroize::Zeroizing;
 
 use super::limits::MAX_FILE_BYTES;
 use crate::cluster_text::ClusterText;
-use crate::commands::backup::args::Guests;
 use crate::files::is_plain_name;
 
 const NAME: &[u8; 14] = b"difato backup ";
-pub(super) const DAMAGED: &str = "it is damaged; use another copy";
+pub const DAMAGED: &str = "it is damaged; use another copy";
 
 /// A new layout or meaning gets a new number.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Format {
+pub enum Format {
     /// Its revisions continue at the microseconds since 1970.
     One,
     /// It has the same sections. No release that knows only that rule can have restored it.
@@ -36,7 +35,7 @@ pub(super) enum Format {
 }
 
 impl Format {
-    pub(super) fn line(self) -> [u8; 2] {
+    pub fn line(self) -> [u8; 2] {
         match self {
             Format::One => *b"1\n",
             Format::Two => *b"2\n",
@@ -54,36 +53,36 @@ impl Format {
 
 /// What a backup says about itself.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Header {
+pub struct Header {
     /// When the backup began, in microseconds since 1970.
-    pub(super) taken_us: u64,
-    pub(super) may_be_stale: bool,
-    pub(super) guests: Guests,
+    pub taken_us: u64,
+    pub may_be_stale: bool,
+    pub guests: GuestKind,
     /// The name of the application, if the guests have recorded one.
-    pub(super) owner: Option<String>,
+    pub owner: Option<String>,
     /// The text of `clients.toml`, if clients were added, revoked or rotated.
-    pub(super) clients: Option<String>,
+    pub clients: Option<String>,
     /// The names of the key files.
-    pub(super) keys: Vec<String>,
+    pub keys: Vec<String>,
     /// The public keys of the first clients, for a restore with new keys.
-    pub(super) publics: Option<Vec<PublicKey>>,
+    pub publics: Option<Vec<PublicKey>>,
     /// That setting of `server.toml`. Earlier releases leave it out.
     #[serde(default)]
-    pub(super) always_sync_first: bool,
+    pub always_sync_first: bool,
 }
 
 /// The contents of a backup.
-pub(super) struct Archive {
-    pub(super) format: Format,
-    pub(super) header: Header,
-    pub(super) config: ClusterText,
+pub struct Archive {
+    pub format: Format,
+    pub header: Header,
+    pub config: ClusterText,
     /// One for each of [`Header::keys`].
-    pub(super) key_contents: Vec<Zeroizing<Vec<u8>>>,
-    pub(super) snapshot: Snapshot,
+    pub key_contents: Vec<Zeroizing<Vec<u8>>>,
+    pub snapshot: Snapshot,
 }
 
 impl Archive {
-    pub(super) fn write(&self, to: impl Write) -> io::Result<()> {
+    pub fn write(&self, to: impl Write) -> io::Result<()> {
         let mut to = Sections { stream: BufWriter::new(to), digest: self.format.first_digest() };
         to.stream.write_all(NAME)?;
         to.stream.write_all(&self.format.line())?;
@@ -96,7 +95,7 @@ impl Archive {
     }
 
     /// Reads and verifies a whole backup. An error completes "cannot restore FILE: ".
-    pub(super) fn read(from: impl Read) -> Result<Archive> {
+    pub fn read(from: impl Read) -> Result<Archive> {
         let mut from = Sections { stream: BufReader::new(from), digest: Digest::default() };
         let mut name = Vec::new();
         from.stream.by_ref().take(NAME.len() as u64).read_to_end(&mut name)?;
@@ -178,6 +177,14 @@ impl<S: Read> Sections<S> {
     }
 }
 
+/// How a cluster's guests run, which decides where their snapshots are.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum GuestKind {
+    Process,
+    Vm,
+}
+
 #[cfg(test)]
 mod tests {
     use testing::processes::Folder;
@@ -186,7 +193,7 @@ mod tests {
 
     fn sample(key_file: &str) -> Vec<u8> {
         let config = std::fs::read(Folder::made(1, 1, |_| {}).paths().cluster_toml()).unwrap();
-        let (guests, keys) = (Guests::Vm, vec![key_file.to_owned()]);
+        let (guests, keys) = (GuestKind::Vm, vec![key_file.to_owned()]);
         let archive = Archive {
             format: Format::Two,
             header: Header {

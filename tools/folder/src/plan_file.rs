@@ -8,37 +8,34 @@ use client::generation::advance;
 use protocol::generation::{Origin, Plan, SignedPlan};
 use protocol::messages;
 use serde::{Deserialize, Serialize};
-use shared_registers::cluster::{Cluster, Durability, ServerAddresses, parse_keys};
+use shared_registers::cluster::{Cluster, ServerAddresses, parse_keys};
 use shared_registers::crypto::{Digest, PublicKey};
 
-use super::read_text;
 use crate::error::bad_input;
-use crate::files::{replace_private, replace_private_text};
-use crate::health::warnings;
-use crate::remote::ssh;
+use crate::files::{read_text, replace_private, replace_private_text};
 
 /// The plan's digest covers it.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Attachment {
+pub struct Attachment {
     /// By server of the plan: whether it is one of the generation that the plan continues.
-    pub(super) stays: Vec<bool>,
+    pub stays: Vec<bool>,
     /// The size of the present state.
-    pub(super) state_bytes: u64,
+    pub state_bytes: u64,
     /// The public keys of the clients with which the cluster was created.
-    pub(super) publics: Vec<PublicKey>,
+    pub publics: Vec<PublicKey>,
     /// The text of `keys/clients.key`, or empty. No host starts with an older list.
-    pub(super) clients: String,
+    pub clients: String,
     /// The `cluster.toml` that the plan replaces.
-    pub(super) settings: String,
+    pub settings: String,
     /// That setting of the operator's `server.toml`, for new servers. Without it, the plan and its
     /// digest are those of earlier releases.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) always_sync_first: bool,
+    pub always_sync_first: bool,
 }
 
 impl Attachment {
-    pub(super) fn digest(&self) -> [u8; 32] {
+    pub fn digest(&self) -> [u8; 32] {
         Digest::of(&[&messages::encode(self)]).0
     }
 }
@@ -54,20 +51,20 @@ struct Text {
 }
 
 /// A plan that the admin key of its own settings has signed.
-pub(super) struct PlanFile {
-    pub(super) signed: SignedPlan,
-    pub(super) attachment: Attachment,
+pub struct PlanFile {
+    pub signed: SignedPlan,
+    pub attachment: Attachment,
     /// The generation whose state it takes.
-    pub(super) old: Cluster,
+    pub old: Cluster,
     /// Its own.
-    pub(super) new: Cluster,
+    pub new: Cluster,
     /// See [`PlanFile::mark_seal_sent`].
-    pub(super) seal_sent: bool,
+    pub seal_sent: bool,
 }
 
 impl PlanFile {
     /// An error completes "cannot use the plan: ".
-    pub(super) fn new(signed: SignedPlan, attachment: Attachment) -> Result<PlanFile, String> {
+    pub fn new(signed: SignedPlan, attachment: Attachment) -> Result<PlanFile, String> {
         let old = Cluster::parse(&attachment.settings).ok();
         let is_signed = |old: &Cluster| old.admin_key().is_some_and(|it| signed.is_signed_by(&it));
         let old = old.filter(|old| is_signed(old) && attachment.digest() == signed.plan.attachment);
@@ -77,7 +74,7 @@ impl PlanFile {
     }
 
     /// Reads a file, or stdin for `-`.
-    pub(super) fn read(path: &Path) -> Result<PlanFile> {
+    pub fn read(path: &Path) -> Result<PlanFile> {
         let damaged = "it is damaged, or is not a plan.toml of `difato cluster plan`";
         let text = parse_keys::<Text>(&read_text(path)?).ok();
         let parts = text.and_then(|text| Some((SignedPlan::decode(&text.plan).ok()?, text)));
@@ -90,65 +87,36 @@ impl PlanFile {
     }
 
     /// The file is private, because the client list has secrets of a cluster without a plan.
-    pub(super) fn write(&self, path: &Path) -> Result<()> {
+    pub fn write(&self, path: &Path) -> Result<()> {
         let attachment = self.attachment.clone();
         replace_private(path, &Text { seal_sent: false, plan: self.signed.encode(), attachment })
     }
 
     /// A seal without an answer may be ordered later. So from now on, no plan replaces this one.
-    pub(super) fn mark_seal_sent(path: &Path) -> Result<()> {
+    pub fn mark_seal_sent(path: &Path) -> Result<()> {
         if PlanFile::read(path)?.seal_sent {
             return Ok(());
         }
         replace_private_text(path, &format!("seal_sent = true\n{}", read_text(path)?))
     }
 
-    pub(super) fn plan(&self) -> &Plan {
+    pub fn plan(&self) -> &Plan {
         &self.signed.plan
     }
 
-    pub(super) fn needs_seal(&self) -> bool {
+    pub fn needs_seal(&self) -> bool {
         matches!(self.plan().origin, Origin::Seal { .. })
     }
 
     /// Whether this server of the plan is one of the generation that it continues.
-    pub(super) fn stays(&self, server: &ServerAddresses) -> bool {
+    pub fn stays(&self, server: &ServerAddresses) -> bool {
         self.attachment.stays.get(usize::from(server.id)) == Some(&true)
     }
 
     /// The servers of `cluster` whose addresses the plan has not.
-    pub(super) fn leaving(&self, cluster: &Cluster) -> Vec<ServerAddresses> {
+    pub fn leaving(&self, cluster: &Cluster) -> Vec<ServerAddresses> {
         let is_planned =
             |old: &ServerAddresses| self.new.servers.iter().any(|it| it.trusted == old.trusted);
         cluster.servers.iter().copied().filter(|old| !is_planned(old)).collect()
-    }
-
-    /// What the plan does to the `present` generation.
-    pub(super) fn describe(&self, present: &Cluster) -> String {
-        let (n, f) = (self.new.n(), self.new.f);
-        let (data, others) = match self.plan().origin {
-            Origin::Seal { .. } => ("The data stays, and running clients follow.", "is new"),
-            Origin::Backup(_) => ("The backup replaces all data.", "gets the backup"),
-            Origin::Nothing => ("The cluster has never run, and starts empty.", "is new"),
-        };
-        let servers = if n == 1 { "server" } else { "servers" };
-        let mut text = format!("Plan: {n} {servers} (f = {f}) with new keys. {data}");
-        for server in &self.new.servers {
-            let fate = if self.stays(server) { "stays" } else { others };
-            text += &format!("\n  {} {fate}", ssh::name(server));
-        }
-        for server in self.leaving(present).iter().filter(|_| self.plan().origin != Origin::Nothing)
-        {
-            text += &format!("\n  the present {} leaves", ssh::name(server));
-        }
-        let is_quick =
-            self.new.limits.durability == Durability::Disk && !self.attachment.always_sync_first;
-        if is_quick && self.attachment.stays.contains(&false) {
-            text += "\nNew machines get `always_sync_first = false`, as in this folder.";
-        }
-        if f == 0 {
-            text += &format!("\n{}", warnings::alone());
-        }
-        text
     }
 }

@@ -9,7 +9,7 @@ use shared_registers::cluster::{Cluster, Paths, load_keys};
 use shared_registers::crypto::Secret;
 use shared_registers::ids::ServerId;
 
-use crate::commands::init::secret;
+use crate::creation::secret;
 use crate::error::bad_input;
 use crate::files::{become_owner, replace_private};
 
@@ -30,40 +30,40 @@ struct NextKeys {
 }
 
 /// The key from which a host derives the keys of clients that are added or rotated.
-pub(crate) fn secret_path(paths: &Paths, id: ServerId) -> PathBuf {
+pub fn secret_path(paths: &Paths, id: ServerId) -> PathBuf {
     paths.host_keys(id).with_extension("x25519.key")
 }
 
 /// The host's keys for its next generation. A switch uses all up, so no plan is carried out twice.
-pub(crate) fn next_path(paths: &Paths) -> PathBuf {
+pub fn next_path(paths: &Paths) -> PathBuf {
     paths.keys().join("next.key")
 }
 
 /// The keys that the host has offered since its last switch.
-pub(super) fn next_keys(paths: &Paths) -> Result<Vec<Secret>> {
+pub fn next_keys(paths: &Paths) -> Result<Vec<Secret>> {
     let path = next_path(paths);
     Ok(if path.exists() { load_keys::<NextKeys>(&path)?.x25519 } else { Vec::new() })
 }
 
 /// G10: each offer gets a new key, because the disk may have been copied since the last one.
-pub(super) fn make_next_key(paths: &Paths) -> Result<HostSecret> {
+pub fn make_next_key(paths: &Paths) -> Result<HostSecret> {
     let new = secret()?;
     let x25519 = [new.clone()].into_iter().chain(next_keys(paths)?).take(MAX_NEXT_KEYS).collect();
     replace_private(&next_path(paths), &NextKeys { x25519 })?;
     Ok(HostSecret(new))
 }
 
-pub(crate) fn load_secret(path: &Path) -> Result<HostSecret> {
+pub fn load_secret(path: &Path) -> Result<HostSecret> {
     Ok(HostSecret(load_keys::<KeyFile>(path)?.x25519))
 }
 
-pub(super) fn save_secret(path: &Path, secret: &HostSecret) -> Result<()> {
+pub fn save_secret(path: &Path, secret: &HostSecret) -> Result<()> {
     replace_private(path, &KeyFile { x25519: secret.0.clone() })
 }
 
 /// Opens a host's folder. Root goes on as its owner: the server must be able to read the new files,
 /// and its links must not lead root elsewhere.
-pub(super) fn enter(dir: &Path) -> Result<Paths> {
+pub fn enter(dir: &Path) -> Result<Paths> {
     let folder = dir.metadata().map_err(|error| {
         bad_input(format!("cannot open {}: {error}; run `difato server prepare`", dir.display()))
     })?;
@@ -72,7 +72,7 @@ pub(super) fn enter(dir: &Path) -> Result<Paths> {
 }
 
 /// The server that runs in a folder, if there is one.
-pub(super) fn present(paths: &Paths) -> Result<Option<(Cluster, ServerId)>> {
+pub fn present(paths: &Paths) -> Result<Option<(Cluster, ServerId)>> {
     if !paths.cluster_toml().try_exists().unwrap_or(true) {
         return Ok(None);
     }

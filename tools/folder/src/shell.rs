@@ -7,7 +7,7 @@ use std::path::Path;
 use coordination_client::escape::escape;
 
 /// One shell word for this text. It has no control character, and quotes only if it needs them.
-pub(crate) fn quote(word: impl AsRef<OsStr>) -> String {
+pub fn quote(word: impl AsRef<OsStr>) -> String {
     let word = word.as_ref();
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "_-+./:,@".contains(c);
     match word.to_str() {
@@ -20,7 +20,7 @@ pub(crate) fn quote(word: impl AsRef<OsStr>) -> String {
 }
 
 /// Like [`quote`]. The word also never looks like a flag.
-pub(crate) fn quote_path(path: &Path) -> String {
+pub fn quote_path(path: &Path) -> String {
     let like_flag = path.as_os_str().as_bytes().starts_with(b"-");
     if like_flag { quote(Path::new(".").join(path)) } else { quote(path) }
 }

@@ -29,15 +29,15 @@ const MAX_BYTES: u64 = 16 << 40;
 const MAX_FILES: usize = 1 << 20;
 
 /// A stream that should be a bundle.
-pub(crate) struct Input {
+pub struct Input {
     archive: tar::Archive<Stream>,
     stream: Stream,
 }
 
 /// A bundle whose beginning was read. That may still prove damaged.
-pub(crate) struct Bundle<'a> {
-    pub(crate) party: Party,
-    pub(crate) cluster: Cluster,
+pub struct Bundle<'a> {
+    pub party: Party,
+    pub cluster: Cluster,
     config: Vec<u8>,
     entries: tar::Entries<'a, Stream>,
     stream: Stream,
@@ -45,7 +45,7 @@ pub(crate) struct Bundle<'a> {
 
 impl Input {
     /// Opens a file, or stdin for `-`.
-    pub(crate) fn open(file: &Path) -> Result<Input> {
+    pub fn open(file: &Path) -> Result<Input> {
         if file != Path::new("-") {
             let cannot = |error| bad_input(format!("cannot read {}: {error}", file.display()));
             return Ok(Input::new(File::open(file).map_err(cannot)?));
@@ -56,7 +56,7 @@ impl Input {
         Ok(Input::new(io::stdin()))
     }
 
-    pub(super) fn new(from: impl Read + 'static) -> Input {
+    pub fn new(from: impl Read + 'static) -> Input {
         let (from, hasher) = (BufReader::new(Box::new(from) as _), blake3::Hasher::new());
         let source = Source { from, hasher, allowed: 0, ended: false, failure: None };
         let stream = Stream(Rc::new(RefCell::new(source)));
@@ -67,7 +67,7 @@ impl Input {
     }
 
     /// Reads whose bundle it is.
-    pub(crate) fn begin(&mut self) -> Result<Bundle<'_>> {
+    pub fn begin(&mut self) -> Result<Bundle<'_>> {
         let (mut entries, stream) = (self.archive.entries()?, self.stream.clone());
         let mut next = |name: &str| {
             stream.allow(MAX_HELD_BYTES);
@@ -103,7 +103,7 @@ impl Input {
 
 impl Bundle<'_> {
     /// Writes all files into an empty folder, and checks the digest. Syncs nothing.
-    pub(crate) fn unpack(self, to: &Paths) -> Result<()> {
+    pub fn unpack(self, to: &Paths) -> Result<()> {
         let Bundle { party, config, mut entries, stream, .. } = self;
         let names = party.files(&Paths::new("")).into_iter().map(|name| name.into_os_string());
         let names = BTreeSet::from_iter(names);

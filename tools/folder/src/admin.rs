@@ -11,10 +11,9 @@ use shared_registers::cluster::{ClientKeys, Cluster, Paths, load_keys};
 use shared_registers::crypto::{PublicKey, Secret};
 use shared_registers::ids::ClientId;
 
-use crate::commands::init::secret;
+use crate::creation::secret;
 use crate::error::bad_input;
 use crate::files::{become_owner, replace_private};
-use crate::session::Operator;
 use crate::shell::quote_path;
 
 /// `keys/admin.key`.
@@ -25,17 +24,17 @@ struct AdminKeys {
     admin: Secret,
 }
 
-pub(crate) fn key_path(paths: &Paths) -> PathBuf {
+pub fn key_path(paths: &Paths) -> PathBuf {
     paths.keys().join("admin.key")
 }
 
 /// The plan of the change that is under way.
-pub(crate) fn plan_path(paths: &Paths) -> PathBuf {
+pub fn plan_path(paths: &Paths) -> PathBuf {
     paths.dir().join("plan.toml")
 }
 
 /// Makes the folder's admin key, unless it has one. Returns the public half.
-pub(crate) fn make_key(paths: &Paths) -> Result<PublicKey> {
+pub fn make_key(paths: &Paths) -> Result<PublicKey> {
     if !key_path(paths).exists() {
         replace_private(&key_path(paths), &AdminKeys { admin: secret()? })?;
     }
@@ -47,15 +46,15 @@ fn load_key(paths: &Paths) -> Result<SigningKey> {
 }
 
 /// The operator's folder.
-pub(super) struct Admin {
-    pub(super) paths: Paths,
-    pub(super) cluster: Cluster,
-    pub(super) key: SigningKey,
-    pub(super) client_0: ClientKeys,
+pub struct Admin {
+    pub paths: Paths,
+    pub cluster: Cluster,
+    pub key: SigningKey,
+    pub client_0: ClientKeys,
 }
 
 impl Admin {
-    pub(super) fn open(dir: &Path) -> Result<Admin> {
+    pub fn open(dir: &Path) -> Result<Admin> {
         let (paths, at) = (Paths::new(dir), quote_path(dir));
         let (cluster, path) = (Cluster::load(&paths)?, key_path(&paths));
         let Some(public) = cluster.admin_key() else {
@@ -78,21 +77,16 @@ impl Admin {
     }
 
     /// Root goes on as the folder's owner, who must be able to read the new files.
-    pub(super) fn become_owner(&self) -> Result<()> {
+    pub fn become_owner(&self) -> Result<()> {
         become_owner(&self.paths.dir().metadata()?).context("cannot become the folder's owner")
     }
 
     /// A command that runs ssh cannot become another user.
-    pub(super) fn check_owner(&self) -> Result<()> {
+    pub fn check_owner(&self) -> Result<()> {
         if Uid::effective().is_root() && self.paths.dir().metadata()?.uid() != 0 {
             let at = self.paths.dir().display();
             return Err(bad_input(format!("{at} is not root's; run this command as its owner")));
         }
         Ok(())
-    }
-
-    /// For status queries to one generation of this cluster.
-    pub(super) fn operator_of(&self, cluster: &Cluster) -> Result<Operator> {
-        Operator::of_client_0(cluster.clone(), &self.client_0)
     }
 }

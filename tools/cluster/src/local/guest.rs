@@ -1,18 +1,18 @@
-//! `cluster up --guest`: a program's name goes in, and what each guest runs comes out.
+//! `--guest`: a program's name goes in, and what each guest runs comes out.
 
 use std::env;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
+use cluster_folder::shell::quote_path;
 use nix::unistd::{AccessFlags, access};
 use shared_registers::ids::ServerId;
 
 use crate::error::bad_input;
 use crate::local::supervisor::{Program, Programs};
-use crate::shell::quote_path;
 
 /// Lets all `n` guests run the program, if there is one.
-pub(super) fn programs(name: Option<&Path>, n: usize) -> Result<Programs> {
+pub(crate) fn programs(name: Option<&Path>, n: usize) -> Result<Programs> {
     let Some(name) = name else { return Ok(Programs::new()) };
     let program = Program { path: find(name)?, fault: None, standalone: true, subcommand: None };
     Ok(ServerId::all(n).map(|id| (id, program.clone())).collect())

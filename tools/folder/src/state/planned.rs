@@ -22,19 +22,19 @@ use shared_registers::record::Checkpoint;
 use shared_registers::words::explain_bus_errors;
 
 use super::archive::{Archive, DAMAGED};
-use super::args::Guests;
 use super::capture::{capture, stable_checkpoints};
 use super::hosts::LocalHost;
 use super::stores::Stores;
 use super::{read_file, restore};
 use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
+use crate::state::archive::GuestKind;
 
 /// A server of the next generation, and the folder of its files.
 type Target<'a> = (&'a Paths, &'a Cluster, ServerId);
 
 /// Follows the stable checkpoints of a host: those with `f + 1` equal claims in its read file.
-pub(crate) struct StableSnapshots<'a> {
+pub struct StableSnapshots<'a> {
     of: Target<'a>,
     stores: Stores,
     /// The cut of the last one that the host was seen to have.
@@ -44,20 +44,20 @@ pub(crate) struct StableSnapshots<'a> {
 }
 
 impl<'a> StableSnapshots<'a> {
-    pub(crate) fn new(paths: &'a Paths, cluster: &'a Cluster, id: ServerId) -> StableSnapshots<'a> {
+    pub fn new(paths: &'a Paths, cluster: &'a Cluster, id: ServerId) -> StableSnapshots<'a> {
         let (stores, cut) = (Stores::new(paths, cluster), vec![Seq(0); cluster.n()]);
         StableSnapshots { of: (paths, cluster, id), stores, cut, wanted: None }
     }
 
     /// The newest one's snapshot, once the guest has stored bytes that match. Each comes once.
-    pub(crate) fn next(&mut self) -> Result<Option<Snapshot>> {
+    pub fn next(&mut self) -> Result<Option<Snapshot>> {
         self.find_newest()?;
         let snapshot = self.wanted.as_ref().and_then(|wanted| self.stores.load(wanted));
         Ok(snapshot.inspect(|_| self.wanted = None))
     }
 
     /// The size of the newest one's snapshot, if the guest has stored it.
-    pub(crate) fn bytes(mut self) -> Option<u64> {
+    pub fn bytes(mut self) -> Option<u64> {
         self.find_newest().ok()?;
         self.stores.bytes(&self.wanted?)
     }
@@ -83,17 +83,12 @@ impl<'a> StableSnapshots<'a> {
     }
 
     /// Whether the guest has yet to store the newest one.
-    pub(crate) fn is_behind(&self) -> bool {
+    pub fn is_behind(&self) -> bool {
         self.wanted.is_some()
     }
 
     /// A store of the same kind as the guest's, for server `id` of `n`.
-    pub(crate) fn new_store(
-        &self,
-        next: &Paths,
-        id: ServerId,
-        n: usize,
-    ) -> io::Result<StoreWriter> {
+    pub fn new_store(&self, next: &Paths, id: ServerId, n: usize) -> io::Result<StoreWriter> {
         let (paths, _, old) = self.of;
         let owner = self.stores.owner();
         if !paths.snapshot_disk(old).exists() {
@@ -107,12 +102,12 @@ impl<'a> StableSnapshots<'a> {
 }
 
 /// Whether the host agent has a link to `peer`, which is then in the same generation.
-pub(crate) fn is_linked((paths, cluster, id): Target<'_>, peer: ServerId) -> bool {
+pub fn is_linked((paths, cluster, id): Target<'_>, peer: ServerId) -> bool {
     LocalHost::open(paths, cluster, id).is_ok_and(|host| host.is_linked_with(peer))
 }
 
 /// Writes the records in which all servers have claimed their first snapshot.
-pub(crate) fn write_read_file(
+pub fn write_read_file(
     (paths, cluster, id): Target<'_>,
     first: &Snapshot,
     time: Micros,
@@ -121,7 +116,7 @@ pub(crate) fn write_read_file(
 }
 
 /// Reserves the read file's space ahead. On some file systems that would prolong the pause.
-pub(crate) fn reserve_read_file((paths, cluster, id): Target<'_>) -> io::Result<()> {
+pub fn reserve_read_file((paths, cluster, id): Target<'_>) -> io::Result<()> {
     let (file, bytes) = (open_read_file(paths, id)?, cluster.geometry(id).read_bytes());
     match fallocate(&file, FallocateFlags::empty(), 0, bytes as i64) {
         Err(Errno::EOPNOTSUPP) => Ok(()),
@@ -136,7 +131,7 @@ fn open_read_file(paths: &Paths, id: ServerId) -> io::Result<File> {
 }
 
 /// Saves `sealed.backup` in the folder of an ended generation, if that has the sealed state.
-pub(crate) fn save_sealed(ended: &Paths) -> Result<()> {
+pub fn save_sealed(ended: &Paths) -> Result<()> {
     let path = ended.dir().join("sealed.backup");
     let Some(cluster) = Cluster::load(ended).ok().filter(|_| !path.exists()) else { return Ok(()) };
     let mut hosts = ServerId::all(cluster.n()).flat_map(|id| LocalHost::open(ended, &cluster, id));
@@ -152,51 +147,51 @@ pub(crate) fn save_sealed(ended: &Paths) -> Result<()> {
 }
 
 /// A backup that is read and verified, and the number of requests that were dropped from it.
-pub(crate) struct Backup(Archive, u64);
+pub struct Backup(Archive, u64);
 
 impl Backup {
     /// Reads a file, or stdin for `-`, up to the request `before`.
-    pub(crate) fn read(file: &Path, before: Option<OrderNumber>) -> Result<Backup> {
+    pub fn read(file: &Path, before: Option<OrderNumber>) -> Result<Backup> {
         let refused = |why| bad_input(format!("cannot restore {}: {why}", file.display()));
         restore::read(file, before).map(|(it, dropped)| Backup(it, dropped)).map_err(refused)
     }
 
     /// A line on the dropped requests, or nothing.
-    pub(crate) fn describe_dropped(&self) -> String {
+    pub fn describe_dropped(&self) -> String {
         restore::describe_dropped(&self.0, self.1)
     }
 
     /// Covers all on which the restored state depends.
-    pub(crate) fn digest(&self) -> [u8; 32] {
+    pub fn digest(&self) -> [u8; 32] {
         let Archive { format, header, snapshot, .. } = &self.0;
         let owner = header.owner.as_deref().unwrap_or_default();
         Digest::of(&[&format.line(), &snapshot.checkpoint().digest.0, owner.as_bytes()]).0
     }
 
-    pub(crate) fn settings(&self) -> &ClusterText {
+    pub fn settings(&self) -> &ClusterText {
         &self.0.config
     }
 
     /// The version of the client list when it was taken.
-    pub(crate) fn client_list(&self) -> u32 {
+    pub fn client_list(&self) -> u32 {
         let directory = self.0.header.clients.as_deref().map(toml::from_str::<Directory>);
         directory.and_then(Result::ok).map_or(0, |it| it.version)
     }
 
     /// The first clients' public keys. A backup of 937869b has them only in its key files.
-    pub(crate) fn publics(&self) -> Option<Vec<PublicKey>> {
+    pub fn publics(&self) -> Option<Vec<PublicKey>> {
         let parse = |file: &[u8]| parse_keys::<GuestPublics>(&decode(file).ok()?).ok();
         let in_files = || self.0.key_contents.iter().find_map(|file| Some(parse(file)?.publics));
         self.0.header.publics.clone().or_else(in_files)
     }
 
-    pub(crate) fn check_clock(&self, now: Micros) -> Result<()> {
+    pub fn check_clock(&self, now: Micros) -> Result<()> {
         let refused = |why| bad_input(format!("cannot restore the backup: {why}"));
         restore::check_clock(&self.0, now).map_err(refused)
     }
 
     /// Writes a server's records and its snapshot. `time` is the plan's, so all hosts agree.
-    pub(crate) fn restore(&self, target: Target<'_>, time: Micros) -> Result<()> {
+    pub fn restore(&self, target: Target<'_>, time: Micros) -> Result<()> {
         let ((paths, cluster, id), Archive { header, snapshot, .. }) = (target, &self.0);
         let first = snapshot.restored_on(
             cluster.n(),
@@ -206,10 +201,10 @@ impl Backup {
         let first =
             first.map_err(|_| bad_input(format!("cannot restore the backup: {DAMAGED}")))?;
         let stored = match header.guests {
-            Guests::Process => {
+            GuestKind::Process => {
                 offline::create_folder(&paths.snapshots(id), &first, header.owner.as_deref())
             }
-            Guests::Vm => offline::create_disk(&paths.snapshot_disk(id), &first),
+            GuestKind::Vm => offline::create_disk(&paths.snapshot_disk(id), &first),
         };
         (stored.and_then(|()| write_read_file(target, &first, time)))
             .with_context(|| format!("cannot store the state in {}", paths.dir().display()))

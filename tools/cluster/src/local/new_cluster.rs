@@ -1,0 +1,260 @@
+//! Chooses the settings of a new cluster, with free ports of this machine unless it has addresses.
+//! [`ClusterSettings`] goes in, and a folder comes out.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use cluster_folder::creation;
+use cluster_folder::creation::{random, secret_table};
+use protocol::lanes::sharing_from_the_start;
+use shared_registers::cluster::{ClientAuth, Cluster, Durability, ServerAddresses, names};
+use shared_registers::crypto::{ClusterId, Secret};
+
+use crate::error::bad_input;
+
+/// The settings of a new cluster.
+pub(crate) struct ClusterSettings {
+    /// How many faulty servers it tolerates.
+    pub(crate) f: usize,
+    /// How many clients get keys.
+    pub(crate) clients: u32,
+    /// The application's name in `cluster.toml`.
+    pub(crate) application: &'static str,
+    /// Where the hosts listen; free ports on loopback if not given.
+    pub(crate) trusted: Option<Vec<SocketAddr>>,
+    /// Where the guests listen; likewise.
+    pub(crate) payload: Option<Vec<SocketAddr>>,
+    /// Which failures an answered request survives.
+    pub(crate) durability: Durability,
+    /// How clients authenticate their requests.
+    pub(crate) client_auth: ClientAuth,
+    /// How long processes poll for work before they sleep, in microseconds.
+    pub(crate) spin_us: u64,
+    /// Whether guests get keys that never expire.
+    pub(crate) fixed_keys: bool,
+}
+
+/// Creates the folder `dir` with a new cluster in it.
+pub(crate) fn create(dir: &Path, wanted: &ClusterSettings) -> Result<Cluster> {
+    let mut cluster = build_config(wanted)?;
+    let signing = secret_table(1, cluster.clients as usize)?.remove(0);
+    if cluster.application == coordination::NAME {
+        configure_coordination(&mut cluster, &signing);
+    }
+    creation::create(dir, &cluster, &signing)?;
+    Ok(cluster)
+}
+
+fn build_config(wanted: &ClusterSettings) -> Result<Cluster> {
+    let n = 2 * wanted.f + 1;
+    let trusted = addresses("trusted", wanted.trusted.as_deref(), n, 1)?;
+    let payload = addresses("payload", wanted.payload.as_deref(), n, 2)?;
+    let mut taken = BTreeSet::new();
+    if let Some(twice) = trusted.iter().chain(&payload).find(|address| !taken.insert(**address)) {
+        let twice = names::to_text(twice);
+        return Err(bad_input(format!(
+            "{twice} is given twice: each process needs its own address"
+        )));
+    }
+    let servers = trusted.into_iter().zip(payload).zip(0..);
+    let servers =
+        servers.map(|((trusted, payload), id)| ServerAddresses { id, trusted, payload }).collect();
+    let mut id = [0; 32];
+    random(&mut id)?;
+    // With fixed keys, the guests may be a user's programs of a release that knows no lanes.
+    let shares_keys = !wanted.fixed_keys || wanted.application == coordination::NAME;
+    let id = if shares_keys { sharing_from_the_start(ClusterId(id)) } else { ClusterId(id) };
+    let is_large = wanted.application == coordination::NAME;
+    let id = if is_large { ClusterId(coordination::with_large_mark(id.0)) } else { id };
+    let mut cluster = Cluster::new(id, wanted.f, wanted.clients, wanted.application, servers);
+    cluster.client_auth = wanted.client_auth;
+    cluster.limits.durability = wanted.durability;
+    cluster.timing.spin_us = wanted.spin_us;
+    Ok(if wanted.fixed_keys { cluster } else { cluster.with_expiring_keys() })
+}
+
+/// Sets what the coordination service needs. `signing` has the clients' signing keys.
+fn configure_coordination(cluster: &mut Cluster, signing: &[Secret]) {
+    cluster.lease_clock = true;
+    cluster.sealing_keys = signing.iter().map(coordination_client::sealing_key).collect();
+    // The shortest lease is proportional to this.
+    cluster.timing.change_cap_ms = 600;
+    cluster.limits.max_payload_bytes = coordination::limits::LARGE_MESSAGE_BYTES;
+    // The order is private, so there are no listeners to keep messages for.
+    cluster.limits.retain_messages = 16;
+    cluster.limits.retain_bytes = 64 << 10;
+}
+
+/// The given addresses, or free ports of 127.0.`network`.1 and on.
+fn addresses(
+    flag: &str,
+    given: Option<&[SocketAddr]>,
+    n: usize,
+    network: u8,
+) -> Result<Vec<SocketAddr>> {
+    if let Some(given) = given {
+        let (f, count) = (n / 2, given.len());
+        if count != n {
+            return Err(bad_input(format!("--{flag} needs {n} addresses (f = {f}), not {count}")));
+        }
+        if let Some(address) = given.iter().find(|address| address.port() == 0) {
+            return Err(bad_input(format!("--{flag} {address} has no port: give one above 0")));
+        }
+        return Ok(given.to_vec());
+    }
+    let listen = |i: usize| {
+        let ip = IpAddr::V4(Ipv4Addr::new(127, 0, network, i as u8 + 1));
+        TcpListener::bind((ip, 0)).with_context(|| {
+            format!("cannot find a free port on {ip}; give addresses with --{flag}")
+        })
+    };
+    // Keep all sockets open until the end, so that no port is chosen twice.
+    let listeners = (0..n).map(listen).collect::<Result<Vec<_>>>()?;
+    listeners.iter().map(|l| l.local_addr().context("cannot get a socket's address")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::PermissionsExt;
+
+    use protocol::signing::SigningKey;
+    use shared_registers::cluster::{
+        ClientKeys, GuestKeys, HostKeys, OperatorKeys, Paths, PeerKey, load_keys,
+    };
+    use shared_registers::ids::{ClientId, ServerId};
+    use shared_registers::limits::MAX_SERVERS;
+
+    use super::*;
+
+    fn wanted(f: usize) -> ClusterSettings {
+        let (durability, client_auth) = (Durability::Process, ClientAuth::Signature);
+        ClusterSettings {
+            f,
+            clients: 3,
+            application: "log",
+            trusted: None,
+            payload: None,
+            durability,
+            client_auth,
+            spin_us: 0,
+            fixed_keys: false,
+        }
+    }
+
+    fn same(a: &Secret, b: &Secret) -> bool {
+        a.mac_key().verify(&[b"x"], &b.mac_key().mac(&[b"x"]).0)
+    }
+
+    #[test]
+    fn a_new_cluster_can_be_read_back_and_is_private() {
+        let temp = tempfile::tempdir().unwrap();
+        let dir = temp.path().join("c");
+        create(&dir, &wanted(2)).unwrap();
+        let paths = Paths::new(&dir);
+        let cluster = Cluster::load(&paths).unwrap();
+        assert_eq!((cluster.n(), cluster.clients, cluster.application.as_str()), (5, 3, "log"));
+        assert_eq!(cluster.client_auth, ClientAuth::Signature);
+        assert_eq!(cluster.servers[1].trusted.ip().to_string(), "127.0.1.2");
+        assert_eq!(cluster.servers[4].payload.ip().to_string(), "127.0.2.5");
+        let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
+        assert_eq!((mode(&dir), mode(&paths.keys())), (0o700, 0o700));
+        let keys: Vec<_> = fs::read_dir(paths.keys()).unwrap().map(|e| e.unwrap().path()).collect();
+        assert_eq!(keys.len(), 5 + 5 + 3 + 2);
+        assert!(keys.iter().all(|path| mode(path) == 0o600));
+        let left: Vec<_> = fs::read_dir(temp.path()).unwrap().collect();
+        assert_eq!(left.len(), 1, "something half-made is left");
+    }
+
+    #[test]
+    fn every_key_is_the_same_at_both_ends_and_no_other() {
+        let temp = tempfile::tempdir().unwrap();
+        let dir = temp.path().join("c");
+        create(&dir, &ClusterSettings { fixed_keys: true, ..wanted(1) }).unwrap();
+        let paths = Paths::new(&dir);
+        let hosts: Vec<HostKeys> =
+            ServerId::all(3).map(|i| load_keys(&paths.host_keys(i)).unwrap()).collect();
+        let guests: Vec<GuestKeys> =
+            ServerId::all(3).map(|i| load_keys(&paths.guest_keys(i)).unwrap()).collect();
+        let operator: OperatorKeys = load_keys(&paths.operator_keys()).unwrap();
+        let peer = |keys: &[PeerKey], id: usize| {
+            keys.iter().find(|k| usize::from(k.server) == id).unwrap().key.clone()
+        };
+        let mut all = Vec::new();
+        for i in 0..3 {
+            assert!(same(&operator.replies[i], &guests[i].operator));
+            all.push(operator.replies[i].clone());
+            for j in i + 1..3 {
+                assert!(same(&peer(&hosts[i].links, j), &peer(&hosts[j].links, i)));
+                assert!(same(&peer(&guests[i].forwards, j), &peer(&guests[j].forwards, i)));
+                all.extend([peer(&hosts[i].links, j), peer(&guests[i].forwards, j)]);
+            }
+        }
+        for c in 0..3 {
+            let client: ClientKeys = load_keys(&paths.client_keys(ClientId(c as u32))).unwrap();
+            for i in 0..3 {
+                assert!(same(&client.orders[i], &hosts[i].orders[c]));
+                assert!(same(&client.replies[i], &guests[i].replies[c]));
+                let public = SigningKey::new(&client.signing).public();
+                assert_eq!([hosts[i].publics[c], guests[i].publics[c]], [public; 2]);
+            }
+            all.extend(client.orders.iter().chain(&client.replies).cloned());
+            all.push(client.signing.clone());
+        }
+        for (i, a) in all.iter().enumerate() {
+            assert!(all[..i].iter().all(|b| !same(a, b)), "a key serves two purposes");
+        }
+    }
+
+    #[test]
+    fn a_coordination_cluster_is_valid_up_to_the_largest_f() {
+        let temp = tempfile::tempdir().unwrap();
+        for f in [1, MAX_SERVERS / 2] {
+            let paths = Paths::new(temp.path().join(f.to_string()));
+            let wanted = ClusterSettings { application: coordination::NAME, ..wanted(f) };
+            create(paths.dir(), &wanted).unwrap();
+            let cluster = Cluster::load(&paths).unwrap();
+            assert_eq!((cluster.lease_clock, cluster.timing.change_cap_ms), (true, 600));
+            let last: ClientKeys = load_keys(&paths.client_keys(ClientId(2))).unwrap();
+            assert_eq!(
+                cluster.sealing_keys[2..],
+                [coordination_client::sealing_key(&last.signing)]
+            );
+        }
+    }
+
+    #[test]
+    fn an_existing_cluster_is_left_alone() {
+        let temp = tempfile::tempdir().unwrap();
+        let dir = temp.path().join("c");
+        fs::create_dir(&dir).unwrap();
+        create(&dir, &wanted(1)).expect("an empty folder is as good as none");
+        let before = fs::read(dir.join("cluster.toml")).unwrap();
+        let error = create(&dir, &wanted(1)).unwrap_err();
+        assert!(error.to_string().contains("exists already"), "{error}");
+        assert_eq!(fs::read(dir.join("cluster.toml")).unwrap(), before);
+        fs::write(temp.path().join("file"), "mine").unwrap();
+        assert!(create(&temp.path().join("file"), &wanted(1)).is_err());
+        assert_eq!(fs::read_dir(temp.path()).unwrap().count(), 2, "something half-made is left");
+    }
+
+    #[test]
+    fn wrong_addresses_are_refused() {
+        let temp = tempfile::tempdir().unwrap();
+        let dir = temp.path().join("c");
+        let parse = |list: &[&str]| Some(list.iter().map(|a| a.parse().unwrap()).collect());
+        let error_of = |trusted, payload| {
+            let wanted = ClusterSettings { trusted, payload, ..wanted(1) };
+            create(&dir, &wanted).map(|_| ()).unwrap_err().to_string()
+        };
+        let two = parse(&["127.0.0.1:1", "127.0.0.1:2"]);
+        assert!(error_of(two, None).contains("needs 3 addresses"));
+        let three = parse(&["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"]);
+        assert!(error_of(three.clone(), three).contains("given twice"));
+        let zero = parse(&["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:0"]);
+        assert!(error_of(None, zero).contains("no port"));
+        assert!(!dir.exists());
+    }
+}

@@ -1,0 +1,136 @@
+//! The clients of a cluster (K1): their signed list, and the files that derive from it.
+
+mod changes;
+pub mod install;
+pub mod list;
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use client::directory;
+use protocol::roster::{GuestPublics, Roster};
+use protocol::signing::SigningKey;
+use shared_registers::cluster::{ClientKeys, Cluster, HostKeys, OperatorKeys, Paths, load_keys};
+use shared_registers::crypto::{PublicKey, Secret};
+use shared_registers::ids::{ClientId, ServerId};
+use shared_registers::ticket::operator_key;
+
+use crate::clients::list::ClientList;
+use crate::error::bad_input;
+use crate::{Folder, cluster_text};
+
+/// The path of the signed list.
+pub fn list_path(paths: &Paths) -> PathBuf {
+    paths.keys().join("clients.key")
+}
+
+/// Fails if a folder knows of changes that its list lacks. A host would then admit revoked keys.
+pub fn check_list(paths: &Paths) -> Result<()> {
+    let folder = Folder::open(paths.dir())?;
+    match folder.list()? {
+        Some(list) => folder.check(&list.roster, false),
+        None if directory::load(paths)?.version == 0 => Ok(()),
+        None => Err(bad_input(format!(
+            "clients were changed, but there is no {}; run `difato client apply` here with the \
+             newest copy of that file",
+            folder.list_path().display()
+        ))),
+    }
+}
+
+/// Replaces `keys/operator.key`. Whoever could read the file still can.
+pub fn write_operator_keys(paths: &Paths, keys: &OperatorKeys) -> Result<()> {
+    Folder::open(paths.dir())?.write_operator_keys(keys)
+}
+
+/// Writes the files that derive from a new folder's list, if it has one.
+pub fn write_derived(paths: &Paths) -> Result<()> {
+    let folder = Folder::open(paths.dir())?;
+    folder.list()?.map_or(Ok(()), |list| folder.install(&list))
+}
+
+/// The public keys of the clients with which the cluster was created, from any server's key file.
+pub fn first_publics(paths: &Paths, cluster: &Cluster) -> Option<Vec<PublicKey>> {
+    let files =
+        ServerId::all(cluster.n()).flat_map(|id| [paths.host_keys(id), paths.guest_keys(id)]);
+    files.flat_map(|file| load_keys::<GuestPublics>(&file)).map(|keys| keys.publics).next()
+}
+
+/// The operator's client list.
+pub struct SignedList {
+    pub version: u32,
+    /// Client 0's key when the cluster was created.
+    pub first_signer: PublicKey,
+    /// Empty if no client was ever changed.
+    pub text: String,
+}
+
+/// Fails unless the folder has the newest list that it knows of, and client 0's current key.
+pub fn signed_list(paths: &Paths) -> Result<SignedList> {
+    let _lock = cluster_text::lock(paths)?;
+    let (list, _) = current_list(&Folder::open(paths.dir())?)?;
+    let Roster { version, first_signer, .. } = list.roster;
+    let text = if version == 0 { String::new() } else { list.text()?.to_string() };
+    Ok(SignedList { version, first_signer, text })
+}
+
+/// Gives the folder of a host's next generation the newer of its present list and the plan's.
+pub fn take_newer_list(next: &Paths, present: &Paths, planned: &str) -> Result<()> {
+    let path = list_path(present);
+    let own = path.exists().then(|| ClientList::read(&path)).transpose()?;
+    let lists = ClientList::parse(planned.as_bytes()).into_iter().chain(own);
+    let Some(list) = lists.max_by_key(|list| list.roster.version) else { return Ok(()) };
+    let folder = Folder::open(next.dir())?;
+    folder.check(&list.roster, false).and_then(|()| folder.install(&list))
+}
+
+/// The folder's list and the key that may change it. Completes an interrupted command first.
+pub fn current_list(folder: &Folder) -> Result<(ClientList, SigningKey)> {
+    let stored = folder.list()?;
+    if let Some(list) = &stored {
+        folder.check(&list.roster, false)?;
+        folder.install(list)?;
+    }
+    let path = folder.paths.client_keys(ClientId(0));
+    let at = path.display();
+    if !path.try_exists().unwrap_or(true) {
+        return Err(bad_input(format!(
+            "client 0 must sign the change, but there is no {at}; run this command in the folder \
+             that has that key, then `difato client apply` here with its keys/clients.key"
+        )));
+    }
+    let signer = SigningKey::new(&load_keys::<ClientKeys>(&path)?.signing);
+    let list = stored.unwrap_or_else(|| ClientList::new(signer.public()));
+    folder.check(&list.roster, false)?;
+    if signer.public() != list.roster.signer() {
+        return Err(bad_input(format!(
+            "{at} is not the current key of client 0; use the file from its last rotation"
+        )));
+    }
+    Ok((list, signer))
+}
+
+/// If the folder's keys expire, removes all fixed keys that its guests could read.
+pub fn remove_fixed_keys(paths: &Paths) -> Result<()> {
+    let folder = Folder::open(paths.dir())?;
+    if folder.cluster.keys_expire() {
+        folder.remove_guests_secrets()?;
+        write_derived(paths)?;
+    }
+    Ok(())
+}
+
+/// Keys with which a host can ask its own guest. It has the key from which the operator's derives.
+pub fn operator_keys_of_host(paths: &Paths, id: ServerId) -> Result<OperatorKeys> {
+    let folder = Folder::open(paths.dir())?;
+    let (planned, HostKeys { orders, .. }) =
+        (folder.planned(id)?, load_keys(&paths.host_keys(id))?);
+    let rotated = folder.list()?.and_then(|list| list.request_key(0, (id, planned.as_ref())));
+    let key = rotated.iter().chain(&orders).take(1);
+    Ok(operator_keys(&Vec::from_iter(key.cycle().take(folder.cluster.n()).cloned())))
+}
+
+/// E1: the operator's keys, from the request keys of client 0.
+pub fn operator_keys(client_0: &[Secret]) -> OperatorKeys {
+    OperatorKeys { replies: client_0.iter().map(|key| operator_key(&key.mac_key())).collect() }
+}

@@ -1,0 +1,82 @@
+//! Puts the bundle of some clients into a new folder, or into one that has others.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use client::directory;
+use client::generation::has_only_clients;
+use protocol::generation::{Plan, SignedPlan};
+use shared_registers::cluster::{ClientKeys, Cluster, Paths, load_keys};
+use zeroize::Zeroizing;
+
+use crate::bundle::Bundle;
+use crate::cluster_text::first_id;
+use crate::error::bad_input;
+use crate::files::{cannot_replace, sync, sync_all};
+use crate::{Folder, new_folder};
+
+/// Fails unless the folder has the keys of these clients, and none is revoked.
+pub fn check_keys(paths: &Paths, ids: &BTreeSet<u32>) -> Result<()> {
+    let (cluster, changes) = (Cluster::load(paths)?, directory::load(paths)?);
+    for id in ids {
+        let client = directory::find(paths, &cluster, &changes, *id)?;
+        load_keys::<ClientKeys>(&paths.client_keys(client))?;
+    }
+    Ok(())
+}
+
+pub fn unpack(bundle: Bundle<'_>, to: &Paths, ids: &BTreeSet<u32>) -> Result<()> {
+    bundle.unpack(to)?;
+    check_keys(to, ids)?;
+    sync_all(to.dir(), ids.len()).context("cannot sync the new files to their disk")
+}
+
+/// Adds the bundle's keys to a folder of the same cluster, and replaces the rotated ones.
+pub fn update(folder: &Folder, bundle: Bundle<'_>, ids: &BTreeSet<u32>) -> Result<()> {
+    let (paths, at) = (&folder.paths, folder.paths.dir().display());
+    let is_later = is_later_generation(folder, &bundle.cluster)?;
+    if folder.cluster.id() != bundle.cluster.id() && !is_later {
+        return Err(bad_input(format!(
+            "{at} belongs to another cluster and was not changed; move it away, or name another \
+             folder with --dir"
+        )));
+    }
+    let _lock = folder.lock()?;
+    let cannot = |error| cannot_replace(paths.dir(), error);
+    let hidden = new_folder::hidden_in(paths.dir()).map_err(cannot)?;
+    let (new, party) = (Paths::new(hidden.path()), bundle.party.clone());
+    unpack(bundle, &new, ids)?;
+    if directory::load(&new)?.version < directory::load(paths)?.version {
+        return Err(bad_input(format!(
+            "the bundle is older than the keys in {at}, which were not changed; export it again"
+        )));
+    }
+    let read = |path: &Path| fs::read(path).ok().map(Zeroizing::new);
+    let mut files = Vec::from_iter(party.files(&new).into_iter().zip(party.files(paths)));
+    files.extend(is_later.then(|| (new.cluster_toml(), paths.cluster_toml())));
+    files.retain(|(new, old)| new.exists() && read(new) != read(old));
+    if files.is_empty() {
+        return Err(bad_input(format!(
+            "these keys are installed already in {at}, and nothing was changed"
+        )));
+    }
+    fs::create_dir_all(paths.keys())
+        .and_then(|()| files.iter().try_for_each(|(new, old)| fs::rename(new, old)))
+        .and_then(|()| sync(&paths.keys()))
+        .and_then(|()| sync(paths.dir()))
+        .map_err(cannot)
+}
+
+/// Whether a plan has replaced the cluster of this clients' folder by `cluster`.
+fn is_later_generation(Folder { paths, cluster: own }: &Folder, cluster: &Cluster) -> Result<bool> {
+    let plan = SignedPlan::of(cluster)?.map(|signed| signed.plan);
+    let own_time = SignedPlan::of(own)?.map(|signed| signed.plan.time);
+    let replaces = |plan: Plan| {
+        // The plan of a restore names only the generation of its backup.
+        let is_newer = first_id(cluster) == first_id(own) && Some(plan.time) > own_time;
+        is_newer || plan.base == own.id().0 || plan.continues().contains(&own.id())
+    };
+    Ok(has_only_clients(paths) && plan.is_some_and(replaces))
+}

@@ -1,0 +1,211 @@
+//! Writes the folder of a new cluster: `cluster.toml`, all key files and a marker for each server.
+//!
+//! An existing cluster is never changed. All files are synced, because they are written only once.
+//! These parties share keys (section 1 of the protocol):
+//!
+//! | key | held by | and by |
+//! |---|---|---|
+//! | request key | client | host |
+//! | link key | host | host |
+//! | operator's key, derived from client 0's request key | operator | host |
+//! | admin key | operator | nobody; `cluster.toml` has its public key |
+//! | signing key | client | nobody; hosts and guests hold its public key |
+//! | sealing key, derived from it | client | nobody; `cluster.toml` lists its public key |
+//!
+//! With `--fixed-keys`, each guest also shares a key with each client, each other guest and the
+//! operator.
+
+use std::fs;
+use std::fs::{DirBuilder, OpenOptions};
+use std::io::Write;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::Path;
+
+use anyhow::{Context, Result, anyhow};
+use protocol::roster::GuestPublics;
+use protocol::signing::SigningKey;
+use serde::Serialize;
+use shared_registers::cluster::{
+    ClientKeys, Cluster, GuestKeys, HostKeys, OperatorKeys, Paths, PeerKey,
+};
+use shared_registers::crypto::Secret;
+use shared_registers::ids::{ClientId, ServerId};
+use shared_registers::ticket::operator_key;
+use zeroize::Zeroizing;
+
+use crate::cluster_text::ClusterText;
+use crate::files::sync_all;
+use crate::{admin, new_folder, server_settings};
+
+/// The comment at the top of a new `cluster.toml`.
+const EXPLANATION: &str = "\
+# A DifATo cluster. Every process reads this file when it starts. It holds no secrets.
+# After a change, restart all processes. See docs/configuration.md.
+#
+# Do not change `cluster_id`, `f`, `clients`, `admin_key`, `plan` or the number of [[server]]
+# tables: they must match the key files. For other servers, run `difato cluster change`.
+# To get more clients, run `difato client add`.
+#
+# application         What the guests replicate. It must be the same on all servers.
+#                     `echo-sized`: replies with the size that the request asks for (benchmarks).
+#                     `log`: replies with the order number.
+#                     `kv`: a key-value store.
+# client_auth         How clients authenticate their requests.
+#                     `mac`: a MAC for each host. This is fastest. A faulty client can cause a few
+#                     sequencer changes, and must sign its requests after that.
+#                     `signature`: always a signature. This adds about 0.25 ms to each request.
+# guest_keys          `expiring`: guests get a key for each connection from their hosts, which
+#                     lasts 90 seconds. Without this line, they have fixed keys. Change it only
+#                     with `difato keys`.
+#
+# [timing], in milliseconds, except for spin_us
+# resend_ms           After this time, a client sends an unanswered request to all servers.
+# change_ms           A server suspects the sequencer if a request stays undelivered this long.
+# change_cap_ms       change_ms doubles with every sequencer change, up to this value.
+# host_down_ms        A server suspects the sequencer if its host is unreachable this long.
+# exchange_ms         How often hosts tell each other which records they have.
+# spin_us             How long host agents and guests poll for work before they sleep, in
+#                     microseconds. Use 0 (no polling) unless each process has its own core.
+#
+# [limits]
+# max_payload_bytes   The largest payload of one request.
+# ring_bytes          The space for each server's records in each read file. It must be a power of
+#                     two. It holds the records of four checkpoints, which cover a few seconds.
+#                     Records use no other space.
+# write_ring_bytes    The space in each write file. It must be a power of two.
+# window              How many batches may be proposed after the last committed one. A value above
+#                     4 only helps a sequencer that delays requests.
+# retain_messages     How many delivered messages a guest keeps for listeners.
+# retain_bytes        How many bytes of payload a guest keeps for listeners.
+# durability          Which failures an answered request survives.
+#                     `process`: process crashes (kill -9), and a power failure of up to f servers.
+#                     If more lose power at once, about the last second can be lost.
+#                     `disk`: also a power failure of all servers. Records are synced before the
+#                     client gets a reply, which adds the latency of the disk.
+# client_rate         Requests per second that a guest reads from one client. Further requests
+#                     wait in the connection. 0 means no limit.
+#
+# [[server]], by id. Each value is an address or a name, with a port.
+# trusted             Where the host agent listens, on the network that only hosts are on.
+# payload             Where the guest replica listens, on the network of guests and clients.
+
+";
+
+/// What follows [`EXPLANATION`] in a cluster of the coordination service.
+const COORDINATION_EXPLANATION: &str = "\
+# This cluster runs the coordination service. See docs/coordination.md.
+# lease_clock         Hosts measure the time by which leases end. It must stay `true`.
+# sealing_keys        The public keys for which clients encrypt secrets, by client id.
+# change_cap_ms       The shortest lease is 8 x f x this value, rounded up to seconds.
+# max_payload_bytes   It must be at least 4194304.
+# retain_*            Nobody can listen in this cluster, so guests need not keep messages.
+
+";
+
+/// Creates the folder `dir` with a new cluster in it. `signing` has the clients' signing keys.
+pub fn create(dir: &Path, cluster: &Cluster, signing: &[Secret]) -> Result<()> {
+    new_folder::create(dir, |paths| {
+        write_all(paths, cluster, signing)?;
+        sync_all(paths.dir(), cluster.clients as usize)
+            .context("cannot sync the new cluster to its disk")
+    })
+}
+
+fn write_all(paths: &Paths, cluster: &Cluster, signing: &[Secret]) -> Result<()> {
+    let description = toml::to_string_pretty(cluster).context("cannot write cluster.toml")?;
+    let path = paths.cluster_toml();
+    let more =
+        if cluster.application == coordination::NAME { COORDINATION_EXPLANATION } else { "" };
+    fs::write(&path, format!("{EXPLANATION}{more}{description}"))
+        .with_context(|| format!("cannot write {}", path.display()))?;
+    server_settings::write_new(paths).context("cannot write server.toml")?;
+    DirBuilder::new().mode(0o700).create(paths.keys()).context("cannot create the keys folder")?;
+    let (n, clients) = (cluster.n(), cluster.clients as usize);
+    let orders = secret_table(n, clients)?;
+    let replies = secret_table(n, clients)?;
+    let links = pairwise_secrets(n)?;
+    let forwards = pairwise_secrets(n)?;
+    let operator = match cluster.keys_expire() {
+        true => orders.iter().map(|keys| operator_key(&keys[0].mac_key())).collect(),
+        false => secret_table(1, n)?.remove(0),
+    };
+    let publics: Vec<_> = signing.iter().map(|seed| SigningKey::new(seed).public()).collect();
+    for (server, (links, forwards)) in ServerId::all(n).zip(links.into_iter().zip(forwards)) {
+        let i = server.index();
+        let host = HostKeys { orders: orders[i].clone(), publics: publics.clone(), links };
+        write_keys(&paths.host_keys(server), &host)?;
+        let (path, publics) = (paths.guest_keys(server), publics.clone());
+        if cluster.keys_expire() {
+            write_keys(&path, &GuestPublics::new(publics))?;
+        } else {
+            let (replies, operator) = (replies[i].clone(), operator[i].clone());
+            write_keys(&path, &GuestKeys { replies, publics, operator, forwards })?;
+        }
+        mark_fresh(paths, server)?;
+    }
+    for client in (0..cluster.clients).map(ClientId) {
+        let of_all_servers =
+            |keys: &[Vec<Secret>]| keys.iter().map(|keys| keys[client.index()].clone()).collect();
+        let keys = ClientKeys {
+            signing: signing[client.index()].clone(),
+            orders: of_all_servers(&orders),
+            replies: of_all_servers(&replies),
+        };
+        write_keys(&paths.client_keys(client), &keys)?;
+    }
+    if cluster.keys_expire() {
+        let mut text = ClusterText::load(paths)?;
+        text.set_admin_key(&admin::make_key(paths)?)?;
+        text.save(paths)?;
+    }
+    write_keys(&paths.operator_keys(), &OperatorKeys { replies: operator })
+}
+
+/// Marks a server whose register files were never created (R6). Its first start removes the marker.
+/// After that, missing files count as lost.
+pub fn mark_fresh(paths: &Paths, server: ServerId) -> Result<()> {
+    let (folder, mark) = (paths.registers(server), paths.fresh(server));
+    let made = DirBuilder::new().mode(0o700).recursive(true).create(&folder);
+    made.and_then(|()| OpenOptions::new().write(true).create_new(true).mode(0o600).open(&mark))
+        // `server export` does not trust an empty marker.
+        .and_then(|mut file| file.write_all(b"This server has never started.\n"))
+        .with_context(|| format!("cannot write {}", mark.display()))
+}
+
+/// Fresh secrets, by server and then by client.
+pub fn secret_table(servers: usize, clients: usize) -> Result<Vec<Vec<Secret>>> {
+    (0..servers).map(|_| (0..clients).map(|_| secret()).collect()).collect()
+}
+
+/// Fresh secrets for every pair of servers, by server: the same one at both.
+fn pairwise_secrets(n: usize) -> Result<Vec<Vec<PeerKey>>> {
+    let mut keys: Vec<Vec<PeerKey>> = (0..n).map(|_| Vec::new()).collect();
+    for one in 0..n {
+        for other in one + 1..n {
+            let key = secret()?;
+            keys[one].push(PeerKey { server: other as u16, key: key.clone() });
+            keys[other].push(PeerKey { server: one as u16, key });
+        }
+    }
+    Ok(keys)
+}
+
+/// A fresh secret.
+pub fn secret() -> Result<Secret> {
+    let mut bytes = Zeroizing::new([0; 32]);
+    random(&mut *bytes)?;
+    Ok(Secret::new(*bytes))
+}
+
+pub fn random(bytes: &mut [u8]) -> Result<()> {
+    getrandom::fill(bytes)
+        .map_err(|error| anyhow!("cannot get random bytes from the system: {error}"))
+}
+
+fn write_keys(path: &Path, keys: &impl Serialize) -> Result<()> {
+    let text = Zeroizing::new(toml::to_string(keys).context("cannot write a key file")?);
+    // Set the mode at creation, so that other users can never read the file.
+    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
+    file.and_then(|mut file| file.write_all(text.as_bytes()))
+        .with_context(|| format!("cannot write {}", path.display()))
+}

@@ -1,0 +1,122 @@
+//! Reads a backup, and writes the folder of a whole cluster with its state.
+
+use std::fs::{DirBuilder, File, OpenOptions};
+use std::io::Write;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::Path;
+use std::{fs, io};
+
+use anyhow::{Result, anyhow};
+use coordination::{Service, has_large_mark};
+use guest_replica::offline;
+use protocol::snapshot::{NotCut, restore_application};
+use shared_registers::cluster::{Cluster, Paths};
+use shared_registers::ids::{Micros, OrderNumber, ServerId};
+
+use crate::files::sync_all;
+use crate::state::archive::{Archive, DAMAGED, Format, GuestKind};
+use crate::state::limits::CLOCK_SKEW;
+use crate::state::planned::write_read_file;
+use crate::state::{CLIENTS, date};
+use crate::{host, server_settings};
+
+/// Reads a backup up to the request `before` (U10). Also returns how many requests that drops.
+pub fn read(file: &Path, before: Option<OrderNumber>) -> Result<(Archive, u64)> {
+    let mut archive = if file == Path::new("-") {
+        Archive::read(io::stdin())?
+    } else {
+        Archive::read(File::open(file)?)?
+    };
+    let last = archive.snapshot.delivered();
+    if let Some(number) = before {
+        let cut = archive.snapshot.before(&archive.config.cluster()?.id(), number);
+        archive.snapshot = cut.map_err(|why| match why {
+            NotCut::Executed(_) => anyhow!("{why}; to drop request {number}, use an older backup"),
+            NotCut::Absent(_) => {
+                anyhow!("{why}, so it has no request {number}; leave out --before")
+            }
+            _ => anyhow!(DAMAGED),
+        })?;
+    }
+    let dropped = last.0 - archive.snapshot.delivered().0;
+    Ok((archive, dropped))
+}
+
+/// A line on the requests that were `dropped` from this backup, or nothing.
+pub fn describe_dropped(archive: &Archive, dropped: u64) -> String {
+    let kept = archive.snapshot.delivered().0;
+    match dropped {
+        0 => String::new(),
+        1 => format!("This drops 1 request of the backup: number {}.\n", kept + 1),
+        _ => {
+            let (first, last) = (kept + 1, kept + dropped);
+            format!("This drops {dropped} requests of the backup: numbers {first} to {last}.\n")
+        }
+    }
+}
+
+pub fn check_clock(archive: &Archive, now: Micros) -> Result<(), String> {
+    if now.plus(CLOCK_SKEW).0 >= archive.header.taken_us {
+        return Ok(());
+    }
+    Err(format!(
+        "it was taken after {}, the time on this machine; set the clock, because new fencing \
+         tokens are derived from it",
+        date(now.0)
+    ))
+}
+
+/// What the application gets as the time of the restore. The coordination service makes it its
+/// revision, and may get another clock than the microseconds since 1970.
+pub fn clock(archive: &Archive, cluster: &Cluster, now: Micros) -> Micros {
+    // A user's guest program ignores `application`.
+    let is_service = cluster.application == coordination::NAME
+        && archive.header.owner.as_ref().is_none_or(|owner| owner == coordination::NAME);
+    if archive.format == Format::One || !is_service {
+        return now;
+    }
+    let is_large = has_large_mark(&cluster.id().0);
+    let mut service = if is_large { Service::with_large_limits() } else { Service::default() };
+    let loaded = restore_application(&mut service, archive.snapshot.parts());
+    loaded.map_or(now, |()| service.restore_clock(now))
+}
+
+pub fn write_all(
+    paths: &Paths,
+    cluster: &Cluster,
+    archive: &Archive,
+    time: Micros,
+) -> io::Result<()> {
+    let Archive { header, config, key_contents, snapshot, .. } = archive;
+    let folder = |path: &Path| DirBuilder::new().recursive(true).mode(0o700).create(path);
+    let file = |path: &Path| OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
+    fs::write(paths.cluster_toml(), config.as_bytes())?;
+    server_settings::write(paths, header.always_sync_first)?;
+    header.clients.iter().try_for_each(|text| fs::write(paths.dir().join(CLIENTS), text))?;
+    folder(&paths.keys())?;
+    for (name, contents) in header.keys.iter().zip(key_contents) {
+        file(&paths.keys().join(name))?.write_all(contents)?;
+    }
+    for server in ServerId::all(cluster.n()) {
+        write_read_file((paths, cluster, server), snapshot, time)?;
+        let store = paths.snapshots(server);
+        store.parent().map_or(Ok(()), folder)?;
+        match header.guests {
+            GuestKind::Process => {
+                offline::create_folder(&store, snapshot, header.owner.as_deref())?
+            }
+            GuestKind::Vm => offline::create_disk(&paths.snapshot_disk(server), snapshot)?,
+        }
+    }
+    sync_all(paths.dir(), header.keys.len())
+}
+
+/// The key files of the servers and the operator that the backup did not have.
+pub fn missing_keys(paths: &Paths, cluster: &Cluster) -> Vec<String> {
+    let files = ServerId::all(cluster.n()).flat_map(|id| {
+        let secret = (!cluster.plan().is_empty()).then(|| host::secret_path(paths, id));
+        [paths.host_keys(id), paths.guest_keys(id)].into_iter().chain(secret)
+    });
+    let missing = files.chain([paths.operator_keys()]).filter(|file| !file.exists());
+    missing.filter_map(|file| Some(file.file_name()?.to_str()?.to_owned())).collect()
+}
