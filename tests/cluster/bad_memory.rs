@@ -44,7 +44,7 @@ fn a_guest_with_a_flipped_bit_in_a_new_or_an_old_value_is_replaced() {
     let servers = start_all(&folder, &[]);
     let put = |key, value: &str| folder.command("put", &["--client", "1", key, value]).done();
     put("old", "a value that has its digest");
-    (0..20).for_each(|_| _ = put("filling", &"x".repeat(100_000)));
+    (0..35).for_each(|_| _ = put("filling", &"x".repeat(60_000)));
     put("new", "a value that is still new");
     for id in [1, 2] {
         let beats = counter(&await_status(&folder, id, |_| true), "beats_written");

@@ -138,6 +138,8 @@ fn find_failing_seed(canary: Canary, first: Option<u64>) -> Outcome {
         Some('G') => generations::run,
         Some('M') => sharing::run,
         Some('U') => self_repair::run,
+        // U1 ends the wait that this causes, so only a short bound shows it.
+        _ if canary == Canary::P3Self => self_repair::run,
         _ => run,
     };
     let suited = (1..).filter(|seed| can_catch(canary, *seed, &options));

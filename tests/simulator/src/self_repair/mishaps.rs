@@ -12,7 +12,7 @@ use super::world::{Checked, STEP, Trouble, World};
 
 type Mishap = fn(&mut World) -> Checked;
 
-pub(super) const ALL: [(&str, Mishap); 16] = [
+pub(super) const ALL: [(&str, Mishap); 17] = [
     ("a server leaves its term alone", leaves_alone),
     ("a sequencer keeps a server out", kept_out),
     ("a liar leaves every term", liar_leaves),
@@ -29,6 +29,7 @@ pub(super) const ALL: [(&str, Mishap); 16] = [
     ("a state goes wrong", wrong_state),
     ("a state goes wrong before a checkpoint", wrong_checkpoint),
     ("memory is damaged, while liars send false digests", damaged_memory),
+    ("a request needs the server that has left", needed_at_once),
 ];
 
 fn forge(world: &mut World, server: usize, body: &[u8]) {
@@ -59,6 +60,17 @@ fn leaves_alone(world: &mut World) -> Checked {
     }
     cut_a_link(world)?;
     world.await_turns()
+}
+
+/// P3: the sequencer suspects itself, so the request does not wait for U1.
+fn needed_at_once(world: &mut World) -> Checked {
+    let n = world.guests.n();
+    (n / 2 + 1..n).for_each(|liar| world.compromise(liar));
+    forge(world, 1, &change(0));
+    world.start_guest(1);
+    let delivered = world.replica().last_delivered();
+    world.request();
+    world.within(5, "the request is delivered", |it| it.replica().last_delivered() > delivered)
 }
 
 /// U1.
