@@ -22,7 +22,7 @@ use shared_registers::lines::Lines;
 use crate::error::{OutputClosed, bad_input};
 
 /// Buffered stdout that the caller flushes.
-pub struct Output(io::BufWriter<StdoutLock<'static>>);
+pub struct Output(BufWriter<StdoutLock<'static>>);
 
 impl Default for Output {
     fn default() -> Output {
@@ -33,7 +33,7 @@ impl Default for Output {
 impl Output {
     /// Locks stdout.
     pub fn new() -> Output {
-        Output(io::BufWriter::new(io::stdout().lock()))
+        Output(BufWriter::new(io::stdout().lock()))
     }
 
     /// Writes one line, which reaches the reader at the next [`flush`](Self::flush).

@@ -1,9 +1,11 @@
 //! The admin key, and the operator's folder as the commands of a change need it.
 
+use std::ops::Deref;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Result, bail};
+use client::generation::request_keys;
 use nix::unistd::Uid;
 use protocol::signing::SigningKey;
 use serde::{Deserialize, Serialize};
@@ -11,10 +13,12 @@ use shared_registers::cluster::{ClientKeys, Cluster, Paths, load_keys};
 use shared_registers::crypto::{PublicKey, Secret};
 use shared_registers::ids::ClientId;
 
+use crate::clients::operator_keys;
 use crate::creation::secret;
 use crate::error::bad_input;
-use crate::files::{become_owner, replace_private};
+use crate::plan_file::PlanFile;
 use crate::shell::quote_path;
+use crate::{Folder, LockedFolder, folder, host, staging};
 
 /// `keys/admin.key`.
 #[derive(Serialize, Deserialize)]
@@ -33,24 +37,23 @@ pub fn plan_path(paths: &Paths) -> PathBuf {
     paths.dir().join("plan.toml")
 }
 
-/// Makes the folder's admin key, unless it has one. Returns the public half.
-pub fn make_key(paths: &Paths) -> Result<PublicKey> {
-    if !key_path(paths).exists() {
-        replace_private(&key_path(paths), &AdminKeys { admin: secret()? })?;
-    }
-    Ok(load_key(paths)?.public())
-}
-
 fn load_key(paths: &Paths) -> Result<SigningKey> {
     Ok(SigningKey::new(&load_keys::<AdminKeys>(&key_path(paths))?.admin))
 }
 
 /// The operator's folder.
 pub struct Admin {
-    pub paths: Paths,
-    pub cluster: Cluster,
+    folder: Folder,
     pub key: SigningKey,
     pub client_0: ClientKeys,
+}
+
+impl Deref for Admin {
+    type Target = Folder;
+
+    fn deref(&self) -> &Folder {
+        &self.folder
+    }
 }
 
 impl Admin {
@@ -73,12 +76,16 @@ impl Admin {
             return Err(bad_input(format!("{path} is not the `admin_key` of cluster.toml")));
         }
         let client_0 = load_keys(&paths.client_keys(ClientId(0)))?;
-        Ok(Admin { paths, cluster, key, client_0 })
+        Ok(Admin { folder: Folder { paths, cluster }, key, client_0 })
     }
 
-    /// Root goes on as the folder's owner, who must be able to read the new files.
-    pub fn become_owner(&self) -> Result<()> {
-        become_owner(&self.paths.dir().metadata()?).context("cannot become the folder's owner")
+    /// Locks the folder for one step. Fails if another command has changed its generation.
+    pub fn lock(&self) -> Result<LockedFolder> {
+        let (folder, at) = (Folder::lock(self.paths.dir())?, self.paths.dir().display());
+        if folder.cluster.id() != self.cluster.id() {
+            bail!("another command has just changed the servers of {at}; run this one again");
+        }
+        Ok(folder)
     }
 
     /// A command that runs ssh cannot become another user.
@@ -88,5 +95,41 @@ impl Admin {
             return Err(bad_input(format!("{at} is not root's; run this command as its owner")));
         }
         Ok(())
+    }
+}
+
+impl LockedFolder {
+    /// Makes the folder's admin key, unless it has one. Returns the public half.
+    pub(crate) fn make_admin_key(&self) -> Result<PublicKey> {
+        let path = key_path(&self.paths);
+        if !path.exists() {
+            folder::write_toml(&self.paths, &path, &AdminKeys { admin: secret()? })?;
+        }
+        Ok(load_key(&self.paths)?.public())
+    }
+
+    /// Moves the operator's folder to the plan's generation, which serves. Erases what the folder
+    /// has of the old servers. `cluster.toml` comes last.
+    pub fn adopt(&mut self, file: &PlanFile) -> Result<()> {
+        let client_0 = load_keys(&self.paths.client_keys(ClientId(0)))?;
+        self.write_operator_keys(&operator_keys(&request_keys(
+            &file.new,
+            ClientId(0),
+            &client_0,
+        )?))?;
+        // A server that shares this folder has done the rest with its switch.
+        if self.cluster.id() == file.new.id() {
+            return Ok(());
+        }
+        if host::next_path(&self.paths).exists() {
+            bail!(
+                "the server in this folder has not switched; run `difato server switch` here first"
+            );
+        }
+        staging::erase_servers(&self.paths)?;
+        self.edit(|text| {
+            *text = file.next_settings(file.needs_seal().then_some(text))?;
+            Ok(())
+        })
     }
 }

@@ -13,6 +13,7 @@ mod input;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
@@ -20,14 +21,13 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use client::directory;
 pub use input::{Bundle, Input};
 use serde::{Deserialize, Serialize};
 use shared_registers::cluster::Paths;
-use shared_registers::ids::{ClientId, ServerId};
 
 use crate::files::{is_plain_name, open_regular};
-use crate::{clients, host};
+use crate::kinds;
+use crate::kinds::{Kind, Rule};
 
 /// The name of the first entry.
 const LABEL: &str = "bundle.json";
@@ -50,39 +50,24 @@ struct Label {
 }
 
 impl Party {
-    /// The files that it may have besides `cluster.toml`, except those in its snapshot folder.
-    pub fn files(&self, paths: &Paths) -> Vec<PathBuf> {
+    fn rule_and_ids(&self) -> (Rule, Cow<'_, BTreeSet<u32>>) {
         match self {
-            Party::Server(id) => {
-                let id = ServerId(*id);
-                vec![
-                    paths.server_toml(),
-                    paths.retired(),
-                    paths.host_keys(id),
-                    host::secret_path(paths, id),
-                    paths.guest_keys(id),
-                    clients::list_path(paths),
-                    paths.fresh(id),
-                    paths.read_file(id),
-                    paths.write_file(id),
-                    paths.tags(id),
-                    paths.snapshot_disk(id),
-                ]
-            }
-            Party::Clients(ids) => {
-                let keys = |id| [directory::former_keys_path(paths, id), paths.client_keys(id)];
-                let keys = ids.iter().map(|id| ClientId(*id)).flat_map(keys);
-                keys.chain([directory::path(paths)]).collect()
-            }
+            Party::Server(id) => (Rule::InServerBundle, Cow::Owned([u32::from(*id)].into())),
+            Party::Clients(ids) => (Rule::InClientBundle, Cow::Borrowed(ids)),
         }
     }
 
-    /// Whether `name`, a path in a cluster's folder, is a file in its snapshot folder.
-    fn is_snapshot(&self, name: &str) -> bool {
-        let Party::Server(id) = self else { return false };
-        let folder = Paths::new("").snapshots(ServerId(*id));
-        name.rsplit_once('/')
-            .is_some_and(|(at, file)| *at == *folder.as_os_str() && is_plain_name(file))
+    /// The files that it may have besides `cluster.toml`, except those in its snapshot folder.
+    pub(crate) fn files(&self, paths: &Paths) -> Vec<PathBuf> {
+        let (rule, ids) = self.rule_and_ids();
+        kinds::names_with(rule, &ids).iter().map(|name| paths.dir().join(name)).collect()
+    }
+
+    /// Whether `name`, a path in a cluster's folder, is one of its files.
+    fn owns(&self, name: &str) -> bool {
+        let ((rule, ids), kind) = (self.rule_and_ids(), Kind::of(name));
+        let is_plain = name.split('/').all(is_plain_name);
+        is_plain && kind.is(rule) && kind.id.is_none_or(|id| ids.contains(&id))
     }
 }
 
@@ -106,8 +91,7 @@ impl<'a, W: Write> Writer<'a, W> {
             let cannot = || format!("cannot read {}", path.display());
             if path.try_exists().with_context(cannot)? {
                 // Settings and keys may be links, as in a container's volume.
-                let is_stored =
-                    path.parent().is_some_and(|it| it != paths.dir() && it != paths.keys());
+                let is_stored = Kind::at(paths, &path).is(Rule::State);
                 let file =
                     if is_stored { open_unlinked(paths, &path) } else { open_regular(&path) };
                 writer.add(&path, file.with_context(cannot)?)?;

@@ -17,7 +17,7 @@ use shared_registers::ticket::operator_key;
 
 use crate::clients::list::ClientList;
 use crate::error::bad_input;
-use crate::{Folder, cluster_text};
+use crate::{Folder, LockedFolder};
 
 /// The path of the signed list.
 pub fn list_path(paths: &Paths) -> PathBuf {
@@ -38,17 +38,6 @@ pub fn check_list(paths: &Paths) -> Result<()> {
     }
 }
 
-/// Replaces `keys/operator.key`. Whoever could read the file still can.
-pub fn write_operator_keys(paths: &Paths, keys: &OperatorKeys) -> Result<()> {
-    Folder::open(paths.dir())?.write_operator_keys(keys)
-}
-
-/// Writes the files that derive from a new folder's list, if it has one.
-pub fn write_derived(paths: &Paths) -> Result<()> {
-    let folder = Folder::open(paths.dir())?;
-    folder.list()?.map_or(Ok(()), |list| folder.install(&list))
-}
-
 /// The public keys of the clients with which the cluster was created, from any server's key file.
 pub fn first_publics(paths: &Paths, cluster: &Cluster) -> Option<Vec<PublicKey>> {
     let files =
@@ -67,25 +56,24 @@ pub struct SignedList {
 
 /// Fails unless the folder has the newest list that it knows of, and client 0's current key.
 pub fn signed_list(paths: &Paths) -> Result<SignedList> {
-    let _lock = cluster_text::lock(paths)?;
-    let (list, _) = current_list(&Folder::open(paths.dir())?)?;
+    let (list, _) = current_list(&Folder::lock(paths.dir())?)?;
     let Roster { version, first_signer, .. } = list.roster;
     let text = if version == 0 { String::new() } else { list.text()?.to_string() };
     Ok(SignedList { version, first_signer, text })
 }
 
 /// Gives the folder of a host's next generation the newer of its present list and the plan's.
-pub fn take_newer_list(next: &Paths, present: &Paths, planned: &str) -> Result<()> {
+pub(crate) fn take_newer_list(next: &Paths, present: &Paths, planned: &str) -> Result<()> {
     let path = list_path(present);
     let own = path.exists().then(|| ClientList::read(&path)).transpose()?;
     let lists = ClientList::parse(planned.as_bytes()).into_iter().chain(own);
     let Some(list) = lists.max_by_key(|list| list.roster.version) else { return Ok(()) };
-    let folder = Folder::open(next.dir())?;
+    let folder = Folder::lock(next.dir())?;
     folder.check(&list.roster, false).and_then(|()| folder.install(&list))
 }
 
 /// The folder's list and the key that may change it. Completes an interrupted command first.
-pub fn current_list(folder: &Folder) -> Result<(ClientList, SigningKey)> {
+pub fn current_list(folder: &LockedFolder) -> Result<(ClientList, SigningKey)> {
     let stored = folder.list()?;
     if let Some(list) = &stored {
         folder.check(&list.roster, false)?;
@@ -108,16 +96,6 @@ pub fn current_list(folder: &Folder) -> Result<(ClientList, SigningKey)> {
         )));
     }
     Ok((list, signer))
-}
-
-/// If the folder's keys expire, removes all fixed keys that its guests could read.
-pub fn remove_fixed_keys(paths: &Paths) -> Result<()> {
-    let folder = Folder::open(paths.dir())?;
-    if folder.cluster.keys_expire() {
-        folder.remove_guests_secrets()?;
-        write_derived(paths)?;
-    }
-    Ok(())
 }
 
 /// Keys with which a host can ask its own guest. It has the key from which the operator's derives.

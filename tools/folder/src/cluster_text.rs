@@ -1,48 +1,19 @@
 //! Changes values in the text of a `cluster.toml`. Its comments and its layout stay as they are.
 
 use std::collections::BTreeSet;
-use std::fs::File;
-use std::io::Write;
-use std::os::unix::fs::{MetadataExt, fchown};
-use std::path::Path;
-use std::{fs, io};
+use std::fs;
+use std::net::SocketAddr;
 
 use anyhow::{Context, Result};
-use nix::fcntl::{Flock, FlockArg};
-use serde::Deserialize;
 use shared_registers::cluster::{Cluster, Paths, ServerAddresses, decode, names};
 use shared_registers::crypto::{ClusterId, PublicKey};
-use toml::{Spanned, Value};
+use toml_edit::{DocumentMut, Item, Value};
 
 use crate::error::bad_input;
-use crate::files::{become_owner, cannot_replace, sync};
 
 /// The text of a valid `cluster.toml`.
 #[derive(Clone)]
 pub struct ClusterText(String);
-
-/// The values that can be changed, and where they are in the text.
-#[derive(Deserialize)]
-struct Spans {
-    cluster_id: Spanned<String>,
-    first_cluster_id: Option<String>,
-    guest_keys: Option<Spanned<String>>,
-    admin_key: Option<Spanned<String>>,
-    limits: Option<LimitSpans>,
-    server: Vec<ServerSpans>,
-}
-
-#[derive(Deserialize)]
-struct LimitSpans {
-    ring_bytes: Option<Spanned<u64>>,
-}
-
-#[derive(Deserialize)]
-struct ServerSpans {
-    id: usize,
-    trusted: Spanned<String>,
-    payload: Spanned<String>,
-}
 
 impl ClusterText {
     /// Takes a file's bytes. Other encodings become UTF-8.
@@ -61,12 +32,6 @@ impl ClusterText {
         ClusterText::new(&bytes)
     }
 
-    /// Replaces a folder's file.
-    pub fn save(&self, paths: &Paths) -> Result<()> {
-        let path = paths.cluster_toml();
-        replace(&path, self.as_bytes()).map_err(|error| cannot_replace(&path, error))
-    }
-
     pub fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }
@@ -78,108 +43,107 @@ impl ClusterText {
     /// Sets the addresses of all servers, which are given by id.
     pub fn set_addresses(&mut self, servers: &[ServerAddresses]) -> Result<()> {
         check_addresses(servers)?;
-        let spans: Spans = toml::from_str(&self.0)?;
-        let mut edits = Vec::new();
-        for ServerSpans { id, trusted, payload } in spans.server {
-            edits.extend([(trusted, servers[id].trusted), (payload, servers[id].payload)]);
-        }
-        edits.retain(|(old, new)| names::from_text(old.get_ref()) != Ok(*new));
-        edits.sort_by_key(|(old, _)| old.span().start);
-        for (old, new) in edits.iter().rev() {
-            let text = names::to_text(new);
-            let plain = |c: char| c.is_ascii_alphanumeric() || "-_.:[]%".contains(c);
-            if new.port() == 0 || new.ip().is_unspecified() || !text.chars().all(plain) {
-                return Err(bad_input(format!(
-                    "nobody can connect to {text:?}; give the address or name of one machine, and \
-                     a port above 0"
-                )));
+        self.edit(|file| {
+            for index in 0..servers.len() {
+                let table = &mut file["server"][index];
+                let id = table["id"].as_integer().context("a server has no id")?;
+                let ServerAddresses { trusted, payload, .. } = servers[id as usize];
+                for (key, new) in [("trusted", trusted), ("payload", payload)] {
+                    if table[key].as_str().map(names::from_text) != Some(Ok(new)) {
+                        set(&mut table[key], address_text(&new)?);
+                    }
+                }
             }
-            self.0.replace_range(old.span(), &Value::from(text).to_string());
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     /// Sets the cluster id. The first id is kept, because stored secrets are bound to it.
     pub fn set_id(&mut self, id: ClusterId) -> Result<()> {
-        let Spans { cluster_id: old, first_cluster_id, .. } = toml::from_str(&self.0)?;
-        if first_cluster_id.is_none() {
-            let comment = "# Written by `difato restore`. Do not change it: secrets depend on it.";
-            self.insert_after(&old, [comment, &format!("first_cluster_id = {:?}", old.get_ref())]);
+        let comment = "Written by `difato restore`. Do not change it: secrets depend on it.";
+        let old = self.cluster()?;
+        if old.first_cluster_id.is_none() {
+            self.set_line("first_cluster_id", &first_id(&old), comment)?;
         }
-        self.0.replace_range(old.span(), &format!("{:?}", hex::encode(id.0)));
-        Ok(())
+        self.set_line("cluster_id", &hex::encode(id.0), comment)
     }
 
     /// Sets `ring_bytes`, for a cluster that has no register files yet.
     pub fn set_ring_bytes(&mut self, bytes: u64) -> Result<()> {
-        let Spans { limits, .. } = toml::from_str(&self.0)?;
-        let missing = || bad_input("cluster.toml has no line `ring_bytes` to change");
-        let old = limits.and_then(|limits| limits.ring_bytes).ok_or_else(missing)?;
-        self.0.replace_range(old.span(), &bytes.to_string());
+        self.edit(|file| {
+            if file.get("limits").and_then(|limits| limits.get("ring_bytes")).is_none() {
+                return Err(bad_input("cluster.toml has no line `ring_bytes` to change"));
+            }
+            set(&mut file["limits"]["ring_bytes"], i64::try_from(bytes).unwrap_or(i64::MAX));
+            Ok(())
+        })?;
         self.cluster().map(drop)
     }
 
     /// Sets `guest_keys`.
-    pub fn set_guest_keys(&mut self, mode: &str) -> Result<()> {
-        let Spans { cluster_id, guest_keys, .. } = toml::from_str(&self.0)?;
-        let comment = "# Written by `difato keys`: connections get keys that last 90 seconds.";
-        match guest_keys {
-            Some(old) => self.0.replace_range(old.span(), &format!("{mode:?}")),
-            None => self.insert_after(&cluster_id, [comment, &format!("guest_keys = {mode:?}")]),
-        }
-        Ok(())
+    pub fn set_guest_keys(&mut self, mode: KeyMode) -> Result<()> {
+        let comment = "Written by `difato keys`: connections get keys that last 90 seconds.";
+        let name = match mode {
+            KeyMode::Prepared => "prepared",
+            KeyMode::Expiring => "expiring",
+        };
+        self.set_line("guest_keys", name, comment)
     }
 
     /// Sets `admin_key`.
     pub fn set_admin_key(&mut self, key: &PublicKey) -> Result<()> {
-        let Spans { cluster_id, admin_key, .. } = toml::from_str(&self.0)?;
-        let (key, comment) = (hex::encode(key.bytes()), "# The public half of keys/admin.key.");
-        match admin_key {
-            Some(old) => self.0.replace_range(old.span(), &format!("{key:?}")),
-            None => self.insert_after(&cluster_id, [comment, &format!("admin_key = {key:?}")]),
-        }
+        self.set_line("admin_key", &hex::encode(key.bytes()), "The public half of keys/admin.key.")
+    }
+
+    /// Sets a value outside the tables. A new line gets the comment.
+    fn set_line(&mut self, key: &str, value: &str, comment: &str) -> Result<()> {
+        self.edit(|file| {
+            let is_new = !file.contains_key(key);
+            set(&mut file[key], value);
+            if let Some(mut key) = file.key_mut(key).filter(|_| is_new) {
+                key.leaf_decor_mut().set_prefix(format!("# {comment}\n"));
+            }
+            Ok(())
+        })
+    }
+
+    /// `toml_edit` drops a byte order mark and carriage returns, so this puts them back.
+    fn edit(&mut self, change: impl FnOnce(&mut DocumentMut) -> Result<()>) -> Result<()> {
+        let mut file: DocumentMut = self.0.replace("\r\n", "\n").parse()?;
+        change(&mut file)?;
+        let mark = if self.0.starts_with('\u{feff}') { "\u{feff}" } else { "" };
+        let newline = if self.0.contains("\r\n") { "\r\n" } else { "\n" };
+        self.0 = format!("{mark}{file}").replace('\n', newline);
         Ok(())
     }
-
-    /// Adds two lines after the line of a value.
-    fn insert_after(&mut self, value: &Spanned<String>, [first, second]: [&str; 2]) {
-        let rest = &self.0[value.span().end..];
-        let line_end = value.span().end + rest.find(['\r', '\n']).unwrap_or(rest.len());
-        let newline = if rest.contains('\r') { "\r\n" } else { "\n" };
-        self.0.insert_str(line_end, &format!("{newline}{first}{newline}{second}"));
-    }
 }
 
-/// Keeps other commands from changing the configuration and the keys, until it is dropped.
-pub fn lock(paths: &Paths) -> Result<Flock<File>> {
-    File::open(paths.dir())
-        .and_then(|dir| Flock::lock(dir, FlockArg::LockExclusive).map_err(|(_, why)| why.into()))
-        .with_context(|| format!("cannot lock {}", paths.dir().display()))
+/// The values of `guest_keys` on the way from fixed keys to keys that expire (E6).
+#[derive(Clone, Copy)]
+pub enum KeyMode {
+    Prepared,
+    Expiring,
 }
 
-/// Replaces a file atomically. It keeps its owner and its mode, and a link to it stays a link.
-fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let (mut path, mut old) = (std::path::absolute(path)?, path.symlink_metadata()?);
-    if old.is_symlink() {
-        // Whoever owns the folder can change the link, and must not lead root to another file.
-        become_owner(&path.parent().unwrap_or(&path).metadata()?)?;
-        (path, old) = (path.canonicalize()?, path.metadata()?);
+/// Replaces a value, and keeps the spaces and the comment around it.
+fn set(item: &mut Item, new: impl Into<Value>) {
+    let mut new = new.into();
+    if let Some(old) = item.as_value() {
+        *new.decor_mut() = old.decor().clone();
     }
-    let folder = path.parent().unwrap_or(&path);
-    let new = tempfile::Builder::new().prefix(".cluster-").tempfile_in(folder)?;
-    let mut file = new.as_file();
-    file.write_all(bytes)?;
-    // The owner may not be a member of the file's group.
-    let owned = fchown(file, Some(old.uid()), Some(old.gid()))
-        .or_else(|_| fchown(file, Some(old.uid()), None));
-    // On a shared volume, a file that everyone can read may change its owner.
-    if old.mode() & 0o004 == 0 {
-        owned?;
+    *item = new.into();
+}
+
+fn address_text(address: &SocketAddr) -> Result<String> {
+    let text = names::to_text(address);
+    let plain = |c: char| c.is_ascii_alphanumeric() || "-_.:[]%".contains(c);
+    if address.port() == 0 || address.ip().is_unspecified() || !text.chars().all(plain) {
+        return Err(bad_input(format!(
+            "nobody can connect to {text:?}; give the address or name of one machine, and a port \
+             above 0"
+        )));
     }
-    file.set_permissions(old.permissions())?;
-    file.sync_all()?;
-    new.persist(&path)?;
-    sync(folder)
+    Ok(text)
 }
 
 fn invalid(why: String) -> anyhow::Error {
@@ -202,4 +166,21 @@ pub fn check_addresses(servers: &[ServerAddresses]) -> Result<()> {
 pub fn first_id(cluster: &Cluster) -> String {
     let first = cluster.first_cluster_id.as_deref().map(str::to_ascii_lowercase);
     first.unwrap_or_else(|| hex::encode(cluster.id().0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn comments_line_ends_and_a_byte_order_mark_survive_a_change() {
+        let folder = testing::processes::Folder::made(1, 1, |_| {});
+        let plain = fs::read_to_string(folder.paths().cluster_toml()).unwrap();
+        let old = format!("\u{feff}# ours\r\n{}", plain.replace('\n', "  # why\r\n"));
+        let mut text = ClusterText::new(old.as_bytes()).unwrap();
+        let mut servers = text.cluster().unwrap().servers;
+        let was = std::mem::replace(&mut servers[1].payload, "10.9.8.7:6".parse().unwrap());
+        text.set_addresses(&servers).unwrap();
+        assert_eq!(text.0, old.replace(&format!("\"{was}\""), "\"10.9.8.7:6\""));
+    }
 }

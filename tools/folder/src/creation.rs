@@ -15,16 +15,11 @@
 //! With `--fixed-keys`, each guest also shares a key with each client, each other guest and the
 //! operator.
 
-use std::fs;
-use std::fs::{DirBuilder, OpenOptions};
-use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow};
 use protocol::roster::GuestPublics;
 use protocol::signing::SigningKey;
-use serde::Serialize;
 use shared_registers::cluster::{
     ClientKeys, Cluster, GuestKeys, HostKeys, OperatorKeys, Paths, PeerKey,
 };
@@ -33,9 +28,9 @@ use shared_registers::ids::{ClientId, ServerId};
 use shared_registers::ticket::operator_key;
 use zeroize::Zeroizing;
 
-use crate::cluster_text::ClusterText;
-use crate::files::sync_all;
-use crate::{admin, new_folder, server_settings};
+use crate::new_folder::{add_file, add_keys};
+use crate::steps::sync_all;
+use crate::{Folder, new_folder, server_settings};
 
 /// The comment at the top of a new `cluster.toml`.
 const EXPLANATION: &str = "\
@@ -116,10 +111,9 @@ fn write_all(paths: &Paths, cluster: &Cluster, signing: &[Secret]) -> Result<()>
     let path = paths.cluster_toml();
     let more =
         if cluster.application == coordination::NAME { COORDINATION_EXPLANATION } else { "" };
-    fs::write(&path, format!("{EXPLANATION}{more}{description}"))
+    add_file(paths, &path, format!("{EXPLANATION}{more}{description}").as_bytes())
         .with_context(|| format!("cannot write {}", path.display()))?;
     server_settings::write_new(paths).context("cannot write server.toml")?;
-    DirBuilder::new().mode(0o700).create(paths.keys()).context("cannot create the keys folder")?;
     let (n, clients) = (cluster.n(), cluster.clients as usize);
     let orders = secret_table(n, clients)?;
     let replies = secret_table(n, clients)?;
@@ -133,13 +127,13 @@ fn write_all(paths: &Paths, cluster: &Cluster, signing: &[Secret]) -> Result<()>
     for (server, (links, forwards)) in ServerId::all(n).zip(links.into_iter().zip(forwards)) {
         let i = server.index();
         let host = HostKeys { orders: orders[i].clone(), publics: publics.clone(), links };
-        write_keys(&paths.host_keys(server), &host)?;
+        add_keys(paths, &paths.host_keys(server), &host)?;
         let (path, publics) = (paths.guest_keys(server), publics.clone());
         if cluster.keys_expire() {
-            write_keys(&path, &GuestPublics::new(publics))?;
+            add_keys(paths, &path, &GuestPublics::new(publics))?;
         } else {
             let (replies, operator) = (replies[i].clone(), operator[i].clone());
-            write_keys(&path, &GuestKeys { replies, publics, operator, forwards })?;
+            add_keys(paths, &path, &GuestKeys { replies, publics, operator, forwards })?;
         }
         mark_fresh(paths, server)?;
     }
@@ -151,24 +145,22 @@ fn write_all(paths: &Paths, cluster: &Cluster, signing: &[Secret]) -> Result<()>
             orders: of_all_servers(&orders),
             replies: of_all_servers(&replies),
         };
-        write_keys(&paths.client_keys(client), &keys)?;
+        add_keys(paths, &paths.client_keys(client), &keys)?;
     }
     if cluster.keys_expire() {
-        let mut text = ClusterText::load(paths)?;
-        text.set_admin_key(&admin::make_key(paths)?)?;
-        text.save(paths)?;
+        let mut folder = Folder::lock(paths.dir())?;
+        let key = folder.make_admin_key()?;
+        folder.edit(|text| text.set_admin_key(&key))?;
     }
-    write_keys(&paths.operator_keys(), &OperatorKeys { replies: operator })
+    add_keys(paths, &paths.operator_keys(), &OperatorKeys { replies: operator })
 }
 
 /// Marks a server whose register files were never created (R6). Its first start removes the marker.
 /// After that, missing files count as lost.
-pub fn mark_fresh(paths: &Paths, server: ServerId) -> Result<()> {
-    let (folder, mark) = (paths.registers(server), paths.fresh(server));
-    let made = DirBuilder::new().mode(0o700).recursive(true).create(&folder);
-    made.and_then(|()| OpenOptions::new().write(true).create_new(true).mode(0o600).open(&mark))
-        // `server export` does not trust an empty marker.
-        .and_then(|mut file| file.write_all(b"This server has never started.\n"))
+pub(crate) fn mark_fresh(paths: &Paths, server: ServerId) -> Result<()> {
+    let mark = paths.fresh(server);
+    // `server export` does not trust an empty marker.
+    add_file(paths, &mark, b"This server has never started.\n")
         .with_context(|| format!("cannot write {}", mark.display()))
 }
 
@@ -200,12 +192,4 @@ pub fn secret() -> Result<Secret> {
 pub fn random(bytes: &mut [u8]) -> Result<()> {
     getrandom::fill(bytes)
         .map_err(|error| anyhow!("cannot get random bytes from the system: {error}"))
-}
-
-fn write_keys(path: &Path, keys: &impl Serialize) -> Result<()> {
-    let text = Zeroizing::new(toml::to_string(keys).context("cannot write a key file")?);
-    // Set the mode at creation, so that other users can never read the file.
-    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-    file.and_then(|mut file| file.write_all(text.as_bytes()))
-        .with_context(|| format!("cannot write {}", path.display()))
 }

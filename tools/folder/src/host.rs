@@ -1,9 +1,12 @@
 //! A host's folder during a change: its present server, and its X25519 keys (G1, G10).
 
+use std::os::unix::fs::chown;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use client::directory;
 use client::generation::HostSecret;
+use nix::unistd::User;
 use serde::{Deserialize, Serialize};
 use shared_registers::cluster::{Cluster, Paths, load_keys};
 use shared_registers::crypto::Secret;
@@ -11,7 +14,10 @@ use shared_registers::ids::ServerId;
 
 use crate::creation::secret;
 use crate::error::bad_input;
-use crate::files::{become_owner, replace_private};
+use crate::files::cannot_replace;
+use crate::new_folder::add_keys;
+use crate::next::NextFolder;
+use crate::{Folder, LockedFolder, clients, folder, staging, steps};
 
 /// A host keeps the keys of this many offers. It cannot know which of them a seal has chosen.
 const MAX_NEXT_KEYS: usize = 256;
@@ -45,29 +51,21 @@ pub fn next_keys(paths: &Paths) -> Result<Vec<Secret>> {
     Ok(if path.exists() { load_keys::<NextKeys>(&path)?.x25519 } else { Vec::new() })
 }
 
-/// G10: each offer gets a new key, because the disk may have been copied since the last one.
-pub fn make_next_key(paths: &Paths) -> Result<HostSecret> {
-    let new = secret()?;
-    let x25519 = [new.clone()].into_iter().chain(next_keys(paths)?).take(MAX_NEXT_KEYS).collect();
-    replace_private(&next_path(paths), &NextKeys { x25519 })?;
-    Ok(HostSecret(new))
-}
-
 pub fn load_secret(path: &Path) -> Result<HostSecret> {
     Ok(HostSecret(load_keys::<KeyFile>(path)?.x25519))
 }
 
-pub fn save_secret(path: &Path, secret: &HostSecret) -> Result<()> {
-    replace_private(path, &KeyFile { x25519: secret.0.clone() })
+pub(crate) fn save_secret(next: &Paths, id: ServerId, secret: &HostSecret) -> Result<()> {
+    add_keys(next, &secret_path(next, id), &KeyFile { x25519: secret.0.clone() })
 }
 
 /// Opens a host's folder. Root goes on as its owner: the server must be able to read the new files,
 /// and its links must not lead root elsewhere.
 pub fn enter(dir: &Path) -> Result<Paths> {
-    let folder = dir.metadata().map_err(|error| {
+    dir.metadata().map_err(|error| {
         bad_input(format!("cannot open {}: {error}; run `difato server prepare`", dir.display()))
     })?;
-    become_owner(&folder).context("cannot become the owner of the server's folder")?;
+    Folder::become_owner(dir)?;
     Ok(Paths::new(dir))
 }
 
@@ -76,19 +74,53 @@ pub fn present(paths: &Paths) -> Result<Option<(Cluster, ServerId)>> {
     if !paths.cluster_toml().try_exists().unwrap_or(true) {
         return Ok(None);
     }
-    let cluster = Cluster::load(paths)?;
-    let mut ids =
-        Vec::from_iter(ServerId::all(cluster.n()).filter(|it| paths.host_keys(*it).exists()));
-    if ids.len() > 1 {
-        // An export leaves a server's keys behind.
-        ids.retain(|id| paths.read_file(*id).exists() || paths.fresh(*id).exists());
+    let folder = Folder::open(paths.dir())?;
+    folder.only_server().map(|id| Some((folder.cluster, id)))
+}
+
+/// Creates a host's folder unless it exists, and gives it to `owner`.
+pub fn create_folder(dir: &Path, owner: Option<&User>) -> Result<()> {
+    steps::create_folder(dir).map_err(|error| cannot_replace(dir, error))?;
+    let Some(owner) = owner else { return Ok(()) };
+    chown(dir, Some(owner.uid.as_raw()), Some(owner.gid.as_raw()))
+        .with_context(|| format!("cannot give {} to the user {}", dir.display(), owner.name))
+}
+
+impl LockedFolder<Paths> {
+    /// G10: each offer gets a new key, because the disk may have been copied since the last one.
+    pub fn make_next_key(&self) -> Result<HostSecret> {
+        steps::create_folder(&self.keys()).map_err(|error| cannot_replace(&self.keys(), error))?;
+        let new = secret()?;
+        let x25519 =
+            [new.clone()].into_iter().chain(next_keys(self)?).take(MAX_NEXT_KEYS).collect();
+        folder::write_toml(self, &next_path(self), &NextKeys { x25519 })?;
+        Ok(HostSecret(new))
     }
-    let at = paths.dir().display();
-    match ids[..] {
-        [id] => Ok(Some((cluster, id))),
-        [] => Err(bad_input(format!("no server runs in {at}; name the folder of a server"))),
-        _ => Err(bad_input(format!(
-            "{at} has several servers; give each its own folder with `difato server export`"
-        ))),
+
+    /// Erases a server that has left. `cluster.toml` goes first, so a second run erases the rest.
+    pub fn erase_server(&self) -> Result<()> {
+        for file in
+            [self.cluster_toml(), clients::list_path(self), directory::path(self), next_path(self)]
+        {
+            steps::remove(&file).with_context(|| format!("cannot remove {}", file.display()))?;
+        }
+        staging::erase_servers(self)
+    }
+
+    /// Erases the generation before the last switch, and what an abandoned plan has left.
+    pub fn erase_ended(&self) -> Result<()> {
+        staging::erase_ended(self)
+    }
+
+    /// Finishes a switch that is committed. Calls `on_slow_stop` if the server does not stop.
+    pub fn complete_switch(&self, on_slow_stop: fn()) -> Result<()> {
+        staging::complete(self, on_slow_stop)
+    }
+
+    /// Exchanges the server's files with the next generation's. Under this lock, no client can be
+    /// revoked between the choice of the list and the exchange.
+    pub fn switch(&self, next: &NextFolder<'_>, on_slow_stop: fn()) -> Result<()> {
+        clients::take_newer_list(&next.paths, self, &next.file.attachment.clients)?;
+        staging::commit(self, &next.paths, on_slow_stop)
     }
 }

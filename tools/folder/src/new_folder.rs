@@ -4,19 +4,22 @@
 //! renamed, so the folder appears whole or not at all. A volume cannot be replaced like that. There
 //! the hidden folder is inside, and its entries move up, with `cluster.toml` last.
 
-use std::fs::{File, Permissions};
+use std::fs::Permissions;
 use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use anyhow::{Context, Result};
-use nix::fcntl::{Flock, FlockArg};
+use serde::Serialize;
 use shared_registers::cluster::Paths;
 use tempfile::TempDir;
+use zeroize::Zeroizing;
 
 use crate::error::bad_input;
-use crate::files::sync;
+use crate::kinds::{Kind, Rule};
+use crate::steps::{sync, sync_parent};
+use crate::{Folder, steps};
 
 /// The start of the hidden folder's name.
 const HIDDEN: &str = ".difato-init-";
@@ -49,7 +52,7 @@ pub fn check_unused(dir: &Path) -> Result<()> {
 }
 
 /// Creates `dir` with the files that `write` makes and syncs. Never changes an existing cluster.
-pub fn create(dir: &Path, write: impl FnOnce(&Paths) -> Result<()>) -> Result<()> {
+pub(crate) fn create(dir: &Path, write: impl FnOnce(&Paths) -> Result<()>) -> Result<()> {
     check_unused(dir)?;
     let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
     let parent = parent.unwrap_or(Path::new("."));
@@ -57,7 +60,8 @@ pub fn create(dir: &Path, write: impl FnOnce(&Paths) -> Result<()>) -> Result<()
         return Err(bad_input(format!("there is no folder {}; create it first", parent.display())));
     }
     // A rename cannot replace a mount point, a link, the current folder, or a folder with entries.
-    let can_replace = || hidden_in(parent).and_then(|empty| fs::rename(empty.path(), dir)).is_ok();
+    let can_replace =
+        || hidden_in(parent).and_then(|empty| steps::rename(empty.path(), dir)).is_ok();
     if dir.exists() && !can_replace() {
         return fill(dir, write);
     }
@@ -65,24 +69,19 @@ pub fn create(dir: &Path, write: impl FnOnce(&Paths) -> Result<()>) -> Result<()
         bad_input(format!("cannot create a folder in {}: {error}", parent.display()))
     })?;
     write(&Paths::new(hidden.path()))?;
-    fs::rename(hidden.path(), dir).map_err(|error| match error.kind() {
+    steps::rename(hidden.path(), dir).map_err(|error| match error.kind() {
         ErrorKind::DirectoryNotEmpty | ErrorKind::NotADirectory => exists(dir),
         _ => cannot_create(dir, &error),
     })?;
     let _ = hidden.keep();
-    match sync(parent) {
-        // An unreadable parent folder cannot be synced. The kernel writes it soon anyway.
-        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
-        synced => synced.with_context(|| format!("cannot sync {}", parent.display())),
-    }
+    sync_parent(parent).with_context(|| format!("cannot sync {}", parent.display()))
 }
 
 /// Puts the files into a folder that stays, with its owner and its mode.
 fn fill(dir: &Path, write: impl FnOnce(&Paths) -> Result<()>) -> Result<()> {
     let cannot = |error| cannot_create(dir, &error);
     // Several containers may start with the same volume at once.
-    let lock = Flock::lock(File::open(dir).map_err(cannot)?, FlockArg::LockExclusive);
-    let _lock = lock.map_err(|(_, error)| cannot(error.into()))?;
+    let _lock = Folder::lock_host(dir)?;
     check_unused(dir)?;
     let hidden = hidden_in(dir).map_err(cannot)?;
     let paths = Paths::new(hidden.path());
@@ -90,10 +89,24 @@ fn fill(dir: &Path, write: impl FnOnce(&Paths) -> Result<()>) -> Result<()> {
     let mut entries = entries(hidden.path()).map_err(cannot)?;
     entries.sort_by_key(|path| *path == paths.cluster_toml());
     for path in entries {
-        let moved = fs::rename(&path, dir.join(path.file_name().unwrap_or_default()));
+        let moved = steps::rename(&path, dir.join(path.file_name().unwrap_or_default()));
         moved.and_then(|()| sync(dir)).map_err(cannot)?;
     }
     Ok(())
+}
+
+/// Adds a file to a folder that nobody uses yet. Syncs nothing.
+pub(crate) fn add_file(paths: &Paths, path: &Path, bytes: &[u8]) -> io::Result<()> {
+    path.parent().filter(|it| !it.exists()).map_or(Ok(()), steps::create_folder)?;
+    let mode = if Kind::at(paths, path).is(Rule::Secret) { 0o600 } else { 0o666 };
+    steps::create(path, bytes, mode).map(drop)
+}
+
+/// The same for a key file.
+pub(crate) fn add_keys(paths: &Paths, path: &Path, keys: &impl Serialize) -> Result<()> {
+    let text = Zeroizing::new(toml::to_string(keys).context("cannot write a key file")?);
+    add_file(paths, path, text.as_bytes())
+        .with_context(|| format!("cannot write {}", path.display()))
 }
 
 fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
@@ -101,7 +114,7 @@ fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// A private folder, which is removed when it is dropped.
-pub fn hidden_in(folder: &Path) -> io::Result<TempDir> {
+pub(crate) fn hidden_in(folder: &Path) -> io::Result<TempDir> {
     let private = Permissions::from_mode(0o700);
     tempfile::Builder::new().prefix(HIDDEN).permissions(private).tempdir_in(folder)
 }

@@ -3,16 +3,19 @@
 
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Context, Result, bail};
 use client::generation::advance;
 use protocol::generation::{Origin, Plan, SignedPlan};
 use protocol::messages;
 use serde::{Deserialize, Serialize};
-use shared_registers::cluster::{Cluster, ServerAddresses, parse_keys};
+use shared_registers::cluster::{Cluster, ServerAddresses, decode, parse_keys};
 use shared_registers::crypto::{Digest, PublicKey};
 
+use crate::admin::plan_path;
+use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
-use crate::files::{read_text, replace_private, replace_private_text};
+use crate::files::read_text;
+use crate::{LockedFolder, folder, steps};
 
 /// The plan's digest covers it.
 #[derive(Clone, Serialize, Deserialize)]
@@ -58,7 +61,7 @@ pub struct PlanFile {
     pub old: Cluster,
     /// Its own.
     pub new: Cluster,
-    /// See [`PlanFile::mark_seal_sent`].
+    /// See [`LockedFolder::mark_seal_sent`].
     pub seal_sent: bool,
 }
 
@@ -86,18 +89,11 @@ impl PlanFile {
         })
     }
 
-    /// The file is private, because the client list has secrets of a cluster without a plan.
-    pub fn write(&self, path: &Path) -> Result<()> {
-        let attachment = self.attachment.clone();
-        replace_private(path, &Text { seal_sent: false, plan: self.signed.encode(), attachment })
-    }
-
-    /// A seal without an answer may be ordered later. So from now on, no plan replaces this one.
-    pub fn mark_seal_sent(path: &Path) -> Result<()> {
-        if PlanFile::read(path)?.seal_sent {
-            return Ok(());
-        }
-        replace_private_text(path, &format!("seal_sent = true\n{}", read_text(path)?))
+    /// The plan's `cluster.toml`. It continues a folder's `own` text, or else the operator's.
+    pub(crate) fn next_settings(&self, own: Option<&ClusterText>) -> Result<ClusterText> {
+        let old = own.map_or(self.attachment.settings.as_bytes(), ClusterText::as_bytes);
+        let new = decode(old).and_then(|old| advance(&old, &self.signed)).map_err(bad_input)?;
+        ClusterText::new(new.as_bytes())
     }
 
     pub fn plan(&self) -> &Plan {
@@ -118,5 +114,37 @@ impl PlanFile {
         let is_planned =
             |old: &ServerAddresses| self.new.servers.iter().any(|it| it.trusted == old.trusted);
         cluster.servers.iter().copied().filter(|old| !is_planned(old)).collect()
+    }
+}
+
+impl LockedFolder {
+    /// The file is private, because the client list has secrets of a cluster without a plan.
+    pub fn write_plan(&self, file: &PlanFile) -> Result<()> {
+        let is_sealing = |it: PlanFile| it.seal_sent && it.new.id() != self.cluster.id();
+        if file.needs_seal() && PlanFile::read(&plan_path(&self.paths)).is_ok_and(is_sealing) {
+            bail!("another command has just sealed the cluster; let it finish");
+        }
+        let (plan, attachment) = (file.signed.encode(), file.attachment.clone());
+        let text = Text { seal_sent: false, plan, attachment };
+        folder::write_toml(&self.paths, &plan_path(&self.paths), &text)
+    }
+
+    /// A seal without an answer may be ordered later. So from now on, no plan replaces this one.
+    pub fn mark_seal_sent(&self, file: &PlanFile) -> Result<()> {
+        let path = plan_path(&self.paths);
+        let stored = PlanFile::read(&path)?;
+        if stored.signed != file.signed {
+            bail!("nothing was sealed, because another command has replaced {}", path.display());
+        }
+        if stored.seal_sent {
+            return Ok(());
+        }
+        let text = format!("seal_sent = true\n{}", read_text(&path)?);
+        folder::write(&self.paths, &path, text.as_bytes())
+    }
+
+    /// The change is done.
+    pub fn remove_plan(&self) -> Result<()> {
+        steps::remove(&plan_path(&self.paths)).context("cannot remove plan.toml")
     }
 }

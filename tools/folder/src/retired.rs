@@ -4,13 +4,11 @@
 //! register files, where each host stores the lowest incarnation that it accepts from each server.
 //! So the entry does not affect a server that rejoins later.
 
-use std::fs::{File, Permissions};
-use std::io::{ErrorKind, Write};
-use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
 use std::sync::atomic::Ordering;
 
 use anyhow::{Context, Result};
-use nix::fcntl::{Flock, FlockArg};
 use nix::unistd::{Uid, User};
 use shared_registers::cluster::{Cluster, Paths, Retired};
 use shared_registers::ids::ServerId;
@@ -19,8 +17,9 @@ use shared_registers::layout::{LinkState, floor_from_word, floor_word, hint_word
 use shared_registers::words::Words;
 
 use crate::error::bad_input;
-use crate::files::{cannot_replace, sync};
-use crate::registers;
+use crate::files::cannot_replace;
+use crate::replace::replace;
+use crate::{Folder, LockedFolder, registers};
 
 /// Whether a server is retired, as far as is known in this folder.
 pub fn is_retired(paths: &Paths, cluster: &Cluster, id: ServerId) -> bool {
@@ -43,16 +42,13 @@ pub fn waiting_for(paths: &Paths, cluster: &Cluster, id: ServerId) -> u64 {
 /// Whether a server still runs: its host agent runs on this machine, or a host agent on this
 /// machine is connected to it.
 pub fn is_running(paths: &Paths, cluster: &Cluster, id: ServerId) -> bool {
-    let runs = |host: &ServerId| {
-        let folder = File::open(paths.registers(*host));
-        folder.is_ok_and(|folder| Flock::lock(folder, FlockArg::LockExclusiveNonblock).is_err())
-    };
     let connected = |host: &ServerId| {
         let state = hint_word(id, read::STATE);
         registers::open(paths, cluster, *host)
             .is_some_and(|words| words.load(state, Ordering::Acquire) == LinkState::Up as u64)
     };
-    ServerId::all(cluster.n()).any(|host| runs(&host) && (host == id || connected(&host)))
+    ServerId::all(cluster.n())
+        .any(|host| Folder::host_runs(paths, host) && (host == id || connected(&host)))
 }
 
 /// For each server, the lowest incarnation that is still accepted here. Odd means retired.
@@ -74,24 +70,18 @@ pub fn floors(paths: &Paths, cluster: &Cluster, list: &Retired) -> Vec<u32> {
     floors
 }
 
-/// Replaces `retired.toml` atomically. It holds no secrets, and everyone may read it: on a volume,
-/// the host agents often run as a user that does not own the folder.
-pub fn write(paths: &Paths, list: &Retired) -> Result<()> {
+impl LockedFolder {
+    /// Replaces `retired.toml`.
+    pub fn write_retired(&self, list: &Retired) -> Result<()> {
+        write(&self.paths, list)
+    }
+}
+
+fn write(paths: &Paths, list: &Retired) -> Result<()> {
     let text = toml::to_string(list).context("cannot write retired.toml")?;
     let text = format!("# Written by `difato retire`.\n{text}");
     let owner = std::fs::metadata(paths.dir()).context("cannot open the cluster's folder")?;
-    let replace = || {
-        let new = tempfile::Builder::new().prefix(".retired-").tempfile_in(paths.dir())?;
-        let mut file = new.as_file();
-        file.write_all(text.as_bytes())?;
-        file.set_permissions(Permissions::from_mode(0o644))?;
-        // Only root can give a file away.
-        let _ = fchown(file, Some(owner.uid()), Some(owner.gid()));
-        file.sync_all()?;
-        new.persist(paths.retired())?;
-        sync(paths.dir())
-    };
-    replace().map_err(|error| match error.kind() {
+    replace(paths, &paths.retired(), text.as_bytes()).map_err(|error| match error.kind() {
         ErrorKind::PermissionDenied => bad_input(format!(
             "no permission to write {} in a folder of {}: run `difato retire` as that user or as \
              root",

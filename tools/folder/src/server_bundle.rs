@@ -18,14 +18,66 @@ use shared_registers::cluster::{
 };
 use shared_registers::ids::ServerId;
 
-use crate::bundle::Writer;
+use crate::bundle::{Bundle, Party, Writer};
 use crate::error::bad_input;
-use crate::files::{is_plain_name, sync};
+use crate::files::{cannot_replace, is_plain_name};
 use crate::shell::quote_path;
-use crate::{admin, bundle, clients, host};
+use crate::steps::{sync, sync_all};
+use crate::{Folder, LockedFolder, admin, bundle, clients, host, new_folder, steps};
+
+impl LockedFolder {
+    /// Writes a server's bundle. Returns whether it is the first, with the marker or the records.
+    pub fn export_server(&self, id: ServerId, to: impl Write) -> Result<bool> {
+        let Folder { paths, cluster } = &**self;
+        let _lock = lock_registers(paths, id)?;
+        check_generation(paths, cluster, id)?;
+        let mut keys = [paths.host_keys(id), paths.guest_keys(id)].into_iter();
+        if let Some(missing) = keys.find(|key| matches!(key.try_exists(), Ok(false))) {
+            return Err(bad_input(format!(
+                "there is no {}; put back keys/host-{id}.key and keys/guest-{id}.key, and nothing else, \
+             from your backup of the keys",
+                missing.display()
+            )));
+        }
+        check_files(paths, id)?;
+        check_records_were_taken(paths, cluster, id)?;
+        // Earlier releases made empty markers. Those were copied by hand, so they may be used up.
+        let fresh = paths.fresh(id);
+        if fresh.metadata().is_ok_and(|marker| marker.len() == 0) {
+            steps::remove(&fresh).map_err(|error| cannot_replace(&fresh, error))?;
+        }
+        let is_first = fresh.exists() || paths.read_file(id).exists();
+        let mut writer = Writer::start(to, paths, &Party::Server(id.0))?;
+        add_snapshots(&mut writer, paths, id)?;
+        writer.finish(|| {
+            if is_first {
+                give_away(paths, id)
+                    .map_err(|error| cannot_replace(&paths.registers(id), error))?;
+            }
+            Ok(())
+        })?;
+        Ok(is_first)
+    }
+}
+
+/// Creates the folder `dir` from the bundle of server `id`, for `owner` or for this user.
+pub fn install(dir: &Path, bundle: Bundle<'_>, id: ServerId, owner: Option<&User>) -> Result<()> {
+    new_folder::create(dir, |paths| {
+        bundle.unpack(paths)?;
+        check_files(paths, id)?;
+        let folder = Folder::lock(paths.dir())?;
+        folder.finish_list()?;
+        folder.remove_fixed_keys()?;
+        (owner.map_or(Ok(()), |user| give(paths.dir(), user)))
+            .and_then(|()| sync_all(paths.dir(), 0))
+            .with_context(|| format!("cannot store the files of {}", dir.display()))
+    })?;
+    // A mount point has kept its owner.
+    host::create_folder(dir, owner)
+}
 
 /// G5: no server of a generation that has ended, or is about to, may be installed again.
-pub fn check_generation(paths: &Paths, cluster: &Cluster, id: ServerId) -> Result<()> {
+fn check_generation(paths: &Paths, cluster: &Cluster, id: ServerId) -> Result<()> {
     if !cluster.plan().is_empty() && !host::secret_path(paths, id).exists() {
         return Err(bad_input(format!(
             "the keys of server {id} exist only on its host; replace that machine with `difato \
@@ -42,7 +94,7 @@ pub fn check_generation(paths: &Paths, cluster: &Cluster, id: ServerId) -> Resul
 }
 
 /// Fails unless the folder's settings and keys let the server start.
-pub fn check_files(paths: &Paths, id: ServerId) -> Result<()> {
+fn check_files(paths: &Paths, id: ServerId) -> Result<()> {
     load_keys::<HostKeys>(&paths.host_keys(id))?;
     match Cluster::load(paths)?.keys_expire() {
         true => load_keys::<GuestPublics>(&paths.guest_keys(id)).map(drop)?,
@@ -55,7 +107,7 @@ pub fn check_files(paths: &Paths, id: ServerId) -> Result<()> {
 
 /// A bundle without the records is safe only while other servers have them. If all were exported in
 /// vain, the cluster would start empty. A restored cluster refuses that by itself.
-pub fn check_records_were_taken(paths: &Paths, cluster: &Cluster, id: ServerId) -> Result<()> {
+fn check_records_were_taken(paths: &Paths, cluster: &Cluster, id: ServerId) -> Result<()> {
     let (read, exported) = (paths.read_file(id), paths.read_file(id).with_extension("exported"));
     if cluster.first_cluster_id.is_some() || read.exists() || !exported.exists() {
         return Ok(());
@@ -69,7 +121,7 @@ pub fn check_records_were_taken(paths: &Paths, cluster: &Cluster, id: ServerId) 
 }
 
 /// Keeps a host agent from using the records.
-pub fn lock_registers(paths: &Paths, id: ServerId) -> Result<Option<Flock<File>>> {
+fn lock_registers(paths: &Paths, id: ServerId) -> Result<Option<Flock<File>>> {
     let path = paths.registers(id);
     let folder = match File::open(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -83,11 +135,7 @@ pub fn lock_registers(paths: &Paths, id: ServerId) -> Result<Option<Flock<File>>
     })
 }
 
-pub fn add_snapshots(
-    writer: &mut Writer<'_, impl Write>,
-    paths: &Paths,
-    id: ServerId,
-) -> Result<()> {
+fn add_snapshots(writer: &mut Writer<'_, impl Write>, paths: &Paths, id: ServerId) -> Result<()> {
     let folder = paths.snapshots(id);
     if !folder.is_dir() {
         return Ok(());
@@ -108,19 +156,19 @@ pub fn add_snapshots(
 }
 
 /// Removes the marker, and sets the records aside where no host agent looks for them.
-pub fn give_away(paths: &Paths, id: ServerId) -> io::Result<()> {
+fn give_away(paths: &Paths, id: ServerId) -> io::Result<()> {
     let (fresh, read) = (paths.fresh(id), paths.read_file(id));
     if fresh.try_exists()? {
-        fs::remove_file(fresh)?;
+        steps::remove(&fresh)?;
     }
     if read.try_exists()? {
-        fs::rename(&read, read.with_extension("exported"))?;
+        steps::rename(&read, read.with_extension("exported"))?;
     }
     sync(&paths.registers(id))
 }
 
 /// Gives a tree to a user. A folder comes after its entries, so the user cannot redirect root.
-pub fn give(path: &Path, user: &User) -> io::Result<()> {
+fn give(path: &Path, user: &User) -> io::Result<()> {
     if path.symlink_metadata()?.is_dir() {
         fs::read_dir(path)?.try_for_each(|entry| give(&entry?.path(), user))?;
     }

@@ -1,8 +1,10 @@
 //! Writes the `server.toml` of a new or restored cluster.
 
-use std::{fs, io};
+use std::io;
 
 use shared_registers::cluster::{Paths, ServerSettings};
+
+use crate::new_folder::add_file;
 
 const NEW: &str = "\
 # Settings of the DifATo server on this machine. Copy this file to each host. Hosts may differ.
@@ -27,13 +29,14 @@ record_tags = true
 # another is away, and a request waits for one sync instead of two.
 ";
 
-pub fn write_new(paths: &Paths) -> io::Result<()> {
+pub(crate) fn write_new(paths: &Paths) -> io::Result<()> {
     write(paths, true)
 }
 
 /// Writes the settings of a server that continues a cluster, and keeps that cluster's mode (R10).
-pub fn write(paths: &Paths, always_sync_first: bool) -> io::Result<()> {
-    fs::write(paths.server_toml(), format!("{NEW}always_sync_first = {always_sync_first}\n"))
+pub(crate) fn write(paths: &Paths, always_sync_first: bool) -> io::Result<()> {
+    let text = format!("{NEW}always_sync_first = {always_sync_first}\n");
+    add_file(paths, &paths.server_toml(), text.as_bytes())
 }
 
 /// The mode in a folder. A mistake in the file must not prevent a backup, so it gives the default.

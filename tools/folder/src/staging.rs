@@ -8,25 +8,23 @@
 //! After a crash, [`complete`] repeats what is left of steps 3 and 4. `keys`, `registers` and
 //! `snapshots` may be on other disks. So `next` and `ended` have links to folders inside them.
 
-use std::fs::{DirBuilder, File};
-use std::io::ErrorKind;
-use std::os::unix::fs::{DirBuilderExt, symlink};
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::os::unix::fs::symlink;
+use std::path::Path;
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
 use anyhow::{Context, Result, bail};
-use nix::fcntl::{Flock, FlockArg};
 use shared_registers::cluster::Paths;
-use shared_registers::ids::ServerId;
-use shared_registers::limits::MAX_SERVERS;
 
 use super::host;
-use crate::files::{sync, sync_all};
+use crate::kinds::{FOLDERS, Rule};
+use crate::replace::move_into_place;
+use crate::steps::{remove, rename, sync, sync_all};
+use crate::{Folder, kinds, steps};
 
 const NEXT: &str = "next";
 const ENDED: &str = "ended";
-const FOLDERS: [&str; 3] = ["keys", "registers", "snapshots"];
 /// In `switching`: the old files are gone.
 const EMPTIED: &str = "emptied";
 const LOOK_EVERY: Duration = Duration::from_millis(5);
@@ -35,7 +33,7 @@ const STOP_HINT: Duration = Duration::from_secs(5);
 const STOP_PATIENCE: Duration = Duration::from_secs(300);
 
 /// The folder of the generation before the last switch.
-pub fn ended(paths: &Paths) -> Paths {
+pub(crate) fn ended(paths: &Paths) -> Paths {
     Paths::new(paths.dir().join(ENDED))
 }
 
@@ -44,16 +42,16 @@ fn cannot(paths: &Paths) -> impl FnOnce() -> String {
 }
 
 /// Step 1: returns an empty folder for the next generation.
-pub fn begin(paths: &Paths) -> Result<Paths> {
+pub(crate) fn begin(paths: &Paths) -> Result<Paths> {
     erase(paths, NEXT).and_then(|()| create(paths, NEXT)).with_context(cannot(paths))
 }
 
-pub fn has_begun(paths: &Paths) -> bool {
+pub(crate) fn has_begun(paths: &Paths) -> bool {
     paths.dir().join(NEXT).exists()
 }
 
 /// Steps 2 to 4.
-pub fn commit(paths: &Paths, next: &Paths, on_slow_stop: fn()) -> Result<()> {
+pub(crate) fn commit(paths: &Paths, next: &Paths, on_slow_stop: fn()) -> Result<()> {
     let commit = || {
         erase(paths, ENDED)?;
         create(paths, ENDED)?;
@@ -67,7 +65,7 @@ pub fn commit(paths: &Paths, next: &Paths, on_slow_stop: fn()) -> Result<()> {
 }
 
 /// Steps 3 and 4, if a switch is committed.
-pub fn complete(paths: &Paths, on_slow_stop: fn()) -> Result<()> {
+pub(crate) fn complete(paths: &Paths, on_slow_stop: fn()) -> Result<()> {
     let switching = guard::switching(paths);
     if !switching.exists() {
         return Ok(());
@@ -76,7 +74,7 @@ pub fn complete(paths: &Paths, on_slow_stop: fn()) -> Result<()> {
         if !switching.join(EMPTIED).exists() {
             await_stop(paths, on_slow_stop)?;
             move_out(paths)?;
-            File::create(switching.join(EMPTIED))?;
+            steps::create(&switching.join(EMPTIED), b"", 0o666)?;
             sync(&switching)?;
         }
         move_in(paths, &switching)?;
@@ -89,18 +87,9 @@ pub fn complete(paths: &Paths, on_slow_stop: fn()) -> Result<()> {
     exchange().context("the switch is unfinished; run the command again")
 }
 
-/// Whether a guard or a host agent runs in the folder.
-pub fn is_running(paths: &Paths) -> bool {
-    ServerId::all(MAX_SERVERS).any(|id| {
-        let registers = File::open(paths.registers(id));
-        registers.is_ok_and(|it| Flock::lock(it, FlockArg::LockSharedNonblock).is_err())
-            || guard::report::running_wall(paths, id).is_some()
-    })
-}
-
 fn await_stop(paths: &Paths, on_slow_stop: fn()) -> Result<()> {
     let (began, mut has_hinted) = (Instant::now(), false);
-    while is_running(paths) {
+    while Folder::any_server_runs(paths) {
         if began.elapsed() > STOP_PATIENCE {
             bail!("the server still runs");
         }
@@ -112,27 +101,12 @@ fn await_stop(paths: &Paths, on_slow_stop: fn()) -> Result<()> {
     Ok(())
 }
 
-/// The files of the folder's servers, by their paths in it.
-fn server_files(paths: &Paths) -> io::Result<Vec<PathBuf>> {
-    let mut files = Vec::from_iter(paths.retired().exists().then(|| Paths::new("").retired()));
-    for folder in FOLDERS.iter().filter(|folder| paths.dir().join(folder).exists()) {
-        for entry in fs::read_dir(paths.dir().join(folder))? {
-            let name = entry?.file_name().to_string_lossy().into_owned();
-            let id = name.strip_prefix("host-").or(name.strip_prefix("guest-")).unwrap_or(&name);
-            if id.starts_with(|c: char| c.is_ascii_digit()) && (*folder != "keys" || id != name) {
-                files.push(Path::new(folder).join(name));
-            }
-        }
-    }
-    Ok(files)
-}
-
 fn move_out(paths: &Paths) -> io::Result<()> {
     let ended = ended(paths);
     if paths.cluster_toml().exists() {
         rename(paths.cluster_toml(), ended.cluster_toml())?;
     }
-    for file in server_files(paths)? {
+    for file in kinds::find(paths, Rule::EndsAtSwitch)? {
         rename(paths.dir().join(&file), ended.dir().join(&file))?;
     }
     sync_folders(ended.dir()).and_then(|()| sync_folders(paths.dir()))
@@ -142,13 +116,15 @@ fn move_in(paths: &Paths, from: &Path) -> io::Result<()> {
     for folder in FOLDERS {
         for entry in fs::read_dir(from.join(folder))? {
             let entry = entry?;
-            rename(entry.path(), paths.dir().join(folder).join(entry.file_name()))?;
+            let (new, path) = (entry.path(), paths.dir().join(folder).join(entry.file_name()));
+            // Only the client list is still there.
+            if path.is_file() { move_into_place(paths, &new, &path)? } else { rename(new, path)? }
         }
     }
     sync_folders(paths.dir())?;
-    for name in ["clients.toml", "server.toml", "cluster.toml"] {
-        if from.join(name).exists() {
-            rename(from.join(name), paths.dir().join(name))?;
+    for name in kinds::names_with(Rule::RenewedAtSwitch, &BTreeSet::new()) {
+        if from.join(&name).exists() {
+            move_into_place(paths, &from.join(&name), &paths.dir().join(&name))?;
         }
     }
     Ok(())
@@ -159,11 +135,11 @@ fn sync_folders(dir: &Path) -> io::Result<()> {
 }
 
 fn create(paths: &Paths, name: &str) -> io::Result<Paths> {
-    let (dir, mut private) = (paths.dir().join(name), DirBuilder::new());
-    private.recursive(true).mode(0o700).create(&dir)?;
+    let dir = paths.dir().join(name);
+    steps::create_folder(&dir)?;
     for folder in FOLDERS {
         let inside = Path::new(folder).join(format!(".{name}"));
-        private.create(paths.dir().join(&inside))?;
+        steps::create_folder(&paths.dir().join(&inside))?;
         symlink(Path::new("..").join(inside), dir.join(folder))?;
     }
     sync(&dir).and_then(|()| sync_folders(paths.dir()))?;
@@ -176,47 +152,20 @@ fn erase(paths: &Paths, name: &str) -> io::Result<()> {
 }
 
 /// Erases the generation before the last switch, and what an abandoned plan has left.
-pub fn erase_ended(paths: &Paths) -> Result<()> {
+pub(crate) fn erase_ended(paths: &Paths) -> Result<()> {
     erase(paths, ENDED).and_then(|()| erase(paths, NEXT)).with_context(cannot(paths))
 }
 
 /// Erases the keys, records and snapshots of the folder's servers.
-pub fn erase_servers(paths: &Paths) -> Result<()> {
+pub(crate) fn erase_servers(paths: &Paths) -> Result<()> {
     let erase_all = |files: Vec<_>| files.iter().try_for_each(|it| remove(&paths.dir().join(it)));
-    server_files(paths).and_then(erase_all).with_context(cannot(paths))
-}
-
-/// Removes a file or a tree, if it is there.
-pub fn remove(path: &Path) -> io::Result<()> {
-    match path.symlink_metadata() {
-        Ok(found) if found.is_dir() => fs::remove_dir_all(path),
-        Ok(_) => fs::remove_file(path),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(error),
-    }
-}
-
-fn rename(from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
-    #[cfg(test)]
-    tests::may_crash()?;
-    fs::rename(from, to)
+    kinds::find(paths, Rule::EndsAtSwitch).and_then(erase_all).with_context(cannot(paths))
 }
 
 #[cfg(test)]
 mod tests {
-    use std::cell::Cell;
-
     use super::*;
-
-    thread_local! {
-        /// How many more renames succeed.
-        static LEFT: Cell<u32> = const { Cell::new(u32::MAX) };
-    }
-
-    pub(super) fn may_crash() -> io::Result<()> {
-        LEFT.set(LEFT.get().checked_sub(1).ok_or(ErrorKind::Interrupted)?);
-        Ok(())
-    }
+    use crate::steps::LEFT;
 
     fn files(paths: &Paths) -> [PathBuf; 5] {
         let id = ServerId(0);
@@ -237,24 +186,27 @@ mod tests {
     }
 
     #[test]
-    fn g5_a_crash_at_any_rename_leaves_no_mixed_server_and_the_next_run_finishes() {
-        for renames in 1.. {
+    fn g5_a_crash_at_any_step_leaves_no_mixed_server_and_the_next_run_finishes() {
+        for steps in 1.. {
             let temp = tempfile::tempdir().unwrap();
             let paths = Paths::new(temp.path());
             fill(&paths, "old");
             fs::write(host::next_path(&paths), "key").unwrap();
             let next = begin(&paths).unwrap();
             fill(&next, "new");
-            LEFT.set(renames);
+            LEFT.set(steps);
             let has_crashed = commit(&paths, &next, || ()).is_err();
             assert!(!paths.cluster_toml().exists() || has(&paths, "old") || has(&paths, "new"));
-            assert_eq!(guard::switching(&paths).exists(), has_crashed);
             LEFT.set(u32::MAX);
+            if has(&paths, "old") && !guard::switching(&paths).exists() {
+                assert!(has_crashed);
+                continue;
+            }
             complete(&paths, || ()).unwrap();
-            assert!(has(&paths, "new") && has(&ended(&paths), "old"), "after {renames}");
+            assert!(has(&paths, "new") && has(&ended(&paths), "old"), "after {steps}");
             assert!(!host::next_path(&paths).exists());
             if !has_crashed {
-                return assert!(renames > 10);
+                return assert!(steps > 10);
             }
         }
     }

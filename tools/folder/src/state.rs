@@ -23,10 +23,10 @@ mod read_file;
 pub mod restore;
 mod stores;
 
+use std::io;
 use std::io::{ErrorKind, Read};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use std::{fs, io};
 
 use anyhow::{Context, Result};
 use protocol::snapshot::{Content, Snapshot};
@@ -38,13 +38,12 @@ use zeroize::Zeroizing;
 use self::limits::MAX_FILE_BYTES;
 use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
-use crate::files::{is_plain_name, open_regular, sync};
+use crate::files::{is_plain_name, open_regular};
+use crate::kinds::Rule;
 use crate::state::archive::{Archive, Format, Header};
 use crate::state::stores::Stores;
-use crate::{admin, clients, host, server_settings};
-
-/// The public list of the clients.
-pub const CLIENTS: &str = "clients.toml";
+use crate::steps::sync_parent;
+use crate::{clients, kinds, server_settings};
 
 /// The state on this machine, without keys and clients.
 pub fn local(
@@ -62,18 +61,13 @@ pub fn local(
     Ok(archive)
 }
 
+/// The files in `keys` that a backup takes along.
 pub fn key_files(paths: &Paths) -> Result<Vec<String>> {
-    let cannot = || format!("cannot list {}", paths.keys().display());
-    let mut names = Vec::new();
-    for entry in fs::read_dir(paths.keys()).with_context(cannot)? {
-        names.extend(entry.with_context(cannot)?.file_name().into_string());
-    }
-    // The admin key stays offline, and a host's next key is for one use.
-    let private = [admin::key_path(paths), host::next_path(paths)];
-    let is_saved = |path: PathBuf| !path.is_dir() && !private.contains(&path);
-    names.retain(|name| is_plain_name(name) && is_saved(paths.keys().join(name)));
-    names.sort();
-    Ok(names)
+    let all = kinds::find(paths, Rule::InBackup);
+    let all = all.with_context(|| format!("cannot list {}", paths.keys().display()))?;
+    let names = all.iter().filter_map(|name| name.strip_prefix("keys/"));
+    let is_file = |name: &&str| is_plain_name(name) && !paths.keys().join(name).is_dir();
+    Ok(names.filter(is_file).map(String::from).collect())
 }
 
 pub fn read_whole(path: &Path) -> Result<Zeroizing<Vec<u8>>> {
@@ -161,12 +155,4 @@ fn archive_of(
         key_contents: Vec::new(),
         snapshot: Snapshot::initial(&cluster.id(), cluster.n(), content),
     })
-}
-
-fn sync_parent(parent: &Path) -> io::Result<()> {
-    match sync(parent) {
-        // An unreadable folder cannot be synced. The kernel writes it soon anyway.
-        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
-        synced => synced,
-    }
 }

@@ -9,12 +9,11 @@ use std::io::{ErrorKind, IsTerminal};
 use std::path::Path;
 
 use anyhow::{Context, Result};
+use client::directory;
 use client::directory::Directory;
 use cluster_folder::state::archive::Archive;
-use cluster_folder::state::{
-    CLIENTS, cannot_create, date, exists, key_files, parent_of, read_whole, save,
-};
-use cluster_folder::{cluster_text, state};
+use cluster_folder::state::{cannot_create, date, exists, key_files, parent_of, read_whole, save};
+use cluster_folder::{Folder, state};
 use nix::sys::signal::{SigSet, Signal};
 use serde_json::json;
 use shared_registers::cluster::{Cluster, Paths, decode};
@@ -70,8 +69,8 @@ fn collect(args: &BackupArgs) -> Result<Archive> {
         output::eprint("this backup may lack answered requests that only other hosts have");
     }
     // Read these last, so that they know every client that the state knows.
-    let _lock = cluster_text::lock(&paths)?;
-    let clients = Some(paths.dir().join(CLIENTS)).filter(|file| file.exists());
+    let _lock = Folder::lock(&args.dir)?;
+    let clients = Some(directory::path(&paths)).filter(|file| file.exists());
     let clients = clients.map(|file| decode(&read_whole(&file)?).map_err(bad_input)).transpose()?;
     let version = |text: &String| toml::from_str(text).map(|it: Directory| it.version).ok();
     header.clients = header.clients.take().into_iter().chain(clients).max_by_key(version);

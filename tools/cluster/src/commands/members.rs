@@ -1,9 +1,8 @@
 //! `difato client`: adds, revokes and rotates the clients of a cluster, running or not (K1).
 //!
-//! A change and client 0's key go in. A signed [list] comes out, and the [files](folder) that
-//! hosts and clients need. [`servers`] finds out which list the servers use. [`remote`] takes
-//! the list to the servers' machines, and [`machine`] takes keys to a client's. [`keys`] has
-//! `difato keys`, which changes the same files.
+//! A change and client 0's key go in, and a signed list comes out. [`servers`] finds out which list
+//! the servers use, and [`machine`] takes keys to a client's machine. [`keys`] has `difato keys`,
+//! which changes the same files.
 
 pub mod args;
 pub mod keys;
@@ -22,7 +21,6 @@ use cluster_folder::clients::current_list;
 use cluster_folder::clients::list::{ClientList, NewKeys};
 use protocol::limits::MAX_ROTATIONS;
 use shared_registers::cluster::Paths;
-use shared_registers::ids::ClientId;
 use shared_registers::limits::MAX_CLIENTS;
 
 use crate::commands::members::args::{ChangeArgs, ClientCommand};
@@ -63,8 +61,7 @@ pub(crate) fn apply_everywhere(paths: &Paths, planned: &str) -> Result<()> {
 }
 
 fn make(change: &Change, args: &ChangeArgs) -> Result<()> {
-    let folder = Folder::open(&args.folder.dir)?;
-    let lock = folder.lock()?;
+    let folder = Folder::lock_as_owner(&args.folder.dir)?;
     let (old, signer) = current_list(&folder)?;
     let ids = chosen_ids(change, &old, folder.cluster.clients)?;
     let mut changes = BTreeMap::new();
@@ -76,16 +73,9 @@ fn make(change: &Change, args: &ChangeArgs) -> Result<()> {
     if !args.force {
         servers::check_ready(&folder, &old.roster, &new.roster)?;
     }
-    for (id, keys) in &changes {
-        let (client, Some(keys)) = (ClientId(*id), keys) else { continue };
-        match change {
-            Change::Rotate { lose_secrets, .. } => folder.keep_key(client, &old, *lose_secrets)?,
-            _ => folder.check_unused(client)?,
-        }
-        folder.stage(client, &keys.client_file(folder.cluster.n()))?;
-    }
-    folder.install(&new)?;
-    drop(lock);
+    let lose_secrets = matches!(change, Change::Rotate { lose_secrets: true, .. });
+    folder.change_clients((&old, &new), &changes, lose_secrets)?;
+    let folder = folder.unlock();
     // Print the new key files even if a host agent does not follow.
     let followed = servers::await_local_hosts(&folder, new.roster.version);
     let remote = args.ssh.then(|| remote::apply(&folder));
@@ -128,10 +118,9 @@ fn chosen_ids(change: &Change, list: &ClientList, initial: u32) -> Result<BTreeS
 }
 
 fn apply(file: Option<&Path>, args: &ChangeArgs) -> Result<()> {
-    let folder = Folder::open(&args.folder.dir)?;
     // The folder's owner may be unable to read this file, so read it before taking the lock.
     let given = file.map(ClientList::read).transpose()?;
-    let lock = folder.lock()?;
+    let folder = Folder::lock_as_owner(&args.folder.dir)?;
     let Some(list) = (if given.is_some() { given } else { folder.list()? }) else {
         return Err(bad_input(format!(
             "there is no {}; name a copy of that file from the folder where clients were changed",
@@ -140,7 +129,7 @@ fn apply(file: Option<&Path>, args: &ChangeArgs) -> Result<()> {
     };
     folder.check(&list.roster, args.force)?;
     folder.install(&list)?;
-    drop(lock);
+    let folder = folder.unlock();
     servers::await_local_hosts(&folder, list.roster.version)?;
     let remote = args.ssh.then(|| remote::apply(&folder));
     remote.iter().try_for_each(|remote| remote.check(&folder))?;

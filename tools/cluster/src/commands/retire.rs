@@ -5,15 +5,13 @@
 
 pub mod args;
 
-use std::fs::File;
 use std::io;
 use std::io::{BufRead, IsTerminal, Read, Write};
 
 use anyhow::{Context, Result};
-use cluster_folder::retired;
-use nix::fcntl::{Flock, FlockArg};
+use cluster_folder::{Folder, retired};
 use serde_json::json;
-use shared_registers::cluster::{Cluster, Paths, Retired, RetiredServer};
+use shared_registers::cluster::{Retired, RetiredServer};
 use shared_registers::ids::ServerId;
 use shared_registers::layout;
 
@@ -26,19 +24,14 @@ const LONGEST_ANSWER: u64 = 100;
 
 /// Runs `difato retire`.
 pub fn run(args: &RetireArgs) -> Result<()> {
-    let paths = Paths::new(&args.dir);
-    let cluster = Cluster::load(&paths)?;
+    let folder = Folder::lock(&args.dir)?;
+    let Folder { paths, cluster } = &*folder;
     let (id, _) = cluster.server(args.id)?;
     if cluster.f == 0 {
         return Err(bad_input("this is the only server; if its disk is lost, restore a backup"));
     }
-    // Without the lock, two concurrent runs would lose one entry.
-    let folder = File::open(paths.dir()).context("cannot open the cluster's folder")?;
-    let _lock = Flock::lock(folder, FlockArg::LockExclusive)
-        .map_err(|(_, error)| error)
-        .context("cannot lock the cluster's folder")?;
-    let mut list = Retired::load(&paths)?;
-    let floors = retired::floors(&paths, &cluster, &list);
+    let mut list = Retired::load(paths)?;
+    let floors = retired::floors(paths, cluster, &list);
     let retired = |id: ServerId| layout::is_retired(floors[id.index()]);
     let registers = paths.registers(id);
     if retired(id) {
@@ -59,7 +52,7 @@ pub fn run(args: &RetireArgs) -> Result<()> {
             registers.display()
         )));
     }
-    let waiting = retired::waiting_for(&paths, &cluster, id);
+    let waiting = retired::waiting_for(paths, cluster, id);
     let lost = waiting.count_ones() as usize;
     let warning = if lost > 0 && lost + others + 1 > cluster.f {
         Some(format!(
@@ -67,7 +60,7 @@ pub fn run(args: &RetireArgs) -> Result<()> {
              were answered can be lost permanently. If its disk still exists, start it instead",
             layout::waits_in_words(waiting)
         ))
-    } else if retired::is_running(&paths, &cluster, id) {
+    } else if retired::is_running(paths, cluster, id) {
         Some(format!(
             "server {id} is still running. Retiring it stops it, and the cluster then \
              tolerates {} more failed server(s)",
@@ -83,7 +76,7 @@ pub fn run(args: &RetireArgs) -> Result<()> {
     }
     list.retired.retain(|entry| entry.id != id.0);
     list.retired.push(RetiredServer { id: id.0, below: floors[id.index()] | 1 });
-    retired::write(&paths, &list)?;
+    folder.write_retired(&list)?;
     if args.json {
         return output::print(&json!({ "retired": id.0 }).to_string());
     }

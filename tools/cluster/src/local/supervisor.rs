@@ -15,12 +15,12 @@ mod log;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::fs::{DirBuilder, File};
+use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use cluster_folder::shell::quote_path;
+use cluster_folder::{Folder, Lock};
 pub use death::Death;
 use death::with_process_name;
 use guard::Level;
@@ -32,13 +32,10 @@ pub use guard::server::Role;
 use guard::server::{Exit, Server};
 use guard::settings::Settings;
 use log::Log;
-use nix::errno::Errno;
-use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::Signal;
 use shared_registers::cluster::{Cluster, Paths, Wall};
 use shared_registers::ids::ServerId;
 
-use crate::error::bad_input;
 use crate::output;
 
 const ROLES: [Role; 2] = [Role::HostAgent, Role::GuestReplica];
@@ -134,7 +131,7 @@ pub struct Supervisor {
     /// This field is first, so that the processes are killed before the lock is released.
     members: Vec<Member>,
     dir: PathBuf,
-    _lock: Flock<File>,
+    _lock: Lock,
 }
 
 impl Supervisor {
@@ -148,8 +145,11 @@ impl Supervisor {
         wall: Option<Wall>,
     ) -> Result<Supervisor> {
         let paths = Paths::new(dir);
-        let mut this =
-            Supervisor { members: Vec::new(), dir: dir.to_owned(), _lock: lock(&paths)? };
+        let mut this = Supervisor {
+            members: Vec::new(),
+            dir: dir.to_owned(),
+            _lock: Folder::lock_processes(&paths)?,
+        };
         let mut settings = Settings::default();
         settings.wall = wall;
         let mut settings = settings.or_file(&paths)?;
@@ -327,20 +327,4 @@ fn open_log(paths: &Paths, role: Role, id: ServerId) -> Log {
         ));
     }
     log
-}
-
-/// Locks the cluster. Two sets of processes on the same files would corrupt each other's registers
-/// before one of them found its port in use.
-fn lock(paths: &Paths) -> Result<Flock<File>> {
-    let path = paths.cluster_toml();
-    let file = File::open(&path).with_context(|| format!("cannot open {}", path.display()))?;
-    Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|(_, error)| {
-        let (dir, at) = (quote_path(paths.dir()), path.display());
-        bad_input(match error {
-            Errno::EWOULDBLOCK => {
-                format!("another `difato cluster up {dir}` is running; stop it first")
-            }
-            _ => format!("cannot lock {at}: {error}; keep it on a local file system"),
-        })
-    })
 }

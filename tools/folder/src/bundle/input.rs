@@ -4,10 +4,9 @@
 //! folder, because the digest comes last.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
-use std::fs::{DirBuilder, File, Permissions};
+use std::fs::{File, Permissions};
 use std::io::{BufReader, ErrorKind, IsTerminal, Read};
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::rc::Rc;
 use std::{fs, io};
@@ -19,6 +18,9 @@ use shared_registers::limits::MAX_CLIENTS;
 use super::{BLOCK, FORMAT, LABEL, Label, Party, last_block};
 use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
+use crate::kinds::{Kind, Rule};
+use crate::new_folder::add_file;
+use crate::steps;
 
 /// The most that is read into memory at once: an entry's headers, the label or `cluster.toml`.
 const MAX_HELD_BYTES: u64 = 16 << 20;
@@ -103,11 +105,9 @@ impl Input {
 
 impl Bundle<'_> {
     /// Writes all files into an empty folder, and checks the digest. Syncs nothing.
-    pub fn unpack(self, to: &Paths) -> Result<()> {
+    pub(crate) fn unpack(self, to: &Paths) -> Result<()> {
         let Bundle { party, config, mut entries, stream, .. } = self;
-        let names = party.files(&Paths::new("")).into_iter().map(|name| name.into_os_string());
-        let names = BTreeSet::from_iter(names);
-        fs::write(to.cluster_toml(), config).map_err(|error| stream.cannot_unpack(&error))?;
+        add_file(to, &to.cluster_toml(), &config).map_err(|error| stream.cannot_unpack(&error))?;
         let mut room = MAX_BYTES;
         for _ in 0..MAX_FILES {
             stream.allow(MAX_HELD_BYTES);
@@ -115,19 +115,18 @@ impl Bundle<'_> {
             let mut entry = entry.map_err(|_| stream.damaged())?;
             let (name, kind) = (entry.path_bytes().into_owned(), entry.header().entry_type());
             let name = String::from_utf8(name).map_err(|_| stream.damaged())?;
-            let (is_public, is_key) = (name.ends_with(".toml"), name.ends_with(".key"));
-            let is_own = names.contains(Path::new(&name).as_os_str()) || party.is_snapshot(&name);
-            let fits =
-                entry.size() <= if is_public || is_key { room.min(MAX_TEXT_BYTES) } else { room };
-            if !(is_own && fits && (kind.is_file() || kind.is_gnu_sparse())) {
+            let rules = Kind::of(&name);
+            let most = if rules.is(Rule::State) { room } else { room.min(MAX_TEXT_BYTES) };
+            let is_file = kind.is_file() || kind.is_gnu_sparse();
+            if !(party.owns(&name) && entry.size() <= most && is_file) {
                 return Err(stream.damaged());
             }
             room -= entry.size();
             stream.allow(entry.size());
             let path = to.dir().join(name);
-            let mode = Permissions::from_mode(if is_public { 0o644 } else { 0o600 });
+            let mode = Permissions::from_mode(rules.mode());
             let folder = path.parent().unwrap_or(to.dir());
-            (DirBuilder::new().recursive(true).mode(0o700).create(folder))
+            steps::create_folder(folder)
                 .and_then(|()| entry.unpack(&path))
                 .and_then(|_| fs::set_permissions(&path, mode))
                 .map_err(|error| stream.cannot_unpack(&error))?;

@@ -8,9 +8,7 @@
 //!
 //! Every command that writes repeats step 3 first.
 
-use std::fs::{DirBuilder, File, OpenOptions, Permissions};
-use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -18,7 +16,7 @@ use anyhow::{Context, Result};
 use client::directory;
 use client::generation::{HostSecret, SignedPlan, request_keys};
 use coordination_client::sealing_key;
-use protocol::roster::{Conflict, GuestPublics, Roster};
+use protocol::roster::{Conflict, Roster};
 use protocol::signing::SigningKey;
 use shared_registers::cluster::{ClientKeys, HostKeys, OperatorKeys, load_keys, parse_keys};
 use shared_registers::crypto::{ClusterId, Secret};
@@ -26,10 +24,13 @@ use shared_registers::ids::{ClientId, ServerId};
 use zeroize::Zeroizing;
 
 use super::list::{ClientList, roster_in_host_file};
+use crate::clients::list::NewKeys;
 use crate::clients::operator_keys;
 use crate::error::bad_input;
-use crate::files::{cannot_replace, sync, sync_all};
-use crate::{Folder, host};
+use crate::files::cannot_replace;
+use crate::replace::{move_into_place, replace};
+use crate::steps::{sync, sync_all};
+use crate::{Folder, LockedFolder, host, steps};
 
 impl Folder {
     pub fn list_path(&self) -> PathBuf {
@@ -101,8 +102,44 @@ impl Folder {
         ))
     }
 
+    /// The id of the cluster's plan and a host's secret, if there is a plan (G1).
+    pub fn planned(&self, id: ServerId) -> Result<Option<(ClusterId, HostSecret)>> {
+        let Some(signed) = SignedPlan::of(&self.cluster)? else { return Ok(None) };
+        Ok(Some((signed.plan.id(), host::load_secret(&host::secret_path(&self.paths, id))?)))
+    }
+}
+
+impl LockedFolder {
+    /// Takes all three steps. `keys` has the new keys of the added and the rotated clients.
+    pub fn change_clients(
+        &self,
+        (old, new): (&ClientList, &ClientList),
+        keys: &BTreeMap<u32, Option<NewKeys>>,
+        lose_secrets: bool,
+    ) -> Result<()> {
+        let known = old.roster.clients(self.cluster.clients);
+        for (id, keys) in keys {
+            let (client, Some(keys)) = (ClientId(*id), keys) else { continue };
+            match *id < known {
+                true => self.keep_key(client, old, lose_secrets)?,
+                false => self.check_unused(client)?,
+            }
+            self.stage(client, &keys.client_file(self.cluster.n()))?;
+        }
+        self.install(new)
+    }
+
+    /// Repeats step 3, if the folder has a list.
+    pub(crate) fn finish_list(&self) -> Result<()> {
+        self.list()?.map_or(Ok(()), |list| self.install(&list))
+    }
+
+    pub(crate) fn write_keys(&self, path: &Path, bytes: &[u8]) -> Result<()> {
+        replace(&self.paths, path, bytes).map_err(cannot_write(path))
+    }
+
     /// Refuses to add a client that has a key file.
-    pub fn check_unused(&self, client: ClientId) -> Result<()> {
+    fn check_unused(&self, client: ClientId) -> Result<()> {
         let path = self.paths.client_keys(client);
         if !path.exists() {
             return Ok(());
@@ -115,7 +152,7 @@ impl Folder {
     }
 
     /// Saves the key that opens a client's secrets, before a rotation replaces it.
-    pub fn keep_key(&self, client: ClientId, list: &ClientList, lose: bool) -> Result<()> {
+    fn keep_key(&self, client: ClientId, list: &ClientList, lose: bool) -> Result<()> {
         let initial = &self.cluster.sealing_keys;
         if initial.is_empty() {
             return Ok(());
@@ -151,18 +188,16 @@ impl Folder {
             )));
         }
         let text = Zeroizing::new(toml::to_string(&former)?);
-        replace(&path, text.as_bytes(), Readers::Like(&self.paths.client_keys(client)))
+        self.write_keys(&path, text.as_bytes())
     }
 
     /// Step 1.
-    pub fn stage(&self, client: ClientId, keys: &ClientKeys) -> Result<()> {
+    fn stage(&self, client: ClientId, keys: &ClientKeys) -> Result<()> {
         let (folder, text) = (self.staging(), Zeroizing::new(toml::to_string(keys)?));
-        let (new, old) = (folder.join(client.to_string()), self.paths.client_keys(client));
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&folder)
-            .and_then(|()| create(&new, text.as_bytes(), Readers::Like(&old)))
+        let new = folder.join(client.to_string());
+        steps::create_folder(&folder)
+            .and_then(|()| steps::remove(&new))
+            .and_then(|()| steps::create(&new, text.as_bytes(), 0o600))
             .map(drop)
             .map_err(cannot_write(&self.paths.keys()))
     }
@@ -174,7 +209,7 @@ impl Folder {
         if let Some(files) = staged {
             sync_all(&staging, files).and_then(|()| sync(&keys)).map_err(cannot_write(&keys))?;
         }
-        replace(&self.list_path(), list.text()?.as_bytes(), Readers::Like(&self.list_path()))?;
+        self.write_keys(&self.list_path(), list.text()?.as_bytes())?;
         let unfinished = "the change is stored, but needs `difato client apply` to take effect";
         if staged.is_some() {
             self.move_staged(&list.roster).map_err(cannot_write(&keys)).context(unfinished)?;
@@ -191,11 +226,11 @@ impl Folder {
             let bytes = Zeroizing::new(fs::read(&path)?);
             let keys = parse_keys::<ClientKeys>(str::from_utf8(&bytes).unwrap_or_default());
             if keys.is_ok_and(|keys| Some(SigningKey::new(&keys.signing).public()) == member.key) {
-                fs::rename(path, self.paths.client_keys(ClientId(*id)))?;
+                move_into_place(&self.paths, &path, &self.paths.client_keys(ClientId(*id)))?;
             }
         }
         sync(&self.paths.keys())?;
-        fs::remove_dir_all(self.staging())
+        steps::remove(&self.staging())
     }
 
     fn write_derived(&self, list: &ClientList) -> Result<()> {
@@ -206,7 +241,7 @@ impl Folder {
                 (host, self.planned(host)?.as_ref()),
                 &load_keys(&keys)?,
             );
-            replace(&self.host_file(host), &bytes, Readers::Like(&keys))?;
+            self.write_keys(&self.host_file(host), &bytes)?;
         }
         if self.cluster.dials_with_tickets()
             && self.paths.operator_keys().exists()
@@ -216,13 +251,7 @@ impl Folder {
         }
         let text = toml::to_string(&list.directory(&self.cluster))?;
         let text = format!("# Written by `difato client`. It holds no secrets.\n{text}");
-        replace(&directory::path(&self.paths), text.as_bytes(), Readers::Everyone)
-    }
-
-    /// The id of the cluster's plan and a host's secret, if there is a plan (G1).
-    pub fn planned(&self, id: ServerId) -> Result<Option<(ClusterId, HostSecret)>> {
-        let Some(signed) = SignedPlan::of(&self.cluster)? else { return Ok(None) };
-        Ok(Some((signed.plan.id(), host::load_secret(&host::secret_path(&self.paths, id))?)))
+        self.write_keys(&directory::path(&self.paths), text.as_bytes())
     }
 
     /// With a plan, they derive from client 0's key file, which the folder may lack.
@@ -237,75 +266,8 @@ impl Folder {
 
     pub fn write_operator_keys(&self, keys: &OperatorKeys) -> Result<()> {
         let (path, text) = (self.paths.operator_keys(), Zeroizing::new(toml::to_string(keys)?));
-        replace(&path, text.as_bytes(), Readers::Like(&path))
+        self.write_keys(&path, text.as_bytes())
     }
-
-    /// E6: replaces each guest's key file by one without secrets.
-    pub fn remove_guests_secrets(&self) -> Result<()> {
-        for id in ServerId::all(self.cluster.n()).filter(|id| self.paths.guest_keys(*id).exists()) {
-            // Only root can read the file of a virtual machine. Its host has the same public keys.
-            let (path, of_host) = (self.paths.guest_keys(id), self.paths.host_keys(id));
-            let publics = match load_keys::<GuestPublics>(&path) {
-                Ok(keys) if !keys.has_secrets() => continue,
-                Ok(keys) => keys.publics,
-                Err(_) if of_host.exists() => load_keys::<HostKeys>(&of_host)?.publics,
-                Err(error) => return Err(error.into()),
-            };
-            let text = toml::to_string(&GuestPublics::new(publics))?;
-            replace(&path, text.as_bytes(), Readers::Like(&path))?;
-        }
-        Ok(())
-    }
-}
-
-/// Who may read a new file.
-#[derive(Clone, Copy)]
-enum Readers<'a> {
-    Everyone,
-    /// The owner of this key file, and its group if that can read it. They run the program that
-    /// needs the new file. Without the key file, only this user.
-    Like(&'a Path),
-}
-
-impl Readers<'_> {
-    fn mode(self) -> u32 {
-        match self {
-            Readers::Everyone => 0o644,
-            Readers::Like(key) => 0o600 | key.metadata().map_or(0, |key| key.mode() & 0o040),
-        }
-    }
-}
-
-fn create(path: &Path, bytes: &[u8], readers: Readers<'_>) -> io::Result<File> {
-    // An interrupted command may have left the file. If it stays, `open` reports that.
-    let _ = fs::remove_file(path);
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-    let mut mode = readers.mode();
-    if let Readers::Like(key) = readers
-        && let Ok(key) = key.metadata()
-    {
-        if fchown(&file, None, Some(key.gid())).is_err() {
-            mode = 0o600;
-        }
-        // Only root can give a file away.
-        let _ = fchown(&file, Some(key.uid()), None);
-    }
-    file.set_permissions(Permissions::from_mode(mode))?;
-    file.write_all(bytes).map(|()| file)
-}
-
-/// Replaces a file atomically and durably, unless it is as wanted.
-fn replace(path: &Path, bytes: &[u8], readers: Readers<'_>) -> Result<()> {
-    let same = fs::read(path).is_ok_and(|found| *Zeroizing::new(found) == bytes);
-    if same && path.metadata().is_ok_and(|file| file.mode() & 0o077 == readers.mode() & 0o077) {
-        return Ok(());
-    }
-    let new = path.with_file_name(".clients-new");
-    create(&new, bytes, readers)
-        .and_then(|file| file.sync_all())
-        .and_then(|()| fs::rename(&new, path))
-        .and_then(|()| sync(&path.with_file_name(".")))
-        .map_err(cannot_write(path))
 }
 
 fn cannot_write(path: &Path) -> impl FnOnce(io::Error) -> anyhow::Error {

@@ -14,8 +14,10 @@ use zeroize::Zeroizing;
 use crate::bundle::Bundle;
 use crate::cluster_text::first_id;
 use crate::error::bad_input;
-use crate::files::{cannot_replace, sync, sync_all};
-use crate::{Folder, new_folder};
+use crate::files::cannot_replace;
+use crate::replace::move_into_place;
+use crate::steps::{sync, sync_all};
+use crate::{Folder, LockedFolder, new_folder};
 
 /// Fails unless the folder has the keys of these clients, and none is revoked.
 pub fn check_keys(paths: &Paths, ids: &BTreeSet<u32>) -> Result<()> {
@@ -27,14 +29,22 @@ pub fn check_keys(paths: &Paths, ids: &BTreeSet<u32>) -> Result<()> {
     Ok(())
 }
 
-pub fn unpack(bundle: Bundle<'_>, to: &Paths, ids: &BTreeSet<u32>) -> Result<()> {
+/// Installs the bundle of these clients in `dir`, which is new or of the same cluster.
+pub fn install(dir: &Path, bundle: Bundle<'_>, ids: &BTreeSet<u32>) -> Result<()> {
+    match Paths::new(dir).cluster_toml().exists() {
+        true => update(&Folder::lock_as_owner(dir)?, bundle, ids),
+        false => new_folder::create(dir, |paths| unpack(bundle, paths, ids)),
+    }
+}
+
+fn unpack(bundle: Bundle<'_>, to: &Paths, ids: &BTreeSet<u32>) -> Result<()> {
     bundle.unpack(to)?;
     check_keys(to, ids)?;
     sync_all(to.dir(), ids.len()).context("cannot sync the new files to their disk")
 }
 
 /// Adds the bundle's keys to a folder of the same cluster, and replaces the rotated ones.
-pub fn update(folder: &Folder, bundle: Bundle<'_>, ids: &BTreeSet<u32>) -> Result<()> {
+fn update(folder: &LockedFolder, bundle: Bundle<'_>, ids: &BTreeSet<u32>) -> Result<()> {
     let (paths, at) = (&folder.paths, folder.paths.dir().display());
     let is_later = is_later_generation(folder, &bundle.cluster)?;
     if folder.cluster.id() != bundle.cluster.id() && !is_later {
@@ -43,7 +53,6 @@ pub fn update(folder: &Folder, bundle: Bundle<'_>, ids: &BTreeSet<u32>) -> Resul
              folder with --dir"
         )));
     }
-    let _lock = folder.lock()?;
     let cannot = |error| cannot_replace(paths.dir(), error);
     let hidden = new_folder::hidden_in(paths.dir()).map_err(cannot)?;
     let (new, party) = (Paths::new(hidden.path()), bundle.party.clone());
@@ -63,7 +72,7 @@ pub fn update(folder: &Folder, bundle: Bundle<'_>, ids: &BTreeSet<u32>) -> Resul
         )));
     }
     fs::create_dir_all(paths.keys())
-        .and_then(|()| files.iter().try_for_each(|(new, old)| fs::rename(new, old)))
+        .and_then(|()| files.iter().try_for_each(|(new, old)| move_into_place(paths, new, old)))
         .and_then(|()| sync(&paths.keys()))
         .and_then(|()| sync(paths.dir()))
         .map_err(cannot)

@@ -4,7 +4,6 @@
 //! hosts include one that has this record. It is enough to read the files of `f + 1` hosts, or the
 //! file of one that has caught up with `f` others. No guest is asked.
 
-use std::fs::File;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -12,7 +11,6 @@ use std::{fs, thread};
 
 use anyhow::{Context, Result, anyhow};
 use guard::read_file::Streams;
-use nix::fcntl::{Flock, FlockArg};
 use protocol::guest::registers::Next;
 use protocol::snapshot::Content;
 use shared_registers::cluster::{Cluster, Paths};
@@ -29,7 +27,7 @@ use super::now;
 use super::stores::Stores;
 use crate::error::bad_input;
 use crate::files::open_regular;
-use crate::{registers, retired};
+use crate::{Folder, registers, retired};
 
 /// Returns the newest state on this machine, and whether it may lack answered requests.
 pub(super) fn newest_state(
@@ -118,8 +116,7 @@ impl LocalHost {
         let words = Arc::new(MappedReadOnly::map(&open_regular(&paths.read_file(id))?)?);
         let streams = registers::attach(cluster.geometry(id), words.clone());
         let streams = streams.map_err(|why| anyhow!("it {why}"))?;
-        let lock = Flock::lock(File::open(paths.registers(id))?, FlockArg::LockSharedNonblock);
-        Ok(LocalHost { id, runs: lock.is_err(), streams, words })
+        Ok(LocalHost { id, runs: Folder::host_runs(paths, id), streams, words })
     }
 
     fn word(&self, index: usize) -> u64 {

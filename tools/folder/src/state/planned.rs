@@ -107,7 +107,7 @@ pub fn is_linked((paths, cluster, id): Target<'_>, peer: ServerId) -> bool {
 }
 
 /// Writes the records in which all servers have claimed their first snapshot.
-pub fn write_read_file(
+pub(crate) fn write_read_file(
     (paths, cluster, id): Target<'_>,
     first: &Snapshot,
     time: Micros,
@@ -116,7 +116,7 @@ pub fn write_read_file(
 }
 
 /// Reserves the read file's space ahead. On some file systems that would prolong the pause.
-pub fn reserve_read_file((paths, cluster, id): Target<'_>) -> io::Result<()> {
+pub(crate) fn reserve_read_file((paths, cluster, id): Target<'_>) -> io::Result<()> {
     let (file, bytes) = (open_read_file(paths, id)?, cluster.geometry(id).read_bytes());
     match fallocate(&file, FallocateFlags::empty(), 0, bytes as i64) {
         Err(Errno::EOPNOTSUPP) => Ok(()),
@@ -131,7 +131,7 @@ fn open_read_file(paths: &Paths, id: ServerId) -> io::Result<File> {
 }
 
 /// Saves `sealed.backup` in the folder of an ended generation, if that has the sealed state.
-pub fn save_sealed(ended: &Paths) -> Result<()> {
+pub(crate) fn save_sealed(ended: &Paths) -> Result<()> {
     let path = ended.dir().join("sealed.backup");
     let Some(cluster) = Cluster::load(ended).ok().filter(|_| !path.exists()) else { return Ok(()) };
     let mut hosts = ServerId::all(cluster.n()).flat_map(|id| LocalHost::open(ended, &cluster, id));
@@ -191,7 +191,7 @@ impl Backup {
     }
 
     /// Writes a server's records and its snapshot. `time` is the plan's, so all hosts agree.
-    pub fn restore(&self, target: Target<'_>, time: Micros) -> Result<()> {
+    pub(crate) fn restore(&self, target: Target<'_>, time: Micros) -> Result<()> {
         let ((paths, cluster, id), Archive { header, snapshot, .. }) = (target, &self.0);
         let first = snapshot.restored_on(
             cluster.n(),

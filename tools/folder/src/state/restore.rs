@@ -1,24 +1,24 @@
 //! Reads a backup, and writes the folder of a whole cluster with its state.
 
-use std::fs::{DirBuilder, File, OpenOptions};
-use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs::File;
+use std::io;
 use std::path::Path;
-use std::{fs, io};
 
 use anyhow::{Result, anyhow};
+use client::directory;
 use coordination::{Service, has_large_mark};
 use guest_replica::offline;
 use protocol::snapshot::{NotCut, restore_application};
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::{Micros, OrderNumber, ServerId};
 
-use crate::files::sync_all;
+use crate::new_folder::add_file;
 use crate::state::archive::{Archive, DAMAGED, Format, GuestKind};
 use crate::state::limits::CLOCK_SKEW;
 use crate::state::planned::write_read_file;
-use crate::state::{CLIENTS, date};
-use crate::{host, server_settings};
+use crate::state::{cannot_create, date};
+use crate::steps::sync_all;
+use crate::{Folder, host, new_folder, server_settings, steps};
 
 /// Reads a backup up to the request `before` (U10). Also returns how many requests that drops.
 pub fn read(file: &Path, before: Option<OrderNumber>) -> Result<(Archive, u64)> {
@@ -81,26 +81,29 @@ pub fn clock(archive: &Archive, cluster: &Cluster, now: Micros) -> Micros {
     loaded.map_or(now, |()| service.restore_clock(now))
 }
 
-pub fn write_all(
-    paths: &Paths,
-    cluster: &Cluster,
-    archive: &Archive,
-    time: Micros,
-) -> io::Result<()> {
+/// Creates the folder `dir`, with all servers of `cluster` and the state of a backup.
+pub fn create(dir: &Path, cluster: &Cluster, archive: &Archive, time: Micros) -> Result<()> {
+    new_folder::create(dir, |paths| {
+        write_all(paths, cluster, archive, time).map_err(|error| cannot_create(dir, &error))?;
+        Folder::lock(paths.dir())?.remove_fixed_keys()
+    })
+}
+
+fn write_all(paths: &Paths, cluster: &Cluster, archive: &Archive, time: Micros) -> io::Result<()> {
     let Archive { header, config, key_contents, snapshot, .. } = archive;
-    let folder = |path: &Path| DirBuilder::new().recursive(true).mode(0o700).create(path);
-    let file = |path: &Path| OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-    fs::write(paths.cluster_toml(), config.as_bytes())?;
+    add_file(paths, &paths.cluster_toml(), config.as_bytes())?;
     server_settings::write(paths, header.always_sync_first)?;
-    header.clients.iter().try_for_each(|text| fs::write(paths.dir().join(CLIENTS), text))?;
-    folder(&paths.keys())?;
+    if let Some(text) = &header.clients {
+        add_file(paths, &directory::path(paths), text.as_bytes())?;
+    }
+    steps::create_folder(&paths.keys())?;
     for (name, contents) in header.keys.iter().zip(key_contents) {
-        file(&paths.keys().join(name))?.write_all(contents)?;
+        add_file(paths, &paths.keys().join(name), contents)?;
     }
     for server in ServerId::all(cluster.n()) {
         write_read_file((paths, cluster, server), snapshot, time)?;
         let store = paths.snapshots(server);
-        store.parent().map_or(Ok(()), folder)?;
+        store.parent().map_or(Ok(()), steps::create_folder)?;
         match header.guests {
             GuestKind::Process => {
                 offline::create_folder(&store, snapshot, header.owner.as_deref())?

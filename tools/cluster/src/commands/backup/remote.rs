@@ -2,6 +2,7 @@
 //! out. No key leaves that machine.
 
 use anyhow::{Result, anyhow, ensure};
+use cluster_folder::cluster_text::KeyMode;
 use cluster_folder::state::archive::Archive;
 use shared_registers::cluster::{Cluster, ServerAddresses};
 
@@ -43,9 +44,9 @@ fn fetch_from(server: &ServerAddresses, cluster: &Cluster, args: &BackupArgs) ->
     // The keys come from this folder, which may be prepared although the servers are not.
     if cluster.dials_with_tickets() {
         archive.config.set_guest_keys(if cluster.keys_expire() {
-            "expiring"
+            KeyMode::Expiring
         } else {
-            "prepared"
+            KeyMode::Prepared
         })?;
     }
     Ok(archive)

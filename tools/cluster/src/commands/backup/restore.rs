@@ -8,11 +8,9 @@ use std::net::SocketAddr;
 use anyhow::{Result, anyhow};
 use cluster_folder::cluster_text::ClusterText;
 use cluster_folder::state::archive::{Archive, DAMAGED, GuestKind};
-use cluster_folder::state::restore::{
-    check_clock, clock, describe_dropped, missing_keys, write_all,
-};
-use cluster_folder::state::{cannot_create, date, now};
-use cluster_folder::{clients, new_folder, shell, state};
+use cluster_folder::state::restore::{check_clock, clock, describe_dropped, missing_keys};
+use cluster_folder::state::{date, now};
+use cluster_folder::{new_folder, shell, state};
 use coordination::{has_large_mark, with_large_mark};
 use protocol::lanes::{shares_from_the_start, sharing_from_the_start};
 use serde_json::json;
@@ -42,11 +40,7 @@ pub fn run(args: &RestoreArgs) -> Result<()> {
     archive.snapshot = restored.map_err(|_| refused(DAMAGED))?;
     archive.header.guests = args.guests.map_or(archive.header.guests, GuestKind::from);
     finish_despite_signals()?;
-    new_folder::create(&args.dir, |paths| {
-        write_all(paths, &cluster, &archive, time)
-            .map_err(|error| cannot_create(&args.dir, &error))?;
-        clients::remove_fixed_keys(paths)
-    })?;
+    state::restore::create(&args.dir, &cluster, &archive, time)?;
     addresses::warnings(&cluster.servers).iter().for_each(|warning| output::eprint(warning));
     output::print(&summary(args, &cluster, &archive, dropped))
 }

@@ -5,10 +5,11 @@
 
 mod switching;
 
+use std::io;
 use std::io::{IsTerminal, Read};
-use std::{fs, io};
 
 use anyhow::{Context, Result, anyhow, bail};
+use cluster_folder::Folder;
 use cluster_folder::admin::{Admin, plan_path};
 use cluster_folder::files::MAX_FILE_BYTES;
 use cluster_folder::plan_file::PlanFile;
@@ -49,7 +50,7 @@ pub fn run(args: &ChangeArgs) -> Result<()> {
             way_out(args)
         )
     })?;
-    fs::remove_file(plan_path(&admin.paths)).context("cannot remove plan.toml")?;
+    Folder::lock(&args.dir)?.remove_plan()?;
     say(&format!("The change is done. {}", sealing::next_steps(&file)));
     Ok(())
 }
@@ -131,7 +132,7 @@ fn plan(admin: &Admin, servers: &[ServerAddresses], args: &ChangeArgs) -> Result
     if args.backup.is_some() {
         replaced::disable_leaving(admin, &file);
     }
-    file.write(&plan_path(&admin.paths))?;
+    admin.lock()?.write_plan(&file)?;
     Ok(file)
 }
 
@@ -164,7 +165,7 @@ fn carry_out(admin: &Admin, file: &PlanFile, args: &ChangeArgs) -> Result<()> {
     // The folder follows as soon as it can, so that `difato status` shows what is left to mend.
     let started = sealing::await_servers(&new, file.new.f + 1, switched.patience(args.timeout));
     if started.is_ok() {
-        sealing::adopt(admin, file)?;
+        Folder::lock(admin.paths.dir())?.adopt(file)?;
         say("The new generation serves.");
     }
     switched.check().and(started)?;

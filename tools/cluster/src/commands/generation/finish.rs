@@ -1,13 +1,12 @@
 //! `difato server finish`: erases the keys and the data that a host has of an ended generation.
 
-use anyhow::{Context, Result, bail};
-use client::directory;
+use anyhow::{Result, bail};
+use cluster_folder::next::SwitchLock;
 use cluster_folder::state::planned::StableSnapshots;
-use cluster_folder::{admin, clients, cluster_text, host, staging};
+use cluster_folder::{Folder, clients, host};
 use shared_registers::cluster::Paths;
 
 use super::args::FinishArgs;
-use super::switch;
 use crate::error::bad_input;
 use crate::health::STATUS_TIMEOUT;
 use crate::remote::unit::UNIT;
@@ -15,21 +14,21 @@ use crate::{health, output, session};
 
 pub(crate) fn run(args: &FinishArgs) -> Result<()> {
     let paths = host::enter(&args.dir)?;
-    let _lock = cluster_text::lock(&paths)?;
+    let folder = Folder::lock_host(&args.dir)?;
     if guard::switching(&paths).exists() {
         return Err(bad_input("a switch is unfinished here; run `difato server switch` again"));
     }
-    if !args.leave && switch::is_under_way(&paths) {
+    if !args.leave && SwitchLock::is_under_way(&paths) {
         return Err(bad_input(
             "nothing was erased, because a switch waits here; seal the cluster first",
         ));
     }
     if args.leave {
-        leave(&paths)?
+        check_has_left(&paths).and_then(|()| folder.erase_server())?
     } else {
         check_serving(&paths)?
     }
-    staging::erase_ended(&paths)?;
+    folder.erase_ended()?;
     output::print(&format!("Nothing of an old generation is left in {}.", args.dir.display()))
 }
 
@@ -50,13 +49,12 @@ fn check_serving(paths: &Paths) -> Result<()> {
     Ok(())
 }
 
-/// Removes `cluster.toml` first, so that a second run only erases the rest.
-fn leave(paths: &Paths) -> Result<()> {
+fn check_has_left(paths: &Paths) -> Result<()> {
     let refuse = |why: &str| Err(bad_input(format!("nothing was erased, because {why}")));
-    if admin::key_path(paths).exists() || paths.operator_keys().exists() {
+    if Folder::is_operators(paths) {
         return refuse("this is the operator's folder");
     }
-    if staging::is_running(paths) {
+    if Folder::any_server_runs(paths) {
         return refuse(&format!("the server runs; run `systemctl disable --now {UNIT}` first"));
     }
     if let Some((cluster, me)) = host::present(paths)? {
@@ -65,10 +63,5 @@ fn leave(paths: &Paths) -> Result<()> {
             return refuse("this server has not seen a seal; if it has left, delete its folder");
         }
     }
-    let lists = [clients::list_path(paths), directory::path(paths), host::next_path(paths)];
-    let files = [paths.cluster_toml()].into_iter().chain(lists);
-    for file in files {
-        staging::remove(&file).with_context(|| format!("cannot remove {}", file.display()))?;
-    }
-    staging::erase_servers(paths)
+    Ok(())
 }

@@ -1,18 +1,15 @@
 //! `difato server prepare`: makes a host's next key on that host (G10). An [`Offer`] comes out,
 //! which holds no secret.
 
-use std::fs::DirBuilder;
 use std::net::SocketAddr;
-use std::os::unix::fs::{DirBuilderExt, chown};
 use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use client::directory;
 use client::generation::HostSecret;
 use cluster_folder::cluster_text::first_id;
-use cluster_folder::files::cannot_replace;
 use cluster_folder::state::planned::StableSnapshots;
-use cluster_folder::{clients, cluster_text, host};
+use cluster_folder::{Folder, clients, host};
 use serde::{Deserialize, Serialize};
 use shared_registers::cluster::{Cluster, Paths, ServerAddresses, names, parse_keys};
 use shared_registers::crypto::{Digest, PublicKey};
@@ -90,12 +87,11 @@ pub(crate) fn run(args: &PrepareArgs) -> Result<()> {
     };
     check_address(&trusted)?;
     if present.is_none() {
-        create_folder(&paths)?;
+        let owner = (args.dir == Path::new(unit::DIR)).then(unit::unit_user).transpose()?;
+        host::create_folder(&args.dir, owner.as_ref())?;
     }
     host::enter(&args.dir)?;
-    let _lock = cluster_text::lock(&paths)?;
-    let keys = DirBuilder::new().recursive(true).mode(0o700).create(paths.keys());
-    keys.map_err(|error| cannot_replace(&paths.keys(), error))?;
+    let folder = Folder::lock_host(&args.dir)?;
     let describe = |(cluster, id): (Cluster, shared_registers::ids::ServerId)| -> Result<_> {
         Ok(PresentServer {
             id: id.0,
@@ -109,8 +105,8 @@ pub(crate) fn run(args: &PrepareArgs) -> Result<()> {
         })
     };
     let [trusted, payload] = [trusted, payload].map(|address| names::to_text(&address));
-    let server = present.map(describe).transpose()?;
-    let key = host::make_next_key(&paths)?.public();
+    let server = host::present(&folder)?.map(describe).transpose()?;
+    let key = folder.make_next_key()?.public();
     output::print(toml::to_string_pretty(&Offer { key, trusted, payload, server })?.trim_end())
 }
 
@@ -121,14 +117,4 @@ fn check_address(trusted: &SocketAddr) -> Result<()> {
         Ok(false) => Err(bad_input(format!("this machine does not have the address {machine}"))),
         Err(why) => Err(bad_input(why)),
     }
-}
-
-fn create_folder(paths: &Paths) -> Result<()> {
-    let dir = paths.dir();
-    let owner = (dir == Path::new(unit::DIR)).then(unit::unit_user).transpose()?;
-    let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
-    made.map_err(|error| cannot_replace(dir, error))?;
-    let Some(owner) = owner else { return Ok(()) };
-    chown(dir, Some(owner.uid.as_raw()), Some(owner.gid.as_raw()))
-        .with_context(|| format!("cannot give {} to the user {}", dir.display(), owner.name))
 }

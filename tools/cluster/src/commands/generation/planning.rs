@@ -12,11 +12,10 @@ use cluster_folder::files::read_text;
 use cluster_folder::plan_file::{Attachment, PlanFile};
 use cluster_folder::shell::quote_path;
 use cluster_folder::state::planned::Backup;
-use cluster_folder::{clients, server_settings, state};
+use cluster_folder::{Folder, clients, server_settings, state};
 use protocol::generation::{Origin, Plan, PlannedServer, SignedPlan, seal};
 use shared_registers::cluster::{Cluster, decode};
 use shared_registers::crypto::PublicKey;
-use shared_registers::ids::ServerId;
 use shared_registers::limits::MAX_SERVERS;
 
 use super::args::PlanArgs;
@@ -34,7 +33,7 @@ pub fn run(args: &PlanArgs) -> Result<()> {
     let offers = args.offers.iter().map(|path| read(path)).collect::<Result<Vec<_>>>()?;
     let backup = args.backup.as_deref().map(|it| Backup::read(it, args.before)).transpose()?;
     let dropped = backup.as_ref().map(Backup::describe_dropped).unwrap_or_default();
-    admin.become_owner()?;
+    Folder::become_owner(&args.dir)?;
     sealing::check_replaceable(&admin, backup.is_some())?;
     let file = make(&admin, &offers, backup)?;
     let description = dropped + &describe(&file, &admin.cluster);
@@ -43,10 +42,10 @@ pub fn run(args: &PlanArgs) -> Result<()> {
         // Hosts may wait with it already.
         Ok(earlier) if file.needs_seal() && differ_only_in_time(earlier.plan(), file.plan()) => {}
         Ok(earlier) if earlier.new.id() != admin.cluster.id() => {
-            file.write(&path)?;
+            admin.lock()?.write_plan(&file)?;
             output::eprint("this replaces an earlier plan; repeat the next step on all hosts");
         }
-        _ => file.write(&path)?,
+        _ => admin.lock()?.write_plan(&file)?,
     }
     let before = args.before.map(|number| format!(" --before {number}")).unwrap_or_default();
     let step = match args.backup {
@@ -143,10 +142,8 @@ fn check_offers(admin: &Admin, offers: &[Offer]) -> Result<()> {
 }
 
 fn origin(admin: &Admin, offers: &[Offer]) -> Result<Origin> {
-    let Admin { paths, cluster, .. } = admin;
-    // Earlier releases made empty markers. Those were copied by hand, so they may be used up.
-    let is_unused = |id| paths.fresh(id).metadata().is_ok_and(|marker| marker.len() > 0);
-    if ServerId::all(cluster.n()).all(is_unused) && present_servers(offers).next().is_none() {
+    let cluster = &admin.cluster;
+    if admin.has_never_run() && present_servers(offers).next().is_none() {
         return Ok(Origin::Nothing);
     }
     check_staying(cluster, offers)?;

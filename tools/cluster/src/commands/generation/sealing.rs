@@ -1,18 +1,15 @@
 //! `difato cluster seal`: ends the present generation (G3), waits for the next, and moves the
 //! operator's folder to it.
 
-use std::fs;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
-use client::generation::advance;
 use client::{Client, ClientConfig, Fallback, query_server};
+use cluster_folder::Folder;
 use cluster_folder::admin::{Admin, plan_path};
-use cluster_folder::cluster_text::ClusterText;
 use cluster_folder::plan_file::PlanFile;
-use cluster_folder::{clients, cluster_text, host, staging};
 use protocol::generation::{ADMIN_KEY, SEALED_FOR, fingerprint, seal, serves};
-use shared_registers::cluster::{Cluster, decode, names};
+use shared_registers::cluster::names;
 use shared_registers::ids::{ClientId, ServerId};
 use tokio::time::sleep;
 
@@ -30,7 +27,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Runs `difato cluster seal`.
 pub fn run(args: &SealArgs) -> Result<()> {
     let admin = Admin::open(&args.dir)?;
-    admin.become_owner()?;
+    Folder::become_owner(&args.dir)?;
     let file = read_plan(&admin)?;
     let new = Operator::of_client_0(&file.new, &admin.client_0)?;
     if file.needs_seal() && serving(&query(&new)?) <= file.new.f {
@@ -46,7 +43,7 @@ pub fn run(args: &SealArgs) -> Result<()> {
     await_servers(&new, file.new.f + 1, args.timeout).map_err(|why| {
         anyhow!("{why}; run `difato server switch` on each host, and then this command again")
     })?;
-    adopt(&admin, &file)?;
+    Folder::lock(admin.paths.dir())?.adopt(&file)?;
     output::print(&format!(
         "The new generation serves. {}\nWhen `difato status` shows all servers, run `difato server \
          finish` on each host, and delete plan.toml everywhere.",
@@ -176,7 +173,7 @@ pub(super) fn send_seal(admin: &Admin, file: &PlanFile, patience: Duration) -> R
     check_sealable(admin, file)?;
     if !file.seal_sent {
         await_new_servers(admin, file, patience.min(START_PATIENCE))?;
-        PlanFile::mark_seal_sent(&plan_path(&admin.paths))?;
+        admin.lock()?.mark_seal_sent(file)?;
     }
     // In the next generation, the seal would be an ordinary request.
     let config = ClientConfig::new(old, ClientId(0), &admin.client_0)?.without_following();
@@ -212,25 +209,4 @@ pub(super) fn await_servers(new: &Operator, needed: usize, patience: Duration) -
             sleep(LOOK_EVERY).await;
         }
     })
-}
-
-/// Moves the operator's folder to the plan's generation, which serves. Erases what the folder has
-/// of the old servers. `cluster.toml` comes last.
-pub(super) fn adopt(admin: &Admin, file: &PlanFile) -> Result<()> {
-    let paths = &admin.paths;
-    let _lock = cluster_text::lock(paths)?;
-    clients::write_operator_keys(paths, Operator::of_client_0(&file.new, &admin.client_0)?.keys())?;
-    // A server that shares this folder has done the rest with its switch.
-    if Cluster::load(paths)?.id() == file.new.id() {
-        return Ok(());
-    }
-    if host::next_path(paths).exists() {
-        bail!("the server in this folder has not switched; run `difato server switch` here first");
-    }
-    staging::erase_servers(paths)?;
-    let text = match file.needs_seal() {
-        true => decode(&fs::read(paths.cluster_toml())?).map_err(bad_input)?,
-        false => file.attachment.settings.clone(),
-    };
-    ClusterText::new(advance(&text, &file.signed).map_err(bad_input)?.as_bytes())?.save(paths)
 }

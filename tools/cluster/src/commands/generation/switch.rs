@@ -4,27 +4,23 @@
 //! A server that stays copies its state while it waits for the seal. So the cluster pauses only for
 //! what has changed since.
 
-use std::fs::{File, OpenOptions};
-use std::io::Write;
 use std::path::Path;
+use std::thread;
 use std::time::{Duration, Instant};
-use std::{fs, thread};
 
 use anyhow::{Context, Result, bail};
-use client::generation::{HostSecret, advance};
+use client::generation::HostSecret;
 use cluster_folder::cluster_text::first_id;
-use cluster_folder::files::replace_private;
+use cluster_folder::next::{NextFolder, SwitchLock};
 use cluster_folder::plan_file::PlanFile;
 use cluster_folder::state::planned;
 use cluster_folder::state::planned::{Backup, StableSnapshots};
-use cluster_folder::{clients, cluster_text, creation, host, server_settings, staging};
+use cluster_folder::{Folder, host};
 use guest_replica::offline::StoreWriter;
-use nix::fcntl::{Flock, FlockArg};
 use protocol::generation::Origin;
-use protocol::roster::GuestPublics;
 use protocol::snapshot::{Content, Kind, NotContinued, Snapshot};
-use shared_registers::cluster::{Cluster, HostKeys, Paths, PeerKey, decode};
-use shared_registers::ids::{ClientId, Micros, OrderNumber, ServerId};
+use shared_registers::cluster::{Cluster, Paths};
+use shared_registers::ids::{Micros, OrderNumber, ServerId};
 
 use super::args::SwitchArgs;
 use super::readiness;
@@ -38,10 +34,6 @@ pub(super) const SWITCHED: &str = "Switched";
 /// The exit code of a server that has not got the sealed state.
 pub(super) const NOT_SEALED: u8 = 3;
 const LOOK_EVERY: Duration = Duration::from_millis(10);
-/// Locked by the running command. It holds the plan's id while that command waits for the seal.
-const LOCK: &str = ".switch";
-/// Beside the register files of a server that has taken the sealed state along.
-const CONTINUED: &str = "continued";
 /// How long a restore waits for an earlier run.
 const RESTORE_PATIENCE: Duration = Duration::from_secs(3600);
 
@@ -85,23 +77,20 @@ fn switch(dir: &Path, file: &PlanFile, source: Source, patience: Duration) -> Re
     if matches!(source, Source::Recovery) {
         check_another_has_switched(&paths, file)?;
     }
-    let mut lock = lock(&paths, file, &source, &is_late)?;
-    {
-        let _lock = cluster_text::lock(&paths)?;
-        staging::complete(&paths, ask_to_stop)?;
-    }
+    let lock = lock(&paths, file, &source, &is_late)?;
+    Folder::lock_host(dir)?.complete_switch(ask_to_stop)?;
     let me = match host::present(&paths)? {
         // Building its files again would fork its stream (R3).
         Some((cluster, me)) if cluster.id() == file.new.id() => me,
         present => {
             let next = Next::check(&paths, file, present)?;
-            next.build(source, &mut lock, &is_late).inspect_err(|_| next.discard())?;
+            next.build(source, &lock, &is_late).inspect_err(|_| lock.discard())?;
             next.me
         }
     };
     let at = dir.display();
     // Others take this line as proof that the seal is ordered, and that its state is safe.
-    say(&match paths.registers(me).join(CONTINUED).exists() {
+    say(&match lock.has_continued(me) {
         true => format!("{SWITCHED} {at} to server {me} of the new generation."),
         false => format!(
             "Installed server {me} in {at}. Unless it runs, start it with `systemctl enable --now \
@@ -110,8 +99,7 @@ fn switch(dir: &Path, file: &PlanFile, source: Source, patience: Duration) -> Re
     });
     // The new generation starts meanwhile, and needs the processor more.
     let _ = rustix::process::nice(19);
-    planned::save_sealed(&staging::ended(&paths))
-        .context("the switch is done, but its backup is not saved")
+    lock.save_sealed().context("the switch is done, but its backup is not saved")
 }
 
 /// G7: fails if no other server can have taken the state along. A guest has no say in this.
@@ -132,12 +120,6 @@ fn check_another_has_switched(paths: &Paths, file: &PlanFile) -> Result<()> {
         ));
     }
     Ok(())
-}
-
-/// Whether a run is building the next generation's files, or waits for the seal.
-pub(super) fn is_under_way(paths: &Paths) -> bool {
-    let is_locked = |file| Flock::lock(file, FlockArg::LockSharedNonblock).is_err();
-    staging::has_begun(paths) && File::open(paths.dir().join(LOCK)).is_ok_and(is_locked)
 }
 
 /// A closed stdout must not end a switch: the operator's machine may have failed.
@@ -164,24 +146,15 @@ fn lock(
     file: &PlanFile,
     source: &Source,
     is_late: &dyn Fn() -> bool,
-) -> Result<Flock<File>> {
-    let path = paths.dir().join(LOCK);
-    let opened = OpenOptions::new().create(true).append(true).open(&path);
-    let mut opened = opened.with_context(|| format!("cannot write {}", path.display()))?;
-    let mut has_said = false;
+) -> Result<SwitchLock> {
+    let (awaited, mut has_said) = (matches!(source, Source::Seal).then_some(file), false);
     loop {
-        match Flock::lock(opened, FlockArg::LockExclusiveNonblock) {
-            Ok(lock) => return Ok(lock.set_len(0).map(|()| lock)?),
-            Err((same, _)) => opened = same,
-        }
-        let awaited = fs::read_to_string(&path).unwrap_or_default();
-        if matches!(source, Source::Seal) && awaited == hex::encode(file.new.id().0) {
-            if !std::mem::replace(&mut has_said, true) {
-                say_ready();
-            }
-        } else if !awaited.is_empty() {
-            // This tells the earlier run to give up.
-            opened.set_len(0)?;
+        let other = match SwitchLock::try_take(paths)? {
+            Ok(lock) => return Ok(lock),
+            Err(other) => other,
+        };
+        if other.joins_or_yields(awaited)? && !std::mem::replace(&mut has_said, true) {
+            say_ready();
         }
         if is_late() {
             return Err(not_sealed("an earlier `difato server switch` still runs here"));
@@ -226,86 +199,38 @@ impl<'a> Next<'a> {
                  prepare` here",
             );
         };
-        if !file.needs_seal() && staging::is_running(paths) {
+        if !file.needs_seal() && Folder::any_server_runs(paths) {
             return refuse(&format!("the server runs; run `systemctl disable --now {UNIT}` first"));
         }
         let old = present.filter(|(cluster, _)| file.needs_seal() && cluster.id() == file.old.id());
         Ok(Next { paths, file, secret, me: ServerId(id as u16), old })
     }
 
-    fn build(&self, source: Source, lock: &mut File, is_late: &dyn Fn() -> bool) -> Result<()> {
-        let next = staging::begin(self.paths)?;
-        self.write_settings(&next)?;
-        self.write_keys(&next)?;
-        let (cluster, time) = (Cluster::load(&next)?, self.file.plan().time);
+    fn build(&self, source: Source, lock: &SwitchLock, is_late: &dyn Fn() -> bool) -> Result<()> {
+        let next = lock.begin(self.file, (self.me, &self.secret), self.old.is_some())?;
         match (source, &self.old) {
-            (Source::Backup(backup), _) => backup.restore((&next, &cluster, self.me), time)?,
+            (Source::Backup(backup), _) => next.restore(&backup)?,
             (Source::Seal, Some(old)) => {
-                let first = self.await_seal(&next, old, lock, is_late)?;
-                planned::write_read_file((&next, &cluster, self.me), &first, time)?;
-                File::create(next.registers(self.me).join(CONTINUED))?;
+                next.continue_from(&self.await_seal(&next, old, lock, is_late)?)?
             }
-            _ if self.file.plan().origin == Origin::Nothing => {
-                creation::mark_fresh(&next, self.me)?
+            // G7: this one starts without files, and recovers.
+            (Source::Seal, None) if self.file.needs_seal() => {
+                readiness::check(&next.paths, self.file, self.me).context("nothing was changed")?
             }
-            // G7: these start without files, and recover.
-            (Source::Seal, None) => {
-                readiness::check(&next, self.file, self.me).context("nothing was changed")?
-            }
-            (Source::Recovery, _) => {}
+            (Source::Seal | Source::Recovery, _) => {}
         }
-        // No client may be revoked between the choice of the list and the exchange.
-        let _lock = cluster_text::lock(self.paths)?;
-        clients::take_newer_list(&next, self.paths, &self.file.attachment.clients)?;
-        staging::commit(self.paths, &next, ask_to_stop)
-    }
-
-    /// Frees the room of files that were not committed.
-    fn discard(&self) {
-        if !guard::switching(self.paths).exists() {
-            let _ = staging::begin(self.paths);
-        }
-    }
-
-    fn write_settings(&self, next: &Paths) -> Result<()> {
-        let text = match self.old {
-            Some(_) => decode(&fs::read(self.paths.cluster_toml())?).map_err(bad_input)?,
-            None => self.file.attachment.settings.clone(),
-        };
-        fs::write(next.cluster_toml(), advance(&text, &self.file.signed).map_err(bad_input)?)?;
-        if !self.paths.server_toml().exists() {
-            // A server without the file has had the setting off.
-            let is_on = self.old.is_none() && self.file.attachment.always_sync_first;
-            server_settings::write(next, is_on)?;
-        }
-        Ok(())
-    }
-
-    fn write_keys(&self, next: &Paths) -> Result<()> {
-        let Next { secret, me, .. } = self;
-        let (plan, id) = (self.file.plan(), self.file.new.id());
-        let publics = self.file.attachment.publics.clone();
-        let clients = (0..).map(ClientId).zip(&publics);
-        let orders = clients.map(|(client, public)| secret.request_key((&id, *me), client, public));
-        let orders = orders.collect::<Option<_>>().context("a client's public key is damaged")?;
-        let others = ServerId::all(plan.servers.len()).filter(|other| other != me);
-        let link =
-            |other: ServerId| PeerKey { server: other.0, key: secret.link_key(plan, *me, other) };
-        let keys = HostKeys { orders, publics: publics.clone(), links: others.map(link).collect() };
-        replace_private(&next.host_keys(*me), &keys)?;
-        replace_private(&next.guest_keys(*me), &GuestPublics::new(publics))?;
-        host::save_secret(&host::secret_path(next, *me), secret)
+        Folder::lock_host(self.paths.dir())?.switch(&next, ask_to_stop)
     }
 
     /// Copies each stable snapshot to the new store, until one is sealed. Returns the plan's first.
     fn await_seal(
         &self,
-        next: &Paths,
+        folder: &NextFolder<'_>,
         (cluster, id): &(Cluster, ServerId),
-        lock: &mut File,
+        lock: &SwitchLock,
         is_late: &dyn Fn() -> bool,
     ) -> Result<Snapshot> {
-        let plan = self.file.plan();
+        let (plan, next) = (self.file.plan(), &folder.paths);
         let mut stable = StableSnapshots::new(self.paths, cluster, *id);
         let cannot = || format!("cannot store the state in {}", next.dir().display());
         let mut store = stable.new_store(next, self.me, plan.servers.len()).with_context(cannot)?;
@@ -325,20 +250,20 @@ impl<'a> Next<'a> {
                 }
                 None => thread::sleep(LOOK_EVERY),
             }
-            if is_ready && lock.metadata()?.len() == 0 {
+            if is_ready && lock.must_yield()? {
                 bail!("nothing was changed, because another switch has begun");
             }
             // After the seal, the new servers would wait for this one.
-            if !is_ready && !staging::is_running(self.paths) {
+            if !is_ready && !Folder::any_server_runs(self.paths) {
                 return Err(not_sealed("this server does not run"));
             }
             if !is_ready && (snapshot.is_some() || !stable.is_behind()) {
                 readiness::check(next, self.file, self.me).map_err(|why| {
                     Exit::with(NOT_SEALED, format!("nothing was changed: {why:#}"))
                 })?;
-                planned::reserve_read_file((next, &self.file.new, self.me)).with_context(cannot)?;
+                folder.reserve().with_context(cannot)?;
                 is_ready = true;
-                lock.write_all(hex::encode(plan.id().0).as_bytes())?;
+                lock.announce(self.file)?;
                 say_ready();
             }
             if is_late() {

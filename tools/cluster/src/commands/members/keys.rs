@@ -7,15 +7,14 @@ pub mod args;
 
 use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use args::{ExpireArgs, KeysCommand};
 use client::StatusError;
-use client::generation::{SignedPlan, request_keys};
-use cluster_folder::clients::{operator_keys, operator_keys_of_host, remove_fixed_keys};
-use cluster_folder::cluster_text::ClusterText;
+use client::generation::request_keys;
+use cluster_folder::Folder;
+use cluster_folder::clients::{operator_keys, operator_keys_of_host};
 use cluster_folder::shell::quote_path;
-use cluster_folder::{Folder, admin};
-use shared_registers::cluster::{Cluster, OperatorKeys, Paths, load_keys};
+use shared_registers::cluster::{Cluster, OperatorKeys, load_keys};
 use shared_registers::crypto::PublicKey;
 use shared_registers::ids::{ClientId, ServerId};
 
@@ -37,12 +36,11 @@ pub fn run(command: &KeysCommand) -> Result<()> {
 }
 
 fn prepare(dir: &Path, admin_key: Option<PublicKey>) -> Result<()> {
-    let (folder, at) = (Folder::open(dir)?, dir.display());
-    let _lock = folder.lock()?;
+    let (mut folder, at) = (Folder::lock_as_owner(dir)?, dir.display());
     let operator = new_operator_keys(&folder)?;
     check_servers(&folder, operator.as_ref())?;
-    operator.iter().try_for_each(|keys| folder.write_operator_keys(keys))?;
-    let follow = match set_admin_key(&folder, admin_key)? {
+    let was_prepared = folder.cluster.dials_with_tickets();
+    let follow = match folder.prepare_keys(operator.as_ref(), admin_key)? {
         Some(key) if operator.is_some() => format!(
             "\nSo that a client can follow `difato cluster change`, run in its folder:\n  \
              difato keys prepare --admin-key {}",
@@ -55,19 +53,18 @@ fn prepare(dir: &Path, admin_key: Option<PublicKey>) -> Result<()> {
                 .to_owned()
         }
     };
-    if folder.cluster.dials_with_tickets() {
+    if was_prepared {
         return output::print(&format!(
             "The programs in {at} use keys that expire already.{follow}"
         ));
     }
-    set_guest_keys(&folder.paths, "prepared")?;
     let next = match operator {
         Some(_) => format!(
             "\nGive the exporter and the dashboard new copies of cluster.toml and keys/operator.key.\n\
              When `difato status` names no client with fixed keys, run:\n  \
              difato keys expire --dir {}{}",
             quote_path(dir),
-            if servers_in(&folder).count() == folder.cluster.n() { "" } else { " --ssh" }
+            if folder.servers().count() == folder.cluster.n() { "" } else { " --ssh" }
         ),
         None => String::new(),
     };
@@ -78,13 +75,12 @@ fn prepare(dir: &Path, admin_key: Option<PublicKey>) -> Result<()> {
 }
 
 fn expire(args: &ExpireArgs) -> Result<()> {
-    let (folder, at) = (Folder::open(&args.dir)?, args.dir.display());
-    if !args.ssh && servers_in(&folder).next().is_none() {
+    let (mut folder, at) = (Folder::lock_as_owner(&args.dir)?, args.dir.display());
+    if !args.ssh && folder.servers().next().is_none() {
         return Err(bad_input(format!(
             "no server runs in {at}; give --ssh, or run this in the folder of each server"
         )));
     }
-    let lock = folder.lock()?;
     let operator = new_operator_keys(&folder)?;
     if !args.force
         && let Some(clients) = fixed_keys::clients(&check_servers(&folder, operator.as_ref())?)
@@ -95,15 +91,9 @@ fn expire(args: &ExpireArgs) -> Result<()> {
              then"
         )));
     }
-    operator.iter().try_for_each(|keys| folder.write_operator_keys(keys))?;
-    let admin_key = set_admin_key(&folder, args.admin_key)?;
-    if !folder.cluster.keys_expire() {
-        set_guest_keys(&folder.paths, "expiring")?;
-    }
-    remove_fixed_keys(&folder.paths)
-        .context("the change is stored; run this again to finish it")?;
-    drop(lock);
-    servers::await_only_tickets(&Folder::open(&args.dir)?)?;
+    let admin_key = folder.expire_keys(operator.as_ref(), args.admin_key)?;
+    let folder = folder.unlock();
+    servers::await_only_tickets(&folder)?;
     if args.ssh {
         remote::expire_keys(&folder, args.force, admin_key).check(&folder)?;
     }
@@ -111,12 +101,6 @@ fn expire(args: &ExpireArgs) -> Result<()> {
     output::print(&format!(
         "{which} are set to accept only keys that expire. `difato status` warns of any that does not."
     ))
-}
-
-/// The servers that run in a folder, or will. An export leaves only a server's keys behind.
-fn servers_in(Folder { paths, cluster }: &Folder) -> impl Iterator<Item = ServerId> {
-    ServerId::all(cluster.n())
-        .filter(|id| paths.read_file(*id).exists() || paths.fresh(*id).exists())
 }
 
 /// The operator's keys for tickets, if this is a folder of the operator.
@@ -159,7 +143,7 @@ fn check_servers(folder: &Folder, new: Option<&OperatorKeys>) -> Result<Vec<Stat
         }
         let report = match new {
             Some(keys) => query(&with_tickets, keys, id),
-            None if servers_in(folder).any(|it| it == id) && paths.host_keys(id).exists() => {
+            None if folder.servers().any(|it| it == id) && paths.host_keys(id).exists() => {
                 query(&with_tickets, &operator_keys_of_host(paths, id)?, id)
             }
             None => continue,
@@ -175,31 +159,4 @@ fn check_servers(folder: &Folder, new: Option<&OperatorKeys>) -> Result<Vec<Stat
         }
     }
     Ok(reports)
-}
-
-/// Gives `cluster.toml` its admin key: the one that is `given`, or a new one in the operator's
-/// folder (G2). Returns the key that it then has.
-fn set_admin_key(folder: &Folder, given: Option<PublicKey>) -> Result<Option<PublicKey>> {
-    let Folder { paths, cluster } = folder;
-    let is_operators = paths.operator_keys().exists() && paths.client_keys(ClientId(0)).exists();
-    let key = match given.or(cluster.admin_key()) {
-        None if is_operators => Some(admin::make_key(paths)?),
-        key => key,
-    };
-    if let Some(key) = key.filter(|key| Some(*key) != cluster.admin_key()) {
-        // Before the first plan, a mistyped key can be corrected.
-        if SignedPlan::of(cluster)?.is_some_and(|plan| !plan.is_signed_by(&key)) {
-            return Err(bad_input("this cluster has another admin key; leave out --admin-key"));
-        }
-        let mut text = ClusterText::load(paths)?;
-        text.set_admin_key(&key)?;
-        text.save(paths)?;
-    }
-    Ok(key)
-}
-
-fn set_guest_keys(paths: &Paths, mode: &str) -> Result<()> {
-    let mut text = ClusterText::load(paths)?;
-    text.set_guest_keys(mode)?;
-    text.save(paths)
 }

@@ -1,14 +1,14 @@
 //! `difato client export` and `difato client install`: the files of some clients go into a
-//! [bundle], and come out on the clients' machine.
+//! bundle, and come out on the clients' machine.
 
 use std::fs;
 
 use anyhow::Result;
 use cluster_folder::bundle::{Input, Party, Writer};
-use cluster_folder::clients::install::{check_keys, unpack, update};
+use cluster_folder::clients;
+use cluster_folder::clients::install::check_keys;
 use cluster_folder::files::cannot_replace;
 use cluster_folder::shell::quote_path;
-use cluster_folder::{Folder, new_folder};
 use shared_registers::cluster::Paths;
 
 use crate::commands::members::args::{ExportArgs, InstallArgs};
@@ -35,14 +35,10 @@ pub(super) fn install(args: &InstallArgs) -> Result<()> {
         ));
     };
     let (cluster, is_usual) = (bundle.cluster.clone(), Some(dir) == usual.as_ref());
-    if Paths::new(dir).cluster_toml().exists() {
-        update(&Folder::open(dir)?, bundle, &ids)?;
-    } else {
-        if let Some(parent) = dir.parent().filter(|_| is_usual) {
-            fs::create_dir_all(parent).map_err(|error| cannot_replace(parent, error))?;
-        }
-        new_folder::create(dir, |paths| unpack(bundle, paths, &ids))?;
+    if let Some(parent) = dir.parent().filter(|_| is_usual) {
+        fs::create_dir_all(parent).map_err(|error| cannot_replace(parent, error))?;
     }
+    clients::install::install(dir, bundle, &ids)?;
     let flag = if is_usual { String::new() } else { format!(" --dir {}", quote_path(dir)) };
     let last = ids.last().expect("a bundle has a client");
     let example = match cluster.application == coordination::NAME {

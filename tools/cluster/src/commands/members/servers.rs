@@ -1,14 +1,12 @@
 //! Finds out which client list and which keys the servers use, from the read files in a folder.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use cluster_folder::{Folder, registers};
-use nix::fcntl::{Flock, FlockArg};
 use protocol::roster::slots::{Notice, Table};
 use protocol::roster::{Roster, slots};
 use shared_registers::cluster::load_keys;
@@ -102,13 +100,9 @@ pub(super) fn await_only_tickets(folder: &Folder) -> Result<()> {
 }
 
 fn await_hosts(folder: &Folder, change: &str, follows: impl Fn(ServerId) -> bool) -> Result<()> {
-    let runs = |host| {
-        let registers = File::open(folder.paths.registers(host));
-        registers.is_ok_and(|it| Flock::lock(it, FlockArg::LockSharedNonblock).is_err())
-    };
     let deadline = Instant::now() + FOLLOW_WITHIN;
     for host in folder.hosts() {
-        while runs(host) && !follows(host) {
+        while Folder::host_runs(&folder.paths, host) && !follows(host) {
             if Instant::now() > deadline {
                 bail!(
                     "{change} is stored, but host agent {host} does not use it yet; read its log, \

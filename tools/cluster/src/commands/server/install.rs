@@ -1,16 +1,13 @@
-//! `difato server install`: a server's [bundle](crate::bundle) goes in. Its folder comes out, whole
+//! `difato server install`: a server's bundle goes in. Its folder comes out, whole
 //! or not at all, and the unit runs.
 
 use std::net::SocketAddr;
-use std::os::unix::fs::chown;
 use std::path::Path;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Result, anyhow};
 use cluster_folder::bundle::{Input, Party};
-use cluster_folder::files::sync_all;
-use cluster_folder::server_bundle::{check_files, give};
 use cluster_folder::shell::quote_path;
-use cluster_folder::{clients, new_folder};
+use cluster_folder::{new_folder, server_bundle};
 use shared_registers::cluster::{Cluster, Paths, ServerAddresses};
 use shared_registers::ids::ServerId;
 
@@ -35,32 +32,19 @@ pub(super) fn run(args: &InstallArgs) -> Result<()> {
     if owner.is_some() {
         check_address(&bundle.cluster, id, &server.payload)?;
     }
-    new_folder::create(dir, |paths| {
-        bundle.unpack(paths)?;
-        check_files(paths, id)?;
-        clients::write_derived(paths)?;
-        clients::remove_fixed_keys(paths)?;
-        owner
-            .iter()
-            .try_for_each(|user| give(paths.dir(), user))
-            .and_then(|()| sync_all(paths.dir(), 0))
-            .with_context(|| format!("cannot store the files of {}", dir.display()))
-    })?;
+    server_bundle::install(dir, bundle, id, owner.as_ref())?;
     if args.file != Path::new("-") {
         output::eprint(&format!(
             "delete {} and its copies: it holds keys, and must never be installed again",
             args.file.display()
         ));
     }
-    let Some(owner) = owner else {
+    if owner.is_none() {
         let dir = quote_path(dir);
         return output::print(&format!(
             "Installed server {id}. Start it with:\n  difato server run --dir {dir}"
         ));
-    };
-    // A mount point has kept its owner.
-    chown(dir, Some(owner.uid.as_raw()), Some(owner.gid.as_raw()))
-        .with_context(|| format!("cannot give {DIR} to the user {UNIT}"))?;
+    }
     start_unit().map_err(|why| {
         anyhow!(
             "server {id} is installed in {DIR}, but did not start: {why}; read `journalctl -u \

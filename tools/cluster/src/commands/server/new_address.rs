@@ -6,10 +6,9 @@
 use std::net::SocketAddr;
 
 use anyhow::Result;
-use cluster_folder::cluster_text;
-use cluster_folder::cluster_text::ClusterText;
+use cluster_folder::Folder;
 use serde_json::json;
-use shared_registers::cluster::{Cluster, Paths, ServerAddresses, names};
+use shared_registers::cluster::{ServerAddresses, names};
 
 use crate::commands::server::args::MoveArgs;
 use crate::remote::unit::UNIT;
@@ -39,17 +38,13 @@ pub(super) fn run(args: &MoveArgs) -> Result<()> {
 
 /// Returns the server's old and new addresses.
 fn set_addresses(args: &MoveArgs) -> Result<(ServerAddresses, ServerAddresses)> {
-    let paths = Paths::new(&args.dir);
-    Cluster::load(&paths)?;
-    let _lock = cluster_text::lock(&paths)?;
-    let mut text = ClusterText::load(&paths)?;
-    let mut cluster = text.cluster()?;
+    let mut folder = Folder::lock(&args.dir)?;
+    let mut cluster = folder.cluster.clone();
     let (id, old) = cluster.server(args.id)?;
     let trusted = args.trusted.unwrap_or(old.trusted);
     let new = ServerAddresses { trusted, payload: args.payload.unwrap_or(old.payload), ..old };
     cluster.servers[id.index()] = new;
-    text.set_addresses(&cluster.servers)?;
-    text.save(&paths)?;
+    folder.edit(|text| text.set_addresses(&cluster.servers))?;
     addresses::warnings(&cluster.servers).iter().for_each(|warning| output::eprint(warning));
     Ok((old, new))
 }
