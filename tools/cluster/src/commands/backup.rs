@@ -1,8 +1,8 @@
 //! `difato backup`: the files of a host go in, and one file with the cluster's state comes out.
 
 pub mod args;
-mod remote;
 pub mod restore;
+mod same_keys;
 
 use std::io;
 use std::io::{ErrorKind, IsTerminal};
@@ -20,7 +20,7 @@ use shared_registers::cluster::{Cluster, Paths, decode};
 
 use crate::commands::backup::args::BackupArgs;
 use crate::error::bad_input;
-use crate::output;
+use crate::{output, remote};
 
 /// Runs `difato backup`.
 pub fn run(args: &BackupArgs) -> Result<()> {
@@ -60,7 +60,7 @@ fn collect(args: &BackupArgs) -> Result<Archive> {
     let paths = Paths::new(&args.dir);
     let cluster = Cluster::load(&paths)?;
     let mut archive = if args.ssh {
-        remote::fetch(&cluster, args)?
+        remote::backup::fetch(&cluster, args.timeout, args.allow_stale)?
     } else {
         state::local(&paths, &cluster, args.timeout, args.allow_stale)?
     };

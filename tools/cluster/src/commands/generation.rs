@@ -8,12 +8,9 @@
 //! | `switch` | each host | `server switch`, `restore --plan` |
 //! | `sealing` | the operator's machine | `cluster seal` |
 //! | `finish` | each host | `server finish` |
-//! | `admin` | | the admin key, and what the operator's folder needs for these commands |
-//! | `plan_file` | | the file that travels to the hosts |
+//! | `description` | | what a plan will do |
 //! | `replaced` | | keeps the generations that a restore replaces stopped |
-//! | `host` | | a host's folder and its keys |
 //! | `readiness` | | what a host checks before the seal |
-//! | `staging` | | builds the next generation's files, and exchanges them with the present ones |
 //!
 //! Each command can be repeated, and then finishes what an interrupted one has left.
 

@@ -7,7 +7,6 @@
 pub mod args;
 pub mod keys;
 mod machine;
-mod remote;
 mod report;
 mod servers;
 mod sharing;
@@ -20,11 +19,11 @@ use cluster_folder::Folder;
 use cluster_folder::clients::current_list;
 use cluster_folder::clients::list::{ClientList, NewKeys};
 use protocol::limits::MAX_ROTATIONS;
-use shared_registers::cluster::Paths;
 use shared_registers::limits::MAX_CLIENTS;
 
 use crate::commands::members::args::{ChangeArgs, ClientCommand};
 use crate::error::bad_input;
+use crate::remote::everywhere;
 
 /// A change of the list.
 enum Change {
@@ -50,16 +49,6 @@ pub fn run(command: ClientCommand) -> Result<()> {
     }
 }
 
-/// Takes the folder's list to all hosts, if it has changed since a plan was made.
-pub(crate) fn apply_everywhere(paths: &Paths, planned: &str) -> Result<()> {
-    let folder = Folder::open(paths.dir())?;
-    let version = |list: Option<ClientList>| list.map(|list| list.roster.version);
-    if version(folder.list()?) == version(ClientList::parse(planned.as_bytes())) {
-        return Ok(());
-    }
-    remote::apply(&folder).check(&folder)
-}
-
 fn make(change: &Change, args: &ChangeArgs) -> Result<()> {
     let folder = Folder::lock_as_owner(&args.folder.dir)?;
     let (old, signer) = current_list(&folder)?;
@@ -78,7 +67,7 @@ fn make(change: &Change, args: &ChangeArgs) -> Result<()> {
     let folder = folder.unlock();
     // Print the new key files even if a host agent does not follow.
     let followed = servers::await_local_hosts(&folder, new.roster.version);
-    let remote = args.ssh.then(|| remote::apply(&folder));
+    let remote = args.ssh.then(|| everywhere::apply(&folder));
     let printed = report::changed(&folder, &new, &ids, remote.as_ref(), args.folder.json);
     remote.map_or(Ok(()), |remote| remote.check(&folder))?;
     printed.and(followed)
@@ -131,7 +120,7 @@ fn apply(file: Option<&Path>, args: &ChangeArgs) -> Result<()> {
     folder.install(&list)?;
     let folder = folder.unlock();
     servers::await_local_hosts(&folder, list.roster.version)?;
-    let remote = args.ssh.then(|| remote::apply(&folder));
+    let remote = args.ssh.then(|| everywhere::apply(&folder));
     remote.iter().try_for_each(|remote| remote.check(&folder))?;
     report::applied(&folder, &list, remote.as_ref(), args.folder.json)
 }

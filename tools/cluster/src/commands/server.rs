@@ -7,7 +7,7 @@
 //! | `upgrade` | installs a package on all machines, one at a time |
 //! | `new_address` | `server move` |
 //!
-//! `prepare`, `switch` and `finish` are in [`crate::commands::generation`].
+//! `prepare`, `switch` and `finish` are in [`crate::generation`].
 
 pub mod args;
 mod export;

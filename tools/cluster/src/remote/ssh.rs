@@ -21,12 +21,12 @@ const AS_ROOT: &str = r#"[ "$(id -u)" = 0 ] || set -- sudo -n "$@"; exec "$@""#;
 const MAX_ERROR_BYTES: u64 = 1000;
 
 /// Runs a command that reads `input`. Its output is dropped.
-pub(crate) fn run(server: &ServerAddresses, words: &[&str], input: File) -> Result<()> {
+pub(super) fn run(server: &ServerAddresses, words: &[&str], input: File) -> Result<()> {
     exchange(server, words, input.into(), drain)
 }
 
 /// The same without input.
-pub(crate) fn run_plain(server: &ServerAddresses, words: &[&str]) -> Result<()> {
+pub(super) fn run_plain(server: &ServerAddresses, words: &[&str]) -> Result<()> {
     read(server, words, drain)
 }
 
@@ -52,7 +52,7 @@ pub(crate) fn exit_code(error: &anyhow::Error) -> Option<i32> {
 }
 
 /// Runs a command, and lets `read` take its output.
-pub(crate) fn read<T>(
+pub(super) fn read<T>(
     server: &ServerAddresses,
     words: &[&str],
     read: impl FnOnce(ChildStdout) -> Result<T>,
@@ -66,7 +66,7 @@ pub(crate) fn name(server: &ServerAddresses) -> String {
 }
 
 /// Runs a command that reads `input`, and lets `read` take its output.
-pub(crate) fn exchange<T>(
+pub(super) fn exchange<T>(
     server: &ServerAddresses,
     words: &[&str],
     input: Stdio,

@@ -6,33 +6,28 @@
 mod switching;
 
 use std::io;
-use std::io::{IsTerminal, Read};
+use std::io::IsTerminal;
 
 use anyhow::{Context, Result, anyhow, bail};
 use cluster_folder::Folder;
 use cluster_folder::admin::{Admin, plan_path};
-use cluster_folder::files::MAX_FILE_BYTES;
 use cluster_folder::plan_file::PlanFile;
 use cluster_folder::shell::quote_path;
 use cluster_folder::state::date;
 use cluster_folder::state::planned::Backup;
 use protocol::generation::Origin;
-use shared_registers::cluster::{Paths, ServerAddresses, decode, names};
+use shared_registers::cluster::{Paths, ServerAddresses};
 
 use super::args::ChangeArgs;
 use super::offer::Offer;
 use super::{planning, replaced, sealing};
 use crate::commands::generation::description::describe;
-use crate::commands::members;
 use crate::error::bad_input;
 use crate::health::is_verified;
-use crate::remote::ssh;
-use crate::remote::unit::{DIR, UNIT};
+use crate::remote::unit::DIR;
+use crate::remote::{everywhere, ssh};
 use crate::session::Operator;
-use crate::{addresses, output};
-
-/// Stops and erases the server in the folder `$1`.
-const LEAVE: &str = r#"systemctl disable --now "$2"; difato server finish --leave --dir "$1""#;
+use crate::{addresses, output, remote};
 
 /// Runs `difato cluster change`.
 pub fn run(args: &ChangeArgs) -> Result<()> {
@@ -137,13 +132,10 @@ fn plan(admin: &Admin, servers: &[ServerAddresses], args: &ChangeArgs) -> Result
 }
 
 fn prepare(server: &ServerAddresses) -> Result<Offer> {
-    let [trusted, payload] = [&server.trusted, &server.payload].map(names::to_text);
-    let words = ["difato", "server", "prepare", "--dir", DIR];
-    let words = [&words[..], &["--trusted", &trusted, "--payload", &payload]].concat();
-    let (machine, mut bytes) = (addresses::machine(&server.trusted), Vec::new());
-    ssh::read(server, &words, |said| Ok(said.take(MAX_FILE_BYTES).read_to_end(&mut bytes)?))
-        .with_context(|| format!("cannot prepare {machine}"))?;
-    Offer::parse(&decode(&bytes).unwrap_or_default(), &format!("the answer of {machine}"))
+    let machine = addresses::machine(&server.trusted);
+    let offer =
+        remote::server::prepare(server).with_context(|| format!("cannot prepare {machine}"))?;
+    Offer::parse(&offer, &format!("the answer of {machine}"))
 }
 
 fn confirm() -> Result<()> {
@@ -169,11 +161,10 @@ fn carry_out(admin: &Admin, file: &PlanFile, args: &ChangeArgs) -> Result<()> {
         say("The new generation serves.");
     }
     switched.check().and(started)?;
-    members::apply_everywhere(&admin.paths, &file.attachment.clients)?;
+    everywhere::apply_if_changed(&admin.paths, &file.attachment.clients)?;
     sealing::await_servers(&new, file.new.n(), args.timeout)?;
     for server in &file.new.servers {
-        ssh::run_plain(server, &["difato", "server", "finish", "--dir", DIR])
-            .with_context(|| ssh::name(server))?;
+        remote::server::finish(server).with_context(|| ssh::name(server))?;
     }
     say("All servers serve, and have erased their old keys.");
     match file.plan().origin {
@@ -200,7 +191,7 @@ fn dismiss(admin: &Admin, file: &PlanFile) -> Result<()> {
     for server in &leaving {
         let machine = addresses::machine(&server.trusted);
         let erased = match reports[usize::from(server.id)].as_ref().is_ok_and(is_verified) {
-            true => ssh::run_plain(server, &["sh", "-ec", LEAVE, "sh", DIR, UNIT]),
+            true => remote::server::erase(server),
             false => Err(anyhow!("it does not answer")),
         };
         say(&match erased {

@@ -10,10 +10,9 @@ use shared_registers::cluster::Cluster;
 use super::sealing;
 use crate::error::bad_input;
 use crate::health::is_verified;
-use crate::remote::ssh;
 use crate::remote::unit::UNIT;
 use crate::session::Operator;
-use crate::{addresses, output};
+use crate::{addresses, output, remote};
 
 /// The folder's generation, and the one that an unfinished change may have started.
 fn generations(admin: &Admin, file: &PlanFile) -> impl Iterator<Item = Cluster> {
@@ -42,7 +41,7 @@ pub(super) fn check_stopped(admin: &Admin, file: &PlanFile) -> Result<()> {
 pub(super) fn disable_leaving(admin: &Admin, file: &PlanFile) {
     for cluster in generations(admin, file).filter(|it| file.leaving(it).len() > it.f) {
         for server in file.leaving(&cluster) {
-            if let Err(why) = ssh::run_plain(&server, &["systemctl", "disable", "--now", UNIT]) {
+            if let Err(why) = remote::server::disable(&server) {
                 output::eprint(&format!(
                     "the old server on {} must never start again, and is not disabled: {why:#}",
                     addresses::machine(&server.trusted)

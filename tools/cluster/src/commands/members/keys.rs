@@ -18,9 +18,10 @@ use shared_registers::cluster::{Cluster, OperatorKeys, load_keys};
 use shared_registers::crypto::PublicKey;
 use shared_registers::ids::{ClientId, ServerId};
 
-use super::{remote, servers};
+use super::servers;
 use crate::error::bad_input;
 use crate::health::{STATUS_TIMEOUT, StatusReport, counter, fixed_keys, is_verified};
+use crate::remote::everywhere;
 use crate::{environment, output, session};
 
 /// Runs `difato keys`.
@@ -95,7 +96,7 @@ fn expire(args: &ExpireArgs) -> Result<()> {
     let folder = folder.unlock();
     servers::await_only_tickets(&folder)?;
     if args.ssh {
-        remote::expire_keys(&folder, args.force, admin_key).check(&folder)?;
+        everywhere::expire_keys(&folder, args.force, admin_key).check(&folder)?;
     }
     let which = if args.ssh { "All servers".to_owned() } else { format!("The servers in {at}") };
     output::print(&format!(

@@ -13,9 +13,9 @@ use serde::Serialize;
 use shared_registers::ids::ClientId;
 use shared_registers::limits::MAX_CLIENTS;
 
-use super::remote::Applied;
 use super::servers;
 use crate::output;
+use crate::remote::everywhere::Applied;
 
 #[derive(Serialize)]
 struct Report {

@@ -15,19 +15,9 @@ use crate::commands::server::args::UpgradeArgs;
 use crate::error::bad_input;
 use crate::health::{STATUS_TIMEOUT, StatusReport};
 use crate::remote::ssh;
-use crate::remote::unit::UNIT;
 use crate::session::Operator;
-use crate::{health, output, session};
+use crate::{health, output, remote, session};
 
-/// Installs the package on stdin, and restarts the unit `$1`. Unlike `apt`, `dpkg` needs no network
-/// and never skips a package because of its version.
-const SCRIPT: &str = concat!(
-    r#"fail() { echo "$1" >&2; exit 1; }; "#,
-    r#"systemctl is-active --quiet "$1" || fail "the unit $1 does not run this server"; "#,
-    r#"deb=$(mktemp); trap "rm -f \"\$deb\"" EXIT; cat >"$deb"; "#,
-    r#"[ "$(dpkg-deb --field "$deb" Package)" = difato ] || fail "the package is not difato"; "#,
-    r#"dpkg --force-confold --install "$deb"; systemctl restart "$1""#,
-);
 /// The first bytes of every Debian package.
 const MAGIC: &[u8; 21] = b"!<arch>\ndebian-binary";
 /// How long all servers must serve before the next one restarts.
@@ -51,7 +41,7 @@ pub(super) fn run(args: &UpgradeArgs) -> Result<()> {
         let mut delivered = Vec::from_iter(reports.iter().flatten().map(|it| it.delivered.0));
         delivered.sort_unstable();
         let (id, delivered) = (ServerId(server.id), delivered[cluster.f]);
-        ssh::run(server, &["sh", "-ec", SCRIPT, "sh", UNIT], open_regular(&args.package)?)
+        remote::server::upgrade(server, open_regular(&args.package)?)
             .map_err(|error| stopped(format!("{error:#}")))?;
         let serving = await_serving(&operator, id, delivered, args.timeout);
         reports = runtime.block_on(serving).map_err(stopped)?;

@@ -19,15 +19,10 @@ use super::say;
 use crate::commands::generation::args::ChangeArgs;
 use crate::commands::generation::sealing;
 use crate::commands::generation::switch::{NOT_SEALED, READY, SWITCHED};
+use crate::remote;
+use crate::remote::server::Switch;
 use crate::remote::ssh;
-use crate::remote::unit::{DIR, UNIT};
 
-/// These get the folder, the unit, flags, and the plan's length. They read the plan on stdin.
-const SWITCH: &str = r#"difato server switch - --dir "$1" $3; systemctl enable --now "$2""#;
-const RESTORE: &str = concat!(
-    r#"plan=$(mktemp); trap "rm -f \"\$plan\"" EXIT; head -c "$4" >"$plan"; "#,
-    r#"difato restore - --dir "$1" --plan "$plan" $3; systemctl enable --now "$2""#,
-);
 /// The most that is read of a host's output.
 const MAX_OUTPUT_BYTES: u64 = 1 << 20;
 
@@ -120,14 +115,9 @@ impl Switches {
         let server = self.servers[usize::from(id)];
         let (events, plan, backup) =
             (self.channel.0.clone(), self.plan.clone(), self.backup.clone());
-        let (script, flags) = match backup {
-            Some(_) => {
-                (RESTORE, self.before.map(|it| format!("--before={it}")).unwrap_or_default())
-            }
-            None => {
-                let empty = if is_empty { " --empty" } else { "" };
-                (SWITCH, format!("--timeout={}ms{empty}", timeout.as_millis()))
-            }
+        let how = match backup {
+            Some(_) => Switch::Restore { before: self.before },
+            None => Switch::AtSeal { timeout, empty: is_empty },
         };
         thread::spawn(move || {
             // The command may have given up.
@@ -142,10 +132,11 @@ impl Switches {
                 }
                 Ok(())
             };
-            let length = plan.len().to_string();
-            let words = ["sh", "-ec", script, "sh", DIR, UNIT, &flags, &length];
-            let ended =
-                feed(plan, backup).and_then(|it| ssh::exchange(&server, &words, it.into(), follow));
+            let length = plan.len();
+            let switch = |it: io::PipeReader| {
+                remote::server::switch(&server, how, (it.into(), length), follow)
+            };
+            let ended = feed(plan, backup).and_then(switch);
             tell(State::Ended(ended));
         });
     }

@@ -1,21 +1,22 @@
 //! `difato backup --ssh`: the operator's folder goes in, and the state on a server's machine comes
 //! out. No key leaves that machine.
 
+use std::time::Duration;
+
 use anyhow::{Result, anyhow, ensure};
 use cluster_folder::cluster_text::KeyMode;
 use cluster_folder::state::archive::Archive;
 use shared_registers::cluster::{Cluster, ServerAddresses};
 
-use crate::commands::backup::args::BackupArgs;
 use crate::output;
 use crate::remote::{ssh, unit};
 
 /// The backup of the first host that has every answered request. With `--allow-stale`, and without
 /// such a host, the newest of all.
-pub(super) fn fetch(cluster: &Cluster, args: &BackupArgs) -> Result<Archive> {
+pub(crate) fn fetch(cluster: &Cluster, timeout: Duration, allow_stale: bool) -> Result<Archive> {
     let (mut newest, mut failures) = (None::<Archive>, Vec::new());
     for server in &cluster.servers {
-        match fetch_from(server, cluster, args) {
+        match fetch_from(server, cluster, timeout, allow_stale) {
             Ok(archive) => {
                 let rank = |it: &Archive| (!it.header.may_be_stale, it.snapshot.delivered());
                 newest = newest.into_iter().chain([archive]).max_by_key(rank);
@@ -32,11 +33,16 @@ pub(super) fn fetch(cluster: &Cluster, args: &BackupArgs) -> Result<Archive> {
     Ok(archive)
 }
 
-fn fetch_from(server: &ServerAddresses, cluster: &Cluster, args: &BackupArgs) -> Result<Archive> {
-    let timeout = humantime::format_duration(args.timeout).to_string();
+fn fetch_from(
+    server: &ServerAddresses,
+    cluster: &Cluster,
+    timeout: Duration,
+    allow_stale: bool,
+) -> Result<Archive> {
+    let timeout = humantime::format_duration(timeout).to_string();
     let mut words = vec!["difato", "backup", "--dir", unit::DIR, "--no-keys", "-"];
     words.extend(["--timeout", &timeout]);
-    words.extend(args.allow_stale.then_some("--allow-stale"));
+    words.extend(allow_stale.then_some("--allow-stale"));
     let read =
         |output| Archive::read(output).map_err(|why| anyhow!("its backup is unusable: {why}"));
     let mut archive = ssh::read(server, &words, read)?;

@@ -5,29 +5,30 @@ use std::fs::File;
 
 use anyhow::{Context, Result, bail};
 use cluster_folder::Folder;
+use cluster_folder::clients::list::ClientList;
 use cluster_folder::shell::quote_path;
-use shared_registers::cluster::Retired;
+use shared_registers::cluster::{Paths, Retired};
 use shared_registers::crypto::PublicKey;
 
 use crate::output;
 use crate::remote::{ssh, unit};
 
 /// The servers that have applied a change, and those that have not.
-pub(super) struct Applied {
-    pub(super) servers: Vec<u16>,
+pub(crate) struct Applied {
+    pub(crate) servers: Vec<u16>,
     missed: Vec<String>,
     /// The subcommand that makes the change.
     command: [&'static str; 2],
 }
 
 /// Applies the folder's client list.
-pub(super) fn apply(folder: &Folder) -> Applied {
+pub(crate) fn apply(folder: &Folder) -> Applied {
     let list = || File::open(folder.list_path()).context("cannot read the list");
     run_everywhere(folder, ["client", "apply"], &["-"], list)
 }
 
 /// Turns the fixed keys off, and sets the admin key.
-pub(super) fn expire_keys(folder: &Folder, force: bool, admin_key: Option<PublicKey>) -> Applied {
+pub(crate) fn expire_keys(folder: &Folder, force: bool, admin_key: Option<PublicKey>) -> Applied {
     let admin_key = admin_key.map(|key| format!("--admin-key={}", hex::encode(key.bytes())));
     let flags = Vec::from_iter(force.then_some("--force").into_iter().chain(admin_key.as_deref()));
     run_everywhere(folder, ["keys", "expire"], &flags, || Ok(File::open("/dev/null")?))
@@ -60,7 +61,7 @@ fn run_everywhere(
 
 impl Applied {
     /// Fails if a server was missed.
-    pub(super) fn check(&self, folder: &Folder) -> Result<()> {
+    pub(crate) fn check(&self, folder: &Folder) -> Result<()> {
         if !self.missed.is_empty() {
             bail!(
                 "the change is stored, but not in effect on {}; correct that, and finish with \
@@ -72,4 +73,14 @@ impl Applied {
         }
         Ok(())
     }
+}
+
+/// Takes the folder's list to all hosts, if it has changed since a plan was made.
+pub(crate) fn apply_if_changed(paths: &Paths, planned: &str) -> Result<()> {
+    let folder = Folder::open(paths.dir())?;
+    let version = |list: Option<ClientList>| list.map(|list| list.roster.version);
+    if version(folder.list()?) == version(ClientList::parse(planned.as_bytes())) {
+        return Ok(());
+    }
+    apply(&folder).check(&folder)
 }

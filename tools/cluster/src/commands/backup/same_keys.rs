@@ -1,0 +1,115 @@
+//! `difato restore`: a backup goes in, and the folder of a new cluster with its state comes out.
+//!
+//! The whole backup is verified first. The keys stay the same: every MAC and signature covers the
+//! cluster id, so nothing from the old cluster is valid in the new one.
+
+use std::net::SocketAddr;
+
+use anyhow::{Result, anyhow};
+use cluster_folder::cluster_text::ClusterText;
+use cluster_folder::state::archive::{Archive, DAMAGED, GuestKind};
+use cluster_folder::state::restore::{check_clock, clock, describe_dropped, missing_keys};
+use cluster_folder::state::{date, now};
+use cluster_folder::{new_folder, shell, state};
+use coordination::{has_large_mark, with_large_mark};
+use protocol::lanes::{shares_from_the_start, sharing_from_the_start};
+use serde_json::json;
+use shared_registers::cluster::{Cluster, Paths};
+use shared_registers::crypto::ClusterId;
+
+use super::finish_despite_signals;
+use crate::commands::backup::args::RestoreArgs;
+use crate::error::bad_input;
+use crate::remote::{next_steps, unit};
+use crate::{addresses, output};
+
+pub(super) fn restore(args: &RestoreArgs) -> Result<()> {
+    new_folder::check_unused(&args.dir)?;
+    let refused = |why: &str| bad_input(format!("cannot restore {}: {why}", args.file.display()));
+    let (mut archive, dropped) = state::restore::read(&args.file, args.before)
+        .map_err(|error| refused(&error.to_string()))?;
+    let time = now();
+    check_clock(&archive, time).map_err(|why| refused(&why))?;
+    let cluster = reconfigure(&mut archive.config, args)?;
+    let restored = archive.snapshot.restored_as(&cluster.id(), clock(&archive, &cluster, time));
+    archive.snapshot = restored.map_err(|_| refused(DAMAGED))?;
+    archive.header.guests = args.guests.map_or(archive.header.guests, GuestKind::from);
+    finish_despite_signals()?;
+    state::restore::create(&args.dir, &cluster, &archive, time)?;
+    addresses::warnings(&cluster.servers).iter().for_each(|warning| output::eprint(warning));
+    output::print(&summary(args, &cluster, &archive, dropped))
+}
+
+/// Sets a new cluster id, and what the flags give.
+fn reconfigure(config: &mut ClusterText, args: &RestoreArgs) -> Result<Cluster> {
+    let mut servers = config.cluster()?.servers;
+    let n = servers.len();
+    let given = |flag: &str, list: &Option<Vec<SocketAddr>>, index: usize| match list {
+        Some(list) if list.len() != n => {
+            Err(bad_input(format!("--{flag} needs {n} addresses, not {}", list.len())))
+        }
+        _ => Ok(list.as_ref().map(|list| list[index])),
+    };
+    for (index, server) in servers.iter_mut().enumerate() {
+        server.trusted = given("trusted", &args.trusted, index)?.unwrap_or(server.trusted);
+        server.payload = given("payload", &args.payload, index)?.unwrap_or(server.payload);
+    }
+    config.set_addresses(&servers)?;
+    args.ring_bytes.map(|bytes| config.set_ring_bytes(bytes)).transpose()?;
+    let mut id = [0; 32];
+    getrandom::fill(&mut id).map_err(|error| anyhow!("cannot get random bytes: {error}"))?;
+    // A backup without a snapshot is replayed on the first state, which the marks select.
+    let (old, id) = (config.cluster()?.id(), ClusterId(id));
+    let id = if shares_from_the_start(&old) { sharing_from_the_start(id) } else { id };
+    config.set_id(if has_large_mark(&old.0) { ClusterId(with_large_mark(id.0)) } else { id })?;
+    config.cluster()
+}
+
+fn summary(args: &RestoreArgs, cluster: &Cluster, archive: &Archive, dropped: u64) -> String {
+    let (header, order) = (&archive.header, archive.snapshot.delivered().0);
+    let (at, id, taken) = (args.dir.display(), hex::encode(cluster.id().0), date(header.taken_us));
+    let missing = missing_keys(&Paths::new(&args.dir), cluster);
+    if args.json {
+        let result = json!({
+            "dir": at.to_string(), "cluster_id": id, "order": order, "taken": taken,
+            "may_be_stale": header.may_be_stale, "guests": header.guests, "missing_keys": missing,
+            "dropped": dropped,
+        });
+        return result.to_string();
+    }
+    let mut text = format!(
+        "Restored all requests up to number {order} in {at}, from the backup of {taken}.\n\
+         The new cluster id is {id}.\n"
+    );
+    text += &describe_dropped(archive, dropped);
+    if header.may_be_stale {
+        text += "The backup was made with --allow-stale, and may lack earlier answered requests.\n";
+    }
+    text += "Next:\n  Stop the old cluster, and give every client the new cluster.toml.\n";
+    let is_vm = matches!(header.guests, GuestKind::Vm);
+    if !missing.is_empty() {
+        let what = match is_vm {
+            true => "Give each machine its old folder keys/".to_owned(),
+            false => format!("Put the old key files into {at}/keys"),
+        };
+        text += &format!("  {what}. The backup lacks {}.\n", missing.join(", "));
+        if !cluster.plan().is_empty() {
+            text += "  If they are lost, restore with `difato cluster change --backup` instead.\n";
+        }
+    }
+    // The backup does not know of later changes.
+    let place = if is_vm { "on each host" } else { "in the new folder" };
+    text += &format!(
+        "  If clients were ever changed, run `difato client apply` {place}, with the newest \
+         keys/clients.key.\n"
+    );
+    if is_vm {
+        text + "  Copy cluster.toml, server.toml, registers/I and snapshots/I.disk to each host I, \
+                and start it."
+    } else if addresses::span_machines(&cluster.servers) {
+        let steps = next_steps::on_machines(&args.dir, cluster);
+        format!("{text}  On each machine, move the old {} away.\n{steps}", unit::DIR)
+    } else {
+        format!("{text}  difato cluster up {}", shell::quote_path(&args.dir))
+    }
+}
