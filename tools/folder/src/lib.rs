@@ -1,4 +1,23 @@
-//! Every file in a cluster's folder.
+//! Every file in a cluster's folder. This crate prints nothing, parses no arguments and opens no
+//! connection.
+//!
+//! * [`Folder`] reads. It says which servers are here, whether one runs, and whose folder it is.
+//! * Only a [`LockedFolder`] changes a folder that is in use. It has read `cluster.toml` under the
+//!   lock. A new folder is built where nobody sees it.
+//! * After a crash at any step, each file is old or new, and a second run finishes the change.
+//!
+//! | module | job |
+//! |---|---|
+//! | `kinds` | the table of all files: which are secret, and what takes them along |
+//! | `replace`, `steps` | the one way to replace a file; single writes, syncs and renames |
+//! | [`new_folder`], [`creation`] | a folder that appears whole; that of a new cluster |
+//! | [`cluster_text`], [`server_settings`], [`retired`] | the three files with settings |
+//! | [`clients`], `expiring_keys` | the client list and its keys; the end of fixed keys |
+//! | [`bundle`], [`server_bundle`] | files on their way to another machine |
+//! | [`admin`], [`plan_file`] | the operator's side of a change of generation |
+//! | [`host`], [`next`], `staging` | a host's side of it |
+//! | [`state`], [`registers`] | the replicated state, and backups of it |
+//! | [`files`], [`error`], [`shell`] | reading single files; errors, and the commands in them |
 
 #![forbid(unsafe_code)]
 // Only `difato` uses this crate, so its documentation is read with `--document-private-items`.
@@ -8,6 +27,8 @@ pub mod admin;
 pub mod bundle;
 pub mod clients;
 pub mod cluster_text;
+#[cfg(test)]
+mod crash_tests;
 pub mod creation;
 pub mod error;
 mod expiring_keys;

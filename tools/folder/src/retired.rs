@@ -100,7 +100,8 @@ fn user_name(uid: u32) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::{MetadataExt, chown};
+    use std::fs::Permissions;
+    use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
     use std::{fs, thread};
 
     use nix::unistd::{geteuid, setfsuid};

@@ -164,6 +164,10 @@ pub(crate) fn erase_servers(paths: &Paths) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::path::PathBuf;
+
+    use shared_registers::ids::ServerId;
+
     use super::*;
     use crate::steps::LEFT;
 

@@ -2,6 +2,7 @@ use std::fs;
 use std::io::Cursor;
 use std::os::unix::fs::{FileExt, MetadataExt};
 
+use shared_registers::ids::ServerId;
 use tar::EntryType;
 use testing::processes::Folder;
 

@@ -1,0 +1,246 @@
+//! Lets each kind of change fail at every write, sync and rename in turn. `staging` has the switch.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::Permissions;
+use std::io::Cursor;
+use std::net::SocketAddr;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use anyhow::Result;
+use client::generation::HostSecret;
+use protocol::generation::{Origin, Plan, PlannedServer};
+use shared_registers::cluster::{Cluster, Paths, Retired, RetiredServer, ServerAddresses};
+use shared_registers::crypto::ClusterId;
+use shared_registers::ids::{Micros, ServerId};
+use tempfile::TempDir;
+
+use crate::admin::Admin;
+use crate::bundle::{Input, Party, Writer};
+use crate::clients::list::NewKeys;
+use crate::next::SwitchLock;
+use crate::plan_file::{Attachment, PlanFile};
+use crate::steps::LEFT;
+use crate::{Folder, LockedFolder, clients, creation, host, server_bundle};
+
+/// The files below a folder, each with its mode, and its contents or the target of its link.
+type Tree = BTreeMap<PathBuf, (u32, Vec<u8>)>;
+
+fn tree(top: &Path) -> Tree {
+    let (mut all, mut folders) = (Tree::new(), vec![top.to_owned()]);
+    while let Some(folder) = folders.pop() {
+        for entry in fs::read_dir(folder).unwrap() {
+            let path = entry.unwrap().path();
+            let bytes = match path.read_link() {
+                Ok(target) => target.into_os_string().into_encoded_bytes(),
+                Err(_) if path.is_dir() => {
+                    folders.push(path);
+                    continue;
+                }
+                Err(_) => fs::read(&path).unwrap(),
+            };
+            let mode = path.symlink_metadata().unwrap().mode();
+            all.insert(path.strip_prefix(top).unwrap().to_owned(), (mode, bytes));
+        }
+    }
+    all
+}
+
+fn put_back(top: &Path, files: &Tree) {
+    fs::remove_dir_all(top).unwrap();
+    for (name, (mode, bytes)) in files {
+        let path = top.join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        if mode & nix::libc::S_IFMT == nix::libc::S_IFLNK {
+            symlink(str::from_utf8(bytes).unwrap(), path).unwrap();
+        } else {
+            fs::write(&path, bytes).unwrap();
+            fs::set_permissions(path, Permissions::from_mode(*mode)).unwrap();
+        }
+    }
+}
+
+/// Whether `change` has crashed, if it may take so many steps.
+fn crashes(steps: u32, change: impl FnOnce() -> Result<()>) -> bool {
+    LEFT.set(steps);
+    let (done, left) = (change(), LEFT.replace(u32::MAX));
+    assert!(done.is_ok() || left == 0, "{done:?}");
+    done.is_err()
+}
+
+/// A temporary folder with the cluster `c`.
+struct Site {
+    top: TempDir,
+    dir: PathBuf,
+}
+
+fn create(dir: &Path, keys_expire: bool) -> Result<()> {
+    let address = |id, port| SocketAddr::from(([127, 0, 0, 1], port + id));
+    let server = |id| ServerAddresses { id, trusted: address(id, 10), payload: address(id, 20) };
+    let mut cluster = Cluster::new(ClusterId([1; 32]), 1, 2, "log", (0..3).map(server).collect());
+    let signing = creation::secret_table(1, 2)?.remove(0);
+    cluster.sealing_keys = signing.iter().map(coordination_client::sealing_key).collect();
+    creation::create(
+        dir,
+        &if keys_expire { cluster.with_expiring_keys() } else { cluster },
+        &signing,
+    )
+}
+
+impl Site {
+    fn new(keys_expire: bool) -> Site {
+        let top = tempfile::tempdir().unwrap();
+        let dir = top.path().join("c");
+        create(&dir, keys_expire).unwrap();
+        Site { top, dir }
+    }
+
+    fn lock(&self) -> LockedFolder {
+        Folder::lock(&self.dir).unwrap()
+    }
+
+    /// After a crash at any step, each file is old or new. After a second run, all are new, and no
+    /// temporary file is left. That run may refuse, if nothing is left to do.
+    #[track_caller]
+    fn survives_crashes(&self, change: impl Fn() -> Result<()>) {
+        let (top, old) = (self.top.path(), tree(self.top.path()));
+        change().unwrap();
+        let new = tree(top);
+        assert!(old != new);
+        for steps in 0.. {
+            put_back(top, &old);
+            if !crashes(steps, &change) {
+                return assert!(steps > 1 && tree(top) == new);
+            }
+            let now = tree(top);
+            for name in old.keys().chain(new.keys()) {
+                let is_whole = [old.get(name), new.get(name)].contains(&now.get(name));
+                assert!(is_whole, "{name:?} after {steps} steps");
+            }
+            let (again, now) = (change(), tree(top));
+            let wrong = now.keys().chain(new.keys()).find(|it| now.get(*it) != new.get(*it));
+            assert_eq!(wrong, None, "after {steps} steps; the second run: {again:?}");
+        }
+    }
+
+    /// Rotates both clients and adds a third. A second call only finishes the first.
+    fn change_of_clients(&self) -> impl Fn() -> Result<()> {
+        let keys = BTreeMap::from([0, 1, 2].map(|id| (id, Some(NewKeys::random().unwrap()))));
+        move || {
+            let folder = self.lock();
+            let (old, signer) = clients::current_list(&folder)?;
+            match old.roster.version {
+                0 => folder.change_clients((&old, &old.changed(&keys, &signer)), &keys, false),
+                _ => Ok(()),
+            }
+        }
+    }
+
+    /// Installs client 1, as it is now, in the folder `app`.
+    fn install_of_client(&self) -> impl Fn() -> Result<()> {
+        let (paths, ids, mut bytes) = (Paths::new(&self.dir), BTreeSet::from([1]), Vec::new());
+        let writer = Writer::start(&mut bytes, &paths, &Party::Clients(ids.clone()));
+        writer.unwrap().finish(|| Ok(())).unwrap();
+        move || {
+            let mut input = Input::new(Cursor::new(bytes.clone()));
+            clients::install::install(&self.dir.with_file_name("app"), input.begin()?, &ids)
+        }
+    }
+
+    /// A plan for one new server with this key.
+    fn plan(&self, host: &HostSecret) -> PlanFile {
+        let admin = Admin::open(&self.dir).unwrap();
+        let attachment = Attachment {
+            stays: vec![false],
+            state_bytes: 0,
+            publics: clients::first_publics(&admin.paths, &admin.cluster).unwrap(),
+            clients: clients::signed_list(&admin.paths).unwrap().text,
+            settings: fs::read_to_string(admin.paths.cluster_toml()).unwrap(),
+            always_sync_first: true,
+        };
+        let [trusted, payload] = ["127.0.0.1:1", "127.0.0.1:2"].map(String::from);
+        let servers = vec![PlannedServer { trusted, payload, key: host.public() }];
+        let (base, origin) = (admin.cluster.id().0, Origin::Nothing);
+        let plan = Plan { base, origin, time: Micros(1), servers, attachment: attachment.digest() };
+        PlanFile::new(plan.sign(&admin.key), attachment).unwrap()
+    }
+}
+
+#[test]
+fn a_new_cluster_appears_whole_or_not_at_all() {
+    let whole = Vec::from_iter(tree(Site::new(true).top.path()).into_keys());
+    for steps in 0.. {
+        let top = tempfile::tempdir().unwrap();
+        let has_crashed = crashes(steps, || create(&top.path().join("c"), true));
+        let found = Vec::from_iter(tree(top.path()).into_keys());
+        assert!(found == whole || has_crashed && found.is_empty(), "{steps}");
+        if !has_crashed {
+            return assert!(steps > 30);
+        }
+    }
+}
+
+#[test]
+fn a_new_address_behind_a_link_and_a_retirement() {
+    let site = Site::new(true);
+    let (path, mut servers) = (site.dir.join("cluster.toml"), site.lock().cluster.servers.clone());
+    fs::rename(&path, site.top.path().join("shared.toml")).unwrap();
+    symlink("../shared.toml", &path).unwrap();
+    servers[1].payload.set_port(99);
+    site.survives_crashes(|| site.lock().edit(|text| text.set_addresses(&servers)));
+    assert!(path.is_symlink() && site.lock().cluster.servers[1].payload.port() == 99);
+    let list = Retired { retired: vec![RetiredServer { id: 1, below: 1 }] };
+    site.survives_crashes(|| site.lock().write_retired(&list));
+}
+
+#[test]
+fn a_change_of_clients_and_their_installation() {
+    let site = Site::new(true);
+    site.survives_crashes(site.install_of_client());
+    site.survives_crashes(site.change_of_clients());
+    site.survives_crashes(site.install_of_client());
+}
+
+#[test]
+fn the_end_of_fixed_keys() {
+    let site = Site::new(false);
+    site.change_of_clients()().unwrap();
+    site.lock().make_admin_key().unwrap();
+    site.lock().prepare_keys(None, None).unwrap();
+    site.survives_crashes(|| site.lock().expire_keys(None, None).map(drop));
+}
+
+#[test]
+fn a_server_is_exported_installed_and_erased() {
+    let (site, id, mut bundle) = (Site::new(true), ServerId(1), Vec::new());
+    site.survives_crashes(|| site.lock().export_server(ServerId(0), io::sink()).map(drop));
+    site.lock().export_server(id, &mut bundle).unwrap();
+    let host = site.dir.with_file_name("host");
+    site.survives_crashes(|| {
+        server_bundle::install(&host, Input::new(Cursor::new(bundle.clone())).begin()?, id, None)
+    });
+    site.survives_crashes(|| Folder::lock_host(&host)?.erase_server());
+}
+
+#[test]
+fn both_sides_of_a_change_of_generation() {
+    let site = Site::new(true);
+    site.change_of_clients()().unwrap();
+    let host = Paths::new(site.dir.with_file_name("host"));
+    host::create_folder(host.dir(), None).unwrap();
+    let secret = Folder::lock_host(host.dir()).unwrap().make_next_key().unwrap();
+    let file = site.plan(&secret);
+    site.survives_crashes(|| site.lock().write_plan(&file));
+    site.survives_crashes(|| site.lock().mark_seal_sent(&file));
+    site.survives_crashes(|| site.lock().adopt(&file));
+    site.survives_crashes(|| {
+        let lock = SwitchLock::try_take(&host)?.ok().unwrap();
+        let folder = Folder::lock_host(host.dir())?;
+        folder.complete_switch(|| ())?;
+        if host::present(&host)?.is_none() {
+            folder.switch(&lock.begin(&file, (ServerId(0), &secret), false)?, || ())?;
+        }
+        folder.erase_ended()
+    });
+}
