@@ -7,6 +7,7 @@ use testing::processes::clients::Caller;
 use testing::processes::{Builder, Cluster};
 
 use crate::DIFATO;
+use crate::server_run::{await_status, start_all};
 
 const REQUESTS: u64 = 50;
 /// Counter, and what each request adds to it over all servers of three.
@@ -63,4 +64,20 @@ fn a_request_costs_what_the_protocol_says() {
         }
     }
     assert_eq!(counted, wanted, "of {PER_REQUEST:?}, each {REQUESTS} times");
+}
+
+#[test]
+fn a_guest_reports_every_counter_that_the_tools_decide_by() {
+    let source = include_str!("../../tools/cluster/src/health/counters.rs");
+    let table = source.split("\ncounters! {").nth(1).unwrap().split('}').next().unwrap();
+    let mut names = Vec::from_iter(table.split_whitespace().filter_map(|it| it.strip_suffix(',')));
+    assert!(names.len() > 40);
+    let folder = Builder::new(DIFATO).init();
+    let _servers = start_all(&folder, &[]);
+    let said = await_status(&folder, 0, |said| {
+        said.catching_up.is_none() && said.counters.iter().any(|it| it.0 == "replaced_for")
+    });
+    names.retain(|name| !said.counters.iter().any(|it| it.0 == *name));
+    // The client library adds this one.
+    assert_eq!(names, ["unverified"]);
 }

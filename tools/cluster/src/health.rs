@@ -8,10 +8,11 @@
 //! that server must have room to propose. Pending requests must make progress.
 //!
 //! A compromised guest can report anything, so the result is only for people and scripts. No server
-//! acts on it. A counter that an older version does not report counts as healthy.
+//! acts on it.
 
 pub(crate) mod attention;
 pub mod capacity;
+pub(crate) mod counters;
 pub(crate) mod fixed_keys;
 pub mod large_limits;
 pub(crate) mod liars;
@@ -29,13 +30,13 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use client::StatusError;
-use protocol::generation::SEALED_FOR;
 use protocol::messages::Status;
 use shared_registers::advice::start_or_retire;
 use shared_registers::ids::{ServerId, Term};
 use shared_registers::layout::waits_in_words;
 use tokio::time::sleep;
 
+use crate::health::counters::Counters;
 use crate::health::warnings::Warning;
 use crate::session::Operator;
 
@@ -92,6 +93,7 @@ pub(crate) enum Cause {
     DiskHangs,
     Recovering,
     CatchingUp,
+    Incomplete,
     CutOff,
     NoSnapshots,
     NotVoting,
@@ -144,7 +146,7 @@ impl Verdicts {
 /// Whether the cluster can order now. `reports` is indexed by server id.
 pub(crate) fn can_order(f: usize, reports: &[StatusReport]) -> Result<(), Trouble> {
     let (n, needed) = (reports.len(), f + 1);
-    if reports.iter().flatten().filter(|it| counter(it, SEALED_FOR) > Some(0)).count() >= needed {
+    if reports.iter().flatten().filter(|it| it.sealed_for() > Some(0)).count() >= needed {
         let why = "it is sealed, and its hosts have not switched; run `difato cluster change` \
                    again, or `difato server switch` on each host";
         return Err(Trouble { why: why.to_owned(), transient: false });
@@ -182,11 +184,10 @@ pub(crate) fn can_order(f: usize, reports: &[StatusReport]) -> Result<(), Troubl
         return Err(Trouble { why: why.to_owned(), transient: true });
     }
     check_common_term(needed, &active)?;
-    let stalled = |(_, status): &&(ServerId, &Status)| {
-        counter(status, "stalled_ms").is_some_and(|ms| ms >= STALLED_MS)
-    };
+    let stalled =
+        |(_, status): &&(ServerId, &Status)| status.stalled_ms().is_some_and(|ms| ms >= STALLED_MS);
     if active.iter().filter(stalled).count() >= needed {
-        let syncs = active.iter().map(|(id, status)| (counter(status, "host_sync_ms"), id));
+        let syncs = active.iter().map(|(id, status)| (status.host_sync_ms(), id));
         let check = match syncs.max() {
             Some((Some(ms @ SUSPECT_SYNC_MS..), id)) => {
                 format!("the disk of server {id}, where a sync has taken {ms} ms")
@@ -242,14 +243,14 @@ pub(crate) fn problems(
 
 /// Why an active server does not vote, if it says so itself or `f + 1` servers do.
 fn why_not_voting(id: ServerId, reports: &[StatusReport]) -> Option<String> {
-    let misses = |status: &&Status| counter(status, "not_voting").is_some_and(|all| has(all, id));
+    let misses = |status: &&Status| status.not_voting().is_some_and(|all| has(all, id));
     let own = status_of(reports, id);
     if !misses(&own) && reports.iter().flatten().filter(misses).count() <= reports.len() / 2 {
         return None;
     }
-    let why = match counter(own, "term_left") {
-        Some(1) => "it has left its term without the others, and comes back with the next term",
-        _ => "see its guest's log",
+    let why = match own.term_left() {
+        true => "it has left its term without the others, and comes back with the next term",
+        false => "see its guest's log",
     };
     Some(format!("server {id} does not vote ({why})"))
 }
@@ -274,10 +275,10 @@ pub(crate) fn not_serving(reports: &[StatusReport]) -> Vec<Problem> {
             if cut_off {
                 let why = "is connected with no other host (see its log)";
                 Some((Cause::CutOff, format!("the host agent of server {id} {why}")))
-            } else if counter(status, "snapshots_fail") == Some(1) {
+            } else if status.snapshots_fail() {
                 let why = format!("server {id} cannot store snapshots (see its guest's log)");
                 Some((Cause::NoSnapshots, why))
-            } else if is_set(status, "host_sync_hangs") || is_set(status, "snapshot_write_hangs") {
+            } else if status.host_sync_hangs() || status.snapshot_write_hangs() {
                 Some(disk_hangs(id))
             } else {
                 None
@@ -292,23 +293,14 @@ fn status_of(reports: &[StatusReport], id: ServerId) -> &Status {
     reports[id.index()].as_ref().expect("an active server has answered")
 }
 
-pub(crate) fn counter(status: &Status, name: &str) -> Option<u64> {
-    status.counters.iter().find(|(found, _)| found == name).map(|(_, value)| *value)
-}
-
-/// Whether a server reports this flag.
-pub(crate) fn is_set(status: &Status, name: &str) -> bool {
-    counter(status, name) == Some(1)
-}
-
 /// Whether the guest has authenticated. If not, its status only says why its host gives no tickets.
 pub(crate) fn is_verified(status: &Status) -> bool {
-    !is_set(status, "unverified")
+    !status.unverified()
 }
 
 /// Why a host agent is away, if it is, as the end of a sentence about it.
 pub(crate) fn host_trouble(status: &Status) -> Option<String> {
-    let is_stalled = counter(status, "host_still_ms").is_some_and(|ms| ms > 0);
+    let is_stalled = status.host_still_ms().is_some_and(|ms| ms > 0);
     let trouble =
         if status.host_up { is_stalled.then_some(HOST_STALLED)? } else { "is not running" };
     Some(format!("{trouble}{}", if is_verified(status) { "" } else { " (unverified)" }))
@@ -327,16 +319,17 @@ fn why_inactive(id: ServerId, reports: &[StatusReport]) -> Option<(Cause, String
     if let Some(trouble) = host_trouble(status) {
         let cause = if status.host_up { Cause::HostStalled } else { Cause::HostStopped };
         Some((cause, format!("the host agent of server {id} {trouble}")))
-    } else if is_set(status, "host_sync_hangs") && is_set(status, "answers_wait_for_disk") {
+    } else if status.host_sync_hangs() && status.answers_wait_for_disk() {
         Some(disk_hangs(id))
-    } else if counter(status, "host_recovers") == Some(1) {
+    } else if status.host_recovers() {
         let whom = awaited(status, reports);
         let why = format!("the host of server {id} is recovering and waiting for {whom}");
         Some((Cause::Recovering, why))
     } else if status.catching_up.is_some() {
         Some((Cause::CatchingUp, format!("server {id} is catching up")))
     } else {
-        None
+        let name = counters::lacking(status)?;
+        Some((Cause::Incomplete, format!("the status of server {id} lacks `{name}`")))
     }
 }
 
@@ -352,9 +345,8 @@ fn has(servers: u64, id: ServerId) -> bool {
 /// The hosts that a recovering one waits for, and what to do about those that are away. A liar
 /// cannot make this advise the retirement of a server that runs.
 fn awaited(status: &Status, reports: &[StatusReport]) -> String {
-    let hosts = counter(status, "host_waits_for").unwrap_or(0) & ((1 << reports.len()) - 1);
-    let runs =
-        |status: &Status| status.host_up && counter(status, "host_still_ms").unwrap_or(0) == 0;
+    let hosts = status.host_waits_for().unwrap_or(0) & ((1 << reports.len()) - 1);
+    let runs = |status: &Status| status.host_up && status.host_still_ms().unwrap_or(0) == 0;
     let away = |report: &StatusReport| u64::from(!report.as_ref().is_ok_and(runs));
     let away = reports.iter().rev().fold(0, |all, report| all << 1 | away(report));
     waits_in_words(hosts) + &start_or_retire(hosts & away)
@@ -362,7 +354,7 @@ fn awaited(status: &Status, reports: &[StatusReport]) -> String {
 
 /// Whether a server reports that its host is connected to the host of `other`.
 pub(crate) fn reaches(status: &Status, other: ServerId) -> bool {
-    counter(status, "host_connected_to").is_none_or(|hosts| has(hosts, other))
+    status.host_connected_to().is_none_or(|hosts| has(hosts, other))
 }
 
 fn describe_links(id: ServerId, status: &Status, n: usize) -> String {
@@ -377,7 +369,7 @@ fn describe_links(id: ServerId, status: &Status, n: usize) -> String {
 /// Whether a server may propose nothing more before a checkpoint is stable (R7).
 fn is_full(status: &Status) -> bool {
     let (used, room) = status.window;
-    (room > 0 && used >= room) || counter(status, "host_stream_full") == Some(1)
+    (room > 0 && used >= room) || status.host_stream_full()
 }
 
 /// Votes count only within one term. Servers in different terms converge when there is a request to
@@ -401,11 +393,18 @@ mod tests {
     use protocol::messages::{CatchingUp, Held};
 
     use super::*;
+    use crate::health::counters::tests::completed;
 
     fn server(id: u16) -> Status {
         let connected = ("host_connected_to".to_owned(), 0b111 & !(1 << id));
         let counters = vec![connected];
-        Status { id: ServerId(id), host_up: true, window: (0, 10), counters, ..Status::default() }
+        completed(Status {
+            id: ServerId(id),
+            host_up: true,
+            window: (0, 10),
+            counters,
+            ..Status::default()
+        })
     }
 
     fn all() -> [Status; 3] {

@@ -28,6 +28,7 @@ use shared_registers::layout::waits_in_words;
 
 use crate::commands::status::args::StatusArgs;
 use crate::error::{CheckFailed, OutputClosed};
+use crate::health::counters::Counters;
 use crate::health::repairs::{Mended, Replacement};
 use crate::health::snapshot::Snapshot;
 use crate::health::walls::ServerWall;
@@ -89,6 +90,11 @@ struct Up {
     counters: BTreeMap<String, u64>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     spaces: Vec<spaces::Space>,
+    #[serde(skip)]
+    host_is_stalled: bool,
+    /// The hosts that its own waits for, while that recovers.
+    #[serde(skip)]
+    host_waits_for: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -176,6 +182,10 @@ impl Up {
         Up {
             id: id.0,
             up: true,
+            host_is_stalled: reported.host_still_ms() > Some(0),
+            host_waits_for: reported
+                .host_recovers()
+                .then(|| reported.host_waits_for().unwrap_or(0)),
             guest: Replacement::reported_by(id, n, &reported),
             mended: Mended::reported_by(&reported),
             term: reported.term.0,
@@ -417,14 +427,11 @@ fn render_repairs(answers: &[Answer]) -> String {
 /// A note for each host that does not accept its guest's writes, with the reason.
 fn render_host_notes<'a>(up: impl Iterator<Item = &'a Up>) -> String {
     let mut text = String::new();
-    for Up { id, counters, .. } in up {
-        if counters.get("host_still_ms").is_some_and(|ms| *ms > 0) {
+    for Up { id, host_is_stalled, host_waits_for, .. } in up {
+        if *host_is_stalled {
             text += &format!("\nserver {id}: its host agent {}", health::HOST_STALLED);
         }
-        if counters.get("host_recovers") != Some(&1) {
-            continue;
-        }
-        let whom = waits_in_words(counters.get("host_waits_for").copied().unwrap_or(0));
+        let Some(whom) = host_waits_for.map(waits_in_words) else { continue };
         text += &format!(
             "\nserver {id}: its host is recovering and waiting for {whom}; meanwhile it serves \
              the records that it has"

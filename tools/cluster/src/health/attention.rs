@@ -124,6 +124,9 @@ fn remedy(now: &Snapshot, problem: &Problem, machine: &Machine) -> Item {
         }
         Cause::Recovering => ("it goes on by itself once all other hosts run", &[]),
         Cause::CatchingUp => ("wait; `difato status --verbose` shows the progress", &[]),
+        Cause::Incomplete => {
+            ("no correct guest leaves that out; read its log, and restart it", &[Log, Restart])
+        }
         Cause::CutOff => ("check the network and the firewall between the hosts", &[Log]),
         Cause::NoSnapshots => {
             ("free disk space, or raise `disk` in its server.toml", &[Run("df -h"), Log])

@@ -11,7 +11,8 @@ use coordination::limits::{DEFAULT_SPACE_BYTES, HISTORY_BYTES};
 use guard::limits::BASE_MEMORY;
 
 use crate::error::bad_input;
-use crate::health::{STATUS_TIMEOUT, StatusReport, counter, usage};
+use crate::health::counters::Counters;
+use crate::health::{STATUS_TIMEOUT, StatusReport, usage};
 use crate::output;
 use crate::session::Operator;
 
@@ -48,7 +49,7 @@ fn judge(
     let needed = (bytes.saturating_add(history) / 100).saturating_mul(MEMORY_PERCENT);
     let needed = needed.saturating_add(BASE_MEMORY);
     let said = reports.iter().enumerate().filter_map(|(id, report)| {
-        let has = counter(report.as_ref().ok()?, "memory_capacity_bytes")?;
+        let has = report.as_ref().ok()?.memory_capacity_bytes()?;
         (has > 0).then_some((id, has))
     });
     let (small, enough): (Vec<_>, Vec<_>) = said.partition(|(_, has)| *has < needed);

@@ -5,24 +5,23 @@ use std::collections::BTreeSet;
 
 use protocol::tickets::fixed_clients;
 
-use crate::health::{StatusReport, counter, is_verified};
+use crate::health::counters::Counters;
+use crate::health::{StatusReport, is_verified};
 
-/// The counter that is 1 while a guest accepts fixed keys. Earlier releases lack it.
-pub(crate) const ACCEPTS: &str = "accepts_fixed_keys";
 /// How many runs of consecutive ids are named.
 const RANGES_NAMED: usize = 64;
 
 /// The servers that accept fixed keys, such as "servers 0-2".
 pub(crate) fn servers(reports: &[StatusReport]) -> Option<String> {
     let accepts = |report: &StatusReport| {
-        report.as_ref().is_ok_and(|it| is_verified(it) && counter(it, ACCEPTS) != Some(0))
+        report.as_ref().is_ok_and(|it| is_verified(it) && it.accepts_fixed_keys() != Some(0))
     };
     name("server", (0..).zip(reports).filter(|(_, it)| accepts(it)).map(|(id, _)| id).collect())
 }
 
 /// Whether every server that answers can name its clients with fixed keys.
 pub(crate) fn all_can_name_clients(reports: &[StatusReport]) -> bool {
-    reports.iter().flatten().all(|it| !is_verified(it) || counter(it, ACCEPTS).is_some())
+    reports.iter().flatten().all(|it| !is_verified(it) || it.accepts_fixed_keys().is_some())
 }
 
 /// The clients that any server names, such as "clients 1, 4-6".
@@ -48,6 +47,8 @@ mod tests {
 
     use super::*;
     use crate::health::walls::tests::reporting;
+
+    const ACCEPTS: &str = "accepts_fixed_keys";
 
     fn naming(ids: impl IntoIterator<Item = u32>) -> StatusReport {
         let mut status = reporting(&[(ACCEPTS, 1)]);

@@ -9,19 +9,21 @@ use coordination::usage::LARGE_LIMITS;
 use protocol::application::GAUGE_PREFIX;
 use protocol::messages::Status;
 
-use crate::health::{counter, readiness};
+use crate::health::counters::{Counters, by_name};
+use crate::health::readiness;
 use crate::session::Operator;
 
 /// Whether a server says that it has the large limits. `None` if its service does not know them.
 pub(crate) fn reported_by(status: &Status) -> Option<bool> {
-    counter(status, &format!("{GAUGE_PREFIX}{LARGE_LIMITS}")).map(|large| large == 1)
+    by_name(status, &format!("{GAUGE_PREFIX}{LARGE_LIMITS}")).map(|large| large == 1)
 }
 
 /// A process of this server whose `max_payload_bytes` is too low for the large limits, with that
 /// value. It is 0 for a host agent of an older release.
 pub(crate) fn too_low(status: &Status) -> Option<(&'static str, u64)> {
-    let processes = [("guest", "max_payload_bytes"), ("host agent", "host_max_payload_bytes")];
-    let limit = |(process, name)| Some((process, counter(status, name)?));
+    let processes =
+        [("guest", status.max_payload_bytes()), ("host agent", status.host_max_payload_bytes())];
+    let limit = |(process, bytes): (_, Option<u64>)| Some((process, bytes?));
     processes.into_iter().filter_map(limit).find(|(_, bytes)| *bytes < LARGE_MESSAGE_BYTES as u64)
 }
 

@@ -9,7 +9,7 @@ use client::StatusError;
 use humantime::format_rfc3339_seconds;
 use protocol::messages::Status;
 
-use crate::health::counter;
+use crate::health::counters::Counters;
 
 /// Only four-digit years are accepted, because a compromised guest can report any time.
 const YEAR_10000_MS: u64 = 253_402_300_800_000;
@@ -21,7 +21,7 @@ pub(crate) fn warning_since(
     reports: &[Result<Status, StatusError>],
 ) -> Option<String> {
     let resumed_at = |status: &Status| {
-        let at = counter(status, "host_lost_at_ms").filter(|ms| (1..YEAR_10000_MS).contains(ms))?;
+        let at = status.host_lost_at_ms().filter(|ms| (1..YEAR_10000_MS).contains(ms))?;
         UNIX_EPOCH.checked_add(Duration::from_millis(at)).filter(|at| *at >= after)
     };
     // A compromised guest can report any id, so the report's position names the server.

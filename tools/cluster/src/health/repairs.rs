@@ -13,7 +13,7 @@ use serde::Serialize;
 use shared_registers::cluster::Paths;
 use shared_registers::ids::{ClientId, OrderNumber, ServerId};
 
-use crate::health::counter;
+use crate::health::counters::Counters;
 use crate::health::replacement_cause::ReplacementCause;
 use crate::health::warnings::Warning;
 use crate::units::roughly;
@@ -41,16 +41,15 @@ pub(crate) struct Replacement {
 impl Replacement {
     /// What server `id` of `n` reports.
     pub(crate) fn reported_by(id: ServerId, n: usize, status: &Status) -> Option<Replacement> {
-        let (age_ms, rejuvenate_ms) =
-            (counter(status, "uptime_ms")?, counter(status, "rejuvenate_ms"));
-        let has_missed_turn = counter(status, "turns_missed") > Some(0);
+        let (age_ms, rejuvenate_ms) = (status.uptime_ms()?, status.rejuvenate_ms());
+        let has_missed_turn = status.turns_missed() > Some(0);
         // A guard that hangs counts no turns.
         let is_too_old = rejuvenate_ms.is_some_and(|period| period > 0 && age_ms / 2 > period);
-        let away = counter(status, "turn_blocked_by").filter(|_| has_missed_turn).unwrap_or(0);
+        let away = status.turn_blocked_by().filter(|_| has_missed_turn).unwrap_or(0);
         let blocked_by = ServerId::all(n).filter(|other| *other != id && away >> other.0 & 1 == 1);
         Some(Replacement {
             age_ms,
-            replaced_for: counter(status, "replaced_for").and_then(ReplacementCause::from_code),
+            replaced_for: status.replaced_for().and_then(ReplacementCause::from_code),
             rejuvenate_ms,
             overdue: has_missed_turn || is_too_old,
             blocked_by: blocked_by.map(|other| other.0).collect(),
@@ -98,11 +97,13 @@ pub(crate) struct Mended {
 impl Mended {
     /// `None` if there are none.
     pub(crate) fn reported_by(status: &Status) -> Option<Mended> {
-        let get = |name| counter(status, name).unwrap_or(0);
         let mended = Mended {
-            register_files: get("host_files_mended"),
-            snapshot_files: get("snapshot_files_mended"),
-            at_ms: get("host_mended_at_ms").max(get("snapshot_mended_at_ms")),
+            register_files: status.host_files_mended().unwrap_or(0),
+            snapshot_files: status.snapshot_files_mended().unwrap_or(0),
+            at_ms: status
+                .host_mended_at_ms()
+                .unwrap_or(0)
+                .max(status.snapshot_mended_at_ms().unwrap_or(0)),
         };
         (mended.files() > 0).then_some(mended)
     }
@@ -129,8 +130,8 @@ impl Mended {
 
 /// The request in which the guests before this one kept ending (U10).
 pub(crate) fn reported_crash(status: &Status) -> Option<Crash> {
-    let order = OrderNumber(counter(status, "crashed_in_order").filter(|order| *order > 0)?);
-    Some(Crash { order, client: ClientId(counter(status, "crashed_by_client")?.try_into().ok()?) })
+    let order = OrderNumber(status.crashed_in_order().filter(|order| *order > 0)?);
+    Some(Crash { order, client: ClientId(status.crashed_by_client()?.try_into().ok()?) })
 }
 
 /// The same from the write files in this folder, by server id. A guest that crashes cannot answer.
@@ -164,7 +165,7 @@ pub(crate) fn crash_warnings(crashes: &[Option<Crash>]) -> Vec<Warning> {
 
 fn survived_crash(id: ServerId, status: &Status) -> Option<Warning> {
     let crash = reported_crash(status).filter(|crash| crash.order <= status.delivered)?;
-    (Duration::from_millis(counter(status, "uptime_ms")?) < CRASH_SHOWN_FOR).then(|| Warning {
+    (Duration::from_millis(status.uptime_ms()?) < CRASH_SHOWN_FOR).then(|| Warning {
         what: format!("earlier guests of server {id} ended in {crash}"),
         advice: "the present one has got past it; the log shows how they ended".to_owned(),
     })

@@ -8,6 +8,7 @@ use shared_registers::cluster::Wall;
 use shared_registers::ids::{ServerId, Term};
 
 use crate::health;
+use crate::health::counters::by_name;
 use crate::health::repairs::Replacement;
 use crate::health::walls::ServerWall;
 use crate::health::warnings::Warning;
@@ -124,7 +125,7 @@ impl Snapshot {
 
     /// A server's own word for one of its counters.
     pub(crate) fn counter(&self, id: ServerId, name: &str) -> Option<u64> {
-        health::counter(self.reports[id.index()].as_ref().ok()?, name)
+        by_name(self.reports[id.index()].as_ref().ok()?, name)
     }
 
     /// When and why a guest was started or replaced, by its own word.
@@ -154,6 +155,7 @@ impl Snapshot {
             Cause::DiskHangs => "disk hangs",
             Cause::Recovering => "recovering",
             Cause::CatchingUp => "catching up",
+            Cause::Incomplete => "bad status",
             Cause::CutOff => "cut off",
             Cause::NoSnapshots => "disk full",
             Cause::NotVoting => "not voting",

@@ -12,7 +12,8 @@ use coordination::waiters::Waits;
 use protocol::application::GAUGE_PREFIX;
 use protocol::messages::Status;
 
-use crate::health::{StatusReport, counter, large_limits};
+use crate::health::counters::by_name;
+use crate::health::{StatusReport, large_limits};
 
 /// The spaces in one server's report, by name.
 pub(crate) fn reported_by(status: &Status) -> BTreeMap<&str, Usage> {
@@ -44,7 +45,7 @@ pub(crate) fn spaces(reports: &[StatusReport]) -> Vec<(String, Usage)> {
 /// All that the service stores.
 pub(crate) fn service(reports: &[StatusReport]) -> Option<Fill> {
     let name = format!("{GAUGE_PREFIX}{STORED_BYTES}");
-    let said = current(reports).filter_map(|status| counter(status, &name));
+    let said = current(reports).filter_map(|status| by_name(status, &name));
     let limit = if has_large_limits(reports) { LARGE_TOTAL_BYTES } else { TOTAL_BYTES };
     Some(Fill { used: reached(reports.len() / 2, said)?, limit })
 }

@@ -11,7 +11,8 @@ use serde::Serialize;
 use shared_registers::cluster::{Paths, Wall};
 use shared_registers::ids::ServerId;
 
-use crate::health::{StatusReport, counter};
+use crate::health::StatusReport;
+use crate::health::counters::Counters;
 
 /// The advice for a server without a wall.
 pub(crate) const SET_WALL: &str = "whoever breaks into a guest can read its host's keys; set \
@@ -69,7 +70,7 @@ pub(crate) struct ServerWall {
 
 impl ServerWall {
     fn new(enforced: Option<Wall>, report: &StatusReport) -> ServerWall {
-        let claim = report.as_ref().ok().and_then(|status| counter(status, "wall"));
+        let claim = report.as_ref().ok().and_then(|status| status.wall());
         let (kind, source) = match (enforced, claim) {
             (Some(Wall::Sandbox), _) => (WallKind::Sandbox, Source::Guard),
             (Some(Wall::None), _) => (WallKind::None, Source::Guard),
@@ -128,10 +129,12 @@ pub(crate) struct Resource {
 impl Resource {
     /// Memory and disk.
     pub(crate) fn reported_by(status: &Status) -> [Resource; 2] {
-        ["memory", "disk"].map(|name| Resource {
+        let memory = ("memory", status.memory_bytes(), status.memory_limit_bytes());
+        let disk = ("disk", status.disk_bytes(), status.disk_limit_bytes());
+        [memory, disk].map(|(name, used, limit)| Resource {
             name,
-            used: counter(status, &format!("{name}_bytes")),
-            limit: counter(status, &format!("{name}_limit_bytes")).filter(|limit| *limit > 0),
+            used,
+            limit: limit.filter(|limit| *limit > 0),
         })
     }
 
@@ -147,10 +150,11 @@ pub(crate) mod tests {
     use client::StatusError;
 
     use super::*;
+    use crate::health::counters::tests::completed;
 
     pub(crate) fn reporting(counters: &[(&str, u64)]) -> Status {
         let counters = counters.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect();
-        Status { host_up: true, counters, ..Status::default() }
+        completed(Status { host_up: true, counters, ..Status::default() })
     }
 
     #[test]

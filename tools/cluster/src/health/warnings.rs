@@ -13,8 +13,9 @@ use shared_registers::advice::SET_DURABILITY;
 use shared_registers::ids::ServerId;
 use shared_registers::limits::SLOW_SYNC_MS;
 
+use crate::health::counters::Counters;
 use crate::health::walls::{Resource, ServerWall, WallKind};
-use crate::health::{StatusReport, counter, fixed_keys, is_set, large_limits, repairs, usage};
+use crate::health::{StatusReport, fixed_keys, large_limits, repairs, usage};
 
 /// A space, or a guest's memory or disk, is reported from this percentage on.
 /// `packaging/monitoring/alerts.yml` has the same.
@@ -68,7 +69,7 @@ pub(crate) fn find(
     }
     all.extend(accepts_fixed_keys(reports));
     all.extend((reports.len() == 1).then(alone));
-    let unset = answers().filter(|(_, status)| is_set(status, "durability_unset"));
+    let unset = answers().filter(|(_, status)| status.durability_unset());
     let what = match &Vec::from_iter(unset.map(|(id, _)| id.to_string()))[..] {
         _ if durability_unset => "cluster.toml has no `durability` line".to_owned(),
         [] => return all,
@@ -113,11 +114,11 @@ fn accepts_fixed_keys(reports: &[StatusReport]) -> Option<Warning> {
 
 fn slow_disk(id: usize, status: &Status) -> Option<Warning> {
     let operations = [
-        ("host_sync_ms", SLOW_SYNC_MS, "a sync of its host"),
-        ("snapshot_write_ms", SLOW_WRITE_MS, "a write of its guest's snapshots"),
+        (status.host_sync_ms(), SLOW_SYNC_MS, "a sync of its host"),
+        (status.snapshot_write_ms(), SLOW_WRITE_MS, "a write of its guest's snapshots"),
     ];
-    let slow = operations.into_iter().filter_map(|(name, slow, what)| {
-        let ms = counter(status, name).filter(|ms| *ms >= slow)?;
+    let slow = operations.into_iter().filter_map(|(ms, slow, what)| {
+        let ms = ms.filter(|ms| *ms >= slow)?;
         Some(format!("{what} has taken {ms} ms"))
     });
     let slow = Vec::from_iter(slow);

@@ -13,7 +13,7 @@ use shared_registers::ids::ServerId;
 use tokio::time::{sleep, timeout};
 
 use super::{DEADLINE, Print, liar};
-use crate::health::counter;
+use crate::health::counters::by_name;
 use crate::local::serving;
 use crate::local::supervisor::{Program, Role};
 use crate::local::temp_cluster::{Spec, TempCluster};
@@ -145,6 +145,6 @@ async fn attempt_on_the_key(cluster: &TempCluster, id: ServerId) -> Result<Optio
 
 async fn report_of(cluster: &TempCluster, id: ServerId, name: &str) -> Result<u64> {
     let statuses = cluster.ask_all().await?;
-    let value = statuses.servers().nth(id.index()).and_then(|status| counter(status, name));
+    let value = statuses.servers().nth(id.index()).and_then(|status| by_name(status, name));
     value.with_context(|| format!("guest {id} does not report {name}"))
 }

@@ -9,6 +9,7 @@ use shared_registers::cluster::Paths;
 use super::args::FinishArgs;
 use crate::error::bad_input;
 use crate::health::STATUS_TIMEOUT;
+use crate::health::counters::Counters;
 use crate::remote::unit::UNIT;
 use crate::{health, output, session};
 
@@ -40,9 +41,8 @@ fn check_serving(paths: &Paths) -> Result<()> {
     let keys = clients::operator_keys_of_host(paths, me)?;
     let query = client::query_server(&cluster, &keys, me, STATUS_TIMEOUT);
     let report = session::runtime()?.block_on(query);
-    let is_active = |it: &client::Status| {
-        it.host_up && it.catching_up.is_none() && !health::is_set(it, "host_recovers")
-    };
+    let is_active =
+        |it: &client::Status| it.host_up && it.catching_up.is_none() && !it.host_recovers();
     if !report.is_ok_and(|status| health::is_verified(&status) && is_active(&status)) {
         bail!("nothing was erased, because server {me} does not serve yet; see `difato status`");
     }

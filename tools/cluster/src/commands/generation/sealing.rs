@@ -8,14 +8,15 @@ use client::{Client, ClientConfig, Fallback, query_server};
 use cluster_folder::Folder;
 use cluster_folder::admin::{Admin, plan_path};
 use cluster_folder::plan_file::PlanFile;
-use protocol::generation::{ADMIN_KEY, SEALED_FOR, fingerprint, seal, serves};
+use protocol::generation::{fingerprint, seal, serves};
 use shared_registers::cluster::names;
 use shared_registers::ids::{ClientId, ServerId};
 use tokio::time::sleep;
 
 use super::args::SealArgs;
 use crate::error::bad_input;
-use crate::health::{STATUS_TIMEOUT, StatusReport, counter, is_verified};
+use crate::health::counters::Counters;
+use crate::health::{STATUS_TIMEOUT, StatusReport, is_verified};
 use crate::remote::ssh;
 use crate::session::Operator;
 use crate::{health, output, session};
@@ -89,7 +90,7 @@ fn serving(reports: &[StatusReport]) -> usize {
 fn is_sealed_for(operator: &Operator, next: u64) -> Result<bool> {
     let reports = query(operator)?;
     let current = reports.iter().flatten().filter(|it| it.catching_up.is_none());
-    Ok(current.filter(|it| counter(it, SEALED_FOR) == Some(next)).count() > operator.cluster.f)
+    Ok(current.filter(|it| it.sealed_for() == Some(next)).count() > operator.cluster.f)
 }
 
 /// Fails if the folder has a plan that may be under way, so that no other may take its place. A
@@ -122,7 +123,7 @@ pub(super) fn check_sealable(admin: &Admin, file: &PlanFile) -> Result<()> {
     for (server, report) in file.old.servers.iter().zip(&reports) {
         // A guest that catches up does not report its key yet.
         let known = report.as_ref().ok().filter(|it| is_verified(it) && it.catching_up.is_none());
-        let why = match known.map(|status| counter(status, ADMIN_KEY)) {
+        let why = match known.map(|status| status.admin_key()) {
             Some(None) => "runs a release that cannot be sealed; upgrade it",
             Some(Some(found)) if found != key => {
                 "does not have this admin key; run `difato keys expire --ssh`, and then restart the \

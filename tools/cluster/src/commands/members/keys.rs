@@ -20,7 +20,8 @@ use shared_registers::ids::{ClientId, ServerId};
 
 use super::servers;
 use crate::error::bad_input;
-use crate::health::{STATUS_TIMEOUT, StatusReport, counter, fixed_keys, is_verified};
+use crate::health::counters::Counters;
+use crate::health::{STATUS_TIMEOUT, StatusReport, fixed_keys, is_verified};
 use crate::remote::everywhere;
 use crate::{environment, output, session};
 
@@ -137,7 +138,7 @@ fn check_servers(folder: &Folder, new: Option<&OperatorKeys>) -> Result<Vec<Stat
         // An older guest would take a query with a ticket for an attack, so ask without one first.
         let before = old.as_ref().and_then(|keys| query(cluster, keys, id).ok());
         let before = before.filter(|it| it.host_up && is_verified(it));
-        if before.as_ref().is_some_and(|it| counter(it, fixed_keys::ACCEPTS).is_none()) {
+        if before.as_ref().is_some_and(|it| it.accepts_fixed_keys().is_none()) {
             return Err(bad_input(format!(
                 "guest {id} runs a release without expiring keys; upgrade all servers first"
             )));

@@ -15,7 +15,8 @@ use shared_registers::layout::read;
 use shared_registers::words::{MappedReadOnly, Words};
 
 use crate::error::bad_input;
-use crate::health::{counter, is_verified};
+use crate::health::counters::Counters;
+use crate::health::is_verified;
 use crate::session;
 
 /// How long a running host agent may take to use a new list.
@@ -69,7 +70,7 @@ pub(super) fn check_ready(folder: &Folder, old: &Roster, new: &Roster) -> Result
     };
     let query = client::query_status(&folder.cluster, &keys, STATUS_WITHIN);
     for (server, status) in session::runtime()?.block_on(query).into_iter().enumerate() {
-        if status.is_ok_and(|it| is_verified(&it) && counter(&it, "client_list").is_none()) {
+        if status.is_ok_and(|it| is_verified(&it) && it.client_list().is_none()) {
             return Err(bad_input(format!(
                 "guest {server} runs a release that cannot change clients; update all host agents \
                  and guests first"

@@ -4,10 +4,11 @@
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use protocol::lanes::{SHARES_KEYS, switch};
+use protocol::lanes::switch;
 use protocol::messages::Status;
 
-use crate::health::{counter, readiness};
+use crate::health::counters::Counters;
+use crate::health::readiness;
 use crate::session::Operator;
 use crate::{output, session};
 
@@ -25,6 +26,6 @@ pub(super) fn run(dir: &Path) -> Result<()> {
 }
 
 fn shares_keys(status: &Status) -> Result<bool, String> {
-    let shares = counter(status, SHARES_KEYS).map(|shares| shares == 1);
+    let shares = status.shares_keys().map(|shares| shares == 1);
     shares.ok_or_else(|| "runs a release that cannot share keys; upgrade".to_owned())
 }

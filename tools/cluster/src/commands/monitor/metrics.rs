@@ -15,9 +15,10 @@ use shared_registers::ids::ServerId;
 
 use super::counters;
 use super::counters::{DROPS, EVENTS, LEVELS, RECORDS, REFUSALS};
+use crate::health::counters::{Counters, by_name};
 use crate::health::snapshot::Snapshot;
 use crate::health::walls::ServerWall;
-use crate::health::{counter, is_verified, usage};
+use crate::health::{is_verified, usage};
 
 type Labels = Vec<(&'static str, String)>;
 
@@ -179,7 +180,7 @@ fn add_status(to: &mut Scope, of: &Snapshot, id: ServerId, status: &Status) {
         to.number("host_ring_used_bytes", *used, "Used bytes of a stream's ring");
         to.number("host_ring_size_bytes", *size, "The size of a stream's ring");
     }
-    let links = counter(status, "host_connected_to");
+    let links = status.host_connected_to();
     for peer in ids().filter(|peer| *peer != id) {
         let up = links.map(|hosts| hosts >> peer.0 & 1);
         to.with("peer", peer).number("host_link_up", up, "1 if the peer's host and guest are up");
@@ -189,16 +190,16 @@ fn add_status(to: &mut Scope, of: &Snapshot, id: ServerId, status: &Status) {
 fn add_counters(to: &mut Scope, status: &Status) {
     for (name, _) in REFUSALS.iter().chain(DROPS) {
         let (by, reason) = counters::split(name);
-        let (metric, count) = (format!("{by}_refusals_total"), counter(status, name));
+        let (metric, count) = (format!("{by}_refusals_total"), by_name(status, name));
         to.with("reason", reason).number(&metric, count, "Input that was refused");
     }
     for (name, kind) in RECORDS {
-        let count = counter(status, name);
+        let count = by_name(status, name);
         to.with("kind", kind).number("host_records_total", count, "Records added to its stream");
     }
     for (table, suffix) in [(EVENTS, "_total"), (LEVELS, "")] {
         for (name, help) in table {
-            let Some(value) = counter(status, name) else { continue };
+            let Some(value) = by_name(status, name) else { continue };
             let (metric, per_unit) = conventional(name);
             to.float(&(metric + suffix), value as f64 / per_unit, help);
         }

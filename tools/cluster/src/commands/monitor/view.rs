@@ -15,10 +15,11 @@ use super::counters;
 use super::counters::{DROPS, RECORDS, REFUSALS};
 use super::limits::{CHART_POINTS, EVENTS, RATE_POINTS};
 use crate::health::attention::Item;
+use crate::health::counters::{Counters, by_name};
 use crate::health::liars::Lie;
+use crate::health::reaches;
 use crate::health::snapshot::Snapshot;
 use crate::health::walls::{Resource, ServerWall};
-use crate::health::{counter, reaches};
 
 /// The present state and the recent past.
 #[derive(Clone, Default, Serialize)]
@@ -111,13 +112,14 @@ struct Event {
 
 impl Report {
     fn new(id: ServerId, n: usize, status: &Status) -> Report {
-        let count = |name| counter(status, name).unwrap_or(0);
-        let host = match (status.host_up, count("host_still_ms"), count("host_recovers")) {
-            (false, ..) => "stopped",
-            (_, 1.., _) => "stalled",
-            (_, _, 1) => "recovering",
-            _ => "running",
-        };
+        let count = |name| by_name(status, name).unwrap_or(0);
+        let host =
+            match (status.host_up, status.host_still_ms().unwrap_or(0), status.host_recovers()) {
+                (false, ..) => "stopped",
+                (_, 1.., _) => "stalled",
+                (_, _, true) => "recovering",
+                _ => "running",
+            };
         let counted = |table: &[(&'static str, &'static str)]| {
             let all = table.iter().map(|&(counter, why)| Refusal {
                 by: counters::split(counter).0,
@@ -135,7 +137,7 @@ impl Report {
             chain: status.chain.to_string(),
             links: links.map(|peer| peer.0).collect(),
             records: RECORDS.map(|(name, _)| count(name)),
-            stream_bytes: count("host_admitted_bytes"),
+            stream_bytes: status.host_admitted_bytes().unwrap_or(0),
             percent_used: Resource::reported_by(status).map(Resource::percent),
             refusals: counted(REFUSALS),
             drops: counted(DROPS),
@@ -194,7 +196,8 @@ impl View {
     /// The mean time of the requests that the sequencer has timed since the last round.
     fn timed_since_last_round(&mut self, now: &Snapshot) -> Option<Duration> {
         let timed = now.sequencer().and_then(|id| {
-            Some((id, now.counter(id, "requests_timed")?, now.counter(id, "requests_timed_us")?))
+            let status = now.reports[id.index()].as_ref().ok()?;
+            Some((id, status.requests_timed()?, status.requests_timed_us()?))
         });
         let (before, (id, count, us)) = (std::mem::replace(&mut self.timed, timed)?, timed?);
         let mean = us.checked_sub(before.2)?.checked_div(count.checked_sub(before.1)?)?;
