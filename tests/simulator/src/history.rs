@@ -338,6 +338,8 @@ pub enum Event {
         /// The servers that must make progress from now on.
         correct: Vec<ServerId>,
     },
+    /// The guards begin to replace their guests in turn.
+    TurnsBegin,
     /// Faults resume after a fault-free period.
     FaultsResumed,
     /// Every record that was admitted, at the end of the run.

@@ -15,6 +15,7 @@ use shared_registers::ids::{Micros, ServerId};
 use crate::engine::Sim;
 use crate::guard::Guard;
 use crate::guest::Guest;
+use crate::history::Event;
 
 /// How often the guards look.
 const GUARDS_EVERY: Micros = Micros::from_ms(100);
@@ -95,6 +96,7 @@ impl Sim {
             return; // No guest can be spared.
         }
         let period = Micros(TURN.0 * self.plan.n as u64);
+        self.history.push(self.now, Event::TurnsBegin);
         self.restart_guards(Some(period));
         // A guard skips the turn in which it starts. A compromised guest can hold up the others
         // until its own turn, and can leave its successor a full ring (U1).
@@ -118,6 +120,8 @@ impl Sim {
         for server in &mut self.servers {
             server.guard = Guard::new(server.config.geometry, period, self.now);
             server.guard.on_start(self.now, (server.read.clone(), server.write.clone()));
+            // A slow start is a fault too, and could outlast such a short turn.
+            server.config.start_pause = None;
             server.config.tick_every = server.guard.tick;
             server.guest.iter_mut().for_each(|guest| guest.tick_every(server.guard.tick));
         }

@@ -8,7 +8,7 @@ use super::beliefs::Process;
 use super::{Beliefs, NEVER, Truth};
 
 /// Time for a new connection, a sync, and a server's pause between two frames.
-const ANNOUNCE_WITHIN: Micros = Micros::from_ms(500);
+pub(super) const ANNOUNCE_WITHIN: Micros = Micros::from_ms(500);
 /// How long a client may stay idle although it knows of news.
 const COLLECT_WITHIN: Micros = Micros::from_ms(20);
 /// What each failed request adds to that: the pause before a retry, and a late timer.

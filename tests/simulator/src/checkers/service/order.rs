@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use shared_registers::ids::{Micros, OrderId, OrderNumber};
 
 use super::NEVER;
+use super::news::ANNOUNCE_WITHIN;
 use crate::checkers::steps::Step;
 use crate::checkers::{Events, Facts};
 use crate::history::Event;
@@ -70,12 +71,21 @@ pub(super) fn of(
             _ => {}
         }
     }
-    note_spread(events, facts, &mut all);
+    note_spread(events, NEVER, facts, &mut all);
+    // A new guest executes the requests again, which must not excuse news that was late before.
+    if let Some(turns) = events.iter().position(|(_, event)| *event == Event::TurnsBegin) {
+        note_spread(&events[..turns], events[turns].0.since(ANNOUNCE_WITHIN), facts, &mut all);
+    }
     Ok((all, undone))
 }
 
-/// Sets [`Ordered::everywhere`].
-fn note_spread(events: &Events, facts: &Facts, all: &mut BTreeMap<OrderNumber, Ordered>) {
+/// Sets [`Ordered::everywhere`], where that is not after `until`.
+fn note_spread(
+    events: &Events,
+    until: Micros,
+    facts: &Facts,
+    all: &mut BTreeMap<OrderNumber, Ordered>,
+) {
     let mut settled = Micros(0);
     let mut last = BTreeMap::new();
     for (at, event) in events {
@@ -89,7 +99,9 @@ fn note_spread(events: &Events, facts: &Facts, all: &mut BTreeMap<OrderNumber, O
         }
     }
     for (order, request) in all {
-        settled = settled.max(last[order]);
-        request.everywhere = settled;
+        settled = settled.max(last.get(order).copied().unwrap_or(NEVER));
+        if settled <= until {
+            request.everywhere = settled;
+        }
     }
 }
