@@ -39,6 +39,7 @@ pub(crate) fn follow(path: &Path, mapping: &mut Option<Mapping>, core: &mut Repl
         *mapping = None;
         *mapping = Mapping::open(path);
         core.watch.attach(mapping.as_ref().map(|it| it.file.clone()));
+        mapping.take_if(|_| !core.watch.is_attached());
     }
 }
 

@@ -74,7 +74,7 @@ fn l3_ticks_begin_and_end_with_the_lease() {
     assert_eq!(cluster.hosts.copied(0, 0), 0);
     request(&mut cluster, 1);
     cluster.pass(5 * TICK_MS);
-    assert_eq!(cluster.hosts.copied_all(0), [4; 3]);
+    assert_eq!(cluster.hosts.copied_all(0), [5; 3], "the request, three ticks and a beat");
 }
 
 #[test]
