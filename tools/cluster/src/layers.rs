@@ -23,8 +23,8 @@ const BANNED: [(&str, &str); 7] = [
     ("File::create", "a method of LockedFolder"),
     ("fs::remove_", "a method of LockedFolder"),
 ];
-/// It marks the demo's temporary folder.
-const MAY_WRITE: &str = "commands/demo/liar.rs";
+/// These mark the demo's temporary folder, and rotate logs.
+const MAY_WRITE: [&str; 2] = ["commands/demo/liar.rs", "local/supervisor/log.rs"];
 
 fn source(name: &str) -> std::path::PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(name)
@@ -99,7 +99,9 @@ fn each_way_to_write_a_wrong_import_is_noticed() {
 
 #[test]
 fn no_command_writes_renames_or_locks_a_file_by_itself() {
-    for (name, code) in files("").into_iter().filter(|(name, _)| name != MAY_WRITE) {
+    for (name, code) in
+        files("").into_iter().filter(|(name, _)| !MAY_WRITE.contains(&name.as_str()))
+    {
         for (call, instead) in BANNED {
             assert!(!code.contains(call), "{name} has `{call}`; use {instead}");
         }

@@ -45,7 +45,8 @@ pub(crate) fn rename(from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result
 
 pub(crate) fn sync_file(file: &File) -> io::Result<()> {
     may_fail()?;
-    file.sync_all()
+    // The tests take thousands of these steps, and cut no power.
+    if cfg!(test) { Ok(()) } else { file.sync_all() }
 }
 
 /// Syncs a file, or the entries of a folder, to disk.

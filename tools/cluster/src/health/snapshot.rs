@@ -170,11 +170,13 @@ pub(crate) mod tests {
     use shared_registers::ids::OrderNumber;
 
     use super::*;
+    use crate::health::counters::tests::completed;
 
     /// Two correct servers, and the report of a third.
     pub(crate) fn beside(third: StatusReport, delivered: u64) -> Snapshot {
         let delivered = OrderNumber(delivered);
-        let correct = Status { host_up: true, term: Term(4), delivered, ..Status::default() };
+        let correct =
+            completed(Status { host_up: true, term: Term(4), delivered, ..Status::default() });
         let reports = vec![Ok(correct.clone()), Ok(correct), third];
         let orders = health::can_order(1, &reports);
         Snapshot::new(reports, orders, vec![false; 3], &[], false)
@@ -193,7 +195,7 @@ pub(crate) mod tests {
         let names = names.into_iter().chain(["host_records_propose", "host_records_accept"]);
         let names = names.chain(["wall", "memory_bytes", "memory_limit_bytes"]);
         let names = names.chain(["uptime_ms", "replaced_for", "turns_missed", "turn_blocked_by"]);
-        Status {
+        completed(Status {
             host_up: true,
             term: Term(value),
             delivered: OrderNumber(value),
@@ -201,7 +203,7 @@ pub(crate) mod tests {
             rings: vec![(value, value); 1000],
             counters: names.cycle().take(1000).map(|name| (name.to_owned(), value)).collect(),
             ..Status::default()
-        }
+        })
     }
 
     #[test]
