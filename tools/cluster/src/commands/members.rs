@@ -50,6 +50,9 @@ pub fn run(command: ClientCommand) -> Result<()> {
 }
 
 fn make(change: &Change, args: &ChangeArgs) -> Result<()> {
+    if args.ssh {
+        everywhere::check_sudo(&args.folder.dir)?;
+    }
     let folder = Folder::lock_as_owner(&args.folder.dir)?;
     let (old, signer) = current_list(&folder)?;
     let ids = chosen_ids(change, &old, folder.cluster.clients)?;
@@ -109,6 +112,9 @@ fn chosen_ids(change: &Change, list: &ClientList, initial: u32) -> Result<BTreeS
 fn apply(file: Option<&Path>, args: &ChangeArgs) -> Result<()> {
     // The folder's owner may be unable to read this file, so read it before taking the lock.
     let given = file.map(ClientList::read).transpose()?;
+    if args.ssh {
+        everywhere::check_sudo(&args.folder.dir)?;
+    }
     let folder = Folder::lock_as_owner(&args.folder.dir)?;
     let Some(list) = (if given.is_some() { given } else { folder.list()? }) else {
         return Err(bad_input(format!(

@@ -1,6 +1,7 @@
 //! `difato backup --ssh`: the operator's folder goes in, and the state on a server's machine comes
 //! out. No key leaves that machine.
 
+use std::io::Read;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
@@ -43,8 +44,9 @@ fn fetch_from(
     let mut words = vec!["difato", "backup", "--dir", unit::DIR, "--no-keys", "-"];
     words.extend(["--timeout", &timeout]);
     words.extend(allow_stale.then_some("--allow-stale"));
-    let read =
-        |output| Archive::read(output).map_err(|why| anyhow!("its backup is unusable: {why}"));
+    let read = |output: &mut dyn Read| {
+        Archive::read(output).map_err(|why| anyhow!("its backup is unusable: {why}"))
+    };
     let mut archive = ssh::read(server, &words, read)?;
     ensure!(archive.config.cluster()?.id() == cluster.id(), "it belongs to another cluster");
     // The keys come from this folder, which may be prepared although the servers are not.

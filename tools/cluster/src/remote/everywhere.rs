@@ -2,6 +2,7 @@
 //! applies it.
 
 use std::fs::File;
+use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 use cluster_folder::Folder;
@@ -83,4 +84,9 @@ pub(crate) fn apply_if_changed(paths: &Paths, planned: &str) -> Result<()> {
         return Ok(());
     }
     apply(&folder).check(&folder)
+}
+
+/// Call this before the folder changes. See [`ssh::check_sudo`].
+pub(crate) fn check_sudo(dir: &Path) -> Result<()> {
+    ssh::check_sudo(&Folder::open(dir)?.cluster.servers)
 }

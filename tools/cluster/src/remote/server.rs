@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::Read;
-use std::process::{ChildStdout, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -55,7 +55,7 @@ pub(crate) fn switch(
     server: &ServerAddresses,
     how: Switch,
     (input, plan_bytes): (Stdio, usize),
-    follow: impl FnOnce(ChildStdout) -> Result<()>,
+    follow: impl FnOnce(&mut dyn Read) -> Result<()>,
 ) -> Result<()> {
     let (script, flags) = match how {
         Switch::Restore { before } => {

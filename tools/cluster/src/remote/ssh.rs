@@ -3,20 +3,37 @@
 //! A server's trusted address and the words of a command go in. Its output, or one line about its
 //! failure, comes out.
 
-use std::fmt;
 use std::fs::File;
-use std::io::{Read, Seek, SeekFrom};
-use std::process::{ChildStdout, Command, Stdio};
+use std::io::{BufRead, BufReader, Read, Seek, SeekFrom};
+use std::process::{Command, Stdio};
+use std::{fmt, io, thread};
 
 use anyhow::{Context, Result, anyhow};
 use cluster_folder::shell::quote;
 use shared_registers::cluster::ServerAddresses;
 
 use crate::addresses;
+use crate::error::{BadInput, bad_input};
 
-/// No terminal may change the bytes, and a dead machine must not hold up the command for long.
-const OPTIONS: [&str; 5] = ["-T", "-o", "ConnectTimeout=20", "-o", "ServerAliveInterval=15"];
-const AS_ROOT: &str = r#"[ "$(id -u)" = 0 ] || set -- sudo -n "$@"; exec "$@""#;
+/// Whatever the configuration says for a person's login, no terminal may change the bytes, and no
+/// other command or forwarding may run. A dead machine must not hold up the command for long.
+const OPTIONS: [&str; 5] = [
+    "RequestTTY=no",
+    "RemoteCommand=none",
+    "PermitLocalCommand=no",
+    "ClearAllForwardings=yes",
+    "ServerAliveInterval=15",
+];
+const CONNECT_SECONDS: u32 = 20;
+/// A machine that is down must not delay a revocation for long.
+const PROBE_SECONDS: u32 = 3;
+/// What comes before this line, on stdout or stderr, is from a banner or from the login shell.
+const MARK: &str = "difato-output-follows";
+const AS_ROOT: &str = r#"[ "$(id -u)" = 0 ] || set -- env LC_ALL=C sudo -n "$@"; "#;
+/// What the kinds of sudo say if they need a person.
+const SUDO_ASKS: [&str; 3] = ["password is required", "authentication is required", "have a tty"];
+/// The most output that is searched for the [`MARK`].
+const MAX_GREETING_BYTES: u64 = 1 << 20;
 /// How much of the end of a command's errors is shown.
 const MAX_ERROR_BYTES: u64 = 1000;
 
@@ -30,8 +47,8 @@ pub(super) fn run_plain(server: &ServerAddresses, words: &[&str]) -> Result<()> 
     read(server, words, drain)
 }
 
-fn drain(mut output: ChildStdout) -> Result<()> {
-    Ok(std::io::copy(&mut output, &mut std::io::sink()).map(drop)?)
+fn drain(output: &mut dyn Read) -> Result<()> {
+    Ok(io::copy(output, &mut io::sink()).map(drop)?)
 }
 
 /// What a command that has failed has said, and its exit code.
@@ -55,7 +72,7 @@ pub(crate) fn exit_code(error: &anyhow::Error) -> Option<i32> {
 pub(super) fn read<T>(
     server: &ServerAddresses,
     words: &[&str],
-    read: impl FnOnce(ChildStdout) -> Result<T>,
+    read: impl FnOnce(&mut dyn Read) -> Result<T>,
 ) -> Result<T> {
     exchange(server, words, Stdio::null(), read)
 }
@@ -70,21 +87,65 @@ pub(super) fn exchange<T>(
     server: &ServerAddresses,
     words: &[&str],
     input: Stdio,
-    read: impl FnOnce(ChildStdout) -> Result<T>,
+    read: impl FnOnce(&mut dyn Read) -> Result<T>,
 ) -> Result<T> {
+    let machine = addresses::machine(&server.trusted);
+    call(&machine, (AS_ROOT, CONNECT_SECONDS), words, input, read)
+}
+
+/// Runs a command as the user who logs in. Returns the start of its output.
+pub(super) fn run_as_user(machine: &str, words: &[&str], input: Stdio) -> Result<String> {
+    call(machine, ("", CONNECT_SECONDS), words, input, |output| {
+        let mut said = Vec::new();
+        output.take(MAX_ERROR_BYTES).read_to_end(&mut said)?;
+        drain(output)?;
+        Ok(String::from_utf8_lossy(&said).replace(|c: char| c.is_control() && c != '\n', " "))
+    })
+}
+
+/// Fails if sudo wants a password on any of these machines. Other trouble is left to the command.
+pub(crate) fn check_sudo(servers: &[ServerAddresses]) -> Result<()> {
+    for machine in servers.iter().map(|server| addresses::machine(&server.trusted)) {
+        let words = ["difato", "--version"];
+        let probe = call(&machine, (AS_ROOT, PROBE_SECONDS), &words, Stdio::null(), drain);
+        if let Some(why) = probe.err().filter(|error| error.is::<BadInput>()) {
+            return Err(bad_input(format!("nothing was changed, because {why}")));
+        }
+    }
+    Ok(())
+}
+
+/// A pipe that `write` fills meanwhile. The reader must notice an input that is cut off.
+pub(crate) fn feed(
+    write: impl FnOnce(io::PipeWriter) -> io::Result<()> + Send + 'static,
+) -> Result<Stdio> {
+    let (reader, writer) = io::pipe().context("cannot create a pipe")?;
+    thread::spawn(move || write(writer));
+    Ok(reader.into())
+}
+
+fn call<T>(
+    machine: &str,
+    (as_whom, connect_seconds): (&str, u32),
+    words: &[&str],
+    input: Stdio,
+    read: impl FnOnce(&mut dyn Read) -> Result<T>,
+) -> Result<T> {
+    let script = format!(r#"echo {MARK}; echo {MARK} >&2; {as_whom}exec "$@""#);
     // The login shell may be of any kind, so it gets only quoted words.
-    let words = ["sh", "-c", AS_ROOT, "sh"].into_iter().chain(words.iter().copied());
+    let words = ["exec", "sh", "-c", &script, "sh"].into_iter().chain(words.iter().copied());
     let mut errors = tempfile::tempfile().context("cannot create a temporary file")?;
     let mut child = Command::new("ssh")
-        .args(OPTIONS)
-        .args(["--", &addresses::machine(&server.trusted)])
+        .args(OPTIONS.into_iter().flat_map(|option| ["-o", option]))
+        .args(["-o", &format!("ConnectTimeout={connect_seconds}"), "--", machine])
         .arg(Vec::from_iter(words.map(quote)).join(" "))
         .stdin(input)
         .stdout(Stdio::piped())
         .stderr(errors.try_clone()?)
         .spawn()
         .map_err(|error| anyhow!("cannot run ssh: {error}"))?;
-    let result = read(child.stdout.take().expect("it is piped"));
+    let output = after_mark(child.stdout.take().expect("it is piped"));
+    let result = output.and_then(|mut output| read(&mut output));
     let status = child.wait().context("cannot wait for ssh")?;
     if status.success() {
         return result;
@@ -92,9 +153,29 @@ pub(super) fn exchange<T>(
     let start = errors.metadata()?.len().saturating_sub(MAX_ERROR_BYTES);
     let mut said = Vec::new();
     errors.seek(SeekFrom::Start(start))?;
-    errors.take(MAX_ERROR_BYTES).read_to_end(&mut said)?;
+    after_mark(errors.take(MAX_ERROR_BYTES))?.read_to_end(&mut said)?;
     let said = one_line(&said).unwrap_or_else(|| format!("ssh ended with {status}"));
+    if said.contains("sudo") && SUDO_ASKS.iter().any(|words| said.contains(words)) {
+        return Err(bad_input(format!(
+            "sudo on {machine} wants a password or a terminal; give your user NOPASSWD there, or \
+             set `User root` for it in ~/.ssh/config"
+        )));
+    }
     Err(Failed(said, status.code()).into())
+}
+
+/// What follows the [`MARK`]. A command that is forced in `authorized_keys` prints none, and then
+/// all output counts.
+fn after_mark(output: impl Read) -> Result<impl Read> {
+    let (mut output, mut before, mark) = (BufReader::new(output), Vec::new(), format!("{MARK}\n"));
+    let mut greeting = output.by_ref().take(MAX_GREETING_BYTES);
+    while greeting.read_until(b'\n', &mut before)? > 0 {
+        if before.ends_with(mark.as_bytes()) {
+            before.clear();
+            break;
+        }
+    }
+    Ok(io::Cursor::new(before).chain(output))
 }
 
 /// What another program has printed, as one line without control characters.
@@ -104,4 +185,17 @@ pub(crate) fn one_line(said: &[u8]) -> Option<String> {
     let lines = lines.map(|line| line.trim_end_matches('.')).filter(|line| !line.is_empty());
     let line = Vec::from_iter(lines).join(", ").replace(char::is_control, " ");
     Some(line).filter(|line| !line.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_comes_before_the_first_mark_is_dropped() {
+        let rest = |text: &str| io::read_to_string(after_mark(text.as_bytes()).unwrap()).unwrap();
+        assert_eq!(rest(&format!("Ready\nno line end{MARK}\na\n{MARK}\n")), format!("a\n{MARK}\n"));
+        let unmarked = "line\n".repeat(MAX_GREETING_BYTES as usize / 4);
+        assert!(rest(&unmarked) == unmarked);
+    }
 }

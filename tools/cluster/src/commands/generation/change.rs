@@ -93,6 +93,7 @@ fn unfinished(
     }
     let same_hosts = servers.is_none_or(|servers| hosts(servers) == hosts(&file.new.servers));
     if same_hosts && restores == args.backup.is_some() {
+        ssh::check_sudo(&file.new.servers)?;
         say(&format!("Continuing the plan of {} in plan.toml.", date(file.plan().time.0)));
         if restores {
             replaced::check_stopped(admin, &file)?;
@@ -111,6 +112,7 @@ fn unfinished(
 }
 
 fn plan(admin: &Admin, servers: &[ServerAddresses], args: &ChangeArgs) -> Result<PlanFile> {
+    ssh::check_sudo(servers)?;
     let unchanged = |error: anyhow::Error| error.context("nothing was changed");
     let offers = servers.iter().map(prepare).collect::<Result<Vec<_>>>().map_err(unchanged)?;
     let backup = args.backup.as_deref().map(|it| Backup::read(it, args.before)).transpose()?;

@@ -54,7 +54,7 @@ pub enum ClientCommand {
     },
     /// Show all clients and, on a host, which version of the list each host uses.
     List(FolderArgs),
-    /// Write a client's files to stdout, for `difato client install` on its machine.
+    /// Take a client's files to its machine, or write them to stdout for `difato client install`.
     #[command(after_help = EXPORT)]
     Export(ExportArgs),
     /// Unpack a client's files for this user. Commands such as `difato lock` then find them.
@@ -67,7 +67,7 @@ follow without a restart. For servers on other machines, give --ssh, or run `dif
 there with a copy of keys/clients.key. See docs/client-keys.md.";
 
 const EXPORT: &str = "\
-Example: difato client export --dir c --id 1-3 | ssh app difato client install -";
+Example: difato client export --dir c --id 1 --to app";
 
 /// `difato client export`.
 #[derive(Args)]
@@ -78,6 +78,9 @@ pub struct ExportArgs {
     /// The client's id, or several such as 1,4-6. Each running command needs an id of its own.
     #[arg(long, value_name = "IDS", value_parser = ids)]
     pub(crate) id: BTreeSet<u32>,
+    /// Install the files on this machine over ssh, for the user who logs in there.
+    #[arg(long, value_name = "[USER@]MACHINE")]
+    pub(crate) to: Option<String>,
 }
 
 /// `difato client install`.

@@ -77,6 +77,9 @@ fn prepare(dir: &Path, admin_key: Option<PublicKey>) -> Result<()> {
 }
 
 fn expire(args: &ExpireArgs) -> Result<()> {
+    if args.ssh {
+        everywhere::check_sudo(&args.dir)?;
+    }
     let (mut folder, at) = (Folder::lock_as_owner(&args.dir)?, args.dir.display());
     if !args.ssh && folder.servers().next().is_none() {
         return Err(bad_input(format!(

@@ -10,16 +10,23 @@ use cluster_folder::clients::install::check_keys;
 use cluster_folder::files::cannot_replace;
 use cluster_folder::shell::quote_path;
 use shared_registers::cluster::Paths;
+use zeroize::Zeroizing;
 
 use crate::commands::members::args::{ExportArgs, InstallArgs};
 use crate::error::bad_input;
-use crate::{environment, output};
+use crate::{environment, output, remote};
 
 pub(super) fn export(args: &ExportArgs) -> Result<()> {
     let paths = Paths::new(&args.dir);
     check_keys(&paths, &args.id)?;
-    let stdout = output::for_bundle("difato client install")?;
-    Writer::start(stdout, &paths, &Party::Clients(args.id.clone()))?.finish(|| Ok(()))
+    let party = Party::Clients(args.id.clone());
+    let Some(machine) = &args.to else {
+        let stdout = output::for_bundle("difato client install")?;
+        return Writer::start(stdout, &paths, &party)?.finish(|| Ok(()));
+    };
+    let mut bundle = Zeroizing::new(Vec::new());
+    Writer::start(&mut *bundle, &paths, &party)?.finish(|| Ok(()))?;
+    output::print(&format!("{machine}: {}", remote::client::install(machine, bundle)?.trim_end()))
 }
 
 pub(super) fn install(args: &InstallArgs) -> Result<()> {

@@ -32,6 +32,7 @@ pub(super) fn run(args: &UpgradeArgs) -> Result<()> {
     if let Some(why) = trouble(cluster.f, &reports) {
         return Err(anyhow!("nothing was upgraded, because not all servers serve: {why}"));
     }
+    ssh::check_sudo(&cluster.servers)?;
     for server in &cluster.servers {
         let name = ssh::name(server);
         let stopped = |why: String| {

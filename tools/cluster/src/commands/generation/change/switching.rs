@@ -122,7 +122,7 @@ impl Switches {
         thread::spawn(move || {
             // The command may have given up.
             let tell = |state| _ = events.send((run, state));
-            let follow = |output: std::process::ChildStdout| {
+            let follow = |output: &mut dyn Read| {
                 for line in BufReader::new(output.take(MAX_OUTPUT_BYTES)).lines() {
                     match line? {
                         line if line.starts_with(READY) => tell(State::Ready),
