@@ -112,3 +112,20 @@ pub fn operator_keys_of_host(paths: &Paths, id: ServerId) -> Result<OperatorKeys
 pub fn operator_keys(client_0: &[Secret]) -> OperatorKeys {
     OperatorKeys { replies: client_0.iter().map(|key| operator_key(&key.mac_key())).collect() }
 }
+
+/// Fails unless these public keys of the first clients fit the key files that the folder has.
+pub fn check_first_publics(folder: &Folder, publics: &[PublicKey]) -> Result<()> {
+    let changed = folder.list()?.map(|list| list.roster.members).unwrap_or_default();
+    for (id, public) in (0..).zip(publics).filter(|(id, _)| !changed.contains_key(id)) {
+        let path = folder.paths.client_keys(ClientId(id));
+        let own = load_keys(&path).map(|keys: ClientKeys| SigningKey::new(&keys.signing).public());
+        if own.is_ok_and(|own| own != *public) {
+            return Err(bad_input(format!(
+                "a host or the backup has another public key for client {id} than {}; if that file \
+                 is right, distrust them",
+                path.display()
+            )));
+        }
+    }
+    Ok(())
+}

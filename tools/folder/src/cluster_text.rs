@@ -95,6 +95,20 @@ impl ClusterText {
         self.set_line("admin_key", &hex::encode(key.bytes()), "The public half of keys/admin.key.")
     }
 
+    /// Takes all that clients trust from the operator's text, because a host has written this one.
+    pub fn take_trusted_lines(&mut self, operators: &ClusterText) -> Result<()> {
+        let from: DocumentMut = operators.0.parse()?;
+        self.edit(|file| {
+            for key in ["clients", "sealing_keys", "admin_key", "plan"] {
+                match from.get(key).and_then(Item::as_value) {
+                    Some(value) => set(&mut file[key], value.clone()),
+                    None => drop(file.remove(key)),
+                }
+            }
+            Ok(())
+        })
+    }
+
     /// Sets a value outside the tables. A new line gets the comment.
     fn set_line(&mut self, key: &str, value: &str, comment: &str) -> Result<()> {
         self.edit(|file| {

@@ -39,6 +39,7 @@ const KINDS: &[(&str, &[Rule])] = &[
     ("server.toml",              &[InServerBundle, RenewedAtSwitch]),
     ("cluster.toml",             &[RenewedAtSwitch]),
     ("plan.toml",                &[Secret]),
+    ("plan.backup",              &[Secret]),
     ("retired.toml",             &[InServerBundle, EndsAtSwitch]),
     ("keys/host-#.key",          &[Secret, InBackup, InServerBundle, EndsAtSwitch]),
     ("keys/host-#.x25519.key",   &[Secret, InBackup, InServerBundle, EndsAtSwitch]),

@@ -18,8 +18,8 @@ use shared_registers::ids::{ClientId, ServerId};
 use crate::cluster_text::ClusterText;
 use crate::new_folder::{add_file, add_keys};
 use crate::plan_file::PlanFile;
+use crate::state::backup::Backup;
 use crate::state::planned;
-use crate::state::planned::Backup;
 use crate::{creation, folder, host, server_settings, staging};
 
 /// Locked by the running command. It holds the plan's id while that command waits for the seal.

@@ -1,7 +1,7 @@
 //! `plan.toml`: a signed plan, with what only hosts need. Text goes in, and a checked plan comes
 //! out.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use client::generation::advance;
@@ -14,8 +14,9 @@ use shared_registers::crypto::{Digest, PublicKey};
 use crate::admin::plan_path;
 use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
-use crate::files::read_text;
-use crate::{LockedFolder, folder, steps};
+use crate::files::{cannot_replace, read_text};
+use crate::state::backup::Backup;
+use crate::{LockedFolder, folder, state, steps};
 
 /// The plan's digest covers it.
 #[derive(Clone, Serialize, Deserialize)]
@@ -143,8 +144,20 @@ impl LockedFolder {
         folder::write(&self.paths, &path, text.as_bytes())
     }
 
+    /// Writes the backup that hosts get with the plan, and returns its path.
+    pub fn write_plan_backup(&self, backup: &Backup) -> Result<PathBuf> {
+        let path = plan_path(&self.paths).with_extension("backup");
+        (steps::remove(&path)
+            .and_then(|()| state::save(&backup.for_hosts, self.paths.dir(), &path)))
+        .map_err(|error| cannot_replace(&path, error))?;
+        Ok(path)
+    }
+
     /// The change is done.
     pub fn remove_plan(&self) -> Result<()> {
-        steps::remove(&plan_path(&self.paths)).context("cannot remove plan.toml")
+        let path = plan_path(&self.paths);
+        steps::remove(&path.with_extension("backup"))
+            .and_then(|()| steps::remove(&path))
+            .context("cannot remove plan.toml")
     }
 }

@@ -9,15 +9,18 @@
 //! | `stores` | loads and verifies snapshots |
 //! | `in_flight` | commits the batches whose votes are not in the read file yet |
 //! | `archive` | the format of a backup |
-//! | `restore` | reads a backup, and writes a whole cluster from it |
+//! | `own_files` | what a backup takes from the folder, and not from a host |
+//! | `backup`, `restore` | a backup that is read and verified; a whole cluster from it |
 //! | `planned` | the first state of a plan's generation |
 //! | `read_file` | the first read file of a restored server |
 
 pub mod archive;
+pub mod backup;
 mod capture;
 mod hosts;
 mod in_flight;
 mod limits;
+mod own_files;
 pub mod planned;
 mod read_file;
 pub mod restore;
@@ -38,12 +41,11 @@ use zeroize::Zeroizing;
 use self::limits::MAX_FILE_BYTES;
 use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
-use crate::files::{is_plain_name, open_regular};
-use crate::kinds::Rule;
+use crate::files::open_regular;
 use crate::state::archive::{Archive, Format, Header};
 use crate::state::stores::Stores;
 use crate::steps::sync_parent;
-use crate::{clients, kinds, server_settings};
+use crate::{clients, server_settings};
 
 /// The state on this machine, without keys and clients.
 pub fn local(
@@ -59,15 +61,6 @@ pub fn local(
     let mut archive = archive_of((paths, cluster), &stores, &content, taken)?;
     archive.header.may_be_stale = may_be_stale;
     Ok(archive)
-}
-
-/// The files in `keys` that a backup takes along.
-pub fn key_files(paths: &Paths) -> Result<Vec<String>> {
-    let all = kinds::find(paths, Rule::InBackup);
-    let all = all.with_context(|| format!("cannot list {}", paths.keys().display()))?;
-    let names = all.iter().filter_map(|name| name.strip_prefix("keys/"));
-    let is_file = |name: &&str| is_plain_name(name) && !paths.keys().join(name).is_dir();
-    Ok(names.filter(is_file).map(String::from).collect())
 }
 
 pub fn read_whole(path: &Path) -> Result<Zeroizing<Vec<u8>>> {

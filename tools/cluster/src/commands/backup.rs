@@ -9,14 +9,12 @@ use std::io::{ErrorKind, IsTerminal};
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use client::directory;
-use client::directory::Directory;
 use cluster_folder::state::archive::Archive;
-use cluster_folder::state::{cannot_create, date, exists, key_files, parent_of, read_whole, save};
+use cluster_folder::state::{cannot_create, date, exists, parent_of, save};
 use cluster_folder::{Folder, state};
 use nix::sys::signal::{SigSet, Signal};
 use serde_json::json;
-use shared_registers::cluster::{Cluster, Paths, decode};
+use shared_registers::cluster::{Cluster, Paths};
 
 use crate::commands::backup::args::BackupArgs;
 use crate::error::bad_input;
@@ -64,21 +62,25 @@ fn collect(args: &BackupArgs) -> Result<Archive> {
     } else {
         state::local(&paths, &cluster, args.timeout, args.allow_stale)?
     };
-    let header = &mut archive.header;
-    if header.may_be_stale {
+    if archive.header.may_be_stale {
         output::eprint("this backup may lack answered requests that only other hosts have");
     }
     // Read these last, so that they know every client that the state knows.
-    let _lock = Folder::lock(&args.dir)?;
-    let clients = Some(directory::path(&paths)).filter(|file| file.exists());
-    let clients = clients.map(|file| decode(&read_whole(&file)?).map_err(bad_input)).transpose()?;
-    let version = |text: &String| toml::from_str(text).map(|it: Directory| it.version).ok();
-    header.clients = header.clients.take().into_iter().chain(clients).max_by_key(version);
-    header.keys = if args.no_keys { Vec::new() } else { key_files(&paths)? };
-    let contents = header.keys.iter().map(|name| read_whole(&paths.keys().join(name)));
-    archive.key_contents = contents.collect::<Result<_>>().map_err(|error| {
-        bad_input(format!("{error:#}; run the command as root, or with --no-keys"))
-    })?;
+    let folder = Folder::lock(&args.dir)?;
+    if args.ssh {
+        archive.take_settings_of(&folder)?;
+    }
+    if !archive.take_clients_of(&folder)? {
+        output::eprint(
+            "the host has a newer client list than this folder, and a restore needs that; run \
+             `difato client apply` here with the newest keys/clients.key",
+        );
+    }
+    if !args.no_keys {
+        archive.take_keys_of(&folder).map_err(|error| {
+            bad_input(format!("{error:#}; run the command as root, or with --no-keys"))
+        })?;
+    }
     Ok(archive)
 }
 

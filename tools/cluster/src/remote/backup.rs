@@ -5,7 +5,7 @@ use std::io::Read;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
-use cluster_folder::cluster_text::KeyMode;
+use cluster_folder::cluster_text::first_id;
 use cluster_folder::state::archive::Archive;
 use shared_registers::cluster::{Cluster, ServerAddresses};
 
@@ -48,14 +48,11 @@ fn fetch_from(
         Archive::read(output).map_err(|why| anyhow!("its backup is unusable: {why}"))
     };
     let mut archive = ssh::read(server, &words, read)?;
-    ensure!(archive.config.cluster()?.id() == cluster.id(), "it belongs to another cluster");
-    // The keys come from this folder, which may be prepared although the servers are not.
-    if cluster.dials_with_tickets() {
-        archive.config.set_guest_keys(if cluster.keys_expire() {
-            KeyMode::Expiring
-        } else {
-            KeyMode::Prepared
-        })?;
-    }
+    archive.remove_keys();
+    let identity = |it: &Cluster| (it.id(), first_id(it), it.f);
+    ensure!(
+        identity(&archive.config.cluster()?) == identity(cluster),
+        "it belongs to another cluster"
+    );
     Ok(archive)
 }

@@ -12,6 +12,7 @@ use std::io::{BufReader, BufWriter, ErrorKind, Read, Write};
 use std::sync::Arc;
 
 use anyhow::{Result, anyhow, bail};
+use client::directory::Directory;
 use protocol::limits::MAX_MANIFEST_BYTES;
 use protocol::snapshot::{Manifest, Part, Snapshot};
 use serde::{Deserialize, Serialize};
@@ -52,7 +53,7 @@ impl Format {
 }
 
 /// What a backup says about itself.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Header {
     /// When the backup began, in microseconds since 1970.
     pub taken_us: u64,
@@ -82,6 +83,30 @@ pub struct Archive {
 }
 
 impl Archive {
+    /// The version of the client list when it was taken.
+    pub fn client_list(&self) -> u32 {
+        let directory = self.header.clients.as_deref().map(toml::from_str::<Directory>);
+        directory.and_then(Result::ok).map_or(0, |it| it.version)
+    }
+
+    pub fn remove_keys(&mut self) {
+        (self.header.keys, self.key_contents) = Default::default();
+    }
+
+    /// A copy without key files. It shares the state's memory.
+    pub(crate) fn without_keys(&self) -> Result<Archive> {
+        let Archive { format, header, config, snapshot: of, .. } = self;
+        let snapshot =
+            Snapshot::assemble(of.checkpoint().clone(), of.manifest().clone(), of.parts().to_vec());
+        Ok(Archive {
+            format: *format,
+            header: Header { keys: Vec::new(), ..header.clone() },
+            config: config.clone(),
+            key_contents: Vec::new(),
+            snapshot: snapshot.map_err(damaged)?,
+        })
+    }
+
     pub fn write(&self, to: impl Write) -> io::Result<()> {
         let mut to = Sections { stream: BufWriter::new(to), digest: self.format.first_digest() };
         to.stream.write_all(NAME)?;

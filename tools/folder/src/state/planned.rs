@@ -1,37 +1,28 @@
 //! The state with which a plan's generation starts on a host. It comes from the host's own stable
-//! snapshots (G5), or from a backup (G9).
+//! snapshots (G5).
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use client::directory::Directory;
-use guest_replica::offline;
 use guest_replica::offline::StoreWriter;
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
-use protocol::roster::GuestPublics;
 use protocol::snapshot::Snapshot;
-use shared_registers::cluster::{Cluster, Paths, decode, parse_keys};
-use shared_registers::crypto::{Digest, PublicKey};
-use shared_registers::ids::{Micros, OrderNumber, Seq, ServerId};
+use shared_registers::cluster::{Cluster, Paths};
+use shared_registers::ids::{Micros, Seq, ServerId};
 use shared_registers::record::Checkpoint;
 use shared_registers::words::explain_bus_errors;
 
-use super::archive::{Archive, DAMAGED};
 use super::capture::{capture, stable_checkpoints};
 use super::hosts::LocalHost;
+use super::read_file;
 use super::stores::Stores;
-use super::{read_file, restore};
-use crate::cluster_text::ClusterText;
-use crate::error::bad_input;
-use crate::state::archive::GuestKind;
 
 /// A server of the next generation, and the folder of its files.
-type Target<'a> = (&'a Paths, &'a Cluster, ServerId);
+pub(crate) type Target<'a> = (&'a Paths, &'a Cluster, ServerId);
 
 /// Follows the stable checkpoints of a host: those with `f + 1` equal claims in its read file.
 pub struct StableSnapshots<'a> {
@@ -144,69 +135,4 @@ pub(crate) fn save_sealed(ended: &Paths) -> Result<()> {
         super::save(&archive, ended.dir(), &path)?;
     }
     Ok(())
-}
-
-/// A backup that is read and verified, and the number of requests that were dropped from it.
-pub struct Backup(Archive, u64);
-
-impl Backup {
-    /// Reads a file, or stdin for `-`, up to the request `before`.
-    pub fn read(file: &Path, before: Option<OrderNumber>) -> Result<Backup> {
-        let refused = |why| bad_input(format!("cannot restore {}: {why}", file.display()));
-        restore::read(file, before).map(|(it, dropped)| Backup(it, dropped)).map_err(refused)
-    }
-
-    /// A line on the dropped requests, or nothing.
-    pub fn describe_dropped(&self) -> String {
-        restore::describe_dropped(&self.0, self.1)
-    }
-
-    /// Covers all on which the restored state depends.
-    pub fn digest(&self) -> [u8; 32] {
-        let Archive { format, header, snapshot, .. } = &self.0;
-        let owner = header.owner.as_deref().unwrap_or_default();
-        Digest::of(&[&format.line(), &snapshot.checkpoint().digest.0, owner.as_bytes()]).0
-    }
-
-    pub fn settings(&self) -> &ClusterText {
-        &self.0.config
-    }
-
-    /// The version of the client list when it was taken.
-    pub fn client_list(&self) -> u32 {
-        let directory = self.0.header.clients.as_deref().map(toml::from_str::<Directory>);
-        directory.and_then(Result::ok).map_or(0, |it| it.version)
-    }
-
-    /// The first clients' public keys. A backup of 937869b has them only in its key files.
-    pub fn publics(&self) -> Option<Vec<PublicKey>> {
-        let parse = |file: &[u8]| parse_keys::<GuestPublics>(&decode(file).ok()?).ok();
-        let in_files = || self.0.key_contents.iter().find_map(|file| Some(parse(file)?.publics));
-        self.0.header.publics.clone().or_else(in_files)
-    }
-
-    pub fn check_clock(&self, now: Micros) -> Result<()> {
-        let refused = |why| bad_input(format!("cannot restore the backup: {why}"));
-        restore::check_clock(&self.0, now).map_err(refused)
-    }
-
-    /// Writes a server's records and its snapshot. `time` is the plan's, so all hosts agree.
-    pub(crate) fn restore(&self, target: Target<'_>, time: Micros) -> Result<()> {
-        let ((paths, cluster, id), Archive { header, snapshot, .. }) = (target, &self.0);
-        let first = snapshot.restored_on(
-            cluster.n(),
-            &cluster.id(),
-            restore::clock(&self.0, cluster, time),
-        );
-        let first =
-            first.map_err(|_| bad_input(format!("cannot restore the backup: {DAMAGED}")))?;
-        let stored = match header.guests {
-            GuestKind::Process => {
-                offline::create_folder(&paths.snapshots(id), &first, header.owner.as_deref())
-            }
-            GuestKind::Vm => offline::create_disk(&paths.snapshot_disk(id), &first),
-        };
-        (stored.and_then(|()| write_read_file(target, &first, time)))
-            .with_context(|| format!("cannot store the state in {}", paths.dir().display()))
-    }
 }

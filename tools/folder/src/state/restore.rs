@@ -1,59 +1,23 @@
-//! Reads a backup, and writes the folder of a whole cluster with its state.
+//! Writes the folder of a whole cluster with the state of a backup.
 
-use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 use client::directory;
 use coordination::{Service, has_large_mark};
 use guest_replica::offline;
-use protocol::snapshot::{NotCut, restore_application};
+use protocol::snapshot::restore_application;
 use shared_registers::cluster::{Cluster, Paths};
-use shared_registers::ids::{Micros, OrderNumber, ServerId};
+use shared_registers::ids::{Micros, ServerId};
 
 use crate::new_folder::add_file;
-use crate::state::archive::{Archive, DAMAGED, Format, GuestKind};
+use crate::state::archive::{Archive, Format, GuestKind};
 use crate::state::limits::CLOCK_SKEW;
 use crate::state::planned::write_read_file;
 use crate::state::{cannot_create, date};
 use crate::steps::sync_all;
 use crate::{Folder, host, new_folder, server_settings, steps};
-
-/// Reads a backup up to the request `before` (U10). Also returns how many requests that drops.
-pub fn read(file: &Path, before: Option<OrderNumber>) -> Result<(Archive, u64)> {
-    let mut archive = if file == Path::new("-") {
-        Archive::read(io::stdin())?
-    } else {
-        Archive::read(File::open(file)?)?
-    };
-    let last = archive.snapshot.delivered();
-    if let Some(number) = before {
-        let cut = archive.snapshot.before(&archive.config.cluster()?.id(), number);
-        archive.snapshot = cut.map_err(|why| match why {
-            NotCut::Executed(_) => anyhow!("{why}; to drop request {number}, use an older backup"),
-            NotCut::Absent(_) => {
-                anyhow!("{why}, so it has no request {number}; leave out --before")
-            }
-            _ => anyhow!(DAMAGED),
-        })?;
-    }
-    let dropped = last.0 - archive.snapshot.delivered().0;
-    Ok((archive, dropped))
-}
-
-/// A line on the requests that were `dropped` from this backup, or nothing.
-pub fn describe_dropped(archive: &Archive, dropped: u64) -> String {
-    let kept = archive.snapshot.delivered().0;
-    match dropped {
-        0 => String::new(),
-        1 => format!("This drops 1 request of the backup: number {}.\n", kept + 1),
-        _ => {
-            let (first, last) = (kept + 1, kept + dropped);
-            format!("This drops {dropped} requests of the backup: numbers {first} to {last}.\n")
-        }
-    }
-}
 
 pub fn check_clock(archive: &Archive, now: Micros) -> Result<(), String> {
     if now.plus(CLOCK_SKEW).0 >= archive.header.taken_us {

@@ -7,8 +7,9 @@ use std::net::SocketAddr;
 
 use anyhow::{Result, anyhow};
 use cluster_folder::cluster_text::ClusterText;
-use cluster_folder::state::archive::{Archive, DAMAGED, GuestKind};
-use cluster_folder::state::restore::{check_clock, clock, describe_dropped, missing_keys};
+use cluster_folder::state::archive::{DAMAGED, GuestKind};
+use cluster_folder::state::backup::Backup;
+use cluster_folder::state::restore::{check_clock, clock, missing_keys};
 use cluster_folder::state::{date, now};
 use cluster_folder::{new_folder, shell, state};
 use coordination::{has_large_mark, with_large_mark};
@@ -26,18 +27,18 @@ use crate::{addresses, output};
 pub(super) fn restore(args: &RestoreArgs) -> Result<()> {
     new_folder::check_unused(&args.dir)?;
     let refused = |why: &str| bad_input(format!("cannot restore {}: {why}", args.file.display()));
-    let (mut archive, dropped) = state::restore::read(&args.file, args.before)
-        .map_err(|error| refused(&error.to_string()))?;
+    let mut backup = Backup::read(&args.file, args.before)?;
+    let archive = &mut backup.archive;
     let time = now();
-    check_clock(&archive, time).map_err(|why| refused(&why))?;
+    check_clock(archive, time).map_err(|why| refused(&why))?;
     let cluster = reconfigure(&mut archive.config, args)?;
-    let restored = archive.snapshot.restored_as(&cluster.id(), clock(&archive, &cluster, time));
+    let restored = archive.snapshot.restored_as(&cluster.id(), clock(archive, &cluster, time));
     archive.snapshot = restored.map_err(|_| refused(DAMAGED))?;
     archive.header.guests = args.guests.map_or(archive.header.guests, GuestKind::from);
     finish_despite_signals()?;
-    state::restore::create(&args.dir, &cluster, &archive, time)?;
+    state::restore::create(&args.dir, &cluster, archive, time)?;
     addresses::warnings(&cluster.servers).iter().for_each(|warning| output::eprint(warning));
-    output::print(&summary(args, &cluster, &archive, dropped))
+    output::print(&summary(args, &cluster, &backup))
 }
 
 /// Sets a new cluster id, and what the flags give.
@@ -65,7 +66,8 @@ fn reconfigure(config: &mut ClusterText, args: &RestoreArgs) -> Result<Cluster> 
     config.cluster()
 }
 
-fn summary(args: &RestoreArgs, cluster: &Cluster, archive: &Archive, dropped: u64) -> String {
+fn summary(args: &RestoreArgs, cluster: &Cluster, backup: &Backup) -> String {
+    let Backup { archive, dropped, .. } = backup;
     let (header, order) = (&archive.header, archive.snapshot.delivered().0);
     let (at, id, taken) = (args.dir.display(), hex::encode(cluster.id().0), date(header.taken_us));
     let missing = missing_keys(&Paths::new(&args.dir), cluster);
@@ -81,7 +83,7 @@ fn summary(args: &RestoreArgs, cluster: &Cluster, archive: &Archive, dropped: u6
         "Restored all requests up to number {order} in {at}, from the backup of {taken}.\n\
          The new cluster id is {id}.\n"
     );
-    text += &describe_dropped(archive, dropped);
+    text += &backup.describe_dropped();
     if header.may_be_stale {
         text += "The backup was made with --allow-stale, and may lack earlier answered requests.\n";
     }

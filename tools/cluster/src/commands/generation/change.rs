@@ -13,8 +13,8 @@ use cluster_folder::Folder;
 use cluster_folder::admin::{Admin, plan_path};
 use cluster_folder::plan_file::PlanFile;
 use cluster_folder::shell::quote_path;
+use cluster_folder::state::backup::Backup;
 use cluster_folder::state::date;
-use cluster_folder::state::planned::Backup;
 use protocol::generation::Origin;
 use shared_registers::cluster::{Paths, ServerAddresses};
 
@@ -33,12 +33,15 @@ use crate::{addresses, output, remote};
 pub fn run(args: &ChangeArgs) -> Result<()> {
     let admin = Admin::open(&args.dir)?;
     admin.check_owner()?;
+    let backup = args.backup.as_deref().map(|it| Backup::read(it, args.before)).transpose()?;
     let servers = args.machines.as_deref().map(|words| servers(&admin, words)).transpose()?;
     let file = match unfinished(&admin, servers.as_deref(), args)? {
         Some(file) => file,
-        None => plan(&admin, servers.as_ref().unwrap_or(&admin.cluster.servers), args)?,
+        None => {
+            plan(&admin, servers.as_ref().unwrap_or(&admin.cluster.servers), backup.as_ref(), args)?
+        }
     };
-    carry_out(&admin, &file, args).map_err(|error| {
+    carry_out(&admin, &file, backup.as_ref(), args).map_err(|error| {
         anyhow!(
             "the change is unfinished: {error:#}; correct that, and run the command again; if a \
              host has lost its files for good, {}",
@@ -111,12 +114,16 @@ fn unfinished(
     sealing::check_replaceable(admin, args.backup.is_some()).map(|()| None)
 }
 
-fn plan(admin: &Admin, servers: &[ServerAddresses], args: &ChangeArgs) -> Result<PlanFile> {
+fn plan(
+    admin: &Admin,
+    servers: &[ServerAddresses],
+    backup: Option<&Backup>,
+    args: &ChangeArgs,
+) -> Result<PlanFile> {
     ssh::check_sudo(servers)?;
     let unchanged = |error: anyhow::Error| error.context("nothing was changed");
     let offers = servers.iter().map(prepare).collect::<Result<Vec<_>>>().map_err(unchanged)?;
-    let backup = args.backup.as_deref().map(|it| Backup::read(it, args.before)).transpose()?;
-    let dropped = backup.as_ref().map(Backup::describe_dropped).unwrap_or_default();
+    let dropped = backup.map(Backup::describe_dropped).unwrap_or_default();
     let file = planning::make(admin, &offers, backup)?;
     if file.needs_seal() {
         sealing::check_sealable(admin, &file).map_err(unchanged)?;
@@ -153,8 +160,13 @@ fn confirm() -> Result<()> {
     Ok(())
 }
 
-fn carry_out(admin: &Admin, file: &PlanFile, args: &ChangeArgs) -> Result<()> {
-    let switched = switching::switch_all(admin, file, args)?;
+fn carry_out(
+    admin: &Admin,
+    file: &PlanFile,
+    backup: Option<&Backup>,
+    args: &ChangeArgs,
+) -> Result<()> {
+    let switched = switching::switch_all(admin, file, backup, args)?;
     let new = Operator::of_client_0(&file.new, &admin.client_0)?;
     // The folder follows as soon as it can, so that `difato status` shows what is left to mend.
     let started = sealing::await_servers(&new, file.new.f + 1, switched.patience(args.timeout));

@@ -11,7 +11,7 @@ use cluster_folder::cluster_text::{ClusterText, check_addresses, first_id};
 use cluster_folder::files::read_text;
 use cluster_folder::plan_file::{Attachment, PlanFile};
 use cluster_folder::shell::quote_path;
-use cluster_folder::state::planned::Backup;
+use cluster_folder::state::backup::Backup;
 use cluster_folder::{Folder, clients, server_settings, state};
 use protocol::generation::{Origin, Plan, PlannedServer, SignedPlan, seal};
 use shared_registers::cluster::{Cluster, decode};
@@ -23,7 +23,7 @@ use super::offer::{Offer, PresentServer, settings_digest};
 use super::{replaced, sealing};
 use crate::commands::generation::description::describe;
 use crate::error::bad_input;
-use crate::remote::ssh;
+use crate::remote::{ssh, unit};
 use crate::{addresses, output};
 
 /// Runs `difato cluster plan`.
@@ -35,7 +35,7 @@ pub fn run(args: &PlanArgs) -> Result<()> {
     let dropped = backup.as_ref().map(Backup::describe_dropped).unwrap_or_default();
     Folder::become_owner(&args.dir)?;
     sealing::check_replaceable(&admin, backup.is_some())?;
-    let file = make(&admin, &offers, backup)?;
+    let file = make(&admin, &offers, backup.as_ref())?;
     let description = dropped + &describe(&file, &admin.cluster);
     let path = plan_path(&admin.paths);
     match PlanFile::read(&path) {
@@ -48,14 +48,17 @@ pub fn run(args: &PlanArgs) -> Result<()> {
         _ => admin.lock()?.write_plan(&file)?,
     }
     let before = args.before.map(|number| format!(" --before {number}")).unwrap_or_default();
-    let step = match args.backup {
-        Some(_) => "difato restore BACKUP --dir DIR --plan plan.toml",
-        None => "difato server switch plan.toml",
+    let mut files = path.display().to_string();
+    let step = match backup {
+        Some(backup) => {
+            files += &format!(" and {}", admin.lock()?.write_plan_backup(&backup)?.display());
+            format!("difato restore plan.backup --dir {} --plan plan.toml", unit::DIR)
+        }
+        None => "difato server switch plan.toml".to_owned(),
     };
     output::print(&format!(
-        "{description}\nCopy {} to each host, and keep it private. Run there:\n  \
+        "{description}\nCopy {files} to each host, and nowhere else. Run there:\n  \
          {step}{before}\nWhen all hosts are ready, run here:\n  difato cluster seal --dir {}",
-        path.display(),
         quote_path(&args.dir)
     ))
 }
@@ -72,15 +75,15 @@ pub(super) fn check_count(n: usize) -> Result<()> {
 }
 
 /// Signs a plan for these hosts, by id.
-pub(super) fn make(admin: &Admin, offers: &[Offer], backup: Option<Backup>) -> Result<PlanFile> {
+pub(super) fn make(admin: &Admin, offers: &[Offer], backup: Option<&Backup>) -> Result<PlanFile> {
     check_offers(admin, offers)?;
-    let (origin, settings) = match &backup {
+    let (origin, settings) = match backup {
         Some(backup) => (Origin::Backup(backup.digest()), settings_of(admin, backup)?),
         None => (origin(admin, offers)?, ClusterText::load(&admin.paths)?),
     };
     let list = clients::signed_list(&admin.paths)?;
     let newest = present_servers(offers).map(|it| it.client_list).max().unwrap_or(0);
-    if newest.max(backup.as_ref().map_or(0, Backup::client_list)) > list.version {
+    if newest.max(backup.map_or(0, |it| it.archive.client_list())) > list.version {
         return Err(bad_input(
             "a host or the backup has a newer client list than this folder; run `difato client \
              apply` here with the newest keys/clients.key",
@@ -90,7 +93,7 @@ pub(super) fn make(admin: &Admin, offers: &[Offer], backup: Option<Backup>) -> R
     let attachment = Attachment {
         stays: offers.iter().map(stays).collect(),
         state_bytes: present_servers(offers).map(|it| it.state_bytes).max().unwrap_or(0),
-        publics: publics(admin, offers, backup.as_ref(), &list.first_signer)?,
+        publics: publics(admin, offers, backup, &list.first_signer)?,
         clients: list.text,
         settings: decode(settings.as_bytes()).map_err(bad_input)?,
         always_sync_first: server_settings::always_syncs_first(&admin.paths),
@@ -192,7 +195,7 @@ fn settings_of(admin: &Admin, backup: &Backup) -> Result<ClusterText> {
             admin.paths.dir().display()
         )));
     }
-    settings.set_admin_key(&admin.key.public())?;
+    settings.take_trusted_lines(&ClusterText::load(&admin.paths)?)?;
     Ok(settings)
 }
 
@@ -210,7 +213,7 @@ fn publics(
     all.dedup();
     match &all[..] {
         [only] if only.len() == admin.cluster.clients as usize && only[0] == *client_0 => {
-            Ok(only.clone())
+            clients::check_first_publics(admin, only).map(|()| only.clone())
         }
         [] => Err(bad_input(
             "the clients' public keys are missing; put any keys/guest-I.key of this cluster into \

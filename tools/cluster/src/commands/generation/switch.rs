@@ -13,8 +13,9 @@ use client::generation::HostSecret;
 use cluster_folder::cluster_text::first_id;
 use cluster_folder::next::{NextFolder, SwitchLock};
 use cluster_folder::plan_file::PlanFile;
+use cluster_folder::state::backup::Backup;
 use cluster_folder::state::planned;
-use cluster_folder::state::planned::{Backup, StableSnapshots};
+use cluster_folder::state::planned::StableSnapshots;
 use cluster_folder::{Folder, host};
 use guest_replica::offline::StoreWriter;
 use protocol::generation::Origin;
@@ -66,6 +67,12 @@ pub(crate) fn restore(
             "the plan is not for this backup, or has another --before; see `difato cluster plan \
              --backup`",
         ));
+    }
+    if backup.archive.header.keys.iter().any(|name| name.starts_with("client-")) {
+        output::eprint(
+            "this backup has clients' keys, which open secrets; delete it here, and give hosts only \
+             the plan.backup of `difato cluster plan`",
+        );
     }
     backup.describe_dropped().lines().try_for_each(output::print)?;
     switch(dir, &file, Source::Backup(Box::new(backup)), RESTORE_PATIENCE)

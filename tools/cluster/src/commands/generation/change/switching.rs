@@ -2,16 +2,17 @@
 //! each host's outcome comes out.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
-use std::{fs, io, thread};
+use std::{fs, thread};
 
 use anyhow::{Context, Result, anyhow};
 use cluster_folder::admin::{Admin, plan_path};
 use cluster_folder::plan_file::PlanFile;
+use cluster_folder::state::archive::Archive;
+use cluster_folder::state::backup::Backup;
 use shared_registers::cluster::ServerAddresses;
 use shared_registers::ids::OrderNumber;
 
@@ -49,7 +50,7 @@ type Event = (Run, State);
 pub(super) struct Switches {
     servers: Vec<ServerAddresses>,
     plan: Vec<u8>,
-    backup: Option<PathBuf>,
+    backup: Option<Arc<Archive>>,
     before: Option<OrderNumber>,
     channel: (Sender<Event>, Receiver<Event>),
     /// Has only the last run of each server.
@@ -58,11 +59,16 @@ pub(super) struct Switches {
 }
 
 /// Returns when all switches have ended, and fails if the cluster is not known to be sealed.
-pub(super) fn switch_all(admin: &Admin, file: &PlanFile, args: &ChangeArgs) -> Result<Switches> {
+pub(super) fn switch_all(
+    admin: &Admin,
+    file: &PlanFile,
+    backup: Option<&Backup>,
+    args: &ChangeArgs,
+) -> Result<Switches> {
     let mut all = Switches {
         servers: file.new.servers.clone(),
         plan: fs::read(plan_path(&admin.paths)).context("cannot read plan.toml")?,
-        backup: args.backup.clone(),
+        backup: backup.map(|it| it.for_hosts.clone()),
         before: args.before,
         channel: channel(),
         states: BTreeMap::new(),
@@ -133,10 +139,12 @@ impl Switches {
                 Ok(())
             };
             let length = plan.len();
-            let switch = |it: io::PipeReader| {
-                remote::server::switch(&server, how, (it.into(), length), follow)
-            };
-            let ended = feed(plan, backup).and_then(switch);
+            let input = ssh::feed(move |mut pipe| {
+                pipe.write_all(&plan)?;
+                backup.map_or(Ok(()), |backup| backup.write(pipe))
+            });
+            let ended =
+                input.and_then(|it| remote::server::switch(&server, how, (it, length), follow));
             tell(State::Ended(ended));
         });
     }
@@ -171,16 +179,4 @@ impl Switches {
     pub(super) fn patience(&self, usual: Duration) -> Duration {
         if self.check().is_ok() { usual } else { usual.min(GRACE) }
     }
-}
-
-/// A pipe with the plan, and then the backup.
-fn feed(plan: Vec<u8>, backup: Option<PathBuf>) -> Result<io::PipeReader> {
-    let backup = backup.map(File::open).transpose().context("cannot read the backup")?;
-    let (reader, mut writer) = io::pipe().context("cannot create a pipe")?;
-    // The host reports an input that is cut off.
-    thread::spawn(move || {
-        writer.write_all(&plan)?;
-        backup.map(|mut backup| io::copy(&mut backup, &mut writer)).transpose()
-    });
-    Ok(reader)
 }

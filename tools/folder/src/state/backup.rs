@@ -1,0 +1,117 @@
+//! A backup that is read and verified, for a check or a restore (G9).
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context, Result, anyhow};
+use guest_replica::offline;
+use protocol::roster::GuestPublics;
+use protocol::snapshot::NotCut;
+use shared_registers::cluster::{decode, parse_keys};
+use shared_registers::crypto::{Digest, PublicKey};
+use shared_registers::ids::{Micros, OrderNumber};
+
+use super::archive::DAMAGED;
+use crate::cluster_text::ClusterText;
+use crate::error::bad_input;
+use crate::state::archive::{Archive, GuestKind};
+use crate::state::planned::{Target, write_read_file};
+use crate::state::restore;
+
+pub struct Backup {
+    /// Without the dropped requests.
+    pub archive: Archive,
+    /// How many requests were dropped (U10).
+    pub dropped: u64,
+    /// What hosts get. It has no key file, because a client's key opens secrets.
+    pub for_hosts: Arc<Archive>,
+}
+
+impl Backup {
+    /// Reads a file, or stdin for `-`, up to the request `before`. It may be a pipe.
+    pub fn read(file: &Path, before: Option<OrderNumber>) -> Result<Backup> {
+        let read = || match file == Path::new("-") {
+            true => Archive::read(io::stdin()),
+            false => Archive::read(File::open(file)?),
+        };
+        let refused = |why| bad_input(format!("cannot restore {}: {why}", file.display()));
+        read().and_then(|archive| Backup::cut(archive, before)).map_err(refused)
+    }
+
+    fn cut(mut archive: Archive, before: Option<OrderNumber>) -> Result<Backup> {
+        let for_hosts = Arc::new(archive.without_keys()?);
+        if let Some(number) = before {
+            let cut = archive.snapshot.before(&archive.config.cluster()?.id(), number);
+            archive.snapshot = cut.map_err(|why| match why {
+                NotCut::Executed(_) => {
+                    anyhow!("{why}; to drop request {number}, use an older backup")
+                }
+                NotCut::Absent(_) => {
+                    anyhow!("{why}, so it has no request {number}; leave out --before")
+                }
+                _ => anyhow!(DAMAGED),
+            })?;
+        }
+        let dropped = for_hosts.snapshot.delivered().0 - archive.snapshot.delivered().0;
+        Ok(Backup { archive, dropped, for_hosts })
+    }
+
+    /// A line on the requests that were dropped from this backup, or nothing.
+    pub fn describe_dropped(&self) -> String {
+        let (kept, dropped) = (self.archive.snapshot.delivered().0, self.dropped);
+        match dropped {
+            0 => String::new(),
+            1 => format!("This drops 1 request of the backup: number {}.\n", kept + 1),
+            _ => {
+                let (first, last) = (kept + 1, kept + dropped);
+                format!("This drops {dropped} requests of the backup: numbers {first} to {last}.\n")
+            }
+        }
+    }
+
+    /// Covers all on which the restored state depends.
+    pub fn digest(&self) -> [u8; 32] {
+        let Archive { format, header, snapshot, .. } = &self.archive;
+        let owner = header.owner.as_deref().unwrap_or_default();
+        Digest::of(&[&format.line(), &snapshot.checkpoint().digest.0, owner.as_bytes()]).0
+    }
+
+    pub fn settings(&self) -> &ClusterText {
+        &self.archive.config
+    }
+
+    /// The first clients' public keys. A backup of 937869b has them only in its key files.
+    pub fn publics(&self) -> Option<Vec<PublicKey>> {
+        let parse = |file: &[u8]| parse_keys::<GuestPublics>(&decode(file).ok()?).ok();
+        let in_files =
+            || self.archive.key_contents.iter().find_map(|file| Some(parse(file)?.publics));
+        self.archive.header.publics.clone().or_else(in_files)
+    }
+
+    pub fn check_clock(&self, now: Micros) -> Result<()> {
+        let refused = |why| bad_input(format!("cannot restore the backup: {why}"));
+        restore::check_clock(&self.archive, now).map_err(refused)
+    }
+
+    /// Writes a server's records and its snapshot. `time` is the plan's, so all hosts agree.
+    pub(crate) fn restore(&self, target: Target<'_>, time: Micros) -> Result<()> {
+        let ((paths, cluster, id), Archive { header, snapshot, .. }) = (target, &self.archive);
+        let first = snapshot.restored_on(
+            cluster.n(),
+            &cluster.id(),
+            restore::clock(&self.archive, cluster, time),
+        );
+        let first =
+            first.map_err(|_| bad_input(format!("cannot restore the backup: {DAMAGED}")))?;
+        let stored = match header.guests {
+            GuestKind::Process => {
+                offline::create_folder(&paths.snapshots(id), &first, header.owner.as_deref())
+            }
+            GuestKind::Vm => offline::create_disk(&paths.snapshot_disk(id), &first),
+        };
+        (stored.and_then(|()| write_read_file(target, &first, time)))
+            .with_context(|| format!("cannot store the state in {}", paths.dir().display()))
+    }
+}
