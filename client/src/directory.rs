@@ -27,7 +27,7 @@ pub fn load(paths: &Paths) -> Result<Directory, ConfigError> {
         bytes => bytes.map_err(|error| error.to_string()),
     };
     bytes.and_then(|bytes| parse_keys(&decode(&bytes)?)).map_err(|why| {
-        let help = "correct it, or put back a copy from any host";
+        let help = "correct it, or put back a copy from the operator's folder";
         ConfigError(format!("cannot read {}: {why}; {help}", path.display()))
     })
 }

@@ -85,7 +85,7 @@ pub use protocol::queries::Freshness;
 pub use reading::Read;
 pub use shared_registers::cluster::ConfigError;
 pub use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber, ServerId};
-pub use status::{StatusError, query_server, query_status, query_trace};
+pub use status::{StatusError, query_plans, query_server, query_status, query_trace};
 pub use subscription::{Message, Subscription};
 pub use tokio;
 

@@ -7,11 +7,13 @@ use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
 
+use protocol::generation::SignedPlan;
 use protocol::messages::{Status, ToClient, ToServer, max_frame_bytes};
 use protocol::tickets::{Endpoint, KeyKind, NoHost};
 use protocol::trace::Points;
 use shared_registers::channel::Party;
 use shared_registers::cluster::{Cluster, OperatorKeys};
+use shared_registers::crypto::Secret;
 use shared_registers::ids::ServerId;
 use shared_registers::ticket::boot_time;
 use tokio::task::JoinHandle;
@@ -107,6 +109,34 @@ pub async fn query_trace(
     await_answer(spawn_query(cluster, keys, server, wait, ToServer::Trace { from }, points)).await
 }
 
+/// Asks the guests at these addresses, each with its server id, for the plan of their generation.
+/// Only a guest of another generation than `cluster` tells it. Returns the answers that the admin
+/// key of `cluster` has signed. Anybody who has seen a plan can give it as an answer.
+pub async fn query_plans(
+    cluster: &Cluster,
+    guests: impl IntoIterator<Item = (ServerId, String)>,
+    wait: Duration,
+) -> Vec<SignedPlan> {
+    let Some(admin) = cluster.admin_key() else { return Vec::new() };
+    let max_frame = max_frame_bytes(cluster.limits.max_payload_bytes);
+    let ask = |(server, address)| {
+        let endpoint = Endpoint { me: Party::Operator, cluster: cluster.id(), max_frame };
+        // The plan comes in place of the handshake, so no key is needed.
+        let (key, kind) = (Secret::new([0; 32]).mac_key(), KeyKind::Ticket);
+        let mut connection = Connection::new(Peer { address, server, endpoint, key, kind });
+        tokio::spawn(async move {
+            let _ =
+                timeout(wait, run_query(&mut connection, server, ToServer::Status, status)).await;
+            SignedPlan::decode(&connection.offered_plan?).ok()
+        })
+    };
+    let mut plans = Vec::new();
+    for query in Vec::from_iter(guests.into_iter().map(ask)) {
+        plans.extend(query.await.ok().flatten().filter(|plan| plan.is_signed_by(&admin)));
+    }
+    plans
+}
+
 fn status(message: ToClient) -> Option<Status> {
     match message {
         ToClient::Status(status) => Some(*status),
@@ -134,7 +164,7 @@ fn spawn_query<T: Send + 'static>(
     is_answer: fn(ToClient) -> Option<T>,
 ) -> Option<Query<T>> {
     let max_frame = max_frame_bytes(cluster.limits.max_payload_bytes);
-    let connection = Connection::new(Peer {
+    let mut connection = Connection::new(Peer {
         address: cluster.payload_addresses().get(server.index())?.clone(),
         server,
         endpoint: Endpoint { me: Party::Operator, cluster: cluster.id(), max_frame },
@@ -142,13 +172,13 @@ fn spawn_query<T: Send + 'static>(
         kind: KeyKind::of(cluster),
     });
     Some(tokio::spawn(async move {
-        let answer = run_query(connection, server, question, is_answer);
+        let answer = run_query(&mut connection, server, question, is_answer);
         timeout(wait, answer).await.unwrap_or(Err(StatusError::TimedOut))
     }))
 }
 
 async fn run_query<T>(
-    mut connection: Connection,
+    connection: &mut Connection,
     server: ServerId,
     question: ToServer,
     is_answer: fn(ToClient) -> Option<T>,

@@ -21,6 +21,16 @@ groups:
           summary: Prometheus cannot reach the exporter.
           description: No other alert can fire. Check `difato exporter` and the job's name.
 
+      - alert: DifatoExporterOutdated
+        expr: difato_exporter_outdated == 1
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: The cluster has newer keys than the exporter.
+          description: >-
+            No other alert can fire. Copy cluster.toml and keys/operator.key from the operator's
+            folder to the exporter's.
+
       - alert: DifatoServerUnhealthy
         expr: >-
           avg_over_time(difato_server_healthy[2m]) < 0.75

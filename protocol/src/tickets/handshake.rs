@@ -262,7 +262,13 @@ impl Handshake {
         let start = if self.kind == KeyKind::Ticket { PREFIX_BYTES } else { 0 };
         let hello = self.heard.get(start..).unwrap_or_default();
         let names = |id: &ClusterId| self.heard.get(MAGIC.len()..start) == Some(&id.0);
-        if let Some(later) = self.succession.as_ref().filter(|it| it.earlier.iter().any(names)) {
+        // The operator also learns of a restore, which no client follows (G9).
+        let is_operator =
+            hello.get(MAGIC.len()..).is_some_and(|it| it.starts_with(&Party::Operator.bytes()));
+        let is_lost = self.kind == KeyKind::Ticket && is_operator && !names(&self.endpoint.cluster);
+        if let Some(later) =
+            self.succession.as_ref().filter(|it| is_lost || it.earlier.iter().any(names))
+        {
             // Closing with unread bytes would reset the connection, and could lose the notice.
             return Ok(match hello.len() < HELLO_BYTES {
                 true => self.keep_listening(),

@@ -10,6 +10,8 @@ use anyhow::{Context, Result, bail};
 use client::generation::request_keys;
 use client::{Client, ClientConfig, Ignored, StatusError, name_liars};
 use cluster_folder::clients::operator_keys;
+use cluster_folder::cluster_text::ClusterText;
+use protocol::generation::SignedPlan;
 use protocol::messages::Status;
 use protocol::trace::Points;
 use shared_registers::cluster::{ClientKeys, Cluster, ConfigError, OperatorKeys, Paths, load_keys};
@@ -166,6 +168,13 @@ impl Operator {
     pub(crate) fn of_client_0(cluster: &Cluster, keys: &ClientKeys) -> Result<Operator> {
         let keys = operator_keys(&request_keys(cluster, ClientId(0), keys)?);
         Ok(Operator { cluster: cluster.clone(), keys })
+    }
+
+    /// For a newer generation than that of the folder, which must have client 0's key.
+    pub(crate) fn of_plan(dir: &Path, signed: &SignedPlan) -> Result<Operator> {
+        let paths = Paths::new(dir);
+        let cluster = ClusterText::load(&paths)?.advanced(signed)?.cluster()?;
+        Operator::of_client_0(&cluster, &load_keys(&paths.client_keys(ClientId(0)))?)
     }
 
     pub(crate) fn keys(&self) -> &OperatorKeys {

@@ -5,6 +5,8 @@ use std::fs;
 use std::net::SocketAddr;
 
 use anyhow::{Context, Result};
+use client::generation::advance;
+use protocol::generation::SignedPlan;
 use shared_registers::cluster::{Cluster, Paths, ServerAddresses, decode, names};
 use shared_registers::crypto::{ClusterId, PublicKey};
 use toml_edit::{DocumentMut, Item, Value};
@@ -38,6 +40,13 @@ impl ClusterText {
 
     pub fn cluster(&self) -> Result<Cluster> {
         Cluster::parse(&self.0).map_err(invalid)
+    }
+
+    /// The text of a later generation.
+    pub fn advanced(&self, signed: &SignedPlan) -> Result<ClusterText> {
+        let new =
+            decode(self.as_bytes()).and_then(|old| advance(&old, signed)).map_err(bad_input)?;
+        ClusterText::new(new.as_bytes())
     }
 
     /// Sets the addresses of all servers, which are given by id.

@@ -8,7 +8,7 @@ use client::generation::advance;
 use protocol::generation::{Origin, Plan, SignedPlan};
 use protocol::messages;
 use serde::{Deserialize, Serialize};
-use shared_registers::cluster::{Cluster, ServerAddresses, decode, parse_keys};
+use shared_registers::cluster::{Cluster, ServerAddresses, parse_keys};
 use shared_registers::crypto::{Digest, PublicKey};
 
 use crate::admin::plan_path;
@@ -92,9 +92,8 @@ impl PlanFile {
 
     /// The plan's `cluster.toml`. It continues a folder's `own` text, or else the operator's.
     pub(crate) fn next_settings(&self, own: Option<&ClusterText>) -> Result<ClusterText> {
-        let old = own.map_or(self.attachment.settings.as_bytes(), ClusterText::as_bytes);
-        let new = decode(old).and_then(|old| advance(&old, &self.signed)).map_err(bad_input)?;
-        ClusterText::new(new.as_bytes())
+        own.unwrap_or(&ClusterText::new(self.attachment.settings.as_bytes())?)
+            .advanced(&self.signed)
     }
 
     pub fn plan(&self) -> &Plan {
@@ -160,4 +159,11 @@ impl LockedFolder {
             .and_then(|()| steps::remove(&path))
             .context("cannot remove plan.toml")
     }
+}
+
+/// Whether a plan of the same admin key comes after the generation of `cluster`.
+pub fn replaces(plan: &Plan, cluster: &Cluster) -> bool {
+    // The plan of a restore names only the generation of its backup.
+    let own_time = SignedPlan::of(cluster).ok().flatten().map(|own| own.plan.time);
+    plan.continues().contains(&cluster.id()) || Some(plan.time) > own_time
 }

@@ -29,6 +29,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use self::limits::{RELOAD_INTERVAL, ROUND_WAIT};
+use crate::health::outdated::Outdated;
 use crate::health::snapshot::Snapshot;
 use crate::health::{STATUS_TIMEOUT, StatusReport, Verdicts, repairs, walls};
 use crate::{health, output};
@@ -71,6 +72,7 @@ struct Monitor {
     /// The last result, by server id.
     reports: Vec<StatusReport>,
     verdicts: Verdicts,
+    was_outdated: bool,
     round_began: Instant,
 }
 
@@ -87,9 +89,10 @@ impl Monitor {
             queries: reports.iter().map(|_| None).collect(),
             reports,
             verdicts: Verdicts::default(),
+            was_outdated: false,
             round_began,
         };
-        let first = monitor.snapshot();
+        let first = monitor.snapshot().await;
         Ok((monitor, first))
     }
 
@@ -114,28 +117,36 @@ impl Monitor {
                 *query = None;
             }
         }
-        self.snapshot()
+        self.snapshot().await
     }
 
-    /// Learns of moved and retired servers. While the folder is unreadable, the old settings stay.
+    /// Learns of new keys and other servers. While the folder is unreadable, the old settings stay.
     async fn follow_folder(&mut self) {
         if !self.reload.is_finished() {
             return;
         }
         let loaded = std::mem::replace(&mut self.reload, reload_later(self.dir.clone())).await;
         if let Ok(Some(settings)) = loaded {
-            self.queries.resize_with(settings.cluster.n(), || None);
-            self.reports.resize(settings.cluster.n(), Err(StatusError::TimedOut));
+            let Settings { cluster, keys, .. } = &settings;
+            let identity = |it: &Cluster| (it.id(), it.n());
+            // No result of a query with the old files may count against the new generation.
+            if self.was_outdated || identity(cluster) != identity(&self.settings.cluster) {
+                self.reports = client::query_status(cluster, keys, STATUS_TIMEOUT).await;
+                self.queries = self.reports.iter().map(|_| None).collect();
+            }
             self.settings = Arc::new(settings);
         }
     }
 
-    fn snapshot(&mut self) -> Snapshot {
+    async fn snapshot(&mut self) -> Snapshot {
+        let outdated = Outdated::find(&self.settings.cluster, &self.reports).await;
+        self.was_outdated = outdated.is_some();
         let now = health::can_order(self.settings.cluster.f, &self.reports);
         let orders = self.verdicts.settle(self.round_began.into_std(), now);
         let Settings { retired, enforced, durability_unset, .. } = &*self.settings;
         Snapshot::new(self.reports.clone(), orders, retired.clone(), enforced, *durability_unset)
             .with_crashes(&self.settings.crashes)
+            .unless(outdated.as_ref())
     }
 }
 

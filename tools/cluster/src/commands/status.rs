@@ -8,558 +8,165 @@ pub mod args;
 mod brief;
 mod guests;
 mod spaces;
+mod tables;
 mod watch;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::io::IsTerminal;
+use std::ops::Range;
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{Context, Result};
-use client::StatusError;
 use cluster_folder::retired;
-use protocol::messages::{CatchingUp, Held, StableAt, Stage, Status};
-use serde::Serialize;
 use shared_registers::advice::unset_durability;
-use shared_registers::cluster::Paths;
+use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::ServerId;
-use shared_registers::layout::waits_in_words;
 
+use self::tables::{Answer, Server, append_table, render, render_repairs, render_servers};
 use crate::commands::status::args::StatusArgs;
-use crate::error::{CheckFailed, OutputClosed};
-use crate::health::counters::Counters;
-use crate::health::repairs::{Mended, Replacement};
+use crate::error::{CheckFailed, Exit, OutputClosed, bad_input};
+use crate::health::outdated::Outdated;
+use crate::health::own_server::OwnServer;
 use crate::health::snapshot::Snapshot;
-use crate::health::walls::ServerWall;
-use crate::health::{STATUS_TIMEOUT, repairs, usage, walls};
+use crate::health::warnings::Warning;
+use crate::health::{STATUS_TIMEOUT, operator_folder, repairs, usage, walls};
+use crate::remote::unit;
 use crate::session::Operator;
-use crate::table::{columns, left_aligned};
-use crate::units::roughly;
 use crate::{health, output, session};
 
-/// Limits on the number of counters per server and the length of their names. A correct guest stays
-/// within both.
-const COUNTERS: usize = 256;
-const NAME_LETTERS: usize = 64;
-
-/// What `--json` prints of a server. The names are those of the JSON objects, and `difato status
-/// --help` explains them.
-#[derive(Serialize)]
-#[serde(untagged)]
-enum Answer {
-    Up(Box<Up>),
-    Down { id: u16, up: bool, why: String },
+/// Whom the keys of a folder can ask.
+enum Source {
+    Cluster(Operator),
+    Server(OwnServer),
 }
 
-/// An element of the array that `--json` prints.
-#[derive(Serialize)]
-struct Server<'a> {
-    #[serde(flatten)]
-    answer: &'a Answer,
-    wall: ServerWall,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    crashes_in: Option<Request>,
-}
-
-#[derive(Serialize)]
-struct Request {
-    order: u64,
-    client: u32,
-}
-
-#[derive(Serialize)]
-struct Up {
-    id: u16,
-    up: bool,
-    term: u64,
-    sequencer: u16,
-    committed: u64,
-    delivered: u64,
-    behind: u64,
-    chain: String,
-    stable: Option<Stable>,
-    window: Window,
-    rings: Vec<Ring>,
-    held: HeldBytes,
-    catching_up: Option<Progress>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    guest: Option<Replacement>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    mended: Option<Mended>,
-    counters: BTreeMap<String, u64>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    spaces: Vec<spaces::Space>,
-    #[serde(skip)]
-    host_is_stalled: bool,
-    /// The hosts that its own waits for, while that recovers.
-    #[serde(skip)]
-    host_waits_for: Option<u64>,
-}
-
-#[derive(Serialize)]
-struct Stable {
-    term: u64,
-    batch: u64,
-    order: Option<u64>,
-}
-
-#[derive(Serialize)]
-struct Window {
-    used: u64,
-    limit: u64,
-}
-
-#[derive(Serialize)]
-struct Ring {
-    used: u64,
-    bytes: u64,
-}
-
-#[derive(Serialize)]
-struct HeldBytes {
-    history: u64,
-    snapshot: u64,
-    orders: u64,
-}
-
-#[derive(Serialize)]
-struct Progress {
-    stage: &'static str,
-    parts: u64,
-    all_parts: u64,
-    bytes: u64,
-    all_bytes: u64,
-    from: Option<u16>,
-}
-
-impl Progress {
-    fn new(reported: CatchingUp) -> Progress {
-        let stage = match reported.stage {
-            Stage::Reading => "reading",
-            Stage::Looking => "looking",
-            Stage::Fetching => "fetching",
-        };
-        let ((parts, all_parts), (bytes, all_bytes)) = (reported.parts, reported.bytes);
-        Progress { stage, parts, all_parts, bytes, all_bytes, from: reported.from.map(|s| s.0) }
-    }
-}
-
-impl Answer {
-    /// `highest` is the highest order number that any server has delivered.
-    fn new(id: ServerId, n: usize, highest: u64, reported: Result<Status, StatusError>) -> Answer {
-        match reported {
-            Ok(status) if !status.host_up || !health::is_verified(&status) => {
-                let why =
-                    format!("its host agent {}", health::host_trouble(&status).unwrap_or_default());
-                Answer::Down { id: id.0, up: false, why }
-            }
-            Ok(status) => Answer::Up(Box::new(Up::new(id, n, highest, status))),
-            Err(error) => Answer::Down { id: id.0, up: false, why: error.to_string() },
+impl Source {
+    fn load(dir: &Path) -> Result<Source> {
+        if dir == Path::new(unit::DIR) && Paths::new(dir).cluster_toml().try_exists().is_err() {
+            let why =
+                "only root can read this machine's server; use sudo, or name a folder with --dir";
+            return Err(bad_input(why));
         }
-    }
-
-    /// All servers' answers.
-    fn all(reported: Vec<Result<Status, StatusError>>) -> Vec<Answer> {
-        let n = reported.len();
-        let up = reported.iter().flatten().filter(|status| status.host_up);
-        let highest = up.map(|status| status.delivered.0).max().unwrap_or(0);
-        let servers = ServerId::all(n).zip(reported);
-        servers.map(|(id, reported)| Answer::new(id, n, highest, reported)).collect()
-    }
-}
-
-impl Up {
-    fn new(id: ServerId, n: usize, highest: u64, reported: Status) -> Up {
-        let stable = |at: StableAt| Stable {
-            term: at.term.0,
-            batch: at.batch,
-            order: at.order.map(|order| order.0),
-        };
-        let Held { history, snapshot, orders } = reported.held;
-        let (used, limit) = reported.window;
-        let spaces = usage::reported_by(&reported).into_iter().map(spaces::Space::new).collect();
-        Up {
-            id: id.0,
-            up: true,
-            host_is_stalled: reported.host_still_ms() > Some(0),
-            host_waits_for: reported
-                .host_recovers()
-                .then(|| reported.host_waits_for().unwrap_or(0)),
-            guest: Replacement::reported_by(id, n, &reported),
-            mended: Mended::reported_by(&reported),
-            term: reported.term.0,
-            sequencer: reported.term.sequencer(n).0,
-            committed: reported.committed,
-            delivered: reported.delivered.0,
-            behind: highest.saturating_sub(reported.delivered.0),
-            chain: reported.chain.to_string(),
-            stable: reported.stable.map(stable),
-            window: Window { used, limit },
-            rings: reported
-                .rings
-                .into_iter()
-                .take(n)
-                .map(|(used, bytes)| Ring { used, bytes })
-                .collect(),
-            held: HeldBytes { history, snapshot, orders },
-            catching_up: reported.catching_up.map(Progress::new),
-            counters: reported.counters.into_iter().filter(is_shown).take(COUNTERS).collect(),
-            spaces,
+        match OwnServer::load(dir)? {
+            Some(own) => Ok(Source::Server(own)),
+            None => Operator::load(dir).map(Source::Cluster),
         }
     }
 }
 
-/// Counter names are untrusted. They must not inject lines or terminal escape sequences.
-fn is_shown((name, _): &(String, u64)) -> bool {
-    let plain =
-        |letter: u8| letter.is_ascii_lowercase() || letter.is_ascii_digit() || letter == b'_';
-    name.len() <= NAME_LETTERS && name.bytes().all(plain)
-}
-
-/// The result of asking all servers once.
+/// The result of asking the servers once.
 struct Check {
+    cluster: Cluster,
     now: Snapshot,
     answers: Vec<Answer>,
+    /// The ids of the servers that were asked.
+    asked: Range<usize>,
+    /// The verdict, if that is about one server.
+    own_verdict: Option<String>,
+    /// What the folder needs. It is no part of the verdict.
+    notes: Vec<Warning>,
 }
 
 impl Check {
-    async fn run(dir: &Path, operator: &Operator) -> Check {
-        let (reports, orders) = health::check(operator, STATUS_TIMEOUT).await;
-        let (paths, n) = (Paths::new(dir), reports.len());
-        let retired = ServerId::all(n).map(|id| retired::is_retired(&paths, &operator.cluster, id));
-        let unset = unset_durability(&paths, &operator.cluster).is_some();
-        let answers = Answer::all(reports.clone());
-        let enforced = walls::enforced(&paths, n);
-        let now = Snapshot::new(reports, orders, retired.collect(), &enforced, unset);
-        Check { now: now.with_crashes(&repairs::noted_crashes(&paths, n)), answers }
+    fn new(cluster: &Cluster, now: Snapshot) -> Check {
+        let (answers, asked) = (Answer::all(now.reports.clone()), 0..cluster.n());
+        Check {
+            cluster: cluster.clone(),
+            now,
+            answers,
+            asked,
+            own_verdict: None,
+            notes: Vec::new(),
+        }
+    }
+
+    async fn run(dir: &Path, source: &Source) -> Check {
+        match source {
+            Source::Cluster(operator) => Check::of_cluster(dir, operator).await,
+            Source::Server(own) => {
+                let (now, id) = (own.check().await, own.id.index());
+                let own_verdict = Some(own.verdict(&now));
+                Check { asked: id..id + 1, own_verdict, ..Check::new(&own.folder.cluster, now) }
+            }
+        }
+    }
+
+    /// With client 0's key, this follows to a newer generation.
+    async fn of_cluster(dir: &Path, operator: &Operator) -> Check {
+        let now = ask_all(dir, operator).await;
+        let outdated = Outdated::find(&operator.cluster, &now.reports).await;
+        let notes = operator_folder::warnings(dir, outdated.as_ref());
+        if let Some(Outdated::Generation(signed)) = &outdated
+            && let Ok(newer) = Operator::of_plan(dir, signed)
+        {
+            let now = ask_all(dir, &newer).await;
+            let outdated = Outdated::find(&newer.cluster, &now.reports).await;
+            return Check { notes, ..Check::new(&newer.cluster, now.unless(outdated.as_ref())) };
+        }
+        Check { notes, ..Check::new(&operator.cluster, now.unless(outdated.as_ref())) }
     }
 
     fn json(&self) -> Vec<Server<'_>> {
-        let servers = self.answers.iter().zip(&self.now.walls).zip(&self.now.crashes);
-        servers
-            .map(|((answer, wall), crash)| Server {
-                answer,
-                wall: *wall,
-                crashes_in: crash.map(|it| Request { order: it.order.0, client: it.client.0 }),
-            })
-            .collect()
+        let server = |id| Server::new(&self.answers[id], self.now.walls[id], self.now.crashes[id]);
+        self.asked.clone().map(server).collect()
     }
 
     /// The warnings, and the verdict as the last line.
     fn verdict(&self) -> String {
-        let warnings = self.now.warnings.iter().map(ToString::to_string);
-        let lines = self.now.loss().into_iter().chain(warnings).chain([self.now.verdict()]);
-        Vec::from_iter(lines).join("\n")
+        let notes = self.notes.iter().filter(|_| self.now.outdated.is_none());
+        let warnings = notes.chain(&self.now.warnings).map(ToString::to_string);
+        let verdict = self.own_verdict.clone().unwrap_or_else(|| self.now.verdict());
+        Vec::from_iter(self.now.loss().into_iter().chain(warnings).chain([verdict])).join("\n")
     }
 
     /// The text for people, without its last line break.
-    fn text(&self, args: &StatusArgs, operator: &Operator) -> String {
+    fn text(&self, args: &StatusArgs) -> String {
+        if self.now.outdated.is_some() {
+            return self.verdict();
+        }
         let is_terminal = io::stdout().is_terminal();
-        let brief = || brief::render(&self.now, &args.dir, &operator.cluster);
-        let end = if is_terminal { brief() } else { self.verdict() };
+        let end = if is_terminal { brief::render(self, &args.dir) } else { self.verdict() };
         if is_terminal && !args.verbose {
             return end;
         }
-        let Snapshot { reports, walls, .. } = &self.now;
-        let servers =
-            if args.watch { render_servers(&self.answers) } else { render(&self.answers) };
-        let spaces = spaces::render(&usage::spaces(reports));
-        let tables = append_table(guests::render(walls, reports), &render_repairs(&self.answers));
-        let tables = append_table(tables, &spaces);
-        format!("{servers}\n\n{tables}\n\n{end}")
+        let (Snapshot { reports, walls, .. }, answers) =
+            (&self.now, &self.answers[self.asked.clone()]);
+        let servers = if args.watch { render_servers(answers) } else { render(answers) };
+        let guests =
+            if self.own_verdict.is_some() { String::new() } else { guests::render(walls, reports) };
+        let tables =
+            [guests, render_repairs(answers), spaces::render(&usage::spaces(reports)), end];
+        tables.iter().fold(servers, |text, table| append_table(text, table))
     }
+}
+
+async fn ask_all(dir: &Path, operator: &Operator) -> Snapshot {
+    let (reports, orders) = health::check(operator, STATUS_TIMEOUT).await;
+    let (paths, n) = (Paths::new(dir), reports.len());
+    let retired = ServerId::all(n).map(|id| retired::is_retired(&paths, &operator.cluster, id));
+    let unset = unset_durability(&paths, &operator.cluster).is_some();
+    let now = Snapshot::new(reports, orders, retired.collect(), &walls::enforced(&paths, n), unset);
+    now.with_crashes(&repairs::noted_crashes(&paths, n))
 }
 
 /// Runs `difato status`.
 pub fn run(args: StatusArgs) -> Result<()> {
-    let operator = Operator::load(&args.dir)?;
+    let source = Source::load(&args.dir)?;
     if args.watch {
-        return watch::run(&args, operator);
+        return watch::run(&args, source);
     }
-    let check = session::runtime()?.block_on(Check::run(&args.dir, &operator));
+    let check = session::runtime()?.block_on(Check::run(&args.dir, &source));
     let printed = if args.json {
         output::eprint(&check.verdict());
         output::print(&serde_json::to_string_pretty(&check.json()).context("cannot write JSON")?)
     } else {
-        output::print(&check.text(&args, &operator))
+        output::print(&check.text(&args))
     };
-    match check.now.orders {
-        // The exit code must be right even if the reader closed stdout early.
-        Err(_) if printed.as_ref().err().is_none_or(|error| error.is::<OutputClosed>()) => {
-            Err(anyhow::Error::new(CheckFailed))
-        }
-        _ => printed,
-    }
-}
-
-fn mib(bytes: u64) -> String {
-    format!("{:.1}", bytes as f64 / f64::from(1 << 20))
-}
-
-fn percent(used: u64, of: u64) -> String {
-    let percent = used.saturating_mul(100).checked_div(of);
-    percent.map_or_else(|| "-".to_owned(), |percent| format!("{percent}%"))
-}
-
-fn or_dash(value: Option<u64>) -> String {
-    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
-}
-
-fn up(answers: &[Answer]) -> impl Iterator<Item = &Up> {
-    answers.iter().filter_map(|answer| match answer {
-        Answer::Up(up) => Some(&**up),
-        Answer::Down { .. } => None,
-    })
-}
-
-fn append_table(text: String, table: &str) -> String {
-    if table.is_empty() { text } else { text + "\n\n" + table }
-}
-
-fn render(answers: &[Answer]) -> String {
-    append_table(render_servers(answers), &render_counters(up(answers)))
-}
-
-/// All but the counters, which do not fit on a screen.
-fn render_servers(answers: &[Answer]) -> String {
-    let head = ["server", "up", "term", "sequencer", "committed", "delivered", "behind", "chain"];
-    let mut lines = vec![head.map(str::to_owned).to_vec()];
-    let mut notes = String::new();
-    for answer in answers {
-        match answer {
-            Answer::Up(up) => {
-                let numbers =
-                    [up.term, u64::from(up.sequencer), up.committed, up.delivered, up.behind];
-                let mut line = vec![up.id.to_string(), "yes".to_owned()];
-                line.extend(numbers.map(|number| number.to_string()));
-                line.push(up.chain.clone());
-                lines.push(line);
-                notes += &up.catching_up.as_ref().map_or_else(String::new, |at| at.note(up.id));
-            }
-            Answer::Down { id, why, .. } => {
-                notes += &format!("\nserver {id}: {why}");
-                lines.push(vec![id.to_string(), "no".to_owned()]);
-            }
-        }
-    }
-    let text = columns(&lines) + &notes + &render_host_notes(up(answers));
-    append_table(text, &render_memory(up(answers)))
-}
-
-impl Progress {
-    fn note(&self, id: u16) -> String {
-        match self.stage {
-            "reading" => format!("\nserver {id}: reading its registers; not active yet"),
-            "looking" => {
-                format!("\nserver {id}: needed records are reclaimed; looking for a snapshot")
-            }
-            _ if self.all_parts == 0 => {
-                format!("\nserver {id}: no server has offered the snapshot that it needs yet")
-            }
-            _ => {
-                let from = self.from.map_or_else(String::new, |s| format!(" from server {s}"));
-                let Progress { parts, all_parts, .. } = self;
-                let (here, all) = (mib(self.bytes), mib(self.all_bytes));
-                format!(
-                    "\nserver {id}: fetching a snapshot{from}: {here} of {all} MiB, {parts} of \
-                     {all_parts} parts"
-                )
-            }
-        }
-    }
-}
-
-/// The usage of bounded resources, with a line for each server that answered.
-fn render_memory<'a>(up: impl Iterator<Item = &'a Up>) -> String {
-    let head = [
-        "server",
-        "stable term",
-        "batch",
-        "order",
-        "window",
-        "rings",
-        "history MiB",
-        "snapshot MiB",
-        "orders MiB",
-    ];
-    let mut lines = vec![head.map(str::to_owned).to_vec()];
-    for up in up {
-        let stable = up.stable.as_ref();
-        let rings = up.rings.iter().map(|ring| percent(ring.used, ring.bytes));
-        lines.push(vec![
-            up.id.to_string(),
-            or_dash(stable.map(|at| at.term)),
-            or_dash(stable.map(|at| at.batch)),
-            or_dash(stable.and_then(|at| at.order)),
-            percent(up.window.used, up.window.limit),
-            rings.collect::<Vec<_>>().join(" "),
-            mib(up.held.history),
-            mib(up.held.snapshot),
-            mib(up.held.orders),
-        ]);
-    }
-    if lines.len() == 1 { String::new() } else { columns(&lines) }
-}
-
-/// Each guest's replacements, and the files that its server has mended.
-fn render_repairs(answers: &[Answer]) -> String {
-    let head = ["server", "guest's age", "reason", "rejuvenate", "overdue", "files mended"];
-    let mut lines = vec![head.map(str::to_owned).to_vec()];
-    for Up { id, guest, mended, .. } in up(answers) {
-        let Some(guest) = guest else { continue };
-        lines.push(vec![
-            id.to_string(),
-            guest.age(),
-            guest.reason().unwrap_or("-".into()),
-            match guest.rejuvenate_ms {
-                None => "-".to_owned(),
-                Some(0) => "off".to_owned(),
-                Some(ms) => roughly(Duration::from_millis(ms)),
-            },
-            if guest.overdue { "yes" } else { "no" }.to_owned(),
-            mended.as_ref().map_or(0, Mended::files).to_string(),
-        ]);
-    }
-    if lines.len() == 1 { String::new() } else { left_aligned(&lines) }
-}
-
-/// A note for each host that does not accept its guest's writes, with the reason.
-fn render_host_notes<'a>(up: impl Iterator<Item = &'a Up>) -> String {
-    let mut text = String::new();
-    for Up { id, host_is_stalled, host_waits_for, .. } in up {
-        if *host_is_stalled {
-            text += &format!("\nserver {id}: its host agent {}", health::HOST_STALLED);
-        }
-        let Some(whom) = host_waits_for.map(waits_in_words) else { continue };
-        text += &format!(
-            "\nserver {id}: its host is recovering and waiting for {whom}; meanwhile it serves \
-             the records that it has"
-        );
-    }
-    text
-}
-
-/// A line for each counter, a column for each server that answered.
-fn render_counters<'a>(up: impl Iterator<Item = &'a Up>) -> String {
-    let up: Vec<_> = up.map(|up| (up.id, &up.counters)).collect();
-    let names: BTreeSet<&String> = up.iter().flat_map(|(_, counters)| counters.keys()).collect();
-    if names.is_empty() {
-        return String::new();
-    }
-    let head = up.iter().map(|(id, _)| format!("server {id}"));
-    let mut lines: Vec<Vec<String>> =
-        vec![std::iter::once("counter".to_owned()).chain(head).collect()];
-    for name in names {
-        let value = |counters: &BTreeMap<String, u64>| {
-            counters.get(name).map_or_else(|| "-".to_owned(), u64::to_string)
-        };
-        let values = up.iter().map(|(_, counters)| value(counters));
-        lines.push(std::iter::once(name.clone()).chain(values).collect());
-    }
-    columns(&lines)
-}
-
-#[cfg(test)]
-mod tests {
-    use shared_registers::ids::{OrderNumber, Term};
-
-    use super::*;
-
-    fn sample() -> Vec<Answer> {
-        let status = Status {
-            id: ServerId(1),
-            host_up: true,
-            term: Term(4),
-            committed: 9,
-            delivered: OrderNumber(12),
-            counters: [("z", 1), ("host_waits_for", 5), ("host_recovers", 1), ("a", 2)]
-                .map(|(name, value)| (name.to_owned(), value))
-                .to_vec(),
-            ..Status::default()
-        };
-        let stable = Some(StableAt { term: Term(3), batch: 7, order: Some(OrderNumber(10)) });
-        let fetching = CatchingUp {
-            stage: Stage::Fetching,
-            parts: (1, 4),
-            bytes: (1 << 20, 3 << 20),
-            from: Some(ServerId(1)),
-        };
-        let active = Status { stable, window: (1, 4), rings: vec![(64, 128)], ..status };
-        let behind = Status {
-            host_up: true,
-            catching_up: Some(fetching),
-            counters: vec![("host_recovers".to_owned(), 1)],
-            ..Status::default()
-        };
-        Answer::all(vec![Err(StatusError::TimedOut), Ok(active), Ok(behind)])
-    }
-
-    #[test]
-    fn a_server_without_its_host_is_not_up() {
-        let without = Answer::new(ServerId(2), 3, 0, Ok(Status::default()));
-        let json = serde_json::to_value(without).unwrap();
-        assert_eq!((&json["id"], &json["up"]), (&2.into(), &false.into()));
-        assert!(json["why"].as_str().unwrap().contains("host agent"));
-    }
-
-    #[test]
-    fn a_broken_in_guest_prints_nothing_of_its_own() {
-        let named = |name: &str| (name.to_owned(), 1);
-        let long = "a".repeat(NAME_LETTERS + 1);
-        let mut counters: Vec<_> =
-            ["\x1b[2J", "z\nserver 0: all is well", "Z", &long, "good_1"].map(named).to_vec();
-        counters.extend((0..1000).map(|i| named(&format!("more_{i}"))));
-        let rings = vec![(1, 2); 1000];
-        let status = Status { host_up: true, counters, rings, ..Status::default() };
-        let answer = Answer::new(ServerId(1), 3, 0, Ok(status));
-        let Answer::Up(up) = &answer else { panic!("it is up") };
-        assert_eq!((up.counters.len(), up.rings.len()), (COUNTERS, 3));
-        let text = render(&[answer]);
-        assert!(text.contains("\ngood_1 ") && !text.contains("all is well"), "{text}");
-        assert!(text.chars().all(|c| c == '\n' || !c.is_control()), "{text:?}");
-        assert!(text.lines().all(|line| line.len() < 200), "{text}");
-    }
-
-    #[test]
-    fn json_has_the_promised_keys() {
-        let json = serde_json::to_value(sample()).unwrap();
-        let down = serde_json::json!({"id": 0, "up": false, "why": json[0]["why"]});
-        let up = serde_json::json!({
-            "id": 1, "up": true, "term": 4, "sequencer": 1, "committed": 9, "delivered": 12,
-            "behind": 0, "chain": "00".repeat(32),
-            "counters": {"a": 2, "host_recovers": 1, "host_waits_for": 5, "z": 1},
-            "stable": {"term": 3, "batch": 7, "order": 10}, "window": {"used": 1, "limit": 4},
-            "rings": [{"used": 64, "bytes": 128}],
-            "held": {"history": 0, "snapshot": 0, "orders": 0}, "catching_up": null,
-        });
-        assert_eq!((&json[0], &json[1]), (&down, &up));
-        let catching_up = serde_json::json!({
-            "stage": "fetching", "parts": 1, "all_parts": 4, "bytes": 1 << 20,
-            "all_bytes": 3 << 20, "from": 1,
-        });
-        assert_eq!((&json[2]["behind"], &json[2]["catching_up"]), (&12.into(), &catching_up));
-    }
-
-    #[test]
-    fn the_table_names_everyone() {
-        let text = render(&sample());
-        assert!(text.contains("\n0        no\n"), "{text}");
-        assert!(text.contains("\nserver 0: "), "{text}");
-        assert!(
-            text.contains("server 2: fetching a snapshot from server 1: 1.0 of 3.0 MiB"),
-            "{text}"
-        );
-        assert!(text.contains("\n1                 3      7     10     25%    50%"), "{text}");
-        let is_a = |line: &str| line.starts_with("a ") && line.ends_with(" -");
-        assert!(text.lines().any(is_a), "{text}");
-        assert!(
-            text.contains("\nserver 1: its host is recovering and waiting for hosts 0, 2;"),
-            "{text}"
-        );
-        assert!(
-            text.contains("\nserver 2: its host is recovering and waiting for records"),
-            "{text}"
-        );
+    // The exit code must be right even if the reader closed stdout early.
+    match printed {
+        Err(error) if !error.is::<OutputClosed>() => Err(error),
+        _ if check.now.outdated.is_some() => Exit::silently(2),
+        _ if check.now.orders.is_err() => Err(anyhow::Error::new(CheckFailed)),
+        printed => printed,
     }
 }

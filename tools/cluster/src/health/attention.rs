@@ -12,6 +12,7 @@ use crate::addresses;
 use crate::health::liars::Lie;
 use crate::health::snapshot::Snapshot;
 use crate::health::walls::{SET_WALL, Source, WallKind, without_wall};
+use crate::health::warnings::Warning;
 use crate::health::{Cause, Problem};
 
 /// One thing that needs the operator.
@@ -31,6 +32,12 @@ impl Item {
     }
 }
 
+impl From<&Warning> for Item {
+    fn from(warning: &Warning) -> Item {
+        Item::without_commands(&warning.what, &warning.advice)
+    }
+}
+
 /// Everything that needs attention. `dir` is the cluster's folder.
 pub(crate) fn find(
     now: &Snapshot,
@@ -38,6 +45,9 @@ pub(crate) fn find(
     dir: &Path,
     servers: &[ServerAddresses],
 ) -> Vec<Item> {
+    if let Some(outdated) = &now.outdated {
+        return vec![Item::from(outdated)];
+    }
     let machine = |id: ServerId| Machine::new(now, id, dir, &servers[id.index()]);
     let mut all = Vec::from_iter(nothing_runs_here(now, dir, servers));
     if all.is_empty() {
@@ -66,9 +76,7 @@ pub(crate) fn find(
     all.extend(now.loss().map(|what| Item::without_commands(&what, advice)));
     let open = without_wall(&now.walls).map(|who| format!("{who} no wall"));
     all.extend(open.map(|what| Item::without_commands(&what, SET_WALL)));
-    all.extend(
-        now.warnings.iter().map(|warning| Item::without_commands(&warning.what, &warning.advice)),
-    );
+    all.extend(now.warnings.iter().map(Item::from));
     all
 }
 

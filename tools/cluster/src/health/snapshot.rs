@@ -9,6 +9,7 @@ use shared_registers::ids::{ServerId, Term};
 
 use crate::health;
 use crate::health::counters::by_name;
+use crate::health::outdated::Outdated;
 use crate::health::repairs::Replacement;
 use crate::health::walls::ServerWall;
 use crate::health::warnings::Warning;
@@ -32,6 +33,8 @@ pub(crate) struct Snapshot {
     pub(crate) walls: Vec<ServerWall>,
     /// By server id: the request that its guests do not get past.
     pub(crate) crashes: Vec<Option<Crash>>,
+    /// If this is set, the reports say nothing about the cluster's health.
+    pub(crate) outdated: Option<Warning>,
 }
 
 impl Snapshot {
@@ -46,7 +49,7 @@ impl Snapshot {
         let walls = walls::find(enforced, &reports);
         let warnings = warnings::find(&reports, &walls, durability_unset);
         let crashes = vec![None; reports.len()];
-        Snapshot { reports, orders, problems, warnings, retired, walls, crashes }
+        Snapshot { reports, orders, problems, warnings, retired, walls, crashes, outdated: None }
     }
 
     /// Adds the crashes that guests report, and for silent ones those `noted` in their files.
@@ -59,6 +62,15 @@ impl Snapshot {
             }
         }
         self.warnings.splice(..0, repairs::crash_warnings(&self.crashes));
+        self
+    }
+
+    /// Withdraws all complaints about the servers, if it is the folder that is `outdated`.
+    pub(crate) fn unless(mut self, outdated: Option<&Outdated>) -> Snapshot {
+        if let Some(outdated) = outdated {
+            (self.orders, self.outdated) = (Ok(()), Some(outdated.warning()));
+            (self.problems, self.warnings) = Default::default();
+        }
         self
     }
 
@@ -78,7 +90,7 @@ impl Snapshot {
     }
 
     pub(crate) fn healthy(&self) -> usize {
-        self.reports.len() - self.problems.len()
+        if self.outdated.is_some() { 0 } else { self.reports.len() - self.problems.len() }
     }
 
     /// The highest value that `f + 1` servers have reached. With at most `f` faulty servers, it
@@ -102,11 +114,17 @@ impl Snapshot {
 
     /// One sentence on whether the cluster can order, with all problems and warnings.
     pub(crate) fn verdict(&self) -> String {
+        if let Some(outdated) = &self.outdated {
+            return outdated.to_string();
+        }
         health::verdict(&self.orders, &self.problems, &self.warnings)
     }
 
     /// How many servers are healthy, and how many more may fail.
     pub(crate) fn margin(&self) -> String {
+        if self.outdated.is_some() {
+            return "the files in this folder cannot show its health".to_owned();
+        }
         let (healthy, n, needed) = (self.healthy(), self.reports.len(), self.f() + 1);
         let count =
             format!("{healthy} of {n} servers {} healthy", if healthy == 1 { "is" } else { "are" });
@@ -141,6 +159,9 @@ impl Snapshot {
 
     /// A word or two for a server's state.
     pub(crate) fn state(&self, id: ServerId) -> &'static str {
+        if self.outdated.is_some() {
+            return "unknown";
+        }
         let Some(problem) = self.problem(id) else {
             return self
                 .sequencer()

@@ -24,7 +24,8 @@ const PATHS: &str = "\
 Everyone who reaches the port can read these paths (see docs/monitoring.md):
   /metrics  the status of all servers, for Prometheus
   /healthz  200 while the exporter runs
-  /readyz   200 if the cluster can order requests; otherwise 503 and the reason";
+  /readyz   200 if the cluster can order requests, or runs a newer generation than the folder's;
+            otherwise 503 and the reason";
 
 /// `difato dashboard`.
 #[derive(Args)]

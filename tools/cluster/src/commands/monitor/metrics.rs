@@ -87,8 +87,23 @@ impl Collector for Metrics {
 pub(super) fn render(snapshot: &Snapshot) -> String {
     let mut metrics = Metrics::default();
     let mut all = Scope { metrics: &mut metrics, labels: Vec::new() };
-    add_cluster(&mut all, snapshot);
-    add_spaces(&mut all, snapshot);
+    let version = env!("CARGO_PKG_VERSION");
+    all.with("version", version).flag("exporter_build_info", true, "The exporter's version");
+    let is_outdated = snapshot.outdated.is_some();
+    all.flag("exporter_outdated", is_outdated, "1 if the exporter needs the cluster's newer files");
+    if !is_outdated {
+        add_all(&mut all, snapshot);
+    }
+    let mut registry = Registry::with_prefix("difato");
+    registry.register_collector(Box::new(metrics));
+    let mut text = String::new();
+    prometheus_text::encode(&mut text, &registry).expect("writing to a string cannot fail");
+    text
+}
+
+fn add_all(all: &mut Scope, snapshot: &Snapshot) {
+    add_cluster(all, snapshot);
+    add_spaces(all, snapshot);
     for (id, status) in snapshot.servers() {
         let mut server = all.with("server", id);
         add_server(&mut server, snapshot, id);
@@ -98,16 +113,9 @@ pub(super) fn render(snapshot: &Snapshot) -> String {
             add_counters(&mut server, status);
         }
     }
-    let mut registry = Registry::with_prefix("difato");
-    registry.register_collector(Box::new(metrics));
-    let mut text = String::new();
-    prometheus_text::encode(&mut text, &registry).expect("writing to a string cannot fail");
-    text
 }
 
 fn add_cluster(to: &mut Scope, of: &Snapshot) {
-    let version = env!("CARGO_PKG_VERSION");
-    to.with("version", version).flag("exporter_build_info", true, "The exporter's version");
     to.flag("cluster_ready", of.orders.is_ok(), "1 if the cluster can order requests");
     to.number("cluster_servers", of.reports.len() as u64, "All servers: 2f+1");
     to.number("cluster_needed_servers", of.f() as u64 + 1, "Servers needed to order: f+1");

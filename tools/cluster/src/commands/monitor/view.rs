@@ -28,6 +28,8 @@ pub(super) struct View {
     /// Whether `/api/service` is served.
     has_client: bool,
     ready: bool,
+    /// The cluster runs with newer files than the folder has, so its health is unknown.
+    outdated: bool,
     /// Why the cluster is not ready.
     trouble: Option<String>,
     needed: usize,
@@ -169,6 +171,7 @@ impl View {
         let latency = if self.demo { latency } else { self.timed_since_last_round(now) };
         self.add_point(at.as_secs_f64(), now.delivered(), latency);
         self.ready = now.orders.is_ok();
+        self.outdated = now.outdated.is_some();
         self.margin = now.margin();
         self.trouble = now.orders.as_ref().err().map(ToString::to_string);
         self.warnings = now.warnings.iter().map(ToString::to_string).collect();
@@ -218,6 +221,9 @@ impl View {
 
     /// What differs from the last round, as lines for the log.
     fn changes(&self, now: &Snapshot) -> Vec<String> {
+        if let Some(outdated) = &now.outdated {
+            return Vec::from_iter((!self.outdated).then(|| outdated.what.clone()));
+        }
         let mut lines = Vec::new();
         for (id, _) in now.servers() {
             let was_well = self.servers.get(id.index()).is_none_or(|was| was.problem.is_none());
@@ -232,7 +238,7 @@ impl View {
         {
             lines.push(format!("server {id} is the sequencer (term {term})"));
         }
-        match (self.ready, now.orders.is_ok()) {
+        match (self.ready && !self.outdated, now.orders.is_ok()) {
             (false, true) => lines.push("the cluster orders requests".to_owned()),
             (true, false) => lines.push("the cluster cannot order requests".to_owned()),
             _ => {}

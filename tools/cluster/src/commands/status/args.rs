@@ -4,15 +4,18 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use shared_registers::cluster::Paths;
 
+use crate::remote::unit;
 use crate::units::time;
 
 /// `difato status`.
 #[derive(Args)]
 #[command(after_help = STATUS_KEYS)]
 pub struct StatusArgs {
-    /// The cluster's folder.
-    #[arg(long, env = "DIFATO_DIR")]
+    /// The cluster's folder. On a server's machine, the default is that server's.
+    #[arg(long, env = "DIFATO_DIR", hide_default_value = true)]
+    #[arg(default_value = own_server(), required = own_server().is_none())]
     pub(crate) dir: PathBuf,
     /// Print a JSON array instead of tables.
     #[arg(long)]
@@ -29,6 +32,10 @@ pub struct StatusArgs {
     pub(crate) interval: Duration,
 }
 
+fn own_server() -> Option<&'static str> {
+    Paths::new(unit::DIR).cluster_toml().try_exists().unwrap_or(true).then_some(unit::DIR)
+}
+
 fn interval(text: &str) -> Result<Duration, &'static str> {
     let allowed = Duration::from_millis(100)..=Duration::from_secs(24 * 3600);
     time(text).ok().filter(|time| allowed.contains(time)).ok_or("expected a time from 100ms to 24h")
@@ -38,6 +45,8 @@ const STATUS_KEYS: &str = "\
 The exit code is 0 if the cluster can order requests now, and 1 if not. A terminal gets a row for
 each server, this verdict, and what to do. A pipe gets all tables, then the warnings, and in the
 last line the verdict with every problem. With --json, those lines go to stderr.
+The code is 2 if the cluster has newer keys than the folder. A server's folder shows only that
+server, and the code says whether it is healthy.
 
 --json prints one object per server, with these keys (see docs/status.md):
   id           the server id

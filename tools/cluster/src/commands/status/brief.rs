@@ -2,22 +2,24 @@
 
 use std::path::Path;
 
-use shared_registers::cluster::Cluster;
+use shared_registers::ids::ServerId;
 
-use super::or_dash;
+use super::Check;
+use crate::commands::status::tables::or_dash;
 use crate::health::attention::Item;
 use crate::health::liars::Lie;
-use crate::health::snapshot::Snapshot;
 use crate::health::{attention, liars};
 use crate::table::left_aligned;
 
 /// Sentences are wrapped to fit a terminal of 80 columns. Commands stay whole.
 const WIDTH: usize = 79;
 
-pub(super) fn render(now: &Snapshot, dir: &Path, cluster: &Cluster) -> String {
+pub(super) fn render(check: &Check, dir: &Path) -> String {
+    let Check { now, cluster, asked, own_verdict, notes, .. } = check;
     let head = ["server", "address", "state", "wall", "replaced", "reason", "behind"];
     let mut rows = vec![head.map(str::to_owned).to_vec()];
-    for ((id, _), address) in now.servers().zip(cluster.payload_addresses()) {
+    let servers = ServerId::all(cluster.n()).zip(cluster.payload_addresses());
+    for (id, address) in servers.filter(|(id, _)| asked.contains(&id.index())) {
         let guest = now.replacement(id);
         let replaced = guest.as_ref().map_or("-".into(), |it| format!("{} ago", it.age()));
         let reason = guest.and_then(|it| it.reason()).unwrap_or("-".into());
@@ -25,12 +27,18 @@ pub(super) fn render(now: &Snapshot, dir: &Path, cluster: &Cluster) -> String {
         let (state, wall) = (now.state(id).to_owned(), now.walls[id.index()].to_string());
         rows.push(vec![id.to_string(), address, state, wall, replaced, reason, behind]);
     }
+    if let Some(verdict) = own_verdict {
+        let warnings = now.warnings.iter().map(|warning| item(&warning.into()));
+        let parts = [left_aligned(&rows), wrap("", "", verdict)].into_iter().chain(warnings);
+        return Vec::from_iter(parts).join("\n\n");
+    }
     let can = if now.orders.is_ok() { "orders" } else { "cannot order" };
     let verdict = format!("this cluster {can} requests: {}", now.margin());
     let lies = liars::find(now);
     let items = attention::find(now, &lies, dir, &cluster.servers);
     let mut parts = vec![left_aligned(&rows), wrap("", "", &verdict)];
     parts.extend(items.iter().map(item));
+    parts.extend(notes.iter().map(|note| item(&note.into())));
     parts.extend(lies.iter().filter(|lie| !lie.is_recent()).map(Lie::to_string));
     parts.join("\n\n")
 }

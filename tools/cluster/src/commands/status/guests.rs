@@ -1,6 +1,6 @@
 //! The table of each guest's wall, memory and disk, and a note on servers without a wall.
 
-use super::mib;
+use crate::commands::status::tables::mib;
 use crate::health::StatusReport;
 use crate::health::walls::{Resource, SET_WALL, ServerWall, Source, WallKind, without_wall};
 use crate::table::left_aligned;

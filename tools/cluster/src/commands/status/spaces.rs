@@ -3,7 +3,7 @@
 use coordination::usage::Usage;
 use serde::Serialize;
 
-use super::mib;
+use crate::commands::status::tables::mib;
 use crate::table::columns;
 
 /// The table shows this many spaces: the fullest.

@@ -8,25 +8,25 @@ use anyhow::Result;
 use humantime::{format_duration, format_rfc3339_seconds};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::Check;
+use super::{Check, Source};
 use crate::commands::status::args::StatusArgs;
-use crate::session::{Operator, until_interrupted};
+use crate::session::until_interrupted;
 use crate::{output, session};
 
 /// Moves the cursor to the top, and erases the screen.
 const CLEAR: &str = "\x1b[H\x1b[J";
 
-pub(super) fn run(args: &StatusArgs, operator: Operator) -> Result<()> {
+pub(super) fn run(args: &StatusArgs, source: Source) -> Result<()> {
     session::force_exit_after_interrupt();
     until_interrupted(async {
         tokio::select! {
-            failed = repeat(args, operator) => failed,
+            failed = repeat(args, source) => failed,
             () = output::reader_gone() => Ok(()),
         }
     })
 }
 
-async fn repeat(args: &StatusArgs, mut operator: Operator) -> Result<()> {
+async fn repeat(args: &StatusArgs, mut source: Source) -> Result<()> {
     let dumb = std::env::var_os("TERM").is_some_and(|name| name == "dumb");
     let clear = if io::stdout().is_terminal() && !dumb { CLEAR } else { "" };
     let every = format_duration(args.interval);
@@ -35,7 +35,7 @@ async fn repeat(args: &StatusArgs, mut operator: Operator) -> Result<()> {
     let mut last_verdict = String::new();
     loop {
         ticks.tick().await;
-        let check = Check::run(&args.dir, &operator).await;
+        let check = Check::run(&args.dir, &source).await;
         if args.json {
             let verdict = check.verdict();
             if verdict != last_verdict {
@@ -46,9 +46,9 @@ async fn repeat(args: &StatusArgs, mut operator: Operator) -> Result<()> {
         } else {
             let now = format_rfc3339_seconds(SystemTime::now());
             let head = format!("{clear}{now}, every {every} until Ctrl-C");
-            output::print(&format!("{head}\n\n{}\n", check.text(args, &operator)))?;
+            output::print(&format!("{head}\n\n{}\n", check.text(args)))?;
         }
         // A server may have moved. While the folder is unreadable, the old addresses stay.
-        operator = Operator::load(&args.dir).unwrap_or(operator);
+        source = Source::load(&args.dir).unwrap_or(source);
     }
 }

@@ -11,9 +11,10 @@ const POLL_MS = 500;
 const withCode = (text) =>
   sentence(text).split("`").map((part, index) => (index % 2 ? element("code", "", part) : part));
 
-function showAttention({ ready, margin, attention }) {
+function showAttention({ ready, outdated, margin, attention }) {
   const tone = !ready ? "bad" : attention.length > 0 ? "warn" : "good";
-  setVerdict(tone, `The cluster ${ready ? "orders" : "cannot order"} requests`, sentence(margin));
+  const does = outdated ? "has newer keys" : `${ready ? "orders" : "cannot order"} requests`;
+  setVerdict(tone, `The cluster ${does}`, sentence(margin));
   Object.assign(find("#attention"), { hidden: attention.length === 0, className: `wide ${tone}` });
   setList("#problems", attention, ({ what, advice, commands }) =>
     element("li", "", element("b", "", ...withCode(what)),
@@ -21,11 +22,12 @@ function showAttention({ ready, margin, attention }) {
       ...commands.map((command) => element("pre", "", command))));
 }
 
-function showServers({ servers, addresses }) {
+function showServers({ servers, addresses, outdated }) {
+  const well = outdated ? "warn" : "good";
   const percent = (value) => [Number.isFinite(value) ? `${value}%` : "–"];
   // Only what is shown goes in, so that the rows are rebuilt only if that changes.
   const rows = servers.map(({ answers, problem, state, wall, behind, report, ...guest }, id) => ({
-    id, address: addresses[id][0], tone: problem ? "bad" : "good", state, wall, behind,
+    id, address: addresses[id][0], tone: problem ? "bad" : well, state, wall, behind,
     guest: { age: guest.guest_age, why: guest.replaced_for, overdue: guest.overdue },
     used: answers ? report.percent_used : [null, null],
   }));
