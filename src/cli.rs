@@ -88,9 +88,9 @@ pub(crate) enum Command {
     /// Run, install, upgrade or move a server.
     #[command(subcommand)]
     Server(ServerCommand),
-    /// Save the state of a whole cluster in one file.
+    /// Save the state of a whole cluster in one file, or check such a file.
     Backup(BackupArgs),
-    /// Create a new cluster from a backup.
+    /// Create a new cluster's folder from a backup, with the old keys.
     Restore(RestoreArgs),
     /// Show on a temporary cluster that a lock survives a break-in, and measure the speed.
     Demo(DemoArgs),
@@ -121,8 +121,10 @@ pub(crate) enum ClusterCommand {
     Init(InitArgs),
     /// Run every process of a cluster until Ctrl-C; logs go to DIR/logs.
     Up(UpArgs),
-    /// Give all servers new keys, and add, remove or replace servers, over ssh.
+    /// Set up, replace, add or remove servers, or restore a backup, over ssh and with new keys.
     Change(generation::args::ChangeArgs),
+    /// Write the one file to keep for a disaster, and move the admin key into it.
+    SaveKeys(cluster_tools::save_keys::SaveKeysArgs),
     /// Sign a plan for the hosts that `difato server prepare` has described.
     Plan(generation::args::PlanArgs),
     /// End the present generation, so that the plan's servers take over.

@@ -72,6 +72,7 @@ fn run(command: Command) -> Result<()> {
         Command::Cluster(ClusterCommand::Init(args)) => init::run(args),
         Command::Cluster(ClusterCommand::Up(args)) => up::run(args),
         Command::Cluster(ClusterCommand::Change(args)) => generation::change::run(&args),
+        Command::Cluster(ClusterCommand::SaveKeys(args)) => cluster_tools::save_keys::run(&args),
         Command::Cluster(ClusterCommand::Plan(args)) => generation::planning::run(&args),
         Command::Cluster(ClusterCommand::Seal(args)) => generation::sealing::run(&args),
         Command::Coordinate(command) => coordinate_tools::run(command),

@@ -11,6 +11,7 @@ pub mod listen;
 pub mod members;
 pub mod monitor;
 pub mod retire;
+pub mod save_keys;
 pub mod send;
 pub mod server;
 pub mod status;

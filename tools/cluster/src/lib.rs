@@ -34,7 +34,8 @@ pub mod units;
 
 pub use cluster_folder::registers;
 pub use commands::{
-    backup, demo, generation, init, listen, members, monitor, retire, send, server, status, up,
+    backup, demo, generation, init, listen, members, monitor, retire, save_keys, send, server,
+    status, up,
 };
 pub use health::{capacity, large_limits, outages};
 pub use local::{load, supervisor, temp_cluster};

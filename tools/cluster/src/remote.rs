@@ -4,6 +4,7 @@ pub(crate) mod backup;
 pub(crate) mod client;
 pub(crate) mod everywhere;
 pub(crate) mod next_steps;
+pub(crate) mod package;
 pub(crate) mod server;
 pub(crate) mod ssh;
 pub(crate) mod unit;

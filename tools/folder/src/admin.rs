@@ -1,12 +1,11 @@
 //! The admin key, and the operator's folder as the commands of a change need it.
 
 use std::ops::Deref;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 use client::generation::request_keys;
-use nix::unistd::Uid;
+use protocol::generation::SignedPlan;
 use protocol::signing::SigningKey;
 use serde::{Deserialize, Serialize};
 use shared_registers::cluster::{ClientKeys, Cluster, Paths, load_keys};
@@ -14,18 +13,20 @@ use shared_registers::crypto::{PublicKey, Secret};
 use shared_registers::ids::ClientId;
 
 use crate::clients::operator_keys;
+use crate::cluster_text::ClusterText;
 use crate::creation::secret;
 use crate::error::bad_input;
 use crate::plan_file::PlanFile;
+use crate::saved_keys::SavedKeys;
 use crate::shell::quote_path;
 use crate::{Folder, LockedFolder, folder, host, staging};
 
 /// `keys/admin.key`.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct AdminKeys {
+pub(crate) struct AdminKeys {
     /// An Ed25519 seed.
-    admin: Secret,
+    pub(crate) admin: Secret,
 }
 
 pub fn key_path(paths: &Paths) -> PathBuf {
@@ -46,6 +47,8 @@ pub struct Admin {
     folder: Folder,
     pub key: SigningKey,
     pub client_0: ClientKeys,
+    /// The first clients' public keys, if the saved keys have them.
+    pub saved_publics: Option<Vec<PublicKey>>,
 }
 
 impl Deref for Admin {
@@ -57,7 +60,8 @@ impl Deref for Admin {
 }
 
 impl Admin {
-    pub fn open(dir: &Path) -> Result<Admin> {
+    /// The admin key is that of the `saved` keys, or else the folder's.
+    pub fn open(dir: &Path, saved: Option<&SavedKeys>) -> Result<Admin> {
         let (paths, at) = (Paths::new(dir), quote_path(dir));
         let (cluster, path) = (Cluster::load(&paths)?, key_path(&paths));
         let Some(public) = cluster.admin_key() else {
@@ -66,17 +70,29 @@ impl Admin {
                  docs/upgrading.md"
             )));
         };
-        if !path.exists() {
-            let path = path.display();
-            return Err(bad_input(format!("there is no {path}; put back the cluster's admin key")));
-        }
-        let key = load_key(&paths)?;
+        saved.map_or(Ok(()), |saved| saved.check_cluster(&cluster, dir))?;
+        let key = match saved.and_then(SavedKeys::admin_key) {
+            Some(key) => key,
+            None if path.exists() => load_key(&paths)?,
+            None => {
+                return Err(bad_input(format!(
+                    "there is no {}; give --keys with the newest file of `difato cluster \
+                     save-keys`, or put back the cluster's admin key",
+                    path.display()
+                )));
+            }
+        };
         if key.public() != public {
             let path = path.display();
             return Err(bad_input(format!("{path} is not the `admin_key` of cluster.toml")));
         }
         let client_0 = load_keys(&paths.client_keys(ClientId(0)))?;
-        Ok(Admin { folder: Folder { paths, cluster }, key, client_0 })
+        Ok(Admin {
+            folder: Folder { paths, cluster },
+            key,
+            client_0,
+            saved_publics: saved.and_then(SavedKeys::publics),
+        })
     }
 
     /// Locks the folder for one step. Fails if another command has changed its generation.
@@ -86,15 +102,6 @@ impl Admin {
             bail!("another command has just changed the servers of {at}; run this one again");
         }
         Ok(folder)
-    }
-
-    /// A command that runs ssh cannot become another user.
-    pub fn check_owner(&self) -> Result<()> {
-        if Uid::effective().is_root() && self.paths.dir().metadata()?.uid() != 0 {
-            let at = self.paths.dir().display();
-            return Err(bad_input(format!("{at} is not root's; run this command as its owner")));
-        }
-        Ok(())
     }
 }
 
@@ -111,14 +118,21 @@ impl LockedFolder {
     /// Moves the operator's folder to the plan's generation, which serves. Erases what the folder
     /// has of the old servers. `cluster.toml` comes last.
     pub fn adopt(&mut self, file: &PlanFile) -> Result<()> {
+        let own = ClusterText::load(&self.paths)?;
+        self.move_to(file.next_settings(file.needs_seal().then_some(&own))?)
+    }
+
+    /// The same for a generation that was made from another copy of the folder.
+    pub fn follow(&mut self, signed: &SignedPlan) -> Result<()> {
+        self.move_to(ClusterText::load(&self.paths)?.advanced(signed)?)
+    }
+
+    fn move_to(&mut self, settings: ClusterText) -> Result<()> {
+        let new = settings.cluster()?;
         let client_0 = load_keys(&self.paths.client_keys(ClientId(0)))?;
-        self.write_operator_keys(&operator_keys(&request_keys(
-            &file.new,
-            ClientId(0),
-            &client_0,
-        )?))?;
+        self.write_operator_keys(&operator_keys(&request_keys(&new, ClientId(0), &client_0)?))?;
         // A server that shares this folder has done the rest with its switch.
-        if self.cluster.id() == file.new.id() {
+        if self.cluster.id() == new.id() {
             return Ok(());
         }
         if host::next_path(&self.paths).exists() {
@@ -128,7 +142,7 @@ impl LockedFolder {
         }
         staging::erase_servers(&self.paths)?;
         self.edit(|text| {
-            *text = file.next_settings(file.needs_seal().then_some(text))?;
+            *text = settings;
             Ok(())
         })
     }

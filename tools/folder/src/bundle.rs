@@ -25,6 +25,7 @@ pub use input::{Bundle, Input};
 use serde::{Deserialize, Serialize};
 use shared_registers::cluster::Paths;
 
+use crate::error::bad_input;
 use crate::files::{is_plain_name, open_regular};
 use crate::kinds;
 use crate::kinds::{Kind, Rule};
@@ -33,6 +34,8 @@ use crate::kinds::{Kind, Rule};
 const LABEL: &str = "bundle.json";
 /// A new layout or meaning gets a new number.
 const FORMAT: u32 = 1;
+/// The same layout, with the party `operator`.
+const OPERATORS_FORMAT: u32 = 2;
 const BLOCK: usize = 512;
 
 /// Whose files a bundle has.
@@ -41,6 +44,8 @@ const BLOCK: usize = 512;
 pub enum Party {
     Server(u16),
     Clients(BTreeSet<u32>),
+    /// The [saved keys](crate::saved_keys).
+    Operator,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -50,10 +55,22 @@ struct Label {
 }
 
 impl Party {
+    /// The error for a command that takes another party's bundle.
+    pub fn misdirected(&self) -> anyhow::Error {
+        bad_input(match self {
+            Party::Server(_) => {
+                "this is a server's bundle; give it to `sudo difato server install`"
+            }
+            Party::Clients(_) => "this is a client's bundle; give it to `difato client install`",
+            Party::Operator => "these are a cluster's saved keys; give them only to --keys",
+        })
+    }
+
     fn rule_and_ids(&self) -> (Rule, Cow<'_, BTreeSet<u32>>) {
         match self {
             Party::Server(id) => (Rule::InServerBundle, Cow::Owned([u32::from(*id)].into())),
             Party::Clients(ids) => (Rule::InClientBundle, Cow::Borrowed(ids)),
+            Party::Operator => (Rule::Saved, Cow::default()),
         }
     }
 
@@ -67,7 +84,9 @@ impl Party {
     fn owns(&self, name: &str) -> bool {
         let ((rule, ids), kind) = (self.rule_and_ids(), Kind::of(name));
         let is_plain = name.split('/').all(is_plain_name);
-        is_plain && kind.is(rule) && kind.id.is_none_or(|id| ids.contains(&id))
+        is_plain
+            && kind.is(rule)
+            && kind.id.is_none_or(|id| ids.contains(&id) || *self == Party::Operator)
     }
 }
 
@@ -80,13 +99,7 @@ pub struct Writer<'a, W: Write> {
 impl<'a, W: Write> Writer<'a, W> {
     /// Writes all of the party's [files](Party::files) that are in the folder.
     pub fn start(to: W, paths: &'a Paths, party: &Party) -> Result<Writer<'a, W>> {
-        let mut archive = tar::Builder::new(Hashing { to, hasher: blake3::Hasher::new() });
-        let label = serde_json::to_vec(&Label { format: FORMAT, party: party.clone() })?;
-        let mut header = tar::Header::new_gnu();
-        header.set_size(label.len() as u64);
-        header.set_mode(0o644);
-        archive.append_data(&mut header, LABEL, &label[..]).map_err(cannot_send)?;
-        let mut writer = Writer { archive, paths };
+        let mut writer = Writer::empty(to, paths, party)?;
         for path in [paths.cluster_toml()].into_iter().chain(party.files(paths)) {
             let cannot = || format!("cannot read {}", path.display());
             if path.try_exists().with_context(cannot)? {
@@ -98,6 +111,24 @@ impl<'a, W: Write> Writer<'a, W> {
             }
         }
         Ok(writer)
+    }
+
+    /// Writes only the label. `cluster.toml` must come next.
+    pub(crate) fn empty(to: W, paths: &'a Paths, party: &Party) -> Result<Writer<'a, W>> {
+        let archive = tar::Builder::new(Hashing { to, hasher: blake3::Hasher::new() });
+        let format = if *party == Party::Operator { OPERATORS_FORMAT } else { FORMAT };
+        let label = serde_json::to_vec(&Label { format, party: party.clone() })?;
+        let mut writer = Writer { archive, paths };
+        writer.add_bytes(LABEL, &label, 0o644).map(|()| writer)
+    }
+
+    pub(crate) fn add_bytes(&mut self, name: &str, bytes: &[u8], mode: u32) -> Result<()> {
+        let mut header = tar::Header::new_gnu();
+        header.set_size(bytes.len() as u64);
+        header.set_mode(mode);
+        header.set_uid(0);
+        header.set_gid(0);
+        self.archive.append_data(&mut header, name, bytes).map_err(cannot_send)
     }
 
     /// Adds a file of the folder. Its holes take no space.

@@ -21,6 +21,7 @@ use crate::bundle::{Input, Party, Writer};
 use crate::clients::list::NewKeys;
 use crate::next::SwitchLock;
 use crate::plan_file::{Attachment, PlanFile};
+use crate::saved_keys::SavedKeys;
 use crate::steps::LEFT;
 use crate::{Folder, LockedFolder, clients, creation, host, server_bundle};
 
@@ -150,7 +151,7 @@ impl Site {
 
     /// A plan for one new server with this key.
     fn plan(&self, host: &HostSecret) -> PlanFile {
-        let admin = Admin::open(&self.dir).unwrap();
+        let admin = Admin::open(&self.dir, None).unwrap();
         let attachment = Attachment {
             stays: vec![false],
             state_bytes: 0,
@@ -243,4 +244,24 @@ fn both_sides_of_a_change_of_generation() {
         }
         folder.erase_ended()
     });
+}
+
+#[test]
+fn keys_are_saved_updated_and_taken_out_again() {
+    let site = Site::new(true);
+    let [file, new] = ["saved", "new"].map(|name| site.dir.with_file_name(name));
+    site.lock().export_server(ServerId(0), io::sink()).unwrap();
+    assert_eq!(
+        site.lock().misplaced_keys(),
+        ["keys/admin.key", "keys/guest-0.key", "keys/host-0.key"]
+    );
+    site.survives_crashes(|| site.lock().save_keys(&file).map(drop));
+    assert!(site.lock().misplaced_keys().is_empty());
+    site.change_of_clients()().unwrap();
+    assert!(site.lock().saved_keys_are_outdated());
+    site.survives_crashes(|| site.lock().save_keys(&file).map(drop));
+    assert!(!site.lock().saved_keys_are_outdated());
+    let saved = SavedKeys::read(&file).unwrap();
+    site.survives_crashes(|| saved.create_folder(&new));
+    assert!(Admin::open(&new, Some(&saved)).unwrap().misplaced_keys().is_empty());
 }

@@ -12,7 +12,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
-use nix::unistd::Gid;
+use nix::unistd::{Gid, Uid};
 use serde::Serialize;
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::ServerId;
@@ -108,6 +108,15 @@ impl Folder {
         let groups = BTreeSet::from_iter(shared.map(|key| key.gid()));
         become_owner(&folder, &Vec::from_iter(groups.into_iter().map(Gid::from_raw)))
             .context("cannot become the owner of the cluster's folder")
+    }
+
+    /// A command that runs ssh cannot become another user.
+    pub fn check_owner(&self) -> Result<()> {
+        if Uid::effective().is_root() && self.paths.dir().metadata()?.uid() != 0 {
+            let at = self.paths.dir().display();
+            return Err(bad_input(format!("{at} is not root's; run this command as its owner")));
+        }
+        Ok(())
     }
 
     /// Whether this is a folder of the operator, or of the exporter.

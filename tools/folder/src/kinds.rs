@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use Rule::{
-    EndsAtSwitch, InBackup, InClientBundle, InServerBundle, RenewedAtSwitch, Secret, State,
+    EndsAtSwitch, InBackup, InClientBundle, InServerBundle, Offline, RenewedAtSwitch, Saved,
+    Secret, State,
 };
 use shared_registers::cluster::Paths;
 
@@ -20,6 +21,10 @@ pub(crate) enum Rule {
     InClientBundle,
     /// A backup has it, unless that is made without keys.
     InBackup,
+    /// The file of `cluster save-keys` has it.
+    Saved,
+    /// The operator's folder does not need it, unless its server runs there.
+    Offline,
     /// It belongs to a server of one generation. A switch moves it to `ended`.
     EndsAtSwitch,
     /// A switch replaces it if the next generation has one, in the order of the table.
@@ -30,22 +35,23 @@ pub(crate) enum Rule {
 /// that fits counts. Every bundle and every backup also has `cluster.toml`.
 #[rustfmt::skip]
 const KINDS: &[(&str, &[Rule])] = &[
-    ("keys/admin.key",           &[Secret]),
+    ("keys/admin.key",           &[Secret, Saved, Offline]),
     ("keys/next.key",            &[Secret]),
-    ("keys/operator.key",        &[Secret, InBackup]),
-    ("keys/client-#.former.key", &[Secret, InBackup, InClientBundle]),
-    ("keys/client-#.key",        &[Secret, InBackup, InClientBundle]),
-    ("clients.toml",             &[InClientBundle, RenewedAtSwitch]),
-    ("server.toml",              &[InServerBundle, RenewedAtSwitch]),
+    ("keys/operator.key",        &[Secret, InBackup, Saved]),
+    ("keys/client-#.former.key", &[Secret, InBackup, InClientBundle, Saved]),
+    ("keys/client-#.key",        &[Secret, InBackup, InClientBundle, Saved]),
+    ("clients.toml",             &[InClientBundle, RenewedAtSwitch, Saved]),
+    ("server.toml",              &[InServerBundle, RenewedAtSwitch, Saved]),
     ("cluster.toml",             &[RenewedAtSwitch]),
     ("plan.toml",                &[Secret]),
     ("plan.backup",              &[Secret]),
+    ("saved-keys.toml",          &[]),
     ("retired.toml",             &[InServerBundle, EndsAtSwitch]),
-    ("keys/host-#.key",          &[Secret, InBackup, InServerBundle, EndsAtSwitch]),
-    ("keys/host-#.x25519.key",   &[Secret, InBackup, InServerBundle, EndsAtSwitch]),
-    ("keys/guest-#.key",         &[Secret, InBackup, InServerBundle, EndsAtSwitch]),
-    ("keys/clients.key",         &[Secret, InBackup, InServerBundle]),
-    ("keys/host-#.clients",      &[Secret, InBackup, EndsAtSwitch]),
+    ("keys/host-#.key",          &[Secret, InBackup, InServerBundle, EndsAtSwitch, Saved, Offline]),
+    ("keys/host-#.x25519.key",   &[Secret, InBackup, InServerBundle, EndsAtSwitch, Saved, Offline]),
+    ("keys/guest-#.key",         &[Secret, InBackup, InServerBundle, EndsAtSwitch, Saved, Offline]),
+    ("keys/clients.key",         &[Secret, InBackup, InServerBundle, Saved]),
+    ("keys/host-#.clients",      &[Secret, InBackup, EndsAtSwitch, Offline]),
     ("keys/host-#*",             &[Secret, InBackup, EndsAtSwitch]),
     ("keys/guest-#*",            &[Secret, InBackup, EndsAtSwitch]),
     ("keys/*",                   &[Secret, InBackup]),

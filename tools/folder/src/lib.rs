@@ -14,6 +14,7 @@
 //! | [`cluster_text`], [`server_settings`], [`retired`] | the three files with settings |
 //! | [`clients`], `expiring_keys` | the client list and its keys; the end of fixed keys |
 //! | [`bundle`], [`server_bundle`] | files on their way to another machine |
+//! | [`saved_keys`] | the file that an operator keeps for a disaster |
 //! | [`admin`], [`plan_file`] | the operator's side of a change of generation |
 //! | [`host`], [`next`], `staging` | a host's side of it |
 //! | [`state`], [`registers`] | the replicated state, and backups of it |
@@ -42,6 +43,7 @@ pub mod plan_file;
 pub mod registers;
 mod replace;
 pub mod retired;
+pub mod saved_keys;
 pub mod server_bundle;
 pub mod server_settings;
 pub mod shell;

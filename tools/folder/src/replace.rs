@@ -27,6 +27,11 @@ pub(crate) fn replace(paths: &Paths, path: &Path, bytes: &[u8]) -> io::Result<()
     replace_with(path, bytes, &Access::for_file(paths, path)?)
 }
 
+/// The same for a file with keys that is in no cluster's folder.
+pub(crate) fn replace_outside(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    replace_with(path, bytes, &Access::secret(path.metadata().ok()))
+}
+
 /// Gives `to` the contents of the synced file `from`, with the same rules. The caller syncs the
 /// folder, once for many files.
 pub(crate) fn move_into_place(paths: &Paths, from: &Path, to: &Path) -> io::Result<()> {
@@ -49,6 +54,8 @@ fn replace_with(path: &Path, bytes: &[u8], access: &Access) -> io::Result<()> {
             && fs::read(&target).is_ok_and(|found| *Zeroizing::new(found) == bytes)
     };
     if target.metadata().is_ok_and(is_same) {
+        // An interrupted run may have ended before this. A read-only mount may refuse it.
+        let _ = steps::sync(&folder_of(&target));
         return Ok(());
     }
     // The next run finds what a killed one has left. Folders that link to one file use other names.
@@ -139,6 +146,10 @@ impl Access {
                 given?;
             }
         }
-        file.set_permissions(Permissions::from_mode(mode))
+        match file.set_permissions(Permissions::from_mode(mode)) {
+            // A key was created private. The file system of a memory stick may have no modes.
+            Err(error) if self.is_secret && error.kind() == ErrorKind::PermissionDenied => Ok(()),
+            set => set,
+        }
     }
 }

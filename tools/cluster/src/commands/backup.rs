@@ -1,6 +1,7 @@
 //! `difato backup`: the files of a host go in, and one file with the cluster's state comes out.
 
 pub mod args;
+mod check;
 pub mod restore;
 mod same_keys;
 
@@ -18,10 +19,12 @@ use shared_registers::cluster::{Cluster, Paths};
 
 use crate::commands::backup::args::BackupArgs;
 use crate::error::bad_input;
+use crate::health::operator_folder;
 use crate::{output, remote};
 
 /// Runs `difato backup`.
 pub fn run(args: &BackupArgs) -> Result<()> {
+    let Some(dir) = args.dir.as_ref().filter(|_| !args.check) else { return check::run(args) };
     let piped = args.file == Path::new("-");
     if piped && (args.json || io::stdout().is_terminal()) {
         return Err(bad_input("a backup to - needs a pipe or a file as its output, and no --json"));
@@ -30,7 +33,8 @@ pub fn run(args: &BackupArgs) -> Result<()> {
         return Err(exists(&args.file));
     }
     let parent = parent_of(&args.file)?;
-    let archive = collect(args)?;
+    let archive = collect(dir, args)?;
+    operator_folder::remind(dir);
     if piped {
         return archive.write(io::stdout().lock()).context("cannot write the backup");
     }
@@ -54,8 +58,8 @@ pub fn run(args: &BackupArgs) -> Result<()> {
     })
 }
 
-fn collect(args: &BackupArgs) -> Result<Archive> {
-    let paths = Paths::new(&args.dir);
+fn collect(dir: &Path, args: &BackupArgs) -> Result<Archive> {
+    let paths = Paths::new(dir);
     let cluster = Cluster::load(&paths)?;
     let mut archive = if args.ssh {
         remote::backup::fetch(&cluster, args.timeout, args.allow_stale)?
@@ -66,7 +70,7 @@ fn collect(args: &BackupArgs) -> Result<Archive> {
         output::eprint("this backup may lack answered requests that only other hosts have");
     }
     // Read these last, so that they know every client that the state knows.
-    let folder = Folder::lock(&args.dir)?;
+    let folder = Folder::lock(dir)?;
     if args.ssh {
         archive.take_settings_of(&folder)?;
     }

@@ -9,6 +9,7 @@
 //! | `sealing` | the operator's machine | `cluster seal` |
 //! | `finish` | each host | `server finish` |
 //! | `description` | | what a plan will do |
+//! | `lost_folder` | | makes the operator's folder anew from the saved keys |
 //! | `replaced` | | keeps the generations that a restore replaces stopped |
 //! | `readiness` | | what a host checks before the seal |
 //!
@@ -18,6 +19,7 @@ pub mod args;
 pub mod change;
 mod description;
 pub(crate) mod finish;
+mod lost_folder;
 pub(crate) mod offer;
 pub mod planning;
 mod readiness;

@@ -6,6 +6,7 @@ mod machines;
 use std::path::Path;
 
 use anyhow::Result;
+use cluster_folder::Folder;
 use cluster_folder::shell::quote_path;
 use serde_json::{Value, json};
 use shared_registers::cluster::{Cluster, Durability, names};
@@ -62,7 +63,8 @@ pub fn run(mut args: InitArgs) -> Result<()> {
         return output::print(&output::json_line(&to_json(&dir, &cluster)));
     }
     let next = match args.machines.is_some() || addresses::span_machines(&cluster.servers) {
-        true => format!("\n{}", next_steps::on_machines(&dir, &cluster)),
+        true if args.fixed_keys => format!("\n{}", next_steps::export_servers(&dir, &cluster)),
+        true => format!("\n{}", next_steps::set_up(&dir, &Folder::open(&dir)?.cluster)),
         false => format!(
             "Next:\n  difato cluster up {}\nand, in other terminals,\n{}",
             quote_path(&dir),
@@ -89,6 +91,11 @@ fn summary(dir: &Path, cluster: &Cluster) -> String {
          \x20 {at}/keys/         a file for each host, guest and client, and the operator's\n",
         cluster.f, cluster.application
     );
+    if cluster.keys_expire() {
+        text += &format!(
+            "  {at}/keys/admin.key  signs each change of servers; unless this is a trial, put it away\n"
+        );
+    }
     for server in &cluster.servers {
         text += &format!(
             "  server {}: host agent on {} (trusted), guest replica on {} (payload)\n",

@@ -23,6 +23,7 @@ use shared_registers::limits::MAX_CLIENTS;
 
 use crate::commands::members::args::{ChangeArgs, ClientCommand};
 use crate::error::bad_input;
+use crate::health::operator_folder;
 use crate::remote::everywhere;
 
 /// A change of the list.
@@ -72,6 +73,7 @@ fn make(change: &Change, args: &ChangeArgs) -> Result<()> {
     let followed = servers::await_local_hosts(&folder, new.roster.version);
     let remote = args.ssh.then(|| everywhere::apply(&folder));
     let printed = report::changed(&folder, &new, &ids, remote.as_ref(), args.folder.json);
+    operator_folder::remind(&args.folder.dir);
     remote.map_or(Ok(()), |remote| remote.check(&folder))?;
     printed.and(followed)
 }

@@ -4,16 +4,62 @@ use std::path::Path;
 
 use cluster_folder::Folder;
 use cluster_folder::admin::plan_path;
+use cluster_folder::saved_keys::USUAL_NAME;
 
 use crate::health::outdated::Outdated;
 use crate::health::warnings::Warning;
+use crate::remote::next_steps;
+use crate::{addresses, output};
 
-/// All warnings about the folder in `dir`.
+/// The most urgent warning about the folder in `dir`.
 pub(crate) fn warnings(dir: &Path, outdated: Option<&Outdated>) -> Vec<Warning> {
     let Ok(folder) = Folder::open(dir) else { return Vec::new() };
     let mut outdated = outdated.map(Outdated::warning);
     if let Some(warning) = outdated.as_mut().filter(|_| plan_path(&folder.paths).exists()) {
         warning.advice = "that change was interrupted; run the same command again".to_owned();
     }
-    Vec::from_iter(outdated)
+    outdated
+        .or_else(|| misplaced_keys(&folder))
+        .or_else(|| outdated_file(&folder))
+        .into_iter()
+        .collect()
+}
+
+fn misplaced_keys(folder: &Folder) -> Option<Warning> {
+    let is_trial =
+        folder.servers().next().is_some() && !addresses::span_machines(&folder.cluster.servers);
+    let keys = name_keys(&folder.misplaced_keys()).filter(|_| !is_trial)?;
+    Some(Warning {
+        what: format!("this folder holds {keys}, which a break-in here would give away"),
+        advice: format!("run `{}`, and keep that file elsewhere", save_keys_command(folder)),
+    })
+}
+
+/// Words for the [misplaced keys](Folder::misplaced_keys).
+pub(crate) fn name_keys(names: &[String]) -> Option<&'static str> {
+    match (names.iter().any(|name| name.ends_with("admin.key")), names.len()) {
+        (_, 0) => None,
+        (true, 1) => Some("the admin key"),
+        (true, _) => Some("the admin key and the servers' keys"),
+        (false, _) => Some("the servers' keys"),
+    }
+}
+
+fn outdated_file(folder: &Folder) -> Option<Warning> {
+    folder.saved_keys_are_outdated().then(|| Warning {
+        what: "the saved keys are outdated, because clients or servers have changed".to_owned(),
+        advice: format!("fetch that file, and update it with `{}`", save_keys_command(folder)),
+    })
+}
+
+/// Says on stderr if the saved keys of the folder in `dir` are outdated.
+pub(crate) fn remind(dir: &Path) {
+    if let Some(warning) = Folder::open(dir).ok().as_ref().and_then(outdated_file) {
+        output::eprint(&warning.to_string());
+    }
+}
+
+fn save_keys_command(folder: &Folder) -> String {
+    let file = folder.saved_keys_path().unwrap_or(USUAL_NAME.into());
+    next_steps::save_keys(folder.paths.dir(), &file)
 }

@@ -5,25 +5,40 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::Path;
 
+use cluster_folder::saved_keys::USUAL_NAME;
 use cluster_folder::shell::{quote, quote_path};
 use shared_registers::cluster::{Cluster, ServerAddresses};
 
 use crate::addresses;
 
-/// The steps for a cluster on several machines.
-pub(crate) fn on_machines(dir: &Path, cluster: &Cluster) -> String {
-    let at = quote_path(dir);
+fn open_ports(cluster: &Cluster) -> String {
     let ports = |of: fn(&ServerAddresses) -> SocketAddr| {
         let ports = BTreeSet::from_iter(cluster.servers.iter().map(|server| of(server).port()));
         Vec::from_iter(ports.iter().map(u16::to_string)).join(", ")
     };
     let (trusted, payload) = (ports(|server| server.trusted), ports(|server| server.payload));
-    let mut text = format!(
+    format!(
         "Open these TCP ports on the servers' machines:\n\
          \x20 {trusted}  only from the other servers\n\
-         \x20 {payload}  from the other servers, the clients and this machine\n\
-         Install the package difato on each machine. Then start the servers:\n"
-    );
+         \x20 {payload}  from the other servers, the clients and this machine"
+    )
+}
+
+/// The steps for a new cluster whose hosts make their own keys.
+pub(crate) fn set_up(dir: &Path, cluster: &Cluster) -> String {
+    format!(
+        "{}\nThen install the package there, and start the servers:\n  \
+         difato cluster change --dir {} --package difato.deb\n{}",
+        open_ports(cluster),
+        quote_path(dir),
+        after_set_up(dir, cluster)
+    )
+}
+
+/// The steps for a cluster whose servers' keys are in the folder.
+pub(crate) fn export_servers(dir: &Path, cluster: &Cluster) -> String {
+    let (at, mut text) = (quote_path(dir), open_ports(cluster));
+    text += "\nInstall the package difato on each machine. Then start the servers:\n";
     for ServerAddresses { id, trusted, .. } in &cluster.servers {
         let machine = quote(addresses::machine(trusted));
         text += &format!(
@@ -31,14 +46,24 @@ pub(crate) fn on_machines(dir: &Path, cluster: &Cluster) -> String {
              install -\n"
         );
     }
-    // One id serves one command at a time, and a lock's command may run another.
-    let client = ["0", "1", "1-2", "1-3"][cluster.clients.min(4) as usize - 1];
+    format!("{text}  difato status --dir {at}\n{}", after_set_up(dir, cluster))
+}
+
+pub(crate) fn after_set_up(dir: &Path, cluster: &Cluster) -> String {
+    let keys = if cluster.admin_key().is_some() { "admin key" } else { "servers' keys" };
     format!(
-        "{text}  difato status --dir {at}\n\
-         Give each client's machine ids of its own, one for each command that runs at a time:\n\
-         \x20 difato client export --dir {at} --id {client} | ssh MACHINE difato client install -\n\
-         When all servers run, save the keys in a safe place, and remove the servers':\n\
-         \x20 (umask 077; tar -czf all-keys.tar.gz -C {at} keys)\n\
-         \x20 rm {at}/keys/host-* {at}/keys/guest-*"
+        "Put the {keys} away, in the one file that you keep for a disaster:\n  {}\n\
+         Give each client's machine a key of its own:\n  {}",
+        save_keys(dir, Path::new(USUAL_NAME)),
+        export_client(dir, cluster)
     )
+}
+
+pub(crate) fn export_client(dir: &Path, cluster: &Cluster) -> String {
+    let id = u32::from(cluster.clients > 1);
+    format!("difato client export --dir {} --id {id} --to MACHINE", quote_path(dir))
+}
+
+pub(crate) fn save_keys(dir: &Path, file: &Path) -> String {
+    format!("difato cluster save-keys --dir {} {}", quote_path(dir), quote_path(file))
 }

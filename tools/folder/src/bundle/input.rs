@@ -4,6 +4,7 @@
 //! folder, because the digest comes last.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fs::{File, Permissions};
 use std::io::{BufReader, ErrorKind, IsTerminal, Read};
 use std::os::unix::fs::PermissionsExt;
@@ -14,8 +15,9 @@ use std::{fs, io};
 use anyhow::{Result, anyhow};
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::limits::MAX_CLIENTS;
+use zeroize::Zeroizing;
 
-use super::{BLOCK, FORMAT, LABEL, Label, Party, last_block};
+use super::{BLOCK, FORMAT, LABEL, Label, OPERATORS_FORMAT, Party, last_block};
 use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
 use crate::kinds::{Kind, Rule};
@@ -28,6 +30,8 @@ const MAX_HELD_BYTES: u64 = 16 << 20;
 const MAX_TEXT_BYTES: u64 = 64 << 20;
 /// The most bytes of all files, with their holes.
 const MAX_BYTES: u64 = 16 << 40;
+/// The most bytes of files that are read into memory.
+const MAX_READ_BYTES: u64 = 256 << 20;
 const MAX_FILES: usize = 1 << 20;
 
 /// A stream that should be a bundle.
@@ -40,7 +44,7 @@ pub struct Input {
 pub struct Bundle<'a> {
     pub party: Party,
     pub cluster: Cluster,
-    config: Vec<u8>,
+    pub(crate) config: Vec<u8>,
     entries: tar::Entries<'a, Stream>,
     stream: Stream,
 }
@@ -81,7 +85,7 @@ impl Input {
         let label = next(LABEL).ok_or_else(|| stream.not_a_bundle())?;
         let label: serde_json::Value =
             serde_json::from_slice(&label).map_err(|_| stream.damaged())?;
-        if label["format"] != FORMAT {
+        if label["format"] != FORMAT && label["format"] != OPERATORS_FORMAT {
             return Err(bad_input(
                 "the bundle's format is unknown to this release; install the release that wrote it",
             ));
@@ -95,6 +99,7 @@ impl Input {
         let exists = match &party {
             Party::Server(id) => cluster.server(*id).is_ok(),
             Party::Clients(ids) => ids.last().is_some_and(|id| (*id as usize) < MAX_CLIENTS),
+            Party::Operator => true,
         };
         if !exists {
             return Err(stream.damaged());
@@ -106,9 +111,34 @@ impl Input {
 impl Bundle<'_> {
     /// Writes all files into an empty folder, and checks the digest. Syncs nothing.
     pub(crate) fn unpack(self, to: &Paths) -> Result<()> {
-        let Bundle { party, config, mut entries, stream, .. } = self;
-        add_file(to, &to.cluster_toml(), &config).map_err(|error| stream.cannot_unpack(&error))?;
-        let mut room = MAX_BYTES;
+        add_file(to, &to.cluster_toml(), &self.config)
+            .map_err(|error| self.stream.cannot_unpack(&error))?;
+        self.for_each_file(MAX_BYTES, |name, entry| {
+            let path = to.dir().join(&name);
+            steps::create_folder(path.parent().unwrap_or(to.dir()))?;
+            entry.unpack(&path)?;
+            fs::set_permissions(&path, Permissions::from_mode(Kind::of(&name).mode()))
+        })
+    }
+
+    /// All files but `cluster.toml`, by name. No key touches a disk.
+    pub(crate) fn read_files(self) -> Result<BTreeMap<String, Zeroizing<Vec<u8>>>> {
+        let mut files = BTreeMap::new();
+        self.for_each_file(MAX_READ_BYTES, |name, entry| {
+            let mut bytes = Zeroizing::new(vec![0; entry.size() as usize]);
+            entry.read_exact(&mut bytes)?;
+            files.insert(name, bytes);
+            Ok(())
+        })?;
+        Ok(files)
+    }
+
+    fn for_each_file(
+        self,
+        mut room: u64,
+        mut take: impl FnMut(String, &mut tar::Entry<'_, Stream>) -> io::Result<()>,
+    ) -> Result<()> {
+        let Bundle { party, mut entries, stream, .. } = self;
         for _ in 0..MAX_FILES {
             stream.allow(MAX_HELD_BYTES);
             let Some(entry) = entries.next() else { return stream.check_end() };
@@ -123,13 +153,7 @@ impl Bundle<'_> {
             }
             room -= entry.size();
             stream.allow(entry.size());
-            let path = to.dir().join(name);
-            let mode = Permissions::from_mode(rules.mode());
-            let folder = path.parent().unwrap_or(to.dir());
-            steps::create_folder(folder)
-                .and_then(|()| entry.unpack(&path))
-                .and_then(|_| fs::set_permissions(&path, mode))
-                .map_err(|error| stream.cannot_unpack(&error))?;
+            take(name, &mut entry).map_err(|error| stream.cannot_unpack(&error))?;
         }
         Err(stream.damaged())
     }

@@ -29,6 +29,7 @@ use crate::clients::operator_keys;
 use crate::error::bad_input;
 use crate::files::cannot_replace;
 use crate::replace::{move_into_place, replace};
+use crate::state::backup::Backup;
 use crate::steps::{sync, sync_all};
 use crate::{Folder, LockedFolder, host, steps};
 
@@ -127,6 +128,28 @@ impl LockedFolder {
             self.stage(client, &keys.client_file(self.cluster.n()))?;
         }
         self.install(new)
+    }
+
+    /// Takes over the client list of a backup if that is newer, with the keys that it names. Client
+    /// 0 has signed the list, so the backup need not be trusted.
+    pub fn take_clients_of(&self, backup: &Backup) -> Result<()> {
+        let (own, _) = super::current_list(self)?;
+        let is_newer = |it: &ClientList| {
+            it.roster.first_signer == own.roster.first_signer
+                && it.roster.version > own.roster.version
+        };
+        let Some(list) = backup.signed_list().filter(is_newer) else { return Ok(()) };
+        self.check(&list.roster, false)?;
+        for (id, member) in &list.roster.members {
+            let is_listed =
+                |it: &ClientKeys| Some(SigningKey::new(&it.signing).public()) == member.key;
+            let Some(keys) = backup.client_key(*id).filter(is_listed) else { continue };
+            if let Some(former) = backup.key_file(&format!("client-{id}.former.key")) {
+                self.write_keys(&directory::former_keys_path(&self.paths, ClientId(*id)), former)?;
+            }
+            self.stage(ClientId(*id), &keys)?;
+        }
+        self.install(&list)
     }
 
     /// Repeats step 3, if the folder has a list.

@@ -9,13 +9,16 @@ use anyhow::{Context, Result, anyhow};
 use guest_replica::offline;
 use protocol::roster::GuestPublics;
 use protocol::snapshot::NotCut;
-use shared_registers::cluster::{decode, parse_keys};
+use shared_registers::cluster::{ClientKeys, decode, parse_keys};
 use shared_registers::crypto::{Digest, PublicKey};
 use shared_registers::ids::{Micros, OrderNumber};
+use zeroize::Zeroizing;
 
 use super::archive::DAMAGED;
+use crate::clients::list::ClientList;
 use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
+use crate::state;
 use crate::state::archive::{Archive, GuestKind};
 use crate::state::planned::{Target, write_read_file};
 use crate::state::restore;
@@ -88,6 +91,32 @@ impl Backup {
         let in_files =
             || self.archive.key_contents.iter().find_map(|file| Some(parse(file)?.publics));
         self.archive.header.publics.clone().or_else(in_files)
+    }
+
+    /// The contents of one of its key files.
+    pub(crate) fn key_file(&self, name: &str) -> Option<&[u8]> {
+        let index = self.archive.header.keys.iter().position(|it| it == name)?;
+        Some(&self.archive.key_contents[index])
+    }
+
+    pub fn client_key(&self, id: u32) -> Option<ClientKeys> {
+        parse_keys(&Zeroizing::new(decode(self.key_file(&format!("client-{id}.key"))?).ok()?)).ok()
+    }
+
+    /// The signed client list among its key files.
+    pub fn signed_list(&self) -> Option<ClientList> {
+        ClientList::parse(self.key_file("clients.key")?)
+    }
+
+    /// Builds the state as a restore does, and drops it. Returns whether the application's part was
+    /// loaded too. Only the coordination service's can be.
+    pub fn try_out(&self) -> Result<bool> {
+        let cluster = self.settings().cluster()?;
+        let service = restore::load_service(&self.archive, &cluster).transpose();
+        match (self.archive.snapshot.restored_as(&cluster.id(), state::now()), service) {
+            (Ok(_), Ok(service)) => Ok(service.is_some()),
+            _ => Err(bad_input("the state in this backup does not load; use another backup")),
+        }
     }
 
     pub fn check_clock(&self, now: Micros) -> Result<()> {

@@ -14,11 +14,17 @@ use shared_registers::ids::OrderNumber;
 #[derive(Args)]
 #[command(after_help = BACKUP)]
 pub struct BackupArgs {
-    /// The file to create, or - for standard output.
+    /// The file to create, or - for standard output. With --check, the file to read.
     pub(crate) file: PathBuf,
     /// The cluster's folder on one of its hosts or, with --ssh, on any machine.
-    #[arg(long, env = "DIFATO_DIR")]
-    pub(crate) dir: PathBuf,
+    #[arg(long, env = "DIFATO_DIR", required_unless_present = "check")]
+    pub(crate) dir: Option<PathBuf>,
+    /// Check that the backup is whole and that its state loads. This starts no server.
+    #[arg(long, conflicts_with_all = ["ssh", "no_keys", "allow_stale"])]
+    pub(crate) check: bool,
+    /// Also check that this file of `difato cluster save-keys` is enough to restore it.
+    #[arg(long, value_name = "FILE", requires = "check")]
+    pub(crate) keys: Option<PathBuf>,
     /// Fetch the state from a server's machine, over ssh.
     #[arg(long)]
     pub(crate) ssh: bool,
@@ -79,7 +85,7 @@ const RESTORE: &str = "\
 Run this once, and export each server to its machine: every run creates another cluster id.
 The restored cluster has no leases, and its revisions continue far above the old ones. Stop the old
 cluster first. The old key files stay valid, but every client needs the new cluster.toml.
-For new keys, see `difato cluster change --backup`.";
+On several machines, `difato cluster change --backup` does all that in one command.";
 
 /// `--guests`.
 #[derive(Clone, Copy, Serialize, Deserialize, ValueEnum)]

@@ -7,11 +7,13 @@ use std::net::SocketAddr;
 
 use anyhow::{Result, anyhow};
 use cluster_folder::cluster_text::ClusterText;
+use cluster_folder::saved_keys::USUAL_NAME;
+use cluster_folder::shell::quote_path;
 use cluster_folder::state::archive::{DAMAGED, GuestKind};
 use cluster_folder::state::backup::Backup;
 use cluster_folder::state::restore::{check_clock, clock, missing_keys};
 use cluster_folder::state::{date, now};
-use cluster_folder::{new_folder, shell, state};
+use cluster_folder::{new_folder, state};
 use coordination::{has_large_mark, with_large_mark};
 use protocol::lanes::{shares_from_the_start, sharing_from_the_start};
 use serde_json::json;
@@ -87,6 +89,9 @@ fn summary(args: &RestoreArgs, cluster: &Cluster, backup: &Backup) -> String {
     if header.may_be_stale {
         text += "The backup was made with --allow-stale, and may lack earlier answered requests.\n";
     }
+    if !cluster.plan().is_empty() && !missing.is_empty() {
+        return text + &with_new_keys(args);
+    }
     text += "Next:\n  Stop the old cluster, and give every client the new cluster.toml.\n";
     let is_vm = matches!(header.guests, GuestKind::Vm);
     if !missing.is_empty() {
@@ -95,9 +100,6 @@ fn summary(args: &RestoreArgs, cluster: &Cluster, backup: &Backup) -> String {
             false => format!("Put the old key files into {at}/keys"),
         };
         text += &format!("  {what}. The backup lacks {}.\n", missing.join(", "));
-        if !cluster.plan().is_empty() {
-            text += "  If they are lost, restore with `difato cluster change --backup` instead.\n";
-        }
     }
     // The backup does not know of later changes.
     let place = if is_vm { "on each host" } else { "in the new folder" };
@@ -109,9 +111,24 @@ fn summary(args: &RestoreArgs, cluster: &Cluster, backup: &Backup) -> String {
         text + "  Copy cluster.toml, server.toml, registers/I and snapshots/I.disk to each host I, \
                 and start it."
     } else if addresses::span_machines(&cluster.servers) {
-        let steps = next_steps::on_machines(&args.dir, cluster);
+        let steps = next_steps::export_servers(&args.dir, cluster);
         format!("{text}  On each machine, move the old {} away.\n{steps}", unit::DIR)
     } else {
-        format!("{text}  difato cluster up {}", shell::quote_path(&args.dir))
+        format!("{text}  difato cluster up {}", quote_path(&args.dir))
     }
+}
+
+/// The way out for a cluster whose servers have made their own keys.
+fn with_new_keys(args: &RestoreArgs) -> String {
+    let (at, file) = (quote_path(&args.dir), quote_path(&args.file));
+    let before = args.before.map(|number| format!(" --before {number}")).unwrap_or_default();
+    let change = format!("difato cluster change --dir {at} --backup {file}{before}");
+    format!(
+        "This folder cannot start by itself, because the servers' keys never left their hosts.\n\
+         Stop the old cluster. Then restore with new keys, with the file of `cluster save-keys`:\n  \
+         {change} --keys {USUAL_NAME}\n\
+         If you have saved an archive of the folder keys/ instead:\n  \
+         tar -xzf all-keys.tar.gz -C {at} --skip-old-files && {change}\n\
+         For other machines add --machines, and for machines without difato add --package."
+    )
 }

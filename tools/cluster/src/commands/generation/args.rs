@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use cluster_folder::saved_keys::SavedKeys;
 use shared_registers::cluster::names;
 use shared_registers::ids::OrderNumber;
 
@@ -15,12 +16,17 @@ use crate::units;
 #[derive(Args)]
 #[command(after_help = CHANGE)]
 pub struct ChangeArgs {
-    /// The operator's folder, with keys/admin.key and keys/client-0.key.
+    /// The operator's folder. If it is lost, --keys makes it anew.
     #[arg(long, env = "DIFATO_DIR")]
     pub(crate) dir: PathBuf,
+    #[command(flatten)]
+    pub(crate) keys: KeysArg,
     /// The machines of all servers after the change, by id [default: the present ones].
     #[arg(long, value_name = "A,B,C", num_args = 1..)]
     pub(crate) machines: Option<Vec<String>>,
+    /// Install this package on the machines that lack difato.
+    #[arg(long, value_name = "FILE.deb")]
+    pub(crate) package: Option<PathBuf>,
     /// Replace the cluster's state by this backup. Stop the cluster first.
     #[arg(long, value_name = "FILE")]
     pub(crate) backup: Option<PathBuf>,
@@ -37,9 +43,24 @@ pub struct ChangeArgs {
 }
 
 const CHANGE: &str = "\
-Every server gets new keys, which its own host makes. The data stays, and running clients follow.
-More than half of the present servers must stay. Each machine needs the package difato, and ssh as
-root or with sudo. After a failure, run the command again. See docs/new-keys.md.";
+After `cluster init`, this sets the cluster up. Every server gets new keys, which its host makes.
+The data stays, and running clients follow. More than half of the present servers must stay, except
+with --backup. Each machine needs ssh as root, or sudo without a password. After a failure, run the
+command again. See docs/new-keys.md.";
+
+/// `--keys`.
+#[derive(Args)]
+pub(crate) struct KeysArg {
+    /// The file of `difato cluster save-keys` [default: use keys/admin.key in the folder].
+    #[arg(long, env = "DIFATO_KEYS", value_name = "FILE")]
+    keys: Option<PathBuf>,
+}
+
+impl KeysArg {
+    pub(super) fn read(&self) -> anyhow::Result<Option<SavedKeys>> {
+        self.keys.as_deref().map(SavedKeys::read).transpose()
+    }
+}
 
 /// `difato cluster plan`.
 #[derive(Args)]
@@ -51,6 +72,8 @@ pub struct PlanArgs {
     /// The operator's folder. The plan is written to DIR/plan.toml.
     #[arg(long, env = "DIFATO_DIR")]
     pub(crate) dir: PathBuf,
+    #[command(flatten)]
+    pub(crate) keys: KeysArg,
     /// Plan to restore this backup, with `difato restore --plan` on each host.
     #[arg(long, value_name = "FILE")]
     pub(crate) backup: Option<PathBuf>,
@@ -67,6 +90,8 @@ pub struct SealArgs {
     /// The operator's folder, with the plan.
     #[arg(long, env = "DIFATO_DIR")]
     pub(crate) dir: PathBuf,
+    #[command(flatten)]
+    pub(crate) keys: KeysArg,
     /// How long to wait for the servers of the plan.
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = units::time)]
     pub(crate) timeout: Duration,

@@ -12,6 +12,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use cluster_folder::Folder;
 use cluster_folder::admin::{Admin, plan_path};
 use cluster_folder::plan_file::PlanFile;
+use cluster_folder::saved_keys::SavedKeys;
 use cluster_folder::shell::quote_path;
 use cluster_folder::state::backup::Backup;
 use cluster_folder::state::date;
@@ -22,18 +23,21 @@ use super::args::ChangeArgs;
 use super::offer::Offer;
 use super::{planning, replaced, sealing};
 use crate::commands::generation::description::describe;
+use crate::commands::generation::lost_folder;
 use crate::error::bad_input;
-use crate::health::is_verified;
+use crate::health::{is_verified, operator_folder};
 use crate::remote::unit::DIR;
-use crate::remote::{everywhere, ssh};
+use crate::remote::{everywhere, package, ssh};
 use crate::session::Operator;
 use crate::{addresses, output, remote};
 
 /// Runs `difato cluster change`.
 pub fn run(args: &ChangeArgs) -> Result<()> {
-    let admin = Admin::open(&args.dir)?;
-    admin.check_owner()?;
+    args.package.as_deref().map_or(Ok(()), package::check)?;
+    let saved = args.keys.read()?;
     let backup = args.backup.as_deref().map(|it| Backup::read(it, args.before)).transpose()?;
+    let admin = lost_folder::open(&args.dir, saved.as_ref(), backup.as_ref())?;
+    admin.check_owner()?;
     let servers = args.machines.as_deref().map(|words| servers(&admin, words)).transpose()?;
     let file = match unfinished(&admin, servers.as_deref(), args)? {
         Some(file) => file,
@@ -45,18 +49,25 @@ pub fn run(args: &ChangeArgs) -> Result<()> {
         anyhow!(
             "the change is unfinished: {error:#}; correct that, and run the command again; if a \
              host has lost its files for good, {}",
-            way_out(args)
+            way_out(args, saved.as_ref())
         )
     })?;
-    Folder::lock(&args.dir)?.remove_plan()?;
-    say(&format!("The change is done. {}", sealing::next_steps(&file)));
+    let folder = Folder::lock(&args.dir)?;
+    // The file may be a pipe, or read-only. The reminder below then says what to do.
+    if let Some(saved) = saved.filter(|it| it.path.is_file() && folder.save_keys(&it.path).is_ok())
+    {
+        say(&format!("Updated {}. Put it in the place of its older copies.", saved.path.display()));
+    }
+    folder.remove_plan()?;
+    say(&format!("The change is done. {}", sealing::next_steps(&args.dir, &file)));
+    operator_folder::remind(&args.dir);
     Ok(())
 }
 
 /// What to do if the plan has become impossible.
-fn way_out(args: &ChangeArgs) -> String {
+fn way_out(args: &ChangeArgs, saved: Option<&SavedKeys>) -> String {
     let check = |admin: Admin| sealing::check_replaceable(&admin, args.backup.is_some());
-    match Admin::open(&args.dir).and_then(check) {
+    match Admin::open(&args.dir, saved).and_then(check) {
         Ok(()) => format!("first delete {}", quote_path(&plan_path(&Paths::new(&args.dir)))),
         Err(_) => "see \"If a step fails\" in the manual's new-keys.md".to_owned(),
     }
@@ -121,6 +132,11 @@ fn plan(
     args: &ChangeArgs,
 ) -> Result<PlanFile> {
     ssh::check_sudo(servers)?;
+    for server in servers {
+        if package::provide(server, args.package.as_deref())? {
+            say(&format!("Installed the package on {}.", addresses::machine(&server.trusted)));
+        }
+    }
     let unchanged = |error: anyhow::Error| error.context("nothing was changed");
     let offers = servers.iter().map(prepare).collect::<Result<Vec<_>>>().map_err(unchanged)?;
     let dropped = backup.map(Backup::describe_dropped).unwrap_or_default();

@@ -22,17 +22,19 @@ use super::args::PlanArgs;
 use super::offer::{Offer, PresentServer, settings_digest};
 use super::{replaced, sealing};
 use crate::commands::generation::description::describe;
+use crate::commands::generation::lost_folder;
 use crate::error::bad_input;
 use crate::remote::{ssh, unit};
 use crate::{addresses, output};
 
 /// Runs `difato cluster plan`.
 pub fn run(args: &PlanArgs) -> Result<()> {
-    let admin = Admin::open(&args.dir)?;
     let read = |path: &Path| Offer::parse(&read_text(path)?, &path.display().to_string());
     let offers = args.offers.iter().map(|path| read(path)).collect::<Result<Vec<_>>>()?;
     let backup = args.backup.as_deref().map(|it| Backup::read(it, args.before)).transpose()?;
     let dropped = backup.as_ref().map(Backup::describe_dropped).unwrap_or_default();
+    let saved = args.keys.read()?;
+    let admin = lost_folder::open(&args.dir, saved.as_ref(), backup.as_ref())?;
     Folder::become_owner(&args.dir)?;
     sealing::check_replaceable(&admin, backup.is_some())?;
     let file = make(&admin, &offers, backup.as_ref())?;
@@ -48,6 +50,7 @@ pub fn run(args: &PlanArgs) -> Result<()> {
         _ => admin.lock()?.write_plan(&file)?,
     }
     let before = args.before.map(|number| format!(" --before {number}")).unwrap_or_default();
+    let keys = saved.map(|it| format!(" --keys {}", quote_path(&it.path))).unwrap_or_default();
     let mut files = path.display().to_string();
     let step = match backup {
         Some(backup) => {
@@ -58,7 +61,7 @@ pub fn run(args: &PlanArgs) -> Result<()> {
     };
     output::print(&format!(
         "{description}\nCopy {files} to each host, and nowhere else. Run there:\n  \
-         {step}{before}\nWhen all hosts are ready, run here:\n  difato cluster seal --dir {}",
+         {step}{before}\nWhen all hosts are ready, run here:\n  difato cluster seal --dir {}{keys}",
         quote_path(&args.dir)
     ))
 }
@@ -208,6 +211,7 @@ fn publics(
 ) -> Result<Vec<PublicKey>> {
     let mut all = Vec::from_iter(present_servers(offers).map(|server| server.publics.clone()));
     all.extend(clients::first_publics(&admin.paths, &admin.cluster));
+    all.extend(admin.saved_publics.clone());
     all.extend(backup.and_then(Backup::publics));
     all.retain(|publics| !publics.is_empty());
     all.dedup();

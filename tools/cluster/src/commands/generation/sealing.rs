@@ -1,6 +1,7 @@
 //! `difato cluster seal`: ends the present generation (G3), waits for the next, and moves the
 //! operator's folder to it.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
@@ -8,7 +9,7 @@ use client::{Client, ClientConfig, Fallback, query_server};
 use cluster_folder::Folder;
 use cluster_folder::admin::{Admin, plan_path};
 use cluster_folder::plan_file::PlanFile;
-use protocol::generation::{fingerprint, seal, serves};
+use protocol::generation::{Origin, fingerprint, seal, serves};
 use shared_registers::cluster::names;
 use shared_registers::ids::{ClientId, ServerId};
 use tokio::time::sleep;
@@ -16,8 +17,8 @@ use tokio::time::sleep;
 use super::args::SealArgs;
 use crate::error::bad_input;
 use crate::health::counters::Counters;
-use crate::health::{STATUS_TIMEOUT, StatusReport, is_verified};
-use crate::remote::ssh;
+use crate::health::{STATUS_TIMEOUT, StatusReport, is_verified, operator_folder};
+use crate::remote::{next_steps, ssh};
 use crate::session::Operator;
 use crate::{health, output, session};
 
@@ -27,7 +28,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Runs `difato cluster seal`.
 pub fn run(args: &SealArgs) -> Result<()> {
-    let admin = Admin::open(&args.dir)?;
+    let admin = Admin::open(&args.dir, args.keys.read()?.as_ref())?;
     Folder::become_owner(&args.dir)?;
     let file = read_plan(&admin)?;
     let new = Operator::of_client_0(&file.new, &admin.client_0)?;
@@ -45,17 +46,26 @@ pub fn run(args: &SealArgs) -> Result<()> {
         anyhow!("{why}; run `difato server switch` on each host, and then this command again")
     })?;
     Folder::lock(admin.paths.dir())?.adopt(&file)?;
+    operator_folder::remind(&args.dir);
     output::print(&format!(
         "The new generation serves. {}\nWhen `difato status` shows all servers, run `difato server \
          finish` on each host, and delete plan.toml everywhere.",
-        next_steps(&file)
+        next_steps(&args.dir, &file)
     ))
 }
 
-pub(super) fn next_steps(file: &PlanFile) -> &'static str {
-    match file.needs_seal() {
-        true => "Give the exporter and the dashboard the new cluster.toml and keys/operator.key.",
-        false => "Give every client the new cluster.toml, and the exporter keys/operator.key too.",
+pub(super) fn next_steps(dir: &Path, file: &PlanFile) -> String {
+    let watchers = "An exporter or a dashboard in another folder needs the new cluster.toml and \
+                    keys/operator.key.";
+    match file.plan().origin {
+        Origin::Seal { .. } => format!("Running clients follow.\n{watchers}"),
+        Origin::Nothing => {
+            format!("Two steps are left.\n{}", next_steps::after_set_up(dir, &file.new))
+        }
+        Origin::Backup(_) => format!(
+            "Give every client the new cluster.toml, with its own id, and restart it:\n  {}\n{watchers}",
+            next_steps::export_client(dir, &file.new)
+        ),
     }
 }
 

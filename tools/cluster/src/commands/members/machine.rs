@@ -37,9 +37,7 @@ pub(super) fn install(args: &InstallArgs) -> Result<()> {
     let mut input = Input::open(&args.file)?;
     let bundle = input.begin()?;
     let Party::Clients(ids) = bundle.party.clone() else {
-        return Err(bad_input(
-            "this is a server's bundle; give it to `sudo difato server install`",
-        ));
+        return Err(bundle.party.misdirected());
     };
     let (cluster, is_usual) = (bundle.cluster.clone(), Some(dir) == usual.as_ref());
     if let Some(parent) = dir.parent().filter(|_| is_usual) {

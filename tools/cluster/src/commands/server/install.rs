@@ -23,7 +23,7 @@ pub(super) fn run(args: &InstallArgs) -> Result<()> {
     let mut input = Input::open(&args.file)?;
     let bundle = input.begin()?;
     let Party::Server(id) = bundle.party else {
-        return Err(bad_input("this is a client's bundle; give it to `difato client install`"));
+        return Err(bundle.party.misdirected());
     };
     let (id, server) = bundle.cluster.server(id)?;
     check_unused(dir, &bundle.cluster, id)?;

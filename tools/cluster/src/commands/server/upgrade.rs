@@ -2,8 +2,6 @@
 //!
 //! The command keeps no record of its progress. A second run upgrades all servers again.
 
-use std::io::Read;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
@@ -12,20 +10,17 @@ use shared_registers::ids::ServerId;
 use tokio::time::sleep;
 
 use crate::commands::server::args::UpgradeArgs;
-use crate::error::bad_input;
 use crate::health::{STATUS_TIMEOUT, StatusReport};
-use crate::remote::ssh;
+use crate::remote::{package, ssh};
 use crate::session::Operator;
 use crate::{health, output, remote, session};
 
-/// The first bytes of every Debian package.
-const MAGIC: &[u8; 21] = b"!<arch>\ndebian-binary";
 /// How long all servers must serve before the next one restarts.
 const STEADY: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 pub(super) fn run(args: &UpgradeArgs) -> Result<()> {
-    check_package(&args.package)?;
+    package::check(&args.package)?;
     let (operator, runtime) = (Operator::load(&args.dir)?, session::runtime()?);
     let cluster = &operator.cluster;
     let (mut reports, _) = runtime.block_on(health::check(&operator, STATUS_TIMEOUT));
@@ -48,17 +43,6 @@ pub(super) fn run(args: &UpgradeArgs) -> Result<()> {
         reports = runtime.block_on(serving).map_err(stopped)?;
         // A closed stdout must not end the upgrade halfway.
         let _ = output::print(&format!("Upgraded {name}. All servers serve."));
-    }
-    Ok(())
-}
-
-fn check_package(path: &Path) -> Result<()> {
-    let (at, mut start) = (path.display(), Vec::new());
-    open_regular(path)
-        .and_then(|file| file.take(MAGIC.len() as u64).read_to_end(&mut start))
-        .map_err(|error| bad_input(format!("cannot read {at}: {error}")))?;
-    if start != MAGIC {
-        return Err(bad_input(format!("{at} is not a Debian package; name the file difato.deb")));
     }
     Ok(())
 }

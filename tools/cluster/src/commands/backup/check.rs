@@ -1,0 +1,75 @@
+//! `difato backup --check`: a backup goes in, and whether it can be restored comes out. It writes
+//! nothing, and opens no connection.
+
+use anyhow::Result;
+use cluster_folder::clients::list::ClientList;
+use cluster_folder::saved_keys::SavedKeys;
+use cluster_folder::state;
+use cluster_folder::state::backup::Backup;
+use cluster_folder::state::date;
+use protocol::signing::SigningKey;
+use serde_json::json;
+
+use crate::commands::backup::args::BackupArgs;
+use crate::error::bad_input;
+use crate::output;
+
+pub(super) fn run(args: &BackupArgs) -> Result<()> {
+    let saved = args.keys.as_deref().map(SavedKeys::read).transpose()?;
+    let backup = Backup::read(&args.file, None)?;
+    let (header, cluster) = (&backup.archive.header, backup.settings().cluster()?);
+    backup.check_clock(state::now())?;
+    let is_loaded = backup.try_out()?;
+    if let Some(saved) = &saved {
+        saved.check_cluster(&cluster, &args.file)?;
+        check_keys(saved, &backup)?;
+    }
+    let (order, taken) = (backup.archive.snapshot.delivered().0, date(header.taken_us));
+    let (at, keys) = (args.file.display(), header.keys.len());
+    if args.json {
+        return output::print(&output::json_line(&json!({
+            "file": at.to_string(), "order": order, "key_files": keys, "taken": taken,
+            "may_be_stale": header.may_be_stale, "cluster_id": hex::encode(cluster.id().0),
+            "state_loaded": is_loaded, "keys_checked": saved.is_some(),
+        })));
+    }
+    let state = if is_loaded { ", and its state loads" } else { "" };
+    let mut text = format!(
+        "The backup of {taken} is whole{state}.\n\
+         It has all requests up to number {order}, and {keys} key files."
+    );
+    if header.may_be_stale {
+        text += "\nIt was made with --allow-stale, and may lack answered requests.";
+    }
+    if let Some(saved) = saved {
+        text += &format!("\nWith {}, that is all that a restore needs.", saved.path.display());
+    }
+    output::print(&text)
+}
+
+fn check_keys(saved: &SavedKeys, backup: &Backup) -> Result<()> {
+    let (at, newer) = (
+        saved.path.display(),
+        backup.signed_list().filter(|it| it.roster.version > saved.client_list()),
+    );
+    let version = newer.as_ref().map_or(saved.client_list(), |list| list.roster.version);
+    let signs = |list: &ClientList| {
+        let keys = [saved.client_key(0), backup.client_key(0)].into_iter().flatten();
+        keys.map(|keys| SigningKey::new(&keys.signing).public())
+            .any(|it| it == list.roster.signer())
+    };
+    let lacks = if version < backup.archive.client_list() {
+        "the newest client list"
+    } else if !newer.iter().all(signs) {
+        "the newest key of client 0"
+    } else if saved.admin_key().is_none()
+        && (backup.settings().cluster()?.admin_key().is_some() || !saved.has_servers_keys())
+    {
+        "the admin key, or the servers' keys"
+    } else {
+        return Ok(());
+    };
+    Err(bad_input(format!(
+        "the backup is whole, but {at} lacks {lacks}; update it with `difato cluster save-keys`"
+    )))
+}

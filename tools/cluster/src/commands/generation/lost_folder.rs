@@ -1,0 +1,67 @@
+//! Opens the operator's folder with the saved keys. If it is lost, they make it anew.
+//!
+//! They may be old. So the folder then takes what is newer, and signed, from the backup and from the
+//! running cluster.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Result;
+use cluster_folder::Folder;
+use cluster_folder::admin::{Admin, plan_path};
+use cluster_folder::plan_file::replaces;
+use cluster_folder::saved_keys::SavedKeys;
+use cluster_folder::state::backup::Backup;
+use protocol::generation::SignedPlan;
+use shared_registers::cluster::Paths;
+
+use crate::commands::generation::sealing;
+use crate::health::outdated::Outdated;
+use crate::session::Operator;
+use crate::{output, session};
+
+/// The folder in `dir`, ready for a plan.
+pub(super) fn open(
+    dir: &Path,
+    saved: Option<&SavedKeys>,
+    backup: Option<&Backup>,
+) -> Result<Admin> {
+    let Some(keys) = saved else { return Admin::open(dir, None) };
+    if let Some(backup) = backup {
+        keys.check_cluster(&backup.settings().cluster()?, Path::new("the backup"))?;
+    }
+    if matches!(Paths::new(dir).cluster_toml().try_exists(), Ok(false)) {
+        keys.create_folder(dir)?;
+        output::print(&format!("Made {} from {}.", dir.display(), keys.path.display()))?;
+    }
+    let folder = Folder::lock(dir)?;
+    folder.check_owner()?;
+    keys.check_cluster(&folder.cluster, dir)?;
+    keys.complete(&folder)?;
+    backup.map_or(Ok(()), |backup| folder.take_clients_of(backup))?;
+    let folder = folder.unlock();
+    if folder.servers().next().is_none() && !plan_path(&folder.paths).exists() {
+        backup.map_or(Ok(()), |backup| follow_backup(&Admin::open(dir, saved)?, backup))?;
+        follow_servers(&Admin::open(dir, saved)?)?;
+    }
+    Admin::open(dir, saved)
+}
+
+fn follow_backup(admin: &Admin, backup: &Backup) -> Result<()> {
+    let is_newer = |it: &SignedPlan| {
+        it.is_signed_by(&admin.key.public()) && replaces(&it.plan, &admin.cluster)
+    };
+    let newer = SignedPlan::of(&backup.settings().cluster()?)?.filter(is_newer);
+    newer.map_or(Ok(()), |signed| admin.lock()?.follow(&signed))
+}
+
+fn follow_servers(admin: &Admin) -> Result<()> {
+    let reports = sealing::query(&Operator::of_client_0(&admin.cluster, &admin.client_0)?)?;
+    let outdated = session::runtime()?.block_on(Outdated::find(&admin.cluster, &reports));
+    let Some(Outdated::Generation(signed)) = outdated else { return Ok(()) };
+    let newer = Operator::of_plan(admin.paths.dir(), &signed)?;
+    match sealing::await_servers(&newer, newer.cluster.f + 1, Duration::ZERO) {
+        Ok(()) => admin.lock()?.follow(&signed),
+        Err(_) => Ok(()),
+    }
+}
