@@ -112,7 +112,7 @@ fn remedy(now: &Snapshot, problem: &Problem, machine: &Machine) -> Item {
         Cause::Silent if machine.runner == Runner::Unit && silent_servers(now) <= now.f() => (
             "a guest that ends or hangs is replaced within a minute; if this lasts, read its log, \
              and start it again; if it runs, check the firewall; if the machine is gone, see \
-             \"Replace a dead machine\" in the manual's operations.md",
+             \"Change the servers\" in the manual's new-keys.md",
             &[Log, Restart],
         ),
         Cause::Silent | Cause::HostStopped => (

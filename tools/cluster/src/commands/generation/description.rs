@@ -7,6 +7,40 @@ use shared_registers::cluster::{Cluster, Durability};
 use crate::health::warnings;
 use crate::remote::ssh;
 
+/// The pause on an idle machine and on a busy one: seconds in any case, and for each 100 MiB. Every
+/// guest restarts, and loads the whole state. See docs/performance.md.
+const PAUSES: [(f64, f64); 2] = [(0.5, 0.4), (2.0, 1.5)];
+/// The seconds for each 100 MiB that a new server fetches, at 1 Gbit/s.
+const FETCH: f64 = 0.85;
+/// After so many seconds without an answer, the holder of a lock with the default lease may give up.
+const LOCK_LASTS: f64 = 4.0;
+
+/// The least and the most seconds that requests will probably wait.
+fn pause(state_bytes: u64, must_fetch: bool) -> [f64; 2] {
+    let (size, fetch) =
+        (state_bytes as f64 / f64::from(100 << 20), if must_fetch { FETCH } else { 0.0 });
+    PAUSES.map(|(always, load)| (always + (load + fetch) * size).ceil())
+}
+
+fn describe_pause(file: &PlanFile) -> String {
+    let (bytes, staying) =
+        (file.attachment.state_bytes, file.attachment.stays.iter().filter(|it| **it));
+    let [least, most] = pause(bytes, staying.count() <= file.new.f);
+    let locks = match most > LOCK_LASTS {
+        _ if file.new.application != coordination::NAME => String::new(),
+        true => format!(
+            "\nLocks may be lost: with the default lease, a holder gives up after {LOCK_LASTS} s. Choose \
+             a quiet time."
+        ),
+        false => " Locks with the default lease should outlast that.".to_owned(),
+    };
+    let state = match bytes >> 20 {
+        0 => String::new(),
+        mib => format!(", for {mib} MiB of state"),
+    };
+    format!("Requests will pause for about {least} to {most} s{state}.{locks}")
+}
+
 /// What the plan does to the `present` generation.
 pub(super) fn describe(file: &PlanFile, present: &Cluster) -> String {
     let (n, f) = (file.new.n(), file.new.f);
@@ -29,8 +63,23 @@ pub(super) fn describe(file: &PlanFile, present: &Cluster) -> String {
     if is_quick && file.attachment.stays.contains(&false) {
         text += "\nNew machines get `always_sync_first = false`, as in this folder.";
     }
+    if file.needs_seal() {
+        text += &format!("\n{}", describe_pause(file));
+    }
     if f == 0 {
         text += &format!("\n{}", warnings::alone());
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_state_endangers_locks_and_more_so_if_a_new_server_is_needed() {
+        assert_eq!(pause(0, true), [1.0, 2.0]);
+        assert!(pause(100 << 20, false)[1] <= LOCK_LASTS && pause(100 << 20, true)[1] > LOCK_LASTS);
+        assert_eq!(pause(300 << 20, false), [2.0, 7.0]);
+    }
 }

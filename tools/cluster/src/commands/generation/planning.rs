@@ -25,6 +25,7 @@ use crate::commands::generation::description::describe;
 use crate::commands::generation::lost_folder;
 use crate::error::bad_input;
 use crate::remote::{ssh, unit};
+use crate::session::Operator;
 use crate::{addresses, output};
 
 /// Runs `difato cluster plan`.
@@ -80,9 +81,10 @@ pub(super) fn check_count(n: usize) -> Result<()> {
 /// Signs a plan for these hosts, by id.
 pub(super) fn make(admin: &Admin, offers: &[Offer], backup: Option<&Backup>) -> Result<PlanFile> {
     check_offers(admin, offers)?;
+    let staying = if backup.is_some() { Vec::new() } else { staying(admin, offers)? };
     let (origin, settings) = match backup {
         Some(backup) => (Origin::Backup(backup.digest()), settings_of(admin, backup)?),
-        None => (origin(admin, offers)?, ClusterText::load(&admin.paths)?),
+        None => (origin(admin, offers, &staying)?, ClusterText::load(&admin.paths)?),
     };
     let list = clients::signed_list(&admin.paths)?;
     let newest = present_servers(offers).map(|it| it.client_list).max().unwrap_or(0);
@@ -92,7 +94,7 @@ pub(super) fn make(admin: &Admin, offers: &[Offer], backup: Option<&Backup>) -> 
              apply` here with the newest keys/clients.key",
         ));
     }
-    let stays = |offer| backup.is_none() && staying(offer, &admin.cluster).is_some();
+    let stays = |offer: &Offer| staying.iter().any(|(it, _)| it.key == offer.key);
     let attachment = Attachment {
         stays: offers.iter().map(stays).collect(),
         state_bytes: present_servers(offers).map(|it| it.state_bytes).max().unwrap_or(0),
@@ -122,9 +124,24 @@ fn present_servers(offers: &[Offer]) -> impl Iterator<Item = &PresentServer> {
     offers.iter().flat_map(|offer| &offer.server)
 }
 
-/// The host's server, if it belongs to the present generation.
-fn staying<'a>(offer: &'a Offer, cluster: &Cluster) -> Option<&'a PresentServer> {
-    offer.server.as_ref().filter(|server| server.cluster_id == cluster.id().0)
+/// A host whose server goes on.
+type Staying<'a> = (&'a Offer, &'a PresentServer);
+
+/// The hosts with a server of the present generation. One that has moved to other addresses, and no
+/// longer answers at its old ones, joins as a new one.
+fn staying<'a>(admin: &Admin, offers: &'a [Offer]) -> Result<Vec<Staying<'a>>> {
+    let (cluster, mut all) = (&admin.cluster, Vec::new());
+    let present = offers.iter().filter_map(|offer| Some((offer, offer.server.as_ref()?)));
+    for (offer, server) in present.filter(|(_, it)| it.cluster_id == cluster.id().0) {
+        let ((id, old), new) = (cluster.server(server.id)?, offer.addresses(server.id)?);
+        let reports = || sealing::query(&Operator::of_client_0(cluster, &admin.client_0)?);
+        if (old.trusted, old.payload) == (new.trusted, new.payload)
+            || reports()?[id.index()].is_ok()
+        {
+            all.push((offer, server));
+        }
+    }
+    Ok(all)
 }
 
 fn check_offers(admin: &Admin, offers: &[Offer]) -> Result<()> {
@@ -147,12 +164,12 @@ fn check_offers(admin: &Admin, offers: &[Offer]) -> Result<()> {
     check_addresses(&servers)
 }
 
-fn origin(admin: &Admin, offers: &[Offer]) -> Result<Origin> {
+fn origin(admin: &Admin, offers: &[Offer], staying: &[Staying<'_>]) -> Result<Origin> {
     let cluster = &admin.cluster;
     if admin.has_never_run() && present_servers(offers).next().is_none() {
         return Ok(Origin::Nothing);
     }
-    check_staying(cluster, offers)?;
+    check_staying(cluster, staying)?;
     if cluster.limits.max_payload_bytes < seal::BYTES {
         let least = seal::BYTES;
         return Err(bad_input(format!("a seal needs max_payload_bytes of at least {least}")));
@@ -162,12 +179,12 @@ fn origin(admin: &Admin, offers: &[Offer]) -> Result<Origin> {
 }
 
 /// G2: `f + 1` servers stay, so that a correct guest has the state and clients find it.
-fn check_staying(cluster: &Cluster, offers: &[Offer]) -> Result<()> {
+fn check_staying(cluster: &Cluster, staying: &[Staying<'_>]) -> Result<()> {
     let mut ids = BTreeSet::new();
-    for (offer, server) in offers.iter().filter_map(|it| Some((it, staying(it, cluster)?))) {
+    for (offer, server) in staying {
         let (old, new) = (cluster.server(server.id)?.1, offer.addresses(server.id)?);
         let why = if (old.trusted, old.payload) != (new.trusted, new.payload) {
-            "has other addresses than in this folder; see `difato server move`"
+            "has other addresses than in this folder; name it as before, or stop it first to move it"
         } else if !server.keys_expire {
             "still accepts fixed keys; run `difato keys expire` first"
         } else if server.settings != settings_digest(cluster) {

@@ -209,7 +209,8 @@ impl<'a> Next<'a> {
         if !file.needs_seal() && Folder::any_server_runs(paths) {
             return refuse(&format!("the server runs; run `systemctl disable --now {UNIT}` first"));
         }
-        let old = present.filter(|(cluster, _)| file.needs_seal() && cluster.id() == file.old.id());
+        let stays = file.stays(&file.new.servers[id]);
+        let old = present.filter(|(cluster, _)| stays && cluster.id() == file.old.id());
         Ok(Next { paths, file, secret, me: ServerId(id as u16), old })
     }
 
