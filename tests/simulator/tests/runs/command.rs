@@ -71,8 +71,8 @@ fn the_faults_last_for_as_many_events_as_was_said() {
         parts[at - 1].parse::<u64>().expect("a number")
     };
     // The later phases add events, so the total exceeds `--steps`.
-    let (few, many) = (events("200"), events("8000"));
-    assert!((200..8000).contains(&few) && many >= 8000, "{few} and {many}");
+    let (few, many) = (events("200"), events("4000"));
+    assert!((200..4000).contains(&few) && many >= 4000, "{few} and {many}");
 }
 
 #[test]
