@@ -24,10 +24,16 @@ const SSH: &str = r#"
     export MACHINE=$1 HOME=$SITE/$1.home; shift
     [ ! -e "$SITE/$MACHINE.down" ] || { echo "ssh: no route to $MACHINE" >&2; exit 255; }
     folder="s|/var/lib/difato-server|$MACHINE|; s|server install -$|& --dir $MACHINE|"
-    exec sh -c "$(printf %s "$*" | sed "$folder")"
+    command=$(printf %s "$*" | sed "$folder")
+    [ ! -e "$SITE/hook" ] || . "$SITE/hook"
+    exec sh -c "$command"
 "#;
 const ID: &str = r#"case $MACHINE in *1) echo 0 ;; *) echo 1000 ;; esac"#;
-const SUDO: &str = r#"echo "$MACHINE" >>sudo.log; [ "$1" != -n ] || shift; exec "$@""#;
+const SUDO: &str = r#"
+    [ ! -e "$MACHINE.password" ] || { echo "sudo: a password is required" >&2; exit 1; }
+    [ "$3" = --version ] || echo "$MACHINE" >>sudo.log
+    [ "$1" != -n ] || shift; exec "$@"
+"#;
 /// The test restarts a server when it sees the file `MACHINE.restart`, and then removes that. The
 /// tests of `generations` run one while there is a file `MACHINE.enabled`.
 const SYSTEMCTL: &str = r#"
@@ -56,8 +62,9 @@ impl Site {
     fn new() -> Site {
         static NEXT: AtomicU8 = AtomicU8::new(1);
         let (process, site) = (std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
-        let network = format!("127.{}.{}", 1 + process / 250 % 250, process % 250);
-        let machines = [0, 1, 2].map(|id| format!("{network}.{site}{id}"));
+        let network =
+            format!("127.{}.{}", 1 + process % 250, process / 250 % 25 * 10 + u32::from(site / 25));
+        let machines = [0, 1, 2].map(|id| format!("{network}.{}{id}", 1 + site % 25));
         let site = Site { temp: tempfile::tempdir().unwrap(), machines };
         let bin = site.file("bin");
         fs::create_dir(&bin).unwrap();
@@ -72,6 +79,11 @@ impl Site {
 
     fn file(&self, name: &str) -> PathBuf {
         self.temp.path().join(name)
+    }
+
+    /// Lets `ssh` run this script before its `$command`.
+    fn hook(&self, script: &str) {
+        fs::write(self.file("hook"), script).unwrap();
     }
 
     fn read(&self, name: &str) -> String {

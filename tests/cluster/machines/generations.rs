@@ -1,9 +1,11 @@
 //! Tests `difato cluster change` and its single steps (G1 to G10).
 
 mod bad_days;
+mod disasters;
 mod lagging;
 mod serving;
 mod steps;
+mod watchers;
 
 use std::collections::BTreeMap;
 

@@ -11,10 +11,11 @@ use super::{Site, stop};
 use crate::backup::assert_refused;
 
 #[test]
-fn the_printed_commands_start_a_cluster_whose_clients_change_over_ssh() {
+fn the_clients_of_exported_servers_change_over_ssh() {
     let (_permit, site) = (Permit::wait(), Site::new());
-    let printed = site.init().replace("ssh MACHINE", "ssh app");
-    let is_command = |line: &&str| line.contains(" | ssh ") || line.starts_with("  rm ");
+    let printed = site.init().replace("MACHINE", "app");
+    site.install("c").done();
+    let is_command = |line: &&str| line.contains(" --to ") || line.contains(" save-keys ");
     site.run(&Vec::from_iter(printed.lines().filter(is_command)).join("\n")).done();
     assert!(!site.file("c/keys/host-0.key").exists(), "{printed}");
     let _servers = site.start_all("c");

@@ -1,0 +1,196 @@
+//! One command for each task: the set-up, the saved keys, a check, and a restore from nothing else.
+
+use super::Fleet;
+use crate::backup::assert_refused;
+
+const CHANGE: &str = "difato cluster change --dir c --keys cluster.keys --yes";
+
+/// The command in a message that has these words: in backticks, or on a line of its own.
+#[track_caller]
+fn printed<'a>(message: &'a str, words: &str) -> &'a str {
+    let mut parts = message.split(['`', '\n']);
+    parts.find(|it| it.contains(words)).unwrap_or_else(|| panic!("{words} in {message}")).trim()
+}
+
+impl Fleet {
+    /// As the manual does it. Client 1 is on the machine `app`, and has a secret.
+    fn set_up() -> Fleet {
+        let fleet = Fleet::new();
+        fleet.init("--machines $M0,$M1,$M2");
+        let early = fleet.try_run("difato cluster save-keys --dir c cluster.keys");
+        assert_refused(&early, 2, "not set up yet");
+        let said = fleet.change("");
+        assert!(fleet.run("difato status --dir c").contains("this folder holds the admin key,"));
+        fleet.run(printed(&said, "save-keys"));
+        fleet.run(&printed(&said, "--to").replace("MACHINE", "app"));
+        assert!(!fleet.run("difato status --dir c").contains("this folder"));
+        fleet.run("[ -z $(find c -name 'admin.key' -o -name 'host-*') ]");
+        fleet.run("difato put --dir c --client 1 --secret password swordfish");
+        fleet
+    }
+
+    /// Kills the command at each of these steps in turn: before it on the first machine, and after
+    /// it on the last. Then lets it finish.
+    fn finish_despite_kills(&self, command: &str, steps: &[&str]) {
+        for step in steps {
+            for (machine, first) in [("*0", ":"), ("*2", r#"sh -c "$command""#)] {
+                self.site.hook(&format!(
+                    "case $MACHINE:$command in {machine}:*'{step}'*) {first}; kill -9 $PPID; exit; esac"
+                ));
+                let killed = self.try_run(&format!("exec {command}"));
+                assert_eq!(killed.code, None, "{step}: {killed}");
+            }
+        }
+        self.site.hook("");
+        assert!(self.run(command).contains("The change is done"));
+    }
+}
+
+#[test]
+fn outdated_saved_keys_and_a_backup_restore_everything_and_no_host_gets_a_clients_key() {
+    let fleet = Fleet::set_up();
+    fleet.run("cp cluster.keys old.keys");
+    let changed = fleet
+        .try_run("difato client rotate 0,1 --dir c --ssh; difato client revoke 2 --dir c --ssh");
+    assert!(changed.stderr.contains("the saved keys are outdated"), "{changed}");
+    fleet.run(printed(&fleet.run("difato status --dir c"), "save-keys"));
+    let said = fleet.run(CHANGE);
+    assert!(said.contains("Requests will pause for about 1 to "), "{said}");
+    assert!(!fleet.run("difato status --dir c").contains("outdated"));
+    fleet.run("difato backup --dir c --ssh monday; difato backup --dir c --ssh --no-keys bare");
+    assert!(fleet.run("difato backup --check monday --keys old.keys").contains("its state loads"));
+    fleet.run("difato backup --check - --keys cluster.keys <bare");
+    let check = fleet.try_run("difato backup --check bare --keys old.keys");
+    assert_refused(&check, 2, "lacks the newest client list");
+
+    let restore = "difato cluster change --dir c --keys <(cat old.keys) --backup <(cat monday) \
+                   --machines $M2,$M3,$M4 --yes";
+    let early = fleet.try_run(&format!("rm -r c cluster.keys; {restore}"));
+    assert!(early.code == Some(2) && early.stderr.contains("the cluster still runs"), "{early}");
+    fleet.stop("$M0 $M1 $M2");
+    fleet.site.hook(r#"command="tee -a sent | $command""#);
+    let said = fleet.run(&format!("rm -r c $M0 $M1 $M2; {restore}"));
+    fleet.site.hook("");
+    fleet.run("grep -q 'difato backup 2' sent; ! grep -q signing sent");
+    fleet.run(&printed(&said, "--to").replace("MACHINE", "app"));
+    assert_eq!(fleet.run("ssh app difato get password"), "swordfish\n");
+    assert_refused(&fleet.try_run("difato get --dir c --client 2 password"), 2, "revoked");
+}
+
+#[test]
+fn each_command_finishes_after_a_kill_at_any_step() {
+    let fleet = Fleet::new();
+    fleet.init("--machines $M0,$M1,$M2");
+    let steps = ["--version", "server prepare", "server switch", "server finish"];
+    fleet.finish_despite_kills("difato cluster change --dir c --yes", &steps);
+    fleet.run("difato cluster save-keys --dir c cluster.keys; difato put --dir c greeting hello");
+    fleet.finish_despite_kills(&format!("{CHANGE} --machines $M0,$M3,$M2"), &steps);
+    fleet.run("difato backup --dir c --ssh monday; rm -r c");
+    fleet.stop("$M0 $M3 $M2");
+    let steps = ["--version", "server prepare", "difato restore", "server finish"];
+    fleet.finish_despite_kills(&format!("{CHANGE} --backup monday"), &steps);
+    assert_eq!(fleet.run("difato get --dir c greeting"), "hello\n");
+}
+
+#[test]
+fn what_restore_prints_works_after_a_change_of_generation() {
+    let fleet = Fleet::running();
+    fleet.run("tar -czf all-keys.tar.gz -C c keys");
+    let status = fleet.run("difato status --dir c");
+    assert!(status.contains("holds the admin key and the servers' keys"), "{status}");
+    fleet.run(printed(&status, "save-keys"));
+    fleet.run(&format!("{CHANGE}; difato backup --dir c --ssh --no-keys monday"));
+    for way in ["--keys", "tar -xzf"] {
+        fleet.stop("$M0 $M1 $M2");
+        let said = fleet.run("rm -r c $M0 $M1 $M2; difato restore monday --dir c");
+        fleet.run(&format!("{} --yes", printed(&said, way)));
+        assert_eq!(fleet.run("difato get --dir c greeting"), "hello\n");
+    }
+}
+
+#[test]
+fn a_machine_moves_with_one_command_even_if_the_folder_is_lost_and_the_saved_keys_are_old() {
+    let fleet = Fleet::set_up();
+    fleet.run(&format!("cp cluster.keys old; {CHANGE}; mv old cluster.keys; rm -r c"));
+    fleet.stop("$M1");
+    fleet.run(&format!("mv $M1 $M3; {CHANGE} --machines $M0,$M3,$M2"));
+    fleet.stop("$M0");
+    assert_eq!(fleet.run("ssh app difato get password"), "swordfish\n");
+}
+
+#[test]
+fn a_wrong_file_is_refused_and_never_costs_the_admin_key() {
+    let fleet = Fleet::set_up();
+    fleet.run(
+        "difato backup --dir c --ssh monday; head -c -600 cluster.keys >cut; gzip -k cluster.keys
+         difato cluster init d; difato server export --dir d --id 0 >bundle
+         difato cluster save-keys --dir d other; cksum monday cut other cluster.keys >sums",
+    );
+    for (command, words) in [
+        ("cluster save-keys --dir c monday", "is not a file of"),
+        ("cluster save-keys --dir c other", "another cluster"),
+        ("cluster save-keys --dir c cut", "cut off"),
+        ("cluster save-keys --dir c new", "admin key is neither"),
+        ("cluster save-keys --dir c c/keys/saved", "would be lost with c"),
+        ("cluster save-keys --dir c /dev/null", "no ordinary file"),
+        ("cluster change --dir c --yes", "give --keys"),
+        ("cluster change --dir c --keys other", "another cluster"),
+        ("cluster change --dir c --keys bundle", "is not a file of"),
+        ("cluster change --dir c --keys cluster.keys.gz", "decompress"),
+        ("cluster change --dir c --keys cluster.keys --package monday", "not a Debian package"),
+        ("backup --check monday --keys other", "another cluster"),
+        ("backup --check <(head -c -1 monday)", "incomplete"),
+        ("client install cluster.keys --dir e", "saved keys"),
+    ] {
+        assert_refused(&fleet.try_run(&format!("difato {command}")), 2, words);
+    }
+    fleet.run("cksum monday cut other cluster.keys | cmp - sums");
+}
+
+#[test]
+fn no_host_chooses_the_keys_that_clients_trust_after_a_restore() {
+    let fleet = Fleet::running();
+    fleet.run("difato client add --dir c --ssh; difato cluster init d --clients 4 --application coordination; difato client add --dir d");
+    let (ours, theirs) = (fleet.cluster("c"), fleet.cluster("d"));
+    let keys = |it: &super::Cluster| [&it.sealing_keys[..], &[it.admin_key().unwrap()]].concat();
+    for (our, their) in keys(&ours).iter().zip(keys(&theirs)) {
+        let [our, their] = [our, &their].map(|key| hex::encode(key.bytes()));
+        fleet.run(&format!("sed -i s/{our}/{their}/ $M0/cluster.toml"));
+    }
+    fleet.run(
+        "sed 's/^version = 1/version = 2/' d/clients.toml >$M0/clients.toml
+         difato backup --dir c --ssh monday; difato restore monday --dir new
+         cmp <(grep ^key c/clients.toml) <(grep ^key new/clients.toml); grep ^key c/clients.toml
+         cp c/clients.toml $M0; difato backup --dir $M0 on-host; difato restore on-host --dir bad",
+    );
+    assert_eq!(keys(&fleet.cluster("new")), keys(&ours));
+    assert_eq!(keys(&fleet.cluster("bad")), keys(&theirs));
+    fleet.stop("$M0 $M1 $M2");
+    fleet.change("--backup on-host --machines $M3");
+    assert_eq!(keys(&fleet.cluster("c")), keys(&ours));
+}
+
+#[test]
+fn a_login_that_talks_changes_no_result_and_a_sudo_that_asks_changes_nothing() {
+    let fleet = Fleet::running();
+    fleet.site.hook(r"echo 'Authorised use only' >&2; printf 'Ready\nSwitched\n\377no line end'");
+    fleet.change("");
+    fleet.run("difato backup --dir c --ssh monday; difato backup --check monday");
+    let failed = fleet.try_run("for _ in 1 2; do difato client export --dir c --id 1 --to b; done");
+    assert!(failed.stderr.starts_with("difato: b: these keys are installed"), "{failed}");
+
+    let sums = "find c $M0/keys $M1/keys -type f | sort | xargs cksum";
+    let before =
+        fleet.run(&format!(r"touch $M2.password; printf '!<arch>\ndebian-binary' >deb; {sums}"));
+    for command in [
+        "cluster change --yes",
+        "client revoke 1 --ssh",
+        "client apply --ssh",
+        "keys expire --ssh",
+        "server upgrade deb",
+    ] {
+        assert_refused(&fleet.try_run(&format!("difato {command} --dir c")), 2, "wants a password");
+    }
+    assert_eq!(fleet.run(sums), before);
+    assert!(!fleet.site.read("systemctl.log").contains("restart"));
+}
