@@ -102,6 +102,17 @@ tests:
         exp_samples:
           - {labels: '{alertname="DifatoExporterDown"}', value: 1}
 
+  - name: an exporter with old files
+    interval: 1m
+    input_series:
+      - {series: 'up{job="difato"}', values: 1x20}
+      - {series: 'difato_exporter_outdated', values: 1x20}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="DifatoExporterOutdated"}', value: 1}
+
   - name: everything is wrong with one server
     interval: 1m
     input_series:

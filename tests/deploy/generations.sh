@@ -130,6 +130,7 @@ changes_under_load() {
 
     say "new keys, by the command"
     expect 'The change is done' operator 'difato cluster change --dir c --yes'
+    grep -o 'Requests will pause.*' <<<"$said"
     print_pause "new keys"
     has_changed server3 server0 server4
 
@@ -168,10 +169,11 @@ interrupted_play() {
 }
 
 play_with_frozen_guest() {
-    say "the play does not wait for a guest that hangs"
+    say "the play takes the saved keys, and does not wait for a guest that hangs"
+    expect '' page 'Save the keys'
     inventory 'server3 server0 server1'
     as_root server1 sh -c "kill -STOP $(guest_of server1)"
-    expect 'PLAY RECAP' operator "$change_play -e difato_wait_seconds=3600"
+    expect 'PLAY RECAP' operator "DIFATO_KEYS=/home/user/cluster.keys $change_play -e difato_wait_seconds=3600"
     grep -A 3 'Switch without the state' <<<"$said" | grep -qF 'changed: [10.0.0.2]'
     has_changed server3 server0 server1
     expect last etcdctl get register

@@ -33,6 +33,9 @@ prepare_machines() {
     echo "* $(cat "$root/etc/ssh/ssh_host_ed25519_key.pub")" >"$root/etc/ssh/ssh_known_hosts"
     # The default key exchange takes much longer.
     echo 'KexAlgorithms curve25519-sha256' >"$root/etc/ssh/ssh_config.d/quick.conf"
+    echo 'Authorised use only.' >"$root/etc/issue.net"
+    echo 'Banner /etc/issue.net' >"$root/etc/ssh/sshd_config.d/banner.conf"
+    sed -i '1i [ ! -e ~/talks ] || printf "Ready\\nSwitched\\nWelcome"' "$root/home/user/.bashrc"
     chroot "$root" chown -R user: /home/user
     umount "$root"
 }
@@ -90,7 +93,17 @@ is_booted() {
 
 # Runs the shell commands $1 as the operator, in the home folder. A failure or a time-out ends them.
 operator() {
-    as_root operator runuser --user user -- env PATH=/usr/bin timeout 240 bash -c "set -euo pipefail; cd; $1"
+    as_root operator runuser --user user -- env PATH=/usr/bin timeout 240 \
+        bash -c "$(declare -f difato); set -euo pipefail; cd; $1"
+}
+
+# In the operator's shell, a command that asks gets a terminal, and the answer yes.
+difato() {
+    if [[ $* == 'cluster change'* && $* != *--yes* ]]; then
+        script -qec "difato ${*@Q}" /dev/null <<<y
+    else
+        command difato "$@"
+    fi
 }
 
 # Copies the file $1 to the operator's home folder, with the name $2.

@@ -29,7 +29,8 @@ argument_specs:
   generation:
     short_description: Give a DifATo cluster new keys, and the servers of the group difato
     description:
-      - The control node needs the command difato, keys/admin.key, and access to port 7001.
+      - The control node needs the command difato, and access to port 7001.
+      - It also needs keys/admin.key, or the path of the saved keys in DIFATO_KEYS.
     options:
       <<: *options
       difato_address:
