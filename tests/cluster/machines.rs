@@ -25,7 +25,7 @@ const SSH: &str = r#"
     [ ! -e "$SITE/$MACHINE.down" ] || { echo "ssh: no route to $MACHINE" >&2; exit 255; }
     folder="s|/var/lib/difato-server|$MACHINE|; s|server install -$|& --dir $MACHINE|"
     command=$(printf %s "$*" | sed "$folder")
-    [ ! -e "$SITE/hook" ] || . "$SITE/hook"
+    [ ! -e "$SITE/ssh-hook" ] || . "$SITE/ssh-hook"
     exec sh -c "$command"
 "#;
 const ID: &str = r#"case $MACHINE in *1) echo 0 ;; *) echo 1000 ;; esac"#;
@@ -83,7 +83,7 @@ impl Site {
 
     /// Lets `ssh` run this script before its `$command`.
     fn hook(&self, script: &str) {
-        fs::write(self.file("hook"), script).unwrap();
+        fs::write(self.file("ssh-hook"), script).unwrap();
     }
 
     fn read(&self, name: &str) -> String {

@@ -24,7 +24,7 @@ fn init_takes_machines_as_people_type_them() {
         assert_eq!(of("payload"), ["alpha.example:7001", "[fd00::2]:7001", "10.0.0.3:7001"]);
         assert_eq!(made["application"], "coordination");
     }
-    let said = init("c --machines a,b,c,d,fd00::5 --application kv").done();
+    let said = init("c --machines a,b,c,d,fd00::5 --application kv --fixed-keys").done();
     for words in ["(f = 2)", "application kv", "7000  only from the other", "4 | ssh fd00::5 sudo"]
     {
         assert!(said.contains(words), "{said}");

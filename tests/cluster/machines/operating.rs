@@ -25,7 +25,7 @@ fn the_clients_of_exported_servers_change_over_ssh() {
     assert_refused(&site.run(&format!("{lease} --dir none")), 2, "no cluster.toml in none");
     assert_refused(&site.run(&format!("DIFATO_DIR=none {lease}")), 2, "no cluster.toml in none");
 
-    let added = site.run("rm sudo.log; touch $M0.down; difato client add --dir c --ssh");
+    let added = site.run("touch $M0.down; difato client add --dir c --ssh");
     assert!(added.code == Some(1) && added.stdout.starts_with("4 "), "{added}");
     assert!(
         added.stderr.contains("server 0 (127.") && added.stderr.contains("no route"),

@@ -29,7 +29,7 @@ pub(crate) struct AdminKeys {
     pub(crate) admin: Secret,
 }
 
-pub fn key_path(paths: &Paths) -> PathBuf {
+pub(crate) fn key_path(paths: &Paths) -> PathBuf {
     paths.keys().join("admin.key")
 }
 

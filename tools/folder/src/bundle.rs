@@ -147,7 +147,7 @@ impl<'a, W: Write> Writer<'a, W> {
 }
 
 /// Opens a file that a guest without a wall could have replaced by a link to another party's keys.
-pub fn open_unlinked(paths: &Paths, path: &Path) -> io::Result<File> {
+pub(crate) fn open_unlinked(paths: &Paths, path: &Path) -> io::Result<File> {
     let file = open_regular(path)?;
     let folder = path.parent().unwrap_or(path);
     // `registers` and `snapshots` themselves may lead to another disk.

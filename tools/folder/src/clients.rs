@@ -25,7 +25,7 @@ pub fn list_path(paths: &Paths) -> PathBuf {
 }
 
 /// Fails if a folder knows of changes that its list lacks. A host would then admit revoked keys.
-pub fn check_list(paths: &Paths) -> Result<()> {
+pub(crate) fn check_list(paths: &Paths) -> Result<()> {
     let folder = Folder::open(paths.dir())?;
     match folder.list()? {
         Some(list) => folder.check(&list.roster, false),

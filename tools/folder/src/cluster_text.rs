@@ -90,7 +90,7 @@ impl ClusterText {
     }
 
     /// Sets `guest_keys`.
-    pub fn set_guest_keys(&mut self, mode: KeyMode) -> Result<()> {
+    pub(crate) fn set_guest_keys(&mut self, mode: KeyMode) -> Result<()> {
         let comment = "Written by `difato keys`: connections get keys that last 90 seconds.";
         let name = match mode {
             KeyMode::Prepared => "prepared",
@@ -100,7 +100,7 @@ impl ClusterText {
     }
 
     /// Sets `admin_key`.
-    pub fn set_admin_key(&mut self, key: &PublicKey) -> Result<()> {
+    pub(crate) fn set_admin_key(&mut self, key: &PublicKey) -> Result<()> {
         self.set_line("admin_key", &hex::encode(key.bytes()), "The public half of keys/admin.key.")
     }
 

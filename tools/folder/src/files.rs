@@ -14,7 +14,7 @@ use shared_registers::cluster::decode;
 use crate::error::bad_input;
 
 /// Whether this is an ordinary name of a file. No such name leads out of its folder.
-pub fn is_plain_name(name: &str) -> bool {
+pub(crate) fn is_plain_name(name: &str) -> bool {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     name.starts_with(char::is_alphanumeric) && name.chars().all(plain)
 }

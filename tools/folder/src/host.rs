@@ -36,12 +36,12 @@ struct NextKeys {
 }
 
 /// The key from which a host derives the keys of clients that are added or rotated.
-pub fn secret_path(paths: &Paths, id: ServerId) -> PathBuf {
+pub(crate) fn secret_path(paths: &Paths, id: ServerId) -> PathBuf {
     paths.host_keys(id).with_extension("x25519.key")
 }
 
 /// The host's keys for its next generation. A switch uses all up, so no plan is carried out twice.
-pub fn next_path(paths: &Paths) -> PathBuf {
+pub(crate) fn next_path(paths: &Paths) -> PathBuf {
     paths.keys().join("next.key")
 }
 
@@ -51,7 +51,7 @@ pub fn next_keys(paths: &Paths) -> Result<Vec<Secret>> {
     Ok(if path.exists() { load_keys::<NextKeys>(&path)?.x25519 } else { Vec::new() })
 }
 
-pub fn load_secret(path: &Path) -> Result<HostSecret> {
+pub(crate) fn load_secret(path: &Path) -> Result<HostSecret> {
     Ok(HostSecret(load_keys::<KeyFile>(path)?.x25519))
 }
 

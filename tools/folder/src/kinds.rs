@@ -134,11 +134,14 @@ fn id_in(pattern: &str, name: &str) -> Option<Option<u32>> {
 /// The fixed names that have a rule, for these servers or clients.
 pub(crate) fn names_with(rule: Rule, ids: &BTreeSet<u32>) -> Vec<String> {
     let rows = KINDS.iter().filter(|(it, rules)| rules.contains(&rule) && !it.contains('*'));
-    let names = |pattern: &str| match pattern.contains('#') {
-        true => ids.iter().map(|id| pattern.replace('#', &id.to_string())).collect(),
-        false => vec![pattern.to_owned()],
+    let patterns = rows.map(|(pattern, _)| *pattern);
+    // The files without an id come once, with the last one's.
+    let last = ids.last().copied().unwrap_or_default();
+    let of = |id: u32| {
+        let own = patterns.clone().filter(move |it| it.contains('#') || id == last);
+        own.map(move |pattern| pattern.replace('#', &id.to_string()))
     };
-    rows.flat_map(|(pattern, _)| names(pattern)).collect()
+    ids.range(..last).copied().chain([last]).flat_map(of).collect()
 }
 
 /// The entries that have a rule, in the folder and in its [`FOLDERS`], sorted by name.

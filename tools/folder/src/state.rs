@@ -63,7 +63,7 @@ pub fn local(
     Ok(archive)
 }
 
-pub fn read_whole(path: &Path) -> Result<Zeroizing<Vec<u8>>> {
+pub(crate) fn read_whole(path: &Path) -> Result<Zeroizing<Vec<u8>>> {
     let read = || -> io::Result<_> {
         let file = open_regular(path)?;
         let length = file.metadata()?.len();

@@ -287,7 +287,7 @@ impl LockedFolder {
         Ok(keys.map(|keys| request_keys(&self.cluster, ClientId(0), &keys)).transpose()?)
     }
 
-    pub fn write_operator_keys(&self, keys: &OperatorKeys) -> Result<()> {
+    pub(crate) fn write_operator_keys(&self, keys: &OperatorKeys) -> Result<()> {
         let (path, text) = (self.paths.operator_keys(), Zeroizing::new(toml::to_string(keys)?));
         self.write_keys(&path, text.as_bytes())
     }

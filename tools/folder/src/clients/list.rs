@@ -45,7 +45,7 @@ impl NewKeys {
     }
 
     /// The client's key file in a cluster of `n` servers.
-    pub fn client_file(&self, n: usize) -> ClientKeys {
+    pub(crate) fn client_file(&self, n: usize) -> ClientKeys {
         let all = |kind| ServerId::all(n).map(|server| derive(&self.seed, kind, server)).collect();
         ClientKeys { signing: self.signing.clone(), orders: all(REQUEST), replies: all(REPLY) }
     }
@@ -177,13 +177,13 @@ impl ClientList {
     }
 
     /// By server, client 0's request keys, if it was ever rotated.
-    pub fn rotated_keys_of_client_0(&self, n: usize) -> Option<Vec<Secret>> {
+    pub(crate) fn rotated_keys_of_client_0(&self, n: usize) -> Option<Vec<Secret>> {
         let seed = self.attachment.seeds.get(&0)?;
         Some(ServerId::all(n).map(|server| derive(seed, REQUEST, server)).collect())
     }
 
     /// The key that a client of the list shares with a host. `None` if it is revoked.
-    pub fn request_key(&self, client: u32, (server, planned): Host<'_>) -> Option<Secret> {
+    pub(crate) fn request_key(&self, client: u32, (server, planned): Host<'_>) -> Option<Secret> {
         let public = self.roster.members.get(&client)?.key?;
         match planned {
             // G1: every host has the seeds, so a stolen one must not learn keys from them.
@@ -195,7 +195,7 @@ impl ClientList {
     }
 
     /// The contents of `keys/host-I.clients`. The host agent's module `clients` gives the format.
-    pub fn host_file(
+    pub(crate) fn host_file(
         &self,
         cluster: &Cluster,
         host: Host<'_>,
@@ -226,6 +226,6 @@ impl ClientList {
 }
 
 /// The list from which a host's file was made, unless the file is damaged.
-pub fn roster_in_host_file(file: &[u8]) -> Option<Roster> {
+pub(crate) fn roster_in_host_file(file: &[u8]) -> Option<Roster> {
     slots::decode(file.get(MAC_BYTES + 8..)?).map(|table: Table| table.roster)
 }

@@ -90,7 +90,7 @@ fn summary(args: &RestoreArgs, cluster: &Cluster, backup: &Backup) -> String {
         text += "The backup was made with --allow-stale, and may lack earlier answered requests.\n";
     }
     if !cluster.plan().is_empty() && !missing.is_empty() {
-        return text + &with_new_keys(args);
+        return text + &with_new_keys(args, &missing);
     }
     text += "Next:\n  Stop the old cluster, and give every client the new cluster.toml.\n";
     let is_vm = matches!(header.guests, GuestKind::Vm);
@@ -119,12 +119,14 @@ fn summary(args: &RestoreArgs, cluster: &Cluster, backup: &Backup) -> String {
 }
 
 /// The way out for a cluster whose servers have made their own keys.
-fn with_new_keys(args: &RestoreArgs) -> String {
+fn with_new_keys(args: &RestoreArgs, missing: &[String]) -> String {
+    let missing = missing.join(", ");
     let (at, file) = (quote_path(&args.dir), quote_path(&args.file));
     let before = args.before.map(|number| format!(" --before {number}")).unwrap_or_default();
     let change = format!("difato cluster change --dir {at} --backup {file}{before}");
     format!(
-        "This folder cannot start by itself, because the servers' keys never left their hosts.\n\
+        "The backup lacks {missing}.\n\
+         So this folder cannot start by itself: the servers' keys never left their hosts.\n\
          Stop the old cluster. Then restore with new keys, with the file of `cluster save-keys`:\n  \
          {change} --keys {USUAL_NAME}\n\
          If you have saved an archive of the folder keys/ instead:\n  \
