@@ -1,5 +1,5 @@
-//! The guard's I/O with a server's register files. It maps the read file whenever that is new, reads
-//! the guest's wait word, and writes the [notice](crate::notice).
+//! The guard's I/O with a server's register files. It maps the read file whenever that is new,
+//! reads the guest's wait word, and writes the [notice](crate::notice).
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};

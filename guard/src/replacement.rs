@@ -76,10 +76,10 @@ impl<R: Words + Clone> Replacement<R> {
         self.takes_turn(now, wall, log).then(|| (Cause::Turn, "it is its turn".to_owned()))
     }
 
-    /// A guest is replaced in its turn, if enough other guests are active, as their beats show (U4).
-    /// Otherwise the cluster could lose the in-memory state of one guest after another. The check
-    /// is repeated throughout the first half of the turn. A server that has just started waits for
-    /// part of that time, so that it is not replaced at once.
+    /// A guest is replaced in its turn, if enough other guests are active, as their beats show
+    /// (U4). Otherwise the cluster could lose the in-memory state of one guest after another. The
+    /// check is repeated throughout the first half of the turn. A server that has just started
+    /// waits for part of that time, so that it is not replaced at once.
     fn takes_turn(&mut self, now: Duration, wall: Duration, log: &mut Log<'_>) -> bool {
         let Some(turns) = &mut self.turns else { return false };
         let away = self.watch.away(now.saturating_sub(turns.since_all_are_back(wall)));

@@ -48,8 +48,8 @@ impl Digests {
         Micros(self.cost.unwrap_or_default().0.saturating_mul(DIGEST_PAUSE_FACTOR))
     }
 
-    /// Whether a batch with this stamp is the first of its period. Costly digests double the period,
-    /// so that slow and quick servers still have batches in common.
+    /// Whether a batch with this stamp is the first of its period. Costly digests double the
+    /// period, so that slow and quick servers still have batches in common.
     fn begins_period(&mut self, time: Micros) -> bool {
         let periods = self.pause().0.div_ceil(DIGEST_EVERY.0).next_power_of_two();
         let period_of = |time: Micros| time.0 / DIGEST_EVERY.0 / periods;

@@ -29,8 +29,8 @@ impl Rejoining {
         now.since(self.out_since.unwrap_or(now))
     }
 
-    /// A term has ended. It counts even if other replicas were quicker to leave it. Otherwise a liar
-    /// could use the short `R` of each replica in turn.
+    /// A term has ended. It counts even if other replicas were quicker to leave it. Otherwise a
+    /// liar could use the short `R` of each replica in turn.
     pub(super) fn on_term(&mut self, now: Micros) {
         if self.out_for(now).0 >= OUT_FOR.0 / 2 && !broken(Canary::U1NoDoubling) {
             self.last = Some((now, Micros(2 * self.least_age(now).0).min(REJOIN_AGE_CAP)));

@@ -7,8 +7,8 @@
 //! * The guest [opts in](HostRegisters::poll_opt_in) to tracking what is synced. Records then count
 //!   at once. The guest requests a sync and holds its replies until the sync completes.
 //! * In sync-first mode a record leaves the host only after it is synced
-//!   ([`HostRegisters::commit`], R10). A guest that has opted in sees copies of other hosts' records
-//!   at once, and holds its replies as above. Any other guest sees only synced records.
+//!   ([`HostRegisters::commit`], R10). A guest that has opted in sees copies of other hosts'
+//!   records at once, and holds its replies as above. Any other guest sees only synced records.
 //!
 //! The mode is negotiated again with each new guest ([`HostRegisters::reset_sync_mode`]).
 

@@ -1,5 +1,5 @@
-//! The clients of one `difato etcd`. Writers put new keys over JSON, one `etcdctl` holds a lock with
-//! its default lease, and another watches all keys.
+//! The clients of one `difato etcd`. Writers put new keys over JSON, one `etcdctl` holds a lock
+//! with its default lease, and another watches all keys.
 
 use std::collections::BTreeMap;
 use std::net::TcpStream;

@@ -1,7 +1,7 @@
 //! Moves a folder from fixed keys to keys that expire (E6). A second run finishes the first.
 //!
-//! Both steps take the operator's keys for tickets, if this is its folder, and an admin key that the
-//! user has given. They return the admin key that `cluster.toml` then has.
+//! Both steps take the operator's keys for tickets, if this is its folder, and an admin key that
+//! the user has given. They return the admin key that `cluster.toml` then has.
 
 use anyhow::{Context, Result};
 use protocol::generation::SignedPlan;

@@ -80,8 +80,8 @@ impl Folder {
         Ok(LockedFolder { folder: Paths::new(dir), _lock: Lock(lock) })
     }
 
-    /// Locks the cluster. Two sets of processes on the same files would corrupt each other's registers
-    /// before one of them found its port in use.
+    /// Locks the cluster. Two sets of processes on the same files would corrupt each other's
+    /// registers before one of them found its port in use.
     pub fn lock_processes(paths: &Paths) -> Result<Lock> {
         let path = paths.cluster_toml();
         let file = File::open(&path).with_context(|| format!("cannot open {}", path.display()))?;

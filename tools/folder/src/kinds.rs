@@ -15,7 +15,8 @@ use shared_registers::cluster::Paths;
 pub(crate) enum Rule {
     /// Only its owner may read a new one.
     Secret,
-    /// A running server writes it. It may be large, and a guest without a wall could make it a link.
+    /// A running server writes it. It may be large, and a guest without a wall could make it a
+    /// link.
     State,
     InServerBundle,
     InClientBundle,

@@ -1,8 +1,8 @@
 //! A status as a type: one method for each counter that a decision depends on.
 //!
 //! So a misspelt counter does not compile, and [`lacking`] finds one that a guest has left out.
-//! `docs/internals/counters.md` says what each means. `tests/cluster/counters.rs` checks that a real
-//! guest reports all of them.
+//! `docs/internals/counters.md` says what each means. `tests/cluster/counters.rs` checks that a
+//! real guest reports all of them.
 
 use protocol::messages::Status;
 

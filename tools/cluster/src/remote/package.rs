@@ -16,8 +16,8 @@ const MAGIC: &[u8; 21] = b"!<arch>\ndebian-binary";
 /// Exits with [`LACKS`] unless the command is there, and no installation of it was interrupted.
 const PROBE: &str = r#"command -v difato && [ -z "$(dpkg --audit difato)" ] || exit 3"#;
 const LACKS: i32 = 3;
-/// Installs the package on stdin. It waits for the updates that a new machine often runs. Its output
-/// goes to a file, so that it ends even if the connection does not last.
+/// Installs the package on stdin. It waits for the updates that a new machine often runs. Its
+/// output goes to a file, so that it ends even if the connection does not last.
 const INSTALL: &str = concat!(
     r#"fail() { echo "$1" >&2; exit 1; }; "#,
     r#"d=$(mktemp -d); trap "rm -rf \"\$d\"" EXIT; chmod 755 "$d"; cat >"$d/p.deb"; "#,

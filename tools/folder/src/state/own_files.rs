@@ -30,8 +30,8 @@ impl Archive {
         self.config.cluster().map(drop)
     }
 
-    /// `clients.toml`. Returns false if the host's was newer. Only its version stays then, so that no
-    /// restore revives a revoked client.
+    /// `clients.toml`. Returns false if the host's was newer. Only its version stays then, so that
+    /// no restore revives a revoked client.
     pub fn take_clients_of(&mut self, folder: &LockedFolder) -> Result<bool> {
         let (path, version) = (directory::path(&folder.paths), self.client_list());
         let read = || decode(&read_whole(&path)?).map_err(bad_input);

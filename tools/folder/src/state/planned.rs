@@ -41,7 +41,7 @@ impl<'a> StableSnapshots<'a> {
     }
 
     /// The newest one's snapshot, once the guest has stored bytes that match. Each comes once.
-    pub fn next(&mut self) -> Result<Option<Snapshot>> {
+    pub fn take_newest(&mut self) -> Result<Option<Snapshot>> {
         self.find_newest()?;
         let snapshot = self.wanted.as_ref().and_then(|wanted| self.stores.load(wanted));
         Ok(snapshot.inspect(|_| self.wanted = None))

@@ -12,7 +12,8 @@ use crate::remote::ssh;
 const PAUSES: [(f64, f64); 2] = [(0.5, 0.4), (2.0, 1.5)];
 /// The seconds for each 100 MiB that a new server fetches, at 1 Gbit/s.
 const FETCH: f64 = 0.85;
-/// After so many seconds without an answer, the holder of a lock with the default lease may give up.
+/// After so many seconds without an answer, the holder of a lock with the default lease may give
+/// up.
 const LOCK_LASTS: f64 = 4.0;
 
 /// The least and the most seconds that requests will probably wait.

@@ -58,7 +58,7 @@ fn check_has_left(paths: &Paths) -> Result<()> {
         return refuse(&format!("the server runs; run `systemctl disable --now {UNIT}` first"));
     }
     if let Some((cluster, me)) = host::present(paths)? {
-        let stable = StableSnapshots::new(paths, &cluster, me).next()?;
+        let stable = StableSnapshots::new(paths, &cluster, me).take_newest()?;
         if stable.is_none_or(|snapshot| snapshot.successor().is_none()) {
             return refuse("this server has not seen a seal; if it has left, delete its folder");
         }

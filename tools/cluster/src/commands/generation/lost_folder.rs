@@ -1,7 +1,7 @@
 //! Opens the operator's folder with the saved keys. If it is lost, they make it anew.
 //!
-//! They may be old. So the folder then takes what is newer, and signed, from the backup and from the
-//! running cluster.
+//! They may be old. So the folder then takes what is newer, and signed, from the backup and from
+//! the running cluster.
 
 use std::path::Path;
 use std::time::Duration;

@@ -244,7 +244,7 @@ impl<'a> Next<'a> {
         let mut store = stable.new_store(next, self.me, plan.servers.len()).with_context(cannot)?;
         let mut is_ready = false;
         loop {
-            let snapshot = stable.next()?;
+            let snapshot = stable.take_newest()?;
             match snapshot.as_ref().map(|snapshot| (snapshot, snapshot.continued_by(plan))) {
                 Some((_, Ok(first))) => {
                     return store.put(&first).map(|()| first).with_context(cannot);
