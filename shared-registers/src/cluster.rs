@@ -317,9 +317,7 @@ impl Cluster {
             let mut files = fs::read_dir(paths.dir()).into_iter().flatten().flatten();
             let in_use = files.any(|file| file.file_name() != "lost+found");
             let help = match error.kind() {
-                ErrorKind::NotFound if in_use => {
-                    "; put back a copy from any server or client of this cluster"
-                }
+                ErrorKind::NotFound if in_use => "; put back a copy from the operator's folder",
                 ErrorKind::NotFound => "; make a cluster with `difato cluster init`",
                 _ => "",
             };

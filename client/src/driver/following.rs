@@ -103,7 +103,9 @@ impl Driver {
             && let Err(error) = save(dir, &self.config.cluster, candidate.signed())
         {
             let dir = dir.display();
-            tracing::warn!("cannot update cluster.toml in {dir}: {error}; copy it from a server");
+            tracing::warn!(
+                "cannot update cluster.toml in {dir}: {error}; copy it from the operator"
+            );
         }
         self.apply_outputs();
         // A server sends its news when a connection opens, so the probe's connections do not serve.

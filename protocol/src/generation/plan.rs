@@ -127,7 +127,7 @@ impl SignedPlan {
             return Ok(None);
         }
         let why = "the line `plan` in cluster.toml is damaged or needs a newer release; copy the \
-                   file from a server";
+                   file from the operator";
         let signed = SignedPlan::decode(cluster.plan()).ok();
         let signed = signed.filter(|signed| signed.plan.servers.len() == cluster.n());
         signed.map(Some).ok_or_else(|| ConfigError(why.to_owned()))

@@ -56,6 +56,8 @@ fn a_cluster_with_fixed_keys_changes_over_by_ssh() {
     site.install("c").done();
     let _servers = site.start_all("c");
     site.run("difato client export --dir c --id 1 | ssh app difato client install -").done();
+    site.run("cp -a c copy; difato cluster save-keys --dir copy saved; rm saved").done();
+    assert_refused(&site.run("difato cluster save-keys --dir copy saved"), 2, "keys are neither");
     site.run("ssh app difato put greeting hello; difato keys prepare --dir c").done();
     let expire = "difato keys expire --dir c --ssh";
     assert_refused(&site.run(expire), 2, "client 1 last connected with fixed keys");

@@ -12,7 +12,7 @@
 //! | `remote` | ssh, the unit, and every command line that is sent to a host |
 //! | [`session`], `addresses` | the runtime, connections and Ctrl-C; machines and their addresses |
 //! | [`environment`], [`units`] | variables; times, sizes and lists of clients as text |
-//! | [`output`], [`table`], [`error`] | stdout and stderr, columns, and the choice of an exit code |
+//! | [`output`], [`table`], [`error`] | stdout and stderr, columns, and exit codes |
 
 #![forbid(unsafe_code)]
 // Only `difato` uses this crate, so its documentation is read with `--document-private-items`.

@@ -10,10 +10,13 @@ use anyhow::Result;
 use client::directory;
 use protocol::roster::{GuestPublics, Roster};
 use protocol::signing::SigningKey;
-use shared_registers::cluster::{ClientKeys, Cluster, HostKeys, OperatorKeys, Paths, load_keys};
+use shared_registers::cluster::{
+    ClientKeys, Cluster, HostKeys, OperatorKeys, Paths, decode, load_keys, parse_keys,
+};
 use shared_registers::crypto::{PublicKey, Secret};
 use shared_registers::ids::{ClientId, ServerId};
 use shared_registers::ticket::operator_key;
+use zeroize::Zeroizing;
 
 use crate::clients::list::ClientList;
 use crate::error::bad_input;
@@ -128,4 +131,19 @@ pub fn check_first_publics(folder: &Folder, publics: &[PublicKey]) -> Result<()>
         }
     }
     Ok(())
+}
+
+/// A file that holds copies of key files.
+pub trait KeyFiles {
+    /// The contents of the one with this name in `keys`.
+    fn key_file(&self, name: &str) -> Option<&[u8]>;
+
+    fn client_key(&self, id: u32) -> Option<ClientKeys> {
+        parse_keys(&Zeroizing::new(decode(self.key_file(&format!("client-{id}.key"))?).ok()?)).ok()
+    }
+
+    /// The signed client list among its key files.
+    fn signed_list(&self) -> Option<ClientList> {
+        ClientList::parse(self.key_file("clients.key")?)
+    }
 }

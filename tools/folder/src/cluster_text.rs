@@ -106,9 +106,10 @@ impl ClusterText {
 
     /// Takes all that clients trust from the operator's text, because a host has written this one.
     pub fn take_trusted_lines(&mut self, operators: &ClusterText) -> Result<()> {
+        let plan = (self.cluster()?.id() == operators.cluster()?.id()).then_some("plan");
         let from: DocumentMut = operators.0.parse()?;
         self.edit(|file| {
-            for key in ["clients", "sealing_keys", "admin_key", "plan"] {
+            for key in ["clients", "sealing_keys", "admin_key"].into_iter().chain(plan) {
                 match from.get(key).and_then(Item::as_value) {
                     Some(value) => set(&mut file[key], value.clone()),
                     None => drop(file.remove(key)),

@@ -101,12 +101,14 @@ impl Folder {
     pub fn become_owner(dir: &Path) -> Result<()> {
         let folder = dir.metadata().context("cannot open the cluster's folder")?;
         let keys = fs::read_dir(Paths::new(dir).keys()).into_iter().flatten().flatten();
+        let link = Paths::new(dir).keys().symlink_metadata().ok().filter(Metadata::is_symlink);
         let is_shared = |key: &Metadata| {
             key.is_file() && key.uid() == folder.uid() && key.gid() != 0 && key.mode() & 0o040 != 0
         };
         let shared = keys.flat_map(|key| key.metadata()).filter(is_shared);
         let groups = BTreeSet::from_iter(shared.map(|key| key.gid()));
         become_owner(&folder, &Vec::from_iter(groups.into_iter().map(Gid::from_raw)))
+            .and_then(|()| link.map_or(Ok(()), |link| become_owner(&link, &[])))
             .context("cannot become the owner of the cluster's folder")
     }
 

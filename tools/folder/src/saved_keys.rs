@@ -13,14 +13,14 @@ use protocol::roster::GuestPublics;
 use protocol::signing::SigningKey;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use shared_registers::cluster::{ClientKeys, Cluster, Paths, decode, parse_keys};
+use shared_registers::cluster::{Cluster, Paths, decode, parse_keys};
 use shared_registers::crypto::PublicKey;
 use shared_registers::ids::ClientId;
 use zeroize::Zeroizing;
 
 use crate::admin::AdminKeys;
 use crate::bundle::{Input, Party, Writer};
-use crate::clients::list::ClientList;
+use crate::clients::KeyFiles;
 use crate::cluster_text::{ClusterText, first_id};
 use crate::error::bad_input;
 use crate::files::{cannot_replace, read_text};
@@ -33,7 +33,6 @@ use crate::steps::sync_all;
 use crate::{Folder, LockedFolder, clients, folder, kinds, new_folder, steps};
 
 const ADMIN_KEY: &str = "keys/admin.key";
-const CLIENT_LIST: &str = "keys/clients.key";
 
 /// A file of `difato cluster save-keys` that is read and verified.
 pub struct SavedKeys {
@@ -102,10 +101,6 @@ impl SavedKeys {
         self.parse("keys/guest-0.key").map(|keys: GuestPublics| keys.publics)
     }
 
-    pub fn client_key(&self, id: u32) -> Option<ClientKeys> {
-        self.parse(&format!("keys/client-{id}.key"))
-    }
-
     /// Whether it has what a cluster with fixed keys needs in place of an admin key.
     pub fn has_servers_keys(&self) -> bool {
         let has = |party, id| self.files.contains_key(&format!("keys/{party}-{id}.key"));
@@ -114,8 +109,7 @@ impl SavedKeys {
 
     /// The version of its client list.
     pub fn client_list(&self) -> u32 {
-        let list = self.files.get(CLIENT_LIST).and_then(|bytes| ClientList::parse(bytes));
-        list.map_or(0, |list| list.roster.version)
+        self.signed_list().map_or(0, |list| list.roster.version)
     }
 
     /// Fails unless it is of any generation of `cluster`, which is in the folder or backup `of`.
@@ -145,14 +139,23 @@ impl SavedKeys {
         })
     }
 
-    /// Adds the keys that a folder of `difato restore` lacks, if its backup was made without them.
-    pub fn complete(&self, folder: &LockedFolder) -> Result<()> {
+    /// Updates a folder that is older, or that `difato restore` has made. Its backup may have had
+    /// no keys, or have been written by a host.
+    pub fn complete(&self, folder: &mut LockedFolder) -> Result<()> {
+        if folder.cluster.sealing_keys != self.cluster.sealing_keys {
+            folder.edit(|text| text.take_trusted_lines(&ClusterText::new(&self.config)?))?;
+        }
+        // Any later version is derived from the signed list.
+        if directory::load(&folder.paths)?.version == 0 {
+            steps::remove(&directory::path(&folder.paths))?;
+        }
         let (paths, client_0) = (&folder.paths, folder.paths.client_keys(ClientId(0)));
         let files = self.files.iter().filter(|(name, _)| !Kind::of(name).is(Rule::Offline));
         let mut files = Vec::from_iter(files.map(|(name, bytes)| (paths.dir().join(name), bytes)));
         files.retain(|(path, _)| !client_0.exists() && !path.exists());
         files.sort_by_key(|(path, _)| *path == client_0);
-        files.iter().try_for_each(|(path, bytes)| folder::write(paths, path, bytes))
+        files.iter().try_for_each(|(path, bytes)| folder::write(paths, path, bytes))?;
+        folder.take_clients_of(self)
     }
 
     fn note(&self) -> Note {
@@ -178,8 +181,7 @@ impl SavedKeys {
 
     /// The active clients whose present keys it lacks.
     pub fn lacking_clients(&self) -> Vec<u32> {
-        let list = self.files.get(CLIENT_LIST).and_then(|bytes| ClientList::parse(bytes));
-        let changed = list.map(|list| list.roster.members).unwrap_or_default();
+        let changed = self.signed_list().map(|list| list.roster.members).unwrap_or_default();
         let lacks = |id: &u32| {
             let keys = self.client_key(*id);
             let public = keys.map(|keys| SigningKey::new(&keys.signing).public());
@@ -187,6 +189,12 @@ impl SavedKeys {
         };
         let all = BTreeSet::from_iter((0..self.cluster.clients).chain(changed.keys().copied()));
         all.into_iter().filter(lacks).collect()
+    }
+}
+
+impl KeyFiles for SavedKeys {
+    fn key_file(&self, name: &str) -> Option<&[u8]> {
+        self.files.get(&format!("keys/{name}")).map(|bytes| &bytes[..])
     }
 }
 
@@ -201,6 +209,8 @@ impl Folder {
         let has_served = |id| self.paths.run().exists() || here.contains(&id);
         let mut names = kinds::find(&self.paths, Rule::Offline).unwrap_or_default();
         names.retain(|name| !Kind::of(name).id.is_some_and(has_served));
+        // The target of a link is elsewhere already.
+        names.retain(|name| !self.paths.dir().join(name).is_symlink());
         names
     }
 
@@ -229,15 +239,20 @@ impl LockedFolder {
         }
         let version = clients::current_list(self)?.0.roster.version;
         let mut files = self.earlier_files(path, version)?;
-        for name in kinds::find(paths, Rule::Saved)? {
+        let names = kinds::find(paths, Rule::Saved)?.into_iter();
+        for name in names.filter(|name| paths.dir().join(name).exists()) {
             files.insert(name.clone(), read_whole(&paths.dir().join(name))?);
         }
         let config = ClusterText::load(paths)?.as_bytes().to_vec();
         let saved = SavedKeys { path: path.to_owned(), cluster: cluster.clone(), config, files };
-        if cluster.admin_key().is_some() && saved.admin_key().is_none() {
+        let lacking = match cluster.admin_key() {
+            Some(_) => saved.admin_key().is_none().then_some("this cluster's admin key is"),
+            None => (!saved.has_servers_keys()).then_some("the servers' keys are"),
+        };
+        if let Some(keys) = lacking {
             return Err(bad_input(format!(
-                "nothing was saved, because this cluster's admin key is neither in {at}/keys nor in \
-                 {file}; put back the file that you saved last, or keys/admin.key"
+                "nothing was saved, because {keys} neither in {at}/keys nor in {file}; put back \
+                 what you saved last"
             )));
         }
         saved.write()?;

@@ -34,7 +34,8 @@ impl LockedFolder {
         let mut keys = [paths.host_keys(id), paths.guest_keys(id)].into_iter();
         if let Some(missing) = keys.find(|key| matches!(key.try_exists(), Ok(false))) {
             return Err(bad_input(format!(
-                "there is no {}; put back keys/host-{id}.key and keys/guest-{id}.key, and nothing else, \
+                "there is no {}; put back keys/host-{id}.key and keys/guest-{id}.key, and \
+                 nothing else, \
              from your backup of the keys",
                 missing.display()
             )));

@@ -35,7 +35,8 @@ impl Fleet {
         for step in steps {
             for (machine, first) in [("*0", ":"), ("*2", r#"sh -c "$command""#)] {
                 self.site.hook(&format!(
-                    "case $MACHINE:$command in {machine}:*'{step}'*) {first}; kill -9 $PPID; exit; esac"
+                    "case $MACHINE:$command in {machine}:*'{step}'*) {first}; kill -9 $PPID; exit
+                     esac"
                 ));
                 let killed = self.try_run(&format!("exec {command}"));
                 assert_eq!(killed.code, None, "{step}: {killed}");
@@ -99,13 +100,36 @@ fn what_restore_prints_works_after_a_change_of_generation() {
     let status = fleet.run("difato status --dir c");
     assert!(status.contains("holds the admin key and the servers' keys"), "{status}");
     fleet.run(printed(&status, "save-keys"));
-    fleet.run(&format!("{CHANGE}; difato backup --dir c --ssh --no-keys monday"));
-    for way in ["--keys", "tar -xzf"] {
+    fleet.run(&format!(
+        "{CHANGE}; difato client add --dir c --ssh
+         difato backup --dir c --ssh monday; difato backup --dir c --ssh --no-keys bare
+         tar -xzf all-keys.tar.gz -C c --skip-old-files
+         difato client revoke 2 --dir c --ssh; difato cluster save-keys --dir c cluster.keys"
+    ));
+    for (backup, way) in [("monday", "--keys"), ("bare", "--keys"), ("monday", "tar -xzf")] {
+        let said = fleet.run(&format!("rm -r c; difato restore {backup} --dir c"));
+        let change = format!("{} --yes", printed(&said, way));
+        assert_refused(&fleet.try_run(&format!("{change} --machines $M3")), 2, "still runs");
         fleet.stop("$M0 $M1 $M2");
-        let said = fleet.run("rm -r c $M0 $M1 $M2; difato restore monday --dir c");
-        fleet.run(&format!("{} --yes", printed(&said, way)));
+        fleet.run(&format!("rm -r $M0 $M1 $M2; {change}"));
         assert_eq!(fleet.run("difato get --dir c greeting"), "hello\n");
+        assert_eq!(fleet.run("difato client list --dir c").contains("revoked"), way == "--keys");
     }
+}
+
+#[test]
+fn a_restore_without_the_newest_client_list_needs_the_operators_word() {
+    let fleet = Fleet::set_up();
+    fleet.run(
+        "difato client add --dir c --ssh; difato put --dir c --client 4 greeting hello
+         difato backup --dir c --ssh --no-keys bare; rm -r c",
+    );
+    fleet.stop("$M0 $M1 $M2");
+    let restore = format!("{CHANGE} --backup bare --machines $M3");
+    let refused = fleet.try_run(&restore);
+    assert!(refused.code == Some(2) && refused.stderr.contains("--older-clients"), "{refused}");
+    fleet.run(&format!("{restore} --older-clients"));
+    assert_eq!(fleet.run("difato get --dir c greeting"), "hello\n");
 }
 
 #[test]
@@ -150,7 +174,10 @@ fn a_wrong_file_is_refused_and_never_costs_the_admin_key() {
 #[test]
 fn no_host_chooses_the_keys_that_clients_trust_after_a_restore() {
     let fleet = Fleet::running();
-    fleet.run("difato client add --dir c --ssh; difato cluster init d --clients 4 --application coordination; difato client add --dir d");
+    fleet.run(
+        "difato client add --dir c --ssh
+         difato cluster init d --clients 4 --application coordination; difato client add --dir d",
+    );
     let (ours, theirs) = (fleet.cluster("c"), fleet.cluster("d"));
     let keys = |it: &super::Cluster| [&it.sealing_keys[..], &[it.admin_key().unwrap()]].concat();
     for (our, their) in keys(&ours).iter().zip(keys(&theirs)) {
@@ -176,8 +203,8 @@ fn a_login_that_talks_changes_no_result_and_a_sudo_that_asks_changes_nothing() {
     fleet.site.hook(r"echo 'Authorised use only' >&2; printf 'Ready\nSwitched\n\377no line end'");
     fleet.change("");
     fleet.run("difato backup --dir c --ssh monday; difato backup --check monday");
-    let failed = fleet.try_run("for _ in 1 2; do difato client export --dir c --id 1 --to b; done");
-    assert!(failed.stderr.starts_with("difato: b: these keys are installed"), "{failed}");
+    let twice = fleet.run("for _ in 1 2; do difato client export --dir c --id 1 --to b; done");
+    assert!(twice.contains("\nb: these keys are installed"), "{twice}");
 
     let sums = "find c $M0/keys $M1/keys -type f | sort | xargs cksum";
     let before =
@@ -193,4 +220,6 @@ fn a_login_that_talks_changes_no_result_and_a_sudo_that_asks_changes_nothing() {
     }
     assert_eq!(fleet.run(sums), before);
     assert!(!fleet.site.read("systemctl.log").contains("restart"));
+    assert_eq!(fleet.try_run("difato client revoke 1 --dir c --ssh --force").code, Some(1));
+    fleet.run("cmp {c,$M0}/keys/clients.key");
 }

@@ -93,7 +93,8 @@ fn summary(dir: &Path, cluster: &Cluster) -> String {
     );
     if cluster.keys_expire() {
         text += &format!(
-            "  {at}/keys/admin.key  signs each change of servers; unless this is a trial, put it away\n"
+            "  {at}/keys/admin.key  signs each change of servers; unless this is a trial, \
+             put it away\n"
         );
     }
     for server in &cluster.servers {

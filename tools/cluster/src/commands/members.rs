@@ -22,7 +22,7 @@ use protocol::limits::MAX_ROTATIONS;
 use shared_registers::limits::MAX_CLIENTS;
 
 use crate::commands::members::args::{ChangeArgs, ClientCommand};
-use crate::error::bad_input;
+use crate::error::{BadInput, bad_input};
 use crate::health::operator_folder;
 use crate::remote::everywhere;
 
@@ -51,8 +51,12 @@ pub fn run(command: ClientCommand) -> Result<()> {
 }
 
 fn make(change: &Change, args: &ChangeArgs) -> Result<()> {
-    if args.ssh {
-        everywhere::check_sudo(&args.folder.dir)?;
+    // One host must not be able to block a revocation.
+    if args.ssh && !args.force {
+        everywhere::check_sudo(&args.folder.dir).map_err(|why| match why.is::<BadInput>() {
+            true => bad_input(format!("{why}; --force goes on without that machine")),
+            false => why,
+        })?;
     }
     let folder = Folder::lock_as_owner(&args.folder.dir)?;
     let (old, signer) = current_list(&folder)?;

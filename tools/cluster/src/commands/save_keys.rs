@@ -52,7 +52,8 @@ pub fn run(args: &SaveKeysArgs) -> Result<()> {
     output::print(&format!(
         "Saved the keys of {at} in {file}.{moved}\n\
          Keep two copies in safe places, apart from this machine and from the backups.\n\
-         You need it to change the servers and to restore a backup. Whoever has it owns the cluster."
+         You need it to change the servers and to restore a backup. Whoever has it owns \
+         the cluster."
     ))
 }
 

@@ -11,11 +11,13 @@ use crate::remote::ssh;
 /// Installs it for the user who logs in there. Returns what that has printed.
 pub(crate) fn install(machine: &str, bundle: Zeroizing<Vec<u8>>) -> Result<String> {
     let input = ssh::feed(move |mut pipe| pipe.write_all(&bundle))?;
-    ssh::run_as_user(machine, &["difato", "client", "install", "-"], input).map_err(|error| {
+    ssh::run_as_user(machine, &["difato", "client", "install", "-"], input).or_else(|error| {
         match ssh::exit_code(&error) {
-            Some(2) => bad_input(format!("{machine}: {error}")),
-            Some(127) => bad_input(format!("{machine} has no `difato`; install the package there")),
-            _ => error.context(format!("cannot install on {machine}")),
+            // An interrupted run may have got that far.
+            Some(2) if error.to_string().contains("installed already") => Ok(error.to_string()),
+            Some(2) => Err(bad_input(format!("{machine}: {error}"))),
+            Some(127) => Err(bad_input(format!("{machine} lacks difato; install the package"))),
+            _ => Err(error.context(format!("cannot install on {machine}"))),
         }
     })
 }

@@ -48,7 +48,8 @@ pub(crate) fn provide(server: &ServerAddresses, package: Option<&Path>) -> Resul
             Err(error.context(format!("nothing was changed: cannot prepare {machine}")))
         }
         (Err(_), None) => Err(bad_input(format!(
-            "nothing was changed, because {machine} lacks difato; give --package with the file difato.deb"
+            "nothing was changed, because {machine} lacks difato; give --package with the \
+             file difato.deb"
         ))),
         (Err(_), Some(package)) => {
             ssh::run(server, &["sh", "-ec", INSTALL], open_regular(package)?)

@@ -25,11 +25,10 @@ use zeroize::Zeroizing;
 
 use super::list::{ClientList, roster_in_host_file};
 use crate::clients::list::NewKeys;
-use crate::clients::operator_keys;
+use crate::clients::{KeyFiles, operator_keys};
 use crate::error::bad_input;
 use crate::files::cannot_replace;
 use crate::replace::{move_into_place, replace};
-use crate::state::backup::Backup;
 use crate::steps::{sync, sync_all};
 use crate::{Folder, LockedFolder, host, steps};
 
@@ -130,21 +129,21 @@ impl LockedFolder {
         self.install(new)
     }
 
-    /// Takes over the client list of a backup if that is newer, with the keys that it names. Client
-    /// 0 has signed the list, so the backup need not be trusted.
-    pub fn take_clients_of(&self, backup: &Backup) -> Result<()> {
+    /// Takes over a newer client list, with the keys that it names. Client 0 has signed the list,
+    /// so its source need not be trusted.
+    pub fn take_clients_of(&self, source: &impl KeyFiles) -> Result<()> {
         let (own, _) = super::current_list(self)?;
         let is_newer = |it: &ClientList| {
             it.roster.first_signer == own.roster.first_signer
                 && it.roster.version > own.roster.version
         };
-        let Some(list) = backup.signed_list().filter(is_newer) else { return Ok(()) };
+        let Some(list) = source.signed_list().filter(is_newer) else { return Ok(()) };
         self.check(&list.roster, false)?;
         for (id, member) in &list.roster.members {
             let is_listed =
                 |it: &ClientKeys| Some(SigningKey::new(&it.signing).public()) == member.key;
-            let Some(keys) = backup.client_key(*id).filter(is_listed) else { continue };
-            if let Some(former) = backup.key_file(&format!("client-{id}.former.key")) {
+            let Some(keys) = source.client_key(*id).filter(is_listed) else { continue };
+            if let Some(former) = source.key_file(&format!("client-{id}.former.key")) {
                 self.write_keys(&directory::former_keys_path(&self.paths, ClientId(*id)), former)?;
             }
             self.stage(ClientId(*id), &keys)?;
@@ -257,7 +256,13 @@ impl LockedFolder {
     }
 
     fn write_derived(&self, list: &ClientList) -> Result<()> {
-        for host in self.hosts() {
+        // An old archive may have brought back keys of the first generation.
+        let is_current = |id: &ServerId| {
+            self.cluster.plan().is_empty()
+                || host::secret_path(&self.paths, *id).exists()
+                || Folder::host_runs(&self.paths, *id)
+        };
+        for host in self.hosts().filter(is_current) {
             let keys = self.paths.host_keys(host);
             let bytes = list.host_file(
                 &self.cluster,

@@ -58,8 +58,12 @@ fn update(folder: &LockedFolder, bundle: Bundle<'_>, ids: &BTreeSet<u32>) -> Res
     let (new, party) = (Paths::new(hidden.path()), bundle.party.clone());
     unpack(bundle, &new, ids)?;
     if directory::load(&new)?.version < directory::load(paths)?.version {
+        let advice = match is_later {
+            true => "if a restore has lost the newer ones, move that folder away, and keep it",
+            false => "export it again",
+        };
         return Err(bad_input(format!(
-            "the bundle is older than the keys in {at}, which were not changed; export it again"
+            "the bundle is older than the keys in {at}, which were not changed; {advice}"
         )));
     }
     let read = |path: &Path| fs::read(path).ok().map(Zeroizing::new);

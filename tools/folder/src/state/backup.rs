@@ -9,13 +9,12 @@ use anyhow::{Context, Result, anyhow};
 use guest_replica::offline;
 use protocol::roster::GuestPublics;
 use protocol::snapshot::NotCut;
-use shared_registers::cluster::{ClientKeys, decode, parse_keys};
+use shared_registers::cluster::{decode, parse_keys};
 use shared_registers::crypto::{Digest, PublicKey};
 use shared_registers::ids::{Micros, OrderNumber};
-use zeroize::Zeroizing;
 
 use super::archive::DAMAGED;
-use crate::clients::list::ClientList;
+use crate::clients::KeyFiles;
 use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
 use crate::state;
@@ -93,21 +92,6 @@ impl Backup {
         self.archive.header.publics.clone().or_else(in_files)
     }
 
-    /// The contents of one of its key files.
-    pub(crate) fn key_file(&self, name: &str) -> Option<&[u8]> {
-        let index = self.archive.header.keys.iter().position(|it| it == name)?;
-        Some(&self.archive.key_contents[index])
-    }
-
-    pub fn client_key(&self, id: u32) -> Option<ClientKeys> {
-        parse_keys(&Zeroizing::new(decode(self.key_file(&format!("client-{id}.key"))?).ok()?)).ok()
-    }
-
-    /// The signed client list among its key files.
-    pub fn signed_list(&self) -> Option<ClientList> {
-        ClientList::parse(self.key_file("clients.key")?)
-    }
-
     /// Builds the state as a restore does, and drops it. Returns whether the application's part was
     /// loaded too. Only the coordination service's can be.
     pub fn try_out(&self) -> Result<bool> {
@@ -142,5 +126,12 @@ impl Backup {
         };
         (stored.and_then(|()| write_read_file(target, &first, time)))
             .with_context(|| format!("cannot store the state in {}", paths.dir().display()))
+    }
+}
+
+impl KeyFiles for Backup {
+    fn key_file(&self, name: &str) -> Option<&[u8]> {
+        let index = self.archive.header.keys.iter().position(|it| it == name)?;
+        Some(&self.archive.key_contents[index])
     }
 }

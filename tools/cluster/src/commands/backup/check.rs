@@ -2,6 +2,7 @@
 //! nothing, and opens no connection.
 
 use anyhow::Result;
+use cluster_folder::clients::KeyFiles;
 use cluster_folder::clients::list::ClientList;
 use cluster_folder::saved_keys::SavedKeys;
 use cluster_folder::state;

@@ -127,7 +127,8 @@ fn with_new_keys(args: &RestoreArgs, missing: &[String]) -> String {
     format!(
         "The backup lacks {missing}.\n\
          So this folder cannot start by itself: the servers' keys never left their hosts.\n\
-         Stop the old cluster. Then restore with new keys, with the file of `cluster save-keys`:\n  \
+         Stop the old cluster. Then restore with new keys, with the file of `cluster \
+         save-keys`:\n  \
          {change} --keys {USUAL_NAME}\n\
          If you have saved an archive of the folder keys/ instead:\n  \
          tar -xzf all-keys.tar.gz -C {at} --skip-old-files && {change}\n\

@@ -34,6 +34,9 @@ pub struct ChangeArgs {
     #[arg(long, value_name = "NUMBER", value_parser = units::order_number, requires = "backup")]
     #[arg(allow_negative_numbers = true)]
     pub(crate) before: Option<OrderNumber>,
+    /// Go on although the backup knows of later changes of clients. Those changes are lost.
+    #[arg(long, requires = "backup")]
+    pub(crate) older_clients: bool,
     /// Do not ask before the change.
     #[arg(long)]
     pub(crate) yes: bool,
@@ -81,6 +84,9 @@ pub struct PlanArgs {
     #[arg(long, value_name = "NUMBER", value_parser = units::order_number, requires = "backup")]
     #[arg(allow_negative_numbers = true)]
     pub(crate) before: Option<OrderNumber>,
+    /// Go on although the backup knows of later changes of clients. Those changes are lost.
+    #[arg(long, requires = "backup")]
+    pub(crate) older_clients: bool,
 }
 
 /// `difato cluster seal`.

@@ -53,10 +53,13 @@ pub fn run(args: &ChangeArgs) -> Result<()> {
         )
     })?;
     let folder = Folder::lock(&args.dir)?;
-    // The file may be a pipe, or read-only. The reminder below then says what to do.
-    if let Some(saved) = saved.filter(|it| it.path.is_file() && folder.save_keys(&it.path).is_ok())
-    {
-        say(&format!("Updated {}. Put it in the place of its older copies.", saved.path.display()));
+    // For a pipe, the reminder below says what to do.
+    if let Some(path) = saved.map(|it| it.path).filter(|path| path.is_file()) {
+        let at = path.display();
+        match folder.save_keys(&path) {
+            Ok(_) => say(&format!("Updated {at}. Put it in the place of its older copies.")),
+            Err(why) => output::eprint(&format!("{at} was not updated: {why:#}")),
+        }
     }
     folder.remove_plan()?;
     say(&format!("The change is done. {}", sealing::next_steps(&args.dir, &file)));
@@ -140,9 +143,11 @@ fn plan(
     let unchanged = |error: anyhow::Error| error.context("nothing was changed");
     let offers = servers.iter().map(prepare).collect::<Result<Vec<_>>>().map_err(unchanged)?;
     let dropped = backup.map(Backup::describe_dropped).unwrap_or_default();
-    let file = planning::make(admin, &offers, backup)?;
+    let file = planning::make(admin, &offers, backup, args.older_clients)?;
     if file.needs_seal() {
         sealing::check_sealable(admin, &file).map_err(unchanged)?;
+    } else if backup.is_some() {
+        ssh::check_sudo(&replaced::to_disable(admin, &file))?;
     }
     output::print(&(dropped + &describe(&file, &admin.cluster)))?;
     if !args.yes {

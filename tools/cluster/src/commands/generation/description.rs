@@ -30,7 +30,8 @@ fn describe_pause(file: &PlanFile) -> String {
     let locks = match most > LOCK_LASTS {
         _ if file.new.application != coordination::NAME => String::new(),
         true => format!(
-            "\nLocks may be lost: with the default lease, a holder gives up after {LOCK_LASTS} s. Choose \
+            "\nLocks may be lost: with the default lease, a holder gives up after \
+             {LOCK_LASTS} s. Choose \
              a quiet time."
         ),
         false => " Locks with the default lease should outlast that.".to_owned(),

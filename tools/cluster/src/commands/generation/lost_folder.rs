@@ -34,10 +34,10 @@ pub(super) fn open(
         keys.create_folder(dir)?;
         output::print(&format!("Made {} from {}.", dir.display(), keys.path.display()))?;
     }
-    let folder = Folder::lock(dir)?;
+    let mut folder = Folder::lock(dir)?;
     folder.check_owner()?;
     keys.check_cluster(&folder.cluster, dir)?;
-    keys.complete(&folder)?;
+    keys.complete(&mut folder)?;
     backup.map_or(Ok(()), |backup| folder.take_clients_of(backup))?;
     let folder = folder.unlock();
     if folder.servers().next().is_none() && !plan_path(&folder.paths).exists() {

@@ -38,7 +38,7 @@ pub fn run(args: &PlanArgs) -> Result<()> {
     let admin = lost_folder::open(&args.dir, saved.as_ref(), backup.as_ref())?;
     Folder::become_owner(&args.dir)?;
     sealing::check_replaceable(&admin, backup.is_some())?;
-    let file = make(&admin, &offers, backup.as_ref())?;
+    let file = make(&admin, &offers, backup.as_ref(), args.older_clients)?;
     let description = dropped + &describe(&file, &admin.cluster);
     let path = plan_path(&admin.paths);
     match PlanFile::read(&path) {
@@ -79,7 +79,12 @@ pub(super) fn check_count(n: usize) -> Result<()> {
 }
 
 /// Signs a plan for these hosts, by id.
-pub(super) fn make(admin: &Admin, offers: &[Offer], backup: Option<&Backup>) -> Result<PlanFile> {
+pub(super) fn make(
+    admin: &Admin,
+    offers: &[Offer],
+    backup: Option<&Backup>,
+    older_clients: bool,
+) -> Result<PlanFile> {
     check_offers(admin, offers)?;
     let staying = if backup.is_some() { Vec::new() } else { staying(admin, offers)? };
     let (origin, settings) = match backup {
@@ -88,11 +93,16 @@ pub(super) fn make(admin: &Admin, offers: &[Offer], backup: Option<&Backup>) -> 
     };
     let list = clients::signed_list(&admin.paths)?;
     let newest = present_servers(offers).map(|it| it.client_list).max().unwrap_or(0);
-    if newest.max(backup.map_or(0, |it| it.archive.client_list())) > list.version {
-        return Err(bad_input(
-            "a host or the backup has a newer client list than this folder; run `difato client \
-             apply` here with the newest keys/clients.key",
-        ));
+    let advice = "has a newer client list than this folder; run `difato client apply` here with \
+                  the newest keys/clients.key";
+    if newest > list.version {
+        return Err(bad_input(format!("a host {advice}")));
+    }
+    if backup.is_some_and(|it| it.archive.client_list() > list.version) && !older_clients {
+        return Err(bad_input(format!(
+            "the backup {advice}; if that is lost, give --older-clients, and then revoke and \
+             rotate again what you had since"
+        )));
     }
     let stays = |offer: &Offer| staying.iter().any(|(it, _)| it.key == offer.key);
     let attachment = Attachment {
@@ -184,7 +194,8 @@ fn check_staying(cluster: &Cluster, staying: &[Staying<'_>]) -> Result<()> {
     for (offer, server) in staying {
         let (old, new) = (cluster.server(server.id)?.1, offer.addresses(server.id)?);
         let why = if (old.trusted, old.payload) != (new.trusted, new.payload) {
-            "has other addresses than in this folder; name it as before, or stop it first to move it"
+            "has other addresses than in this folder; name it as before, or stop it first \
+             to move it"
         } else if !server.keys_expire {
             "still accepts fixed keys; run `difato keys expire` first"
         } else if server.settings != settings_digest(cluster) {

@@ -5,14 +5,15 @@
 use anyhow::Result;
 use cluster_folder::admin::{Admin, plan_path};
 use cluster_folder::plan_file::PlanFile;
-use shared_registers::cluster::Cluster;
+use shared_registers::cluster::{Cluster, ServerAddresses};
 
 use super::sealing;
 use crate::error::bad_input;
 use crate::health::is_verified;
+use crate::health::outdated::Outdated;
 use crate::remote::unit::UNIT;
 use crate::session::Operator;
-use crate::{addresses, output, remote};
+use crate::{addresses, output, remote, session};
 
 /// The folder's generation, and the one that an unfinished change may have started.
 fn generations(admin: &Admin, file: &PlanFile) -> impl Iterator<Item = Cluster> {
@@ -23,30 +24,46 @@ fn generations(admin: &Admin, file: &PlanFile) -> impl Iterator<Item = Cluster> 
 
 /// Fails if `f + 1` of their servers run. Even if those cannot order now, they may do so later.
 pub(super) fn check_stopped(admin: &Admin, file: &PlanFile) -> Result<()> {
-    for cluster in generations(admin, file) {
+    // A folder of `difato restore` has another id than the cluster of its backup.
+    let of_backup = Some(file.old.clone())
+        .filter(|it| it.id() != admin.cluster.id() && it.plan() == admin.cluster.plan());
+    for cluster in generations(admin, file).chain(of_backup) {
         let reports = sealing::query(&Operator::of_client_0(&cluster, &admin.client_0)?)?;
         if reports.iter().flatten().filter(|it| is_verified(it)).count() > cluster.f {
-            let machines = cluster.servers.iter().map(|it| addresses::machine(&it.trusted));
-            return Err(bad_input(format!(
-                "nothing was changed, because the cluster still runs; first run `systemctl \
-                 disable --now {UNIT}` on {}",
-                Vec::from_iter(machines).join(", ")
-            )));
+            return Err(still_runs(&cluster));
+        }
+        let outdated = session::runtime()?.block_on(Outdated::find(&cluster, &reports));
+        if let Some(Outdated::Generation(newer)) = outdated
+            && newer.plan.id() != file.new.id()
+        {
+            return Err(still_runs(&Operator::of_plan(admin.paths.dir(), &newer)?.cluster));
         }
     }
     Ok(())
 }
 
-/// Disables the servers that leave, if they are enough to serve again after a reboot.
+fn still_runs(cluster: &Cluster) -> anyhow::Error {
+    let machines = cluster.servers.iter().map(|it| addresses::machine(&it.trusted));
+    bad_input(format!(
+        "nothing was changed, because the cluster still runs; first run `systemctl disable --now \
+         {UNIT}` on {}",
+        Vec::from_iter(machines).join(", ")
+    ))
+}
+
+/// The servers that leave, if they are enough to serve again after a reboot.
+pub(super) fn to_disable(admin: &Admin, file: &PlanFile) -> Vec<ServerAddresses> {
+    let able = generations(admin, file).filter(|it| file.leaving(it).len() > it.f);
+    able.flat_map(|cluster| file.leaving(&cluster)).collect()
+}
+
 pub(super) fn disable_leaving(admin: &Admin, file: &PlanFile) {
-    for cluster in generations(admin, file).filter(|it| file.leaving(it).len() > it.f) {
-        for server in file.leaving(&cluster) {
-            if let Err(why) = remote::server::disable(&server) {
-                output::eprint(&format!(
-                    "the old server on {} must never start again, and is not disabled: {why:#}",
-                    addresses::machine(&server.trusted)
-                ));
-            }
+    for server in to_disable(admin, file) {
+        if let Err(why) = remote::server::disable(&server) {
+            output::eprint(&format!(
+                "the old server on {} must never start again, and is not disabled: {why:#}",
+                addresses::machine(&server.trusted)
+            ));
         }
     }
 }

@@ -63,7 +63,8 @@ pub(super) fn next_steps(dir: &Path, file: &PlanFile) -> String {
             format!("Two steps are left.\n{}", next_steps::after_set_up(dir, &file.new))
         }
         Origin::Backup(_) => format!(
-            "Give every client the new cluster.toml, with its own id, and restart it:\n  {}\n{watchers}",
+            "Give every client the new cluster.toml, with its own id, and restart it:\n  \
+             {}\n{watchers}",
             next_steps::export_client(dir, &file.new)
         ),
     }
@@ -136,7 +137,8 @@ pub(super) fn check_sealable(admin: &Admin, file: &PlanFile) -> Result<()> {
         let why = match known.map(|status| status.admin_key()) {
             Some(None) => "runs a release that cannot be sealed; upgrade it",
             Some(Some(found)) if found != key => {
-                "does not have this admin key; run `difato keys expire --ssh`, and then restart the \
+                "does not have this admin key; run `difato keys expire --ssh`, and then \
+                 restart the \
                  servers one at a time"
             }
             // It is dead or unplugged, and counts as faulty. Its replacement may have its address.

@@ -70,7 +70,8 @@ pub(crate) fn restore(
     }
     if backup.archive.header.keys.iter().any(|name| name.starts_with("client-")) {
         output::eprint(
-            "this backup has clients' keys, which open secrets; delete it here, and give hosts only \
+            "this backup has clients' keys, which open secrets; delete it here, and give \
+             hosts only \
              the plan.backup of `difato cluster plan`",
         );
     }

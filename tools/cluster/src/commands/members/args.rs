@@ -109,7 +109,7 @@ pub struct FolderArgs {
 pub struct ChangeArgs {
     #[command(flatten)]
     pub(crate) folder: FolderArgs,
-    /// Go on although a server seems to run an older release, or to have a newer list.
+    /// Go on although a server seems to run an older release, has a newer list, or refuses sudo.
     #[arg(long)]
     pub(crate) force: bool,
     /// Also apply the change on every server's machine, over ssh.
