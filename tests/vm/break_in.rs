@@ -223,9 +223,9 @@ fn rings(cluster: &Machines, host: u16) -> Vec<u64> {
     let registers = attach(cluster, host);
     let geometry = registers.geometry();
     let identity = read::MAGIC..read::INCARNATION + 1;
-    // The proposals of server 0, from the first on.
+    // The proposals of server 0, from the first on. Its beats follow them.
     let start = geometry.stream_ring(ServerId(0)).base;
-    identity.chain(start..start + 64).map(|word| words.load(word, Ordering::SeqCst)).collect()
+    identity.chain(start..start + 32).map(|word| words.load(word, Ordering::SeqCst)).collect()
 }
 
 /// The stream and the stamped writer of each CHANGE on a host.
