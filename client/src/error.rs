@@ -32,8 +32,9 @@ pub enum ClientError {
     /// `f + 1` servers do not accept the client's keys.
     #[error(
         "the MACs of {servers} of {n} servers do not verify: the keys in {key_file} do not match \
-         theirs; they were revoked or rotated, or belong to another cluster; get the current key \
-         file and cluster.toml, or run `difato keys prepare` if the cluster's keys now expire"
+         theirs; they were revoked or rotated, or belong to another cluster, or this one was \
+         restored; get the current key file and cluster.toml with `difato client export`, or run \
+         `difato keys prepare` if the cluster's keys now expire"
     )]
     WrongKey {
         /// How many servers' handshakes failed.

@@ -35,13 +35,14 @@ set_up() {
     mapfile -t commands < <(commands_under 'Three machines')
     [[ ${#commands[@]} -eq 2 ]]
     expect "${commands[1]}" operator "${commands[0]}"
+    expect_failure "${commands[1]}" operator 'script -qec "difato status --dir c" /dev/null'
     expect_failure '10.0.0.1 lacks difato; give --package' operator 'difato cluster change --dir c'
     with_personal_ssh expect 'Put the admin key away' operator "${commands[1]}"
     run_printed save-keys
     needs_nothing 3
     expect '' page 'Save the keys'
     await expect 'healthy: server 1 reaches 0, 2' operator 'ssh -tt 10.0.0.2 sudo difato status'
-    [[ $said == *'sandbox (enforced)'* ]]
+    expect 'sandbox (enforced)' operator 'ssh -tt 10.0.0.2 sudo difato status'
     expect_failure 'use sudo' operator 'ssh 10.0.0.2 difato status'
 }
 

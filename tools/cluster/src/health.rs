@@ -146,13 +146,15 @@ impl Verdicts {
     }
 }
 
+/// Why a sealed cluster orders nothing, and what to do.
+const SEALED: &str = "it is sealed, and its hosts have not switched; repeat the whole command of \
+                      the change, or run `difato server switch plan.toml` on each host";
+
 /// Whether the cluster can order now. `reports` is indexed by server id.
 pub(crate) fn can_order(f: usize, reports: &[StatusReport]) -> Result<(), Trouble> {
     let (n, needed) = (reports.len(), f + 1);
     if reports.iter().flatten().filter(|it| it.sealed_for() > Some(0)).count() >= needed {
-        let why = "it is sealed, and its hosts have not switched; run `difato cluster change` \
-                   again, or `difato server switch` on each host";
-        return Err(Trouble { why: why.to_owned(), transient: false });
+        return Err(Trouble { why: SEALED.to_owned(), transient: false });
     }
     let away = Vec::from_iter(ServerId::all(n).filter_map(|id| Some(why_inactive(id, reports)?.1)));
     let active: Vec<(ServerId, &Status)> = ServerId::all(n)

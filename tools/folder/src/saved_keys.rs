@@ -76,8 +76,8 @@ impl SavedKeys {
         let mut input = Input::open(path)?;
         let Some(bundle) = input.begin().ok().filter(|it| it.party == Party::Operator) else {
             return Err(refused(
-                "is not a file of `difato cluster save-keys`, or is damaged; decompress or decrypt \
-                 it if necessary",
+                "is not a file of `difato cluster save-keys`, or is damaged; check that it is not \
+                 the backup, and decompress or decrypt it if necessary",
             ));
         };
         let (cluster, config) = (bundle.cluster.clone(), bundle.config.clone());

@@ -43,6 +43,7 @@ impl Fleet {
             }
         }
         self.site.hook("");
+        assert!(self.run("difato status --dir c").contains("a change is unfinished"));
         assert!(self.run(command).contains("The change is done"));
     }
 }
@@ -71,6 +72,7 @@ fn outdated_saved_keys_and_a_backup_restore_everything_and_no_host_gets_a_client
     fleet.stop("$M0 $M1 $M2");
     fleet.site.hook(r#"command="tee -a sent | $command""#);
     let said = fleet.run(&format!("rm -r c $M0 $M1 $M2; {restore}"));
+    assert!(said.contains("This restores the backup of 20"), "{said}");
     fleet.site.hook("");
     fleet.run("grep -q 'difato backup 2' sent; ! grep -q signing sent");
     fleet.run(&printed(&said, "--to").replace("MACHINE", "app"));
@@ -158,6 +160,7 @@ fn a_wrong_file_is_refused_and_never_costs_the_admin_key() {
         ("cluster save-keys --dir c c/keys/saved", "would be lost with c"),
         ("cluster save-keys --dir c /dev/null", "no ordinary file"),
         ("cluster change --dir c --yes", "give --keys"),
+        ("cluster change --dir lost --backup monday", "give --keys"),
         ("cluster change --dir c --keys other", "another cluster"),
         ("cluster change --dir c --keys bundle", "is not a file of"),
         ("cluster change --dir c --keys cluster.keys.gz", "decompress"),

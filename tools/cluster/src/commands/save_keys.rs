@@ -66,7 +66,8 @@ fn check_is_set_up(dir: &Path) -> Result<()> {
     // Servers that were copied by hand have left their markers here.
     if is_starting || folder.has_never_run() && runtime.block_on(query).iter().all(Result::is_err) {
         return Err(bad_input(
-            "nothing was saved, because this cluster is not set up yet; start it first",
+            "nothing was saved, because this cluster is not set up yet; `difato status` shows how \
+             to start it",
         ));
     }
     Ok(())

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use cluster_folder::Folder;
 use cluster_folder::shell::{quote, quote_path};
 use serde::Serialize;
 use shared_registers::cluster::{Paths, ServerAddresses};
@@ -13,7 +14,8 @@ use crate::health::liars::Lie;
 use crate::health::snapshot::Snapshot;
 use crate::health::walls::{SET_WALL, Source, WallKind, without_wall};
 use crate::health::warnings::Warning;
-use crate::health::{Cause, Problem};
+use crate::health::{Cause, Problem, SEALED};
+use crate::remote::next_steps;
 
 /// One thing that needs the operator.
 #[derive(Clone, Debug, Serialize)]
@@ -49,7 +51,8 @@ pub(crate) fn find(
         return vec![Item::from(outdated)];
     }
     let machine = |id: ServerId| Machine::new(now, id, dir, &servers[id.index()]);
-    let mut all = Vec::from_iter(nothing_runs_here(now, dir, servers));
+    let mut all =
+        Vec::from_iter(nothing_runs_here(now, dir, servers).or_else(|| not_set_up(now, dir)));
     if all.is_empty() {
         all.extend(
             now.problems.iter().map(|problem| remedy(now, problem, &machine(problem.server))),
@@ -58,7 +61,9 @@ pub(crate) fn find(
             too_many_to_replace(now, dir).filter(|_| !addresses::is_local(&servers[0].trusted)),
         );
     }
-    if let Err(trouble) = &now.orders
+    if now.is_sealed() {
+        all.push(Item::without_commands(SEALED, ""));
+    } else if let Err(trouble) = &now.orders
         && now.healthy() > now.f()
     {
         let advice = "if this lasts, read the logs, and restart the servers one at a time";
@@ -91,6 +96,16 @@ fn nothing_runs_here(now: &Snapshot, dir: &Path, servers: &[ServerAddresses]) ->
     let item =
         Item { commands, ..Item::without_commands("no server answers", "start the cluster") };
     now.servers().all(is_off).then_some(item)
+}
+
+/// A cluster that has never run has had no disaster.
+fn not_set_up(now: &Snapshot, dir: &Path) -> Option<Item> {
+    let is_silent = silent_servers(now) == now.reports.len();
+    let folder = is_silent.then(|| Folder::open(dir).ok()).flatten()?;
+    (folder.has_never_run() && folder.cluster.admin_key().is_some()).then(|| Item {
+        commands: vec![next_steps::start_servers(dir)],
+        ..Item::without_commands("this cluster is not set up yet", "install and start its servers")
+    })
 }
 
 fn silent_servers(now: &Snapshot) -> usize {

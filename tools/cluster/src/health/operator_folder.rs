@@ -4,6 +4,7 @@ use std::path::Path;
 
 use cluster_folder::Folder;
 use cluster_folder::admin::plan_path;
+use cluster_folder::plan_file::PlanFile;
 use cluster_folder::saved_keys::USUAL_NAME;
 
 use crate::health::outdated::Outdated;
@@ -19,10 +20,22 @@ pub(crate) fn warnings(dir: &Path, outdated: Option<&Outdated>) -> Vec<Warning> 
         warning.advice = "that change was interrupted; run the same command again".to_owned();
     }
     outdated
+        .or_else(|| unfinished_change(&folder))
         .or_else(|| misplaced_keys(&folder))
         .or_else(|| outdated_file(&folder))
         .into_iter()
         .collect()
+}
+
+/// The new generation serves, and the last steps are missing.
+fn unfinished_change(folder: &Folder) -> Option<Warning> {
+    let plan = PlanFile::read(&plan_path(&folder.paths)).ok()?;
+    (plan.new.id() == folder.cluster.id()).then(|| Warning {
+        what: "a change is unfinished, so hosts may still have old keys and data".to_owned(),
+        advice: "repeat its command; without ssh, run `difato server finish` on each host, and \
+                 delete plan.* everywhere"
+            .to_owned(),
+    })
 }
 
 fn misplaced_keys(folder: &Folder) -> Option<Warning> {

@@ -52,6 +52,9 @@ impl OwnServer {
 
     /// Why an active server gets nothing ordered.
     fn why_alone(&self, status: &Status) -> Option<String> {
+        if status.sealed_for() > Some(0) {
+            return Some("it is sealed for a change, and has not switched yet".into());
+        }
         let (cluster, id) = (&self.folder.cluster, self.id);
         let reached = ServerId::all(cluster.n()).filter(|it| *it != id && reaches(status, *it));
         if reached.count() < cluster.f {

@@ -171,6 +171,12 @@ fn survived_crash(id: ServerId, status: &Status) -> Option<Warning> {
     })
 }
 
+/// A line about a host agent that its guard has had to restart. It needs no action.
+pub(crate) fn past_hangs(id: ServerId, status: &Status) -> Option<String> {
+    let count = status.host_agent_hangs().filter(|count| *count > 0)?;
+    Some(format!("server {id} has restarted a hanging host agent {count} time(s) since its start"))
+}
+
 /// The warnings about server `id` of `n`.
 pub(crate) fn warnings(id: ServerId, n: usize, status: &Status, now: SystemTime) -> Vec<Warning> {
     let overdue = Replacement::reported_by(id, n, status).and_then(|it| it.warning(id));
@@ -218,6 +224,13 @@ mod tests {
             |ms| said(&[("crashed_in_order", 9), ("crashed_by_client", 2), ("uptime_ms", ms)]);
         assert!(crash(0).contains("ended in request 9 of client 2"));
         assert_eq!(crash(DAY_MS), "");
+    }
+
+    #[test]
+    fn a_host_agent_that_hung_leaves_a_line() {
+        let line = |count| past_hangs(ServerId(2), &reporting(&[("host_agent_hangs", count)]));
+        assert_eq!(line(0), None);
+        assert!(line(3).unwrap().starts_with("server 2 has restarted a hanging host agent 3 "));
     }
 
     #[test]

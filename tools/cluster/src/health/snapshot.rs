@@ -74,6 +74,11 @@ impl Snapshot {
         self
     }
 
+    /// Whether a change of generation has stopped after its seal.
+    pub(crate) fn is_sealed(&self) -> bool {
+        self.orders.as_ref().is_err_and(|trouble| trouble.why == health::SEALED)
+    }
+
     /// How many faulty servers the cluster tolerates.
     pub(crate) fn f(&self) -> usize {
         self.reports.len() / 2
@@ -130,6 +135,7 @@ impl Snapshot {
             format!("{healthy} of {n} servers {} healthy", if healthy == 1 { "is" } else { "are" });
         match (&self.orders, healthy.saturating_sub(needed)) {
             (Err(_), _) if healthy < needed => format!("{count}, but {needed} are needed"),
+            (Err(_), _) if self.is_sealed() => format!("{count}, but a change is unfinished"),
             (Err(_), _) => count,
             (Ok(()), 0) => format!("{count}; no more may fail"),
             (Ok(()), spare) => format!("{count}; {spare} may fail"),

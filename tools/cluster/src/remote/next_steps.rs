@@ -27,12 +27,15 @@ fn open_ports(cluster: &Cluster) -> String {
 /// The steps for a new cluster whose hosts make their own keys.
 pub(crate) fn set_up(dir: &Path, cluster: &Cluster) -> String {
     format!(
-        "{}\nThen install the package there, and start the servers:\n  \
-         difato cluster change --dir {} --package difato.deb\n{}",
+        "{}\nThen install the package there, and start the servers:\n  {}\n{}",
         open_ports(cluster),
-        quote_path(dir),
+        start_servers(dir),
         after_set_up(dir, cluster)
     )
+}
+
+pub(crate) fn start_servers(dir: &Path) -> String {
+    format!("difato cluster change --dir {} --package difato.deb", quote_path(dir))
 }
 
 /// The steps for a cluster whose servers' keys are in the folder.

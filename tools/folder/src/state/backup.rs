@@ -19,6 +19,7 @@ use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
 use crate::state;
 use crate::state::archive::{Archive, GuestKind};
+use crate::state::date;
 use crate::state::planned::{Target, write_read_file};
 use crate::state::restore;
 
@@ -71,6 +72,13 @@ impl Backup {
                 format!("This drops {dropped} requests of the backup: numbers {first} to {last}.\n")
             }
         }
+    }
+
+    /// Lines that say which state a restore will bring back.
+    pub fn describe(&self) -> String {
+        let (taken, last) = (date(self.archive.header.taken_us), self.archive.snapshot.delivered());
+        let dropped = self.describe_dropped();
+        format!("{dropped}This restores the backup of {taken}, up to request {last}.\n")
     }
 
     /// Covers all on which the restored state depends.

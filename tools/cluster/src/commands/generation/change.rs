@@ -26,7 +26,7 @@ use crate::commands::generation::description::describe;
 use crate::commands::generation::lost_folder;
 use crate::error::bad_input;
 use crate::health::{is_verified, operator_folder};
-use crate::remote::unit::DIR;
+use crate::remote::unit::{DIR, UNIT};
 use crate::remote::{everywhere, package, ssh};
 use crate::session::Operator;
 use crate::{addresses, output, remote};
@@ -53,14 +53,7 @@ pub fn run(args: &ChangeArgs) -> Result<()> {
         )
     })?;
     let folder = Folder::lock(&args.dir)?;
-    // For a pipe, the reminder below says what to do.
-    if let Some(path) = saved.map(|it| it.path).filter(|path| path.is_file()) {
-        let at = path.display();
-        match folder.save_keys(&path) {
-            Ok(_) => say(&format!("Updated {at}. Put it in the place of its older copies.")),
-            Err(why) => output::eprint(&format!("{at} was not updated: {why:#}")),
-        }
-    }
+    lost_folder::update_saved_keys(&folder, saved.as_ref());
     folder.remove_plan()?;
     say(&format!("The change is done. {}", sealing::next_steps(&args.dir, &file)));
     operator_folder::remind(&args.dir);
@@ -142,14 +135,14 @@ fn plan(
     }
     let unchanged = |error: anyhow::Error| error.context("nothing was changed");
     let offers = servers.iter().map(prepare).collect::<Result<Vec<_>>>().map_err(unchanged)?;
-    let dropped = backup.map(Backup::describe_dropped).unwrap_or_default();
+    let restored = backup.map(Backup::describe).unwrap_or_default();
     let file = planning::make(admin, &offers, backup, args.older_clients)?;
     if file.needs_seal() {
         sealing::check_sealable(admin, &file).map_err(unchanged)?;
     } else if backup.is_some() {
         ssh::check_sudo(&replaced::to_disable(admin, &file))?;
     }
-    output::print(&(dropped + &describe(&file, &admin.cluster)))?;
+    output::print(&(restored + &describe(&file, &admin.cluster)))?;
     if !args.yes {
         confirm()?;
     }
@@ -233,7 +226,8 @@ fn dismiss(admin: &Admin, file: &PlanFile) -> Result<()> {
             Ok(()) => format!("Stopped and erased the server on {machine}."),
             Err(why) => format!(
                 "The server on {machine} was not erased: {why:#}. Its keys are worthless, but it \
-                 has a copy of the data."
+                 has a copy of the data: before you reuse that machine, disable {UNIT} there, and \
+                 delete {DIR}."
             ),
         });
     }

@@ -7,18 +7,32 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Result;
-use cluster_folder::Folder;
 use cluster_folder::admin::{Admin, plan_path};
 use cluster_folder::plan_file::replaces;
 use cluster_folder::saved_keys::SavedKeys;
 use cluster_folder::state::backup::Backup;
+use cluster_folder::{Folder, LockedFolder};
 use protocol::generation::SignedPlan;
 use shared_registers::cluster::Paths;
 
 use crate::commands::generation::sealing;
+use crate::error::bad_input;
 use crate::health::outdated::Outdated;
 use crate::session::Operator;
 use crate::{output, session};
+
+/// Updates the saved keys after a change. For a pipe, the later reminder says what to do.
+pub(super) fn update_saved_keys(folder: &LockedFolder, saved: Option<&SavedKeys>) {
+    let Some(path) = saved.map(|it| &it.path).filter(|path| path.is_file()) else { return };
+    let at = path.display();
+    match folder.save_keys(path) {
+        // A closed stdout must not end the change halfway.
+        Ok(_) => {
+            _ = output::print(&format!("Updated {at}. Put it in the place of its older copies."))
+        }
+        Err(why) => output::eprint(&format!("{at} was not updated: {why:#}")),
+    }
+}
 
 /// The folder in `dir`, ready for a plan.
 pub(super) fn open(
@@ -26,17 +40,27 @@ pub(super) fn open(
     saved: Option<&SavedKeys>,
     backup: Option<&Backup>,
 ) -> Result<Admin> {
+    let is_lost = matches!(Paths::new(dir).cluster_toml().try_exists(), Ok(false));
+    if is_lost && saved.is_none() {
+        return Err(bad_input(format!(
+            "there is no cluster in {}; if that folder is lost, give --keys with the saved keys; \
+             only a new cluster begins with `difato cluster init`",
+            dir.display()
+        )));
+    }
     let Some(keys) = saved else { return Admin::open(dir, None) };
     if let Some(backup) = backup {
         keys.check_cluster(&backup.settings().cluster()?, Path::new("the backup"))?;
     }
-    if matches!(Paths::new(dir).cluster_toml().try_exists(), Ok(false)) {
+    if is_lost {
         keys.create_folder(dir)?;
         output::print(&format!("Made {} from {}.", dir.display(), keys.path.display()))?;
     }
     let mut folder = Folder::lock(dir)?;
     folder.check_owner()?;
-    keys.check_cluster(&folder.cluster, dir)?;
+    keys.check_cluster(&folder.cluster, dir).map_err(|why| {
+        bad_input(format!("{why}; name the right file, or a --dir that does not exist yet"))
+    })?;
     keys.complete(&mut folder)?;
     backup.map_or(Ok(()), |backup| folder.take_clients_of(backup))?;
     let folder = folder.unlock();

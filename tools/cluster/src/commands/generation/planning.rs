@@ -33,13 +33,13 @@ pub fn run(args: &PlanArgs) -> Result<()> {
     let read = |path: &Path| Offer::parse(&read_text(path)?, &path.display().to_string());
     let offers = args.offers.iter().map(|path| read(path)).collect::<Result<Vec<_>>>()?;
     let backup = args.backup.as_deref().map(|it| Backup::read(it, args.before)).transpose()?;
-    let dropped = backup.as_ref().map(Backup::describe_dropped).unwrap_or_default();
+    let restored = backup.as_ref().map(Backup::describe).unwrap_or_default();
     let saved = args.keys.read()?;
     let admin = lost_folder::open(&args.dir, saved.as_ref(), backup.as_ref())?;
     Folder::become_owner(&args.dir)?;
     sealing::check_replaceable(&admin, backup.is_some())?;
     let file = make(&admin, &offers, backup.as_ref(), args.older_clients)?;
-    let description = dropped + &describe(&file, &admin.cluster);
+    let description = restored + &describe(&file, &admin.cluster);
     let path = plan_path(&admin.paths);
     match PlanFile::read(&path) {
         // Hosts may wait with it already.
@@ -210,8 +210,8 @@ fn check_staying(cluster: &Cluster, staying: &[Staying<'_>]) -> Result<()> {
         return Ok(());
     }
     Err(bad_input(format!(
-        "at least {} of the {} present servers must stay, but the plan has {}; make the change in \
-         several steps, or restore a backup with --backup",
+        "at least {} of the {} present servers must stay, but the plan has {} that still have \
+         their files; make the change in several steps, or restore a backup with --backup",
         cluster.f + 1,
         cluster.n(),
         ids.len()

@@ -15,6 +15,7 @@ use shared_registers::ids::{ClientId, ServerId};
 use tokio::time::sleep;
 
 use super::args::SealArgs;
+use super::lost_folder;
 use crate::error::bad_input;
 use crate::health::counters::Counters;
 use crate::health::{STATUS_TIMEOUT, StatusReport, is_verified, operator_folder};
@@ -28,7 +29,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Runs `difato cluster seal`.
 pub fn run(args: &SealArgs) -> Result<()> {
-    let admin = Admin::open(&args.dir, args.keys.read()?.as_ref())?;
+    let saved = args.keys.read()?;
+    let admin = Admin::open(&args.dir, saved.as_ref())?;
     Folder::become_owner(&args.dir)?;
     let file = read_plan(&admin)?;
     let new = Operator::of_client_0(&file.new, &admin.client_0)?;
@@ -46,10 +48,11 @@ pub fn run(args: &SealArgs) -> Result<()> {
         anyhow!("{why}; run `difato server switch` on each host, and then this command again")
     })?;
     Folder::lock(admin.paths.dir())?.adopt(&file)?;
+    lost_folder::update_saved_keys(&Folder::lock(&args.dir)?, saved.as_ref());
     operator_folder::remind(&args.dir);
     output::print(&format!(
         "The new generation serves. {}\nWhen `difato status` shows all servers, run `difato server \
-         finish` on each host, and delete plan.toml everywhere.",
+         finish` on each host, and delete plan.* everywhere.",
         next_steps(&args.dir, &file)
     ))
 }

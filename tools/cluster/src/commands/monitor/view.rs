@@ -102,7 +102,8 @@ struct Point {
     seconds: f64,
     #[serde(skip)]
     delivered: Option<u64>,
-    rate: f64,
+    /// Unknown while the files are outdated.
+    rate: Option<f64>,
     latency_ms: Option<f64>,
 }
 
@@ -169,9 +170,9 @@ impl View {
         }
         self.events.truncate(EVENTS);
         let latency = if self.demo { latency } else { self.timed_since_last_round(now) };
+        self.outdated = now.outdated.is_some();
         self.add_point(at.as_secs_f64(), now.delivered(), latency);
         self.ready = now.orders.is_ok();
-        self.outdated = now.outdated.is_some();
         self.margin = now.margin();
         self.trouble = now.orders.as_ref().err().map(ToString::to_string);
         self.warnings = now.warnings.iter().map(ToString::to_string).collect();
@@ -212,6 +213,7 @@ impl View {
             Some(delivered?.saturating_sub(then.delivered?) as f64 / (seconds - then.seconds))
         };
         let rate = self.points.iter().rev().take(RATE_POINTS).rev().find_map(since).unwrap_or(0.0);
+        let rate = (!self.outdated).then_some(rate);
         let latency_ms = latency.map(|time| time.as_secs_f64() * 1e3);
         if self.points.len() == CHART_POINTS {
             self.points.pop_front();
@@ -276,7 +278,7 @@ mod tests {
             assert_eq!(headline, (true, Some(1), Some(10 * round)));
         }
         assert_eq!((view.points.len(), view.events.len()), (CHART_POINTS, EVENTS));
-        assert!(view.points.iter().all(|point| point.rate == 10.0));
+        assert!(view.points.iter().all(|point| point.rate == Some(10.0)));
         let json = serde_json::to_string(&view).unwrap();
         assert!(
             json.contains("bad_frames") && !json.contains("lie_1") && !json.contains(">lie"),

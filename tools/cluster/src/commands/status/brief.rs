@@ -8,7 +8,7 @@ use super::Check;
 use crate::commands::status::tables::or_dash;
 use crate::health::attention::Item;
 use crate::health::liars::Lie;
-use crate::health::{attention, liars};
+use crate::health::{attention, liars, repairs};
 use crate::table::left_aligned;
 
 /// Sentences are wrapped to fit a terminal of 80 columns. Commands stay whole.
@@ -27,10 +27,11 @@ pub(super) fn render(check: &Check, dir: &Path) -> String {
         let (state, wall) = (now.state(id).to_owned(), now.walls[id.index()].to_string());
         rows.push(vec![id.to_string(), address, state, wall, replaced, reason, behind]);
     }
+    let hangs = now.servers().filter_map(|(id, status)| repairs::past_hangs(id, status?));
     if let Some(verdict) = own_verdict {
         let warnings = now.warnings.iter().map(|warning| item(&warning.into()));
         let parts = [left_aligned(&rows), wrap("", "", verdict)].into_iter().chain(warnings);
-        return Vec::from_iter(parts).join("\n\n");
+        return Vec::from_iter(parts.chain(hangs)).join("\n\n");
     }
     let can = if now.orders.is_ok() { "orders" } else { "cannot order" };
     let verdict = format!("this cluster {can} requests: {}", now.margin());
@@ -40,6 +41,7 @@ pub(super) fn render(check: &Check, dir: &Path) -> String {
     parts.extend(items.iter().map(item));
     parts.extend(notes.iter().map(|note| item(&note.into())));
     parts.extend(lies.iter().filter(|lie| !lie.is_recent()).map(Lie::to_string));
+    parts.extend(hangs);
     parts.join("\n\n")
 }
 
