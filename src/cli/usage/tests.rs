@@ -64,6 +64,7 @@ fn every_command_with_results_has_json() {
         "client install",
         "cluster change",
         "cluster plan",
+        "cluster save-keys",
         "cluster seal",
         "completions",
         "guard",

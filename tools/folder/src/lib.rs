@@ -13,6 +13,7 @@
 //! | [`new_folder`], [`creation`] | a folder that appears whole; that of a new cluster |
 //! | [`cluster_text`], [`server_settings`], [`retired`] | the three files with settings |
 //! | [`clients`], `expiring_keys` | the client list and its keys; the end of fixed keys |
+//! | [`key_claim`] | which process of a machine was the first to use a key |
 //! | [`bundle`], [`server_bundle`] | files on their way to another machine |
 //! | [`saved_keys`] | the file that an operator keeps for a disaster |
 //! | [`admin`], [`plan_file`] | the operator's side of a change of generation |
@@ -36,6 +37,7 @@ mod expiring_keys;
 pub mod files;
 mod folder;
 pub mod host;
+pub mod key_claim;
 mod kinds;
 pub mod new_folder;
 pub mod next;

@@ -15,13 +15,11 @@ mod input;
 mod rest;
 
 use std::collections::VecDeque;
-use std::fs::File;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use client::{Client, ClientConfig, ClientError, Fallback, Pending};
-use nix::errno::Errno;
-use nix::fcntl::{Flock, FlockArg};
+use cluster_folder::key_claim::KeyClaim;
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::{ClientId, OrderId};
 use tokio::sync::mpsc;
@@ -54,10 +52,9 @@ pub fn run(args: SendArgs) -> Result<()> {
         )));
     }
     // The first process on a machine takes over the key's session. Others must not end that.
-    let key_file = File::open(Paths::new(&args.dir).client_keys(ClientId(args.client))).ok();
-    let lock = key_file.filter(|_| !args.share);
-    let lock = lock.map(|file| Flock::lock(file, FlockArg::LockExclusiveNonblock));
-    let config = config(&args, matches!(lock, Some(Err((_, Errno::EWOULDBLOCK)))))?;
+    let claim =
+        (!args.share).then(|| KeyClaim::try_take(&Paths::new(&args.dir), ClientId(args.client)));
+    let config = config(&args, matches!(claim, Some(None)))?;
     session::runtime()?.block_on(async {
         let mut interrupt = Interrupt::new()?;
         let mut messages = input::messages(&args, cluster.limits.max_payload_bytes);
