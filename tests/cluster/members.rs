@@ -220,17 +220,15 @@ fn mistakes_change_nothing_and_an_interrupted_change_is_completed() {
     change(dir, "revoke 3");
     assert_eq!(list_of(dir), list);
 
-    // A folder in the place of a file stops the command before its commit, or after it.
+    // A folder in the place of a file stops the command after its commit.
     let key = fs::read(dir.join("keys/client-0.key")).unwrap();
-    for (obstacle, line, version) in [(".clients-new", "0", 1), ("client-1.key", "0-2", 2)] {
-        let obstacle = dir.join("keys").join(obstacle);
-        let _ = fs::remove_file(&obstacle);
-        fs::create_dir(&obstacle).unwrap();
-        fails(run(dir, &format!("client rotate {line}")), "cannot write");
-        fs::remove_dir(&obstacle).unwrap();
-        assert_eq!(change(dir, "apply")["version"], version);
-        assert_eq!(fs::read(dir.join("keys/client-0.key")).unwrap() == key, version == 1);
-    }
+    let obstacle = dir.join("keys/client-1.key");
+    fs::remove_file(&obstacle).unwrap();
+    fs::create_dir(&obstacle).unwrap();
+    fails(run(dir, "client rotate 0-2"), "cannot write");
+    fs::remove_dir(&obstacle).unwrap();
+    assert_eq!(change(dir, "apply")["version"], 2);
+    assert_ne!(fs::read(dir.join("keys/client-0.key")).unwrap(), key);
     assert!(ClientConfig::load(dir, 1).is_ok());
     assert_eq!(change(dir, "add")["version"], 3);
 

@@ -44,10 +44,11 @@ fn a_change_that_is_killed_after_each_step_is_finished_by_the_next_run() {
              until flock -n $m/.switch true; do truncate -s 0 $m/.switch; sleep 0.02; done
          done",
     );
+    let ready = "echo difato-output-follows; echo Ready";
     let is_sealed = "difato status --dir c 2>&1 | grep -q 'is sealed'";
     interrupted(
         &fleet,
-        &format!("*switch*) echo Ready; until {is_sealed}; do sleep 0.05; done; die ;;"),
+        &format!("*switch*) {ready}; until {is_sealed}; do sleep 0.05; done; die ;;"),
     );
     let other = fleet.try_run("difato cluster change --dir c --yes --machines $M0,$M1,$M2");
     assert_refused(&other, 2, "finish that change first");

@@ -335,9 +335,11 @@ impl Cluster {
 
     /// Queries the status of one server.
     pub fn status(&self, id: u16) -> Status {
-        match self.query(id).unwrap_or_else(|e| panic!("server {id}: {e}")) {
-            status if is_verified(&status) => status,
-            _ => self.await_status(id, "has its host again", |_| true),
+        match self.query(id) {
+            Ok(status) if is_verified(&status) => status,
+            // A guest drops its connections when its host has recovered.
+            Ok(_) | Err(StatusError::Ended) => self.await_status(id, "has its host", |_| true),
+            Err(error) => panic!("server {id}: {error}"),
         }
     }
 
