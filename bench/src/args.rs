@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::{Args, Subcommand, ValueEnum, value_parser};
 use cluster_tools::error::bad_input;
-use cluster_tools::init::args::{ClientAuthName, DurabilityName, MAX_F};
+use cluster_tools::init::args::{ClientAuthName, DurabilityName, MAX_F, WallName};
 use cluster_tools::load::args::Measure;
 use cluster_tools::temp_cluster::Spec;
 use cluster_tools::{environment, output};
@@ -199,7 +199,7 @@ pub(crate) enum Benchmark {
         #[arg(long, value_name = "PROGRAM")]
         faulty: Option<PathBuf>,
         /// Also plot the results of `bench scale`.
-        #[arg(long)]
+        #[arg(long, conflicts_with = "wall")]
         scale: bool,
         #[command(flatten)]
         options: FigureOptions,
@@ -325,6 +325,9 @@ pub(crate) struct Seconds {
 /// What `faulty` and `plot` share.
 #[derive(Args, Debug)]
 pub(crate) struct FigureOptions {
+    /// What keeps each guest from its host. Without KVM, `vm` measures only an emulator.
+    #[arg(long, value_enum, default_value_t)]
+    pub(crate) wall: WallName,
     /// Which guests run the faulty PROGRAM.
     #[arg(long, value_enum, default_value_t = FaultyServers::One)]
     pub(crate) faulty_servers: FaultyServers,

@@ -20,6 +20,7 @@ use cluster_tools::output;
 use cluster_tools::supervisor::Program;
 use cluster_tools::temp_cluster::{Spec, TempCluster};
 use guest_replica::FAULTY_VERSION;
+use shared_registers::cluster::Isolation;
 use shared_registers::ids::ServerId;
 
 use crate::args::FaultyServers;
@@ -47,6 +48,7 @@ pub(crate) fn program(path: &Path) -> Result<Program> {
 /// Measures each payload on a new cluster from its first requests, so that the result includes the
 /// term of a single faulty server.
 pub(crate) async fn measure(
+    wall: Isolation,
     program: &Program,
     servers: FaultyServers,
     shapes: &[Shape],
@@ -58,11 +60,13 @@ pub(crate) async fn measure(
         FaultyServers::One => 1,
         FaultyServers::All => n,
     };
+    // This fault is the default, so it needs no variable, and the guest can have its wall.
+    let program = Program { subcommand: Some("guest-replica"), ..program.clone() };
     spec.programs = ServerId::all(n).take(faulty).map(|id| (id, program.clone())).collect();
     let scenario = format!("faulty sequencer, {faulty} of {n} servers");
     let mut rows = Vec::new();
     for shape in shapes {
-        let cluster = TempCluster::start(&spec).await?;
+        let cluster = TempCluster::start_behind(wall, &spec).await?;
         shape.check(&cluster.operator.cluster)?;
         let group =
             Group::connect(cluster.dir(), &cluster.operator.cluster, (0, 1), Meter::of(&cluster))?;
@@ -73,7 +77,7 @@ pub(crate) async fn measure(
         output::print(&format!(
             "{scenario}, {shape}: {wrong} wrong proposals, {terms} terms left"
         ))?;
-        rows.push(tally.row(&scenario));
+        rows.push(tally.row(&cluster.label(&scenario)));
         cluster.close()?;
     }
     Ok(rows)

@@ -11,6 +11,7 @@ use cluster_tools::load::rows::{Row, render};
 use cluster_tools::load::tally::{CLUSTER, Tally};
 use cluster_tools::output;
 use cluster_tools::temp_cluster::{Spec, TempCluster};
+use shared_registers::cluster::Isolation;
 
 use crate::args::FigureOptions;
 use crate::plot::{self, Axis, Panel, Point, Series};
@@ -34,15 +35,15 @@ pub(crate) async fn measure(
     let drawing = plot.map(result_file::open).transpose()?;
     let (mut rows, mut panels) = (Vec::new(), Vec::new());
     let faulty = faulty.map(faulty::program).transpose()?;
-    let shapes = &args.measure.payloads;
+    let (wall, shapes) = (args.wall.into(), &args.measure.payloads);
     let (requests, warmup) = (args.measure.requests, args.warmup);
-    let plain = measure_plain(shapes, &[Load { requests, warmup, outstanding: 1 }]).await?;
+    let plain = measure_plain(wall, shapes, &[Load { requests, warmup, outstanding: 1 }]).await?;
     output::print(&render(&plain))?;
     panels.push(by_payload("Figure 3a: latency without faults", &plain));
     rows.extend(plain);
     if let Some(program) = &faulty {
         let load = Load { requests, warmup, outstanding: 1 };
-        let wrong = faulty::measure(program, args.faulty_servers, shapes, load).await?;
+        let wrong = faulty::measure(wall, program, args.faulty_servers, shapes, load).await?;
         output::print(&render(&wrong))?;
         let title = "Figure 3b: one proposal in ten of the sequencer is wrong";
         panels.push(by_payload(title, &wrong));
@@ -51,7 +52,7 @@ pub(crate) async fn measure(
     align(&mut panels);
     if plot.is_some() {
         let loads = OUTSTANDING.map(|outstanding| Load { requests, warmup, outstanding });
-        let all = measure_plain(shapes, &loads).await?;
+        let all = measure_plain(wall, shapes, &loads).await?;
         output::print(&render(&all))?;
         panels.push(against_throughput(shapes, &all));
         rows.extend(all);
@@ -69,8 +70,8 @@ pub(crate) async fn measure(
 }
 
 /// Measures each load with each payload on one default cluster.
-async fn measure_plain(shapes: &[Shape], loads: &[Load]) -> Result<Vec<Row>> {
-    let cluster = TempCluster::start(&Spec::new(1, 1)).await?;
+async fn measure_plain(wall: Isolation, shapes: &[Shape], loads: &[Load]) -> Result<Vec<Row>> {
+    let cluster = TempCluster::start_behind(wall, &Spec::new(1, 1)).await?;
     let config = &cluster.operator.cluster;
     shapes.iter().try_for_each(|shape| shape.check(config))?;
     let group = Group::connect(cluster.dir(), config, (0, 1), Meter::of(&cluster))?;
@@ -80,7 +81,7 @@ async fn measure_plain(shapes: &[Shape], loads: &[Load]) -> Result<Vec<Row>> {
             let load = load.long_enough(group.len(), *shape);
             let mut tally = Tally::new(*shape, group.len(), load.outstanding);
             group.measure(*shape, load, &mut tally).await?;
-            rows.push(tally.row(CLUSTER));
+            rows.push(tally.row(&cluster.label(CLUSTER)));
         }
     }
     drop(group);

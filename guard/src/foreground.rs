@@ -8,13 +8,14 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::{Path, PathBuf};
 use std::{env, io, thread};
 
-use shared_registers::cluster::{Cluster, ConfigError, Paths};
+use shared_registers::cluster::{Cluster, ConfigError, Isolation, Paths};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use crate::error::{CANNOT_RUN, GuardError};
 use crate::launch::Launch;
 use crate::limits::{GUEST_STOP, HOST_STOP, POLL_INTERVAL};
+use crate::machine::{INSTALLED_IMAGE, Machine, check_kvm};
 use crate::process::terminate;
 use crate::sandbox::{Sandbox, check_kernel};
 use crate::server::{Exit, Role, Server};
@@ -112,8 +113,14 @@ fn run_generation(
     guest.sandbox = settings.sandbox(&paths, &cluster, me).map(label);
     let checked = guest.sandbox.as_ref().map(|_| check_kernel().map(|()| "in the sandbox"));
     let advice = |why| format!("{why}; give --no-sandbox to run this server without protection");
-    let wall = checked.unwrap_or(Ok("without a wall")).map_err(advice).map_err(ConfigError)?;
+    let mut wall = checked.unwrap_or(Ok("without a wall")).map_err(advice).map_err(ConfigError)?;
     let mut server = Server::new((&paths, &cluster, me), Some(host), guest, settings.rejuvenate)?;
+    if settings.isolation == Some(Isolation::Vm) {
+        server.set_machine(Some(Machine::find(&paths, Path::new(INSTALLED_IMAGE))?));
+        check_kvm()?;
+        wall = "in a virtual machine";
+    }
+    settings.keep_wall(&paths, me)?;
     let mut is_ready = false;
     serve(&mut server, stop, log, |(server, log), exits| {
         // Later exits may be an attacker's doing, and never stop the other process.

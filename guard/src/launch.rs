@@ -6,6 +6,7 @@
 use std::ffi::OsString;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::str::FromStr;
 use std::{fmt, fs, io};
@@ -16,6 +17,7 @@ use nix::unistd::{close, setsid};
 
 use crate::error::GuardError;
 use crate::limits::OPEN_FILES;
+use crate::machine::jail;
 use crate::process::{ParentError, Process, exit_with_parent};
 use crate::sandbox::Sandbox;
 
@@ -37,26 +39,27 @@ impl Launch {
         Launch { command, variables: Vec::new(), output, sandbox: None }
     }
 
-    pub(crate) fn command(&self, tie: Tie) -> Command {
-        // This path names the running program, even if its file has been replaced.
-        let mut command = Command::new("/proc/self/exe");
-        command.args(["guarded", "--guard", &std::process::id().to_string()]);
-        // A user's program that calls `guard::run` may know no other tie.
-        if !matches!(tie, Tie::Guest) {
-            command.args(["--tie", &tie.to_string()]);
-        }
-        command.arg("--").args(&self.command);
-        command
-    }
-
     /// Starts the command without a sandbox, in a process group of its own.
     pub(crate) fn spawn(&self, tie: Tie, more: Option<(&str, String)>) -> io::Result<Process> {
-        let mut command = self.command(tie);
+        let mut command = tied(&self.command, tie);
         command.envs(self.variables.iter().cloned().chain(more)).env_remove("NOTIFY_SOCKET");
         let [stdout, stderr] = &self.output;
         command.stdin(Stdio::null()).stdout(stdout.try_clone()?).stderr(stderr.try_clone()?);
         Process::spawn_group(&mut command)
     }
+}
+
+/// The command that ties a child to this guard, and then runs `words`.
+pub(crate) fn tied(words: &[OsString], tie: Tie) -> Command {
+    // This path names the running program, even if its file has been replaced.
+    let mut command = Command::new("/proc/self/exe");
+    command.args(["guarded", "--guard", &std::process::id().to_string()]);
+    // A user's program that calls `guard::run` may know no other tie.
+    if !matches!(tie, Tie::Guest) {
+        command.args(["--tie", &tie.to_string()]);
+    }
+    command.arg("--").args(words);
+    command
 }
 
 /// What binds a process to its guard.
@@ -115,7 +118,7 @@ pub fn become_command(guard: i32, tie: Tie, command: &[OsString]) -> GuardError 
         Ok(()) => {}
     }
     if let Tie::Sandboxed { address_space, file } = tie
-        && let Err(error) = confine(address_space, file)
+        && let Err(error) = confine(address_space, file, command[0].as_ref())
     {
         return GuardError::system("set the guest's limits")(error);
     }
@@ -123,7 +126,7 @@ pub fn become_command(guard: i32, tie: Tie, command: &[OsString]) -> GuardError 
     GuardError::CannotRun { program: command[0].display().to_string(), source }
 }
 
-fn confine(address_space: u64, file: u64) -> io::Result<()> {
+fn confine(address_space: u64, file: u64, program: &Path) -> io::Result<()> {
     setsid()?;
     // The guard may have inherited descriptors that do not close on exec.
     let names = Vec::from_iter(fs::read_dir("/proc/self/fd")?.flatten().map(|fd| fd.file_name()));
@@ -140,5 +143,5 @@ fn confine(address_space: u64, file: u64) -> io::Result<()> {
         let limit = wanted.min(getrlimit(resource)?.1);
         setrlimit(resource, limit, limit)?;
     }
-    Ok(())
+    jail::enter(program).map_err(io::Error::other)
 }

@@ -18,6 +18,7 @@
 //! | `registers`, [`read_file`] | access to the register files |
 //! | [`launch`], [`process`] | child processes that do not outlive their owner |
 //! | [`sandbox`] | the wall around a guest process |
+//! | [`machine`] | the wall around a guest in a virtual machine |
 //! | [`opener`], `places` | the files and sockets of a guest |
 //! | `error`, [`limits`] | errors and exit codes; times and bounds |
 
@@ -28,6 +29,7 @@ mod foreground;
 mod host_hangs;
 pub mod launch;
 pub mod limits;
+pub mod machine;
 pub mod notice;
 mod observer;
 pub mod opener;

@@ -62,3 +62,10 @@ pub const BASE_DISK: u64 = 64 << 20;
 /// A guest needs this multiple of its state: in memory for the application's own form and the
 /// snapshots, and on disk for the stable snapshot and those that follow it.
 pub const STATE_FACTOR: u64 = 4;
+
+/// X11: what a machine gets for its kernel, besides a twentieth of its guest's memory.
+pub const KERNEL_MEMORY: u64 = 128 << 20;
+/// QEMU's own address space: its libraries, and the stacks of up to 64 threads for the disk.
+pub(crate) const QEMU_MEMORY: u64 = 1280 << 20;
+/// The address space of a relay: its program, and three times the bytes that it may buffer.
+pub(crate) const RELAY_MEMORY: u64 = 768 << 20;

@@ -44,13 +44,15 @@ pub enum Request {
     Tick,
     /// A connection to another guest, which may still be under way.
     Link(ServerId),
+    /// A relay's end of its machine's port (X2).
+    Port,
 }
 
 /// Requests other than links are numbered in this order. A guard may start the guest of a later
 /// release, so the numbers stay.
-const NUMBERED: [Request; 9] = {
+const NUMBERED: [Request; 10] = {
     use Request::*;
-    [Configuration, Keys, ReadFile, WriteFile, Disk, Listener, Doorbell, Memory, Tick]
+    [Configuration, Keys, ReadFile, WriteFile, Disk, Listener, Doorbell, Memory, Tick, Port]
 };
 /// A link's byte is this plus the server's id.
 const LINKS: u8 = 128;
@@ -84,7 +86,7 @@ impl Opened {
         Ok(Opened { fd: Some(file.into()), size: data.len(), inode: (data.dev(), data.ino()) })
     }
 
-    fn socket(socket: impl Into<OwnedFd>) -> Opened {
+    pub(crate) fn socket(socket: impl Into<OwnedFd>) -> Opened {
         Opened { fd: Some(socket.into()), ..Opened::default() }
     }
 }

@@ -9,13 +9,17 @@ use std::path::PathBuf;
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc::{self, F_UNLCK, F_WRLCK, flock};
-use shared_registers::cluster::{ConfigError, Paths, Wall};
+use shared_registers::cluster::{ConfigError, Isolation, Paths, Wall};
 use shared_registers::ids::ServerId;
 
 use crate::read_file::open_regular;
 
-const SANDBOX: &[u8] = b"sandbox\n";
-const NONE: &[u8] = b"none   \n";
+const WORDS: [(Isolation, &[u8; 8]); 4] = [
+    (Isolation::None, b"none   \n"),
+    (Isolation::Emulator, b"tcg    \n"),
+    (Isolation::Sandbox, b"sandbox\n"),
+    (Isolation::Vm, b"vm     \n"),
+];
 const WHOLE_FILE: flock =
     flock { l_type: F_WRLCK as _, l_whence: 0, l_start: 0, l_len: 0, l_pid: 0 };
 
@@ -45,19 +49,25 @@ impl Report {
         }
     }
 
-    pub(crate) fn set(&self, wall: Wall) {
-        let word = if wall == Wall::Sandbox { SANDBOX } else { NONE };
+    pub(crate) fn set(&self, wall: Isolation) {
+        let word = WORDS.iter().find(|(of, _)| *of == wall);
         // On a full disk the file stays empty, and says nothing.
-        let _ = self.0.as_ref().map(|file| file.write_all_at(word, 0));
+        let _ = self.0.as_ref().zip(word).map(|(file, (_, word))| file.write_all_at(*word, 0));
     }
 }
 
-/// The wall around the guest of this server, if a guard runs the server in this folder.
-pub fn running_wall(paths: &Paths, id: ServerId) -> Option<Wall> {
+/// The wall around the guest of this server, if a guard runs the server in this folder, and this
+/// release knows that wall.
+pub fn running_isolation(paths: &Paths, id: ServerId) -> Option<Isolation> {
     let (mut file, mut lock) = (open_regular(&path(paths, id)).ok()?, WHOLE_FILE);
     fcntl(&file, FcntlArg::F_OFD_GETLK(&mut lock)).ok()?;
-    let mut word = [0; SANDBOX.len()];
+    let mut word = [0; 8];
     file.read_exact(&mut word).ok()?;
-    let wall = if word == SANDBOX { Wall::Sandbox } else { Wall::None };
+    let (wall, _) = WORDS.into_iter().find(|(_, known)| **known == word)?;
     (i32::from(lock.l_type) != F_UNLCK).then_some(wall)
+}
+
+/// As [`running_isolation`], for the guest's process on the host.
+pub fn running_wall(paths: &Paths, id: ServerId) -> Option<Wall> {
+    running_isolation(paths, id).map(Wall::from)
 }

@@ -26,14 +26,16 @@ use shared_registers::cluster::{Cluster, ConfigError, Paths};
 use shared_registers::ids::ServerId;
 
 use crate::error::GuardError;
-use crate::launch::{Launch, Tie};
-use crate::limits::PREPARE_TIMEOUT;
+use crate::launch::{Launch, Tie, tied};
+use crate::limits::{PREPARE_TIMEOUT, RELAY_MEMORY};
+use crate::machine::run::Run;
+use crate::machine::{self, IMAGE_VARIABLE, Machine};
 use crate::process::Process;
 use crate::{Level, Log};
 pub use broker::ANSWER_WORDS;
 use broker::{Broker, Grants};
 pub use lock::{check_kernel, drop_rights, lock};
-use sizes::Limits;
+pub(crate) use sizes::Limits;
 pub use sizes::machine_memory;
 
 /// The exit code of a guest whose registers are stale, or whose limits are too low (W5).
@@ -83,6 +85,8 @@ pub struct Sandbox {
 
 /// What the guard holds of a sandboxed process. Dropping it copies the rest of the log.
 pub(crate) struct Walled {
+    /// The machine whose relay the process is. Declared first, so that it ends before its log.
+    pub(crate) machine: Option<Run>,
     sandbox: Sandbox,
     broker: Broker,
     /// The disk counts as filled from this length on.
@@ -104,44 +108,58 @@ impl Sandbox {
     /// Starts the guest. If its preparation fails, the result is that process, which has ended.
     pub(crate) fn start(
         mut self,
-        launch: &Launch,
+        (launch, machine): (&Launch, Option<&Machine>),
         tick: Option<Duration>,
         log: &mut Log<'_>,
     ) -> Result<(Process, Walled), GuardError> {
         self.cluster = Cluster::load(&self.paths)?;
-        let (mut process, control, output) = self.spawn(launch, "prepare", None)?;
+        let pipe = || io::pipe().map_err(GuardError::system("start the guest"));
+        let (output, input) = pipe()?;
+        let (mut process, control) = self.spawn((launch, machine), "prepare", None, &input)?;
         let broker = Broker::start(&self, launch, output, None)?;
-        let Some(state) = self.measure(launch, &mut process, control)? else {
-            return Ok((process, Walled { sandbox: self, broker, disk_full: u64::MAX }));
+        let mut walled =
+            Walled { machine: None, sandbox: self.clone(), broker, disk_full: u64::MAX };
+        let Some(state) = self.measure((launch, machine), &mut process, control)? else {
+            return Ok((process, walled));
         };
-        drop((process, broker));
+        drop(process);
         self.trim_write_file();
-        let limits = Limits::choose(&self, state, &mut |line| log(Level::Warn, line));
-        let disk_full = if self.disk_bytes() < limits.disk { limits.disk } else { u64::MAX };
-        let (process, control, output) = self.spawn(launch, "serve", Some(limits))?;
-        let grants = Grants { control, pid: process.pid(), limits, tick };
-        let broker = Broker::start(&self, launch, output, Some(grants))?;
-        Ok((process, Walled { sandbox: self, broker, disk_full }))
+        let mut limits = Limits::choose(&self, state, &mut |line| log(Level::Warn, line));
+        let ((output, input), mut port) = (pipe()?, None);
+        if let Some(machine) = machine {
+            let run = Run::new((machine, &self), launch, (limits.for_machine(&self), tick), &input);
+            let (run, relays) = run.map_err(GuardError::system("prepare the machine"))?;
+            (walled.machine, port) = (Some(run), Some(relays));
+            limits = Limits { memory: RELAY_MEMORY, disk: 0 };
+        } else if self.disk_bytes() < limits.disk {
+            walled.disk_full = limits.disk;
+        }
+        let (process, control) = self.spawn((launch, machine), "serve", Some(limits), &input)?;
+        let grants = Grants { control, pid: process.pid(), limits, tick, port };
+        walled.broker = Broker::start(&self, launch, output, Some(grants))?;
+        Ok((process, walled))
     }
 
-    /// W1. Returns the process, its control socket and the pipe of its log.
+    /// W1. Returns the process and its control socket.
     fn spawn(
         &self,
-        launch: &Launch,
+        (launch, machine): (&Launch, Option<&Machine>),
         step: &str,
         limits: Option<Limits>,
-    ) -> Result<(Process, UnixStream, io::PipeReader), GuardError> {
+        log: &io::PipeWriter,
+    ) -> Result<(Process, UnixStream), GuardError> {
         let geometry = self.cluster.geometry(self.me);
         let registers = geometry.read_file_bytes() + geometry.write_file_bytes();
         let Limits { memory, disk } = limits.unwrap_or(Limits { memory: u64::MAX, disk: u64::MAX });
         let tie = Tie::Sandboxed { address_space: memory.saturating_add(registers), file: disk };
         let spawn = || -> io::Result<_> {
-            let ((control, theirs), (output, log)) = (UnixStream::pair()?, io::pipe()?);
-            let mut command = launch.command(tie);
+            let (control, theirs) = UnixStream::pair()?;
+            let mut command = tied(&launch.command, tie);
             command.args(["--sandbox", step]).env_clear();
             command.envs(std::env::var_os("DIFATO_LOG").map(|level| ("DIFATO_LOG", level)));
-            command.stdin(OwnedFd::from(theirs)).stdout(log.try_clone()?).stderr(log);
-            Ok((Process::spawn_session(&mut command)?, control, output))
+            command.envs(machine.map(|machine| (IMAGE_VARIABLE, &machine.image)));
+            command.stdin(OwnedFd::from(theirs)).stdout(log.try_clone()?).stderr(log.try_clone()?);
+            Ok((Process::spawn_session(&mut command)?, control))
         };
         spawn().map_err(GuardError::system("start the guest"))
     }
@@ -149,14 +167,16 @@ impl Sandbox {
     /// Waits for the size of the stored state. Returns `None` if the program has failed.
     fn measure(
         &self,
-        launch: &Launch,
+        (launch, machine): (&Launch, Option<&Machine>),
         process: &mut Process,
         mut control: UnixStream,
     ) -> Result<Option<u64>, GuardError> {
         control.set_read_timeout(Some(PREPARE_TIMEOUT)).map_err(GuardError::system("wait"))?;
         let (mut hello, mut size) = ([0], [0; 8]);
-        if control.read_exact(&mut hello).is_err() || hello != [HELLO] {
-            let program = launch.command[0].display();
+        let program = launch.command[0].display();
+        if control.read_exact(&mut hello).is_ok() && machine.is_some() && hello == [HELLO] {
+            Err(ConfigError(format!("{program} is too old for the wall `vm`; build it again")))?;
+        } else if hello != [machine.map_or(HELLO, |_| machine::HELLO)] {
             let advice = "see its log; your own program needs `launch_sandboxed` or --no-sandbox";
             Err(ConfigError(format!("{program} did not start in the sandbox; {advice}")))?;
         }

@@ -6,12 +6,14 @@
 
 use std::time::Duration;
 
-use shared_registers::cluster::{Cluster, Paths, Wall};
+use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::ServerId;
 use shared_registers::words::explain_bus_errors;
 
 use crate::error::GuardError;
 use crate::launch::Launch;
+use crate::machine::Machine;
+use crate::machine::run::Ended;
 use crate::notice::Cause;
 use crate::observer::Observer;
 use crate::process::Process;
@@ -69,14 +71,18 @@ impl Server {
         &mut self.guest().launch
     }
 
+    /// From now on, a guest whose launch has a sandbox runs in this virtual machine instead.
+    pub fn set_machine(&mut self, machine: Option<Machine>) {
+        self.guest().machine = machine;
+    }
+
     /// Starts a process, in place of one that runs.
     pub fn start(&mut self, role: Role, log: &mut Log<'_>) -> Result<(), GuardError> {
         self.kill(role);
         self.observer.on_start(role);
         self.slot(role).map_or(Ok(()), |slot| slot.start(log))?;
         if role == Role::GuestReplica {
-            let wall =
-                if self.guest_launch().sandbox.is_some() { Wall::Sandbox } else { Wall::None };
+            let wall = self.guest().isolation();
             self.report.iter().for_each(|report| report.set(wall));
         }
         Ok(())
@@ -106,6 +112,9 @@ impl Server {
     /// The processes that have exited since the last call. A guest that asks to be replaced is
     /// not among them, and is replaced at once (W5).
     pub fn exits(&mut self, log: &mut Log<'_>) -> Vec<Exit> {
+        if self.guest().tend_machine() == Some(Ended::HostAgent) {
+            self.replace(Cause::Asked, "its machine has lost the host agent", log);
+        }
         let mut exits = Vec::from_iter(self.slots.iter_mut().filter_map(Slot::take_exit));
         if exits.pop_if(|exit| exit.pause.is_zero()).is_some() {
             self.replace(Cause::Asked, "it has asked for that; see its log", log);

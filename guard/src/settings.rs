@@ -1,9 +1,10 @@
 //! What `server.toml` and the command line say about a server's guest.
 
 use std::fs;
+use std::os::unix::fs::DirBuilderExt;
 use std::time::Duration;
 
-use shared_registers::cluster::{Cluster, ConfigError, Paths, ServerSettings, Wall};
+use shared_registers::cluster::{Cluster, ConfigError, Isolation, Paths, ServerSettings, Wall};
 use shared_registers::ids::ServerId;
 
 use crate::limits::DEFAULT_PERIOD;
@@ -16,6 +17,8 @@ use crate::units;
 pub struct Settings {
     /// `None` leaves the choice to the file.
     pub wall: Option<Wall>,
+    /// As `wall`, which it replaces. It stays `None` if the file names no wall either.
+    pub isolation: Option<Isolation>,
     /// See [`Sandbox::memory`].
     pub memory: Option<u64>,
     /// See [`Sandbox::disk`].
@@ -35,12 +38,29 @@ impl Settings {
             Some(number.unwrap_or_else(|| value.as_str().unwrap_or_default().to_owned()))
         });
         let rejuvenate = self.rejuvenate.or(parse(paths, "rejuvenate", rejuvenate, units::period)?);
+        let isolation = self.isolation.or(self.wall.map(Isolation::from)).or(file.isolation);
         Ok(Settings {
-            wall: self.wall.or(Some(file.wall)),
+            wall: Some(isolation.map_or(Wall::None, Wall::from)),
+            isolation,
             memory: self.memory.or(parse(paths, "memory", memory, units::size)?),
             disk: self.disk.or(parse(paths, "disk", disk, units::size)?),
             rejuvenate: rejuvenate.or(Some(DEFAULT_PERIOD)),
         })
+    }
+
+    /// Notes that the folder has a wall. From then on, it fails if none is named (W8).
+    pub fn keep_wall(&self, paths: &Paths, me: ServerId) -> Result<(), ConfigError> {
+        // A guest that prepares for its wall leaves the second file, in earlier releases too.
+        let marks = [paths.run().join("walled"), paths.snapshots(me).join("size")];
+        if self.wall == Some(Wall::Sandbox) {
+            let _ = fs::DirBuilder::new().mode(0o700).create(paths.run());
+            let _ = fs::File::create_new(&marks[0]);
+        } else if self.isolation.is_none() && marks.iter().any(|mark| mark.exists()) {
+            let (file, walls) = (paths.server_toml(), r#""sandbox", "vm" or "none""#);
+            let why = format!("{} names no wall, but server {me} has had one", file.display());
+            return Err(ConfigError(format!("{why}; set `wall` there to {walls}")));
+        }
+        Ok(())
     }
 
     /// The sandbox of a guest that has the machine to itself, if that is its wall.

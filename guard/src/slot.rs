@@ -6,11 +6,14 @@ use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
 use protocol::limits::TICK_VARIABLE;
+use shared_registers::cluster::Isolation;
 
 use crate::Log;
 use crate::error::GuardError;
 use crate::launch::{Launch, Tie};
 use crate::limits::{EXCUSED_PAUSE, LONGEST_PAUSE, PAUSE, SETTLED};
+use crate::machine::Machine;
+use crate::machine::run::Ended;
 use crate::process::Process;
 use crate::sandbox::{REPLACE_ME, Walled};
 
@@ -58,6 +61,8 @@ struct Run {
 pub(crate) struct Slot {
     pub(crate) role: Role,
     pub(crate) launch: Launch,
+    /// With this, a sandboxed process is the relay of a guest in a virtual machine.
+    pub(crate) machine: Option<Machine>,
     /// An idle guest is to write a record once in this time.
     tick: Option<Duration>,
     run: Option<Run>,
@@ -69,7 +74,7 @@ pub(crate) struct Slot {
 
 impl Slot {
     pub(crate) fn new(role: Role, launch: Launch, tick: Option<Duration>) -> Slot {
-        Slot { role, launch, tick, run: None, due: None, pause: PAUSE }
+        Slot { role, launch, machine: None, tick, run: None, due: None, pause: PAUSE }
     }
 
     pub(crate) fn process(&self) -> Option<&Process> {
@@ -85,8 +90,10 @@ impl Slot {
     pub(crate) fn start(&mut self, log: &mut Log<'_>) -> Result<(), GuardError> {
         self.kill();
         let started = match (self.launch.sandbox.clone(), self.role) {
-            (Some(sandbox), _) => (sandbox.start(&self.launch, self.tick, log))
-                .map(|(process, walled)| (process, Some(walled))),
+            (Some(sandbox), _) => {
+                (sandbox.start((&self.launch, self.machine.as_ref()), self.tick, log))
+                    .map(|(process, walled)| (process, Some(walled)))
+            }
             (None, role) => {
                 let tie = if role == Role::HostAgent { Tie::Host } else { Tie::Guest };
                 let tick = self.tick.map(|tick| (TICK_VARIABLE, tick.as_millis().to_string()));
@@ -114,6 +121,25 @@ impl Slot {
         let pause = if lived > SETTLED { PAUSE } else { self.pause };
         (self.due, self.pause) = (Some(Instant::now() + pause), (pause * 2).min(LONGEST_PAUSE));
         pause
+    }
+
+    pub(crate) fn isolation(&self) -> Isolation {
+        match (&self.launch.sandbox, &self.machine) {
+            (None, _) => Isolation::None,
+            (_, None) => Isolation::Sandbox,
+            (_, Some(Machine { is_emulated: true, .. })) => Isolation::Emulator,
+            (_, Some(_)) => Isolation::Vm,
+        }
+    }
+
+    /// Starts a machine once its host agent is there. A relay does not outlive its QEMU (X1).
+    pub(crate) fn tend_machine(&mut self) -> Option<Ended> {
+        let run = self.run.as_mut()?;
+        let ended = run.walled.as_mut()?.machine.as_mut()?.tend()?;
+        if ended == Ended::Qemu {
+            run.process.end_within(Duration::from_secs(1));
+        }
+        Some(ended)
     }
 
     /// Kills a sandboxed guest that has done what no correct one does, and returns what that was.

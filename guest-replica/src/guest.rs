@@ -14,11 +14,10 @@ mod report;
 mod tickets;
 mod timing;
 mod voters;
-mod waiting;
+pub(crate) mod waiting;
 mod wall;
 
 use std::io::ErrorKind;
-use std::net::TcpListener;
 use std::os::fd::AsFd;
 use std::time::Instant;
 
@@ -45,7 +44,9 @@ use crate::limits::{
     ACCEPT_PAUSE, ACCEPTS_PER_TURN, FILE_RETRY, FORGERIES_BURST, FORGERIES_RATE, RATE_BURST,
     USELESS_BURST, USELESS_RATE,
 };
-use crate::net::{BELL, FIRST_CONNECTION, LISTENER, Poll, STOP, STORE, Token, token_peer};
+use crate::net::{
+    BELL, FIRST_CONNECTION, LISTENER, Listener, Poll, STOP, STORE, Token, token_peer,
+};
 use crate::peers::Peers;
 use crate::rate::Rate;
 use crate::registers::Registers;
@@ -129,7 +130,7 @@ pub(crate) fn run_locked(
 }
 
 /// Returns `None` if stopped before it has its address.
-fn begin(setup: &Setup, stop: impl AsFd) -> Result<Option<TcpListener>, GuestError> {
+fn begin(setup: &Setup, stop: impl AsFd) -> Result<Option<Listener>, GuestError> {
     #[cfg(feature = "faulty-guest")]
     crate::faulty::Faulty::chosen()?;
     if let Some(warning) = &setup.unset_durability {
@@ -180,7 +181,7 @@ fn run_once(
     application: &mut Factory,
     name: &str,
     stop: impl AsFd,
-    listener: &TcpListener,
+    listener: &Listener,
     Resources { mut poll, writer }: Resources,
 ) -> Result<End, GuestError> {
     let (store, mut observed) = (setup.store(writer)?, Observations::new(setup));
@@ -276,7 +277,7 @@ struct Guest<'a> {
     counters: Counters,
     observed: Observations,
     trace: Trace,
-    listener: TcpListener,
+    listener: Listener,
     /// Nothing is accepted before this; the listener is not watched meanwhile.
     accept_after: Option<Micros>,
     hints_at: Micros,

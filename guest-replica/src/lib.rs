@@ -40,6 +40,7 @@
 //! | [`program`] | the entry point of the program `guest-replica` |
 //! | [`log`] | logging to standard error |
 //! | [`sandbox`] | the guest as a locked process |
+//! | [`machine`] | the guest behind the wall `vm`, and its relay |
 //! | [`vm`] | the guest as the only process of a virtual machine |
 //! | `limits` | every bound |
 
@@ -66,6 +67,7 @@ mod guest;
 mod keys;
 mod limits;
 pub mod log;
+pub mod machine;
 mod net;
 mod peers;
 pub mod program;

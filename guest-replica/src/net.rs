@@ -3,8 +3,9 @@
 
 use std::cell::Cell;
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::fd::{AsFd, BorrowedFd};
+use std::rc::Rc;
 
 use guard::opener::Request;
 use nix::errno::Errno;
@@ -18,6 +19,7 @@ use shared_registers::ticket::boot_time;
 use crate::limits::{
     EVENTS_PER_TURN, FORWARD_STALLED_MS, GONE_MS, PROBE_AFTER_S, PROBE_EVERY_S, READ_BYTES_PER_TURN,
 };
+use crate::machine::init::Devices;
 use crate::supply::Supply;
 
 /// Identifies the source of an event. Connection tokens are never reused, so an event for a closed
@@ -85,6 +87,40 @@ impl Poll {
     }
 }
 
+/// The guest's payload address.
+pub(crate) enum Listener {
+    Tcp(TcpListener),
+    /// Its streams are Unix sockets (X3).
+    Relayed(Rc<Devices>),
+}
+
+impl Listener {
+    pub(crate) fn try_clone(&self) -> io::Result<Listener> {
+        match self {
+            Listener::Tcp(listener) => listener.try_clone().map(Listener::Tcp),
+            Listener::Relayed(devices) => Ok(Listener::Relayed(devices.clone())),
+        }
+    }
+
+    pub(crate) fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
+        match self {
+            Listener::Tcp(listener) => listener.accept(),
+            Listener::Relayed(devices) => {
+                devices.relay.accept().map(|(socket, from)| (socket.into(), (from, 0).into()))
+            }
+        }
+    }
+}
+
+impl AsFd for Listener {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        match self {
+            Listener::Tcp(listener) => listener.as_fd(),
+            Listener::Relayed(devices) => devices.relay.as_fd(),
+        }
+    }
+}
+
 /// A TCP stream with a read budget per turn, so that a flooding peer cannot starve the others.
 pub(crate) struct Socket {
     stream: TcpStream,
@@ -95,13 +131,25 @@ impl Socket {
     /// Makes the stream non-blocking, and sets time-outs that detect a vanished peer. By default
     /// the system would wait for hours.
     pub(crate) fn new(stream: TcpStream) -> io::Result<Socket> {
+        Socket::with_patience(stream, GONE_MS)
+    }
+
+    fn with_patience(stream: TcpStream, ms: u32) -> io::Result<Socket> {
         stream.set_nonblocking(true)?;
-        stream.set_nodelay(true)?;
-        setsockopt(&stream, sockopt::KeepAlive, &true)?;
-        setsockopt(&stream, sockopt::TcpKeepIdle, &PROBE_AFTER_S)?;
-        setsockopt(&stream, sockopt::TcpKeepInterval, &PROBE_EVERY_S)?;
-        setsockopt(&stream, sockopt::TcpUserTimeout, &GONE_MS)?;
-        Ok(Socket { stream, allowance: Cell::new(0) })
+        let tuned = setsockopt(&stream, sockopt::TcpNoDelay, &true)
+            .and_then(|()| setsockopt(&stream, sockopt::KeepAlive, &true))
+            .and_then(|()| setsockopt(&stream, sockopt::TcpKeepIdle, &PROBE_AFTER_S))
+            .and_then(|()| setsockopt(&stream, sockopt::TcpKeepInterval, &PROBE_EVERY_S))
+            .and_then(|()| setsockopt(&stream, sockopt::TcpUserTimeout, &ms));
+        match tuned {
+            // A Unix socket leads to the relay, which does this on the real one (X4).
+            Ok(()) | Err(Errno::EOPNOTSUPP) => Ok(Socket { stream, allowance: Cell::new(0) }),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    pub(crate) fn into_stream(self) -> TcpStream {
+        self.stream
     }
 
     /// Resets the read budget for a new turn.
@@ -141,9 +189,7 @@ impl Write for Socket {
 /// Begins to connect, without waiting. Until it is done the socket neither reads nor writes; if it
 /// fails, both fail.
 pub(crate) fn dial(supply: &Supply, peer: ServerId) -> io::Result<Socket> {
-    let socket = Socket::new(supply.descriptor(Request::Link(peer))?)?;
-    setsockopt(&socket, sockopt::TcpUserTimeout, &FORWARD_STALLED_MS)?;
-    Ok(socket)
+    Socket::with_patience(supply.descriptor(Request::Link(peer))?, FORWARD_STALLED_MS)
 }
 
 /// Fresh random bytes for a handshake, and the time from which its ticket lasts (E3).

@@ -10,6 +10,7 @@ use std::io;
 use std::net::TcpListener;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 
+use guard::machine::IMAGE_VARIABLE;
 pub use guard::sandbox::Step;
 use guard::sandbox::{HELLO, REPLACE_ME, drop_rights, lock};
 use protocol::application::Application;
@@ -18,9 +19,10 @@ use shared_registers::words::explain_bus_errors;
 
 use crate::error::GuestError;
 use crate::guest::{self, Resources};
+use crate::machine::{archive, init, relaying};
 use crate::setup::{Setup, allow_connections};
 use crate::store::{convert, owner};
-use crate::supply::Control;
+use crate::supply::{Control, Supply};
 use crate::{Factory, Options, boxed, built_in, signals};
 
 /// Like [`crate::run_with`], but locks the process first if a guard has given a `step`. See
@@ -46,27 +48,37 @@ pub fn run(options: Options, step: Option<Step>) -> Result<(), GuestError> {
 }
 
 fn run_step(options: &Options, step: Step, own: Option<Factory>) -> Result<(), GuestError> {
-    let control = Control::of_this_process()
-        .map_err(GuestError::system("use the control socket; only a guard may give --sandbox"))?;
-    // Opens the log while that is possible.
-    crate::log::never_wait();
     let application = |setup: &Setup| match own {
         Some(own) => Ok(own),
         None => built_in::select(&setup.cluster, &setup.paths.cluster_toml())
             .map(|make| Box::new(make) as Factory),
     };
+    if init::is_init() {
+        init::run(options, application);
+        return Ok(());
+    }
+    let control = Control::of_this_process()
+        .map_err(GuestError::system("use the control socket; only a guard may give --sandbox"))?;
+    // Opens the log while that is possible.
+    crate::log::never_wait();
+    let image = std::env::var_os(IMAGE_VARIABLE);
     if step == Step::Prepare {
-        control.tell(&[HELLO]).map_err(GuestError::system("answer the guard"))?;
+        let hello = if image.is_some() { guard::machine::HELLO } else { HELLO };
+        control.tell(&[hello]).map_err(GuestError::system("answer the guard"))?;
         let setup = Setup::load(&options.dir, options.id)?;
+        image.map_or(Ok(()), |image| archive::write(&setup, image.as_ref()))?;
         let bytes = prepare(&setup, application(&setup)?)?;
         return control.tell(&bytes.to_le_bytes()).map_err(GuestError::system("answer the guard"));
+    }
+    if image.is_some() {
+        std::process::exit(relaying::run(options, control)?.into());
     }
     let stop = signals()?;
     allow_connections();
     drop_rights().map_err(GuestError::system("give up this process's rights"))?;
     let resources = Resources::new()?;
     lock().map_err(GuestError::system("lock this process into the sandbox"))?;
-    let setup = Setup::from_guard(options, control)?;
+    let setup = Setup::from_supply(options, Supply::Guard(control))?;
     if guest::run_locked(&setup, application(&setup)?, stop, resources)? {
         std::process::exit(REPLACE_ME.into());
     }

@@ -3,7 +3,6 @@
 
 use std::cell::RefCell;
 use std::io;
-use std::net::TcpListener;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -32,6 +31,7 @@ use crate::Options;
 use crate::error::GuestError;
 use crate::keys::Keys;
 use crate::limits::{MAX_CONNECTIONS, RECORDS_PER_TURN, SOURCE_SILENCE};
+use crate::net::Listener;
 use crate::store::{self, Store, Writer};
 use crate::supply::{Control, Supply};
 
@@ -85,9 +85,27 @@ impl Setup {
         setup.checked()
     }
 
-    /// Gets the same from the guard.
-    pub(crate) fn from_guard(options: &Options, control: Control) -> Result<Setup, GuestError> {
-        let (paths, supply) = (Paths::new(&options.dir), Supply::Guard(control));
+    /// What a relay needs of that: no keys.
+    pub(crate) fn of_relay(options: &Options, control: Control) -> Result<Setup, GuestError> {
+        let paths = Paths::new(&options.dir);
+        let cluster = Cluster::load(&paths)?;
+        Ok(Setup {
+            started: Instant::now(),
+            me: cluster.server(options.id)?.0,
+            publics: Vec::new(),
+            fixed_keys: RefCell::new(None),
+            supply: Rc::new(Supply::Guard(control)),
+            store_path: PathBuf::new(),
+            unset_durability: None,
+            tick: None,
+            paths,
+            cluster,
+        })
+    }
+
+    /// As [`Setup::load`], behind a wall.
+    pub(crate) fn from_supply(options: &Options, supply: Supply) -> Result<Setup, GuestError> {
+        let paths = Paths::new(&options.dir);
         let wrong = |path: PathBuf| move |why| ConfigError(format!("{}: {why}", path.display()));
         let text = read(&supply, Request::Configuration).map_err(wrong(paths.cluster_toml()))?;
         let cluster = Cluster::parse(&text).map_err(wrong(paths.cluster_toml()))?;
@@ -142,8 +160,11 @@ impl Setup {
     }
 
     /// Listens on the server's payload address, and on nothing else.
-    pub(crate) fn listen(&self) -> io::Result<TcpListener> {
-        self.supply.descriptor(Request::Listener)
+    pub(crate) fn listen(&self) -> io::Result<Listener> {
+        match &*self.supply {
+            Supply::Machine(devices) => Ok(Listener::Relayed(devices.clone())),
+            supply => supply.descriptor(Request::Listener).map(Listener::Tcp),
+        }
     }
 
     pub(crate) fn cannot_listen(&self, source: io::Error) -> GuestError {
@@ -155,7 +176,7 @@ impl Setup {
     /// Opens this guest's own store of snapshots.
     pub(crate) fn store(&self, writer: Writer) -> Result<Store, GuestError> {
         let (path, n) = (&self.store_path, self.cluster.n());
-        if !self.is_sandboxed() {
+        if matches!(*self.supply, Supply::Own(..)) {
             return Store::open((path, &self.folder()), n, writer);
         }
         let disk = self.supply.file(Request::Disk);

@@ -1,6 +1,6 @@
 //! Where a guest gets its files and sockets. A [`Request`] goes in, and a descriptor comes out.
 //!
-//! A sandboxed guest asks its guard (W4). Any other opens them itself, with the same code.
+//! A sandboxed guest asks its guard (W4). One without a wall opens them itself, with the same code.
 
 use std::cell::{Cell, OnceCell};
 use std::fs::File;
@@ -8,6 +8,7 @@ use std::io::{self, ErrorKind, IoSliceMut, Write};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
+use std::rc::Rc;
 
 use guard::Level;
 use guard::opener::{Opened, Opener, Request};
@@ -18,12 +19,14 @@ use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::ServerId;
 
 use crate::limits::GUARD_PATIENCE_MS;
+use crate::machine::init::Devices;
 
 /// The source of a guest's descriptors.
 pub(crate) enum Supply {
     /// The opener is made at the first request. Its threads must start after signals are blocked.
     Own(Box<(Paths, Cluster, ServerId)>, OnceCell<Opener>),
     Guard(Control),
+    Machine(Rc<Devices>),
 }
 
 impl Supply {
@@ -41,6 +44,7 @@ impl Supply {
                 opener.get_or_init(|| Opener::new(&of.0, &of.1, of.2, log)).open(request)
             }
             Supply::Guard(control) => control.ask(request),
+            Supply::Machine(devices) => devices.open(request),
         }
     }
 

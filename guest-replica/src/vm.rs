@@ -30,7 +30,7 @@
 //! | `network` | configures the network device |
 
 mod devices;
-mod given;
+pub(crate) mod given;
 mod memory;
 mod network;
 
@@ -52,7 +52,7 @@ use crate::Options;
 pub use given::GuestConfig;
 
 /// Where a machine's cluster folder is laid out.
-pub const FOLDER: &str = "/run/difato";
+pub const FOLDER: &str = guard::machine::FOLDER;
 
 /// Why a virtual machine cannot boot as a guest.
 #[derive(Debug, thiserror::Error)]
@@ -96,6 +96,25 @@ impl VmError {
 /// configuration and keys from the host, and configures the network. Returns the options for
 /// [`run`](crate::run).
 pub fn boot() -> Result<Options, VmError> {
+    prepare_kernel()?;
+    let guest = given::guest()?;
+    let wrong = |why| VmError::Config { item: given::CLUSTER.to_owned(), why };
+    let cluster = Cluster::parse(&given::read(given::CLUSTER)?).map_err(wrong)?;
+    let (me, _) = cluster.server(guest.id).map_err(|error| wrong(error.to_string()))?;
+    let address = look_up(&cluster.payload_addresses()[usize::from(me.0)]).map_err(wrong)?;
+    network::set_up(address, guest.prefix, guest.gateway)?;
+    lay_out(&Paths::new(FOLDER), me)?;
+    Ok(Options { dir: PathBuf::from(FOLDER), id: me.0 })
+}
+
+/// As [`boot`], for a [machine](crate::machine) with a relay. Returns the path of the relay's port.
+pub(crate) fn boot_without_network(me: ServerId) -> Result<PathBuf, VmError> {
+    prepare_kernel()?;
+    lay_out(&Paths::new(FOLDER), me)?;
+    devices::port("difato.relay")
+}
+
+fn prepare_kernel() -> Result<(), VmError> {
     if getpid() != Pid::from_raw(1) {
         return Err(VmError::NotInit);
     }
@@ -108,14 +127,7 @@ pub fn boot() -> Result<Options, VmError> {
         // Reads of records then bypass the processor's cache, but stay correct.
         tracing::warn!("{error}; this guest still works, but much more slowly");
     }
-    let guest = given::guest()?;
-    let wrong = |why| VmError::Config { item: given::CLUSTER.to_owned(), why };
-    let cluster = Cluster::parse(&given::read(given::CLUSTER)?).map_err(wrong)?;
-    let (me, _) = cluster.server(guest.id).map_err(|error| wrong(error.to_string()))?;
-    let address = look_up(&cluster.payload_addresses()[usize::from(me.0)]).map_err(wrong)?;
-    network::set_up(address, guest.prefix, guest.gateway)?;
-    lay_out(&Paths::new(FOLDER), me)?;
-    Ok(Options { dir: PathBuf::from(FOLDER), id: me.0 })
+    Ok(())
 }
 
 /// The address of `HOST:PORT`. Where that is a name, the host has put it into `/etc/hosts`.
@@ -165,7 +177,7 @@ fn mount_one(kind: &str, at: &Path) -> Result<(), VmError> {
 /// Lays everything out as the folder of a cluster.
 fn lay_out(paths: &Paths, me: ServerId) -> Result<(), VmError> {
     let registers = devices::registers()?;
-    let bell = devices::bell()?;
+    let bell = devices::port("difato.bell")?;
     let failed = || VmError::step(format!("set up {}", paths.dir().display()));
     let mut folders = DirBuilder::new();
     folders.recursive(true).mode(0o700);

@@ -39,7 +39,7 @@ use crate::layout::{Geometry, is_retired};
 use crate::limits::{MAX_CLIENTS, MAX_PAYLOAD_BYTES, MAX_SERVERS, RegisterLimits};
 
 pub use key_file::{load_keys, parse_keys};
-pub use server::{ServerSettings, Wall};
+pub use server::{Isolation, ServerSettings, Wall};
 pub use text::decode;
 
 /// A client waits at most 16 times `resend_ms` before it resends a request. A server treats a

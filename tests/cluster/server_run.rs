@@ -143,7 +143,7 @@ fn bad_settings_and_a_failed_start_are_named() {
         assert!(said.code == Some(2) && said.stderr.contains(words), "{words:?}: {said}");
     };
     for (settings, words) in [
-        ("wall = 'vm'", "expected `none` or `sandbox`"),
+        ("wall = 'moat'", "expected one of `none`, `sandbox`, `vm`"),
         ("memory = 'lots'", "`memory` is wrong: expected a size"),
         ("disk = -1", "`disk` is wrong"),
         ("rejuvenate = 12", "`rejuvenate` is wrong: expected a period"),

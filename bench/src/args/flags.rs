@@ -81,7 +81,7 @@ impl Flags {
             }]);
         }
         let (faulty_servers, measure) = (self.faulty_servers, load.measure.clone());
-        let options = FigureOptions { faulty_servers, measure, warmup };
+        let options = FigureOptions { wall: Default::default(), faulty_servers, measure, warmup };
         if let Some(file) = plot {
             return Ok(vec![Benchmark::Plot { file, faulty, scale, options }]);
         }

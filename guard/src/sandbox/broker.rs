@@ -37,6 +37,8 @@ pub(super) struct Grants {
     pub(super) pid: u32,
     pub(super) limits: Limits,
     pub(super) tick: Option<Duration>,
+    /// A relay has this, and gets nothing else but its connections (X2).
+    pub(super) port: Option<UnixStream>,
 }
 
 /// The handle of the thread. Drop it after its process has ended.
@@ -232,6 +234,13 @@ impl Desk {
     fn open(&self, request: Request) -> io::Result<Opened> {
         let Grants { pid, limits, tick, .. } = self.grants;
         let with_size = |file, size| Ok(Opened { size, ..Opened::file(file)? });
+        if let Some(port) = &self.grants.port {
+            return match request {
+                Request::Port => port.try_clone().map(Opened::socket),
+                Request::Listener | Request::Link(_) => self.opener.open(request),
+                _ => Err(Errno::EPERM.into()),
+            };
+        }
         match request {
             Request::Disk => {
                 let path = self.sandbox.paths.snapshot_disk(self.sandbox.me);

@@ -15,9 +15,9 @@ use crate::limits::{BASE_DISK, BASE_MEMORY, STATE_FACTOR};
 
 /// The limits of one guest, in bytes.
 #[derive(Clone, Copy)]
-pub(super) struct Limits {
-    pub(super) memory: u64,
-    pub(super) disk: u64,
+pub(crate) struct Limits {
+    pub(crate) memory: u64,
+    pub(crate) disk: u64,
 }
 
 impl Limits {
@@ -40,6 +40,13 @@ impl Limits {
         // A shorter disk would lose the blocks at its end.
         let (room, length) = (room_for_disk(sandbox), sandbox.disk_bytes());
         Limits { memory, disk: limit("disk", sandbox.disk, room, BASE_DISK, length) }
+    }
+
+    /// X11: a machine's disk has its whole length from the start, so its default is smaller.
+    pub(super) fn for_machine(self, sandbox: &Sandbox) -> Limits {
+        let default = self.memory.saturating_mul(2).max(sandbox.disk_bytes());
+        let disk = sandbox.disk.map_or(default, |_| self.disk);
+        Limits { disk: disk.div_ceil(1 << 20).saturating_mul(1 << 20), ..self }
     }
 }
 

@@ -7,7 +7,6 @@
 //! it.
 
 use std::io::ErrorKind;
-use std::net::TcpListener;
 use std::os::fd::AsFd;
 use std::time::Instant;
 
@@ -22,7 +21,7 @@ use crate::bell::Doorbell;
 use crate::counters::Counters;
 use crate::error::GuestError;
 use crate::limits::{PORT_TIMEOUT, WAIT_LOG_EVERY, WAIT_STEP};
-use crate::net::{BELL, Poll, STOP};
+use crate::net::{BELL, Listener, Poll, STOP};
 use crate::registers::{Registers, Unready, check_ready};
 use crate::setup::Setup;
 
@@ -53,7 +52,7 @@ pub(super) fn pause(stop: impl AsFd, time: Micros) -> Result<bool, GuestError> {
 }
 
 /// Listens on the payload address as soon as possible. Returns `None` if stopped first.
-pub(super) fn listen(setup: &Setup, stop: impl AsFd) -> Result<Option<TcpListener>, GuestError> {
+pub(crate) fn listen(setup: &Setup, stop: impl AsFd) -> Result<Option<Listener>, GuestError> {
     let (clock, mut logged) = (Clock(Instant::now()), LastLogged::default());
     let address = names::to_text(&setup.cluster.servers[setup.me.index()].payload);
     let mut free_at = clock.now();

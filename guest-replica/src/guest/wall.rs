@@ -15,6 +15,7 @@ use shared_registers::ids::Micros;
 use crate::limits::MEMORY_LOOK_EVERY;
 use crate::setup::Setup;
 use crate::store::Store;
+use crate::supply::Supply;
 use crate::vm;
 use turn::{Turn, Usage};
 
@@ -24,6 +25,7 @@ enum Kind {
     None = 0,
     Sandbox = 1,
     VirtualMachine = 2,
+    Emulator = 3,
 }
 
 pub(super) struct Wall {
@@ -42,16 +44,14 @@ pub(super) struct Wall {
 impl Wall {
     pub(super) fn new(setup: &Setup) -> Wall {
         let is_init = std::process::id() == 1 && setup.paths.dir() == Path::new(vm::FOLDER);
-        let kind = match (setup.is_sandboxed(), is_init) {
-            (true, _) => Kind::Sandbox,
-            (false, true) => Kind::VirtualMachine,
-            (false, false) => Kind::None,
+        let kind = match &*setup.supply {
+            Supply::Guard(_) => Kind::Sandbox,
+            Supply::Machine(devices) if devices.is_emulated => Kind::Emulator,
+            _ if is_init => Kind::VirtualMachine,
+            _ => Kind::None,
         };
         let memory = setup.supply.file(Request::Memory).ok().map(|(file, it)| (file, it.size));
-        let capacity = match kind {
-            Kind::Sandbox => memory.as_ref().map_or(0, |(_, limit)| *limit),
-            Kind::None | Kind::VirtualMachine => machine_memory(),
-        };
+        let capacity = memory.as_ref().map_or_else(machine_memory, |(_, limit)| *limit);
         let geometry = setup.cluster.geometry(setup.me);
         let registers = geometry.read_file_bytes() + geometry.write_file_bytes();
         Wall {

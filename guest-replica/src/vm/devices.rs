@@ -20,8 +20,6 @@ const SHARED_MEMORY: (&str, &str) = ("0x1af4", "0x1110");
 /// The slots on the first PCI bus that tell the write file's device from the read file's.
 const WRITE_SLOT: &str = "0000:00:10.0";
 const READ_SLOT: &str = "0000:00:11.0";
-/// The doorbell's name.
-const BELL_NAME: &str = "difato.bell";
 const DISKS: &str = "/sys/block";
 /// The serial number of the disk for snapshots.
 const DISK_NAME: &str = "difato.snapshots";
@@ -73,18 +71,18 @@ pub(super) fn registers() -> Result<Registers, VmError> {
     Ok(Registers { write: find(WRITE_SLOT, "write")?, read: find(READ_SLOT, "read")? })
 }
 
-/// Finds the doorbell's port. The console driver discovers ports asynchronously.
-pub(super) fn bell() -> Result<PathBuf, VmError> {
+/// Finds a port by its name. The console driver discovers ports asynchronously.
+pub(super) fn port(wanted: &str) -> Result<PathBuf, VmError> {
     let look = || {
         let mut ports = fs::read_dir(PORTS).ok()?.filter_map(Result::ok);
         let named = |path: PathBuf| {
             let name = fs::read_to_string(path.join("name")).unwrap_or_default();
-            (name.trim() == BELL_NAME).then_some(path)
+            (name.trim() == wanted).then_some(path)
         };
         let port = ports.find_map(|port| named(port.path()))?;
         Some(Path::new("/dev").join(port.file_name()?))
     };
-    wait_for(look).ok_or_else(|| VmError::Missing { what: format!("virtio port {BELL_NAME}") })
+    wait_for(look).ok_or_else(|| VmError::Missing { what: format!("virtio port {wanted}") })
 }
 
 /// Finds the snapshot disk, if there is a writable one. Its driver detects it while loading, so

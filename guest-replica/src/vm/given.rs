@@ -13,9 +13,9 @@ use super::VmError;
 
 const FOLDER: &str = "/given";
 /// The cluster's shared configuration.
-pub(super) const CLUSTER: &str = "cluster.toml";
+pub(crate) const CLUSTER: &str = "cluster.toml";
 /// This guest's keys.
-pub(super) const KEYS: &str = "guest.key";
+pub(crate) const KEYS: &str = "guest.key";
 const GUEST: &str = "guest.toml";
 
 /// Which guest this is: `guest.toml` from the host.

@@ -2,8 +2,9 @@
 //! this file, whereas they refuse unknown keys in `cluster.toml`.
 
 use std::io::ErrorKind;
+use std::path::PathBuf;
 
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use toml::Value;
 
 use super::{ConfigError, Paths, describe, text};
@@ -13,15 +14,21 @@ const HINT: &str =
 
 /// `server.toml`. Without the file, or without a key, the setting is off.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(deny_unknown_fields, default, remote = "Self")]
 #[non_exhaustive]
 pub struct ServerSettings {
     /// Whether the host follows each record with a tag (T1).
     pub record_tags: bool,
     /// With durability `disk`: whether the host always syncs a record before it leaves (R10).
     pub always_sync_first: bool,
-    /// The wall that the guard puts around the guest (W8).
+    /// The wall that the guard puts around the guest (W8), if the file names one.
+    #[serde(rename = "wall")]
+    pub isolation: Option<Isolation>,
+    /// The wall around the guest's process on the host. A virtual machine's is its relay.
+    #[serde(skip)]
     pub wall: Wall,
+    /// The folder with the kernel of a virtual machine (X10).
+    pub image: Option<PathBuf>,
     /// The memory limit of a sandboxed guest. The guard parses this and the following values.
     pub memory: Option<Value>,
     /// The disk limit of a sandboxed guest.
@@ -39,6 +46,42 @@ pub enum Wall {
     None,
     /// The guest has only the descriptors that its guard opens (W1 to W8).
     Sandbox,
+}
+
+/// What keeps a guest from its host, from the weakest to the strongest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Isolation {
+    /// See [`Wall::None`].
+    None,
+    /// A virtual machine without KVM. Only a trial falls back to it (X8).
+    #[serde(skip)]
+    Emulator,
+    /// See [`Wall::Sandbox`].
+    Sandbox,
+    /// A virtual machine under KVM (X1 to X12).
+    Vm,
+}
+
+impl From<Wall> for Isolation {
+    fn from(wall: Wall) -> Isolation {
+        if wall == Wall::None { Isolation::None } else { Isolation::Sandbox }
+    }
+}
+
+impl From<Isolation> for Wall {
+    fn from(isolation: Isolation) -> Wall {
+        if isolation == Isolation::None { Wall::None } else { Wall::Sandbox }
+    }
+}
+
+impl<'de> Deserialize<'de> for ServerSettings {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<ServerSettings, D::Error> {
+        // This is the derived function.
+        let read = ServerSettings::deserialize(from)?;
+        Ok(ServerSettings { wall: read.isolation.map_or(Wall::None, Wall::from), ..read })
+    }
 }
 
 impl ServerSettings {

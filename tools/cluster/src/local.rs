@@ -3,6 +3,7 @@
 pub(crate) mod first_commands;
 pub(crate) mod guest;
 pub mod load;
+pub(crate) mod machine;
 pub(crate) mod new_cluster;
 pub(crate) mod serving;
 pub mod supervisor;

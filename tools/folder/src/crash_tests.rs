@@ -11,7 +11,9 @@ use std::{fs, io};
 use anyhow::Result;
 use client::generation::HostSecret;
 use protocol::generation::{Origin, Plan, PlannedServer};
-use shared_registers::cluster::{Cluster, Paths, Retired, RetiredServer, ServerAddresses};
+use shared_registers::cluster::{
+    Cluster, Isolation, Paths, Retired, RetiredServer, ServerAddresses,
+};
 use shared_registers::crypto::ClusterId;
 use shared_registers::ids::{Micros, ServerId};
 use tempfile::TempDir;
@@ -86,6 +88,7 @@ fn create(dir: &Path, keys_expire: bool) -> Result<()> {
         dir,
         &if keys_expire { cluster.with_expiring_keys() } else { cluster },
         &signing,
+        Isolation::Sandbox,
     )
 }
 
@@ -159,6 +162,7 @@ impl Site {
             clients: clients::signed_list(&admin.paths).unwrap().text,
             settings: fs::read_to_string(admin.paths.cluster_toml()).unwrap(),
             always_sync_first: true,
+            server_settings: None,
         };
         let [trusted, payload] = ["127.0.0.1:1", "127.0.0.1:2"].map(String::from);
         let servers = vec![PlannedServer { trusted, payload, key: host.public() }];
@@ -219,7 +223,13 @@ fn a_server_is_exported_installed_and_erased() {
     site.lock().export_server(id, &mut bundle).unwrap();
     let host = site.dir.with_file_name("host");
     site.survives_crashes(|| {
-        server_bundle::install(&host, Input::new(Cursor::new(bundle.clone())).begin()?, id, None)
+        server_bundle::install(
+            &host,
+            Input::new(Cursor::new(bundle.clone())).begin()?,
+            id,
+            None,
+            |_| Ok(()),
+        )
     });
     site.survives_crashes(|| Folder::lock_host(&host)?.erase_server());
 }

@@ -21,7 +21,7 @@ use anyhow::{Context, Result, anyhow};
 use protocol::roster::GuestPublics;
 use protocol::signing::SigningKey;
 use shared_registers::cluster::{
-    ClientKeys, Cluster, GuestKeys, HostKeys, OperatorKeys, Paths, PeerKey,
+    ClientKeys, Cluster, GuestKeys, HostKeys, Isolation, OperatorKeys, Paths, PeerKey,
 };
 use shared_registers::crypto::Secret;
 use shared_registers::ids::{ClientId, ServerId};
@@ -98,9 +98,10 @@ const COORDINATION_EXPLANATION: &str = "\
 ";
 
 /// Creates the folder `dir` with a new cluster in it. `signing` has the clients' signing keys.
-pub fn create(dir: &Path, cluster: &Cluster, signing: &[Secret]) -> Result<()> {
+pub fn create(dir: &Path, cluster: &Cluster, signing: &[Secret], wall: Isolation) -> Result<()> {
     new_folder::create(dir, |paths| {
         write_all(paths, cluster, signing)?;
+        server_settings::write_new(paths, wall).context("cannot write server.toml")?;
         sync_all(paths.dir(), cluster.clients as usize)
             .context("cannot sync the new cluster to its disk")
     })
@@ -113,7 +114,6 @@ fn write_all(paths: &Paths, cluster: &Cluster, signing: &[Secret]) -> Result<()>
         if cluster.application == coordination::NAME { COORDINATION_EXPLANATION } else { "" };
     add_file(paths, &path, format!("{EXPLANATION}{more}{description}").as_bytes())
         .with_context(|| format!("cannot write {}", path.display()))?;
-    server_settings::write_new(paths).context("cannot write server.toml")?;
     let (n, clients) = (cluster.n(), cluster.clients as usize);
     let orders = secret_table(n, clients)?;
     let replies = secret_table(n, clients)?;

@@ -106,7 +106,9 @@ impl Folder {
             key.is_file() && key.uid() == folder.uid() && key.gid() != 0 && key.mode() & 0o040 != 0
         };
         let shared = keys.flat_map(|key| key.metadata()).filter(is_shared);
-        let groups = BTreeSet::from_iter(shared.map(|key| key.gid()));
+        // A server's unit has this group too. A new host tries its wall with it.
+        let kvm = Path::new("/dev/kvm").metadata().ok().filter(|device| device.gid() != 0);
+        let groups = BTreeSet::from_iter(shared.chain(kvm).map(|file| file.gid()));
         become_owner(&folder, &Vec::from_iter(groups.into_iter().map(Gid::from_raw)))
             .and_then(|()| link.map_or(Ok(()), |link| become_owner(&link, &[])))
             .context("cannot become the owner of the cluster's folder")

@@ -91,7 +91,8 @@ impl SwitchLock {
         add_file(&paths, &paths.cluster_toml(), settings.as_bytes())?;
         if !self.paths.server_toml().exists() {
             // A server without the file has had the setting off.
-            server_settings::write(&paths, !stays && file.attachment.always_sync_first)?;
+            let chosen = file.attachment.server_settings.as_deref().filter(|_| !stays);
+            server_settings::write(&paths, chosen, !stays && file.attachment.always_sync_first)?;
         }
         if file.plan().origin == Origin::Nothing {
             creation::mark_fresh(&paths, me)?;

@@ -62,10 +62,17 @@ impl LockedFolder {
 }
 
 /// Creates the folder `dir` from the bundle of server `id`, for `owner` or for this user.
-pub fn install(dir: &Path, bundle: Bundle<'_>, id: ServerId, owner: Option<&User>) -> Result<()> {
+pub fn install(
+    dir: &Path,
+    bundle: Bundle<'_>,
+    id: ServerId,
+    owner: Option<&User>,
+    check_host: fn(&Paths) -> Result<()>,
+) -> Result<()> {
     new_folder::create(dir, |paths| {
         bundle.unpack(paths)?;
         check_files(paths, id)?;
+        check_host(paths)?;
         let folder = Folder::lock(paths.dir())?;
         folder.finish_list()?;
         folder.remove_fixed_keys()?;

@@ -2,19 +2,21 @@
 
 use std::io;
 
-use shared_registers::cluster::{Paths, ServerSettings};
+use anyhow::Result;
+use shared_registers::cluster::{Isolation, Paths, ServerSettings};
 
+use crate::files::read_text;
 use crate::new_folder::add_file;
 
 const NEW: &str = "\
 # Settings of the DifATo server on this machine. Copy this file to each host. Hosts may differ.
 # After a change, restart the server. See docs/configuration.md.
 
-# What keeps the guest from its host: \"sandbox\", or \"none\". Virtual machines ignore this.
+# What keeps the guest from its host: \"sandbox\", \"vm\" (QEMU and KVM), or \"none\".
 wall = \"sandbox\"
 
-# The limits of a sandboxed guest. By default it gets half of the memory and of the free space. It
-# never gets less than the stored state needs.
+# The guest's limits. By default it gets half of the memory, and half of the free space or, in a
+# virtual machine, twice its memory. It never gets less than the stored state needs.
 # memory = \"4GiB\"
 # disk = \"20GiB\"
 
@@ -29,14 +31,47 @@ record_tags = true
 # another is away, and a request waits for one sync instead of two.
 ";
 
-pub(crate) fn write_new(paths: &Paths) -> io::Result<()> {
-    write(paths, true)
+fn default_text(always_sync_first: bool) -> String {
+    format!("{NEW}always_sync_first = {always_sync_first}\n")
 }
 
-/// Writes the settings of a server that continues a cluster, and keeps that cluster's mode (R10).
-pub(crate) fn write(paths: &Paths, always_sync_first: bool) -> io::Result<()> {
-    let text = format!("{NEW}always_sync_first = {always_sync_first}\n");
+/// A wall's word in `server.toml`.
+pub fn wall_name(wall: Isolation) -> &'static str {
+    match wall {
+        Isolation::None => "none",
+        Isolation::Sandbox => "sandbox",
+        _ => "vm",
+    }
+}
+
+pub(crate) fn write_new(paths: &Paths, wall: Isolation) -> io::Result<()> {
+    let line = format!("wall = \"{}\"", wall_name(wall));
+    write(paths, Some(&default_text(true).replace("wall = \"sandbox\"", &line)), true)
+}
+
+/// Writes the settings of a server that continues a cluster: those that were [`chosen`] for it
+/// (X12), or else the defaults in its mode (R10).
+pub(crate) fn write(
+    paths: &Paths,
+    chosen: Option<&str>,
+    always_sync_first: bool,
+) -> io::Result<()> {
+    let text = chosen.map_or_else(|| default_text(always_sync_first), str::to_owned);
     add_file(paths, &paths.server_toml(), text.as_bytes())
+}
+
+/// The text of a folder's settings, if they name a wall and are not the defaults.
+pub fn chosen(paths: &Paths) -> Result<Option<String>> {
+    let settings = ServerSettings::load(paths)?;
+    let defaults: ServerSettings = toml::from_str(&default_text(settings.always_sync_first))?;
+    let is_chosen = settings.isolation.is_some() && settings != defaults;
+    is_chosen.then(|| read_text(&paths.server_toml())).transpose()
+}
+
+/// The wall of a server with these [`chosen`] settings.
+pub fn wall_of(chosen: Option<&str>) -> Isolation {
+    let settings = chosen.and_then(|text| toml::from_str::<ServerSettings>(text).ok());
+    settings.and_then(|it| it.isolation).unwrap_or(Isolation::Sandbox)
 }
 
 /// The mode in a folder. A mistake in the file must not prevent a backup, so it gives the default.

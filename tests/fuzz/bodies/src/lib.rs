@@ -21,6 +21,7 @@
 //! | `coordination` | the coordination service, beside a twin that is restored from snapshots |
 //! | `etcd_files` | etcd's snapshot files |
 //! | `etcd` | the etcd API: protobuf, JSON, the framing of gRPC, the repair of `:authority` |
+//! | `relay_frames` | the relay of a virtual machine's connections |
 //! | `drafts` | helpers for nearly valid bodies and requests |
 //!
 //! The stateful targets parse their input as a sequence of actions, using `arbitrary`. A small
@@ -39,6 +40,7 @@ mod guests;
 mod handshake;
 mod host;
 mod listener;
+mod relay_frames;
 mod session;
 mod snapshots;
 
@@ -71,6 +73,7 @@ pub const TARGETS: &[Target] = &[
     ("etcd_grpc", etcd::grpc),
     ("etcd_authority", etcd::authority),
     ("etcd_snapshot", etcd_files::run),
+    ("relay_frames", relay_frames::run),
 ];
 
 /// Runs the target with this name.

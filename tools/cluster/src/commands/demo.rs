@@ -20,7 +20,7 @@ use anyhow::{Context, Result, bail, ensure};
 use client::{Client, Message};
 use protocol::messages::Status;
 use serde_json::{Value, json};
-use shared_registers::cluster::{Cluster, Wall};
+use shared_registers::cluster::{Cluster, Isolation};
 use shared_registers::crypto::ClusterId;
 use shared_registers::ids::{OrderNumber, ServerId, Term};
 use tokio::signal::unix::{SignalKind, signal};
@@ -89,11 +89,11 @@ async fn demo(args: &DemoArgs, print: Print) -> Result<Value> {
     let defaults = Cluster::new(ClusterId([0; 32]), spec.f, 1, spec.application, Vec::new());
     args.measure.payloads.iter().try_for_each(|shape| shape.check(&defaults))?;
 
-    let break_in = break_in::show(spec.f, print).await?;
+    let break_in = break_in::show(spec.f, args.wall.into(), print).await?;
 
     // If the kernel has no sandbox, one warning is enough.
-    let wall = if break_in.sandbox { Wall::Sandbox } else { Wall::None };
-    let mut cluster = TempCluster::start(&Spec { wall, ..spec }).await?;
+    let wall = if break_in.sandbox { args.wall.into() } else { Isolation::None };
+    let mut cluster = TempCluster::start_behind(wall, &spec).await?;
     let config = &cluster.operator.cluster;
     let group = Group::connect(cluster.dir(), config, (SENDER, 1), Meter::of_load())?;
 
@@ -107,6 +107,9 @@ async fn demo(args: &DemoArgs, print: Print) -> Result<Value> {
         rows.push(measure_load(&group, *shape, args.measure.requests, &mut last).await?);
     }
     print(&render(&rows))?;
+    if cluster.supervisor.isolation() == Isolation::Emulator {
+        print("These are the times of an emulator. They say nothing about KVM.")?;
+    }
 
     let failover = kill_the_sequencer(&mut cluster, group.first(), &mut last, print).await?;
 

@@ -20,6 +20,7 @@ pub mod change;
 mod description;
 pub(crate) mod finish;
 mod lost_folder;
+mod new_settings;
 pub(crate) mod offer;
 pub mod planning;
 mod readiness;

@@ -47,6 +47,7 @@ pub fn run(mut args: InitArgs) -> Result<()> {
         client_auth: args.client_auth.into(),
         spin_us: args.spin_us,
         fixed_keys: args.fixed_keys,
+        wall: args.wall.into(),
     };
     let cluster = new_cluster::create(&dir, &wanted)?;
     if cluster.application == coordination::NAME && wanted.durability == Durability::Process {

@@ -23,7 +23,7 @@ use cluster_folder::retired;
 use guest_replica::Crash;
 use serde_json::json;
 use shared_registers::advice::unset_durability;
-use shared_registers::cluster::{Cluster, OperatorKeys, Paths, Wall, load_keys};
+use shared_registers::cluster::{Cluster, Isolation, OperatorKeys, Paths, load_keys};
 use shared_registers::ids::ServerId;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -41,7 +41,7 @@ struct Settings {
     /// By server id.
     retired: Vec<bool>,
     /// What the guards in the folder enforce, by server id.
-    enforced: Vec<Option<Wall>>,
+    enforced: Vec<Option<Isolation>>,
     /// What the write files in the folder say, by server id.
     crashes: Vec<Option<Crash>>,
     durability_unset: bool,

@@ -12,7 +12,7 @@ use shared_registers::ids::ServerId;
 use crate::addresses;
 use crate::health::liars::Lie;
 use crate::health::snapshot::Snapshot;
-use crate::health::walls::{SET_WALL, Source, WallKind, without_wall};
+use crate::health::walls::{SET_WALL, Source, WallKind, has_wall_vm, without_wall};
 use crate::health::warnings::Warning;
 use crate::health::{Cause, Problem, SEALED};
 use crate::remote::next_steps;
@@ -197,7 +197,10 @@ struct Machine {
 impl Machine {
     fn new(now: &Snapshot, id: ServerId, dir: &Path, server: &ServerAddresses) -> Machine {
         // A silent server does not tell its wall, so it is taken to be like most others.
-        let machines = now.walls.iter().filter(|wall| wall.kind == WallKind::VirtualMachine);
+        let machines = now.servers().filter(|(id, status)| {
+            now.walls[id.index()].kind == WallKind::VirtualMachine
+                && !status.is_some_and(has_wall_vm)
+        });
         let is_virtual = 2 * machines.count() > now.reports.iter().flatten().count();
         let runner = match addresses::is_local(&server.trusted) {
             true if Paths::new(dir).logs().is_dir() => Runner::ClusterUp,

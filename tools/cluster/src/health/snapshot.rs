@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use guest_replica::Crash;
 use protocol::messages::Status;
-use shared_registers::cluster::Wall;
+use shared_registers::cluster::Isolation;
 use shared_registers::ids::{ServerId, Term};
 
 use crate::health;
@@ -42,7 +42,7 @@ impl Snapshot {
         reports: Vec<StatusReport>,
         orders: Result<(), Trouble>,
         retired: Vec<bool>,
-        enforced: &[Option<Wall>],
+        enforced: &[Option<Isolation>],
         durability_unset: bool,
     ) -> Snapshot {
         let problems = health::problems(&reports, |id| retired[id.index()]);

@@ -8,7 +8,7 @@ use std::fmt;
 
 use protocol::messages::Status;
 use serde::Serialize;
-use shared_registers::cluster::{Paths, Wall};
+use shared_registers::cluster::{Isolation, Paths};
 use shared_registers::ids::ServerId;
 
 use crate::health::StatusReport;
@@ -26,6 +26,7 @@ pub(crate) enum WallKind {
     None,
     Sandbox,
     VirtualMachine,
+    Emulator,
     Unknown,
 }
 
@@ -45,6 +46,7 @@ impl From<WallKind> for &str {
             WallKind::None => "none",
             WallKind::Sandbox => "sandbox",
             WallKind::VirtualMachine => "vm",
+            WallKind::Emulator => "emulator",
             WallKind::Unknown => "unknown",
         }
     }
@@ -69,15 +71,18 @@ pub(crate) struct ServerWall {
 }
 
 impl ServerWall {
-    fn new(enforced: Option<Wall>, report: &StatusReport) -> ServerWall {
+    fn new(enforced: Option<Isolation>, report: &StatusReport) -> ServerWall {
         let claim = report.as_ref().ok().and_then(|status| status.wall());
         let (kind, source) = match (enforced, claim) {
-            (Some(Wall::Sandbox), _) => (WallKind::Sandbox, Source::Guard),
-            (Some(Wall::None), _) => (WallKind::None, Source::Guard),
+            (Some(Isolation::Sandbox), _) => (WallKind::Sandbox, Source::Guard),
+            (Some(Isolation::None), _) => (WallKind::None, Source::Guard),
+            (Some(Isolation::Vm), _) => (WallKind::VirtualMachine, Source::Guard),
+            (Some(Isolation::Emulator), _) => (WallKind::Emulator, Source::Guard),
             (None, Some(0)) => (WallKind::None, Source::Guest),
             (None, Some(1)) => (WallKind::Sandbox, Source::Guest),
             (None, Some(2)) => (WallKind::VirtualMachine, Source::Guest),
-            (None, _) => (WallKind::Unknown, Source::Nobody),
+            (None, Some(3)) => (WallKind::Emulator, Source::Guest),
+            _ => (WallKind::Unknown, Source::Nobody),
         };
         ServerWall { kind, source }
     }
@@ -88,6 +93,7 @@ impl fmt::Display for ServerWall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.kind.into())?;
         f.write_str(match self.source {
+            _ if self.kind == WallKind::Emulator => " (no KVM)",
             Source::Guard if self.kind != WallKind::None => " (enforced)",
             Source::Guest => " (claimed)",
             _ => "",
@@ -96,14 +102,19 @@ impl fmt::Display for ServerWall {
 }
 
 /// What the guards that run in this folder enforce, by server id.
-pub(crate) fn enforced(paths: &Paths, n: usize) -> Vec<Option<Wall>> {
-    ServerId::all(n).map(|id| guard::report::running_wall(paths, id)).collect()
+pub(crate) fn enforced(paths: &Paths, n: usize) -> Vec<Option<Isolation>> {
+    ServerId::all(n).map(|id| guard::report::running_isolation(paths, id)).collect()
 }
 
 /// Each server's wall, by server id. A guard's report always beats its guest's.
-pub(crate) fn find(enforced: &[Option<Wall>], reports: &[StatusReport]) -> Vec<ServerWall> {
+pub(crate) fn find(enforced: &[Option<Isolation>], reports: &[StatusReport]) -> Vec<ServerWall> {
     let of = |(id, report)| ServerWall::new(enforced.get(id).copied().flatten(), report);
     reports.iter().enumerate().map(of).collect()
+}
+
+/// Whether a guest claims `wall = "vm"`. One that `vm/run-guest` has started knows no limit.
+pub(crate) fn has_wall_vm(status: &Status) -> bool {
+    status.wall() == Some(2) && status.memory_limit_bytes() > Some(0)
 }
 
 /// The servers without a wall, as "server 1 has" or "servers 1, 2 have".
@@ -163,8 +174,8 @@ pub(crate) mod tests {
         let reports = [&claims[..], &[Ok(reporting(&[])), Err(StatusError::TimedOut)]].concat();
         let shown =
             |enforced| Vec::from_iter(find(&[enforced; 6], &reports).iter().map(|w| w.to_string()));
-        assert_eq!(shown(Some(Wall::None)), ["none"; 6]);
-        assert_eq!(shown(Some(Wall::Sandbox)), ["sandbox (enforced)"; 6]);
+        assert_eq!(shown(Some(Isolation::None)), ["none"; 6]);
+        assert_eq!(shown(Some(Isolation::Sandbox)), ["sandbox (enforced)"; 6]);
         let claimed = ["none (claimed)", "sandbox (claimed)", "vm (claimed)"];
         assert_eq!(shown(None), [claimed, ["unknown"; 3]].concat());
     }

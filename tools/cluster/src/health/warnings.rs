@@ -14,7 +14,7 @@ use shared_registers::ids::ServerId;
 use shared_registers::limits::SLOW_SYNC_MS;
 
 use crate::health::counters::Counters;
-use crate::health::walls::{Resource, ServerWall, WallKind};
+use crate::health::walls::{Resource, ServerWall, WallKind, has_wall_vm};
 use crate::health::{StatusReport, fixed_keys, large_limits, repairs, usage};
 
 /// A space, or a guest's memory or disk, is reported from this percentage on.
@@ -48,8 +48,9 @@ pub(crate) fn find(
         || reports.iter().enumerate().filter_map(|(id, got)| Some((id, got.as_ref().ok()?)));
     let mut all = Vec::from_iter(answers().filter_map(|(id, status)| slow_disk(id, status)));
     for (id, status) in answers() {
+        let has_script = walls[id].kind == WallKind::VirtualMachine && !has_wall_vm(status);
         let resources = Resource::reported_by(status).into_iter();
-        all.extend(resources.filter_map(|resource| near_limit(id, resource, walls[id])));
+        all.extend(resources.filter_map(|resource| near_limit(id, resource, has_script)));
         all.extend(repairs::warnings(
             ServerId(id as u16),
             reports.len(),
@@ -128,12 +129,12 @@ fn slow_disk(id: usize, status: &Status) -> Option<Warning> {
     })
 }
 
-fn near_limit(id: usize, resource: Resource, wall: ServerWall) -> Option<Warning> {
+fn near_limit(id: usize, resource: Resource, has_script: bool) -> Option<Warning> {
     let percent = resource.percent().filter(|percent| *percent >= NEARLY_FULL)?;
     let (name, used, limit) = (resource.name, resource.used?, resource.limit?);
-    let remedy = match wall.kind {
-        WallKind::VirtualMachine => format!("give its virtual machine more {name}"),
-        _ => format!("raise `{name}` in its server.toml, and restart the server"),
+    let remedy = match has_script {
+        true => format!("give its virtual machine more {name}"),
+        false => format!("raise `{name}` in its server.toml, and restart the server"),
     };
     Some(Warning {
         what: format!("the guest of server {id} uses {percent}% of its {name} limit"),
@@ -166,7 +167,7 @@ fn full(name: &str, usage: &Usage) -> Option<Warning> {
 
 #[cfg(test)]
 mod tests {
-    use shared_registers::cluster::Wall;
+    use shared_registers::cluster::Isolation;
 
     use super::*;
     use crate::health::walls;
@@ -180,7 +181,7 @@ mod tests {
             &[("disk_bytes", u64::MAX), ("disk_limit_bytes", u64::MAX), ("wall", 2)],
         ];
         let reports = reports.map(|said| Ok(reporting(said)));
-        let walls = walls::find(&[Some(Wall::Sandbox); 3], &reports);
+        let walls = walls::find(&[Some(Isolation::Sandbox); 3], &reports);
         let found = Vec::from_iter(find(&reports, &walls, false).iter().map(Warning::to_string));
         let [memory, disk, _fixed_keys] = &found[..] else { panic!("{found:?}") };
         assert!(memory.contains("server 1 uses 80%") && memory.contains("`memory` in"), "{memory}");

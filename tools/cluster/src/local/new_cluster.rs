@@ -9,7 +9,9 @@ use anyhow::{Context, Result};
 use cluster_folder::creation;
 use cluster_folder::creation::{random, secret_table};
 use protocol::lanes::sharing_from_the_start;
-use shared_registers::cluster::{ClientAuth, Cluster, Durability, ServerAddresses, names};
+use shared_registers::cluster::{
+    ClientAuth, Cluster, Durability, Isolation, ServerAddresses, names,
+};
 use shared_registers::crypto::{ClusterId, Secret};
 
 use crate::error::bad_input;
@@ -34,6 +36,8 @@ pub(crate) struct ClusterSettings {
     pub(crate) spin_us: u64,
     /// Whether guests get keys that never expire.
     pub(crate) fixed_keys: bool,
+    /// What keeps the guests from their hosts.
+    pub(crate) wall: Isolation,
 }
 
 /// Creates the folder `dir` with a new cluster in it.
@@ -43,7 +47,7 @@ pub(crate) fn create(dir: &Path, wanted: &ClusterSettings) -> Result<Cluster> {
     if cluster.application == coordination::NAME {
         configure_coordination(&mut cluster, &signing);
     }
-    creation::create(dir, &cluster, &signing)?;
+    creation::create(dir, &cluster, &signing, wanted.wall)?;
     Ok(cluster)
 }
 
@@ -141,6 +145,7 @@ mod tests {
             client_auth,
             spin_us: 0,
             fixed_keys: false,
+            wall: Isolation::Sandbox,
         }
     }
 

@@ -16,8 +16,6 @@ use crate::session::Operator;
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The time limit for a status query.
 pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_millis(400);
-/// The time in which a new cluster must start.
-pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The health of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,8 +71,8 @@ pub async fn until_serving(supervisor: &mut Supervisor, operator: &Operator) -> 
         if state == State::Healthy {
             return Ok(());
         }
-        if started.elapsed() > START_TIMEOUT {
-            bail!("not serving after {} s: {state}", START_TIMEOUT.as_secs());
+        if started.elapsed() > supervisor.start_timeout() {
+            bail!("not serving after {} s: {state}", supervisor.start_timeout().as_secs());
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -18,6 +18,7 @@ use std::ffi::OsString;
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use cluster_folder::{Folder, Lock};
@@ -33,9 +34,10 @@ use guard::server::{Exit, Server};
 use guard::settings::Settings;
 use log::Log;
 use nix::sys::signal::Signal;
-use shared_registers::cluster::{Cluster, Paths, Wall};
+use shared_registers::cluster::{Cluster, Isolation, Paths, Wall};
 use shared_registers::ids::ServerId;
 
+use crate::local::machine;
 use crate::output;
 
 const ROLES: [Role; 2] = [Role::HostAgent, Role::GuestReplica];
@@ -131,6 +133,7 @@ pub struct Supervisor {
     /// This field is first, so that the processes are killed before the lock is released.
     members: Vec<Member>,
     dir: PathBuf,
+    isolation: Isolation,
     _lock: Lock,
 }
 
@@ -148,24 +151,35 @@ impl Supervisor {
         let mut this = Supervisor {
             members: Vec::new(),
             dir: dir.to_owned(),
+            isolation: Isolation::None,
             _lock: Folder::lock_processes(&paths)?,
         };
         let mut settings = Settings::default();
         settings.wall = wall;
         let mut settings = settings.or_file(&paths)?;
-        let can_lock = programs.len() < cluster.n() && settings.wall == Some(Wall::Sandbox);
+        let is_vm = settings.isolation == Some(Isolation::Vm);
+        let machine = is_vm.then(|| machine::for_trial(&paths)).transpose()?;
+        let unwalled = programs.values().filter(|program| program.subcommand.is_none()).count();
+        let can_lock = unwalled < cluster.n() && settings.wall == Some(Wall::Sandbox);
         if let Some(Err(why)) = can_lock.then(check_kernel) {
             output::eprint_nonblocking(&format!("warning: {why}; the guests run without a wall"));
             settings.wall = Some(Wall::None);
         }
+        this.isolation = match &machine {
+            Some(machine) if machine.is_emulated => Isolation::Emulator,
+            Some(_) => Isolation::Vm,
+            None => settings.wall.unwrap_or_default().into(),
+        };
         // If this fails, opening each log fails too, and that is reported.
         let _ = DirBuilder::new().mode(0o700).recursive(true).create(paths.logs());
         for id in ServerId::all(cluster.n()) {
             let logs = ROLES.map(|role| open_log(&paths, role, id));
             let host = Program::this(Role::HostAgent)?.launch(dir, id, &logs[0])?;
             let guest = Program::this(Role::GuestReplica)?.launch(dir, id, &logs[1])?;
-            let server =
+            let mut server =
                 Server::new((&paths, cluster, id), Some(host), guest, settings.rejuvenate)?;
+            server.set_machine(machine.clone());
+            settings.keep_wall(&paths, id)?;
             let shared = |sandbox| Sandbox { servers: cluster.n() as u64, ..sandbox };
             let sandbox = settings.sandbox(&paths, cluster, id).map(shared);
             this.members.push(Member {
@@ -185,7 +199,21 @@ impl Supervisor {
 
     /// The wall around the guests that can have one.
     pub fn wall(&self) -> Wall {
-        if self.members.iter().any(|it| it.sandbox.is_some()) { Wall::Sandbox } else { Wall::None }
+        self.isolation.into()
+    }
+
+    /// As [`Self::wall`], but it tells virtual machines from the sandbox.
+    pub fn isolation(&self) -> Isolation {
+        self.isolation
+    }
+
+    pub(crate) fn has_machines(&self) -> bool {
+        matches!(self.isolation, Isolation::Vm | Isolation::Emulator)
+    }
+
+    /// The time in which a new cluster must start.
+    pub(crate) fn start_timeout(&self) -> Duration {
+        Duration::from_secs(if self.has_machines() { 180 } else { 20 })
     }
 
     /// Chooses what the next [start](Self::start_again) of a guest runs. `None` is this program.
@@ -196,12 +224,14 @@ impl Supervisor {
     /// Starts a process, which must not be running. Call this on the main thread, like
     /// [`Self::start`].
     pub fn start_again(&mut self, role: Role, id: ServerId) -> Result<()> {
+        let has_machines = self.has_machines();
         let Member { server, logs, sandbox, program, .. } = &mut self.members[id.index()];
         if role == Role::GuestReplica {
             let program = program.clone().map_or_else(|| Program::this(role), Ok)?;
             let launch = server.guest_launch();
             *launch = program.launch(&self.dir, id, &logs[role as usize])?;
-            launch.sandbox = sandbox.clone().filter(|_| program.subcommand.is_some());
+            launch.sandbox =
+                sandbox.clone().filter(|_| has_machines || program.subcommand.is_some());
         }
         logs[role as usize].begin_run();
         server.start(role, &mut print).with_context(|| format!("cannot start {role} {id}"))

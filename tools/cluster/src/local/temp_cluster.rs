@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use client::StatusError;
 use protocol::messages::Status;
-use shared_registers::cluster::{ClientAuth, Durability, Wall};
+use shared_registers::cluster::{ClientAuth, Durability, Isolation, Wall};
 use shared_registers::ids::{ServerId, Term};
 use tempfile::TempDir;
 use tokio::time::sleep;
@@ -72,6 +72,11 @@ impl TempCluster {
     /// Makes a cluster, starts it, and waits until all its servers serve. To be called on the main
     /// thread (see [`Supervisor::start`]).
     pub async fn start(spec: &Spec) -> Result<TempCluster> {
+        TempCluster::start_behind(spec.wall.into(), spec).await
+    }
+
+    /// As [`TempCluster::start`], with this wall in place of the one in `spec`.
+    pub async fn start_behind(wall: Isolation, spec: &Spec) -> Result<TempCluster> {
         let folder = tempfile::Builder::new()
             .prefix("difato-")
             .tempdir()
@@ -87,13 +92,23 @@ impl TempCluster {
             client_auth: spec.client_auth,
             spin_us: spec.spin_us,
             fixed_keys: false,
+            wall,
         };
         let cluster = new_cluster::create(&dir, &wanted)?;
         let operator = Operator::load(&dir)?;
-        let supervisor = Supervisor::start(&dir, &cluster, &spec.programs, Some(spec.wall))?;
+        let supervisor = Supervisor::start(&dir, &cluster, &spec.programs, None)?;
         let mut this = TempCluster { supervisor, operator, dir, folder };
         serving::until_serving(&mut this.supervisor, &this.operator).await?;
         Ok(this)
+    }
+
+    /// The name of a measurement here. No emulator's figure may pass for one of KVM.
+    pub fn label(&self, scenario: &str) -> String {
+        match self.supervisor.isolation() {
+            Isolation::Vm => format!("{scenario}, under KVM"),
+            Isolation::Emulator => format!("{scenario}, emulated"),
+            _ => scenario.to_owned(),
+        }
     }
 
     /// The cluster's folder.

@@ -70,6 +70,9 @@ pub struct Header {
     /// That setting of `server.toml`. Earlier releases leave it out.
     #[serde(default)]
     pub always_sync_first: bool,
+    /// The whole `server.toml`, unless it has the defaults.
+    #[serde(default)]
+    pub server_settings: Option<String>,
 }
 
 /// The contents of a backup.
@@ -230,6 +233,7 @@ mod tests {
                 keys,
                 publics: None,
                 always_sync_first: true,
+                server_settings: None,
             },
             config: ClusterText::new(&config).unwrap(),
             key_contents: vec![b"key".to_vec().into()],

@@ -63,7 +63,7 @@ pub fn create(dir: &Path, cluster: &Cluster, archive: &Archive, time: Micros) ->
 fn write_all(paths: &Paths, cluster: &Cluster, archive: &Archive, time: Micros) -> io::Result<()> {
     let Archive { header, config, key_contents, snapshot, .. } = archive;
     add_file(paths, &paths.cluster_toml(), config.as_bytes())?;
-    server_settings::write(paths, header.always_sync_first)?;
+    server_settings::write(paths, header.server_settings.as_deref(), header.always_sync_first)?;
     if let Some(text) = &header.clients {
         add_file(paths, &directory::path(paths), text.as_bytes())?;
     }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use guest_replica::sandbox::Step;
 
-use crate::commands::init::args::MAX_F;
+use crate::commands::init::args::{MAX_F, WallName};
 use crate::local::load::args::Measure;
 
 /// `difato demo`.
@@ -15,6 +15,9 @@ pub struct DemoArgs {
     #[arg(long, value_name = "F", default_value_t = 1,
           value_parser = clap::value_parser!(u16).range(1..=MAX_F))]
     pub(crate) f: u16,
+    /// What keeps each guest from its host. Without KVM, `vm` falls back to the emulator.
+    #[arg(long, value_enum, default_value_t, conflicts_with = "web")]
+    pub(crate) wall: WallName,
     /// What is measured.
     #[command(flatten)]
     pub(crate) measure: Measure,

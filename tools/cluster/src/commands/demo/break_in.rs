@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use client::{Ignored, name_liars};
 use coordination_client::{Coordination, DEFAULT_SPACE, lock_key};
 use serde::Serialize;
-use shared_registers::cluster::Wall;
+use shared_registers::cluster::{Isolation, Wall};
 use shared_registers::ids::ServerId;
 use tokio::time::{sleep, timeout};
 
@@ -42,15 +42,20 @@ pub(super) struct BreakIn {
     key_error: Option<String>,
 }
 
-pub(super) async fn show(f: usize, print: Print) -> Result<BreakIn> {
+pub(super) async fn show(f: usize, wall: Isolation, print: Print) -> Result<BreakIn> {
     let spec = Spec { application: coordination::NAME, ..Spec::new(f, RIVAL + 1) };
-    let mut cluster = TempCluster::start(&spec).await?;
+    let mut cluster = TempCluster::start_behind(wall, &spec).await?;
     let sandbox = cluster.supervisor.wall() == Wall::Sandbox;
     print(&format!(
         "{} servers are running on this machine. They survive a break-in at {f} of them.\nEach \
          has a guest, which does the work{}, and a small host, which keeps the keys.\n",
         cluster.operator.cluster.n(),
-        if sandbox { " in a sandbox" } else { "" }
+        match cluster.supervisor.isolation() {
+            Isolation::Sandbox => " in a sandbox",
+            Isolation::Vm => " in a KVM machine",
+            Isolation::Emulator => " in an emulated machine",
+            _ => "",
+        }
     ))?;
 
     let holder = Coordination::connect(cluster.dir(), Some(HOLDER))?;

@@ -45,7 +45,9 @@ pub(super) fn program(dir: &Path) -> Result<Program> {
 
 /// Runs `difato demo-liar`.
 pub fn run(LiarArgs { dir, id, sandbox: step }: LiarArgs) -> Result<()> {
-    if !belongs_to_the_parent_demo(&dir) {
+    // The step that has prepared a machine has passed this check.
+    let is_in_machine = step.is_some() && guest_replica::machine::is_init();
+    if !is_in_machine && !belongs_to_the_parent_demo(&dir) {
         return Err(bad_input(
             "this guest runs only in the temporary cluster of the `difato demo` that starts it",
         ));

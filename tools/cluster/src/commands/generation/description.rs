@@ -1,6 +1,7 @@
 //! Tells the operator what a plan will do.
 
 use cluster_folder::plan_file::PlanFile;
+use cluster_folder::server_settings::{wall_name, wall_of};
 use protocol::generation::Origin;
 use shared_registers::cluster::{Cluster, Durability};
 
@@ -64,6 +65,10 @@ pub(super) fn describe(file: &PlanFile, present: &Cluster) -> String {
         file.new.limits.durability == Durability::Disk && !file.attachment.always_sync_first;
     if is_quick && file.attachment.stays.contains(&false) {
         text += "\nNew machines get `always_sync_first = false`, as in this folder.";
+    }
+    if file.attachment.stays.contains(&false) {
+        let wall = wall_name(wall_of(file.attachment.server_settings.as_deref()));
+        text += &format!("\nNew machines get `wall = \"{wall}\"`.");
     }
     if file.needs_seal() {
         text += &format!("\n{}", describe_pause(file));

@@ -22,7 +22,7 @@ use super::args::PlanArgs;
 use super::offer::{Offer, PresentServer, settings_digest};
 use super::{replaced, sealing};
 use crate::commands::generation::description::describe;
-use crate::commands::generation::lost_folder;
+use crate::commands::generation::{lost_folder, new_settings};
 use crate::error::bad_input;
 use crate::remote::{ssh, unit};
 use crate::session::Operator;
@@ -112,6 +112,10 @@ pub(super) fn make(
         clients: list.text,
         settings: decode(settings.as_bytes()).map_err(bad_input)?,
         always_sync_first: server_settings::always_syncs_first(&admin.paths),
+        server_settings: match offers.iter().all(stays) {
+            true => None,
+            false => new_settings::choose(admin, backup)?,
+        },
     };
     let server = |Offer { key, trusted, payload, .. }: &Offer| PlannedServer {
         trusted: trusted.clone(),

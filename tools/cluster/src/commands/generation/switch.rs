@@ -26,6 +26,7 @@ use shared_registers::ids::{Micros, OrderNumber, ServerId};
 use super::args::SwitchArgs;
 use super::readiness;
 use crate::error::{Exit, bad_input};
+use crate::local::machine;
 use crate::output;
 use crate::remote::unit::UNIT;
 
@@ -217,6 +218,7 @@ impl<'a> Next<'a> {
 
     fn build(&self, source: Source, lock: &SwitchLock, is_late: &dyn Fn() -> bool) -> Result<()> {
         let next = lock.begin(self.file, (self.me, &self.secret), self.old.is_some())?;
+        machine::check_host(&next.paths)?;
         match (source, &self.old) {
             (Source::Backup(backup), _) => next.restore(&backup)?,
             (Source::Seal, Some(old)) => {

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-use shared_registers::cluster::{ClientAuth, Durability, MAX_SPIN_US, names};
+use shared_registers::cluster::{ClientAuth, Durability, Isolation, MAX_SPIN_US, names};
 use shared_registers::limits::{MAX_CLIENTS, MAX_SERVERS};
 
 use crate::environment;
@@ -54,9 +54,32 @@ pub struct InitArgs {
     /// clients.
     #[arg(long)]
     pub(crate) fixed_keys: bool,
+    /// What keeps each guest from its host.
+    #[arg(long, value_enum, default_value_t)]
+    pub(crate) wall: WallName,
     /// Describe the new cluster as a JSON object.
     #[arg(long)]
     pub(crate) json: bool,
+}
+
+/// `--wall`.
+#[derive(Clone, Copy, Debug, Default, ValueEnum)]
+#[non_exhaustive]
+pub enum WallName {
+    /// A locked process. One bug in the kernel defeats it.
+    #[default]
+    Sandbox,
+    /// A virtual machine under QEMU and KVM (see docs/virtual-machines.md).
+    Vm,
+}
+
+impl From<WallName> for Isolation {
+    fn from(name: WallName) -> Isolation {
+        match name {
+            WallName::Sandbox => Isolation::Sandbox,
+            WallName::Vm => Isolation::Vm,
+        }
+    }
 }
 
 /// `--durability`.

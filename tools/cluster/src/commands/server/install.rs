@@ -14,6 +14,7 @@ use shared_registers::ids::ServerId;
 use crate::addresses::is_here;
 use crate::commands::server::args::InstallArgs;
 use crate::error::bad_input;
+use crate::local::machine;
 use crate::remote::unit::{DIR, UNIT, start_unit, unit_user};
 use crate::{addresses, output};
 
@@ -32,7 +33,7 @@ pub(super) fn run(args: &InstallArgs) -> Result<()> {
     if owner.is_some() {
         check_address(&bundle.cluster, id, &server.payload)?;
     }
-    server_bundle::install(dir, bundle, id, owner.as_ref())?;
+    server_bundle::install(dir, bundle, id, owner.as_ref(), machine::check_host)?;
     if args.file != Path::new("-") {
         output::eprint(&format!(
             "delete {} and its copies: it holds keys, and must never be installed again",

@@ -14,7 +14,6 @@ use shared_registers::ids::ServerId;
 
 use super::State;
 use crate::error::bad_input;
-use crate::local::serving::START_TIMEOUT;
 use crate::local::supervisor::{Death, Role, Supervisor};
 
 /// After an exit without a known cause, other exits are reported for this long.
@@ -23,8 +22,8 @@ const LINGER: Duration = Duration::from_secs(2);
 /// The start of a cluster.
 pub(super) struct Start {
     pub(super) began: SystemTime,
-    /// Only a new cluster has one.
-    deadline: Option<Instant>,
+    /// Only a new cluster has a time limit, which counts from here.
+    new_since: Option<Instant>,
     /// The servers of which a process has exited.
     exited: BTreeSet<ServerId>,
     /// The servers whose guest has ended, in any way.
@@ -39,7 +38,7 @@ impl Start {
         let is_new = !ServerId::all(cluster.n()).any(|id| has_written_records(paths, cluster, id));
         Start {
             began: SystemTime::now(),
-            deadline: is_new.then(|| Instant::now() + START_TIMEOUT),
+            new_since: is_new.then(Instant::now),
             exited: BTreeSet::new(),
             guests_ended: BTreeSet::new(),
             failed: None,
@@ -88,9 +87,10 @@ impl Start {
             State::Degraded(why) if waits => why,
             _ => return Ok(()),
         };
-        if self.deadline.is_some_and(|deadline| Instant::now() > deadline) {
+        let limit = supervisor.start_timeout();
+        if self.new_since.is_some_and(|since| since.elapsed() > limit) {
             let why = supervisor.last_warnings().into_iter().next().unwrap_or_else(|| why.clone());
-            bail!("the new cluster did not start within {} s: {why}", START_TIMEOUT.as_secs());
+            bail!("the new cluster did not start within {} s: {why}", limit.as_secs());
         }
         Ok(())
     }

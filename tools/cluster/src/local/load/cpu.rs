@@ -70,6 +70,10 @@ pub struct Meter {
 impl Meter {
     /// Measures this process and the running processes of a temporary cluster.
     pub fn of(cluster: &TempCluster) -> Meter {
+        // The process of such a guest is only its relay.
+        if cluster.supervisor.has_machines() {
+            return Meter::of_load();
+        }
         Meter {
             servers: Some((
                 cluster.supervisor.pids(Role::GuestReplica),

@@ -39,7 +39,7 @@ export async function poll(paths, pauseMs, show) {
 
 export function wallText({ kind, source }) {
   const name = kind === "vm" ? "VM" : kind;
-  const proof = source === "guest" ? "claimed" : kind === "sandbox" && "enforced";
+  const proof = source === "guest" ? "claimed" : ["sandbox", "vm"].includes(kind) && "enforced";
   return proof ? `${name} (${proof})` : name;
 }
 

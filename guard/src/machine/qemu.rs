@@ -1,0 +1,63 @@
+//! QEMU's command line. QEMU runs in the cluster's folder, so that no option has a user's text.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use shared_registers::cluster::Paths;
+
+use super::{FOLDER, INIT_VARIABLE, Machine, archive};
+use crate::sandbox::Sandbox;
+
+impl Machine {
+    /// The command for a machine with only a console and so many bytes of memory.
+    pub fn bare_command(&self, memory: u64, kernel_options: &str) -> Vec<OsString> {
+        let accel = if self.is_emulated { "tcg,tb-size=128 -cpu max" } else { "kvm -cpu host" };
+        let options = format!(
+            "-machine q35,usb=off,vmport=off,i8042=off,hpet=off,smbus=off,sata=off \
+             -machine dump-guest-core=off,mem-merge=off -accel {accel} -smp 1 -m {} \
+             -nodefaults -no-user-config -display none -no-reboot \
+             -sandbox on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny \
+             -chardev stdio,id=console,signal=off -serial chardev:console",
+            memory >> 20
+        );
+        let line = format!("console=ttyS0 quiet panic=-1 no_timer_check {kernel_options}");
+        let mut command = vec![self.qemu.clone().into()];
+        command.extend(options.split(' ').chain(["-append", &line, "-kernel"]).map(OsString::from));
+        command.push(self.image.join("vmlinuz").into());
+        command
+    }
+
+    /// The kernel's options that make the `guest`'s command the init, with the machine's folder.
+    pub(super) fn init(&self, guest: &[OsString], memory: u64, tick: Option<Duration>) -> String {
+        let mut words = Vec::from_iter(guest[1..].iter().map(|word| word.to_string_lossy()));
+        let dir = words.iter().position(|word| word == "--dir").map_or(0, |flag| flag + 1);
+        words[dir] = FOLDER.into();
+        let (tick, emulated) = (tick.unwrap_or_default().as_millis(), u8::from(self.is_emulated));
+        let level = std::env::var("DIFATO_LOG").unwrap_or("info".into());
+        let variables = format!("{INIT_VARIABLE}={memory},{tick},{emulated} DIFATO_LOG={level}");
+        format!("{variables} -- {} --sandbox serve", words.join(" "))
+    }
+}
+
+/// The options for a guest's devices. The jail makes the doorbell descriptor 3, and the port 4.
+pub(super) fn devices(Sandbox { cluster, me, .. }: &Sandbox) -> Vec<OsString> {
+    let (here, geometry) = (Paths::new("."), cluster.geometry(*me));
+    let options = format!(
+        "-name difato-guest-{me} -initrd {} \
+         -object memory-backend-file,id=write,mem-path={},share=on,size={} \
+         -object memory-backend-file,id=read,mem-path={},share=on,readonly=on,size={} \
+         -device ivshmem-plain,memdev=write,addr=0x10 -device ivshmem-plain,memdev=read,addr=0x11 \
+         -device virtio-serial-pci,max_ports=3 \
+         -chardev socket,id=bell,fd=3 -device virtserialport,chardev=bell,name=difato.bell \
+         -chardev socket,id=relay,fd=4 -device virtserialport,chardev=relay,name=difato.relay \
+         -drive if=none,id=disk,file={},file.locking=off,format=raw,werror=report,rerror=report \
+         -device virtio-blk-pci,drive=disk,serial=difato.snapshots",
+        archive(&here, *me).display(),
+        here.write_file(*me).display(),
+        geometry.write_file_bytes(),
+        here.read_file(*me).display(),
+        geometry.read_file_bytes(),
+        here.snapshot_disk(*me).display(),
+    );
+    options.split(' ').map(OsString::from).collect()
+}
