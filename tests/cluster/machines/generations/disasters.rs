@@ -25,6 +25,7 @@ impl Fleet {
         fleet.run(&printed(&said, "--to").replace("MACHINE", "app"));
         assert!(!fleet.run("difato status --dir c").contains("this folder"));
         fleet.run("[ -z $(find c -name 'admin.key' -o -name 'host-*') ]");
+        fleet.run("difato backup --dir c --ssh empty; difato backup --check empty");
         fleet.run("difato put --dir c --client 1 --secret password swordfish");
         fleet
     }

@@ -104,11 +104,11 @@ impl Backup {
     /// loaded too. Only the coordination service's can be.
     pub fn try_out(&self) -> Result<bool> {
         let cluster = self.settings().cluster()?;
-        let service = restore::load_service(&self.archive, &cluster).transpose();
-        match (self.archive.snapshot.restored_as(&cluster.id(), state::now()), service) {
-            (Ok(_), Ok(service)) => Ok(service.is_some()),
-            _ => Err(bad_input("the state in this backup does not load; use another backup")),
-        }
+        let Archive { header, snapshot, .. } = &self.archive;
+        (snapshot.restored_as(&cluster.id(), state::now()))
+            .and_then(|first| restore::load_service(header, &first, &cluster).transpose())
+            .map(|service| service.is_some())
+            .map_err(|_| bad_input("the state in this backup does not load; use another backup"))
     }
 
     pub fn check_clock(&self, now: Micros) -> Result<()> {
