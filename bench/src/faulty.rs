@@ -35,7 +35,7 @@ pub(crate) fn program(path: &Path) -> Result<Program> {
     let said =
         said.map_err(|error| bad_input(format!("the program {at} cannot be run: {error}")))?;
     if String::from_utf8_lossy(&said.stdout).contains(FAULTY_VERSION) {
-        // It runs without a wall, because a sandbox would not pass on the variable with its fault.
+        // A wall would not pass on the variable that chooses another fault than the default.
         let path = path.to_owned();
         return Ok(Program { path, fault: None, standalone: false, subcommand: None });
     }

@@ -19,7 +19,7 @@ use shared_registers::ids::ServerId;
 use crate::error::GuestError;
 use crate::guest::{self, Resources};
 use crate::program::ProgramError;
-use crate::setup::{Setup, allow_connections};
+use crate::setup::{Setup, raise_open_files};
 use crate::supply::Supply;
 use crate::{Factory, Options, signals, vm};
 
@@ -43,6 +43,8 @@ pub(crate) struct Devices {
 impl Devices {
     fn boot(me: ServerId) -> Result<Devices, ProgramError> {
         let port = vm::boot_without_network(me)?;
+        // A connection has two sockets here, and the guest may still hold closed ones.
+        raise_open_files(4 * relay::limits::PLACES as u64);
         let relay = File::options().read(true).write(true).open(port).and_then(Inside::start);
         let relay = relay.map_err(GuestError::system("reach the relay"))?;
         let given = env::var(INIT_VARIABLE).unwrap_or_default();
@@ -107,7 +109,6 @@ fn serve(
     application: impl FnOnce(&Setup) -> Result<Factory, GuestError>,
 ) -> Result<u8, GuestError> {
     crate::log::never_wait();
-    allow_connections();
     let setup = Setup::from_supply(options, Supply::Machine(devices.clone()))?;
     let again = guest::run_locked(&setup, application(&setup)?, signals()?, Resources::new()?)?;
     Ok(if again { REPLACE_ME } else { 0 })

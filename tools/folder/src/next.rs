@@ -8,6 +8,7 @@ use std::io::{Read, Write};
 
 use anyhow::{Context, Result};
 use client::generation::HostSecret;
+use guard::settings::Settings;
 use nix::fcntl::{Flock, FlockArg};
 use protocol::generation::Origin;
 use protocol::roster::GuestPublics;
@@ -89,9 +90,14 @@ impl SwitchLock {
         let own = stays.then(|| ClusterText::load(&self.paths)).transpose()?;
         let settings = file.next_settings(own.as_ref())?;
         add_file(&paths, &paths.cluster_toml(), settings.as_bytes())?;
-        if !self.paths.server_toml().exists() {
+        if stays {
+            Settings::default().or_file(&self.paths)?.keep_wall(&self.paths, me)?;
+        }
+        // A host that joins again may have kept a file with a weaker wall.
+        let chosen = file.attachment.server_settings.as_deref().filter(|_| !stays);
+        let is_weaker = chosen.is_some() && server_settings::with_wall_vm(&self.paths)?.is_none();
+        if is_weaker || !self.paths.server_toml().exists() {
             // A server without the file has had the setting off.
-            let chosen = file.attachment.server_settings.as_deref().filter(|_| !stays);
             server_settings::write(&paths, chosen, !stays && file.attachment.always_sync_first)?;
         }
         if file.plan().origin == Origin::Nothing {

@@ -36,7 +36,7 @@ pub struct Attachment {
     /// digest are those of earlier releases.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub always_sync_first: bool,
-    /// That whole file, unless it has the defaults. Earlier releases refuse a plan that has it.
+    /// That whole file, if its wall is `vm`. Earlier releases refuse a plan that has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server_settings: Option<String>,
 }

@@ -35,21 +35,16 @@ fn default_text(always_sync_first: bool) -> String {
     format!("{NEW}always_sync_first = {always_sync_first}\n")
 }
 
-/// A wall's word in `server.toml`.
-pub fn wall_name(wall: Isolation) -> &'static str {
-    match wall {
-        Isolation::None => "none",
-        Isolation::Sandbox => "sandbox",
-        _ => "vm",
-    }
-}
-
 pub(crate) fn write_new(paths: &Paths, wall: Isolation) -> io::Result<()> {
-    let line = format!("wall = \"{}\"", wall_name(wall));
-    write(paths, Some(&default_text(true).replace("wall = \"sandbox\"", &line)), true)
+    let line = match wall {
+        Isolation::None => "wall = \"none\"",
+        Isolation::Sandbox => "wall = \"sandbox\"",
+        _ => "wall = \"vm\"",
+    };
+    write(paths, Some(&default_text(true).replace("wall = \"sandbox\"", line)), true)
 }
 
-/// Writes the settings of a server that continues a cluster: those that were [`chosen`] for it
+/// Writes the settings of a server that continues a cluster: those [`with_wall_vm`]
 /// (X12), or else the defaults in its mode (R10).
 pub(crate) fn write(
     paths: &Paths,
@@ -60,18 +55,10 @@ pub(crate) fn write(
     add_file(paths, &paths.server_toml(), text.as_bytes())
 }
 
-/// The text of a folder's settings, if they name a wall and are not the defaults.
-pub fn chosen(paths: &Paths) -> Result<Option<String>> {
-    let settings = ServerSettings::load(paths)?;
-    let defaults: ServerSettings = toml::from_str(&default_text(settings.always_sync_first))?;
-    let is_chosen = settings.isolation.is_some() && settings != defaults;
-    is_chosen.then(|| read_text(&paths.server_toml())).transpose()
-}
-
-/// The wall of a server with these [`chosen`] settings.
-pub fn wall_of(chosen: Option<&str>) -> Isolation {
-    let settings = chosen.and_then(|text| toml::from_str::<ServerSettings>(text).ok());
-    settings.and_then(|it| it.isolation).unwrap_or(Isolation::Sandbox)
+/// The text of a folder's settings, if the defaults would have a weaker wall.
+pub fn with_wall_vm(paths: &Paths) -> Result<Option<String>> {
+    let is_vm = ServerSettings::load(paths)?.isolation == Some(Isolation::Vm);
+    is_vm.then(|| read_text(&paths.server_toml())).transpose()
 }
 
 /// The mode in a folder. A mistake in the file must not prevent a backup, so it gives the default.

@@ -70,7 +70,7 @@ pub struct Header {
     /// That setting of `server.toml`. Earlier releases leave it out.
     #[serde(default)]
     pub always_sync_first: bool,
-    /// The whole `server.toml`, unless it has the defaults.
+    /// The whole `server.toml`, if its wall is `vm`.
     #[serde(default)]
     pub server_settings: Option<String>,
 }

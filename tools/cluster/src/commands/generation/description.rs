@@ -1,7 +1,6 @@
 //! Tells the operator what a plan will do.
 
 use cluster_folder::plan_file::PlanFile;
-use cluster_folder::server_settings::{wall_name, wall_of};
 use protocol::generation::Origin;
 use shared_registers::cluster::{Cluster, Durability};
 
@@ -67,7 +66,7 @@ pub(super) fn describe(file: &PlanFile, present: &Cluster) -> String {
         text += "\nNew machines get `always_sync_first = false`, as in this folder.";
     }
     if file.attachment.stays.contains(&false) {
-        let wall = wall_name(wall_of(file.attachment.server_settings.as_deref()));
+        let wall = if file.attachment.server_settings.is_some() { "vm" } else { "sandbox" };
         text += &format!("\nNew machines get `wall = \"{wall}\"`.");
     }
     if file.needs_seal() {

@@ -2,24 +2,22 @@
 
 use anyhow::Result;
 use cluster_folder::admin::Admin;
-use cluster_folder::server_settings::{chosen, wall_of};
+use cluster_folder::server_settings::with_wall_vm;
 use cluster_folder::state::backup::Backup;
-use shared_registers::cluster::Isolation;
 
 use super::sealing;
 use crate::error::bad_input;
 use crate::health::walls;
 use crate::session::Operator;
 
-/// The operator's settings, or those of the backup if only they have virtual machines.
+/// The operator's settings or else the backup's, if they have the wall `vm`.
 pub(super) fn choose(admin: &Admin, backup: Option<&Backup>) -> Result<Option<String>> {
-    let own = chosen(&admin.paths)?;
-    if wall_of(own.as_deref()) == Isolation::Vm || admin.has_never_run() {
+    let own = with_wall_vm(&admin.paths)?;
+    if own.is_some() || admin.has_never_run() {
         return Ok(own);
     }
     if let Some(backup) = backup {
-        let saved = backup.archive.header.server_settings.clone();
-        return Ok(saved.filter(|text| wall_of(Some(text)) == Isolation::Vm).or(own));
+        return Ok(backup.archive.header.server_settings.clone());
     }
     let reports = sealing::query(&Operator::of_client_0(&admin.cluster, &admin.client_0)?)?;
     if reports.iter().flatten().filter(|it| walls::has_wall_vm(it)).count() > admin.cluster.f {
@@ -29,5 +27,5 @@ pub(super) fn choose(admin: &Admin, backup: Option<&Backup>) -> Result<Option<St
             admin.paths.server_toml().display()
         )));
     }
-    Ok(own)
+    Ok(None)
 }

@@ -218,7 +218,10 @@ impl<'a> Next<'a> {
 
     fn build(&self, source: Source, lock: &SwitchLock, is_late: &dyn Fn() -> bool) -> Result<()> {
         let next = lock.begin(self.file, (self.me, &self.secret), self.old.is_some())?;
-        machine::check_host(&next.paths)?;
+        if self.old.is_none() {
+            let has_new_settings = next.paths.server_toml().exists();
+            machine::check_host(if has_new_settings { &next.paths } else { self.paths })?;
+        }
         match (source, &self.old) {
             (Source::Backup(backup), _) => next.restore(&backup)?,
             (Source::Seal, Some(old)) => {
