@@ -2,7 +2,7 @@
 //!
 //! This world moves in steps of 100 ms, and its networks have no delay. Hosts, guests and the
 //! guards' decisions are the production code, with the real time-outs. Each seed has one
-//! [mishap](mishaps), which says what must happen, and by when. Afterwards, all servers must vote
+//! mishap, which says what must happen, and by when. Afterwards, all servers must vote
 //! and deliver, and every guest must be replaced in its turn. No other replacement may occur.
 
 mod mishaps;
