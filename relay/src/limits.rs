@@ -10,7 +10,7 @@ pub(crate) const BACKLOG: usize = 4_096;
 pub const MAX_DATA: usize = 32 << 10;
 /// A new connection's credit, in each direction.
 pub(crate) const FIRST_WINDOW: usize = 16 << 10;
-/// A busy connection's credit doubles up to this.
+/// A busy connection's credit doubles up to this. A quiet one's halves.
 pub(crate) const MAX_WINDOW: usize = 512 << 10;
 /// What all windows together may grow by.
 pub(crate) const WINDOW_POOL: usize = 64 << 20;

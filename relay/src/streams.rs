@@ -165,11 +165,13 @@ impl<S: Read + Write> Streams<S> {
         if stream.is_closed && stream.unwritten.is_empty() {
             self.remove(id);
         } else if stream.written >= stream.window / 2 {
-            let wanted = if std::mem::take(&mut stream.is_busy) { stream.window } else { 0 };
-            let growth = wanted.min(MAX_WINDOW - stream.window).min(self.pool);
-            self.pool -= growth;
-            stream.window += growth;
-            let credit = std::mem::take(&mut stream.written) + growth;
+            let window = match std::mem::take(&mut stream.is_busy) {
+                true => MAX_WINDOW.min(stream.window + stream.window.min(self.pool)),
+                false => FIRST_WINDOW.max(stream.window.div_ceil(2)),
+            };
+            let before = std::mem::replace(&mut stream.window, window);
+            self.pool = self.pool + before - window;
+            let credit = std::mem::take(&mut stream.written) + window - before;
             Frame::Credit(id, credit as u32).encode(&mut self.unsent);
         }
     }

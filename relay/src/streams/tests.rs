@@ -66,3 +66,15 @@ fn a_closed_connection_waits_only_so_long_for_its_client() {
     }
     assert!(streams.all.is_empty());
 }
+
+#[test]
+fn a_connection_that_has_become_quiet_gives_its_window_back() {
+    let mut streams = Streams::new(FIRST_ID);
+    streams.open(io::empty(), Party::Server(1));
+    for (bytes, window) in [(FIRST_WINDOW / 2, MAX_WINDOW), (1024, FIRST_WINDOW)] {
+        for _ in 0..1000 {
+            streams.receive(Frame::Data(FIRST_ID, &vec![0; bytes]), |_, _| None).unwrap();
+        }
+        assert!(streams.all[&FIRST_ID].window == window && streams.is_bounded());
+    }
+}
