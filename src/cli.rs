@@ -112,6 +112,10 @@ pub(crate) enum Command {
     #[command(hide = true)]
     #[cfg(feature = "bench")]
     FloorNode(benchmarks::floor_node::FloorNodeArgs),
+    /// A guest of `bench relay`.
+    #[command(hide = true)]
+    #[cfg(feature = "bench")]
+    RelayedGuest(benchmarks::relayed_guest::RelayedGuestArgs),
 }
 
 /// The subcommands of `difato cluster`.

@@ -108,5 +108,7 @@ fn run(command: Command) -> Result<()> {
         Command::RivalServer => rival::serve(),
         #[cfg(feature = "bench")]
         Command::FloorNode(args) => benchmarks::floor_node::run(args),
+        #[cfg(feature = "bench")]
+        Command::RelayedGuest(args) => benchmarks::relayed_guest::run(args),
     }
 }

@@ -107,16 +107,10 @@ pub(crate) enum Benchmark {
     },
     /// Compare the latency and the rate of a cluster in the sandbox and one without a wall.
     #[command(after_help = json_help::SANDBOX)]
-    Sandbox {
-        /// Requests of each load in each round; five times as many if 64 are outstanding.
-        #[arg(long, value_name = "N", default_value_t = 4000,
-              value_parser = value_parser!(u32).range(1..))]
-        requests: u32,
-        /// How often each load runs on both clusters.
-        #[arg(long, value_name = "N", default_value_t = 48,
-              value_parser = value_parser!(u16).range(1..))]
-        rounds: u16,
-    },
+    Sandbox(Rounds),
+    /// Compare guests behind the relay of the wall vm with direct ones. All are plain processes.
+    #[command(after_help = json_help::SANDBOX.replace("sandbox", "relayed"))]
+    Relay(Rounds),
     /// Measure how cost grows with servers (f = 1, 2, 3), clients (1 to 256), payloads (0 to 1 MiB)
     /// and batches.
     #[command(after_help = json_help::rows(json_help::SCALE))]
@@ -212,8 +206,8 @@ pub(crate) enum Benchmark {
 /// `difato bench load`.
 #[derive(Args, Debug)]
 pub(crate) struct LoadArgs {
-    /// The folder of a running cluster whose application is echo-sized [default: start a temporary
-    /// cluster on this machine and remove it afterwards].
+    /// The folder of a running cluster whose application is coordination or echo-sized [default:
+    /// start a temporary cluster on this machine and remove it afterwards].
     #[arg(long, conflicts_with_all = TEMPORARY_ONLY)]
     pub(crate) dir: Option<PathBuf>,
     /// The client id to send as; with --clients, the first id. If you give only one of --dir and
@@ -311,6 +305,19 @@ pub(crate) struct WorkloadTime {
     #[arg(long, value_name = "MS", default_value_t = 1000,
           value_parser = value_parser!(u64).range(1..=60_000))]
     pub(crate) time_ms: u64,
+}
+
+/// What `sandbox` and `relay` share.
+#[derive(Args, Debug)]
+pub(crate) struct Rounds {
+    /// Requests of each load in each round; five times as many if 64 are outstanding.
+    #[arg(long, value_name = "N", default_value_t = 4000,
+          value_parser = value_parser!(u32).range(1..))]
+    pub(crate) requests: u32,
+    /// How often each load runs on both clusters.
+    #[arg(long, value_name = "N", default_value_t = 48,
+          value_parser = value_parser!(u16).range(1..))]
+    pub(crate) rounds: u16,
 }
 
 /// The length of a run.

@@ -7,7 +7,7 @@
 //! | `load` | one load, with its floor and its trace |
 //! | `pinning` | keeps each server of a temporary cluster on its own cores |
 //! | `cost` | CPU time by process, and the rate that it allows |
-//! | `sandbox` | what the sandbox costs in latency and rate |
+//! | `walls`, `relayed_guest` | what the sandbox and the relay cost in latency and rate |
 //! | `hops` | the path of a request: channels and bytes |
 //! | `floor`, `floor_node` | the latency of that path without the protocol |
 //! | `trace` | collects timestamps from the client and the guests |
@@ -46,11 +46,12 @@ mod load;
 mod path;
 mod pinning;
 mod plot;
+pub mod relayed_guest;
 mod result_file;
-mod sandbox;
 mod scale;
 mod targets;
 mod trace;
+mod walls;
 
 use anyhow::{Result, ensure};
 use cluster_tools::load::rows::{Row, render};
@@ -63,6 +64,7 @@ use self::attacks::Attack;
 use self::comparison::Comparison;
 use self::coordination::workloads::timing::Report;
 use self::path::Trace;
+use self::walls::Part;
 
 /// Runs `difato bench`.
 pub fn run(args: BenchArgs) -> Result<()> {
@@ -94,7 +96,7 @@ enum Element {
     Coordination(Report),
     Rival(Comparison),
     Cost(cost::Cost),
-    Sandbox(Box<sandbox::WallCost>),
+    Wall(Box<walls::WallCost>),
 }
 
 /// Runs one benchmark. Adds the targets that it has missed to `missed`.
@@ -110,8 +112,11 @@ fn measure(benchmark: Benchmark, missed: &mut usize) -> Result<Vec<Element>> {
             Ok(measured.rows.into_iter().map(Element::Row).collect())
         }
         Benchmark::Cost { f, requests } => collect(cost::measure(f, requests), Element::Cost),
-        Benchmark::Sandbox { requests, rounds } => {
-            collect(sandbox::measure(requests, rounds), |one| Element::Sandbox(Box::new(one)))
+        Benchmark::Sandbox(rounds) => {
+            collect(walls::measure(Part::Sandbox, &rounds), |one| Element::Wall(Box::new(one)))
+        }
+        Benchmark::Relay(rounds) => {
+            collect(walls::measure(Part::Relay, &rounds), |one| Element::Wall(Box::new(one)))
         }
         Benchmark::Scale { requests, warmup } => {
             let scale = unless_interrupted(scale::measure(requests, warmup))?;

@@ -1,6 +1,8 @@
 //! `bench load`: measures each payload on a temporary or a running cluster, prints tables, and
 //! returns the rows and traces.
 
+mod service;
+
 use std::path::Path;
 
 use anyhow::Result;
@@ -8,6 +10,7 @@ use cluster_tools::error::bad_input;
 use cluster_tools::init::args::ApplicationName;
 use cluster_tools::load::cpu::Meter;
 use cluster_tools::load::group::{Group, Load};
+use cluster_tools::load::payload::Exchange;
 use cluster_tools::load::rows::{Row, render};
 use cluster_tools::load::tally::{CLUSTER, Tally};
 use cluster_tools::output;
@@ -15,6 +18,7 @@ use cluster_tools::session::Operator;
 use cluster_tools::temp_cluster::TempCluster;
 use shared_registers::cluster::{Cluster, Durability, Paths};
 
+use self::service::Values;
 use crate::Element;
 use crate::args::LoadArgs;
 use crate::floor::Floor;
@@ -32,16 +36,23 @@ pub(crate) async fn measure(args: &LoadArgs) -> Result<Vec<Element>> {
         cluster.close()?;
         return Ok(elements);
     };
+    let paths = Paths::new(dir);
+    let cluster = Cluster::load(&paths);
+    if let Ok(cluster) = &cluster
+        && cluster.application.eq_ignore_ascii_case(coordination::NAME)
+    {
+        return measure_service(args, dir, cluster).await;
+    }
     let Some(client) = args.client else {
         return Err(bad_input(
             "--dir needs --client C, the client id to send as (with --clients, the first id)",
         ));
     };
-    let paths = Paths::new(dir);
-    let cluster = Cluster::load(&paths)?;
+    let cluster = cluster?;
     if cluster.application != ApplicationName::EchoSized.name() {
         return Err(bad_input(format!(
-            "{} sets application = \"{}\"; run the benchmark on a cluster with \"echo-sized\"",
+            "{} sets application = \"{}\"; run the benchmark on a cluster with \"echo-sized\" \
+             or \"coordination\"",
             paths.cluster_toml().display(),
             cluster.application
         )));
@@ -50,6 +61,25 @@ pub(crate) async fn measure(args: &LoadArgs) -> Result<Vec<Element>> {
     let group = connect(args, dir, &cluster, client, Meter::of_load())?;
     let traced = operator.as_ref().map(|operator| (operator, dir.as_path(), client));
     with_trace(args, group, cluster.n(), traced).await
+}
+
+async fn measure_service(args: &LoadArgs, dir: &Path, cluster: &Cluster) -> Result<Vec<Element>> {
+    if args.trace {
+        return Err(bad_input("--trace needs a cluster whose application is echo-sized"));
+    }
+    let values = Values::connect(dir, args.client).await?;
+    let measure = async {
+        let group = connect(args, dir, cluster, values.client_id(), Meter::of_load())?;
+        let count = args.warmup.saturating_add(args.measure.requests);
+        let exchanges = values.exchanges(&args.measure.payloads, count).await?;
+        let rows = with_floor(args, &group, &exchanges, cluster.n()).await?;
+        group.report_liars().await;
+        anyhow::Ok(rows)
+    };
+    let (rows, removed) = (measure.await, values.remove().await);
+    let rows = rows.and_then(|rows| removed.map(|()| rows))?;
+    output::print("No entry and no lease is left.")?;
+    Ok(rows.into_iter().map(Element::Row).collect())
 }
 
 /// Checks the payloads against the cluster's limits and connects the clients.
@@ -73,7 +103,8 @@ async fn with_trace(
     servers: usize,
     traced: Option<(&Operator, &Path, u32)>,
 ) -> Result<Vec<Element>> {
-    let rows = with_floor(args, &group, servers).await?;
+    let exchanges = Vec::from_iter(args.measure.payloads.iter().copied().map(Exchange::echo));
+    let rows = with_floor(args, &group, &exchanges, servers).await?;
     group.report_liars().await;
     // A server that gets no requests replies on all of a client's connections. Keep only the traced
     // one.
@@ -90,13 +121,18 @@ async fn with_trace(
     Ok(elements)
 }
 
-async fn with_floor(args: &LoadArgs, group: &Group, servers: usize) -> Result<Vec<Row>> {
+async fn with_floor(
+    args: &LoadArgs,
+    group: &Group,
+    exchanges: &[Exchange],
+    servers: usize,
+) -> Result<Vec<Row>> {
     let shapes = args.measure.payloads.iter().filter(|_| args.floor);
     let mut floors: Vec<Floor> = shapes.map(|shape| Floor::new(*shape, servers)).collect();
     for floor in &mut floors {
         floor.measure(args.measure.requests).await?;
     }
-    let mut rows = measure_payloads(args, group).await?;
+    let mut rows = measure_payloads(args, group, exchanges).await?;
     for floor in &mut floors {
         floor.measure(args.measure.requests).await?;
     }
@@ -107,13 +143,17 @@ async fn with_floor(args: &LoadArgs, group: &Group, servers: usize) -> Result<Ve
     Ok(rows)
 }
 
-async fn measure_payloads(args: &LoadArgs, group: &Group) -> Result<Vec<Row>> {
+async fn measure_payloads(
+    args: &LoadArgs,
+    group: &Group,
+    exchanges: &[Exchange],
+) -> Result<Vec<Row>> {
     let outstanding = usize::from(args.outstanding);
     let load = Load { requests: args.measure.requests, warmup: args.warmup, outstanding };
     let mut rows = Vec::new();
-    for shape in &args.measure.payloads {
-        let mut tally = Tally::new(*shape, group.len(), outstanding);
-        group.measure(*shape, load, &mut tally).await?;
+    for exchange in exchanges {
+        let mut tally = Tally::new(exchange.shape, group.len(), outstanding);
+        group.measure_exchange(exchange, load, &mut tally).await?;
         rows.push(tally.row(CLUSTER));
     }
     Ok(rows)

@@ -8,6 +8,7 @@
 
 pub(crate) mod archive;
 pub(crate) mod init;
+pub mod plain;
 pub(crate) mod relaying;
 
 pub use archive::check_image;

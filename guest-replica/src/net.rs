@@ -11,6 +11,7 @@ use guard::opener::Request;
 use nix::errno::Errno;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
 use nix::sys::socket::{setsockopt, sockopt};
+use relay::Inside;
 use ring::rand::{SecureRandom, SystemRandom};
 use shared_registers::channel::NONCE_BYTES;
 use shared_registers::ids::{Micros, ServerId};
@@ -19,7 +20,6 @@ use shared_registers::ticket::boot_time;
 use crate::limits::{
     EVENTS_PER_TURN, FORWARD_STALLED_MS, GONE_MS, PROBE_AFTER_S, PROBE_EVERY_S, READ_BYTES_PER_TURN,
 };
-use crate::machine::init::Devices;
 use crate::supply::Supply;
 
 /// Identifies the source of an event. Connection tokens are never reused, so an event for a closed
@@ -91,22 +91,22 @@ impl Poll {
 pub(crate) enum Listener {
     Tcp(TcpListener),
     /// Its streams are Unix sockets (X3).
-    Relayed(Rc<Devices>),
+    Relayed(Rc<Inside>),
 }
 
 impl Listener {
     pub(crate) fn try_clone(&self) -> io::Result<Listener> {
         match self {
             Listener::Tcp(listener) => listener.try_clone().map(Listener::Tcp),
-            Listener::Relayed(devices) => Ok(Listener::Relayed(devices.clone())),
+            Listener::Relayed(relay) => Ok(Listener::Relayed(relay.clone())),
         }
     }
 
     pub(crate) fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         match self {
             Listener::Tcp(listener) => listener.accept(),
-            Listener::Relayed(devices) => {
-                devices.relay.accept().map(|(socket, from)| (socket.into(), (from, 0).into()))
+            Listener::Relayed(relay) => {
+                relay.accept().map(|(socket, from)| (socket.into(), (from, 0).into()))
             }
         }
     }
@@ -116,7 +116,7 @@ impl AsFd for Listener {
     fn as_fd(&self) -> BorrowedFd<'_> {
         match self {
             Listener::Tcp(listener) => listener.as_fd(),
-            Listener::Relayed(devices) => devices.relay.as_fd(),
+            Listener::Relayed(relay) => relay.as_fd(),
         }
     }
 }

@@ -66,7 +66,11 @@ fn run_step(options: &Options, step: Step, own: Option<Factory>) -> Result<(), G
         let hello = if image.is_some() { guard::machine::HELLO } else { HELLO };
         control.tell(&[hello]).map_err(GuestError::system("answer the guard"))?;
         let setup = Setup::load(&options.dir, options.id)?;
-        image.map_or(Ok(()), |image| archive::write(&setup, image.as_ref()))?;
+        match image {
+            Some(image) => archive::write(&setup, image.as_ref())?,
+            // An earlier machine's files include its guest's keys.
+            None => _ = std::fs::remove_file(guard::machine::archive(&setup.paths, setup.me)),
+        }
         let bytes = prepare(&setup, application(&setup)?)?;
         return control.tell(&bytes.to_le_bytes()).map_err(GuestError::system("answer the guard"));
     }

@@ -162,7 +162,8 @@ impl Setup {
     /// Listens on the server's payload address, and on nothing else.
     pub(crate) fn listen(&self) -> io::Result<Listener> {
         match &*self.supply {
-            Supply::Machine(devices) => Ok(Listener::Relayed(devices.clone())),
+            Supply::Machine(devices) => Ok(Listener::Relayed(devices.relay.clone())),
+            Supply::Relayed(_, relay) => Ok(Listener::Relayed(relay.clone())),
             supply => supply.descriptor(Request::Listener).map(Listener::Tcp),
         }
     }
@@ -176,7 +177,7 @@ impl Setup {
     /// Opens this guest's own store of snapshots.
     pub(crate) fn store(&self, writer: Writer) -> Result<Store, GuestError> {
         let (path, n) = (&self.store_path, self.cluster.n());
-        if matches!(*self.supply, Supply::Own(..)) {
+        if matches!(*self.supply, Supply::Own(..) | Supply::Relayed(..)) {
             return Store::open((path, &self.folder()), n, writer);
         }
         let disk = self.supply.file(Request::Disk);

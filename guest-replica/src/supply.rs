@@ -14,6 +14,7 @@ use guard::Level;
 use guard::opener::{Opened, Opener, Request};
 use guard::sandbox::ANSWER_WORDS;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use relay::Inside;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::ServerId;
@@ -27,6 +28,8 @@ pub(crate) enum Supply {
     Own(Box<(Paths, Cluster, ServerId)>, OnceCell<Opener>),
     Guard(Control),
     Machine(Rc<Devices>),
+    /// Its own files, and connections through a relay.
+    Relayed(Rc<Supply>, Rc<Inside>),
 }
 
 impl Supply {
@@ -45,6 +48,12 @@ impl Supply {
             }
             Supply::Guard(control) => control.ask(request),
             Supply::Machine(devices) => devices.open(request),
+            Supply::Relayed(own, relay) => match request {
+                Request::Link(to) => {
+                    Ok(Opened { fd: Some(relay.dial(to.0)?), ..Opened::default() })
+                }
+                _ => own.open(request),
+            },
         }
     }
 

@@ -108,7 +108,7 @@ pub fn boot() -> Result<Options, VmError> {
 }
 
 /// As [`boot`], for a [machine](crate::machine) with a relay. Returns the path of the relay's port.
-pub(crate) fn boot_without_network(me: ServerId) -> Result<PathBuf, VmError> {
+pub fn boot_without_network(me: ServerId) -> Result<PathBuf, VmError> {
     prepare_kernel()?;
     lay_out(&Paths::new(FOLDER), me)?;
     devices::port("difato.relay")

@@ -3,9 +3,11 @@
 use std::fs;
 use std::path::Path;
 
+use coordination_client::Coordination;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
+use testing::processes::clients::runtime;
 use testing::processes::command::{CommandOutput, children_of, runs};
 use testing::processes::permit::Permit;
 use testing::processes::{Builder, path, until};
@@ -285,5 +287,46 @@ fn what_does_not_fit_together_is_named() {
         assert_eq!((said.code, said.stderr.lines().count()), (Some(2), 1), "{said}");
         let missing: Vec<_> = words.iter().filter(|word| !said.stderr.contains(**word)).collect();
         assert!(missing.is_empty(), "missing {missing:?}: {said}");
+    }
+}
+
+#[test]
+fn a_service_in_use_is_measured_with_ordered_requests_and_keeps_nothing() {
+    let cluster = Builder::new(DIFATO).application("coordination").start();
+    let run = |line: &str| {
+        let command = difato(line.split(' ')).env("DIFATO_DIR", &cluster.folder.dir);
+        command.env("DIFATO_CLIENT", "1").measure()
+    };
+    let load = format!("bench load --dir {} --requests 40 --warmup 10", path(&cluster.folder.dir));
+    // The holder of the lock has the same key.
+    let said = run(&format!("lock nightly -- {DIFATO} {load} --json"));
+    assert!(said.stderr.contains("50 of each") && said.stderr.contains("value of 4096"), "{said}");
+    let rows: Vec<Value> = serde_json::from_str(&said.done()).unwrap();
+    rows.iter().for_each(check);
+    assert_eq!(
+        Vec::from_iter(rows.iter().map(|it| &it["payload"])),
+        ["0/0", "0/4096", "4096/4096"]
+    );
+    cluster.await_delivered(0, 150);
+
+    let said = run(&format!("{load} --payloads 0/10,0/3000000"));
+    assert!(said.code != Some(0) && said.stderr.contains("--payloads 0/3000000: "), "{said}");
+    let left = async {
+        let space = Coordination::connect(&cluster.folder.dir, Some(0))?.space("default").await?;
+        anyhow::Ok((space.info().await?.entries, space.leases().await?.len()))
+    };
+    assert_eq!(runtime().block_on(left).unwrap(), (0, 0));
+}
+
+#[test]
+fn the_relay_is_measured_beside_direct_connections() {
+    let _permit = Permit::wait();
+    let said = difato("bench relay --requests 20 --rounds 1 --json".split(' ')).measure().done();
+    let loads: Vec<Value> = serde_json::from_str(&said).unwrap();
+    assert_eq!(loads.len(), 4);
+    for load in loads {
+        let [relayed, direct] =
+            ["relayed", "no_wall"].map(|it| load[it]["p50_us"].as_f64().unwrap());
+        assert!((load["p50_ratio"]["median"].as_f64().unwrap() - relayed / direct).abs() < 0.01);
     }
 }

@@ -33,7 +33,7 @@ pub fn is_init() -> bool {
 
 /// What a machine has for its guest.
 pub(crate) struct Devices {
-    pub(crate) relay: Inside,
+    pub(crate) relay: Rc<Inside>,
     pub(crate) is_emulated: bool,
     me: ServerId,
     memory: u64,
@@ -46,7 +46,7 @@ impl Devices {
         // A connection has two sockets here, and the guest may still hold closed ones.
         raise_open_files(4 * relay::limits::PLACES as u64);
         let relay = File::options().read(true).write(true).open(port).and_then(Inside::start);
-        let relay = relay.map_err(GuestError::system("reach the relay"))?;
+        let relay = Rc::new(relay.map_err(GuestError::system("reach the relay"))?);
         let given = env::var(INIT_VARIABLE).unwrap_or_default();
         let number = |at| given.split(',').nth(at).and_then(|it| it.parse().ok()).unwrap_or(0);
         Ok(Devices { relay, me, memory: number(0), tick_ms: number(1), is_emulated: number(2) > 0 })

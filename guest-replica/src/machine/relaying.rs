@@ -3,6 +3,7 @@
 use std::io;
 use std::net::{IpAddr, TcpStream};
 use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::net::UnixStream;
 
 use guard::opener::Request;
 use guard::sandbox::{drop_rights, lock};
@@ -26,12 +27,22 @@ pub(crate) fn run(options: &Options, control: Control) -> Result<u8, GuestError>
     drop_rights().map_err(GuestError::system("give up this process's rights"))?;
     let outside = Outside::new().map_err(GuestError::system("create an epoll instance"))?;
     lock().map_err(GuestError::system("lock this process into the sandbox"))?;
+    let port = setup.supply.descriptor(Request::Port);
+    carry(outside, &setup, port.map_err(GuestError::system("get the machine's port"))?, stop)
+}
+
+/// Waits for the guest, listens on its address, and relays until it ends.
+pub(super) fn carry(
+    outside: Outside,
+    setup: &Setup,
+    port: UnixStream,
+    stop: impl AsFd,
+) -> Result<u8, GuestError> {
     let failed = || GuestError::system("reach the guest's machine");
-    let port = setup.supply.descriptor(Request::Port).map_err(failed())?;
     if !Outside::await_boot(&port, &stop).map_err(failed())? {
         return Ok(0);
     }
-    let Some(listener) = waiting::listen(&setup, &stop)? else { return Ok(0) };
+    let Some(listener) = waiting::listen(setup, &stop)? else { return Ok(0) };
     outside.run(port, Payload { listener, supply: &setup.supply }, stop).map_err(failed())
 }
 

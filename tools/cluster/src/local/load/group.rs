@@ -11,14 +11,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
-use client::Client;
+use client::{Client, ClientConfig, Fallback};
 use indicatif::{ProgressBar, ProgressStyle};
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::OrderNumber;
 use tokio::task::JoinSet;
 
 use super::cpu::Meter;
-use super::payload::Shape;
+use super::payload::{Exchange, Shape};
 use super::rows::Latencies;
 use super::tally::Tally;
 use crate::error::bad_input;
@@ -89,7 +89,14 @@ impl Group {
             )));
         }
         let clients = (first..).take(count as usize);
-        let clients = clients.map(|id| session::connect(dir, id).map(Arc::new));
+        let clients = clients.map(|id| {
+            let mut config = ClientConfig::load(dir, id)?;
+            // Other programs may hold locks with the same key.
+            if cluster.application.eq_ignore_ascii_case(coordination::NAME) {
+                config = config.in_lane(Fallback::Refuse);
+            }
+            Ok(Arc::new(Client::connect(config)))
+        });
         Ok(Group { clients: clients.collect::<Result<_>>()?, meter })
     }
 
@@ -112,13 +119,23 @@ impl Group {
     /// Puts a load on the cluster, shows its progress on stderr if that is a terminal, and adds
     /// what was measured to `tally`.
     pub async fn measure(&self, shape: Shape, load: Load, tally: &mut Tally) -> Result<Span> {
+        self.measure_exchange(&Exchange::echo(shape), load, tally).await
+    }
+
+    /// As [`Group::measure`], for any application.
+    pub async fn measure_exchange(
+        &self,
+        exchange: &Exchange,
+        load: Load,
+        tally: &mut Tally,
+    ) -> Result<Span> {
         let Load { requests, warmup, outstanding } = load;
-        let bar = progress_bar(shape, warmup + requests);
+        let bar = progress_bar(exchange.shape, warmup + requests);
         // Made before the clock starts: a histogram is half a megabyte.
         let [warming, measuring] = [warmup, requests].map(|n| Arc::new(Work::new(n, bar.clone())));
-        let before = self.send(shape, outstanding, &warming).await?;
+        let before = self.send(exchange, outstanding, &warming).await?;
         let (cpu, start) = (self.meter.read()?, Instant::now());
-        let span = self.send(shape, outstanding, &measuring).await?;
+        let span = self.send(exchange, outstanding, &measuring).await?;
         let elapsed = start.elapsed();
         tally.add(&measuring.latencies(), elapsed, Some(self.meter.read()? - cpu));
         bar.finish_and_clear();
@@ -128,13 +145,14 @@ impl Group {
     /// Sends each request from whichever client has room, and waits for all answers.
     async fn send(
         &self,
-        shape: Shape,
+        exchange: &Exchange,
         outstanding: usize,
         work: &Arc<Work>,
     ) -> Result<Option<Span>> {
         let mut flights = JoinSet::new();
         for client in &self.clients {
-            let flight = ClientLoad::new(client.clone(), shape, outstanding, work.clone());
+            let flight =
+                ClientLoad::new(client.clone(), exchange.clone(), outstanding, work.clone());
             flights.spawn(flight.send());
         }
         let mut span = None;
@@ -204,16 +222,20 @@ fn progress_bar(shape: Shape, requests: u64) -> ProgressBar {
 /// One client's part.
 struct ClientLoad {
     client: Arc<Client>,
-    shape: Shape,
-    payload: Vec<u8>,
+    exchange: Exchange,
     outstanding: usize,
     work: Arc<Work>,
     span: Option<Span>,
 }
 
 impl ClientLoad {
-    fn new(client: Arc<Client>, shape: Shape, outstanding: usize, work: Arc<Work>) -> ClientLoad {
-        ClientLoad { client, shape, payload: shape.payload(), outstanding, work, span: None }
+    fn new(
+        client: Arc<Client>,
+        exchange: Exchange,
+        outstanding: usize,
+        work: Arc<Work>,
+    ) -> ClientLoad {
+        ClientLoad { client, exchange, outstanding, work, span: None }
     }
 
     /// Sends until no requests are left, and waits for this client's answers.
@@ -222,20 +244,20 @@ impl ClientLoad {
         loop {
             while under_way.len() < self.outstanding && self.work.take() {
                 let start = Instant::now();
-                let pending = self.client.submit(self.payload.clone()).await?;
+                let pending = self.client.submit(self.exchange.request.clone()).await?;
                 under_way.push_back((start, pending));
             }
             // One client's requests are delivered in the order sent, so the first is done first.
             let Some((start, pending)) = under_way.pop_front() else { return Ok(self.span) };
             let answer = pending.await?;
             self.work.latencies().add(start.elapsed());
-            self.check(answer.order, answer.bytes.len())?;
+            self.check(answer.order, (self.exchange.reply_bytes)(&answer.bytes)?)?;
             self.work.bar.inc(1);
         }
     }
 
     fn check(&mut self, order: OrderNumber, reply: usize) -> Result<()> {
-        let wanted = self.shape.reply as usize;
+        let wanted = self.exchange.shape.reply as usize;
         if reply != wanted {
             return Err(bad_input(format!(
                 "a reply has {reply} bytes instead of {wanted}: the cluster must run the \

@@ -46,6 +46,34 @@ impl Shape {
     }
 }
 
+/// The request of a shape in some application, and how to read its reply.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Exchange {
+    /// The sizes.
+    pub shape: Shape,
+    /// What is sent.
+    pub request: Vec<u8>,
+    /// The bytes of a reply, without the application's own.
+    pub reply_bytes: fn(&[u8]) -> Result<usize>,
+}
+
+impl Exchange {
+    /// From its fields.
+    pub fn new(
+        shape: Shape,
+        request: Vec<u8>,
+        reply_bytes: fn(&[u8]) -> Result<usize>,
+    ) -> Exchange {
+        Exchange { shape, request, reply_bytes }
+    }
+
+    /// For `echo-sized`.
+    pub fn echo(shape: Shape) -> Exchange {
+        Exchange::new(shape, shape.payload(), |reply| Ok(reply.len()))
+    }
+}
+
 impl fmt::Display for Shape {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.request, self.reply)
