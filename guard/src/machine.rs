@@ -55,11 +55,14 @@ impl Machine {
         let qemu = places.find_map(|it| it.canonicalize().ok());
         jail::check(paths).map_err(refused)?;
         let qemu = qemu.ok_or_else(|| refused("QEMU; run `sudo apt install qemu-system-x86`"))?;
-        let named = ServerSettings::load(paths)?.image.map(|image| paths.dir().join(image));
+        let named = ServerSettings::load(paths)?.image;
+        if named.as_deref().is_some_and(Path::is_relative) {
+            return Err(refused("an absolute path as the `image` in server.toml"));
+        }
         let image = named.as_deref().unwrap_or(default_image);
         let found = File::open(image.join("vmlinuz")).and_then(|_| image.canonicalize());
-        let advice =
-            "install the package difato-guest-image, or run `vm/build-image --kernel-only`";
+        let advice = "run `sudo apt install ./difato-guest-image*.deb`, or in a checkout \
+                      `vm/build-image --kernel-only`";
         let missing = |why| refused(&format!("an image in {} ({why}); {advice}", image.display()));
         Ok(Machine { qemu, image: found.map_err(missing)?, is_emulated: false })
     }

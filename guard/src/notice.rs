@@ -25,4 +25,6 @@ pub enum Cause {
     Offence,
     /// It crashed, or was killed.
     Exited,
+    /// Its machine had lost the host agent (X6).
+    HostEnded,
 }

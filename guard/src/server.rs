@@ -113,7 +113,7 @@ impl Server {
     /// not among them, and is replaced at once (W5).
     pub fn exits(&mut self, log: &mut Log<'_>) -> Vec<Exit> {
         if self.guest().tend_machine() == Some(Ended::HostAgent) {
-            self.replace(Cause::Asked, "its machine has lost the host agent", log);
+            self.replace(Cause::HostEnded, "its machine has lost the host agent", log);
         }
         let mut exits = Vec::from_iter(self.slots.iter_mut().filter_map(Slot::take_exit));
         if exits.pop_if(|exit| exit.pause.is_zero()).is_some() {

@@ -4,6 +4,7 @@ use std::io;
 
 use anyhow::Result;
 use shared_registers::cluster::{Isolation, Paths, ServerSettings};
+use shared_registers::ids::ServerId;
 
 use crate::files::read_text;
 use crate::new_folder::add_file;
@@ -35,13 +36,17 @@ fn default_text(always_sync_first: bool) -> String {
     format!("{NEW}always_sync_first = {always_sync_first}\n")
 }
 
-pub(crate) fn write_new(paths: &Paths, wall: Isolation) -> io::Result<()> {
+fn with_wall(wall: Isolation) -> String {
     let line = match wall {
         Isolation::None => "wall = \"none\"",
         Isolation::Sandbox => "wall = \"sandbox\"",
         _ => "wall = \"vm\"",
     };
-    write(paths, Some(&default_text(true).replace("wall = \"sandbox\"", line)), true)
+    default_text(true).replace("wall = \"sandbox\"", line)
+}
+
+pub(crate) fn write_new(paths: &Paths, wall: Isolation) -> io::Result<()> {
+    write(paths, Some(&with_wall(wall)), true)
 }
 
 /// Writes the settings of a server that continues a cluster: those [`with_wall_vm`]
@@ -59,6 +64,20 @@ pub(crate) fn write(
 pub fn with_wall_vm(paths: &Paths) -> Result<Option<String>> {
     let is_vm = ServerSettings::load(paths)?.isolation == Some(Isolation::Vm);
     is_vm.then(|| read_text(&paths.server_toml())).transpose()
+}
+
+/// As [`with_wall_vm`], on a host. If its file names no wall or has a mistake, its last guest counts.
+pub fn of_host(paths: &Paths, servers: usize) -> Option<String> {
+    if ServerSettings::load(paths).is_ok_and(|settings| settings.isolation.is_some()) {
+        return with_wall_vm(paths).unwrap_or_default();
+    }
+    let had_machine = |id| guard::machine::archive(paths, id).exists();
+    ServerId::all(servers).any(had_machine).then(|| with_wall(Isolation::Vm))
+}
+
+/// The folder of the image, if these settings name one.
+pub fn image_in(text: &str) -> Option<String> {
+    Some(text.parse::<toml::Table>().ok()?.get("image")?.as_str()?.to_owned())
 }
 
 /// The mode in a folder. A mistake in the file must not prevent a backup, so it gives the default.

@@ -140,7 +140,7 @@ fn archive_of(
         keys: Vec::new(),
         publics: clients::first_publics(paths, cluster),
         always_sync_first: server_settings::always_syncs_first(paths),
-        server_settings: server_settings::with_wall_vm(paths).unwrap_or_default(),
+        server_settings: server_settings::of_host(paths, cluster.n()),
     };
     Ok(Archive {
         format: Format::Two,

@@ -29,6 +29,8 @@ use crate::local::supervisor::Supervisor;
 use crate::session::{Interrupt, Operator};
 use crate::{output, session};
 
+/// Virtual machines are silent while they boot. That is no news for this long.
+const MACHINES_BOOT: Duration = Duration::from_secs(30);
 /// The time between status queries while the cluster is healthy.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 /// A problem is reported after it has lasted this long.
@@ -75,7 +77,8 @@ async fn watch(
     events: Events,
 ) -> Result<()> {
     let (cluster, mut has_served) = (&operator.cluster, false);
-    let mut reported = Reported { last: None, since: Instant::now() };
+    let boot = if supervisor.has_machines() { MACHINES_BOOT } else { Duration::ZERO };
+    let mut reported = Reported { last: None, since: Instant::now() + boot };
     let mut ask_at = Instant::now();
     loop {
         for death in supervisor.deaths() {

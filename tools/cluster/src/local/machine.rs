@@ -16,7 +16,7 @@ use guard::sandbox::{check_kernel, machine_memory};
 use guard::settings::Settings;
 use guest_replica::machine::check_image;
 use indicatif::HumanBytes;
-use shared_registers::cluster::{Isolation, Paths};
+use shared_registers::cluster::{Isolation, Paths, ServerSettings};
 
 use crate::error::bad_input;
 use crate::output;
@@ -25,6 +25,8 @@ use crate::output;
 const BOOT_PATIENCE: Duration = Duration::from_secs(60);
 /// The most that is read of that kernel's console.
 const MAX_CONSOLE_BYTES: u64 = 1 << 20;
+/// By `ProtectHome` and `PrivateTmp`.
+const HIDDEN_FROM_UNIT: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
 
 /// Fails if the folder's wall is `vm`, and its server could not start on this host.
 pub(crate) fn check_host(paths: &Paths) -> Result<()> {
@@ -44,6 +46,22 @@ pub(crate) fn check_host(paths: &Paths) -> Result<()> {
         )));
     }
     try_kvm(&machine)
+}
+
+/// As [`check_host`], for a server that the unit is to run.
+pub(crate) fn check_units_host(paths: &Paths) -> Result<()> {
+    let settings = ServerSettings::load(paths)?;
+    let image = settings.image.filter(|_| settings.isolation == Some(Isolation::Vm));
+    if let Some(image) = image.and_then(|image| image.canonicalize().ok())
+        && HIDDEN_FROM_UNIT.iter().any(|folder| image.starts_with(folder))
+    {
+        return Err(bad_input(format!(
+            "the unit cannot read the image in {}; move it to /opt, and change `image` in \
+             server.toml",
+            image.display()
+        )));
+    }
+    check_host(paths)
 }
 
 /// The machines of a trial. Without KVM they are emulated, and one warning says so.

@@ -6,8 +6,9 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use cluster_folder::saved_keys::USUAL_NAME;
+use cluster_folder::server_settings::with_wall_vm;
 use cluster_folder::shell::{quote, quote_path};
-use shared_registers::cluster::{Cluster, ServerAddresses};
+use shared_registers::cluster::{Cluster, Paths, ServerAddresses};
 
 use crate::addresses;
 
@@ -24,11 +25,16 @@ fn open_ports(cluster: &Cluster) -> String {
     )
 }
 
+fn if_wall_vm(dir: &Path, text: &'static str) -> &'static str {
+    if matches!(with_wall_vm(&Paths::new(dir)), Ok(Some(_))) { text } else { "" }
+}
+
 /// The steps for a new cluster whose hosts make their own keys.
 pub(crate) fn set_up(dir: &Path, cluster: &Cluster) -> String {
     format!(
-        "{}\nThen install the package there, and start the servers:\n  {}\n{}",
+        "{}\n{}Then install the package there, and start the servers:\n  {}\n{}",
         open_ports(cluster),
+        if_wall_vm(dir, "Put the file difato-guest-image.deb beside difato.deb.\n"),
         start_servers(dir),
         after_set_up(dir, cluster)
     )
@@ -41,6 +47,7 @@ pub(crate) fn start_servers(dir: &Path) -> String {
 /// The steps for a cluster whose servers' keys are in the folder.
 pub(crate) fn export_servers(dir: &Path, cluster: &Cluster) -> String {
     let (at, mut text) = (quote_path(dir), open_ports(cluster));
+    text += if_wall_vm(dir, "\nEach machine needs qemu-system-x86 and difato-guest-image.");
     text += "\nInstall the package difato on each machine. Then start the servers:\n";
     for ServerAddresses { id, trusted, .. } in &cluster.servers {
         let machine = quote(addresses::machine(trusted));

@@ -1,10 +1,12 @@
-//! Brings the Debian package to a machine that lacks it.
+//! Brings the Debian packages to a machine that lacks them.
 
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use cluster_folder::files::open_regular;
+use cluster_folder::server_settings::image_in;
+use guard::machine::INSTALLED_IMAGE;
 use shared_registers::cluster::ServerAddresses;
 
 use crate::addresses;
@@ -16,16 +18,23 @@ const MAGIC: &[u8; 21] = b"!<arch>\ndebian-binary";
 /// Exits with [`LACKS`] unless the command is there, and no installation of it was interrupted.
 const PROBE: &str = r#"command -v difato && [ -z "$(dpkg --audit difato)" ] || exit 3"#;
 const LACKS: i32 = 3;
-/// Installs the package on stdin. It waits for the updates that a new machine often runs. Its
-/// output goes to a file, so that it ends even if the connection does not last.
+/// The package with the kernel of the wall `vm`.
+const IMAGE: &str = "difato-guest-image";
+/// Installs the package `$1` from stdin, and the packages `$2` of Debian. It waits for the updates
+/// that a new machine often runs. Its output goes to a file, so that it ends even if the connection
+/// does not last.
 const INSTALL: &str = concat!(
     r#"fail() { echo "$1" >&2; exit 1; }; "#,
     r#"d=$(mktemp -d); trap "rm -rf \"\$d\"" EXIT; chmod 755 "$d"; cat >"$d/p.deb"; "#,
     r#"dpkg-deb --contents "$d/p.deb" >/dev/null; "#,
-    r#"[ "$(dpkg-deb --field "$d/p.deb" Package)" = difato ] || fail "the package is not difato"; "#,
-    r#"DEBIAN_FRONTEND=noninteractive apt-get install -y --reinstall -o DPkg::Lock::Timeout=300 "#,
-    r#""$d/p.deb" >"$d/log" 2>&1 || fail "$(tail -n 4 "$d/log")""#,
+    r#"[ "$(dpkg-deb --field "$d/p.deb" Package)" = "$1" ] || fail "the package is not $1"; "#,
+    r#"get() { DEBIAN_FRONTEND=noninteractive apt-get -y -o DPkg::Lock::Timeout=300 "#,
+    r#"-o APT::Install-Recommends=0 "$@" >"$d/log" 2>&1; }; "#,
+    r#"{ [ -z "$2" ] || get install $2 || { get update; get install $2; }; } && "#,
+    r#"get install --reinstall --allow-downgrades "$d/p.deb" || fail "$(tail -n 4 "$d/log")""#,
 );
+/// Exits with [`LACKS`] unless the machine has QEMU, and the image in the folder `$1`.
+const PROBE_VM: &str = r#"qemu-system-x86_64 --version && [ -f "$1/image.txt" ] || exit 3"#;
 
 /// Fails unless the file is a Debian package.
 pub(crate) fn check(path: &Path) -> Result<()> {
@@ -52,9 +61,70 @@ pub(crate) fn provide(server: &ServerAddresses, package: Option<&Path>) -> Resul
              file difato.deb"
         ))),
         (Err(_), Some(package)) => {
-            ssh::run(server, &["sh", "-ec", INSTALL], open_regular(package)?)
+            ssh::run(server, &["sh", "-ec", INSTALL, "sh", "difato", ""], open_regular(package)?)
                 .map(|()| true)
                 .with_context(|| format!("cannot install the package on {machine}"))
         }
+    }
+}
+
+/// The package of the image in the folder of the `package`: with its name, or else the newest.
+pub(crate) fn image_beside(package: &Path) -> Option<PathBuf> {
+    let twin = package.file_name()?.to_str()?.replacen("difato", IMAGE, 1);
+    let all = package.with_file_name(".").read_dir().ok()?.flatten();
+    let names = all.filter_map(|file| file.file_name().into_string().ok());
+    let images = names.filter(|name| name.starts_with(IMAGE) && name.ends_with(".deb"));
+    Some(package.with_file_name(images.max_by_key(|name| (*name == twin, name.clone()))?))
+}
+
+/// Installs QEMU and the package `image`.
+pub(crate) fn install_vm(server: &ServerAddresses, image: &Path) -> Result<()> {
+    let machine = addresses::machine(&server.trusted);
+    ssh::run(server, &["sh", "-ec", INSTALL, "sh", IMAGE, "qemu-system-x86"], open_regular(image)?)
+        .with_context(|| format!("cannot install QEMU and {} on {machine}", image.display()))
+}
+
+/// Whether the machine has QEMU and the image of the package.
+pub(crate) fn has_vm(server: &ServerAddresses) -> Result<bool> {
+    match ssh::run_plain(server, &["sh", "-c", PROBE_VM, "sh", INSTALLED_IMAGE]) {
+        Err(error) if ssh::exit_code(&error) == Some(LACKS) => Ok(false),
+        probed => probed.map(|()| true).with_context(|| ssh::name(server)),
+    }
+}
+
+/// Installs what a server with these `settings` of the wall `vm` lacks. Returns whether it did.
+pub(crate) fn provide_vm(
+    server: &ServerAddresses,
+    settings: &str,
+    package: Option<&Path>,
+) -> Result<bool> {
+    // With an image of the operator's own, the host itself says what it lacks.
+    if image_in(settings).is_some() || has_vm(server)? {
+        return Ok(false);
+    }
+    let Some(image) = package.and_then(image_beside) else {
+        let machine = addresses::machine(&server.trusted);
+        let flag = if package.is_none() { "give --package, and " } else { "" };
+        return Err(bad_input(format!(
+            "{machine} lacks QEMU or the image for the wall `vm`; {flag}put the file {IMAGE}.deb \
+             beside difato.deb"
+        )));
+    };
+    install_vm(server, &image).map(|()| true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_image_of_the_same_build_is_preferred_to_the_newest() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = |name: &str| folder.path().join(name);
+        assert_eq!(image_beside(&file("difato.deb")), None);
+        let images = ["_1.deb", "_2.deb", "_3.tar"].map(|end| file(&format!("{IMAGE}{end}")));
+        images.iter().for_each(|image| std::fs::write(image, "").unwrap());
+        assert_eq!(image_beside(&file("difato_1.deb")).as_ref(), Some(&images[0]));
+        assert_eq!(image_beside(&file("difato (1).deb")).as_ref(), Some(&images[1]));
     }
 }

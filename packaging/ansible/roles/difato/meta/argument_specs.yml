@@ -18,6 +18,11 @@ argument_specs:
         description: The absolute path of the package difato on the control node.
         type: path
         required: true
+      difato_image_deb:
+        description: >-
+          For the wall vm, the package difato-guest-image. The default lies beside difato_deb. Leave
+          it empty if the setting `image` names your own.
+        type: str
       difato_settings:
         description: Settings of server.toml. Those that are not named keep their values.
         type: dict

@@ -15,6 +15,9 @@
     dest: "{{ difato_server_deb }}"
     mode: "0644"
 
+- name: Prepare for virtual machines
+  ansible.builtin.import_tasks: machine.yml
+
 - name: Install a new server
   ansible.builtin.import_tasks: install.yml
   when: not difato_installed.stat.exists

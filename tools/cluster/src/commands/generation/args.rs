@@ -24,7 +24,8 @@ pub struct ChangeArgs {
     /// The machines of all servers after the change, by id [default: the present ones].
     #[arg(long, value_name = "A,B,C", num_args = 1..)]
     pub(crate) machines: Option<Vec<String>>,
-    /// Install this package on the machines that lack difato.
+    /// Install this package on the machines that lack difato. For the wall `vm`, they also get
+    /// QEMU, and the difato-guest-image.deb beside it.
     #[arg(long, value_name = "FILE.deb")]
     pub(crate) package: Option<PathBuf>,
     /// Replace the cluster's state by this backup. Stop the cluster first.

@@ -146,6 +146,14 @@ fn plan(
     if !args.yes {
         confirm()?;
     }
+    for server in file.new.servers.iter().filter(|server| !file.stays(server)) {
+        if let Some(settings) = &file.attachment.server_settings
+            && package::provide_vm(server, settings, args.package.as_deref())?
+        {
+            let machine = addresses::machine(&server.trusted);
+            say(&format!("Installed QEMU and the image on {machine}."));
+        }
+    }
     // This needs the plan that is about to be overwritten.
     if args.backup.is_some() {
         replaced::disable_leaving(admin, &file);

@@ -5,27 +5,17 @@ use cluster_folder::admin::Admin;
 use cluster_folder::server_settings::with_wall_vm;
 use cluster_folder::state::backup::Backup;
 
-use super::sealing;
-use crate::error::bad_input;
-use crate::health::walls;
-use crate::session::Operator;
+use super::offer::Offer;
 
-/// The operator's settings or else the backup's, if they have the wall `vm`.
-pub(super) fn choose(admin: &Admin, backup: Option<&Backup>) -> Result<Option<String>> {
-    let own = with_wall_vm(&admin.paths)?;
-    if own.is_some() || admin.has_never_run() {
-        return Ok(own);
-    }
-    if let Some(backup) = backup {
-        return Ok(backup.archive.header.server_settings.clone());
-    }
-    let reports = sealing::query(&Operator::of_client_0(&admin.cluster, &admin.client_0)?)?;
-    if reports.iter().flatten().filter(|it| walls::has_wall_vm(it)).count() > admin.cluster.f {
-        return Err(bad_input(format!(
-            "the present servers have virtual machines, and a new one would not; set `wall = \
-             \"vm\"` in {}",
-            admin.paths.server_toml().display()
-        )));
-    }
-    Ok(None)
+/// The first settings with the wall `vm`: the operator's, the backup's, or those of most hosts.
+pub(super) fn choose(
+    admin: &Admin,
+    offers: &[Offer],
+    backup: Option<&Backup>,
+) -> Result<Option<String>> {
+    let hosts = Vec::from_iter(offers.iter().flat_map(|offer| &offer.server));
+    let with_vm = Vec::from_iter(hosts.iter().flat_map(|host| &host.server_settings));
+    let of_hosts = with_vm.first().copied().filter(|_| 2 * with_vm.len() > hosts.len());
+    let of_backup = backup.and_then(|backup| backup.archive.header.server_settings.as_ref());
+    Ok(with_wall_vm(&admin.paths)?.or(of_backup.or(of_hosts).cloned()))
 }

@@ -9,7 +9,7 @@ use client::directory;
 use client::generation::HostSecret;
 use cluster_folder::cluster_text::first_id;
 use cluster_folder::state::planned::StableSnapshots;
-use cluster_folder::{Folder, clients, host};
+use cluster_folder::{Folder, clients, host, server_settings};
 use serde::{Deserialize, Serialize};
 use shared_registers::cluster::{Cluster, Paths, ServerAddresses, names, parse_keys};
 use shared_registers::crypto::{Digest, PublicKey};
@@ -47,6 +47,8 @@ pub(super) struct PresentServer {
     /// The size of its stable snapshot, or 0.
     pub(super) state_bytes: u64,
     pub(super) publics: Vec<PublicKey>,
+    /// Its `server.toml`, if its wall is `vm`.
+    pub(super) server_settings: Option<String>,
 }
 
 impl Offer {
@@ -102,6 +104,7 @@ pub(crate) fn run(args: &PrepareArgs) -> Result<()> {
             client_list: directory::load(&paths)?.version,
             state_bytes: StableSnapshots::new(&paths, &cluster, id).bytes().unwrap_or(0),
             publics: clients::first_publics(&paths, &cluster).unwrap_or_default(),
+            server_settings: server_settings::of_host(&paths, cluster.n()),
         })
     };
     let [trusted, payload] = [trusted, payload].map(|address| names::to_text(&address));

@@ -114,7 +114,7 @@ pub(super) fn make(
         always_sync_first: server_settings::always_syncs_first(&admin.paths),
         server_settings: match offers.iter().all(stays) {
             true => None,
-            false => new_settings::choose(admin, backup)?,
+            false => new_settings::choose(admin, offers, backup)?,
         },
     };
     let server = |Offer { key, trusted, payload, .. }: &Offer| PlannedServer {

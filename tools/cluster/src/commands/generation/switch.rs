@@ -28,6 +28,7 @@ use super::readiness;
 use crate::error::{Exit, bad_input};
 use crate::local::machine;
 use crate::output;
+use crate::remote::unit;
 use crate::remote::unit::UNIT;
 
 /// The lines that `difato cluster change` waits for begin with these words.
@@ -220,7 +221,9 @@ impl<'a> Next<'a> {
         let next = lock.begin(self.file, (self.me, &self.secret), self.old.is_some())?;
         if self.old.is_none() {
             let has_new_settings = next.paths.server_toml().exists();
-            machine::check_host(if has_new_settings { &next.paths } else { self.paths })?;
+            let is_units = self.paths.dir() == Path::new(unit::DIR);
+            let check_host = if is_units { machine::check_units_host } else { machine::check_host };
+            check_host(if has_new_settings { &next.paths } else { self.paths })?;
         }
         match (source, &self.old) {
             (Source::Backup(backup), _) => next.restore(&backup)?,

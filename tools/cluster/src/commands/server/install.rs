@@ -33,7 +33,8 @@ pub(super) fn run(args: &InstallArgs) -> Result<()> {
     if owner.is_some() {
         check_address(&bundle.cluster, id, &server.payload)?;
     }
-    server_bundle::install(dir, bundle, id, owner.as_ref(), machine::check_host)?;
+    let check_host = if owner.is_some() { machine::check_units_host } else { machine::check_host };
+    server_bundle::install(dir, bundle, id, owner.as_ref(), check_host)?;
     if args.file != Path::new("-") {
         output::eprint(&format!(
             "delete {} and its copies: it holds keys, and must never be installed again",

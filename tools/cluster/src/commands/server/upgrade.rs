@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use cluster_folder::files::open_regular;
+use cluster_folder::server_settings::with_wall_vm;
+use shared_registers::cluster::Paths;
 use shared_registers::ids::ServerId;
 use tokio::time::sleep;
 
@@ -28,6 +30,12 @@ pub(super) fn run(args: &UpgradeArgs) -> Result<()> {
         return Err(anyhow!("nothing was upgraded, because not all servers serve: {why}"));
     }
     ssh::check_sudo(&cluster.servers)?;
+    let image = package::image_beside(&args.package);
+    if let Some(settings) = with_wall_vm(&Paths::new(&args.dir))? {
+        for server in &cluster.servers {
+            package::provide_vm(server, &settings, Some(&args.package))?;
+        }
+    }
     for server in &cluster.servers {
         let name = ssh::name(server);
         let stopped = |why: String| {
@@ -37,6 +45,11 @@ pub(super) fn run(args: &UpgradeArgs) -> Result<()> {
         let mut delivered = Vec::from_iter(reports.iter().flatten().map(|it| it.delivered.0));
         delivered.sort_unstable();
         let (id, delivered) = (ServerId(server.id), delivered[cluster.f]);
+        if let Some(image) = &image
+            && package::has_vm(server)?
+        {
+            package::install_vm(server, image).map_err(|error| stopped(format!("{error:#}")))?;
+        }
         remote::server::upgrade(server, open_regular(&args.package)?)
             .map_err(|error| stopped(format!("{error:#}")))?;
         let serving = await_serving(&operator, id, delivered, args.timeout);
