@@ -6,8 +6,8 @@ use std::path::Path;
 use roxmltree::Document;
 use serde_json::Value;
 use testing::processes::command::{CommandOutput, faulty};
-use testing::processes::path;
 use testing::processes::permit::Permit;
+use testing::processes::{path, wall};
 
 use crate::{DIFATO, difato};
 
@@ -133,7 +133,8 @@ fn a_faulty_sequencer_costs_terms_and_no_requests() {
     let file = temp.path().join("figures.svg");
     for (servers, count) in [("one", 1), ("all", 3)] {
         let more = ["--faulty", path(&program), "--faulty-servers", servers];
-        let said = bench(&[&FEW[..], &more[..], &["--plot", path(&file)]].concat()).done();
+        let plot = ["plot", path(&file), "--wall", wall::name()];
+        let said = bench(&[&plot[..], &FEW, &more].concat()).done();
         let scenario = format!("faulty sequencer, {count} of 3 servers, 0/0: ");
         let line = said.lines().find_map(|line| line.strip_prefix(&scenario));
         let line = line.unwrap_or_else(|| panic!("no `{scenario}`: {said}"));

@@ -14,7 +14,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use tempfile::TempDir;
 use testing::processes::command::{CommandLine, CommandOutput, Running};
-use testing::processes::{path, poll};
+use testing::processes::{path, poll, wall};
 
 use crate::DIFATO;
 
@@ -99,7 +99,10 @@ impl Site {
              M3=${{M0%0}}3 M4=${{M0%0}}4\n\
              {script}"
         );
-        CommandLine::new("bash", ["-ec", &script]).env("SITE", site).env("HOME", site)
+        CommandLine::new("bash", ["-ec", &script])
+            .env("SITE", site)
+            .env("HOME", site)
+            .env("WALL", wall::flag())
     }
 
     fn run(&self, script: &str) -> CommandOutput {
@@ -108,7 +111,7 @@ impl Site {
 
     /// Creates `c`, and returns what the command has printed.
     fn init(&self) -> String {
-        self.run("difato cluster init c --machines $M0, $M1, $M2, --clients 4").done()
+        self.run("difato cluster init c --machines $M0, $M1, $M2, --clients 4 $WALL").done()
     }
 
     /// Installs all servers from the operator's folder `dir`.

@@ -69,6 +69,7 @@ mod ticks;
 mod trace;
 mod unattended;
 mod up;
+mod vm_wall;
 mod walls;
 mod warnings;
 

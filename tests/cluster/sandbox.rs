@@ -9,13 +9,13 @@ use shared_registers::ids::ServerId;
 use testing::processes::clients::{Caller, Traffic, one_order};
 use testing::processes::command::{CommandLine, runs};
 use testing::processes::permit::Permit;
-use testing::processes::{Builder, Folder, counter, path, until};
+use testing::processes::{Builder, Folder, counter, path, until, wall};
 
 use crate::server_run::{await_line, await_status, child, command, start_all, stop};
 use crate::{DIFATO, example};
 
 /// The probe is no earlier release's program, so it is always the one that was built here.
-fn probe() -> std::path::PathBuf {
+pub(crate) fn probe() -> std::path::PathBuf {
     std::path::Path::new(DIFATO).with_file_name("examples/sandbox-probe")
 }
 
@@ -132,7 +132,7 @@ fn w5_a_stopped_cluster_keeps_its_state_when_the_wall_goes_on_and_off() {
     let _permit = Permit::wait();
     let folder = with_small_rings().init();
     let mut last = 0;
-    for (wall, in_folders) in [("none", true), ("sandbox", false), ("none", false)] {
+    for (wall, in_folders) in [("none", true), (wall::name(), false), ("none", false)] {
         fs::write(folder.paths().server_toml(), format!("wall = '{wall}'")).unwrap();
         let servers = start_all(&folder, &[]);
         let orders = Caller::new(&folder, 0).invoke_many((0..100).map(|i| vec![i; 30_000]));
@@ -140,7 +140,7 @@ fn w5_a_stopped_cluster_keeps_its_state_when_the_wall_goes_on_and_off() {
         last += 100;
         for id in 0..3 {
             let said = await_status(&folder, id, |said| counter(said, "snapshots_stored") > 0);
-            assert_eq!(counter(&said, "wall"), u64::from(wall == "sandbox"));
+            assert_eq!(counter(&said, "wall"), if in_folders { 0 } else { wall::code() });
             assert_eq!(manifests(&folder, id) > 0, in_folders);
         }
         assert_eq!(one_order(&folder, last).len() as u64, last);
@@ -158,7 +158,8 @@ fn w5_a_guest_is_replaced_when_its_host_has_recovered() {
     let host = Pid::from_raw(child(&servers[1], "host-agent"));
     fs::remove_dir_all(folder.paths().registers(ServerId(1))).unwrap();
     kill(host, Signal::SIGKILL).unwrap();
-    await_line(&mut servers[1], "a clean one: it has asked for that");
+    let why = if wall::is_vm() { "its machine has lost" } else { "it has asked for that" };
+    await_line(&mut servers[1], &format!("a clean one: {why}"));
     let last = caller.invoke("after").order;
     await_status(&folder, 1, |said| said.delivered >= last);
     assert!(!servers[1].stderr().contains("guest 1 ended by itself"), "{}", servers[1].stderr());
@@ -243,5 +244,5 @@ fn w7_only_an_application_that_opts_in_is_locked() {
     assert!(said.code == Some(2) && said.stderr.contains("launch_sandboxed"), "{said}");
     let _servers = start_all(&folder, &["--guest", path(&counter_program)]);
     assert_eq!(&Caller::new(&folder, 0).invoke("42").bytes[..], b"42");
-    await_status(&folder, 0, |said| counter(said, "wall") == 1);
+    await_status(&folder, 0, |said| counter(said, "wall") == wall::code());
 }

@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
+use std::time::Duration;
 
 use guard::report::running_wall;
 use nix::sys::signal::{Signal, kill};
@@ -13,7 +14,7 @@ use shared_registers::ids::ServerId;
 use testing::processes::clients::{Caller, Traffic, one_order};
 use testing::processes::command::{CommandLine, Running, children_of, runs};
 use testing::processes::permit::Permit;
-use testing::processes::{Builder, Folder, PATIENCE, counter, path, until, until_ok};
+use testing::processes::{Builder, Folder, PATIENCE, counter, path, poll, until, until_ok, wall};
 
 use crate::{DIFATO, difato};
 
@@ -73,13 +74,13 @@ fn a_server_restarts_what_dies_and_keeps_the_order() {
     let folder = Builder::new(DIFATO).init();
     let mut servers = start_all(&folder, &[]);
     let mut traffic = Traffic::start_large(&folder, 0, 4, 64);
-    for (word, who) in [("--sandbox serve", "guest"), ("host-agent", "host agent")] {
+    for (word, who) in [(wall::guest_words(), "guest"), ("host-agent", "host agent")] {
         traffic.await_more(20);
         let victim = child(&servers[1], word);
         kill(Pid::from_raw(victim), Signal::SIGKILL).unwrap();
         await_line(&mut servers[1], &format!("{who} 1 ended by itself"));
         assert_ne!(child(&servers[1], word), victim);
-        await_status(&folder, 1, |said| counter(said, "wall") == 1);
+        await_status(&folder, 1, |said| counter(said, "wall") == wall::code());
     }
     let answers = traffic.finish();
     answers.assert_delivered_in(&one_order(&folder, answers.last()));
@@ -128,9 +129,13 @@ fn the_small_guard_finds_its_id_and_tells_systemd() {
 fn guests_of_an_idle_cluster_are_replaced_on_the_schedule_of_server_toml() {
     let _permit = Permit::wait();
     let folder = Builder::new(DIFATO).init();
-    fs::write(folder.paths().server_toml(), "wall = 'sandbox'\nrejuvenate = '6S'").unwrap();
-    let mut servers = start_all(&folder, &[]);
-    servers.iter_mut().for_each(|it| await_line(it, "is replaced by a clean one: it is its turn"));
+    let seconds = if wall::is_vm() { 45 } else { 6 };
+    let settings = format!("wall = '{}'\nrejuvenate = '{seconds}S'", wall::name());
+    fs::write(folder.paths().server_toml(), settings).unwrap();
+    let servers = start_all(&folder, &[]);
+    let had_turn = |it: &Running| it.stderr().contains("by a clean one: it is its turn");
+    let (patience, every) = (Duration::from_secs(15 * seconds), Duration::from_millis(50));
+    poll("each has had its turn", patience, every, || servers.iter().all(had_turn).then_some(()));
     assert_eq!(Caller::new(&folder, 0).invoke("the first").order.0, 1);
     assert_eq!(servers[0].stderr().matches("`rejuvenate` should be at least 9m").count(), 1);
 }
@@ -163,10 +168,10 @@ fn bad_settings_and_a_failed_start_are_named() {
     }
 }
 
-/// Runs `start` on a thread whose children find that the kernel has no `seccomp` call.
-fn without_seccomp<T: Send>(start: impl FnOnce() -> T + Send) -> T {
+/// Runs `start` on a thread whose children find that the kernel lacks a system call.
+pub(crate) fn without_call<T: Send>(call: i64, start: impl FnOnce() -> T + Send) -> T {
     use seccompiler::{BpfProgram, SeccompAction, SeccompFilter};
-    let (calls, absent) = ([(nix::libc::SYS_seccomp, Vec::new())], nix::libc::ENOSYS as u32);
+    let (calls, absent) = ([(call, Vec::new())], nix::libc::ENOSYS as u32);
     let arch = std::env::consts::ARCH.try_into().unwrap();
     let filter =
         SeccompFilter::new(calls.into(), SeccompAction::Allow, SeccompAction::Errno(absent), arch);
@@ -182,7 +187,7 @@ fn without_seccomp<T: Send>(start: impl FnOnce() -> T + Send) -> T {
 fn where_the_kernel_cannot_lock_a_server_refuses_and_cluster_up_warns() {
     let _permit = Permit::wait();
     let folder = Builder::new(DIFATO).init();
-    without_seccomp(|| {
+    without_call(nix::libc::SYS_seccomp, || {
         let said = command(&folder, 0, &[]).run();
         assert!(said.code == Some(2) && said.stderr.contains("give --no-sandbox"), "{said}");
         let mut server = command(&folder, 0, &["--no-sandbox"]).spawn();

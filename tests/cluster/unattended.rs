@@ -16,7 +16,7 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use testing::processes::command::{CommandLine, faulty};
-use testing::processes::{PATIENCE, path, print_reproduction_on_failure};
+use testing::processes::{PATIENCE, path, print_reproduction_on_failure, wall};
 
 use self::clients::Clients;
 use self::health::Health;
@@ -159,7 +159,7 @@ impl Site {
 /// Makes a cluster with the commands of the manual. Its machines are off.
 fn install(rejuvenate: Option<Duration>) -> [Machine; 3] {
     let addresses = [0, 1, 2].map(machine::address).join(",");
-    shell(&format!("./difato cluster init c --machines {addresses}"));
+    shell(&format!("./difato cluster init c --machines {addresses} {}", wall::flag()));
     machine::make_switch();
     [0, 1, 2].map(|id| Machine::install(id, rejuvenate))
 }

@@ -32,7 +32,7 @@ isolate() {
     trap 'await find "$cgroup" -depth -type d -delete; rmdir "$DEPLOY_WORK"' EXIT
     (
         echo 0 >"$cgroup/cgroup.procs"
-        exec setpriv --pdeathsig KILL timeout --foreground --signal KILL 1200 \
+        exec setpriv --pdeathsig KILL timeout --foreground --signal KILL 1800 \
             setpriv --pdeathsig KILL unshare --mount --net --cgroup --pid --kill-child --mount-proc "$0" "$@"
     ) </dev/null || exit
     exit
@@ -68,11 +68,12 @@ expect_failure() {
 }
 
 # Succeeds if the command, a `difato status`, finds three active servers and $1 sandboxed guests.
+# $wall may name another wall.
 # After a start, one server may have left its term alone. Waiting for rule U1 would take 30 s.
 active_with_sandboxes() {
     local status
     status=$("${@:2}") || true
     echo "$status"
     grep -qP '^this cluster orders requests(?!, but not all)|healthy: server . does not vote \([^)]*\)$' <<<"$status" &&
-        [[ $(grep -cE 'sandbox \((claimed|enforced)\)' <<<"$status") -eq $1 ]]
+        [[ $(grep -cE "${wall:-sandbox} \((claimed|enforced)\)" <<<"$status") -eq $1 ]]
 }

@@ -51,7 +51,7 @@ impl Fleet {
     }
 
     fn init(&self, flags: &str) {
-        self.run(&format!("difato cluster init c --clients 4 {flags}"));
+        self.run(&format!("difato cluster init c --clients 4 $WALL {flags}"));
     }
 
     /// Exports the servers of `c` to the first machines, and waits until they serve.

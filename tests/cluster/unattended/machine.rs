@@ -8,7 +8,7 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use testing::processes::command::{Process, children_of, runs};
-use testing::processes::{path, until, until_ok};
+use testing::processes::{path, until, until_ok, wall};
 
 use super::{file, shell};
 use crate::disk::Disk;
@@ -120,7 +120,7 @@ impl Machine {
     /// Waits until that process runs.
     pub(super) fn pid(&self, part: Part) -> i32 {
         let words = match part {
-            Part::Guest => "--sandbox serve",
+            Part::Guest => wall::guest_words(),
             Part::Host => "host-agent",
         };
         until_ok(&format!("machine {} runs its {part:?}", self.id), || {

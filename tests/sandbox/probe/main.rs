@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `check` | tries each forbidden action without the wall and inside it; needs no other file |
 //! | `DIR ID [--sandbox STEP]` | a guest that does once what `DIR/deed` says, and else is correct |
+//! | the same, behind the wall `vm` | attacks from inside its machine |
 //! | `guard PROGRAM DIR ID` | runs one guest in the sandbox, for a test's own host agent |
 
 mod check;
@@ -11,6 +12,7 @@ mod control;
 mod forbidden;
 mod guard_only;
 mod hostile;
+mod machine;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -29,6 +31,9 @@ fn main() -> ExitCode {
             };
             let command = Vec::from_iter(command.iter().map(OsString::from));
             panic!("{}", guard::become_command(guard.parse().unwrap(), tie, &command));
+        }
+        [_, id, ..] if guest_replica::machine::is_init() => {
+            machine::attack(shared_registers::ids::ServerId(id.parse().unwrap()))
         }
         [dir, id] => return hostile::run(dir, id.parse().unwrap(), None),
         [dir, id, "--sandbox", step] => {

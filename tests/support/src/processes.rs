@@ -14,6 +14,7 @@
 //! | [`fake_guest`] | direct access to a guest's registers and doorbell |
 //! | [`resident`] | the memory use of a process |
 //! | [`permit`] | how many clusters run at a time |
+//! | [`wall`] | the sandbox, or virtual machines |
 
 pub mod clients;
 pub mod cluster;
@@ -26,6 +27,7 @@ pub mod peer;
 pub mod permit;
 pub mod resident;
 pub mod test_process;
+pub mod wall;
 
 use std::cell::RefCell;
 use std::path::Path;

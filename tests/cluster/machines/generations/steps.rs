@@ -143,3 +143,23 @@ fn a_cluster_of_937869b_gets_new_keys_by_the_documented_steps() {
     assert_eq!(fleet.run(read), before);
     assert_refused(&fleet.try_run("difato get --dir c --client 6 greeting"), 2, "revoked");
 }
+
+#[test]
+fn x12_a_new_machine_gets_the_wall_of_most_hosts_even_if_their_files_are_damaged() {
+    let fleet = Fleet::running();
+    let plan = |change: &str| {
+        fleet.run(&format!(
+            "{change}
+             difato server prepare --dir $M0 >0; difato server prepare --dir $M1 >1
+             difato server prepare --dir $M3 --trusted $M3:7000 --payload $M3:7001 >2
+             difato cluster plan --dir c 0 1 2"
+        ))
+    };
+    assert!(plan("echo \"wall = 'vm'\" >$M0/server.toml").contains("get `wall = \"sandbox\"`"));
+    for text in ["", "wall = ="] {
+        let said = plan(&format!("echo {text} >$M1/server.toml; touch $M1/run/initramfs-1"));
+        assert!(said.contains("New machines get `wall = \"vm\"`"), "{said}");
+    }
+    fleet.run("difato backup --dir $M1 monday; difato restore monday --dir new");
+    assert!(fleet.site.read("new/server.toml").contains("\nwall = \"vm\"\n"));
+}

@@ -130,6 +130,7 @@ impl Builder {
             .args(["--application", self.application])
             .args(["--trusted", &trusted, "--payload", &payload])
             .args(self.fixed_keys.then_some("--fixed-keys"))
+            .args(super::wall::flag().split_whitespace())
             .run();
         assert_eq!(said.code, Some(0), "{said}");
         if self.old_limits {

@@ -1,0 +1,102 @@
+# shellcheck shell=bash
+# docs/virtual-machines.md in three-machines. On these machines /dev/kvm is a plain file, and the
+# emulator stands in for KVM.
+# shellcheck disable=SC2154,SC2034 # lib.sh, machines.sh and three-machines share the variables
+
+give_kvm() {
+    local name drop_in=/etc/systemd/system/difato-server.service.d/emulator.conf
+    for name; do
+        as_root "$name" install /dev/stdin /usr/local/bin/qemu-system-x86_64 <"$top/tests/vm/qemu-without-kvm"
+        as_root "$name" install -D -m 0644 /dev/stdin $drop_in <<<$'[Service]\nMemoryDenyWriteExecute=no'
+        as_root "$name" groupadd --system --force kvm
+        as_root "$name" install -g kvm -m 0660 /dev/null /dev/kvm
+    done
+}
+give_image() { give_operator "${package%/*}/difato-guest-image_${package##*/difato_}" difato-guest-image.deb; }
+
+all_in_machines() {
+    local name
+    wall=vm all_active 3
+    for name in "${servers[@]}"; do
+        expect qemu-system as_root "$name" pgrep --list-name --uid difato-server
+        [[ $said != *bash* ]]
+    done
+}
+
+vm() {
+    local commands
+    begin app "${servers[@]}"
+    give_kvm "${servers[@]}"
+    say "three servers with virtual machines"
+    mapfile -t commands < <(commands_under 'Three servers')
+    expect difato-guest-image.deb operator "${commands[0]}"
+    expect_failure 'put the file difato-guest-image.deb beside' operator "${commands[1]}"
+    give_image
+    expect 'Installed QEMU and the image on 10.0.0.3' operator "${commands[1]}"
+    all_in_machines
+    operator 'difato put --dir c greeting hello' >/dev/null
+
+    say "the benchmark, from a client's machine"
+    expect 'I hold the lock' page "A client's machine"
+    expect 'No entry and no lease is left' operator "$(commands_under 'Measure') --requests 100 --warmup 10"
+
+    say "back to the sandbox, one server at a time"
+    expect '' operator "$(commands_under 'Change the wall' | sed s/^wall=vm/wall=sandbox/)"
+    all_active 3
+    serves
+}
+
+vm-long() {
+    begin app "${servers[@]}"
+    give_kvm "${servers[@]}"
+    give_image
+    say "the demo from the packages"
+    expect_failure 'sudo apt install qemu-system-x86' operator 'difato demo --wall vm'
+    expect '' operator 'sudo apt install -y --no-install-recommends qemu-system-x86'
+    expect_failure 'sudo apt install ./difato-guest-image*.deb' operator 'difato demo --wall vm'
+    expect 'in an emulated machine' operator 'sudo apt install ./difato-guest-image*.deb
+        difato demo --wall vm --requests 100'
+
+    say "a running cluster gets the wall"
+    expect '' page 'Three machines'
+    operator 'difato put --dir c greeting hello' >/dev/null
+    give_later_package
+    expect '' page 'Change the wall'
+    wall=vm upgraded_in_turn
+
+    say "a new machine gets it too, although the operator's folder has lost it"
+    new_machines server1
+    give_kvm server1
+    expect '' operator 'sed -i /^wall/d c/server.toml; difato cluster change --dir c --package difato.deb'
+    all_in_machines
+    serves
+}
+
+vm-ansible() {
+    begin app "${servers[@]}"
+    give_kvm "${servers[@]}"
+    give_image
+    say "Ansible installs servers with virtual machines"
+    expect 'PLAY RECAP' page Ansible "$(commands_under 'Three servers' | grep 'cluster init')"
+    all_in_machines
+    expect OK etcdctl put unit ansible
+    changes_nothing
+
+    say "Ansible replaces one"
+    new_machines server1
+    give_kvm server1
+    expect 'PLAY RECAP' operator 'ansible-playbook -i hosts.yml /usr/share/difato/ansible/change.yml'
+    all_in_machines
+    expect ansible etcdctl get unit
+}
+
+vm-unit() {
+    begin
+    give_image
+    say "the unit under KVM"
+    expect '' operator 'sudo apt install -y --no-install-recommends qemu-system-x86 ./difato-guest-image.deb'
+    install -D "$top/tests/deploy/unit-under-kvm" "$work/tree/job"
+    cp -ax "$work/operator/root" "$work/tree/system"
+    dpkg -x "${DIFATO_KERNEL:?names the package of a kernel}" "$work/kernel"
+    "$top/tests/vm/nested-kvm" "$work/kernel" "$work/tree"
+}

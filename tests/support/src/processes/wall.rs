@@ -1,0 +1,26 @@
+//! The wall of the tests that run behind either one. `tests/vm/cluster-tests` chooses `vm`.
+
+/// Whether guests run in virtual machines.
+pub fn is_vm() -> bool {
+    std::env::var_os("TEST_WALL").is_some_and(|wall| wall == "vm")
+}
+
+/// For `--wall` and `server.toml`.
+pub fn name() -> &'static str {
+    if is_vm() { "vm" } else { "sandbox" }
+}
+
+/// The value of a guest's counter `wall`.
+pub fn code() -> u64 {
+    if is_vm() { 2 } else { 1 }
+}
+
+/// Words on the command line of the process in which a guest runs.
+pub fn guest_words() -> &'static str {
+    if is_vm() { "qemu-system" } else { "--sandbox serve" }
+}
+
+/// The flag for `cluster init`. Tests of the default give none.
+pub fn flag() -> &'static str {
+    if is_vm() { "--wall=vm" } else { "" }
+}
