@@ -140,7 +140,7 @@ fn w5_a_stopped_cluster_keeps_its_state_when_the_wall_goes_on_and_off() {
         last += 100;
         for id in 0..3 {
             let said = await_status(&folder, id, |said| counter(said, "snapshots_stored") > 0);
-            assert_eq!(counter(&said, "wall"), if in_folders { 0 } else { wall::code() });
+            assert_eq!(counter(&said, "wall"), if wall == "none" { 0 } else { wall::code() });
             assert_eq!(manifests(&folder, id) > 0, in_folders);
         }
         assert_eq!(one_order(&folder, last).len() as u64, last);

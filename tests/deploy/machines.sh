@@ -51,6 +51,7 @@ run_machine() {
             echo 0 >"/sys/fs/cgroup/$1/$BASHPID/cgroup.procs"
             echo "$BASHPID" >"$work/$1.pid"
             exec systemd-nspawn --quiet --boot --directory "$work/$1/root" --machine "$1" --network-bridge lan \
+                --system-call-filter 'landlock_create_ruleset landlock_add_rule landlock_restrict_self' \
                 --register no --keep-unit --console passive --link-journal no --resolv-conf off --timezone off
         ) || status=$?
     done

@@ -95,7 +95,8 @@ impl SwitchLock {
         }
         // A host that joins again may have kept a file with a weaker wall.
         let chosen = file.attachment.server_settings.as_deref().filter(|_| !stays);
-        let is_weaker = chosen.is_some() && server_settings::with_wall_vm(&self.paths)?.is_none();
+        let is_weaker =
+            chosen.is_some() && !matches!(server_settings::with_wall_vm(&self.paths), Ok(Some(_)));
         if is_weaker || !self.paths.server_toml().exists() {
             // A server without the file has had the setting off.
             server_settings::write(&paths, chosen, !stays && file.attachment.always_sync_first)?;

@@ -91,8 +91,8 @@ fn three_servers_become_five_and_three_and_get_new_keys_under_load() {
     };
     runtime().block_on(async { timeout(10 * PATIENCE, check).await }).unwrap().unwrap();
 
-    let modes = fleet.run("sed -n 's/^always_sync_first = //p' $M1/server.toml $M3/server.toml");
-    assert_eq!(modes.trim(), "true\nfalse", "a new server gets the operator's mode, and keeps it");
+    let mode = |at: &str| fleet.run(&format!("cat {at}/server.toml")).contains("first = true");
+    assert_eq!(["$M1", "$M3"].map(mode), [true, false], "a new server keeps the operator's mode");
 
     // A client that has slept through all of it finds the one address that it still knows.
     fleet.run("difato put --dir old greeting hello; cmp old/cluster.toml app/cluster.toml");

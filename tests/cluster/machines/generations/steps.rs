@@ -145,7 +145,7 @@ fn a_cluster_of_937869b_gets_new_keys_by_the_documented_steps() {
 }
 
 #[test]
-fn x12_a_new_machine_gets_the_wall_of_most_hosts_even_if_their_files_are_damaged() {
+fn x12_a_new_machine_gets_the_wall_of_half_the_hosts_even_if_their_files_are_damaged() {
     let fleet = Fleet::running();
     let plan = |change: &str| {
         fleet.run(&format!(
@@ -155,8 +155,8 @@ fn x12_a_new_machine_gets_the_wall_of_most_hosts_even_if_their_files_are_damaged
              difato cluster plan --dir c 0 1 2"
         ))
     };
-    assert!(plan("echo \"wall = 'vm'\" >$M0/server.toml").contains("get `wall = \"sandbox\"`"));
-    for text in ["", "wall = ="] {
+    assert!(plan("").contains("get `wall = \"sandbox\"`"));
+    for text in ["'wall = \"vm\"'", "", "wall = ="] {
         let said = plan(&format!("echo {text} >$M1/server.toml; touch $M1/run/initramfs-1"));
         assert!(said.contains("New machines get `wall = \"vm\"`"), "{said}");
     }

@@ -31,7 +31,7 @@ const INSTALL: &str = concat!(
     r#"get() { DEBIAN_FRONTEND=noninteractive apt-get -y -o DPkg::Lock::Timeout=300 "#,
     r#"-o APT::Install-Recommends=0 "$@" >"$d/log" 2>&1; }; "#,
     r#"{ [ -z "$2" ] || get install $2 || { get update; get install $2; }; } && "#,
-    r#"get install --reinstall --allow-downgrades "$d/p.deb" || fail "$(tail -n 4 "$d/log")""#,
+    r#"get install --reinstall "$d/p.deb" || fail "$(tail -n 4 "$d/log")""#,
 );
 /// Exits with [`LACKS`] unless the machine has QEMU, and the image in the folder `$1`.
 const PROBE_VM: &str = r#"qemu-system-x86_64 --version && [ -f "$1/image.txt" ] || exit 3"#;

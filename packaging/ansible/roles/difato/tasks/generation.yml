@@ -32,6 +32,13 @@
   ansible.builtin.import_tasks: plan.yml
   when: difato_noted.rc != 0
 
+- name: Prepare for virtual machines
+  ansible.builtin.import_tasks: machine.yml
+  vars:
+    difato_wall_is_vm: >-
+      {{ not difato_installed.stat.exists
+         and lookup('file', difato_plan) is search('(?m)^server_settings =') }}
+
 # A host that fails here does not stop the others, because the cluster may be sealed already.
 - name: Switch the servers
   ansible.builtin.import_tasks: switch.yml

@@ -17,6 +17,11 @@
 
 - name: Prepare for virtual machines
   ansible.builtin.import_tasks: machine.yml
+  vars:
+    difato_wall_is_vm: >-
+      {{ difato_settings.wall | default('') | lower == 'vm'
+         or lookup('file', difato_dir ~ '/server.toml', errors='ignore') | default('', true)
+            is search('(?mi)^ *wall *= *.vm') }}
 
 - name: Install a new server
   ansible.builtin.import_tasks: install.yml

@@ -12,9 +12,6 @@
       ansible.builtin.apt:
         deb: "{{ difato_server_deb }}"
 
-- name: Prepare for virtual machines
-  ansible.builtin.import_tasks: machine.yml
-
 - name: Make the host's next key
   vars:
     difato_machine: "{{ difato_address | default(inventory_hostname) | quote }}"

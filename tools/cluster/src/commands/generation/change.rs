@@ -113,6 +113,7 @@ fn unfinished(
             output::print(&describe(&file, &admin.cluster))?;
             confirm()?;
         }
+        provide_wall(&file, args)?;
         if restores {
             replaced::disable_leaving(admin, &file);
         }
@@ -146,6 +147,17 @@ fn plan(
     if !args.yes {
         confirm()?;
     }
+    provide_wall(&file, args)?;
+    // This needs the plan that is about to be overwritten.
+    if args.backup.is_some() {
+        replaced::disable_leaving(admin, &file);
+    }
+    admin.lock()?.write_plan(&file)?;
+    Ok(file)
+}
+
+/// Installs what the plan's new machines lack for the wall `vm`.
+fn provide_wall(file: &PlanFile, args: &ChangeArgs) -> Result<()> {
     for server in file.new.servers.iter().filter(|server| !file.stays(server)) {
         if let Some(settings) = &file.attachment.server_settings
             && package::provide_vm(server, settings, args.package.as_deref())?
@@ -154,12 +166,7 @@ fn plan(
             say(&format!("Installed QEMU and the image on {machine}."));
         }
     }
-    // This needs the plan that is about to be overwritten.
-    if args.backup.is_some() {
-        replaced::disable_leaving(admin, &file);
-    }
-    admin.lock()?.write_plan(&file)?;
-    Ok(file)
+    Ok(())
 }
 
 fn prepare(server: &ServerAddresses) -> Result<Offer> {

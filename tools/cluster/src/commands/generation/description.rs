@@ -62,7 +62,10 @@ pub(super) fn describe(file: &PlanFile, present: &Cluster) -> String {
     }
     let is_quick =
         file.new.limits.durability == Durability::Disk && !file.attachment.always_sync_first;
-    if is_quick && file.attachment.stays.contains(&false) {
+    if is_quick
+        && file.attachment.server_settings.is_none()
+        && file.attachment.stays.contains(&false)
+    {
         text += "\nNew machines get `always_sync_first = false`, as in this folder.";
     }
     if file.attachment.stays.contains(&false) {

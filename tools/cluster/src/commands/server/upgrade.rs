@@ -31,7 +31,7 @@ pub(super) fn run(args: &UpgradeArgs) -> Result<()> {
     }
     ssh::check_sudo(&cluster.servers)?;
     let image = package::image_beside(&args.package);
-    if let Some(settings) = with_wall_vm(&Paths::new(&args.dir))? {
+    if let Ok(Some(settings)) = with_wall_vm(&Paths::new(&args.dir)) {
         for server in &cluster.servers {
             package::provide_vm(server, &settings, Some(&args.package))?;
         }
@@ -45,17 +45,18 @@ pub(super) fn run(args: &UpgradeArgs) -> Result<()> {
         let mut delivered = Vec::from_iter(reports.iter().flatten().map(|it| it.delivered.0));
         delivered.sort_unstable();
         let (id, delivered) = (ServerId(server.id), delivered[cluster.f]);
-        if let Some(image) = &image
-            && package::has_vm(server)?
-        {
-            package::install_vm(server, image).map_err(|error| stopped(format!("{error:#}")))?;
-        }
         remote::server::upgrade(server, open_regular(&args.package)?)
             .map_err(|error| stopped(format!("{error:#}")))?;
         let serving = await_serving(&operator, id, delivered, args.timeout);
         reports = runtime.block_on(serving).map_err(stopped)?;
         // A closed stdout must not end the upgrade halfway.
         let _ = output::print(&format!("Upgraded {name}. All servers serve."));
+        if let Some(image) = &image
+            && package::has_vm(server)?
+        {
+            package::install_vm(server, image).map_err(|error| stopped(format!("{error:#}")))?;
+            let _ = output::print(&format!("Its next virtual machine boots {}.", image.display()));
+        }
     }
     Ok(())
 }
