@@ -182,7 +182,11 @@ fn full(what: &Capacity, most: &u64, f: &mut fmt::Formatter<'_>) -> fmt::Result 
             "bytes; delete entries or raise the share with `difato space change NAME --client 0 \
              --per-client SIZE`",
         ),
-        Capacity::Service => ("the service is full at", "bytes; delete entries or spaces"),
+        Capacity::Service => (
+            "the service is full at",
+            "bytes; delete entries or spaces, or raise that with `difato settings --client 0 \
+             --capacity SIZE`",
+        ),
         Capacity::Spaces => ("the cluster already has", "spaces; delete one first"),
         Capacity::Leases => ("this client already has", "leases; end some, or share them"),
         Capacity::Waits => ("this client already has", "waiting requests; cancel one first"),

@@ -118,6 +118,18 @@ pub enum LargeRequest {
         /// The step.
         step: ImportStep,
     },
+    /// Raises the [level](crate::level), and with it the limits (client 0 only). Answer: `Done`,
+    /// with a [`LevelInfo`](crate::LevelInfo). A level that is reached already changes nothing.
+    Level {
+        /// The new level.
+        level: u32,
+        /// The first capacity. It is raised if the data needs that.
+        capacity: u64,
+    },
+    /// From level 1 on: reads the capacity, or sets it (client 0 only). Answer: as for `Level`.
+    ///
+    /// One that is below the least or too small for the data is refused with `Full`.
+    Capacity(Option<u64>),
 }
 
 impl LargeRequest {

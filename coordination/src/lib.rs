@@ -12,6 +12,7 @@
 //! | `reply`, `error` | what the service answers |
 //! | `codec`, `validation` | their bytes, and the checks that need no state |
 //! | `service` | the state machine that servers run |
+//! | [`level`] | the rules that a cluster follows, and its capacity |
 //! | [`usage`], [`waiters`] | how full the spaces are and who waits for a lock, for the operator |
 //! | [`session`] | the state machine that clients run: renewals, news, ticks |
 
@@ -23,6 +24,7 @@ mod error;
 mod import;
 mod key;
 mod large;
+pub mod level;
 pub mod limits;
 mod options;
 mod query;
@@ -43,6 +45,7 @@ pub use key::{Field, Key};
 pub use large::{
     Compaction, LargeRequest, LimitsInfo, SpaceLimits, has_large_mark, with_large_mark,
 };
+pub use level::LevelInfo;
 pub use options::{SpaceOptions, Who};
 pub use query::{QueryReply, SpaceIdentity, StaleQuery, StaleRead};
 pub use range::{FieldPattern, Range};

@@ -105,6 +105,23 @@ pub const COMPACTIONS_PER_PERIOD: u64 = 10;
 /// The shortest time between two warnings that a budget has dropped history, in microseconds.
 pub const HISTORY_WARNING_US: u64 = 60_000_000;
 
+/// The capacity of a new cluster, unless its machines are known to be small.
+pub const DEFAULT_CAPACITY: u64 = 7 << 29;
+/// The least capacity. It shrinks with the segments.
+pub const MIN_CAPACITY: u64 = 32 << 20;
+/// The highest capacity.
+pub const MAX_CAPACITY: u64 = 48 << 30;
+/// What one entry of an index adds to the footprint, besides its key.
+pub const INDEX_CHARGE: u64 = 112;
+/// The same for a space, and for each range of a wait or a watch. Each may have indexes of its own.
+pub const TABLE_CHARGE: u64 = 1536;
+/// The same for each client in a space's rights.
+pub const RIGHT_CHARGE: u64 = 16;
+/// A compaction also drops the changes of its own revision, if they cost over so many segments.
+pub const KEPT_REVISION_SEGMENTS: u64 = 4;
+/// Dropped changes that one step of making room frees.
+pub const SWEPT_PER_STEP: usize = 128;
+
 /// An import ends if it takes no step for this many microseconds of the lease clock.
 pub const IMPORT_PAUSE_US: u64 = 60_000_000;
 /// The highest revision or version that an import brings. JSON holds such a number exactly.

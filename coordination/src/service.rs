@@ -6,6 +6,7 @@
 //! | `store`, `items`, `snapshot` | the state as bytes |
 //! | `spaces`, `space`, `entries`, `history`, `sorted` | spaces, their history and their indexes |
 //! | `large`, `retention` | the large limits, and how long history is kept with them |
+//! | `levels`, `footprint`, `capacity` | the level, the size of the state, and its bound |
 //! | `rights`, `budget` | what a client may do, and how much of it |
 //! | `conditions`, `reading`, `execution` | the tests, reads and changes of a batch |
 //! | `querying` | reads that are not ordered |
@@ -15,10 +16,12 @@
 //! | `restoring`, `importing` | a restored backup, and entries from elsewhere |
 
 mod budget;
+mod capacity;
 mod collecting;
 mod conditions;
 mod entries;
 mod execution;
+mod footprint;
 mod history;
 mod importing;
 mod interest;
@@ -26,6 +29,7 @@ mod items;
 mod lanes;
 mod large;
 mod leases;
+mod levels;
 mod querying;
 mod reading;
 mod restoring;
@@ -44,7 +48,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use protocol::application::{
-    Application, ClientId, Delivered, Malformed, Micros, OrderNumber, Query,
+    Application, ClientId, Delivered, Footprint, Malformed, Micros, OrderNumber, Query,
 };
 use serde::{Deserialize, Serialize};
 
@@ -53,6 +57,7 @@ use self::execution::Run;
 use self::lanes::Lanes;
 use self::large::Room;
 use self::leases::Leases;
+use self::levels::Level;
 use self::reading::View;
 use self::rights::{Rights, require};
 use self::space::SpaceId;
@@ -114,6 +119,7 @@ pub struct Service {
     head: Head,
     /// New spaces begin above this revision. It is 0 unless the cluster was restored.
     revision_floor: Revision,
+    level: Option<Level>,
     store: Store,
     spaces: Spaces,
     leases: Leases,
@@ -122,6 +128,8 @@ pub struct Service {
     lanes: Lanes,
     /// The order number of the request that is being executed. Not part of the state.
     order: u64,
+    /// The footprint before that request. Not part of the state.
+    footprint_before: u64,
     /// The clients and lanes whose news the server has not fetched. Not part of the state.
     announced: BTreeSet<u32>,
     /// Reports to the operator, and when it last did for each space. Not part of the state.
@@ -162,6 +170,8 @@ impl Service {
             queues: Queues::default(),
             lanes: Lanes::default(),
             order: 0,
+            footprint_before: 0,
+            level: None,
             announced: BTreeSet::new(),
             warn: |_| {},
             warned_us: BTreeMap::new(),
@@ -322,13 +332,14 @@ impl Service {
 
     fn execute_from(&mut self, lane: Option<u32>, message: &Delivered<'_>) -> Vec<u8> {
         self.order = message.order.0;
+        self.footprint_before = self.measure().all();
         self.expire_leases();
         self.serve_waits();
         let (client, payload) = (message.id.client, message.payload);
-        let (mut limits, mut revision) = (None, 0);
+        let (mut appendix, mut revision) = (None, 0);
         let answer = match LargeRequest::decode(payload).filter(|it| self.knows(client.0, it)) {
             Some(request) => self.answer_large(client.0, request).map(|(answer, at, info)| {
-                (revision, limits) = (at, info);
+                (revision, appendix) = (at, info);
                 answer
             }),
             None => self.decode(payload).and_then(|(request, room)| {
@@ -339,11 +350,12 @@ impl Service {
             }),
         };
         self.serve_waits();
+        self.settle();
         let next_expiry_us =
             self.leases.next_end_us().map(|end| end.saturating_sub(self.head.clock_us));
         let news = lane.map_or_else(|| self.news(client).0, |lane| self.news_in_reply(lane));
         let mut reply = Reply { revision, news, next_expiry_us, answer }.encode();
-        limits.inspect(|limits| codec::append(limits, &mut reply));
+        appendix.inspect(|appendix| codec::append(appendix, &mut reply));
         reply
     }
 
@@ -363,6 +375,15 @@ impl Application for Service {
     fn advance(&mut self, micros: u64) {
         self.head.clock_us = self.head.clock_us.saturating_add(micros);
         self.do_upkeep();
+        self.approach_capacity();
+    }
+
+    fn has_upkeep(&self) -> bool {
+        self.spaces.with_garbage().is_some() || self.exceeds_capacity()
+    }
+
+    fn footprint(&self) -> Option<Footprint> {
+        Some(Footprint::new(self.measure().all(), self.capacity()))
     }
 
     fn waits_for_lease_clock(&self) -> bool {
@@ -407,14 +428,17 @@ impl Application for Service {
     }
 
     fn on_cluster_restored(&mut self, time: Micros) {
+        self.footprint_before = self.measure().all();
         self.begin_restored(time);
+        self.settle();
     }
 
     fn gauges(&self) -> Vec<(String, u64)> {
         let stored = (STORED_BYTES.to_owned(), self.store.counted_bytes());
         let large = (LARGE_LIMITS.to_owned(), self.store.is_large().into());
         let waits = crate::waiters::to_gauges(self.waits_for_locks());
-        [stored, large].into_iter().chain(self.spaces.gauges()).chain(waits).collect()
+        let own = [stored, large].into_iter().chain(self.level_gauges());
+        own.chain(self.spaces.gauges()).chain(waits).collect()
     }
 
     fn order_is_public(&self) -> bool {

@@ -11,6 +11,16 @@ use crate::validation::name;
 pub const STORED_BYTES: &str = "stored_bytes";
 /// The gauge that is 1 in a cluster with large limits, and otherwise 0.
 pub const LARGE_LIMITS: &str = "large_limits";
+/// The gauge with the highest [level](crate::level) that the server knows.
+pub const KNOWN_LEVEL: &str = "known_level";
+/// The gauge with [`LevelInfo::level`](crate::LevelInfo::level).
+pub const LEVEL: &str = "level";
+/// The gauge with [`LevelInfo::capacity`](crate::LevelInfo::capacity).
+pub const CAPACITY_BYTES: &str = "capacity_bytes";
+/// The gauge with [`LevelInfo::footprint`](crate::LevelInfo::footprint).
+pub const FOOTPRINT_BYTES: &str = "footprint_bytes";
+/// The gauge with [`LevelInfo::data_bytes`](crate::LevelInfo::data_bytes).
+pub const DATA_BYTES: &str = "data_bytes";
 
 /// The gauges of a space are named `space:FIGURE:NAME`.
 const FIGURES: [&str; 5] = ["used", "limit", "share_used", "share_limit", "drops_oldest"];

@@ -44,6 +44,23 @@ impl Query<'_> {
     }
 }
 
+/// The size of an application's state (U12).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Footprint {
+    /// About the memory that it takes. Its snapshots share that memory, and are no larger.
+    pub bytes: u64,
+    /// The application keeps `bytes` within this, if it is set.
+    pub capacity: Option<u64>,
+}
+
+impl Footprint {
+    /// From its fields.
+    pub fn new(bytes: u64, capacity: Option<u64>) -> Footprint {
+        Footprint { bytes, capacity }
+    }
+}
+
 /// The default [application name](Application::application_name).
 pub const UNNAMED: &str = "an application of your own";
 
@@ -107,6 +124,17 @@ pub trait Application: Send {
     /// change loses all time since the last request.
     fn waits_for_lease_clock(&self) -> bool {
         false
+    }
+
+    /// Whether each [`advance`](Self::advance) does a step of some work that ends, such as freeing
+    /// what was deleted. An idle cluster then orders one tick after the other.
+    fn has_upkeep(&self) -> bool {
+        false
+    }
+
+    /// The size of the state, if the application measures it. It must be quick.
+    fn footprint(&self) -> Option<Footprint> {
+        None
     }
 
     /// Returns the clients whose [number](Self::news) has changed since the last call. Called after

@@ -370,6 +370,14 @@ canaries! {
     U7IgnoresCheckpoint,
     /// U8: unchanged parts are never hashed again.
     U8Unchecked,
+    /// U12: removed items that segments still hold do not count.
+    U12LiveOnly,
+    /// U12: the footprint counts what this process has allocated.
+    U12LocalMemory,
+    /// U13: the puts of a batch are not checked one by one.
+    U13PerRequest,
+    /// U13: a batch that only deletes is refused while the service is full.
+    U13RefusesDelete,
 }
 
 #[cfg(not(feature = "canaries"))]

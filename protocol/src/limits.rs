@@ -301,6 +301,8 @@ pub const NEWS_KEPT: usize = 4;
 
 /// L3: the time between ticks while the application waits for the lease clock.
 pub const LEASE_TICK: Micros = Micros::from_ms(2_000);
+/// L3: the same while the application has upkeep.
+pub const UPKEEP_TICK: Micros = Micros::from_ms(2);
 /// L3: the environment variable in which a guard tells its guest how often it wants a tick, in
 /// milliseconds.
 pub const TICK_VARIABLE: &str = "DIFATO_TICK_MS";

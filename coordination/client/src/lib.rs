@@ -67,6 +67,7 @@ mod inbox;
 pub mod key_text;
 mod large;
 mod lease;
+mod level;
 pub mod limits;
 mod lock;
 mod pages;
@@ -88,10 +89,10 @@ pub use coordination::session::{Executed, Loss};
 pub use coordination::{
     Action, Answer, Batch, BatchOutcome, Bytes, Capacity, Changes, Compaction, Compare, Content,
     DEFAULT_SPACE, Delete, ETCD_SPACE, Entry, Error as Refusal, Event, Field, FieldPattern, Found,
-    Get, ImportedChange, ImportedVersion, Key, LeaseChange, LeaseId, LeaseInfo, LimitsInfo,
-    Measure, Mistake, Operation, Outcome, Position, Put, QueryReply, Range, Reply, Request,
-    Revision, Settings, SpaceIdentity, SpaceInfo, SpaceLimits, SpaceOptions, SpaceRequest, Subject,
-    Taken, Test, Who, key, pattern,
+    Get, ImportedChange, ImportedVersion, Key, LeaseChange, LeaseId, LeaseInfo, LevelInfo,
+    LimitsInfo, Measure, Mistake, Operation, Outcome, Position, Put, QueryReply, Range, Reply,
+    Request, Revision, Settings, SpaceIdentity, SpaceInfo, SpaceLimits, SpaceOptions, SpaceRequest,
+    Subject, Taken, Test, Who, key, pattern,
 };
 
 pub use clock::boot_time;

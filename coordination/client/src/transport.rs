@@ -14,8 +14,8 @@ use crate::identity::Claim;
 use crate::large::UNKNOWN;
 use crate::limits::{BYTES_PER_PLACE, LARGE_MESSAGE_BYTES, MAX_MESSAGE_BYTES, REPEATED_BYTES};
 use crate::{
-    Answer, Error, LimitsInfo, Measure, QueryReply, Refusal, Reply, Request, Result, SpaceIdentity,
-    locked,
+    Answer, Error, LevelInfo, LimitsInfo, Measure, QueryReply, Refusal, Reply, Request, Result,
+    SpaceIdentity, locked,
 };
 
 /// A request's bytes.
@@ -30,6 +30,7 @@ pub(crate) struct Replied {
     order: OrderNumber,
     pub(crate) reply: Reply,
     pub(crate) limits: Option<LimitsInfo>,
+    pub(crate) level: Option<LevelInfo>,
     /// Known only if the request was not ordered.
     pub(crate) space: Option<SpaceIdentity>,
 }
@@ -151,12 +152,15 @@ impl Transport {
         let Some(id) = id else {
             let QueryReply { reply, limits, space } =
                 QueryReply::decode(&bytes).ok_or(Error::WrongApplication)?;
-            return Ok(Replied { order, reply, limits, space });
+            return Ok(Replied { order, reply, limits, level: None, space });
         };
         self.session.store(id.session, Ordering::Relaxed);
-        let (reply, limits) =
-            Reply::decode_with_limits(&bytes).map_err(|_| Error::WrongApplication)?;
-        Ok(Replied { order, reply, limits, space: None })
+        if let Ok((reply, limits)) = Reply::decode_with_limits(&bytes) {
+            return Ok(Replied { order, reply, limits, level: None, space: None });
+        }
+        let (reply, level) =
+            Reply::decode_with_level(&bytes).map_err(|_| Error::WrongApplication)?;
+        Ok(Replied { order, reply, limits: None, level: Some(level), space: None })
     }
 
     /// The session of the last reply, and 0 before the first.

@@ -12,8 +12,12 @@ use super::items::{Doomed, Summary};
 use super::sorted::{Place, Sorted};
 use super::store::{ItemId, Store};
 use super::tickets::Handle;
+use crate::limits::INDEX_CHARGE;
 use crate::range::{Selection, Span};
 use crate::{Key, LeaseId};
+
+/// A held entry is in three indexes.
+pub(super) const HELD_CHARGE: u64 = 3 * INDEX_CHARGE;
 
 pub(super) type ByKey = Sorted<Key, Summary>;
 type ByLease = Sorted<(LeaseId, Key), Summary>;
@@ -36,6 +40,8 @@ pub(super) struct Removed {
     /// Bytes of the keys, and of the items, at the time of the deletion.
     pub(super) key_bytes: u64,
     pub(super) item_bytes: u64,
+    /// How many had a lease then.
+    pub(super) leased: usize,
     /// Their cost by owner.
     costs: BTreeMap<u32, u64>,
     by_lease: ByLease,
@@ -72,6 +78,8 @@ pub(super) struct Entries {
     used: u64,
     /// The same by owner.
     used_by: BTreeMap<u32, u64>,
+    /// The bytes of all current and held keys.
+    key_bytes: u64,
 }
 
 fn keys_of<T: Copy + Ord>(index: &BTreeSet<(T, Key)>, of: T) -> impl Iterator<Item = &Key> {
@@ -111,6 +119,7 @@ impl Entries {
             None => self.current.remove(key),
         };
         if let Some(old) = old {
+            self.key_bytes -= key.as_bytes().len() as u64;
             self.account(old.owner, |used| used - u64::from(old.cost));
             if let Some(lease) = old.lease {
                 self.by_lease.remove(&(lease, key.clone()));
@@ -120,6 +129,7 @@ impl Entries {
             }
         }
         if let Some(new) = new {
+            self.key_bytes += key.as_bytes().len() as u64;
             self.account(new.owner, |used| used + u64::from(new.cost));
             if let Some(lease) = new.lease {
                 self.by_lease.insert((lease, key.clone()), new);
@@ -160,11 +170,14 @@ impl Entries {
             .coalesce(|a, b| if a.0 == b.0 { Ok((a.0, a.1 + b.1)) } else { Err((a, b)) })
             .for_each(|(owner, cost)| *removed.costs.entry(owner).or_default() += cost);
         removed.costs.iter().for_each(|(&owner, cost)| self.account(owner, |used| used - cost));
-        (Removed { by_key, ..removed }, leased)
+        self.key_bytes -= removed.key_bytes;
+        (Removed { by_key, leased: leased.entries, ..removed }, leased)
     }
 
     /// Undoes [`Self::remove_all`].
-    pub(super) fn put_back(&mut self, Removed { by_key, costs, by_lease, by_age, .. }: Removed) {
+    pub(super) fn put_back(&mut self, removed: Removed) {
+        let Removed { by_key, key_bytes, costs, by_lease, by_age, .. } = removed;
+        self.key_bytes += key_bytes;
         self.current.absorb(by_key);
         self.by_lease.absorb(by_lease);
         if let Some(all) = &mut self.by_age {
@@ -213,6 +226,13 @@ impl Entries {
     /// What the entries of one owner cost, or with `None` those of all.
     pub(super) fn used(&self, owner: Option<u32>) -> u64 {
         owner.map_or(self.used, |owner| self.used_by.get(&owner).copied().unwrap_or(0))
+    }
+
+    /// What the indexes add to the footprint (U12).
+    pub(super) fn charge(&self) -> u64 {
+        let by_age = self.by_age.as_ref().map_or(0, Sorted::len);
+        let count = self.current.len() + self.by_lease.len() + by_age;
+        count as u64 * INDEX_CHARGE + self.held.len() as u64 * HELD_CHARGE + self.key_bytes
     }
 
     /// The most that the entries of one owner cost.
@@ -281,6 +301,7 @@ impl Entries {
     pub(super) fn hold(&mut self, store: &Store, key: Key, grant: Handle, id: ItemId) {
         let entry = Summary::load(store, id);
         self.account(entry.owner, |used| used + u64::from(entry.cost));
+        self.key_bytes += key.as_bytes().len() as u64;
         self.held_by_lease.extend(entry.lease.map(|lease| (lease, key.clone())));
         self.held_by_grant.insert((grant, key.clone()));
         self.held.insert(key, (grant, id));
@@ -294,6 +315,7 @@ impl Entries {
         if let Some(lease) = entry.lease {
             self.held_by_lease.remove(&(lease, key.clone()));
         }
+        self.key_bytes -= key.as_bytes().len() as u64;
         self.held_by_grant.remove(&(grant, key.clone()));
         store.remove(id);
     }

@@ -2,6 +2,9 @@
 
 use super::Service;
 use super::budget::Budget;
+use super::capacity::Allowance;
+use super::entries::HELD_CHARGE;
+use super::footprint::ITEM_BYTES;
 use super::items::{Doomed, Item, Version};
 use super::large::Room;
 use super::leases::Leases;
@@ -54,6 +57,7 @@ impl Service {
         if let [Operation::Get(_)] = branch {
             run.room = run.room.for_lone_read();
         }
+        let allowance = self.allow(id, branch);
         let max_entry_bytes = self.max_entry_bytes(id);
         // What a grant deletes is held for it, entry by entry.
         let mass_deletion_keys = self.mass_deletion_keys(id).filter(|_| grant.is_none());
@@ -64,6 +68,7 @@ impl Service {
             rights: Rights::of(run.client, &space.options),
             deleting: Budget::of(Measure::Examined, EXAMINED_PER_REQUEST + one_pass),
             max_entry_bytes,
+            allowance,
             mass_deletion_keys,
             first_item: self.store.next_id(),
             verdicts: verdicts.into_iter(),
@@ -109,6 +114,8 @@ struct Execution<'a> {
     /// The work of deletes. It allows one pass over the space, however large that is.
     deleting: Budget,
     max_entry_bytes: u64,
+    /// From level 1 on.
+    allowance: Option<Allowance>,
     mass_deletion_keys: Option<usize>,
     /// The results of the nested batches' tests.
     verdicts: std::vec::IntoIter<bool>,
@@ -130,6 +137,13 @@ impl Execution<'_> {
         let outcomes = self.branch(branch)?;
         for ((owner, most, what), before) in quotas {
             self.make_room(owner, most, before).ok_or(Error::Full(what, most))?;
+        }
+        if let Some(allowance) = &self.allowance {
+            allowance.check_data(self.store, self.space)?;
+            let copy = |(key, id): &(Key, ItemId)| {
+                (key.as_bytes().len() + self.store.get(*id).len()) as u64 + ITEM_BYTES + HELD_CHARGE
+            };
+            allowance.check_held(self.store, self.space, self.to_hold.iter().map(copy).sum())?;
         }
         if let Some(grant) = self.run.grant {
             for (key, id) in self.to_hold.drain(..) {
@@ -251,6 +265,7 @@ impl Execution<'_> {
         };
         self.to_release.extend(self.space.entries.held(&key));
         self.space.write(self.store, &key, new);
+        self.allowance.iter().try_for_each(|it| it.check_put(self.store, self.space))?;
         Ok(Outcome::Put { number, old })
     }
 

@@ -15,7 +15,7 @@ use super::entries::{ByKey, Removed};
 use super::items::Summary;
 use super::sorted::Sorted;
 use super::store::{HEADER_BYTES, ItemId, Store};
-use crate::limits::CHANGE_COST_BYTES;
+use crate::limits::{CHANGE_COST_BYTES, INDEX_CHARGE};
 use crate::range::Span;
 use crate::{Key, Position, Revision};
 
@@ -103,6 +103,19 @@ pub(super) struct History {
     /// By the items of their records. None is empty.
     mass_deletions: BTreeMap<ItemId, Removed>,
     totals: Totals,
+    /// What the indexes add to the footprint (U12).
+    charge: u64,
+    /// The entries of all mass deletions.
+    mass_entries: u64,
+}
+
+/// A change has a record, and its previous version is in `by_key`.
+fn charge_of(key: &Key, old: Option<ItemId>) -> u64 {
+    (1 + u64::from(old.is_some())) * (INDEX_CHARGE + key.as_bytes().len() as u64)
+}
+
+fn charge_of_all(removed: &Removed) -> u64 {
+    (removed.by_key.len() + removed.leased) as u64 * INDEX_CHARGE + removed.key_bytes
 }
 
 fn bytes_of(key: &Key, entry: &Summary) -> u64 {
@@ -141,6 +154,7 @@ impl History {
         let stored = note_bytes + old.as_ref().map_or(0, stored_bytes_of) as usize;
         let bytes = old.map_or(key.as_bytes().len() as u64, |old| bytes_of(&key, &old));
         let old = old.map(|old| old.id);
+        self.charge += charge_of(&key, old);
         if let Some(old) = old {
             // Most keys have one earlier version.
             let new = || Versions(VecDeque::with_capacity(1));
@@ -164,6 +178,8 @@ impl History {
         let stored = note_bytes as u64 + stored_bytes_of_all(&removed);
         self.totals.changes += removed.by_key.len() as u64;
         self.totals.bytes += removed.key_bytes + removed.item_bytes;
+        self.charge += charge_of_all(&removed);
+        self.mass_entries += removed.by_key.len() as u64;
         self.mass_deletions.insert(note, removed);
         stored
     }
@@ -175,9 +191,12 @@ impl History {
         let stored_bytes = u64::from(stored_bytes);
         let Kind::One { key, old, .. } = kind else {
             let removed = self.mass_deletions.remove(&item)?;
+            self.charge -= charge_of_all(&removed);
+            self.mass_entries -= removed.by_key.len() as u64;
             let stored_bytes = stored_bytes + stored_bytes_of_all(&removed);
             return Some(Undone { item, before: Before::Mass(removed), stored_bytes });
         };
+        self.charge -= charge_of(&key, old);
         old.inspect(|_| self.unindex(&key, VecDeque::pop_back));
         Some(Undone { item, before: Before::One(key, old), stored_bytes })
     }
@@ -188,6 +207,8 @@ impl History {
         let mut last = None;
         if let Some(removed) = self.mass_deletions.get_mut(&item) {
             let (key, entry) = removed.pop()?;
+            self.charge -= charge_of(&key, None) + u64::from(entry.lease.is_some()) * INDEX_CHARGE;
+            self.mass_entries -= 1;
             if removed.by_key.len() > 0 {
                 let before = &mut self.records.first_value_mut()?.before;
                 before.changes += 1;
@@ -201,6 +222,7 @@ impl History {
         let (_, Record { kind, stored_bytes, .. }) = self.records.pop_first()?;
         let items = match kind {
             Kind::One { key, old, deleted } => {
+                self.charge -= charge_of(&key, old);
                 old.inspect(|_| self.unindex(&key, VecDeque::pop_front));
                 [old, deleted.then_some(item)]
             }
@@ -339,6 +361,11 @@ impl History {
     /// The same for all changes, also those that only wait to be freed.
     pub(super) fn cost(&self) -> u64 {
         self.totals_of_all().cost()
+    }
+
+    /// What the indexes add to the footprint. A mass deletion keeps its part of the index by age.
+    pub(super) fn charge(&self, has_ages: bool) -> u64 {
+        self.charge + u64::from(has_ages) * 2 * INDEX_CHARGE * self.mass_entries
     }
 
     /// The first revision from which the changes fit into `budget`, unless all do.

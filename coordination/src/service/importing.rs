@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Service;
 use super::execution::check_total;
+use super::footprint::{ITEM_BYTES, LEASE_CHARGE, options_bytes, put_bytes};
 use super::items::Version;
 use super::retention::Retention;
 use super::space::{Space, SpaceId};
@@ -114,6 +115,8 @@ impl Service {
         changes: Vec<ImportedChange>,
     ) -> Result<(), Error> {
         check_total(&self.store)?;
+        let value = |it: &ImportedChange| it.new.as_ref().map_or(0, |new| new.value.len());
+        self.make_room_for(changes.iter().map(|it| put_bytes(&it.key, value(it))).sum());
         let (max_entry_bytes, count) = (self.max_entry_bytes(target), changes.len());
         let space = self.spaces.get_mut(hidden);
         for ImportedChange { key, revision, new } in changes {
@@ -147,6 +150,7 @@ impl Service {
         }
         space.compact(oldest);
         self.retain_history(hidden, count);
+        self.admit_bytes(0)?;
         self.check_room(hidden, target)
     }
 
@@ -172,6 +176,11 @@ impl Service {
         }
         let ending = self.leases.count_of(target, client);
         self.leases.check_room(client, leases.len().saturating_sub(ending))?;
+        let (filled, options) = (self.spaces.get(hidden), &self.spaces.get(target).options);
+        let [old, new] =
+            [&filled.options, options].map(|it| options_bytes(it, filled.entries.len()));
+        let for_leases = leases.len() as u64 * (LEASE_CHARGE + ITEM_BYTES);
+        self.admit_bytes(new.saturating_sub(old) + for_leases)?;
 
         let old = self.spaces.get(target);
         let (before, options, limits) = (old.head, old.options.clone(), old.limits());

@@ -1,14 +1,25 @@
 //! The switch to large limits, the requests that come with them, and the room in a reply.
 
+use serde::Serialize;
+
 use super::Service;
 use super::retention::Retention;
 use super::rights::require;
 use super::space::SpaceId;
+use crate::level::INFO_MARK;
 use crate::limits::{DEFAULT_SPACE_BYTES, ETCD_SPACE_BYTES, LARGE_ENTRY_BYTES};
 use crate::{
-    Action, Answer, ETCD_SPACE, Error, LargeRequest, LimitsInfo, Revision, SpaceLimits,
+    Action, Answer, ETCD_SPACE, Error, LargeRequest, LevelInfo, LimitsInfo, Revision, SpaceLimits,
     SpaceOptions, validation,
 };
+
+/// What follows a reply.
+#[derive(Serialize)]
+#[serde(untagged)]
+pub(super) enum Appendix {
+    Limits(LimitsInfo),
+    Level(u8, LevelInfo),
+}
 
 /// How much one reply may hold.
 #[derive(Clone, Copy)]
@@ -74,25 +85,38 @@ impl Service {
     /// Whether this client's request exists here. Before the switch, servers of earlier releases
     /// may be in the cluster, and must get the same result.
     pub(super) fn knows(&self, client: u32, request: &LargeRequest) -> bool {
-        self.store.is_large() || (client == 0 && *request == LargeRequest::Raise)
+        match request {
+            LargeRequest::Raise | LargeRequest::Level { .. } if client == 0 => true,
+            LargeRequest::Level { .. } | LargeRequest::Capacity(_) => self.level.is_some(),
+            _ => self.store.is_large(),
+        }
     }
 
-    /// Returns the answer, the revision of the space that the request names, and its limits.
+    /// Returns the answer, the revision of the space that the request names, and what follows.
     pub(super) fn answer_large(
         &mut self,
         client: u32,
         request: LargeRequest,
-    ) -> Result<(Answer, Revision, Option<LimitsInfo>), Error> {
+    ) -> Result<(Answer, Revision, Option<Appendix>), Error> {
         let (id, answer, limits) = match request {
             LargeRequest::Raise => {
                 require(client, client == 0, Action::Configure)?;
                 self.raise_limits();
                 return Ok((Answer::Done, 0, None));
             }
+            LargeRequest::Level { level, capacity } => {
+                require(client, client == 0, Action::Configure)?;
+                self.raise_level(level, capacity)?;
+                return Ok((Answer::Done, 0, Some(Appendix::Level(INFO_MARK, self.level_info()))));
+            }
+            LargeRequest::Capacity(new) => {
+                new.map(|new| self.set_capacity(client, new)).transpose()?;
+                return Ok((Answer::Done, 0, Some(Appendix::Level(INFO_MARK, self.level_info()))));
+            }
             LargeRequest::Limits(name, new) => {
                 let id = self.usable_space(client, &name)?;
                 new.map(|new| self.change_limits(client, id, new)).transpose()?;
-                (id, Answer::Done, Some(self.limits_info(id)))
+                (id, Answer::Done, Some(Appendix::Limits(self.limits_info(id))))
             }
             LargeRequest::Import { space, run, index, step } => {
                 let id = self.usable_space(client, &space)?;
@@ -143,7 +167,7 @@ impl Service {
             limits: space.limits(),
             max_entry_bytes: self.max_entry_bytes(id),
             history_bytes: space.history_budget(),
-            history_used_bytes: space.history.cost_from(space.head.oldest),
+            history_used_bytes: space.history.cost_from(space.first_change()),
         }
     }
 }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Service;
 use super::execution::{Run, check_total};
+use super::footprint::{ITEM_BYTES, LEASE_CHARGE};
 use super::items::{Doomed, Item};
 use super::rights::Rights;
 use super::space::SpaceId;
@@ -35,6 +36,10 @@ pub(super) struct Leases {
 impl Leases {
     pub(super) fn get(&self, space: SpaceId, number: LeaseId) -> Result<Lease, Error> {
         self.all.get(&(space, number)).map(|(_, lease)| *lease).ok_or(Error::Expired(number))
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.all.len()
     }
 
     /// Checks that a client may have this many more leases.
@@ -90,6 +95,7 @@ impl Service {
     ) -> Result<Answer, Error> {
         check_total(&self.store)?;
         self.leases.check_room(owner, 1)?;
+        self.admit_bytes(LEASE_CHARGE + ITEM_BYTES)?;
         let taken = |number| self.leases.get(space, number).is_ok();
         let number = match number {
             Some(number) if taken(number) => return Err(Error::Exists(Taken::Lease(number))),

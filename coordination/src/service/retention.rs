@@ -31,6 +31,10 @@ pub(super) struct Retention {
     pub(super) import: Option<Import>,
     /// After an import: the id of the space that this one has replaced. With it, watches go on.
     pub(super) shown_id: Option<SpaceId>,
+    /// From level 1 on: the changes before this revision are dropped, even those of `head.oldest`.
+    /// A snapshot has it apart.
+    #[serde(skip)]
+    pub(super) cut: Revision,
 }
 
 impl Space {
@@ -51,11 +55,30 @@ impl Space {
         self.is_deleted() || self.import().is_some()
     }
 
+    /// The history has all changes from this revision on.
+    pub(super) fn first_change(&self) -> Revision {
+        self.retention.as_ref().map_or(0, |retention| retention.cut).max(self.head.oldest)
+    }
+
+    /// Drops the changes of the oldest revision if they cost more than `kept`, and returns whether
+    /// it did. That revision stays readable, but no watch can begin there.
+    pub(super) fn cut_oldest(&mut self, kept: u64) -> bool {
+        let next = self.head.oldest.saturating_add(1);
+        let cost = self.history.cost_from(self.first_change()) - self.history.cost_from(next);
+        self.retention.as_mut().filter(|_| cost > kept).map(|it| it.cut = next).is_some()
+    }
+
+    /// Whether something is dropped, and not yet freed.
+    pub(super) fn has_garbage(&self) -> bool {
+        self.history.first().is_some_and(|(first, _)| first < self.first_change())
+            || (self.is_deleted() && self.entries.len() > 0)
+    }
+
     /// Whether later batches have something to compact or to free.
     pub(super) fn needs_upkeep(&self) -> bool {
         let is_periodic = matches!(self.limits().compaction, Compaction::Periodic { .. });
         self.is_hidden()
-            || self.history.first().is_some_and(|(first, _)| first < self.head.oldest)
+            || self.has_garbage()
             || (is_periodic && self.head.oldest < self.head.revision)
     }
 
@@ -67,7 +90,7 @@ impl Space {
         self.head.oldest > oldest
     }
 
-    fn compact_by_time(&mut self, now_us: u64) {
+    fn compact_by_time(&mut self, now_us: u64, kept: u64) {
         let (revision, mut due) = (self.head.revision, 0);
         let Some(Retention { limits, marks, .. }) = &mut self.retention else { return };
         let Compaction::Periodic { ms } = limits.compaction else { return };
@@ -81,11 +104,13 @@ impl Space {
             due = revision;
             marks.pop_front();
         }
-        self.compact(due);
+        if self.compact(due) {
+            self.cut_oldest(kept);
+        }
     }
 
     /// Frees entries of a deleted space, until `work` is used up.
-    fn sweep_entries(&mut self, store: &mut Store, work: &mut usize) {
+    pub(super) fn sweep_entries(&mut self, store: &mut Store, work: &mut usize) {
         while *work > 0
             && let Some(id) = self.entries.pop()
         {
@@ -121,17 +146,20 @@ impl Service {
         }
         let is_hidden = space.is_hidden();
         self.spaces.note_upkeep(id);
-        if is_cut && !is_hidden {
+        if is_cut && !is_hidden && self.may_warn(id) {
             self.warn_of_budget(id, budget);
         }
     }
 
-    fn warn_of_budget(&mut self, id: SpaceId, budget: u64) {
+    /// Whether it is time to say again that this space has lost history.
+    pub(super) fn may_warn(&mut self, id: SpaceId) -> bool {
         let now = self.head.clock_us;
-        if self.warned_us.get(&id).is_some_and(|&at| now - at < HISTORY_WARNING_US) {
-            return;
-        }
-        self.warned_us.insert(id, now);
+        let is_due = self.warned_us.get(&id).is_none_or(|&at| now - at >= HISTORY_WARNING_US);
+        self.warned_us.extend(is_due.then_some((id, now)));
+        is_due
+    }
+
+    fn warn_of_budget(&self, id: SpaceId, budget: u64) {
         let (name, oldest) = (self.spaces.name(id), self.spaces.get(id).head.oldest);
         (self.warn)(&format!(
             "the history of the space {name} is over its budget of {budget} bytes, so the changes \
@@ -142,13 +170,13 @@ impl Service {
 
     /// Does one batch's share of compacting and freeing.
     pub(super) fn do_upkeep(&mut self) {
-        let mut work = SWEPT_PER_BATCH;
+        let (mut work, kept) = (SWEPT_PER_BATCH, self.kept_revision_bytes());
         for id in self.spaces.take_upkeep() {
             if self.spaces.get(id).has_stalled_import(self.head.clock_us) {
                 self.abandon(id);
             }
             let space = self.spaces.get_mut(id);
-            space.compact_by_time(self.head.clock_us);
+            space.compact_by_time(self.head.clock_us, kept);
             space.sweep(&mut self.store, &mut work);
             if space.is_deleted() {
                 space.sweep_entries(&mut self.store, &mut work);

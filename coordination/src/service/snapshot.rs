@@ -11,8 +11,9 @@ use super::items::Item;
 use super::retention::Retention;
 use super::space::{Space, SpaceHead, SpaceId, Stored};
 use super::store::{ItemId, Layout, Store};
-use super::{Head, Lanes, Service, Sizes};
-use crate::{Key, codec};
+use super::{Head, Lanes, Level, Service, Sizes};
+use crate::level::LEVEL;
+use crate::{Key, Revision, codec};
 
 /// A new layout gets a new number.
 const TAG: &[u8] = b"difato coordination 1\n";
@@ -22,6 +23,9 @@ const RESTORED_TAG: &[u8] = b"difato coordination 2\n";
 const LANES_TAG: &[u8] = b"difato coordination 3\n";
 /// The layout with large limits: as the previous one, and then each space's retention.
 const LARGE_TAG: &[u8] = b"difato coordination 4\n";
+/// The layout from level 1 on: as the previous one, with the level (`u32`) and the capacity (`u64`)
+/// before the floor, and each space's cut at the end.
+const LEVEL_TAG: &[u8] = b"difato coordination 5\n";
 
 type Retentions = BTreeMap<SpaceId, Retention>;
 
@@ -34,7 +38,21 @@ struct FirstChunk<'a> {
     open_segment: &'a [u8],
 }
 
+/// The level at the start of a first chunk, if this release knows it, and what follows.
+fn split_level(first: &[u8]) -> Option<(Level, &[u8])> {
+    let (number, rest) = first.strip_prefix(LEVEL_TAG)?.split_first_chunk()?;
+    let (capacity, rest) = rest.split_first_chunk()?;
+    let level =
+        Level { number: u32::from_le_bytes(*number), capacity: u64::from_le_bytes(*capacity) };
+    (1..=LEVEL).contains(&level.number).then_some((level, rest))
+}
+
 impl Service {
+    /// The capacity in a snapshot, from the start of its first chunk.
+    pub fn capacity_in(first_chunk: &[u8]) -> Option<u64> {
+        split_level(first_chunk).map(|(level, _)| level.capacity)
+    }
+
     pub(super) fn to_chunks(&self) -> Vec<Bytes> {
         let (layout, open_segment, sealed) = self.store.snapshot();
         let (head, spaces) = (self.head.clone(), self.spaces.heads());
@@ -46,6 +64,9 @@ impl Service {
             (_, true) => [RESTORED_TAG, &floor].concat(),
             (_, false) => [LANES_TAG, &floor].concat(),
         };
+        if let Some(Level { number, capacity }) = self.level {
+            first = [LEVEL_TAG, &number.to_le_bytes(), &capacity.to_le_bytes(), &floor].concat();
+        }
         codec::append(&FirstChunk { head, spaces, layout, open_segment }, &mut first);
         if is_large || !lanes.is_empty() {
             codec::append(lanes, &mut first);
@@ -53,7 +74,11 @@ impl Service {
         if is_large {
             let all =
                 self.spaces.all().map(|space| Some((space.head.id, space.retention.as_ref()?)));
-            codec::append(&BTreeMap::from_iter(all.flatten()), &mut first);
+            let all = BTreeMap::from_iter(all.flatten());
+            codec::append(&all, &mut first);
+            if self.level.is_some() {
+                codec::append(&Vec::from_iter(all.values().map(|it| it.cut)), &mut first);
+            }
         }
         std::iter::once(first.into()).chain(sealed).collect()
     }
@@ -61,16 +86,23 @@ impl Service {
     pub(super) fn from_chunks(sizes: Sizes, chunks: &[Bytes]) -> Option<Service> {
         let (first, sealed) = chunks.split_first()?;
         let (tag, rest) = first.split_at_checked(TAG.len())?;
+        let (level, rest) = split_level(first).map_or((None, rest), |(it, rest)| (Some(it), rest));
         let (floor, rest) = if tag == TAG { (&[0; 8], rest) } else { rest.split_first_chunk()? };
         let ((first, lanes), mut retentions): ((FirstChunk<'_>, _), Retentions) = match tag {
             TAG | RESTORED_TAG => ((codec::parse(rest)?, BTreeMap::new()), BTreeMap::new()),
             LANES_TAG => (codec::parse(rest)?, BTreeMap::new()),
             LARGE_TAG => codec::parse(rest)?,
+            LEVEL_TAG if level.is_some() => {
+                let (first, mut all, cuts): (_, Retentions, Vec<Revision>) = codec::parse(rest)?;
+                (all.len() == cuts.len()).then_some(())?;
+                all.values_mut().zip(cuts).for_each(|(retention, cut)| retention.cut = cut);
+                (first, all)
+            }
             _ => return None,
         };
         let mut store =
             Store::restore(sizes.segment_bytes, &first.layout, first.open_segment, sealed)?;
-        if tag == LARGE_TAG {
+        if tag == LARGE_TAG || tag == LEVEL_TAG {
             store.enlarge();
         }
         let mut service = Service::without_spaces(sizes, first.head);
@@ -83,6 +115,7 @@ impl Service {
                 let Item::Space(name, options) = codec::parse(item)? else { return None };
                 let retention = retentions.remove(&head.id);
                 (retention.is_some() == store.is_large()).then_some(())?;
+                retention.iter().all(|it| it.cut <= head.oldest.saturating_add(1)).then_some(())?;
                 let space = Space { retention, ..Space::new(head, options.into_owned()) };
                 service.spaces.insert(name, space);
             }
@@ -93,7 +126,7 @@ impl Service {
         }
         store.history = history;
         service.spaces.heads().iter().for_each(|head| service.spaces.note_upkeep(head.id));
-        heads.is_empty().then_some(Service { store, ..service })
+        heads.is_empty().then_some(Service { store, level, ..service })
     }
 
     /// Returns the bytes that the item adds to a history.

@@ -195,10 +195,10 @@ impl Space {
         }
     }
 
-    /// Frees changes before `head.oldest`, until `work` is used up.
+    /// Frees the dropped changes, until `work` is used up.
     pub(super) fn sweep(&mut self, store: &mut Store, work: &mut usize) {
         while *work > 0
-            && let Some(change) = self.history.drop_oldest_before(self.head.oldest)
+            && let Some(change) = self.history.drop_oldest_before(self.first_change())
         {
             store.history -= change.stored_bytes;
             let moved: usize = change.items.into_iter().flatten().map(|id| store.remove(id)).sum();
@@ -211,7 +211,8 @@ impl Space {
 
     pub(super) fn check_history(&self, from: Position) -> Result<(), Error> {
         self.check_exists(from.revision.saturating_sub(1))?;
-        self.check_kept(from.revision)
+        let oldest = self.first_change();
+        if from.revision < oldest { Err(Error::TooOld { oldest }) } else { Ok(()) }
     }
 
     pub(super) fn check_exists(&self, asked: Revision) -> Result<(), Error> {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
 use super::Service;
+use super::footprint::{Charge, options_bytes};
 use super::items::Item;
 use super::retention::Retention;
 use super::rights::require;
@@ -21,6 +22,10 @@ pub(super) struct Spaces {
     ids: BTreeMap<String, SpaceId>,
     /// Has all spaces that [need upkeep](Space::needs_upkeep).
     upkeep: BTreeSet<SpaceId>,
+    /// The only space that may have changed since `charge` was added up.
+    touched: Option<SpaceId>,
+    /// The sum over all other spaces.
+    charge: Charge,
 }
 
 impl Spaces {
@@ -33,7 +38,22 @@ impl Spaces {
     }
 
     pub(super) fn try_get_mut(&mut self, id: SpaceId) -> Option<&mut Space> {
+        self.touch(id);
         self.by_id.get_mut(&id)
+    }
+
+    fn touch(&mut self, id: SpaceId) {
+        if self.touched != Some(id) {
+            self.charge =
+                self.charge() - self.by_id.get(&id).map(Space::charge).unwrap_or_default();
+            self.touched = Some(id);
+        }
+    }
+
+    /// What the indexes of all spaces add to the footprint.
+    pub(super) fn charge(&self) -> Charge {
+        let touched = self.touched.and_then(|id| self.by_id.get(&id));
+        self.charge + touched.map(Space::charge).unwrap_or_default()
     }
 
     pub(super) fn get_mut(&mut self, id: SpaceId) -> &mut Space {
@@ -44,6 +64,7 @@ impl Spaces {
         if !space.is_hidden() {
             self.ids.insert(name.to_owned(), space.head.id);
         }
+        self.touch(space.head.id);
         self.by_id.insert(space.head.id, space);
     }
 
@@ -75,6 +96,11 @@ impl Spaces {
 
     pub(super) fn need_upkeep(&self) -> bool {
         self.upkeep.iter().any(|&id| self.get(id).needs_upkeep())
+    }
+
+    /// The first space that has something to free.
+    pub(super) fn with_garbage(&self) -> Option<SpaceId> {
+        self.upkeep.iter().copied().find(|&id| self.get(id).has_garbage())
     }
 
     /// The gauges of the fullest spaces.
@@ -121,6 +147,7 @@ impl Service {
         if self.spaces.by_id.len() >= MAX_SPACES {
             return Err(Error::Full(Capacity::Spaces, MAX_SPACES as u64));
         }
+        self.admit_bytes(name.len() as u64 + options_bytes(&options, 0))?;
         self.head.last_space += 1;
         let id = self.head.last_space;
         let item = self.store.insert(&Item::Space(name, Cow::Borrowed(&options)));
@@ -139,6 +166,12 @@ impl Service {
         self.rights(id, client).to_administer()?;
         if options.bytes > self.spaces.get(id).options.bytes {
             self.check_creator(client)?;
+        }
+        let space = self.spaces.get(id);
+        let [old, new] =
+            [&space.options, &options].map(|it| options_bytes(it, space.entries.len()));
+        if new > old {
+            self.admit_bytes(new - old)?;
         }
         self.replace_options((id, name), options);
         let space = self.spaces.get(id);
@@ -191,6 +224,7 @@ impl Service {
 
     /// Frees what is left of a deleted space that has no history.
     pub(super) fn discard_space(&mut self, id: SpaceId) {
+        self.spaces.touch(id);
         let space = self.spaces.by_id.remove(&id).expect("the space exists");
         self.spaces.upkeep.remove(&id);
         space.entries.discard(&mut self.store);
@@ -198,10 +232,14 @@ impl Service {
     }
 
     pub(super) fn forget(&mut self, id: SpaceId, revision: Revision) -> Result<Answer, Error> {
-        let space = self.spaces.get_mut(id);
+        let (kept, space) = (self.kept_revision_bytes(), self.spaces.get_mut(id));
         space.check_exists(revision)?;
-        space.check_kept(revision.saturating_sub(1))?;
-        space.forget(&mut self.store, revision);
+        // A budget may have compacted up to a large deletion, and has kept that.
+        if !(revision == space.head.oldest && space.cut_oldest(kept)) {
+            space.check_kept(revision.saturating_sub(1))?;
+            space.forget(&mut self.store, revision);
+            space.cut_oldest(kept);
+        }
         self.spaces.note_upkeep(id);
         Ok(Answer::Done)
     }

@@ -13,6 +13,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use protocol::canary::{Canary, broken};
 use serde::{Deserialize, Serialize};
 
 use crate::codec;
@@ -146,6 +147,8 @@ pub(super) struct Store {
     open: Segment<Vec<u8>>,
     next: ItemId,
     live: u64,
+    /// The bytes of all segments, with the removed items.
+    all: u64,
     segment_bytes: usize,
     /// The part of `live` that only histories need. Their spaces keep it up to date.
     pub(super) history: u64,
@@ -159,6 +162,7 @@ impl Store {
             open: Segment::default(),
             next: 1,
             live: 0,
+            all: 0,
             segment_bytes,
             history: 0,
             is_large: false,
@@ -180,6 +184,25 @@ impl Store {
         self.live - if self.is_large { self.history } else { 0 }
     }
 
+    pub(super) fn segment_bytes(&self) -> u64 {
+        self.segment_bytes as u64
+    }
+
+    /// The bytes of the items that no history needs alone.
+    pub(super) fn data_bytes(&self) -> u64 {
+        self.live - self.history
+    }
+
+    /// The bytes of removed items that segments still hold.
+    pub(super) fn dead_bytes(&self) -> u64 {
+        let unused = (self.open.data.capacity() - self.open.data.len()) as u64;
+        match () {
+            () if broken(Canary::U12LiveOnly) => 0,
+            () if broken(Canary::U12LocalMemory) => self.all - self.live + unused,
+            () => self.all - self.live,
+        }
+    }
+
     /// The id that the next item gets.
     pub(super) fn next_id(&self) -> ItemId {
         self.next
@@ -188,7 +211,9 @@ impl Store {
     pub(super) fn insert(&mut self, item: &impl Serialize) -> ItemId {
         let id = self.next;
         self.next += 1;
-        self.live += self.open.push(id, |out| codec::append(item, out)) as u64;
+        let taken = self.open.push(id, |out| codec::append(item, out)) as u64;
+        self.live += taken;
+        self.all += taken;
         if self.open.data.len() >= self.segment_bytes {
             let full = std::mem::take(&mut self.open).sealed();
             let first = full.first;
@@ -220,14 +245,22 @@ impl Store {
         self.rewrite_if_sparse(first)
     }
 
-    /// Neighbours that fit are merged in, which bounds the number of segments. Returns the bytes
-    /// that it has moved.
+    /// Returns the bytes that it has moved.
     fn rewrite_if_sparse(&mut self, first: ItemId) -> usize {
         let Segment { live, data, .. } = &self.sealed[&first];
-        if 2 * live >= data.len() {
-            return 0;
-        }
-        let (mut sources, mut bytes) = (vec![first], *live);
+        if 2 * live < data.len() { self.rewrite(first) } else { 0 }
+    }
+
+    /// Rewrites the segment with the highest share of removed items. Returns whether there was one.
+    pub(super) fn rewrite_sparsest(&mut self) -> bool {
+        let sparse = self.sealed.values().filter(|it| it.live < it.data.len());
+        let sparsest = sparse.min_by_key(|it| ((it.live as u64) << 16) / it.data.len() as u64);
+        sparsest.map(|it| it.first).map(|first| self.rewrite(first)).is_some()
+    }
+
+    /// Neighbours that fit are merged in, which bounds the number of segments.
+    fn rewrite(&mut self, first: ItemId) -> usize {
+        let (mut sources, mut bytes) = (vec![first], self.sealed[&first].live);
         let before = self.sealed.range(..first).next_back();
         for (&id, neighbour) in before.into_iter().chain(self.sealed.range(first + 1..).next()) {
             if bytes + neighbour.live <= self.segment_bytes {
@@ -238,6 +271,7 @@ impl Store {
         sources.sort_unstable();
         let mut merged = Segment { data: Vec::with_capacity(bytes), ..Segment::default() };
         for source in sources.iter().filter_map(|id| self.sealed.remove(id)) {
+            self.all -= (source.data.len() - source.live) as u64;
             for (id, item) in source.items() {
                 merged.push(id, |out| out.extend_from_slice(item));
             }
@@ -269,12 +303,13 @@ impl Store {
     ) -> Option<Store> {
         let (last, bitmaps) = layout.removed.split_last()?;
         let open = Segment::restore(open.to_vec(), last)?;
-        let live = open.live as u64;
-        let mut store = Store { open, next: layout.next, live, ..Store::new(segment_bytes) };
+        let (live, all) = (open.live as u64, open.data.len() as u64);
+        let mut store = Store { open, next: layout.next, live, all, ..Store::new(segment_bytes) };
         for (data, removed) in sealed.iter().zip(bitmaps) {
             let segment = Segment::restore(data.clone(), removed)?;
             let first = segment.ids().next()?;
             store.live += segment.live as u64;
+            store.all += data.len() as u64;
             store.sealed.insert(first, segment);
         }
         let ids = store.sealed.values().flat_map(Segment::ids).chain(store.open.ids());

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Service;
 use super::execution::check_total;
+use super::footprint::ITEM_BYTES;
 use super::items::Item;
 use super::lanes::Run;
 use super::space::SpaceId;
@@ -59,6 +60,8 @@ pub(super) struct Tickets {
     /// The item of a waiting batch is never replaced, so its id tells the order of arrival.
     all: BTreeMap<Handle, (ItemId, Pending)>,
     by_lease: BTreeSet<(SpaceId, LeaseId, Handle)>,
+    /// The sum of [`Pending::charge`].
+    pub(super) charge: u64,
 }
 
 impl Tickets {
@@ -146,6 +149,7 @@ impl Service {
         if codec::size(&new) > self.tickets.room(&self.store, handle.client) {
             return Err(TOO_MANY_BYTES);
         }
+        self.admit_bytes(new.charge() + codec::size(&new) as u64 + ITEM_BYTES)?;
         self.open(handle, new);
         Ok(Answer::Pending)
     }
@@ -163,6 +167,7 @@ impl Service {
             State::Watching(watch) => space.watches.add(&handle, &watch.range),
             State::Granted(_) => {}
         }
+        self.tickets.charge += pending.charge();
         self.tickets.by_lease.insert((pending.space, pending.lease, handle));
         self.tickets.all.insert(handle, (item, pending));
     }
@@ -170,6 +175,7 @@ impl Service {
     /// Removes a wait, grant or watch. Entries that were held for it are gone for good.
     pub(super) fn close(&mut self, handle: Handle) -> Pending {
         let (item, pending) = self.tickets.all.remove(&handle).expect("the ticket exists");
+        self.tickets.charge -= pending.charge();
         self.tickets.by_lease.remove(&(pending.space, pending.lease, handle));
         self.store.remove(item);
         let space = self.spaces.get_mut(pending.space);

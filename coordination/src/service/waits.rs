@@ -203,6 +203,9 @@ impl Service {
         if room < run.reply.left() {
             run.reply = Budget::new(room, TOO_MANY_BYTES);
         }
+        if let Some(budget) = self.budget_for_grant().filter(|it| it.left() < run.reply.left()) {
+            run.reply = budget;
+        }
         let outcomes = then.and_then(|then| self.run_branch(run, &then));
         let outcome = outcomes.map(|outcomes| BatchOutcome { passed: true, outcomes });
         let revision = self.spaces.get(space).head.revision;

@@ -12,7 +12,7 @@ use shared_registers::record::{Body, Propose, Reason};
 use super::frames::FrameSummary;
 use super::{Action, Replica};
 use crate::canary::{Canary, broken};
-use crate::limits::LEASE_TICK;
+use crate::limits::{LEASE_TICK, UPKEEP_TICK};
 
 /// What the guest knows of its surroundings.
 #[derive(Clone, Copy, Default)]
@@ -54,7 +54,9 @@ impl Replica {
         let follows = !self.is_sequencer() && self.sequencer_has_left();
         let for_leases =
             (follows || self.application.waits_for_lease_clock()).then_some(LEASE_TICK);
-        let every = for_leases.into_iter().chain(for_guard).min()?;
+        let for_upkeep =
+            (self.is_sequencer() && self.application.has_upkeep()).then_some(UPKEEP_TICK);
+        let every = [for_leases, for_upkeep, for_guard].into_iter().flatten().min()?;
         (follows || self.is_sequencer() && admitted).then(|| last.plus(every))
     }
 

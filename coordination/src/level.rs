@@ -1,0 +1,58 @@
+//! The level of the service, and the capacity that comes with level 1 (U11).
+//!
+//! A level names the rules by which servers execute requests. Client 0 raises it once all servers
+//! know the new one, and it never falls. Level 0 has the rules of earlier releases.
+
+use serde::{Deserialize, Serialize};
+
+use crate::codec::{self, FORMAT};
+use crate::{Error, Mistake, Reply};
+
+/// The highest level that this release knows. Level 1 has the large limits, and a capacity.
+pub const LEVEL: u32 = 1;
+
+/// Precedes a [`LevelInfo`] in a reply. No [`LimitsInfo`](crate::LimitsInfo) begins with it.
+pub(crate) const INFO_MARK: u8 = 0xff;
+
+/// The level of the service, and how much of its capacity is in use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LevelInfo {
+    /// The level.
+    pub level: u32,
+    /// The most bytes of the footprint. It is 0 at level 0, which has no such bound.
+    pub capacity: u64,
+    /// The bytes of the whole state, with its history and its indexes.
+    pub footprint: u64,
+    /// The part of that which never gives way: entries, leases, waits, watches and spaces.
+    pub data_bytes: u64,
+}
+
+/// Data may take this much of a capacity. Beyond it, writes are refused.
+pub const fn data_limit(capacity: u64) -> u64 {
+    capacity / 4 * 3
+}
+
+/// Above this footprint, history gives way.
+pub const fn history_limit(capacity: u64) -> u64 {
+    capacity / 8 * 7
+}
+
+/// The least capacity that holds so many bytes of data.
+pub const fn capacity_for_data(data_bytes: u64) -> u64 {
+    data_bytes.div_ceil(3).saturating_mul(4)
+}
+
+impl Reply {
+    /// Decodes the reply to a request about the level or the capacity, if that has succeeded.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Malformed`] for any other reply.
+    pub fn decode_with_level(bytes: &[u8]) -> Result<(Reply, LevelInfo), Error> {
+        match codec::parse_message(bytes, FORMAT) {
+            Some((reply, INFO_MARK, info)) => Ok((reply, info)),
+            _ => Err(Mistake::Encoding.into()),
+        }
+    }
+}

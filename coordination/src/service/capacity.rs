@@ -1,0 +1,209 @@
+//! Keeps the footprint within the capacity (U13). What a request may add goes in. History gives way,
+//! or a refusal comes out. At level 0 nothing here has an effect.
+
+use protocol::canary::{Canary, broken};
+
+use super::Service;
+use super::budget::Budget;
+use super::footprint::{Charge, Footprint};
+use super::space::{Space, SpaceId};
+use super::store::Store;
+use crate::level::{data_limit, history_limit};
+use crate::limits::{KEPT_REVISION_SEGMENTS, SWEPT_PER_STEP};
+use crate::{Capacity, Error, Operation};
+
+pub(super) fn full(capacity: u64) -> Error {
+    Error::Full(Capacity::Service, capacity)
+}
+
+/// What one batch may add. It changes only one space.
+pub(super) struct Allowance {
+    capacity: u64,
+    /// The most bytes of the footprint, and of its data.
+    ceiling: u64,
+    data: u64,
+    /// The charge of everything else.
+    others: Charge,
+}
+
+impl Allowance {
+    fn check(
+        &self,
+        store: &Store,
+        space: &Space,
+        fits: impl Fn(Footprint) -> bool,
+    ) -> Result<(), Error> {
+        let footprint = Footprint::of(store, self.others + space.charge());
+        if fits(footprint) { Ok(()) } else { Err(full(self.capacity)) }
+    }
+
+    /// After each put, because a small request can copy many large values.
+    pub(super) fn check_put(&self, store: &Store, space: &Space) -> Result<(), Error> {
+        self.check(store, space, |now| now.all() <= self.ceiling || broken(Canary::U13PerRequest))
+    }
+
+    /// After all operations. A batch that adds no data always passes.
+    pub(super) fn check_data(&self, store: &Store, space: &Space) -> Result<(), Error> {
+        self.check(store, space, |now| now.data <= self.data)
+    }
+
+    /// Before a grant copies what it has deleted. That may use the room of the history.
+    pub(super) fn check_held(&self, store: &Store, space: &Space, bytes: u64) -> Result<(), Error> {
+        let most = history_limit(self.capacity);
+        self.check(store, space, |now| {
+            bytes == 0 || (now.data + bytes <= most && now.all() + bytes <= self.ceiling)
+        })
+    }
+}
+
+impl Service {
+    /// A footprint that is above a new capacity falls in steps. Until then, it does not grow.
+    fn ceiling(&self, capacity: u64) -> u64 {
+        capacity.max(self.footprint_before)
+    }
+
+    /// Makes room for a branch that is about to run.
+    pub(super) fn allow(&mut self, id: SpaceId, branch: &[Operation]) -> Option<Allowance> {
+        let capacity = self.capacity()?;
+        self.make_room_for(self.spaces.get(id).may_add(&self.store, branch));
+        let others = self.charge() - self.spaces.get(id).charge();
+        let before = if broken(Canary::U13RefusesDelete) { 0 } else { self.measure().data };
+        let data = data_limit(capacity).max(before);
+        Some(Allowance { capacity, ceiling: self.ceiling(capacity), data, others })
+    }
+
+    /// Makes room for so many more bytes of data, or refuses them.
+    pub(super) fn admit_bytes(&mut self, bytes: u64) -> Result<(), Error> {
+        let Some(capacity) = self.capacity() else { return Ok(()) };
+        self.make_room_for(bytes);
+        if self.measure().data + bytes <= data_limit(capacity) {
+            Ok(())
+        } else {
+            Err(full(capacity))
+        }
+    }
+
+    /// A grant's reply is data until it is collected, and is held twice.
+    pub(super) fn budget_for_grant(&self) -> Option<Budget> {
+        let capacity = self.capacity()?;
+        let free = history_limit(capacity).saturating_sub(self.measure().data);
+        Some(Budget::new((free.min(capacity / 8) / 2) as usize, full(capacity)))
+    }
+
+    /// What a compaction keeps of its own revision's changes.
+    pub(super) fn kept_revision_bytes(&self) -> u64 {
+        self.capacity().map_or(u64::MAX, |_| KEPT_REVISION_SEGMENTS * self.store.segment_bytes())
+    }
+
+    pub(super) fn make_room_for(&mut self, bytes: u64) {
+        let Some(capacity) = self.capacity().filter(|_| bytes > 0) else { return };
+        // The entries of a deleted space count as data until they are freed.
+        let has_deleted = |this: &Service| this.spaces.all().any(Space::is_deleted);
+        while self.measure().data + bytes > data_limit(capacity)
+            && bytes <= capacity
+            && has_deleted(self)
+            && self.free_garbage()
+        {}
+        // No history goes for a request that cannot fit.
+        if self.measure().data + bytes <= capacity {
+            self.force_below(self.ceiling(capacity) - bytes);
+        }
+    }
+
+    /// After each request: frees twice what it has added, while the footprint is high.
+    pub(super) fn settle(&mut self) {
+        let Some(capacity) = self.capacity() else { return };
+        let added = self.measure().all().saturating_sub(self.footprint_before);
+        self.free_down_to(self.footprint_before.saturating_sub(added).max(history_limit(capacity)));
+        self.force_below(self.ceiling(capacity));
+    }
+
+    pub(super) fn exceeds_capacity(&self) -> bool {
+        self.capacity().is_some_and(|capacity| self.measure().all() > capacity)
+    }
+
+    /// One batch's share of the way down to a new capacity.
+    pub(super) fn approach_capacity(&mut self) {
+        if self.exceeds_capacity() {
+            self.force_below(self.measure().all() - self.store.segment_bytes());
+        }
+    }
+
+    /// Frees until the footprint is at most `target`. Each space keeps its last revision's changes.
+    fn free_down_to(&mut self, target: u64) {
+        loop {
+            let now = self.measure();
+            let Some(excess @ 1..) = now.all().checked_sub(target) else { return };
+            // A segment that is nearly full is costly to rewrite, so the larger part gives way.
+            let has_freed = self.free_garbage()
+                || (now.dead > now.history && self.store.rewrite_sparsest())
+                || self.drop_oldest_changes(excess);
+            if !has_freed {
+                return;
+            }
+        }
+    }
+
+    /// As [`Self::free_down_to`], but spares only the data.
+    fn force_below(&mut self, target: u64) {
+        loop {
+            self.free_down_to(target);
+            if self.measure().all() <= target
+                || !(self.drop_last_revision() || self.store.rewrite_sparsest())
+            {
+                return;
+            }
+        }
+    }
+
+    /// Frees a little of what is dropped already. Returns whether there was any.
+    fn free_garbage(&mut self) -> bool {
+        let Some(id) = self.spaces.with_garbage() else { return false };
+        let (space, mut work) = (self.spaces.get_mut(id), SWEPT_PER_STEP);
+        space.sweep(&mut self.store, &mut work);
+        if space.is_deleted() {
+            space.sweep_entries(&mut self.store, &mut work);
+        }
+        true
+    }
+
+    fn largest_history(&self) -> Option<SpaceId> {
+        self.spaces.all().max_by_key(|space| space.history.cost()).map(|space| space.head.id)
+    }
+
+    /// Drops about so many bytes of the largest history. Returns whether it has dropped any.
+    fn drop_oldest_changes(&mut self, bytes: u64) -> bool {
+        let Some(id) = self.largest_history() else { return false };
+        let segment = self.store.segment_bytes();
+        let space = self.spaces.get_mut(id);
+        let kept = space.history.cost().saturating_sub(bytes.clamp(segment / 16, segment).max(1));
+        let has_dropped =
+            space.history.first_within(kept).is_some_and(|first| space.compact(first));
+        if has_dropped {
+            self.on_history_dropped(id);
+        }
+        has_dropped
+    }
+
+    /// The largest history may be a single revision, such as a mass deletion.
+    fn drop_last_revision(&mut self) -> bool {
+        let Some(id) = self.largest_history() else { return false };
+        let has_dropped = self.spaces.get_mut(id).cut_oldest(0);
+        if has_dropped {
+            self.on_history_dropped(id);
+        }
+        has_dropped
+    }
+
+    fn on_history_dropped(&mut self, id: SpaceId) {
+        self.spaces.note_upkeep(id);
+        if !self.spaces.get(id).is_hidden() && self.may_warn(id) {
+            let (name, first) = (self.spaces.name(id), self.spaces.get(id).first_change());
+            (self.warn)(&format!(
+                "the service is near its capacity, so the changes of the space {name} before \
+                 revision {first} were dropped; to keep more history, use `difato settings \
+                 --capacity SIZE`"
+            ));
+        }
+    }
+}
