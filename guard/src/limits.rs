@@ -62,7 +62,13 @@ pub const BASE_DISK: u64 = 64 << 20;
 /// A guest needs this multiple of its state: in memory for the application's own form and the
 /// snapshots, and on disk for the stable snapshot and those that follow it.
 pub const STATE_FACTOR: u64 = 4;
+/// U15: by default, the guests of a host share this much of its memory and of its free space.
+pub const GUEST_PERCENT: u64 = 75;
+/// The memory that a guest always leaves to its host agent and its guard.
+pub const HOST_MEMORY: u64 = 64 << 20;
 
+/// X11: what the wall `vm` takes, besides a twentieth: kernel, boot files, QEMU and relay.
+pub const MACHINE_MEMORY: u64 = KERNEL_MEMORY + (192 << 20);
 /// X11: what a machine gets for its kernel, besides a twentieth of its guest's memory.
 pub const KERNEL_MEMORY: u64 = 128 << 20;
 /// QEMU's own address space: its libraries, and the stacks of up to 64 threads for the disk.

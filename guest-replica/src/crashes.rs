@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::compiler_fence;
 
-use protocol::application::{Application, Bytes, Delivered, Malformed, Query};
+use protocol::application::{Application, Bytes, Delivered, Footprint, Malformed, Query};
 use shared_registers::ids::{ClientId, Micros, OrderNumber};
 use shared_registers::limits::MAX_CLIENTS;
 use shared_registers::words::WordsMut;
@@ -152,6 +152,14 @@ impl<W: WordsMut + Send> Application for Noting<W> {
 
     fn waits_for_lease_clock(&self) -> bool {
         self.inner.waits_for_lease_clock()
+    }
+
+    fn has_upkeep(&self) -> bool {
+        self.inner.has_upkeep()
+    }
+
+    fn footprint(&self) -> Option<Footprint> {
+        self.inner.footprint()
     }
 
     fn take_clients_with_news(&mut self) -> Vec<ClientId> {

@@ -42,6 +42,7 @@
 //! | [`sandbox`] | the guest as a locked process |
 //! | [`machine`] | the guest behind the wall `vm`, and its relay |
 //! | [`vm`] | the guest as the only process of a virtual machine |
+//! | [`sizing`] | the machine that a capacity needs |
 //! | `limits` | every bound |
 
 #![forbid(unsafe_code)]
@@ -75,6 +76,7 @@ mod rate;
 mod registers;
 pub mod sandbox;
 mod setup;
+pub mod sizing;
 mod store;
 mod supply;
 mod trace;
