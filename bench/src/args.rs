@@ -148,6 +148,9 @@ pub(crate) enum Benchmark {
         #[command(flatten)]
         service: ServiceOptions,
     },
+    /// Compare writes of 1 KiB to a coordination service at its capacity with those to an empty one.
+    #[command(after_help = json_help::FULL)]
+    Full(ServiceOptions),
     /// Kill the sequencer's guest under load, then its host, and show for how long service paused.
     #[command(after_help = json_help::rows(json_help::FAILOVER))]
     Failover {

@@ -129,6 +129,9 @@ fn measure(benchmark: Benchmark, missed: &mut usize) -> Result<Vec<Element>> {
         Benchmark::Entries { sizes, service } => {
             collect(coordination::measure_entries(&sizes, &service), Element::Coordination)
         }
+        Benchmark::Full(service) => {
+            collect(coordination::measure_full(&service), Element::Coordination)
+        }
         Benchmark::Failover { kills } => collect(failover::measure(kills), Element::Row),
         Benchmark::Steady(run) => {
             Ok(vec![Element::Row(unless_interrupted(failover::steady(run.seconds))?)])

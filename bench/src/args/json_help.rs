@@ -93,3 +93,7 @@ The JSON is an array with one object per line of the tables, each with `workload
   random-write-64  also checkpoints (how many its writes cause at least)
   memory           guest_mib, host_agent_mib (without mapped files), guest_peak_resident_mib
   restart          ms";
+
+pub(super) const FULL: &str = "\
+The JSON is an array with one object per cluster, named by `workload`: operations, p50_us, p99_us,
+max_us, per_s, client_cpu_us (per operation), percent_of_empty (of that cluster's per_s).";

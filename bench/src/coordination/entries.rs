@@ -76,8 +76,9 @@ impl Filled {
         let cluster = TempCluster::start(spec).await?;
         let (bytes, per_client) = (TOTAL_BYTES, Some(TOTAL_BYTES));
         let options = SpaceOptions { bytes, per_client, ..SpaceOptions::open_to(Who::All) };
-        let space =
-            Coordination::connect(cluster.dir(), Some(0))?.create_space(SPACE, options).await?;
+        let service = Coordination::connect(cluster.dir(), Some(0))?;
+        let space = service.create_space(SPACE, options).await?;
+        service.set_capacity(2 * TOTAL_BYTES).await?;
         let mut batches = JoinSet::new();
         for first in (0..entries).step_by(GROUP as usize) {
             let numbers = first..entries.min(first + GROUP);

@@ -2,6 +2,7 @@
 //! on temporary clusters. The arguments go in. Tables are printed, and their rows come out.
 
 mod entries;
+mod full;
 mod native;
 pub(crate) mod workloads;
 
@@ -55,6 +56,12 @@ pub(super) async fn measure_entries(
 ) -> Result<Vec<Report>> {
     let time = Duration::from_millis(options.time.time_ms);
     run_and_print(entries::measure(&spec(options, entries::CLIENTS), sizes, time)).await
+}
+
+/// Compares clusters at their capacity with an empty one.
+pub(super) async fn measure_full(options: &ServiceOptions) -> Result<Vec<Report>> {
+    run_and_print(full::measure(&spec(options, 1), Duration::from_millis(options.time.time_ms)))
+        .await
 }
 
 fn spec(options: &ServiceOptions, clients: u32) -> Spec {

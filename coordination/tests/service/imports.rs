@@ -57,7 +57,12 @@ fn assert_unchanged(mut s: Server) {
     finish_upkeep(&mut s);
     let mut fresh = switched();
     finish_upkeep(&mut fresh);
-    assert_eq!(s.service.gauges(), fresh.service.gauges());
+    // The open segment keeps removed items.
+    let [mut gauges, mut wanted] = [&s, &fresh].map(|it| it.service.gauges());
+    for all in [&mut gauges, &mut wanted] {
+        all.retain(|(name, _)| name != usage::FOOTPRINT_BYTES);
+    }
+    assert_eq!(gauges, wanted);
 }
 
 #[test]

@@ -13,6 +13,7 @@ macro_rules! inner {
 
 mod batches;
 mod bounds;
+mod capacity;
 mod dice;
 mod imports;
 mod lanes;

@@ -45,6 +45,7 @@ impl Twins {
         let compaction =
             [Compaction::Manual, Compaction::Periodic { ms }, Compaction::Revisions(count)];
         match dice.below(4) {
+            0 if self.seed % 8 > 3 => LargeRequest::Level { level: 1, capacity: 0 },
             0 | 1 => LargeRequest::Raise,
             2 => limits(dice.pick(&[None, Some(0), Some(2000)]), dice.pick(&compaction)),
             _ => LargeRequest::LeaseKeys { space, number: count as LeaseId, after: None },
@@ -92,6 +93,7 @@ impl Twins {
             (reply, s.service.news_preview(ClientId(client)), s.service.snapshot())
         });
         assert_eq!(steady, restored);
+        assert_eq!(self.steady.service.level_info(), self.restored.service.level_info());
         if let Ok(Answer::Collected(collected)) = &steady.0.answer {
             self.covered[client as usize] = collected.covers;
         }
@@ -111,6 +113,7 @@ fn the_service_and_its_twin_answer_as_the_model_does() {
                 model.history_changes = usize::MAX;
                 for server in [&mut twins.steady, &mut twins.restored] {
                     server.service.raise_limits();
+                    server.service.raise_level((seed / 2 % 2) as u32, DEFAULT_CAPACITY).unwrap();
                     server.execute(0, &limits(Some(1 << 30), Compaction::Manual).encode());
                     server.order -= 1;
                 }
@@ -157,6 +160,7 @@ fn twins_agree_on_small_pages_and_damaged_requests_and_leave_nothing_behind() {
         }
         twins.execute(0, &Request::Tick.encode());
         assert!(!twins.steady.service.waits_for_lease_clock());
+        assert_eq!(twins.steady.service.level_info().data_bytes, 0);
         // A restore refuses an item whose space is gone.
         twins.steady.restart();
         assert_eq!(twins.steady.service.snapshot().len(), 1);

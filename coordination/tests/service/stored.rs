@@ -10,6 +10,7 @@ use crate::support::*;
 
 const FORMAT_1: &str = include_str!("format-1.txt");
 const FORMAT_4: &str = include_str!("format-4.txt");
+const FORMAT_5: &str = include_str!("format-5.txt");
 const SIZES: Sizes =
     Sizes { segment_bytes: 256, history_changes: 24, page_bytes: 200, reply_bytes: 2000 };
 /// The requests get the order numbers after this one.
@@ -66,6 +67,23 @@ fn format_4_opens_and_gives_the_stored_replies() {
 }
 
 #[test]
+fn format_5_opens_and_gives_the_stored_replies() {
+    assert_replays(FORMAT_5, Service::at_level(1, DEFAULT_CAPACITY).unwrap());
+}
+
+#[test]
+fn formats_1_and_4_keep_their_entries_and_history_at_level_1() {
+    for file in [FORMAT_1, FORMAT_4] {
+        let mut s = Server::empty(SIZES);
+        s.service.restore(&chunks_of(file)).unwrap();
+        let before = (s.keys(), s.ok(0, Show), s.ok(0, changes(3)));
+        s.service.raise_level(1, DEFAULT_CAPACITY).unwrap();
+        s.restart();
+        assert_eq!((s.keys(), s.ok(0, Show), s.ok(0, changes(3))), before);
+    }
+}
+
+#[test]
 fn format_1_keeps_its_entries_and_history_through_the_switch_to_large_limits() {
     let [mut old, mut new] = [Sizes::default(); 2].map(Server::empty);
     for s in [&mut old, &mut new] {
@@ -109,6 +127,8 @@ fn state() -> Server {
     let change = ImportedChange { key: key!["k"], revision: 9, new: Some(new) };
     s.execute(0, &import(0, ImportStep::Begin { oldest: 2 }));
     s.execute(0, &import(1, ImportStep::Changes(vec![change])));
+    // With the least capacity, the stored replies depend on every charge.
+    s.service.raise_level(1, 0).unwrap();
     s.order = ORDER;
     s
 }
@@ -152,6 +172,8 @@ fn requests() -> Vec<(u32, Vec<u8>)> {
     let large = [
         marked,
         LargeRequest::Raise.encode(),
+        LargeRequest::Level { level: 1, capacity: 1 }.encode(),
+        LargeRequest::Capacity(Some(1)).encode(),
         LargeRequest::LeaseKeys { space: DEFAULT_SPACE.into(), number: LONG, after: None }.encode(),
         import(2, ImportStep::Finish { revision: 12, leases: vec![(1, 50)] }),
         import(3, ImportStep::Abort),
@@ -163,7 +185,10 @@ fn requests() -> Vec<(u32, Vec<u8>)> {
 #[test]
 #[ignore = "prints the file for a new format"]
 fn record() {
-    println!("\nnew {}", hex::encode(Service::with_large_limits().snapshot().concat()));
+    println!(
+        "\nnew {}",
+        hex::encode(Service::at_level(1, DEFAULT_CAPACITY).unwrap().snapshot().concat())
+    );
     let (mut s, mut dice) = (state(), Dice { revision: 25, ..Dice::new(1) });
     s.service.snapshot().iter().for_each(|chunk| println!("chunk {}", hex::encode(chunk)));
     let (mut fixed, mut covered) = (requests().into_iter(), [0; 6]);

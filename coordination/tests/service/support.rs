@@ -63,7 +63,9 @@ impl Server {
         let id = OrderId { client: ClientId(client), ..OrderId::default() };
         let message = Delivered { order: OrderNumber(self.order), id, time: Micros(0), payload };
         let queried = self.query(client, payload, 0);
-        let (reply, limits) = Reply::decode_with_limits(&self.service.execute(&message)).unwrap();
+        let bytes = self.service.execute(&message);
+        let with_level = |_| Reply::decode_with_level(&bytes).map(|(reply, _)| (reply, None));
+        let (reply, limits) = Reply::decode_with_limits(&bytes).or_else(with_level).unwrap();
         match queried {
             // A query may end a page of the history earlier.
             Some(it) if matches!(&it.reply.answer, Ok(Answer::Changes(page)) if page.more) => {}

@@ -24,6 +24,7 @@
 //! | [`sharing`] | processes that share keys, in a world of their own |
 //! | [`generations`] | seals, switches and clients that follow, in a world of their own |
 //! | `guard`, `unattended` | guards, and the checks that a cluster repairs itself |
+//! | [`capacity`] | clients that fill the service, in a world of their own |
 //! | [`self_repair`] | mishaps that take minutes, in a world of their own |
 //! | [`history`], [`checkers`] | the events of a run and their verification |
 //! | [`recorded`] | histories of real processes, for the same checkers |
@@ -35,6 +36,7 @@
 
 pub mod application;
 pub mod break_ins;
+pub mod capacity;
 pub mod checkers;
 mod client;
 pub mod clock;

@@ -20,7 +20,8 @@ use simulator::engine::FaultCounts;
 use simulator::plan::{self, Overrides};
 use simulator::rivals::{self, Rival};
 use simulator::{
-    DEFAULT_STEPS, Options, Report, Section6, break_ins, generations, run, self_repair, sharing,
+    DEFAULT_STEPS, Options, Report, Section6, break_ins, capacity, generations, run, self_repair,
+    sharing,
 };
 
 /// Multiples of this seed number run twice.
@@ -89,6 +90,11 @@ struct Args {
     #[arg(long, conflicts_with_all = ["calm", "defaults", "large_rings", "blackouts", "coordination",
         "queries", "key_changes", "break_ins", "sharing", "generations", "rival", "verbose"])]
     self_repair: bool,
+    /// Write ten times the capacity into the coordination service, without a cluster
+    #[arg(long, conflicts_with_all = ["f", "calm", "defaults", "large_rings", "blackouts",
+        "coordination", "queries", "key_changes", "break_ins", "sharing", "generations",
+        "self_repair", "rival", "verbose"])]
+    capacity: bool,
     /// Run another protocol instead of DifATo
     #[arg(long, ignore_case = true,
         conflicts_with_all = ["large_rings", "blackouts", "coordination", "key_changes"])]
@@ -136,6 +142,7 @@ impl Args {
             None if self.sharing => sharing::run(seed, options),
             None if self.generations => generations::run(seed, options),
             None if self.self_repair => self_repair::run(seed, options),
+            None if self.capacity => capacity::run(seed, options),
             None => run(seed, options),
         }
     }
@@ -148,6 +155,7 @@ impl Args {
             None if self.sharing => self.options().command(seed) + " --sharing",
             None if self.generations => self.options().command(seed) + " --generations",
             None if self.self_repair => self.options().command(seed) + " --self-repair",
+            None if self.capacity => self.options().command(seed) + " --capacity",
             None => self.options().command(seed),
         }
     }

@@ -5,7 +5,7 @@
 //! The input is a sequence of steps: a control byte, a length byte, and a message of that length.
 //! Bits 0 and 1 of the control byte name the client. Bit 2 restores the twin first. The other bits
 //! advance the clock by that many milliseconds; their highest value advances it to its end. Their
-//! second highest also switches to the large limits.
+//! second highest also switches to the large limits, and their third highest to level 1.
 
 use coordination::{Preview, QueryReply, Reply, Request, Service, Sizes};
 use protocol::application::{
@@ -33,12 +33,17 @@ pub(crate) fn run(mut bytes: &[u8]) {
             if control >> 3 == 30 {
                 service.raise_limits();
             }
+            if control >> 3 == 29 {
+                service.raise_level(1, 0).expect("this level is known");
+            }
             service.advance(micros);
             let queried = service.query(&Query::new(id.client, payload, Micros(0)));
             let queried = queried.map(|it| QueryReply::decode(&it).expect("clients can decode it"));
             let reply = service.execute(&Delivered { order, id, time: Micros(0), payload });
-            let reply = Reply::decode_with_limits(&reply).expect("clients can decode every reply");
-            (queried, reply, previews(service, order), service.snapshot())
+            let decodes = Reply::decode_with_limits(&reply).is_ok()
+                || Reply::decode_with_level(&reply).is_ok();
+            assert!(decodes, "clients can decode every reply");
+            (queried, reply, previews(service, order), service.snapshot(), service.level_info())
         });
         assert_eq!(first, second);
     }

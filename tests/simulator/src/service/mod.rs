@@ -31,11 +31,14 @@ pub use plan::{NewsLie, ServicePlan};
 pub(crate) const SIZES: Sizes =
     Sizes { segment_bytes: 512, history_changes: 32, page_bytes: 300, reply_bytes: 600 };
 
+/// No run of a whole cluster reaches it. See [`crate::capacity`] for those that do.
+const CAPACITY: u64 = 64 << 20;
+
 /// The first state of the service in this cluster.
 pub(crate) fn first_state(cluster: &ClusterId) -> Service {
     let mut service = Service::with_sizes(SIZES);
     if coordination::has_large_mark(&cluster.0) {
-        service.raise_limits();
+        service.raise_level(coordination::level::LEVEL, CAPACITY).expect("this level is known");
     }
     service
 }

@@ -1,0 +1,146 @@
+//! The level and the capacity (U11 to U13), with the real sizes. The simulator has random loads.
+
+use coordination::level::{LEVEL, data_limit, history_limit};
+
+use crate::support::*;
+
+const CAPACITY: u64 = MIN_CAPACITY;
+const FULL: Error = Error::Full(Capacity::Service, CAPACITY);
+
+/// Without a capacity, and with a space that is no limit.
+fn at_level_0() -> Server {
+    let mut s = Server::with(SpaceOptions { bytes: 1 << 30, per_client: Some(1 << 30), ..open() });
+    s.service.raise_limits();
+    let mut limits = SpaceLimits::default();
+    limits.max_entry_bytes = Some(LARGE_ENTRY_BYTES);
+    large(&mut s, 0, LargeRequest::Limits(DEFAULT_SPACE.into(), Some(limits))).unwrap();
+    s
+}
+
+fn server() -> Server {
+    let mut s = at_level_0();
+    large(&mut s, 0, LargeRequest::Level { level: LEVEL, capacity: CAPACITY }).unwrap();
+    s
+}
+
+fn large(s: &mut Server, client: u32, request: LargeRequest) -> Result<Answer, Error> {
+    s.execute(client, &request.encode()).answer
+}
+
+fn value(number: usize, bytes: usize) -> Put {
+    Put::new(nth(number), vec![7; bytes])
+}
+
+fn footprint(s: &Server) -> u64 {
+    s.service.level_info().footprint
+}
+
+fn finish_upkeep(s: &mut Server) {
+    assert!((0..1000).any(|_| !s.service.has_upkeep() || s.pass_ms(1).answer.is_err()));
+}
+
+#[test]
+fn u11_level_0_answers_the_new_requests_as_earlier_releases_do() {
+    let raise = |level| LargeRequest::Level { level, capacity: CAPACITY };
+    for mut s in [Server::new(), at_level_0()] {
+        for (client, request) in [(1, raise(1)), (0, LargeRequest::Capacity(None))] {
+            assert_eq!(large(&mut s, client, request), Err(Mistake::Encoding.into()));
+        }
+        assert!(large(&mut s, 0, raise(LEVEL + 1)).is_err() && s.service.capacity().is_none());
+        large(&mut s, 0, raise(1)).unwrap();
+        large(&mut s, 0, raise(0)).unwrap();
+        let denied = Error::Denied { client: 1, action: Action::Configure };
+        assert_eq!(large(&mut s, 1, LargeRequest::Capacity(Some(1 << 30))), Err(denied));
+        assert_eq!(Service::capacity_in(&s.service.snapshot()[0]), Some(CAPACITY));
+    }
+}
+
+#[test]
+fn u11_a_capacity_is_never_below_the_data_and_history_goes_in_steps() {
+    let mut s = at_level_0();
+    (0..90).for_each(|number| _ = s.ok(1, value(number % 30, 1 << 20)));
+    large(&mut s, 0, LargeRequest::Level { level: 1, capacity: CAPACITY }).unwrap();
+    let info = s.service.level_info();
+    assert!(data_limit(info.capacity) >= info.data_bytes && info.footprint > 2 * info.capacity);
+    assert_eq!(large(&mut s, 0, LargeRequest::Capacity(Some(CAPACITY))), Err(FULL));
+    s.ok(1, value(0, 1 << 19));
+    assert!(footprint(&s) < info.footprint);
+    finish_upkeep(&mut s);
+    assert!(footprint(&s) <= info.capacity);
+}
+
+#[test]
+fn u13_history_gives_way_to_a_program_that_never_compacts() {
+    let mut s = server();
+    s.ok(1, to(ETCD_SPACE, SpaceRequest::Batch(then(put("quiet", "")))));
+    for number in 0..1000 {
+        s.ok(1, value(number % 10, 100_000));
+        assert!(footprint(&s) <= history_limit(CAPACITY));
+    }
+    let now = s.revision();
+    s.ok(1, changes(now - 200));
+    assert!(matches!(s.refused(1, changes(now - 400)), Error::TooOld { .. }));
+    s.ok(1, to(ETCD_SPACE, changes(1)));
+}
+
+#[test]
+fn u13_kept_values_are_checked_one_by_one() {
+    let mut s = server();
+    let kept = |count| all((0..count).map(|number| Put { content: None, ..value(number, 0) }));
+    (0..8).for_each(|number| _ = s.ok(1, value(number, 1_400_000)));
+    for _ in 0..10 {
+        s.ok(1, kept(8));
+        assert!(footprint(&s) <= CAPACITY);
+    }
+    (8..16).for_each(|number| _ = s.ok(1, value(number, 1_400_000)));
+    assert_eq!(s.ask(1, kept(16)).answer, Err(FULL));
+    assert!(footprint(&s) <= CAPACITY);
+}
+
+#[test]
+fn u13_a_full_service_hands_a_lock_on_and_gets_its_room_back() {
+    let mut s = server();
+    let lock =
+        |lease| wait(1, lease, when(Test::absent(key!["l"])).then(put("l", "").leased(lease)));
+    s.ok(2, lease(2, 60_000));
+    s.ok(2, lock(2));
+    assert_eq!(s.ok(3, lock(LONG)), Answer::Pending);
+    let mut numbers = 0..;
+    for bytes in [100_000, 1000, 0] {
+        let refusal = numbers.find_map(|number| s.ask(1, value(number, bytes)).answer.err());
+        assert_eq!(refusal, Some(FULL));
+    }
+    assert!(data_limit(CAPACITY) - s.service.level_info().data_bytes < 200);
+    for request in [lease(3, 1), watch(2, Range::ALL, None), lock(LONG)] {
+        assert_eq!(s.refused(1, request), FULL);
+    }
+    s.ok(1, value(0, 99_000));
+    s.ok(2, SpaceRequest::Keep(2));
+    s.ok(2, delete("l"));
+    assert_eq!(s.entry("l").unwrap().owner, 3);
+
+    let revision = s.ask(1, Delete::new(Range::ALL)).revision;
+    s.ok(1, changes(revision - 1));
+    s.ok(1, SpaceRequest::Forget(revision));
+    s.restart();
+    finish_upkeep(&mut s);
+    assert!(footprint(&s) < 2 << 20, "{}", footprint(&s));
+    assert_eq!(s.refused(1, changes(revision - 1)), Error::TooOld { oldest: revision + 1 });
+    s.ok(1, changes(revision));
+    s.ok(1, Get { revision: Some(revision), ..Get::new(Range::ALL) });
+}
+
+#[test]
+fn u13_an_import_that_does_not_fit_is_refused_and_leaves_nothing() {
+    let mut s = server();
+    let mut step = |index, step| large(&mut s, 0, crate::imports::request(RUN, index, step));
+    step(0, ImportStep::Begin { oldest: 0 }).unwrap();
+    let refusal = (1..30).find_map(|index| {
+        let new =
+            ImportedVersion { value: vec![7; 1 << 20].into(), created: 1, version: 1, lease: None };
+        let change = ImportedChange { key: nth(index as usize), revision: 5, new: Some(new) };
+        step(index, ImportStep::Changes(vec![change])).err()
+    });
+    assert_eq!(refusal, Some(FULL));
+    (0..20).for_each(|number| _ = s.ok(1, value(number, 1 << 20)));
+}
