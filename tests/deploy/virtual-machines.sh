@@ -97,6 +97,8 @@ vm-unit() {
     expect '' operator 'sudo apt install -y --no-install-recommends qemu-system-x86 ./difato-guest-image.deb'
     install -D "$top/tests/deploy/unit-under-kvm" "$work/tree/job"
     cp -ax "$work/operator/root" "$work/tree/system"
+    # That machine has no network to wait for.
+    rm -r "$work/tree/system/etc/systemd/system/network-online.target.wants"
     dpkg -x "${DIFATO_KERNEL:?names the package of a kernel}" "$work/kernel"
     "$top/tests/vm/nested-kvm" "$work/kernel" "$work/tree"
 }
