@@ -119,6 +119,8 @@ pub const TABLE_CHARGE: u64 = 1536;
 pub const RIGHT_CHARGE: u64 = 16;
 /// A compaction also drops the changes of its own revision, if they cost over so many segments.
 pub const KEPT_REVISION_SEGMENTS: u64 = 4;
+/// The most room that is made for one request, in segments. It may be refused afterwards.
+pub const FREED_SEGMENTS: u64 = 64;
 /// Dropped changes that one step of making room frees.
 pub const SWEPT_PER_STEP: usize = 128;
 

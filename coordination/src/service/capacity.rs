@@ -5,11 +5,12 @@ use protocol::canary::{Canary, broken};
 
 use super::Service;
 use super::budget::Budget;
+use super::execution::Run;
 use super::footprint::{Charge, Footprint};
 use super::space::{Space, SpaceId};
 use super::store::Store;
 use crate::level::{data_limit, history_limit};
-use crate::limits::{KEPT_REVISION_SEGMENTS, SWEPT_PER_STEP};
+use crate::limits::{FREED_SEGMENTS, KEPT_REVISION_SEGMENTS, SWEPT_PER_STEP};
 use crate::{Capacity, Error, Operation};
 
 pub(super) fn full(capacity: u64) -> Error {
@@ -63,24 +64,28 @@ impl Service {
     }
 
     /// Makes room for a branch that is about to run.
-    pub(super) fn allow(&mut self, id: SpaceId, branch: &[Operation]) -> Option<Allowance> {
+    pub(super) fn allow(&mut self, run: &Run, branch: &[Operation]) -> Option<Allowance> {
         let capacity = self.capacity()?;
-        self.make_room_for(self.spaces.get(id).may_add(&self.store, branch));
+        let (id, rights) = (run.space, self.rights(run.space, run.client));
+        if rights.to_add().or_else(|_| rights.to_take()).is_ok() {
+            let for_held = run.grant.map_or(0, |_| 2 * self.store.segment_bytes());
+            self.make_room_for(for_held + self.spaces.get(id).may_add(&self.store, branch));
+        }
         let others = self.charge() - self.spaces.get(id).charge();
         let before = if broken(Canary::U13RefusesDelete) { 0 } else { self.measure().data };
-        let data = data_limit(capacity).max(before);
+        let data = data_limit(capacity).max(before + run.credit);
         Some(Allowance { capacity, ceiling: self.ceiling(capacity), data, others })
     }
 
     /// Makes room for so many more bytes of data, or refuses them.
     pub(super) fn admit_bytes(&mut self, bytes: u64) -> Result<(), Error> {
         let Some(capacity) = self.capacity() else { return Ok(()) };
-        self.make_room_for(bytes);
-        if self.measure().data + bytes <= data_limit(capacity) {
-            Ok(())
-        } else {
-            Err(full(capacity))
+        self.free_deleted_spaces(bytes, capacity);
+        if self.measure().data + bytes > data_limit(capacity) {
+            return Err(full(capacity));
         }
+        self.make_room_for(bytes);
+        Ok(())
     }
 
     /// A grant's reply is data until it is collected, and is held twice.
@@ -95,15 +100,18 @@ impl Service {
         self.capacity().map_or(u64::MAX, |_| KEPT_REVISION_SEGMENTS * self.store.segment_bytes())
     }
 
-    pub(super) fn make_room_for(&mut self, bytes: u64) {
-        let Some(capacity) = self.capacity().filter(|_| bytes > 0) else { return };
-        // The entries of a deleted space count as data until they are freed.
-        let has_deleted = |this: &Service| this.spaces.all().any(Space::is_deleted);
+    /// Their entries count as data until they are freed.
+    fn free_deleted_spaces(&mut self, bytes: u64, capacity: u64) {
         while self.measure().data + bytes > data_limit(capacity)
-            && bytes <= capacity
-            && has_deleted(self)
+            && self.spaces.all().any(Space::is_deleted)
             && self.free_garbage()
         {}
+    }
+
+    pub(super) fn make_room_for(&mut self, bytes: u64) {
+        let Some(capacity) = self.capacity().filter(|_| bytes > 0) else { return };
+        let bytes = bytes.min(FREED_SEGMENTS * self.store.segment_bytes());
+        self.free_deleted_spaces(bytes, capacity);
         // No history goes for a request that cannot fit.
         if self.measure().data + bytes <= capacity {
             self.force_below(self.ceiling(capacity) - bytes);
@@ -129,7 +137,7 @@ impl Service {
         }
     }
 
-    /// Frees until the footprint is at most `target`. Each space keeps its last revision's changes.
+    /// Frees until the footprint is at most `target`. Each space keeps a small last revision.
     fn free_down_to(&mut self, target: u64) {
         loop {
             let now = self.measure();
@@ -137,7 +145,7 @@ impl Service {
             // A segment that is nearly full is costly to rewrite, so the larger part gives way.
             let has_freed = self.free_garbage()
                 || (now.dead > now.history && self.store.rewrite_sparsest())
-                || self.drop_oldest_changes(excess);
+                || self.drop_history(excess);
             if !has_freed {
                 return;
             }
@@ -149,7 +157,7 @@ impl Service {
         loop {
             self.free_down_to(target);
             if self.measure().all() <= target
-                || !(self.drop_last_revision() || self.store.rewrite_sparsest())
+                || !(self.store.rewrite_sparsest() || self.drop_last_revision())
             {
                 return;
             }
@@ -167,31 +175,36 @@ impl Service {
         true
     }
 
-    fn largest_history(&self) -> Option<SpaceId> {
-        self.spaces.all().max_by_key(|space| space.history.cost()).map(|space| space.head.id)
+    /// The space for which `cost` is highest, unless it is 0 for all.
+    fn largest(&self, cost: impl Fn(&Space) -> u64) -> Option<SpaceId> {
+        let costs = self.spaces.all().map(|space| (cost(space), space.head.id));
+        costs.max().filter(|(cost, _)| *cost > 0).map(|(_, id)| id)
     }
 
     /// Drops about so many bytes of the largest history. Returns whether it has dropped any.
-    fn drop_oldest_changes(&mut self, bytes: u64) -> bool {
-        let Some(id) = self.largest_history() else { return false };
-        let segment = self.store.segment_bytes();
+    fn drop_history(&mut self, bytes: u64) -> bool {
+        let (segment, spared) = (self.store.segment_bytes(), self.kept_revision_bytes());
+        // A mass deletion must not cost all other spaces their history.
+        let may_go = |space: &Space| {
+            let last = space.history.cost_from(space.head.revision);
+            space.history.cost() - if last > spared { 0 } else { last }
+        };
+        let Some(id) = self.largest(may_go) else { return false };
         let space = self.spaces.get_mut(id);
         let kept = space.history.cost().saturating_sub(bytes.clamp(segment / 16, segment).max(1));
         let has_dropped =
-            space.history.first_within(kept).is_some_and(|first| space.compact(first));
-        if has_dropped {
-            self.on_history_dropped(id);
-        }
+            space.history.first_within(kept).is_some_and(|first| space.compact(first))
+                || space.cut_oldest(spared);
+        self.on_history_dropped(id);
         has_dropped
     }
 
-    /// The largest history may be a single revision, such as a mass deletion.
     fn drop_last_revision(&mut self) -> bool {
-        let Some(id) = self.largest_history() else { return false };
-        let has_dropped = self.spaces.get_mut(id).cut_oldest(0);
-        if has_dropped {
-            self.on_history_dropped(id);
-        }
+        let Some(id) = self.largest(|space| space.history.cost()) else { return false };
+        let space = self.spaces.get_mut(id);
+        space.compact(space.head.revision);
+        let has_dropped = space.cut_oldest(0);
+        self.on_history_dropped(id);
         has_dropped
     }
 

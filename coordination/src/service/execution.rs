@@ -27,6 +27,8 @@ pub(super) struct Run {
     pub(super) client: u32,
     /// The waiting batch that is being served. What it deletes is held for it.
     pub(super) grant: Option<Handle>,
+    /// The data that its wait had. So much may be added even to a full service.
+    pub(super) credit: u64,
     pub(super) work: Budget,
     pub(super) reply: Budget,
     room: Room,
@@ -36,7 +38,7 @@ impl Run {
     pub(super) fn new(space: SpaceId, client: u32, room: Room) -> Run {
         let work = Budget::of(Measure::Examined, EXAMINED_PER_REQUEST);
         let reply = Budget::of(Measure::Reply, room.reply_bytes);
-        Run { space, client, grant: None, work, reply, room }
+        Run { space, client, grant: None, credit: 0, work, reply, room }
     }
 }
 
@@ -57,7 +59,7 @@ impl Service {
         if let [Operation::Get(_)] = branch {
             run.room = run.room.for_lone_read();
         }
-        let allowance = self.allow(id, branch);
+        let allowance = self.allow(&run, branch);
         let max_entry_bytes = self.max_entry_bytes(id);
         // What a grant deletes is held for it, entry by entry.
         let mass_deletion_keys = self.mass_deletion_keys(id).filter(|_| grant.is_none());

@@ -106,7 +106,7 @@ pub(super) struct History {
     /// What the indexes add to the footprint (U12).
     charge: u64,
     /// The entries of all mass deletions.
-    mass_entries: u64,
+    pub(super) mass_entries: u64,
 }
 
 /// A change has a record, and its previous version is in `by_key`.

@@ -6,8 +6,8 @@ use super::Service;
 use super::retention::Retention;
 use super::rights::require;
 use super::space::SpaceId;
-use crate::level::INFO_MARK;
-use crate::limits::{DEFAULT_SPACE_BYTES, ETCD_SPACE_BYTES, LARGE_ENTRY_BYTES};
+use crate::level::{INFO_MARK, LEVEL};
+use crate::limits::{DEFAULT_SPACE_BYTES, ETCD_SPACE_BYTES, LARGE_ENTRY_BYTES, MAX_CAPACITY};
 use crate::{
     Action, Answer, ETCD_SPACE, Error, LargeRequest, LevelInfo, LimitsInfo, Revision, SpaceLimits,
     SpaceOptions, validation,
@@ -86,7 +86,12 @@ impl Service {
     /// may be in the cluster, and must get the same result.
     pub(super) fn knows(&self, client: u32, request: &LargeRequest) -> bool {
         match request {
-            LargeRequest::Raise | LargeRequest::Level { .. } if client == 0 => true,
+            LargeRequest::Raise
+            | LargeRequest::Level { level: 1..=LEVEL, capacity: ..=MAX_CAPACITY }
+                if client == 0 =>
+            {
+                true
+            }
             LargeRequest::Level { .. } | LargeRequest::Capacity(_) => self.level.is_some(),
             _ => self.store.is_large(),
         }

@@ -135,7 +135,11 @@ impl Service {
                 [space.head.oldest, space.head.revision].map(|from| space.history.cost_from(from));
             budget = budget.min(all.saturating_sub(newest));
         }
-        let is_cut = space.history.first_within(budget).is_some_and(|first| space.compact(first));
+        // A periodic compaction must still reach the current revision, to free it if it is large.
+        let is_periodic = matches!(space.limits().compaction, Compaction::Periodic { .. });
+        let last = space.head.revision - u64::from(is_periodic && self.level.is_some());
+        let is_cut =
+            space.history.first_within(budget).is_some_and(|first| space.compact(first.min(last)));
         space.sweep(&mut self.store, &mut (2 * added_changes).min(SWEPT_PER_BATCH));
         // Large revisions in a row must not add more than the steps free.
         for _ in 0..2 * added_changes {

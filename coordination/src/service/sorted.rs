@@ -31,6 +31,13 @@ impl<K, V> Default for Sorted<K, V> {
     }
 }
 
+/// The footprint counts entries, so a chunk must not keep the room of those that are gone.
+fn shrink<T>(chunk: &mut Vec<T>) {
+    if chunk.capacity() > 1 + chunk.len() / 2 * 3 {
+        chunk.shrink_to_fit();
+    }
+}
+
 impl<K: Ord, V> Sorted<K, V> {
     pub(super) fn len(&self) -> usize {
         self.len
@@ -81,7 +88,10 @@ impl<K: Ord, V> Sorted<K, V> {
     pub(super) fn insert(&mut self, key: K, value: V) -> Option<V> {
         let Place { chunk, index } = match self.find(&key) {
             Ok(at) => {
-                return Some(std::mem::replace(&mut self.chunks[at.chunk][at.index].1, value));
+                // The new key shares its bytes with those in the other indexes.
+                return Some(
+                    std::mem::replace(&mut self.chunks[at.chunk][at.index], (key, value)).1,
+                );
             }
             Err(at) if at.chunk < self.chunks.len() => at,
             Err(_) => {
@@ -110,6 +120,7 @@ impl<K: Ord, V> Sorted<K, V> {
     pub(super) fn remove(&mut self, key: &K) -> Option<V> {
         let at = self.find(key).ok()?;
         let (_, value) = self.chunks[at.chunk].remove(at.index);
+        shrink(&mut self.chunks[at.chunk]);
         self.len -= 1;
         if self.chunks[at.chunk].len() < CHUNK_ENTRIES / 2 {
             self.tidy(at.chunk..at.chunk + 1);
@@ -239,6 +250,7 @@ fn append<T>(chunks: &mut Vec<Vec<T>>, mut chunk: Vec<T>) {
         Some(last) if last.len() + chunk.len() <= CHUNK_ENTRIES / 2 => last.append(&mut chunk),
         _ => chunks.push(chunk),
     }
+    chunks.last_mut().into_iter().for_each(shrink);
 }
 
 impl<K: Ord, V> FromIterator<(K, V)> for Sorted<K, V> {

@@ -168,8 +168,8 @@ impl Service {
             self.check_creator(client)?;
         }
         let space = self.spaces.get(id);
-        let [old, new] =
-            [&space.options, &options].map(|it| options_bytes(it, space.entries.len()));
+        let indexed = space.entries.len() + space.history.mass_entries as usize;
+        let [old, new] = [&space.options, &options].map(|it| options_bytes(it, indexed));
         if new > old {
             self.admit_bytes(new - old)?;
         }

@@ -196,9 +196,10 @@ impl Service {
     }
 
     fn grant(&mut self, handle: Handle, then: Result<Vec<Operation>, Error>) {
-        let Pending { space, lease, .. } = self.close(handle);
+        let wait @ Pending { space, lease, .. } = self.close(handle);
         let mut run = Run::new(space, handle.client, self.room(false));
         run.grant = Some(handle);
+        run.credit = wait.charge();
         let room = self.tickets.room(&self.store, handle.client);
         if room < run.reply.left() {
             run.reply = Budget::new(room, TOO_MANY_BYTES);
@@ -221,6 +222,10 @@ impl Service {
             let id = space.entries.held(&key).expect("the indexes of held entries agree");
             let entry = Version::load(&self.store, id).into_entry(&key);
             space.write(&mut self.store, &entry.key, Version::of(&entry));
+            // The commit would do that, after all of them were held twice.
+            if self.level.is_some() {
+                space.entries.release(&mut self.store, &key);
+            }
         }
     }
 

@@ -43,10 +43,12 @@ fn finish_upkeep(s: &mut Server) {
 fn u11_level_0_answers_the_new_requests_as_earlier_releases_do() {
     let raise = |level| LargeRequest::Level { level, capacity: CAPACITY };
     for mut s in [Server::new(), at_level_0()] {
-        for (client, request) in [(1, raise(1)), (0, LargeRequest::Capacity(None))] {
+        for (client, request) in
+            [(1, raise(1)), (0, raise(0)), (0, raise(LEVEL + 1)), (0, LargeRequest::Capacity(None))]
+        {
             assert_eq!(large(&mut s, client, request), Err(Mistake::Encoding.into()));
         }
-        assert!(large(&mut s, 0, raise(LEVEL + 1)).is_err() && s.service.capacity().is_none());
+        assert!(s.service.capacity().is_none());
         large(&mut s, 0, raise(1)).unwrap();
         large(&mut s, 0, raise(0)).unwrap();
         let denied = Error::Denied { client: 1, action: Action::Configure };
@@ -143,4 +145,54 @@ fn u13_an_import_that_does_not_fit_is_refused_and_leaves_nothing() {
     });
     assert_eq!(refusal, Some(FULL));
     (0..20).for_each(|number| _ = s.ok(1, value(number, 1 << 20)));
+}
+
+#[test]
+fn u13_a_reader_costs_no_history_and_an_old_mass_deletion_costs_other_spaces_none() {
+    let mut s = server();
+    let only = Who::Only([1].into());
+    s.ok(
+        0,
+        SpaceRequest::Change(SpaceOptions {
+            add: only.clone(),
+            take: only,
+            per_client: Some(1 << 30),
+            ..open()
+        }),
+    );
+    (0..20).for_each(|number| _ = s.ok(1, value(number % 15, 1 << 20)));
+    let copies = all((0..15).map(|number| Put { content: None, ..value(number, 0) }));
+    assert!(matches!(s.refused(2, copies), Error::Denied { .. }));
+
+    s.ok(1, Delete::new(Range::ALL));
+    for _ in 0..200 {
+        s.ok(1, to(ETCD_SPACE, SpaceRequest::Batch(then(value(0, 100_000)))));
+        assert!(footprint(&s) <= history_limit(CAPACITY));
+    }
+    s.ok(1, to(ETCD_SPACE, changes(1)));
+}
+
+#[test]
+fn u13_a_lock_is_handed_on_while_a_grant_holds_more_than_the_data_may() {
+    let mut s = server();
+    s.ok(1, all([put("l", ""), Put::new(key!["job"], vec![7; 500_000])]));
+    s.ok(
+        2,
+        wait(1, LONG, when(Test::absent(key!["l"])).then(Delete { old: true, ..delete("job") })),
+    );
+    s.ok(3, wait(1, LONG, when(Test::absent(key!["l"])).then(put("l", ""))));
+    assert_eq!((0..).find_map(|number| s.ask(1, value(number, 100_000)).answer.err()), Some(FULL));
+    s.ok(1, delete("l"));
+    assert!(s.service.level_info().data_bytes > data_limit(CAPACITY));
+    assert_eq!(s.entry("l").unwrap().owner, 3);
+}
+
+#[test]
+fn u13_a_periodic_compaction_frees_a_deletion_that_is_over_the_budget() {
+    let mut s = server();
+    (0..10).for_each(|number| _ = s.ok(1, value(number, 1 << 20)));
+    large(&mut s, 0, limits(Some(1 << 20), Compaction::Periodic { ms: 10 })).unwrap();
+    s.ok(1, Delete::new(Range::ALL));
+    (0..3).for_each(|_| _ = s.pass_ms(10));
+    assert!(footprint(&s) < 2 << 20);
 }

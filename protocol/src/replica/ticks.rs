@@ -55,7 +55,8 @@ impl Replica {
         let for_leases =
             (follows || self.application.waits_for_lease_clock()).then_some(LEASE_TICK);
         let for_upkeep =
-            (self.is_sequencer() && self.application.has_upkeep()).then_some(UPKEEP_TICK);
+            (self.is_sequencer() && self.application.has_upkeep() && self.successor().is_none())
+                .then_some(UPKEEP_TICK);
         let every = [for_leases, for_upkeep, for_guard].into_iter().flatten().min()?;
         (follows || self.is_sequencer() && admitted).then(|| last.plus(every))
     }
