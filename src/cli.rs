@@ -127,6 +127,8 @@ pub(crate) enum ClusterCommand {
     Up(UpArgs),
     /// Set up, replace, add or remove servers, or restore a backup, over ssh and with new keys.
     Change(generation::args::ChangeArgs),
+    /// Switch on what this release offers, once all servers are upgraded.
+    FinishUpgrade(cluster_tools::finish_upgrade::args::FinishUpgradeArgs),
     /// Write the one file to keep for a disaster, and move the admin key into it.
     SaveKeys(cluster_tools::save_keys::SaveKeysArgs),
     /// Sign a plan for the hosts that `difato server prepare` has described.

@@ -30,8 +30,8 @@ use std::process::ExitCode;
 use anyhow::Result;
 use cluster_tools::server::args::ServerCommand;
 use cluster_tools::{
-    backup, demo, generation, init, listen, members, monitor, output, retire, send, server, status,
-    up,
+    backup, demo, finish_upgrade, generation, init, listen, members, monitor, output, retire, send,
+    server, status, up,
 };
 use coordinate_tools::{databases, watchdog};
 
@@ -73,6 +73,7 @@ fn run(command: Command) -> Result<()> {
         Command::Cluster(ClusterCommand::Up(args)) => up::run(args),
         Command::Cluster(ClusterCommand::Change(args)) => generation::change::run(&args),
         Command::Cluster(ClusterCommand::SaveKeys(args)) => cluster_tools::save_keys::run(&args),
+        Command::Cluster(ClusterCommand::FinishUpgrade(args)) => finish_upgrade::run(&args),
         Command::Cluster(ClusterCommand::Plan(args)) => generation::planning::run(&args),
         Command::Cluster(ClusterCommand::Seal(args)) => generation::sealing::run(&args),
         Command::Coordinate(command) => coordinate_tools::run(command),

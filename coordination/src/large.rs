@@ -18,7 +18,7 @@ const LARGE: u8 = 0xf5;
 
 /// These bytes of a cluster's id say that it has the large limits from its start. The first state
 /// must never change, because requests are replayed on it. So no setting selects it.
-const ID_MARK: (std::ops::Range<usize>, &[u8; 8]) = (16..24, b"large\0\0\x01");
+pub(crate) const ID_MARK: (std::ops::Range<usize>, &[u8; 8]) = (16..24, b"large\0\0\x01");
 
 /// Makes a random id into that of a cluster that has the large limits from its start.
 pub fn with_large_mark(mut cluster_id: [u8; 32]) -> [u8; 32] {
@@ -28,7 +28,7 @@ pub fn with_large_mark(mut cluster_id: [u8; 32]) -> [u8; 32] {
 
 /// Whether the cluster with this id has the large limits from its start.
 pub fn has_large_mark(cluster_id: &[u8; 32]) -> bool {
-    cluster_id[ID_MARK.0] == *ID_MARK.1
+    cluster_id[ID_MARK.0] == *ID_MARK.1 || crate::first_settings::is_bound(cluster_id)
 }
 
 /// When a space drops history without being asked.

@@ -13,6 +13,7 @@
 //! | `codec`, `validation` | their bytes, and the checks that need no state |
 //! | `service` | the state machine that servers run |
 //! | [`level`] | the rules that a cluster follows, and its capacity |
+//! | [`first_settings`] | the level and the capacity with which a cluster begins |
 //! | [`usage`], [`waiters`] | how full the spaces are and who waits for a lock, for the operator |
 //! | [`session`] | the state machine that clients run: renewals, news, ticks |
 
@@ -21,6 +22,7 @@
 mod batch;
 mod codec;
 mod error;
+pub mod first_settings;
 mod import;
 mod key;
 mod large;

@@ -4,17 +4,14 @@
 #[cfg(feature = "coordination")]
 mod coordination;
 
-use std::path::Path;
+use protocol::application;
 
-use protocol::application::{self, Application};
-use shared_registers::cluster::Cluster;
-
+use crate::Factory;
 use crate::error::GuestError;
+use crate::setup::Setup;
 
 /// The name of the coordination service. It is reserved in builds without that feature too.
 const COORDINATION: &str = "coordination";
-
-type Constructor = fn() -> Box<dyn Application>;
 
 /// Whether `cluster.toml` can select this application. Such an application may be started by
 /// mistake in place of a custom one.
@@ -22,12 +19,12 @@ pub(crate) fn is_built_in(name: &str) -> bool {
     name == COORDINATION || application::by_name(name).is_some()
 }
 
-/// The application of the cluster whose `cluster.toml` is at `path`, if the settings suit it.
-pub(crate) fn select(cluster: &Cluster, path: &Path) -> Result<Constructor, GuestError> {
-    let name = &cluster.application;
+/// The application that `cluster.toml` names, if the settings suit it.
+pub(crate) fn select(setup: &Setup) -> Result<Factory, GuestError> {
+    let (name, path) = (&setup.cluster.application, setup.paths.cluster_toml());
     if name == COORDINATION {
         #[cfg(feature = "coordination")]
-        return Ok(coordination::select(cluster, path)?);
+        return Ok(coordination::select(setup)?);
         #[cfg(not(feature = "coordination"))]
         return Err(GuestError::Config(shared_registers::cluster::ConfigError(format!(
             "{} sets application = {name:?}, but this guest was built without it; build the crate \
@@ -35,6 +32,6 @@ pub(crate) fn select(cluster: &Cluster, path: &Path) -> Result<Constructor, Gues
             path.display()
         ))));
     }
-    let unknown = || GuestError::Application { name: name.clone(), path: path.into() };
-    application::by_name(name).ok_or_else(unknown)
+    let unknown = || GuestError::Application { name: name.clone(), path };
+    Ok(Box::new(application::by_name(name).ok_or_else(unknown)?))
 }

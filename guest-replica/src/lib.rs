@@ -133,8 +133,8 @@ type Factory = Box<dyn FnMut() -> Box<dyn Application>>;
 /// both signals in the calling thread; other threads must not take them.
 pub fn run(options: Options) -> Result<(), GuestError> {
     let setup = Setup::load(&options.dir, options.id)?;
-    let make = built_in::select(&setup.cluster, &setup.paths.cluster_toml())?;
-    guest::run(setup, Box::new(make), signals()?)
+    let make = built_in::select(&setup)?;
+    guest::run(setup, make, signals()?)
 }
 
 /// Like [`run`], but with your own application. The name in `cluster.toml` is ignored. Give the

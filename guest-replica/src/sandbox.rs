@@ -50,8 +50,7 @@ pub fn run(options: Options, step: Option<Step>) -> Result<(), GuestError> {
 fn run_step(options: &Options, step: Step, own: Option<Factory>) -> Result<(), GuestError> {
     let application = |setup: &Setup| match own {
         Some(own) => Ok(own),
-        None => built_in::select(&setup.cluster, &setup.paths.cluster_toml())
-            .map(|make| Box::new(make) as Factory),
+        None => built_in::select(setup),
     };
     if init::is_init() {
         init::run(options, application);

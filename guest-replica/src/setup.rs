@@ -238,7 +238,7 @@ fn tick(ms: u64) -> Option<Micros> {
 }
 
 /// The text of a file that the guard opens.
-fn read(supply: &Supply, request: Request) -> Result<String, String> {
+pub(crate) fn read(supply: &Supply, request: Request) -> Result<String, String> {
     let bytes = supply.file(request).and_then(|(file, opened)| {
         let mut bytes = vec![0; opened.size as usize];
         file.read_exact_at(&mut bytes, 0).map(|()| bytes)

@@ -2,14 +2,28 @@
 
 use std::path::Path;
 
-use coordination::Service;
+use coordination::first_settings::first_state;
 use coordination::limits::{LARGE_MESSAGE_BYTES, MAX_MESSAGE_BYTES};
-use shared_registers::cluster::{Cluster, ConfigError};
+use guard::opener::Request;
+use shared_registers::cluster::{Cluster, ConfigError, decode};
 
-use super::Constructor;
+use crate::Factory;
+use crate::setup::{Setup, read};
+use crate::supply::Supply;
+
+pub(super) fn select(setup: &Setup) -> Result<Factory, ConfigError> {
+    let path = setup.paths.cluster_toml();
+    let text = match &*setup.supply {
+        Supply::Guard(_) | Supply::Machine(_) => read(&setup.supply, Request::Configuration),
+        // An own supply would start its threads too early.
+        _ => std::fs::read(&path).map_err(|why| why.to_string()).and_then(|it| decode(&it)),
+    };
+    let text = text.map_err(|why| ConfigError(format!("{}: {why}", path.display())))?;
+    constructor(&setup.cluster, &path, &text)
+}
 
 /// The service's constructor, if the settings in the file `path` suit it.
-pub(super) fn select(cluster: &Cluster, path: &Path) -> Result<Constructor, ConfigError> {
+fn constructor(cluster: &Cluster, path: &Path, text: &str) -> Result<Factory, ConfigError> {
     let (path, payload) = (path.display(), cluster.limits.max_payload_bytes);
     let is_large = coordination::has_large_mark(&cluster.id().0);
     let least = if is_large { LARGE_MESSAGE_BYTES } else { MAX_MESSAGE_BYTES };
@@ -26,10 +40,9 @@ pub(super) fn select(cluster: &Cluster, path: &Path) -> Result<Constructor, Conf
              `lease_clock = true` above the first [table], and restart the host agent too"
         )));
     }
-    Ok(match is_large {
-        true => || Box::new(Service::with_large_limits().warning_to(warn)),
-        false => || Box::new(Service::default().warning_to(warn)),
-    })
+    let make = first_state(&cluster.id().0, text);
+    let make = make.map_err(|why| ConfigError(format!("{path}: {why}")))?;
+    Ok(Box::new(move || Box::new(make().warning_to(warn))))
 }
 
 fn warn(text: &str) {
@@ -41,19 +54,21 @@ mod tests {
     use shared_registers::crypto::ClusterId;
 
     use super::*;
-    use crate::built_in::select;
 
     #[test]
     fn coordination_starts_only_with_the_settings_that_it_needs() {
         let mut cluster = Cluster::new(ClusterId([1; 32]), 1, 4, coordination::NAME, Vec::new());
         let path = Path::new("cluster.toml");
-        let refusal = |cluster: &Cluster| select(cluster, path).unwrap_err().to_string();
+        let refusal = |cluster: &Cluster| constructor(cluster, path, "").err().unwrap().to_string();
         cluster.limits.max_payload_bytes = MAX_MESSAGE_BYTES - 1;
         assert!(refusal(&cluster).contains("max_payload_bytes"));
         cluster.limits.max_payload_bytes = MAX_MESSAGE_BYTES;
         assert!(refusal(&cluster).contains("lease_clock = true"));
         cluster.lease_clock = true;
-        assert_eq!(select(&cluster, path).unwrap()().application_name(), coordination::NAME);
+        assert_eq!(
+            constructor(&cluster, path, "").unwrap()().application_name(),
+            coordination::NAME
+        );
     }
 
     #[test]
@@ -61,7 +76,7 @@ mod tests {
         let is_large = |id, payload| {
             let mut cluster = Cluster::new(ClusterId(id), 1, 4, coordination::NAME, Vec::new());
             (cluster.lease_clock, cluster.limits.max_payload_bytes) = (true, payload);
-            let gauges = select(&cluster, Path::new("cluster.toml")).ok()?().gauges();
+            let gauges = constructor(&cluster, Path::new("cluster.toml"), "").ok()?().gauges();
             Some(gauges.contains(&(coordination::usage::LARGE_LIMITS.to_owned(), 1)))
         };
         let id = [1; 32];

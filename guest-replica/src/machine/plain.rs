@@ -21,8 +21,8 @@ pub fn run_guest(options: &Options, mut port: UnixStream) -> Result<(), GuestErr
     let relay = port.write_all(&[1]).and_then(|()| Inside::start(OwnedFd::from(port).into()));
     let relay = relay.map_err(GuestError::system("reach the relay"))?;
     setup.supply = Rc::new(Supply::Relayed(setup.supply, Rc::new(relay)));
-    let make = built_in::select(&setup.cluster, &setup.paths.cluster_toml())?;
-    guest::run(setup, Box::new(make), stop)
+    let make = built_in::select(&setup)?;
+    guest::run(setup, make, stop)
 }
 
 /// Relays for the guest at the other end of the `port`, until that ends.

@@ -63,6 +63,7 @@ fn every_command_with_results_has_json() {
         "client export",
         "client install",
         "cluster change",
+        "cluster finish-upgrade",
         "cluster plan",
         "cluster save-keys",
         "cluster seal",

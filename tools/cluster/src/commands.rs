@@ -5,6 +5,7 @@
 
 pub mod backup;
 pub mod demo;
+pub mod finish_upgrade;
 pub mod generation;
 pub mod init;
 pub mod listen;

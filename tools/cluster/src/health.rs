@@ -13,8 +13,10 @@
 pub(crate) mod attention;
 pub mod capacity;
 pub(crate) mod counters;
+pub(crate) mod fit;
 pub(crate) mod fixed_keys;
 pub mod large_limits;
+pub(crate) mod level;
 pub(crate) mod liars;
 pub(crate) mod lost;
 pub(crate) mod operator_folder;
@@ -24,6 +26,7 @@ pub(crate) mod own_server;
 pub(crate) mod readiness;
 pub(crate) mod repairs;
 pub(crate) mod replacement_cause;
+pub(crate) mod restarts;
 pub(crate) mod snapshot;
 pub(crate) mod usage;
 pub(crate) mod walls;

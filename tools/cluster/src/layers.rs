@@ -7,8 +7,9 @@ use std::path::Path;
 /// From the top. All other modules are below these.
 const LAYERS: [&str; 4] = ["commands", "local", "health", "remote"];
 /// These may use other commands.
-const DISPATCHERS: [&str; 4] = [
+const DISPATCHERS: [&str; 5] = [
     "commands/demo",
+    "commands/finish_upgrade.rs",
     "commands/server.rs",
     "commands/server/args.rs",
     "commands/backup/restore.rs",

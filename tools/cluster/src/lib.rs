@@ -1,8 +1,8 @@
 //! The commands of `difato` that create, run and inspect a cluster, and what all commands share.
 //!
-//! Imports point only downwards in this table. No command imports another, except for `demo` and
-//! the dispatchers. The crate `cluster-folder` owns a cluster's files. The tests in `layers` check
-//! all that.
+//! Imports point only downwards in this table. No command imports another, except for `demo`,
+//! `finish_upgrade` and the dispatchers. The crate `cluster-folder` owns a cluster's files. The
+//! tests in `layers` check all that.
 //!
 //! | module | job |
 //! |---|---|
@@ -12,7 +12,7 @@
 //! | `remote` | ssh, the unit, and every command line that is sent to a host |
 //! | [`session`], `addresses` | the runtime, connections and Ctrl-C; machines and their addresses |
 //! | [`environment`], [`units`] | variables; times, sizes and lists of clients as text |
-//! | [`output`], [`table`], [`error`] | stdout and stderr, columns, and exit codes |
+//! | [`output`], [`table`], [`error`], `question` | stdout and stderr, columns, exit codes, y/N |
 
 #![forbid(unsafe_code)]
 // Only `difato` uses this crate, so its documentation is read with `--document-private-items`.
@@ -27,6 +27,7 @@ mod health;
 mod layers;
 mod local;
 pub mod output;
+mod question;
 mod remote;
 pub mod session;
 pub mod table;
@@ -34,8 +35,8 @@ pub mod units;
 
 pub use cluster_folder::registers;
 pub use commands::{
-    backup, demo, generation, init, listen, members, monitor, retire, save_keys, send, server,
-    status, up,
+    backup, demo, finish_upgrade, generation, init, listen, members, monitor, retire, save_keys,
+    send, server, status, up,
 };
 pub use health::{capacity, large_limits, outages};
 pub use local::{load, supervisor, temp_cluster};

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use coordination::limits::{MAX_CAPACITY, MIN_CAPACITY};
 use coordination_client::Who;
 use coordination_client::limits::MAX_TTL_MS;
 pub use guard::units::size;
@@ -37,6 +38,18 @@ pub(crate) fn roughly(time: Duration) -> String {
         seconds @ ..172_800 => format!("{} h", seconds / 3_600),
         seconds => format!("{} days", seconds / 86_400),
     }
+}
+
+/// Reads the capacity of the coordination service.
+pub fn capacity(text: &str) -> Result<u64, String> {
+    size(text).ok().filter(|bytes| (MIN_CAPACITY..=MAX_CAPACITY).contains(bytes)).ok_or_else(|| {
+        format!("expected a size from {}MiB to {}GiB", MIN_CAPACITY >> 20, MAX_CAPACITY >> 30)
+    })
+}
+
+/// Writes a size in whole MiB, rounded up, as a flag takes it.
+pub(crate) fn mebibytes(bytes: u64) -> String {
+    format!("{}MiB", bytes.div_ceil(1 << 20))
 }
 
 /// Reads the order number of a request.

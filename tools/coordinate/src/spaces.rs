@@ -10,7 +10,7 @@ use cluster_tools::error::bad_input;
 use cluster_tools::{capacity, large_limits, output};
 use coordination_client::limits::{HISTORY_BYTES, MAX_SPACE_BYTES};
 use coordination_client::{
-    Coordination, Error, Refusal, Space, SpaceInfo, SpaceLimits, SpaceOptions, Who,
+    Coordination, Error, LevelInfo, Refusal, Space, SpaceInfo, SpaceLimits, SpaceOptions, Who,
 };
 use serde_json::{Value, json};
 
@@ -24,17 +24,26 @@ const DETAILS: [&str; 8] =
 /// Runs `difato space`.
 pub(super) async fn run(args: &SpaceArgs) -> Result<()> {
     let (as_json, dir) = (args.target.json, args.target.dir()?);
+    let make_room_and_show = async |space: &Space, info: &SpaceInfo, flags: &OptionFlags, level| {
+        if let Some(level) = level {
+            let free = info.options.bytes.saturating_sub(info.used_bytes);
+            let history = flags.limits.history.and_then(|size| size.0);
+            capacity::make_room(space.coordination(), &dir, level, (free, history)).await;
+        }
+        show(as_json, space, info).await
+    };
     let work = async |service: &Coordination| match &args.command {
         SpaceCommand::Create { name, flags } => {
-            let space = create(service, &dir, name, flags).await?;
-            show(as_json, &space, &space.info().await?).await
+            let (space, level) = create(service, &dir, name, flags).await?;
+            make_room_and_show(&space, &space.info().await?, flags, level).await
         }
         SpaceCommand::Change { flags, .. } if *flags == OptionFlags::default() => {
             Err(bad_input("nothing to change; give an option such as --bytes or --read"))
         }
         SpaceCommand::Change { name, flags } => {
             let space = service.space_unchecked(name);
-            show(as_json, &space, &change(&space, &dir, flags).await?).await
+            let (info, level) = change(&space, &dir, flags).await?;
+            make_room_and_show(&space, &info, flags, level).await
         }
         SpaceCommand::Show { name } => {
             let space = service.space_unchecked(name);
@@ -57,24 +66,28 @@ async fn create(
     dir: &Path,
     name: &str,
     flags: &OptionFlags,
-) -> Result<Space> {
+) -> Result<(Space, Option<LevelInfo>)> {
     // Who restricts one right does not want the others open to everybody.
     let restricted = flags.read.is_some() || flags.add.is_some() || flags.take.is_some();
     let users = if restricted { Who::only([service.client_id()]) } else { Who::All };
     let options = apply(flags, SpaceOptions::open_to(users));
     let wanted = limits::apply(&flags.limits, SpaceLimits::default());
     wanted.validate().map_err(Error::from)?;
-    check_capacity(dir, options.bytes, wanted.history_bytes).await?;
+    let all = options.bytes.saturating_add(wanted.history_bytes.unwrap_or(options.bytes));
+    let level = match all > capacity::ALWAYS_HELD {
+        true => check_growth(service, dir, options.bytes, wanted.history_bytes).await?,
+        false => None,
+    };
     let space = service.create_space(name, options).await?;
     if flags.limits == LimitFlags::default() {
-        return Ok(space);
+        return Ok((space, level));
     }
     let set = async {
         space.limits().await?.ok_or_else(limits::not_switched)?;
         Ok(space.set_limits(wanted).await?)
     };
     match set.await {
-        Ok(_) => Ok(space),
+        Ok(_) => Ok((space, level)),
         Err(error) => {
             if service.delete_space(name).await.is_err() {
                 output::eprint(&format!("the space {name} may exist, without these limits"));
@@ -84,7 +97,11 @@ async fn create(
     }
 }
 
-async fn change(space: &Space, dir: &Path, flags: &OptionFlags) -> Result<SpaceInfo> {
+async fn change(
+    space: &Space,
+    dir: &Path,
+    flags: &OptionFlags,
+) -> Result<(SpaceInfo, Option<LevelInfo>)> {
     let (old, old_limits) = (space.info().await?.options, space.limits().await?);
     let old_limits = old_limits.map(|info| info.limits);
     if old_limits.is_none() && flags.limits != LimitFlags::default() {
@@ -96,10 +113,21 @@ async fn change(space: &Space, dir: &Path, flags: &OptionFlags) -> Result<SpaceI
         limits.map_or(HISTORY_BYTES, |limits| limits.history_bytes.unwrap_or(options.bytes))
     };
     let (before, after) = (history(&old, old_limits), history(&new, new_limits));
-    if new.bytes.saturating_add(after) > old.bytes.saturating_add(before) {
-        check_capacity(dir, new.bytes, Some(after)).await?;
-    }
-    let Some(new_limits) = new_limits.filter(|new| Some(*new) != old_limits) else {
+    let level = match new.bytes.saturating_add(after) > old.bytes.saturating_add(before) {
+        true => check_growth(space.coordination(), dir, new.bytes, Some(after)).await?,
+        false if new.bytes > old.bytes => space.coordination().level().await?,
+        false => None,
+    };
+    Ok((set(space, old, new, new_limits.filter(|new| Some(*new) != old_limits)).await?, level))
+}
+
+async fn set(
+    space: &Space,
+    old: SpaceOptions,
+    new: SpaceOptions,
+    new_limits: Option<SpaceLimits>,
+) -> Result<SpaceInfo> {
+    let Some(new_limits) = new_limits else {
         return Ok(space.set_options(new).await?);
     };
     new_limits.validate().map_err(Error::from)?;
@@ -120,9 +148,19 @@ async fn change(space: &Space, dir: &Path, flags: &OptionFlags) -> Result<SpaceI
     Ok(space.set_options(new).await?)
 }
 
-/// The service itself refuses what no cluster allows, and names its limit.
-async fn check_capacity(dir: &Path, bytes: u64, history: Option<u64>) -> Result<()> {
-    if bytes > MAX_SPACE_BYTES { Ok(()) } else { capacity::check(dir, bytes, history).await }
+/// Returns the capacity, which may have to grow too. Without one, the guests must hold the space.
+async fn check_growth(
+    service: &Coordination,
+    dir: &Path,
+    bytes: u64,
+    history: Option<u64>,
+) -> Result<Option<LevelInfo>> {
+    let level = service.level().await?;
+    // The service itself refuses what no cluster allows, and names its limit.
+    if level.is_none() && bytes <= MAX_SPACE_BYTES {
+        capacity::check(dir, bytes, history).await?;
+    }
+    Ok(level)
 }
 
 async fn show(as_json: bool, space: &Space, info: &SpaceInfo) -> Result<()> {
@@ -185,18 +223,33 @@ pub(super) async fn settings(args: &SettingsArgs) -> Result<()> {
                  restart it",
             );
         }
+        if let Some(bytes) = args.capacity {
+            capacity::set(service, &args.target.dir()?, bytes).await?;
+        }
         let mut settings = service.settings().await?;
         if args.creators.is_some() || args.max_entry_bytes.is_some() {
             settings.creators = args.creators.clone().unwrap_or(settings.creators);
             settings.max_entry_bytes = args.max_entry_bytes.unwrap_or(settings.max_entry_bytes);
             service.set_settings(settings.clone()).await?;
         }
-        let object = json!({
+        let level = service.level().await?;
+        let mut object = json!({
+            "level": level.map_or(0, |it| it.level),
             "creators": clients(&settings.creators),
             "max_entry_bytes": settings.max_entry_bytes,
             "shortest_lease_ms": service.shortest_lease().as_millis() as u64,
         });
-        let names = ["creators", "max_entry_bytes", "shortest_lease_ms"];
+        let mut names = vec!["creators", "max_entry_bytes", "shortest_lease_ms", "level"];
+        if let Some(LevelInfo { capacity, footprint, data_bytes, .. }) = level {
+            for (name, bytes) in [
+                ("capacity_bytes", capacity),
+                ("footprint_bytes", footprint),
+                ("data_bytes", data_bytes),
+            ] {
+                object[name] = json!(bytes);
+                names.push(name);
+            }
+        }
         print::members(args.target.json, &object, &names)
     };
     limits::advise_on_size(args.target.connected(work).await)

@@ -87,6 +87,7 @@ fn create(dir: &Path, keys_expire: bool) -> Result<()> {
     creation::create(
         dir,
         &if keys_expire { cluster.with_expiring_keys() } else { cluster },
+        None,
         &signing,
         Isolation::Sandbox,
     )

@@ -18,6 +18,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow};
+use coordination::first_settings::FirstSettings;
 use protocol::roster::GuestPublics;
 use protocol::signing::SigningKey;
 use shared_registers::cluster::{
@@ -94,25 +95,40 @@ const COORDINATION_EXPLANATION: &str = "\
 # change_cap_ms       The shortest lease is 8 x f x this value, rounded up to seconds.
 # max_payload_bytes   It must be at least 4194304.
 # retain_*            Nobody can listen in this cluster, so guests need not keep messages.
+# first-settings      What the cluster began with. That line looks like a comment, but servers
+#                     refuse to start if it is changed or removed. See `difato settings`.
 
 ";
 
 /// Creates the folder `dir` with a new cluster in it. `signing` has the clients' signing keys.
-pub fn create(dir: &Path, cluster: &Cluster, signing: &[Secret], wall: Isolation) -> Result<()> {
+/// Its id must be bound to any `first` settings.
+pub fn create(
+    dir: &Path,
+    cluster: &Cluster,
+    first: Option<&FirstSettings>,
+    signing: &[Secret],
+    wall: Isolation,
+) -> Result<()> {
     new_folder::create(dir, |paths| {
-        write_all(paths, cluster, signing)?;
+        write_all(paths, cluster, first, signing)?;
         server_settings::write_new(paths, wall).context("cannot write server.toml")?;
         sync_all(paths.dir(), cluster.clients as usize)
             .context("cannot sync the new cluster to its disk")
     })
 }
 
-fn write_all(paths: &Paths, cluster: &Cluster, signing: &[Secret]) -> Result<()> {
+fn write_all(
+    paths: &Paths,
+    cluster: &Cluster,
+    first: Option<&FirstSettings>,
+    signing: &[Secret],
+) -> Result<()> {
     let description = toml::to_string_pretty(cluster).context("cannot write cluster.toml")?;
     let path = paths.cluster_toml();
     let more =
         if cluster.application == coordination::NAME { COORDINATION_EXPLANATION } else { "" };
-    add_file(paths, &path, format!("{EXPLANATION}{more}{description}").as_bytes())
+    let first = first.map(|line| format!("{line}\n")).unwrap_or_default();
+    add_file(paths, &path, format!("{EXPLANATION}{more}{first}{description}").as_bytes())
         .with_context(|| format!("cannot write {}", path.display()))?;
     let (n, clients) = (cluster.n(), cluster.clients as usize);
     let orders = secret_table(n, clients)?;

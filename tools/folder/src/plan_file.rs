@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use client::generation::advance;
+use coordination::first_settings::FirstSettings;
 use protocol::generation::{Origin, Plan, SignedPlan};
 use protocol::messages;
 use serde::{Deserialize, Serialize};
@@ -97,6 +98,11 @@ impl PlanFile {
     pub(crate) fn next_settings(&self, own: Option<&ClusterText>) -> Result<ClusterText> {
         own.unwrap_or(&ClusterText::new(self.attachment.settings.as_bytes())?)
             .advanced(&self.signed)
+    }
+
+    /// The settings with which the cluster began, or begins now.
+    pub fn first_settings(&self) -> Option<FirstSettings> {
+        FirstSettings::read(&self.new.id().0, &self.attachment.settings).ok()?
     }
 
     pub fn plan(&self) -> &Plan {

@@ -67,7 +67,7 @@ pub fn install(
     bundle: Bundle<'_>,
     id: ServerId,
     owner: Option<&User>,
-    check_host: fn(&Paths) -> Result<()>,
+    check_host: impl Fn(&Paths) -> Result<()>,
 ) -> Result<()> {
     new_folder::create(dir, |paths| {
         bundle.unpack(paths)?;

@@ -58,6 +58,8 @@ pub struct Builder {
     guest: Option<Program>,
     fixed_keys: bool,
     old_limits: bool,
+    /// Further flags of `cluster init`.
+    flags: Vec<String>,
 }
 
 /// Builds a command from a cluster folder and a server id, to replace a subcommand of `difato`.
@@ -69,8 +71,18 @@ impl Builder {
     pub fn new(program: &'static str) -> Builder {
         let settings = vec![("ring_bytes", RING_BYTES.to_string())];
         let (application, fixed_keys) = ("echo-sized", std::env::var_os(FIXED_KEYS).is_some());
-        let (guest, old_limits) = (None, false);
-        Builder { program, f: 1, application, settings, clients: 4, guest, fixed_keys, old_limits }
+        let (guest, old_limits, flags) = (None, false, Vec::new());
+        Builder {
+            program,
+            f: 1,
+            application,
+            settings,
+            clients: 4,
+            guest,
+            fixed_keys,
+            old_limits,
+            flags,
+        }
     }
 
     /// Gives the guests fixed keys.
@@ -82,6 +94,18 @@ impl Builder {
     /// Gives the coordination service the limits that it has in a cluster of an earlier release.
     pub fn old_limits(mut self) -> Builder {
         self.old_limits = true;
+        self.level_0()
+    }
+
+    /// Lets the coordination service begin without a capacity, as in a cluster of b4d88ef.
+    pub fn level_0(mut self) -> Builder {
+        self.flags.push("--older-servers".to_owned());
+        self
+    }
+
+    /// Sets the capacity of the coordination service, such as `64MiB`.
+    pub fn capacity(mut self, size: &str) -> Builder {
+        self.flags.push(format!("--capacity={size}"));
         self
     }
 
@@ -130,6 +154,7 @@ impl Builder {
             .args(["--application", self.application])
             .args(["--trusted", &trusted, "--payload", &payload])
             .args(self.fixed_keys.then_some("--fixed-keys"))
+            .args(self.flags.iter().map(String::as_str))
             .args(super::wall::flag().split_whitespace())
             .run();
         assert_eq!(said.code, Some(0), "{said}");

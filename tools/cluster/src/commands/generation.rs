@@ -16,6 +16,7 @@
 //! Each command can be repeated, and then finishes what an interrupted one has left.
 
 pub mod args;
+mod capacity;
 pub mod change;
 mod description;
 pub(crate) mod finish;

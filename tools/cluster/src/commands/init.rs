@@ -7,16 +7,21 @@ use std::path::Path;
 
 use anyhow::Result;
 use cluster_folder::Folder;
+use cluster_folder::cluster_text::ClusterText;
 use cluster_folder::shell::quote_path;
+use coordination::first_settings::FirstSettings;
+use coordination::limits::DEFAULT_CAPACITY;
 use serde_json::{Value, json};
-use shared_registers::cluster::{Cluster, Durability, names};
+use shared_registers::cluster::{Cluster, Durability, Isolation, Paths, names};
 
 use crate::commands::init::args::{ApplicationName, InitArgs};
+use crate::error::bad_input;
 use crate::health::warnings;
 use crate::local::first_commands::first_commands;
 use crate::local::new_cluster;
-use crate::local::new_cluster::ClusterSettings;
+use crate::local::new_cluster::{Capacity, ClusterSettings};
 use crate::remote::next_steps;
+use crate::units::mebibytes;
 use crate::{addresses, output};
 
 /// Runs `difato cluster init`.
@@ -37,6 +42,14 @@ pub fn run(mut args: InitArgs) -> Result<()> {
         ApplicationName::Coordination => (32, Durability::Disk),
         _ => (4, Durability::Process),
     };
+    let capacity = match args.capacity {
+        Some(_) if application.name() != coordination::NAME => {
+            return Err(bad_input("--capacity needs --application coordination"));
+        }
+        Some(bytes) => Capacity::Bytes(bytes),
+        None if args.older_servers => Capacity::Unbounded,
+        None => Capacity::Automatic,
+    };
     let wanted = ClusterSettings {
         f,
         clients: args.clients.unwrap_or(clients),
@@ -48,6 +61,7 @@ pub fn run(mut args: InitArgs) -> Result<()> {
         spin_us: args.spin_us,
         fixed_keys: args.fixed_keys,
         wall: args.wall.into(),
+        capacity,
     };
     let cluster = new_cluster::create(&dir, &wanted)?;
     if cluster.application == coordination::NAME && wanted.durability == Durability::Process {
@@ -60,8 +74,13 @@ pub fn run(mut args: InitArgs) -> Result<()> {
     if cluster.f == 0 {
         output::eprint(&warnings::alone().to_string());
     }
+    let first = ClusterText::load(&Paths::new(&dir))?.first_settings()?;
+    if let Some((first, room)) = first.as_ref().zip(new_cluster::trial_room(&dir, &cluster)) {
+        let of = (&cluster, wanted.wall == Isolation::Vm);
+        room.warning("each server here", first.capacity, of).inspect(|it| output::eprint(it));
+    }
     if args.json {
-        return output::print(&output::json_line(&to_json(&dir, &cluster)));
+        return output::print(&output::json_line(&to_json(&dir, &cluster, first.as_ref())));
     }
     let next = match args.machines.is_some() || addresses::span_machines(&cluster.servers) {
         true if args.fixed_keys => format!("\n{}", next_steps::export_servers(&dir, &cluster)),
@@ -72,13 +91,23 @@ pub fn run(mut args: InitArgs) -> Result<()> {
             first_commands(&dir, &cluster)
         ),
     };
-    output::print(&(summary(&dir, &cluster) + &next))
+    output::print(&(summary(&dir, &cluster) + &first.map(describe).unwrap_or_default() + &next))
 }
 
-fn to_json(dir: &Path, cluster: &Cluster) -> Value {
+fn describe(first: FirstSettings) -> String {
+    let why = match first.automatic {
+        true if first.capacity < DEFAULT_CAPACITY => ", chosen for this machine",
+        true => ", unless the set-up finds smaller machines",
+        false => "",
+    };
+    format!("Its capacity is {}{why}.\n", mebibytes(first.capacity))
+}
+
+fn to_json(dir: &Path, cluster: &Cluster, first: Option<&FirstSettings>) -> Value {
     json!({
         "dir": dir.to_string_lossy(), "cluster_id": hex::encode(cluster.id().0), "f": cluster.f,
         "clients": cluster.clients, "application": cluster.application, "servers": cluster.servers,
+        "capacity_bytes": first.map(|first| first.capacity),
     })
 }
 

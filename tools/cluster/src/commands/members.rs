@@ -9,7 +9,7 @@ pub mod keys;
 mod machine;
 mod report;
 mod servers;
-mod sharing;
+pub(super) mod sharing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

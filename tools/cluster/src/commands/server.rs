@@ -18,6 +18,7 @@ mod upgrade;
 
 use anyhow::Result;
 
+use crate::commands::finish_upgrade;
 use crate::commands::generation::{finish, offer, switch};
 use crate::commands::server::args::ServerCommand;
 
@@ -32,5 +33,6 @@ pub fn run(command: &ServerCommand) -> Result<()> {
         ServerCommand::Prepare(args) => offer::run(args),
         ServerCommand::Switch(args) => switch::run(args),
         ServerCommand::Finish(args) => finish::run(args),
+        ServerCommand::CompleteSettings(args) => finish_upgrade::files::run(args),
     }
 }

@@ -25,11 +25,12 @@ use shared_registers::ids::ServerId;
 use self::tables::{Answer, Server, append_table, render, render_repairs, render_servers};
 use crate::commands::status::args::StatusArgs;
 use crate::error::{CheckFailed, Exit, OutputClosed, bad_input};
+use crate::health::level::Level;
 use crate::health::outdated::Outdated;
 use crate::health::own_server::OwnServer;
 use crate::health::snapshot::Snapshot;
 use crate::health::warnings::Warning;
-use crate::health::{STATUS_TIMEOUT, operator_folder, repairs, usage, walls};
+use crate::health::{STATUS_TIMEOUT, level, operator_folder, repairs, usage, walls};
 use crate::remote::unit;
 use crate::session::Operator;
 use crate::{health, output, session};
@@ -95,7 +96,8 @@ impl Check {
     async fn of_cluster(dir: &Path, operator: &Operator) -> Check {
         let now = ask_all(dir, operator).await;
         let outdated = Outdated::find(&operator.cluster, &now.reports).await;
-        let notes = operator_folder::warnings(dir, outdated.as_ref());
+        let mut notes = operator_folder::warnings(dir, outdated.as_ref());
+        notes.extend(level::unfinished(dir, &now.reports));
         if let Some(Outdated::Generation(signed)) = &outdated
             && let Ok(newer) = Operator::of_plan(dir, signed)
         {
@@ -134,8 +136,14 @@ impl Check {
         let servers = if args.watch { render_servers(answers) } else { render(answers) };
         let guests =
             if self.own_verdict.is_some() { String::new() } else { guests::render(walls, reports) };
-        let tables =
-            [guests, render_repairs(answers), spaces::render(&usage::spaces(reports)), end];
+        let capacity = Level::of(reports).and_then(Level::describe).unwrap_or_default();
+        let tables = [
+            guests,
+            render_repairs(answers),
+            spaces::render(&usage::spaces(reports)),
+            capacity,
+            end,
+        ];
         tables.iter().fold(servers, |text, table| append_table(text, table))
     }
 }

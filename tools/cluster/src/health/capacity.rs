@@ -1,25 +1,87 @@
-//! Checks that the guests can hold a space. Its size and the guests' reports go in. A refusal or a
-//! warning comes out.
+//! Checks that the guests can hold a capacity or a space. A size and the guests' reports go in. A
+//! new capacity, a refusal or a warning comes out.
 //!
-//! Only `f + 1` guests can refuse a size, and they do so whatever the others say. So `f` liars
+//! A cluster at level 0 has no capacity, so there `f + 1` guests can refuse a space. `f` liars
 //! neither block a size that all correct guests can hold, nor permit one that none of them can.
 
 use std::path::Path;
 
 use anyhow::Result;
-use coordination::limits::{DEFAULT_SPACE_BYTES, HISTORY_BYTES};
+use coordination::LevelInfo;
+use coordination::level::capacity_for_data;
+use coordination::limits::{DEFAULT_SPACE_BYTES, HISTORY_BYTES, MAX_CAPACITY};
+use coordination_client::Coordination;
 use guard::limits::BASE_MEMORY;
 
 use crate::error::bad_input;
 use crate::health::counters::Counters;
-use crate::health::{STATUS_TIMEOUT, StatusReport, usage};
+use crate::health::level::Level;
+use crate::health::{STATUS_TIMEOUT, StatusReport, fit, usage};
 use crate::output;
 use crate::session::Operator;
+use crate::units::mebibytes;
 
 /// A guest needs this much memory for the entries and the history that it stores.
 const MEMORY_PERCENT: u64 = 140;
 /// Every guest can hold a space of the default size with its history.
-const ALWAYS_HELD: u64 = 2 * DEFAULT_SPACE_BYTES;
+pub const ALWAYS_HELD: u64 = 2 * DEFAULT_SPACE_BYTES;
+
+/// Sets the capacity of the cluster in `dir`, if its data and its guests allow that.
+pub async fn set(service: &Coordination, dir: &Path, capacity: u64) -> Result<()> {
+    // The request itself explains the other cases.
+    if let Some(now) = service.level().await?.filter(|_| service.client_id() == 0) {
+        let notes = match capacity < now.capacity {
+            true => Level::from(now).check(capacity).map(Vec::from_iter),
+            false if capacity == now.capacity => Ok(Vec::new()),
+            false => fit::judge(&reports(dir).await, capacity),
+        };
+        notes.map_err(bad_input)?.iter().for_each(|note| output::eprint(note));
+    }
+    service.set_capacity(capacity).await?;
+    Ok(())
+}
+
+/// Raises the capacity for a space that has grown, if all guests can hold that. Otherwise warns.
+/// The space has `free` bytes left, and may have its own budget of `history`.
+pub async fn make_room(
+    service: &Coordination,
+    dir: &Path,
+    now: LevelInfo,
+    (free, history): (u64, Option<u64>),
+) {
+    // Entries of 1 KiB take this much with their indexes.
+    let data = now.data_bytes.saturating_add(free).saturating_add(free / 4);
+    let with_history = (data.saturating_add(history.unwrap_or(0)) / 7).saturating_mul(8);
+    let wanted = capacity_for_data(data).max(with_history).min(MAX_CAPACITY);
+    if wanted <= now.capacity {
+        return;
+    }
+    let (wanted, reports) = (wanted.next_multiple_of(fit::STEP), reports(dir).await);
+    let [old, new] = [now.capacity, wanted].map(mebibytes);
+    let held = Vec::from_iter(reports.iter().map(|it| fit::held_by(it.as_ref().ok()?)));
+    let why = match held.iter().position(|held| *held < Some(wanted)) {
+        _ if service.client_id() != 0 => "only client 0 can raise it".to_owned(),
+        _ if held.is_empty() => "this folder lacks keys/operator.key".to_owned(),
+        Some(id) if held[id].is_some() => format!("server {id} is too small"),
+        Some(id) => format!("server {id} does not say what it can hold"),
+        None => match service.set_capacity(wanted).await {
+            Ok(_) => return output::eprint(&format!("raised the capacity from {old} to {new}")),
+            Err(error) => format!("the request failed: {error}"),
+        },
+    };
+    output::eprint(&format!(
+        "the capacity stays at {old}, because {why}; to fill this space, correct that and run {}",
+        fit::command(&new)
+    ));
+}
+
+/// Empty if the folder has no key to ask with.
+async fn reports(dir: &Path) -> Vec<StatusReport> {
+    match Operator::load_or_derive(dir) {
+        Ok(operator) => operator.query_status(STATUS_TIMEOUT).await,
+        Err(_) => Vec::new(),
+    }
+}
 
 /// Fails if the guests of the cluster in `dir` report that they cannot hold a space of `bytes` with
 /// a budget of `history`. `None` is the cluster's default budget. Warns if they do not tell.

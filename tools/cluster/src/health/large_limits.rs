@@ -32,7 +32,7 @@ pub async fn check_servers(dir: &Path) -> Result<()> {
     readiness::all_have_switched(&Operator::load(dir)?, dir, has_switched).await.map(drop)
 }
 
-fn has_switched(status: &Status) -> Result<bool, String> {
+pub(crate) fn has_switched(status: &Status) -> Result<bool, String> {
     match (reported_by(status), too_low(status)) {
         _ if !status.host_up => Err("has no host agent; start".to_owned()),
         _ if status.catching_up.is_some() => Err("is catching up; wait for".to_owned()),

@@ -13,6 +13,7 @@ use protocol::application::GAUGE_PREFIX;
 use protocol::messages::Status;
 
 use crate::health::counters::by_name;
+use crate::health::level::Level;
 use crate::health::{StatusReport, large_limits};
 
 /// The spaces in one server's report, by name.
@@ -42,8 +43,13 @@ pub(crate) fn spaces(reports: &[StatusReport]) -> Vec<(String, Usage)> {
     spaces
 }
 
-/// All that the service stores.
+/// What the service stores, against the limit at which it first refuses writes.
 pub(crate) fn service(reports: &[StatusReport]) -> Option<Fill> {
+    let data = Level::of(reports).and_then(Level::data);
+    stored(reports).into_iter().chain(data).max_by_key(|fill| fill.percent())
+}
+
+fn stored(reports: &[StatusReport]) -> Option<Fill> {
     let name = format!("{GAUGE_PREFIX}{STORED_BYTES}");
     let said = current(reports).filter_map(|status| by_name(status, &name));
     let limit = if has_large_limits(reports) { LARGE_TOTAL_BYTES } else { TOTAL_BYTES };
@@ -71,7 +77,7 @@ fn gauges(status: &Status) -> impl Iterator<Item = (&str, u64)> {
     counters.filter_map(|(name, value)| Some((name.strip_prefix(GAUGE_PREFIX)?, *value)))
 }
 
-fn current(reports: &[StatusReport]) -> impl Iterator<Item = &Status> {
+pub(super) fn current(reports: &[StatusReport]) -> impl Iterator<Item = &Status> {
     reports.iter().flatten().filter(|status| status.catching_up.is_none())
 }
 

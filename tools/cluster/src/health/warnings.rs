@@ -14,12 +14,15 @@ use shared_registers::ids::ServerId;
 use shared_registers::limits::SLOW_SYNC_MS;
 
 use crate::health::counters::Counters;
+use crate::health::level::Level;
 use crate::health::walls::{Resource, ServerWall, WallKind, has_wall_vm};
-use crate::health::{StatusReport, fixed_keys, large_limits, repairs, usage};
+use crate::health::{StatusReport, fit, fixed_keys, large_limits, level, repairs, usage};
 
 /// A space, or a guest's memory or disk, is reported from this percentage on.
 /// `packaging/monitoring/alerts.yml` has the same.
 const NEARLY_FULL: u64 = 80;
+/// The same for a guest's memory or disk in a cluster with a capacity.
+const BEYOND_CAPACITY: u64 = 95;
 /// How many spaces get a warning: the fullest.
 const SPACES_NAMED: usize = 8;
 
@@ -47,9 +50,19 @@ pub(crate) fn find(
     let answers =
         || reports.iter().enumerate().filter_map(|(id, got)| Some((id, got.as_ref().ok()?)));
     let mut all = Vec::from_iter(answers().filter_map(|(id, status)| slow_disk(id, status)));
+    let level = Level::of(reports);
+    let capacity = level.and_then(Level::capacity);
+    all.extend(capacity.into_iter().flat_map(|capacity| fit::warnings(reports, capacity)));
     for (id, status) in answers() {
+        if level::known_by(status).zip(level).is_some_and(|(known, it)| known < it.level) {
+            let what = format!("server {id} runs a release that is too old for this cluster");
+            all.push(Warning { what, advice: "it counts as faulty; upgrade it".to_owned() });
+        }
         let has_script = walls[id].kind == WallKind::VirtualMachine && !has_wall_vm(status);
+        // A full guest that fits its capacity may come close to its limits.
+        let from = if capacity.is_some() { BEYOND_CAPACITY } else { NEARLY_FULL };
         let resources = Resource::reported_by(status).into_iter();
+        let resources = resources.filter(|it| it.percent() >= Some(from));
         all.extend(resources.filter_map(|resource| near_limit(id, resource, has_script)));
         all.extend(repairs::warnings(
             ServerId(id as u16),
@@ -62,7 +75,10 @@ pub(crate) fn find(
     all.extend(spaces.iter().filter_map(|(name, usage)| full(name, usage)).take(SPACES_NAMED));
     if let Some(fill) = usage::service(reports).filter(|fill| fill.percent() >= NEARLY_FULL) {
         let what = format!("the coordination service is {}% full", fill.percent());
-        let advice = "its limit is fixed; delete entries or spaces".to_owned();
+        let advice = match level.and_then(Level::data) == Some(fill) {
+            true => format!("delete entries, or run {}", fit::command("SIZE")),
+            false => "its limit is fixed; delete entries or spaces".to_owned(),
+        };
         all.push(Warning { what, advice });
     }
     if usage::has_large_limits(reports) {
@@ -130,7 +146,7 @@ fn slow_disk(id: usize, status: &Status) -> Option<Warning> {
 }
 
 fn near_limit(id: usize, resource: Resource, has_script: bool) -> Option<Warning> {
-    let percent = resource.percent().filter(|percent| *percent >= NEARLY_FULL)?;
+    let percent = resource.percent()?;
     let (name, used, limit) = (resource.name, resource.used?, resource.limit?);
     let remedy = match has_script {
         true => format!("give its virtual machine more {name}"),

@@ -8,13 +8,17 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use cluster_folder::creation;
 use cluster_folder::creation::{random, secret_table};
+use coordination::first_settings::FirstSettings;
+use coordination::limits::DEFAULT_CAPACITY;
 use protocol::lanes::sharing_from_the_start;
 use shared_registers::cluster::{
     ClientAuth, Cluster, Durability, Isolation, ServerAddresses, names,
 };
 use shared_registers::crypto::{ClusterId, Secret};
 
+use crate::addresses::is_local;
 use crate::error::bad_input;
+use crate::local::room::Room;
 
 /// The settings of a new cluster.
 pub(crate) struct ClusterSettings {
@@ -38,20 +42,49 @@ pub(crate) struct ClusterSettings {
     pub(crate) fixed_keys: bool,
     /// What keeps the guests from their hosts.
     pub(crate) wall: Isolation,
+    /// How much the coordination service holds.
+    pub(crate) capacity: Capacity,
+}
+
+/// The first capacity of the coordination service.
+#[derive(Clone, Copy)]
+pub(crate) enum Capacity {
+    /// The default, or what fits if all servers are on this machine.
+    Automatic,
+    Bytes(u64),
+    /// The cluster begins at level 0.
+    Unbounded,
 }
 
 /// Creates the folder `dir` with a new cluster in it.
 pub(crate) fn create(dir: &Path, wanted: &ClusterSettings) -> Result<Cluster> {
-    let mut cluster = build_config(wanted)?;
-    let signing = secret_table(1, cluster.clients as usize)?.remove(0);
-    if cluster.application == coordination::NAME {
-        configure_coordination(&mut cluster, &signing);
-    }
-    creation::create(dir, &cluster, &signing, wanted.wall)?;
+    let signing = secret_table(1, wanted.clients as usize)?.remove(0);
+    let (servers, id) = (servers(wanted)?, new_id(wanted)?);
+    let with_id = |id| build_config(wanted, id, servers.clone(), &signing);
+    let first = first_settings(dir, wanted, &with_id(id));
+    let cluster = with_id(first.as_ref().map_or(id, |first| ClusterId(first.bind(id.0))));
+    creation::create(dir, &cluster, first.as_ref(), &signing, wanted.wall)?;
     Ok(cluster)
 }
 
-fn build_config(wanted: &ClusterSettings) -> Result<Cluster> {
+/// The room of each server, if all of them are on this machine.
+pub(crate) fn trial_room(dir: &Path, cluster: &Cluster) -> Option<Room> {
+    cluster.servers.iter().all(|it| is_local(&it.trusted)).then(|| Room::here(dir, cluster.n()))
+}
+
+fn first_settings(dir: &Path, wanted: &ClusterSettings, of: &Cluster) -> Option<FirstSettings> {
+    match wanted.capacity {
+        _ if wanted.application != coordination::NAME => None,
+        Capacity::Unbounded => None,
+        Capacity::Bytes(bytes) => Some(FirstSettings::new(bytes, false)),
+        Capacity::Automatic => {
+            let choose = |room: Room| room.choose(of, wanted.wall == Isolation::Vm);
+            Some(FirstSettings::new(trial_room(dir, of).map_or(DEFAULT_CAPACITY, choose), true))
+        }
+    }
+}
+
+fn servers(wanted: &ClusterSettings) -> Result<Vec<ServerAddresses>> {
     let n = 2 * wanted.f + 1;
     let trusted = addresses("trusted", wanted.trusted.as_deref(), n, 1)?;
     let payload = addresses("payload", wanted.payload.as_deref(), n, 2)?;
@@ -63,20 +96,33 @@ fn build_config(wanted: &ClusterSettings) -> Result<Cluster> {
         )));
     }
     let servers = trusted.into_iter().zip(payload).zip(0..);
-    let servers =
-        servers.map(|((trusted, payload), id)| ServerAddresses { id, trusted, payload }).collect();
+    Ok(servers.map(|((trusted, payload), id)| ServerAddresses { id, trusted, payload }).collect())
+}
+
+fn new_id(wanted: &ClusterSettings) -> Result<ClusterId> {
     let mut id = [0; 32];
     random(&mut id)?;
     // With fixed keys, the guests may be a user's programs of a release that knows no lanes.
     let shares_keys = !wanted.fixed_keys || wanted.application == coordination::NAME;
     let id = if shares_keys { sharing_from_the_start(ClusterId(id)) } else { ClusterId(id) };
     let is_large = wanted.application == coordination::NAME;
-    let id = if is_large { ClusterId(coordination::with_large_mark(id.0)) } else { id };
+    Ok(if is_large { ClusterId(coordination::with_large_mark(id.0)) } else { id })
+}
+
+fn build_config(
+    wanted: &ClusterSettings,
+    id: ClusterId,
+    servers: Vec<ServerAddresses>,
+    signing: &[Secret],
+) -> Cluster {
     let mut cluster = Cluster::new(id, wanted.f, wanted.clients, wanted.application, servers);
     cluster.client_auth = wanted.client_auth;
     cluster.limits.durability = wanted.durability;
     cluster.timing.spin_us = wanted.spin_us;
-    Ok(if wanted.fixed_keys { cluster } else { cluster.with_expiring_keys() })
+    if cluster.application == coordination::NAME {
+        configure_coordination(&mut cluster, signing);
+    }
+    if wanted.fixed_keys { cluster } else { cluster.with_expiring_keys() }
 }
 
 /// Sets what the coordination service needs. `signing` has the clients' signing keys.
@@ -146,6 +192,7 @@ mod tests {
             spin_us: 0,
             fixed_keys: false,
             wall: Isolation::Sandbox,
+            capacity: Capacity::Automatic,
         }
     }
 

@@ -77,6 +77,14 @@ impl TempCluster {
 
     /// As [`TempCluster::start`], with this wall in place of the one in `spec`.
     pub async fn start_behind(wall: Isolation, spec: &Spec) -> Result<TempCluster> {
+        TempCluster::start_with(wall, new_cluster::Capacity::Automatic, spec).await
+    }
+
+    pub(crate) async fn start_with(
+        wall: Isolation,
+        capacity: new_cluster::Capacity,
+        spec: &Spec,
+    ) -> Result<TempCluster> {
         let folder = tempfile::Builder::new()
             .prefix("difato-")
             .tempdir()
@@ -93,6 +101,7 @@ impl TempCluster {
             spin_us: spec.spin_us,
             fixed_keys: false,
             wall,
+            capacity,
         };
         let cluster = new_cluster::create(&dir, &wanted)?;
         let operator = Operator::load(&dir)?;

@@ -30,6 +30,13 @@ const UPGRADE: &str = concat!(
     r#"[ "$(dpkg-deb --field "$deb" Package)" = difato ] || fail "the package is not difato"; "#,
     r#"dpkg --force-confold --install "$deb"; systemctl restart "$1""#,
 );
+/// These get the folder and the unit. They need a host that is upgraded.
+const CHECK_SETTINGS: &str = concat!(
+    r#"systemctl is-active --quiet "$2" || { echo "the unit $2 does not run it" >&2; exit 1; }; "#,
+    r#"difato server complete-settings --check --dir "$1""#,
+);
+const COMPLETE_SETTINGS: &str =
+    r#"difato server complete-settings --dir "$1"; systemctl restart "$2""#;
 
 /// Lets a host make its next key. Returns the text of its offer.
 pub(crate) fn prepare(server: &ServerAddresses) -> Result<String> {
@@ -88,4 +95,19 @@ pub(crate) fn disable(server: &ServerAddresses) -> Result<()> {
 /// Installs a package, and restarts the server.
 pub(crate) fn upgrade(server: &ServerAddresses, package: File) -> Result<()> {
     ssh::run(server, &["sh", "-ec", UPGRADE, "sh", UNIT], package)
+}
+
+/// Whether the server has yet to start with its completed settings. Fails unless the unit runs it.
+pub(crate) fn lacks_settings(server: &ServerAddresses) -> Result<bool> {
+    let words = ["sh", "-ec", CHECK_SETTINGS, "sh", DIR, UNIT];
+    ssh::read(
+        server,
+        &words,
+        |said| Ok(said.take(MAX_FILE_BYTES).read_to_end(&mut Vec::new())? > 0),
+    )
+}
+
+/// Completes a server's settings after an upgrade, and restarts it.
+pub(crate) fn complete_settings(server: &ServerAddresses) -> Result<()> {
+    ssh::run_plain(server, &["sh", "-ec", COMPLETE_SETTINGS, "sh", DIR, UNIT])
 }

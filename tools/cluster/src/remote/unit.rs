@@ -36,3 +36,10 @@ pub(crate) fn start_unit() -> Result<()> {
     }
     Ok(())
 }
+
+/// The unit's `MemoryMax` on this machine, if it has one. A command runs outside that unit.
+pub(crate) fn memory_max() -> Option<u64> {
+    let words = ["show", "--value", "--property=MemoryMax", UNIT];
+    let said = Command::new("systemctl").args(words).stdin(Stdio::null()).output().ok()?;
+    String::from_utf8_lossy(&said.stdout).trim().parse().ok()
+}

@@ -2,7 +2,7 @@
 
 use clap::builder::BoolishValueParser;
 use clap::{Args, Subcommand};
-use cluster_tools::units::{size, time, who};
+use cluster_tools::units::{capacity, size, time, who};
 use coordination_client::{Compaction, Who};
 
 use crate::args::Target;
@@ -74,7 +74,8 @@ pub(crate) struct OptionFlags {
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = BoolishValueParser::new())]
     pub(crate) owner_only: Option<bool>,
-    /// What the space holds, up to 8GiB if the guests can hold that. A new space holds 64MiB.
+    /// What the space holds, up to 8GiB. The cluster's capacity grows with it, if the servers can
+    /// hold that. A new space holds 64MiB.
     #[arg(long, value_name = "SIZE", value_parser = size)]
     pub(crate) bytes: Option<u64>,
     /// What one client may store. Until it is set, it is an eighth of --bytes. A share of the
@@ -141,8 +142,12 @@ pub struct SettingsArgs {
     /// The largest value with its key, from 1KiB to 512KiB, in spaces without a limit of their own.
     #[arg(long, value_name = "SIZE", value_parser = size)]
     pub(crate) max_entry_bytes: Option<u64>,
+    /// How much the whole service holds. Data may take 3/4 of it, and history gives way to data.
+    #[arg(long, value_name = "SIZE", value_parser = capacity)]
+    pub(crate) capacity: Option<u64>,
     /// Switch a cluster of an earlier release to the large limits, for good. This needs
-    /// keys/operator.key, and all servers must run with max_payload_bytes = 4194304.
+    /// keys/operator.key, and all servers must run with max_payload_bytes = 4194304. `difato
+    /// cluster finish-upgrade` includes it.
     #[arg(long)]
     pub(crate) large_limits: bool,
 }

@@ -17,7 +17,8 @@ use super::args::{LimitFlags, SizeOrDefault};
 pub(super) const NAMES: [&str; 4] =
     ["max_entry_bytes", "history_used_bytes", "history_bytes", "auto_compaction"];
 
-const SWITCH: &str = "switch the cluster with `difato settings --client 0 --large-limits`";
+const SWITCH: &str =
+    "run `difato cluster finish-upgrade`, which includes `settings --large-limits`";
 
 /// The error for these flags in a cluster that has not switched.
 pub(super) fn not_switched() -> anyhow::Error {

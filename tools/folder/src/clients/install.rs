@@ -89,7 +89,9 @@ fn is_later_generation(Folder { paths, cluster: own }: &Folder, cluster: &Cluste
     let replaces = |plan: Plan| {
         // The plan of a restore names only the generation of its backup.
         let is_newer = first_id(cluster) == first_id(own) && Some(plan.time) > own_time;
-        is_newer || plan.base == own.id().0 || plan.continues().contains(&own.id())
+        // The set-up may have chosen other first settings.
+        let base = coordination::first_settings::inherit(plan.base, &own.id().0);
+        is_newer || base == own.id().0 || plan.continues().contains(&own.id())
     };
     Ok(has_only_clients(paths) && plan.is_some_and(replaces))
 }

@@ -104,11 +104,17 @@ impl Backup {
     /// loaded too. Only the coordination service's can be.
     pub fn try_out(&self) -> Result<bool> {
         let cluster = self.settings().cluster()?;
-        let Archive { header, snapshot, .. } = &self.archive;
-        (snapshot.restored_as(&cluster.id(), state::now()))
-            .and_then(|first| restore::load_service(header, &first, &cluster).transpose())
+        self.settings().first_settings()?;
+        (self.archive.snapshot.restored_as(&cluster.id(), state::now()))
+            .and_then(|first| restore::load_service(&self.archive, &first, &cluster).transpose())
             .map(|service| service.is_some())
             .map_err(|_| bad_input("the state in this backup does not load; use another backup"))
+    }
+
+    /// The capacity of the coordination service in this backup, if it has one.
+    pub fn capacity(&self) -> Option<u64> {
+        let cluster = self.settings().cluster().ok()?;
+        restore::load_service(&self.archive, &self.archive.snapshot, &cluster)?.ok()?.capacity()
     }
 
     pub fn check_clock(&self, now: Micros) -> Result<()> {

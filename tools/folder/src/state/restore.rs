@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use client::directory;
-use coordination::{Service, has_large_mark};
+use coordination::Service;
 use guest_replica::offline;
 use protocol::application::Malformed;
 use protocol::snapshot::{Snapshot, restore_application};
@@ -13,7 +13,7 @@ use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::{Micros, ServerId};
 
 use crate::new_folder::add_file;
-use crate::state::archive::{Archive, Format, GuestKind, Header};
+use crate::state::archive::{Archive, Format, GuestKind};
 use crate::state::limits::CLOCK_SKEW;
 use crate::state::planned::write_read_file;
 use crate::state::{cannot_create, date};
@@ -35,22 +35,23 @@ pub fn check_clock(archive: &Archive, now: Micros) -> Result<(), String> {
 /// revision, and may get another clock than the microseconds since 1970.
 pub fn clock(archive: &Archive, cluster: &Cluster, now: Micros) -> Micros {
     let service = (archive.format != Format::One)
-        .then(|| load_service(&archive.header, &archive.snapshot, cluster)?.ok());
+        .then(|| load_service(archive, &archive.snapshot, cluster)?.ok());
     service.flatten().map_or(now, |service| service.restore_clock(now))
 }
 
 /// The coordination service with the backup's state, if that is its application.
 pub(crate) fn load_service(
-    header: &Header,
+    Archive { header, config, .. }: &Archive,
     snapshot: &Snapshot,
     cluster: &Cluster,
 ) -> Option<Result<Service, Malformed>> {
     // A user's guest program ignores `application`.
     let is_service = cluster.application == coordination::NAME
         && header.owner.as_ref().is_none_or(|owner| owner == coordination::NAME);
-    let is_large = has_large_mark(&cluster.id().0);
-    let mut service = if is_large { Service::with_large_limits() } else { Service::default() };
-    is_service.then(|| restore_application(&mut service, snapshot.parts()).map(|()| service))
+    is_service.then(|| {
+        let mut service = config.first_state().map_err(|_| Malformed)?;
+        restore_application(&mut service, snapshot.parts()).map(|()| service)
+    })
 }
 
 /// Creates the folder `dir`, with all servers of `cluster` and the state of a backup.

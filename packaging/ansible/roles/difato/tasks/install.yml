@@ -32,3 +32,8 @@
   ansible.builtin.fail:
     msg: "{{ difato_install.stderr | default(difato_export.stderr) }}"
   when: difato_export.rc != 0 or difato_install.rc != 0
+
+- name: Show the warnings, as of a machine that is too small
+  ansible.builtin.debug:
+    msg: "{{ difato_install.stderr_lines }}"
+  when: difato_install.stderr | default('') | length > 0

@@ -14,7 +14,7 @@ use cluster_folder::state::backup::Backup;
 use cluster_folder::state::restore::{check_clock, clock, missing_keys};
 use cluster_folder::state::{date, now};
 use cluster_folder::{new_folder, state};
-use coordination::{has_large_mark, with_large_mark};
+use coordination::first_settings;
 use protocol::lanes::{shares_from_the_start, sharing_from_the_start};
 use serde_json::json;
 use shared_registers::cluster::{Cluster, Paths};
@@ -64,7 +64,8 @@ fn reconfigure(config: &mut ClusterText, args: &RestoreArgs) -> Result<Cluster> 
     // A backup without a snapshot is replayed on the first state, which the marks select.
     let (old, id) = (config.cluster()?.id(), ClusterId(id));
     let id = if shares_from_the_start(&old) { sharing_from_the_start(id) } else { id };
-    config.set_id(if has_large_mark(&old.0) { ClusterId(with_large_mark(id.0)) } else { id })?;
+    config.set_id(ClusterId(first_settings::inherit(id.0, &old.0)))?;
+    config.first_settings()?;
     config.cluster()
 }
 

@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{DEADLINE, Print, liar};
 use crate::health::counters::by_name;
+use crate::local::new_cluster::Capacity;
 use crate::local::serving;
 use crate::local::supervisor::{Program, Role};
 use crate::local::temp_cluster::{Spec, TempCluster};
@@ -44,7 +45,7 @@ pub(super) struct BreakIn {
 
 pub(super) async fn show(f: usize, wall: Isolation, print: Print) -> Result<BreakIn> {
     let spec = Spec { application: coordination::NAME, ..Spec::new(f, RIVAL + 1) };
-    let mut cluster = TempCluster::start_behind(wall, &spec).await?;
+    let mut cluster = TempCluster::start_with(wall, Capacity::Bytes(liar::CAPACITY), &spec).await?;
     let sandbox = cluster.supervisor.wall() == Wall::Sandbox;
     print(&format!(
         "{} servers are running on this machine. They survive a break-in at {f} of them.\nEach \

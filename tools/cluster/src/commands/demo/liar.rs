@@ -11,12 +11,14 @@ use std::os::unix::process::parent_id;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use coordination::level::LEVEL;
 use coordination::{Answer, BatchOutcome, Outcome, Reply, Service};
 use guest_replica::program::ProgramError;
 use guest_replica::{Options, log, sandbox};
 use nix::errno::Errno;
 use protocol::application::{
-    Application, Bytes, ClientId, Delivered, GAUGE_PREFIX, Malformed, Micros, OrderNumber,
+    Application, Bytes, ClientId, Delivered, Footprint, GAUGE_PREFIX, Malformed, Micros,
+    OrderNumber,
 };
 use shared_registers::cluster::Paths;
 use shared_registers::ids::ServerId;
@@ -25,6 +27,8 @@ use super::args::LiarArgs;
 use crate::error::bad_input;
 use crate::local::supervisor::Program;
 
+/// The capacity of the cluster. In its wall, this guest cannot read the first settings.
+pub(super) const CAPACITY: u64 = coordination::limits::MIN_CAPACITY;
 const SUBCOMMAND: &str = "demo-liar";
 /// The file in a cluster's folder with the process id of the demo that has made it.
 const MARK: &str = "demo.pid";
@@ -54,8 +58,8 @@ pub fn run(LiarArgs { dir, id, sandbox: step }: LiarArgs) -> Result<()> {
     }
     log::start()?;
     let key = Paths::new(&dir).host_keys(ServerId(id));
-    let liar =
-        move || Liar { honest: Service::with_large_limits(), key: key.clone(), key_errno: None };
+    let honest = || Service::at_level(LEVEL, CAPACITY).expect("both are valid");
+    let liar = move || Liar { honest: honest(), key: key.clone(), key_errno: None };
     Ok(sandbox::run_with(Options { dir, id }, step, liar).map_err(ProgramError::from)?)
 }
 
@@ -134,6 +138,14 @@ impl Application for Liar {
 
     fn advance(&mut self, micros: u64) {
         self.honest.advance(micros);
+    }
+
+    fn has_upkeep(&self) -> bool {
+        self.honest.has_upkeep()
+    }
+
+    fn footprint(&self) -> Option<Footprint> {
+        self.honest.footprint()
     }
 
     fn waits_for_lease_clock(&self) -> bool {

@@ -5,10 +5,7 @@
 
 mod switching;
 
-use std::io;
-use std::io::IsTerminal;
-
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow};
 use cluster_folder::Folder;
 use cluster_folder::admin::{Admin, plan_path};
 use cluster_folder::plan_file::PlanFile;
@@ -26,6 +23,7 @@ use crate::commands::generation::description::describe;
 use crate::commands::generation::lost_folder;
 use crate::error::bad_input;
 use crate::health::{is_verified, operator_folder};
+use crate::question::confirm;
 use crate::remote::unit::{DIR, UNIT};
 use crate::remote::{everywhere, package, ssh};
 use crate::session::Operator;
@@ -174,19 +172,6 @@ fn prepare(server: &ServerAddresses) -> Result<Offer> {
     let offer =
         remote::server::prepare(server).with_context(|| format!("cannot prepare {machine}"))?;
     Offer::parse(&offer, &format!("the answer of {machine}"))
-}
-
-fn confirm() -> Result<()> {
-    if !io::stdin().is_terminal() {
-        return Err(bad_input("nothing was changed; give --yes to carry out this plan"));
-    }
-    output::print("Carry out this plan? It cannot be undone. [y/N]")?;
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer).context("cannot read the answer")?;
-    if !["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()) {
-        bail!("nothing was changed");
-    }
-    Ok(())
 }
 
 fn carry_out(

@@ -6,6 +6,7 @@ use shared_registers::cluster::{Cluster, Durability};
 
 use crate::health::warnings;
 use crate::remote::ssh;
+use crate::units::mebibytes;
 
 /// The pause on an idle machine and on a busy one: seconds in any case, and for each 100 MiB. Every
 /// guest restarts, and loads the whole state. See docs/performance.md.
@@ -71,6 +72,10 @@ pub(super) fn describe(file: &PlanFile, present: &Cluster) -> String {
     if file.attachment.stays.contains(&false) {
         let wall = if file.attachment.server_settings.is_some() { "vm" } else { "sandbox" };
         text += &format!("\nNew machines get `wall = \"{wall}\"`.");
+    }
+    if let Some(first) = file.first_settings().filter(|_| file.plan().origin == Origin::Nothing) {
+        let why = if first.automatic { ", chosen for these machines" } else { "" };
+        text += &format!("\nIts capacity is {}{why}.", mebibytes(first.capacity));
     }
     if file.needs_seal() {
         text += &format!("\n{}", describe_pause(file));

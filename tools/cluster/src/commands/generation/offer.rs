@@ -16,6 +16,7 @@ use shared_registers::crypto::{Digest, PublicKey};
 
 use super::args::PrepareArgs;
 use crate::error::bad_input;
+use crate::local::room::Room;
 use crate::remote::unit;
 use crate::{addresses, output};
 
@@ -29,6 +30,9 @@ pub(super) struct Offer {
     pub(super) payload: String,
     /// Missing on a new machine.
     pub(super) server: Option<PresentServer>,
+    /// Missing on a host of an earlier release.
+    #[serde(skip)]
+    pub(super) room: Option<Room>,
 }
 
 /// The server that a host has now.
@@ -54,7 +58,8 @@ pub(super) struct PresentServer {
 impl Offer {
     /// `from` names the file or the machine.
     pub(super) fn parse(text: &str, from: &str) -> Result<Offer> {
-        let offer = parse_keys::<Offer>(text).ok();
+        let offer =
+            parse_keys::<Offer>(text).ok().map(|it| Offer { room: Room::find_in(text), ..it });
         offer.filter(|it| HostSecret::is_public_half(&it.key)).ok_or_else(|| {
             bad_input(format!("{from} is damaged, or is not the output of `difato server prepare`"))
         })
@@ -92,6 +97,7 @@ pub(crate) fn run(args: &PrepareArgs) -> Result<()> {
         let owner = (args.dir == Path::new(unit::DIR)).then(unit::unit_user).transpose()?;
         host::create_folder(&args.dir, owner.as_ref())?;
     }
+    let room = Room::here(&args.dir, 1);
     host::enter(&args.dir)?;
     let folder = Folder::lock_host(&args.dir)?;
     let describe = |(cluster, id): (Cluster, shared_registers::ids::ServerId)| -> Result<_> {
@@ -110,7 +116,8 @@ pub(crate) fn run(args: &PrepareArgs) -> Result<()> {
     let [trusted, payload] = [trusted, payload].map(|address| names::to_text(&address));
     let server = host::present(&folder)?.map(describe).transpose()?;
     let key = folder.make_next_key()?.public();
-    output::print(toml::to_string_pretty(&Offer { key, trusted, payload, server })?.trim_end())
+    let offer = toml::to_string_pretty(&Offer { key, trusted, payload, server, room: None })?;
+    output::print(&format!("{offer}{}", room.to_comment()))
 }
 
 fn check_address(trusted: &SocketAddr) -> Result<()> {

@@ -20,7 +20,7 @@ use shared_registers::limits::MAX_SERVERS;
 
 use super::args::PlanArgs;
 use super::offer::{Offer, PresentServer, settings_digest};
-use super::{replaced, sealing};
+use super::{capacity, replaced, sealing};
 use crate::commands::generation::description::describe;
 use crate::commands::generation::{lost_folder, new_settings};
 use crate::error::bad_input;
@@ -87,7 +87,7 @@ pub(super) fn make(
 ) -> Result<PlanFile> {
     check_offers(admin, offers)?;
     let staying = if backup.is_some() { Vec::new() } else { staying(admin, offers)? };
-    let (origin, settings) = match backup {
+    let (origin, mut settings) = match backup {
         Some(backup) => (Origin::Backup(backup.digest()), settings_of(admin, backup)?),
         None => (origin(admin, offers, &staying)?, ClusterText::load(&admin.paths)?),
     };
@@ -105,6 +105,14 @@ pub(super) fn make(
         )));
     }
     let stays = |offer: &Offer| staying.iter().any(|(it, _)| it.key == offer.key);
+    let server_settings = match offers.iter().all(stays) {
+        true => None,
+        false => new_settings::choose(admin, offers, backup)?,
+    };
+    // No new server could start with a damaged line.
+    if settings.first_settings()?.is_some() && origin == Origin::Nothing {
+        capacity::choose(&mut settings, offers, server_settings.is_some())?;
+    }
     let attachment = Attachment {
         stays: offers.iter().map(stays).collect(),
         state_bytes: present_servers(offers).map(|it| it.state_bytes).max().unwrap_or(0),
@@ -112,10 +120,7 @@ pub(super) fn make(
         clients: list.text,
         settings: decode(settings.as_bytes()).map_err(bad_input)?,
         always_sync_first: server_settings::always_syncs_first(&admin.paths),
-        server_settings: match offers.iter().all(stays) {
-            true => None,
-            false => new_settings::choose(admin, offers, backup)?,
-        },
+        server_settings,
     };
     let server = |Offer { key, trusted, payload, .. }: &Offer| PlannedServer {
         trusted: trusted.clone(),
@@ -131,6 +136,7 @@ pub(super) fn make(
         replaced::check_stopped(admin, &file)?;
     }
     addresses::warnings(&file.new.servers).iter().for_each(|warning| output::eprint(warning));
+    capacity::warn(admin, &file, offers, backup)?;
     Ok(file)
 }
 

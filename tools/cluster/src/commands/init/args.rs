@@ -57,6 +57,14 @@ pub struct InitArgs {
     /// What keeps each guest from its host.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) wall: WallName,
+    /// How much the coordination service holds, with its history. `difato settings` changes it
+    /// later [default: 3.5GiB, or what fits the machines].
+    #[arg(long, value_name = "SIZE", value_parser = crate::units::capacity)]
+    pub(crate) capacity: Option<u64>,
+    /// Begin at level 0, without a capacity, for servers of release b4d88ef. Clients never need
+    /// this.
+    #[arg(long, conflicts_with = "capacity")]
+    pub(crate) older_servers: bool,
     /// Describe the new cluster as a JSON object.
     #[arg(long)]
     pub(crate) json: bool,

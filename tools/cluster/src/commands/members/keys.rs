@@ -37,7 +37,7 @@ pub fn run(command: &KeysCommand) -> Result<()> {
     }
 }
 
-fn prepare(dir: &Path, admin_key: Option<PublicKey>) -> Result<()> {
+pub(crate) fn prepare(dir: &Path, admin_key: Option<PublicKey>) -> Result<()> {
     let (mut folder, at) = (Folder::lock_as_owner(dir)?, dir.display());
     let operator = new_operator_keys(&folder)?;
     check_servers(&folder, operator.as_ref())?;
@@ -76,7 +76,7 @@ fn prepare(dir: &Path, admin_key: Option<PublicKey>) -> Result<()> {
     ))
 }
 
-fn expire(args: &ExpireArgs) -> Result<()> {
+pub(crate) fn expire(args: &ExpireArgs) -> Result<()> {
     if args.ssh {
         everywhere::check_sudo(&args.dir)?;
     }

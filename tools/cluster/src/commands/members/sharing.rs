@@ -12,7 +12,7 @@ use crate::health::readiness;
 use crate::session::Operator;
 use crate::{output, session};
 
-pub(super) fn run(dir: &Path) -> Result<()> {
+pub(crate) fn run(dir: &Path) -> Result<()> {
     let operator = Operator::load(dir)?;
     session::runtime()?.block_on(async {
         if readiness::all_have_switched(&operator, dir, shares_keys).await? {

@@ -16,6 +16,8 @@ use shared_registers::ids::ServerId;
 use super::counters;
 use super::counters::{DROPS, EVENTS, LEVELS, RECORDS, REFUSALS};
 use crate::health::counters::{Counters, by_name};
+use crate::health::fit;
+use crate::health::level::Level;
 use crate::health::snapshot::Snapshot;
 use crate::health::walls::ServerWall;
 use crate::health::{is_verified, usage};
@@ -128,6 +130,15 @@ fn add_spaces(to: &mut Scope, of: &Snapshot) {
     if let Some(fill) = usage::service(&of.reports) {
         to.number("service_used_bytes", fill.used, "All that the coordination service stores");
         to.number("service_limit_bytes", fill.limit, "The most that it can store");
+    }
+    if let Some(level) = Level::of(&of.reports) {
+        to.number("service_level", level.level, "The level of the coordination service");
+        to.number("service_footprint_bytes", level.footprint_bytes, "Its size with the history");
+        if let Some(capacity) = level.capacity() {
+            let small = fit::warnings(&of.reports, capacity).len() as u64;
+            to.number("service_capacity_bytes", capacity, "The bound of that size");
+            to.number("cluster_small_servers", small, "Servers that cannot hold the capacity");
+        }
     }
     for (name, Usage { space, share, drops_oldest }) in usage::spaces(&of.reports) {
         let mut to = to.with("space", name);

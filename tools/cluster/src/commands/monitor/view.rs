@@ -16,6 +16,7 @@ use super::counters::{DROPS, RECORDS, REFUSALS};
 use super::limits::{CHART_POINTS, EVENTS, RATE_POINTS};
 use crate::health::attention::Item;
 use crate::health::counters::{Counters, by_name};
+use crate::health::level::Level;
 use crate::health::liars::Lie;
 use crate::health::reaches;
 use crate::health::snapshot::Snapshot;
@@ -51,6 +52,8 @@ pub(super) struct View {
     events: VecDeque<Event>,
     /// How many servers are healthy, and how many more may fail.
     margin: String,
+    /// The use of the capacity, if there is one.
+    capacity: Option<String>,
     attention: Vec<Item>,
     lies: Vec<String>,
 }
@@ -173,6 +176,7 @@ impl View {
         self.outdated = now.outdated.is_some();
         self.add_point(at.as_secs_f64(), now.delivered(), latency);
         self.ready = now.orders.is_ok();
+        self.capacity = Level::of(&now.reports).and_then(Level::describe);
         self.margin = now.margin();
         self.trouble = now.orders.as_ref().err().map(ToString::to_string);
         self.warnings = now.warnings.iter().map(ToString::to_string).collect();

@@ -8,6 +8,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use shared_registers::cluster::names;
 
 use super::run::RunArgs;
+use crate::commands::finish_upgrade::args::CompleteSettingsArgs;
 use crate::commands::generation::args::{FinishArgs, PrepareArgs, SwitchArgs};
 
 /// The subcommands of `difato server`.
@@ -29,6 +30,9 @@ pub enum ServerCommand {
     Switch(SwitchArgs),
     /// Erase the keys and the data of the generation that has ended.
     Finish(FinishArgs),
+    /// One host's part of `difato cluster finish-upgrade`.
+    #[command(hide = true)]
+    CompleteSettings(CompleteSettingsArgs),
 }
 
 /// `difato server export`.

@@ -6,6 +6,8 @@ use std::path::Path;
 
 use anyhow::{Result, anyhow};
 use cluster_folder::bundle::{Input, Party};
+use cluster_folder::cluster_text::ClusterText;
+use cluster_folder::server_settings::with_wall_vm;
 use cluster_folder::shell::quote_path;
 use cluster_folder::{new_folder, server_bundle};
 use shared_registers::cluster::{Cluster, Paths, ServerAddresses};
@@ -15,6 +17,7 @@ use crate::addresses::is_here;
 use crate::commands::server::args::InstallArgs;
 use crate::error::bad_input;
 use crate::local::machine;
+use crate::local::room::Room;
 use crate::remote::unit::{DIR, UNIT, start_unit, unit_user};
 use crate::{addresses, output};
 
@@ -34,7 +37,9 @@ pub(super) fn run(args: &InstallArgs) -> Result<()> {
         check_address(&bundle.cluster, id, &server.payload)?;
     }
     let check_host = if owner.is_some() { machine::check_units_host } else { machine::check_host };
-    server_bundle::install(dir, bundle, id, owner.as_ref(), check_host)?;
+    let room = Room::here(dir, 1);
+    let check = |paths: &Paths| check_host(paths).and_then(|()| check_capacity(paths, room));
+    server_bundle::install(dir, bundle, id, owner.as_ref(), check)?;
     if args.file != Path::new("-") {
         output::eprint(&format!(
             "delete {} and its copies: it holds keys, and must never be installed again",
@@ -54,6 +59,15 @@ pub(super) fn run(args: &InstallArgs) -> Result<()> {
         )
     })?;
     output::print(&format!("Installed server {id} in {DIR}. The unit {UNIT} runs it."))
+}
+
+/// Warns if the capacity with which the cluster began does not fit this machine.
+fn check_capacity(paths: &Paths, room: Room) -> Result<()> {
+    let text = ClusterText::load(paths)?;
+    let Some(first) = text.first_settings()? else { return Ok(()) };
+    let of = (&text.cluster()?, matches!(with_wall_vm(paths), Ok(Some(_))));
+    room.warning("this machine", first.capacity, of).inspect(|it| output::eprint(it));
+    Ok(())
 }
 
 fn check_unused(dir: &Path, new: &Cluster, id: ServerId) -> Result<()> {

@@ -72,5 +72,7 @@ server, and the code says whether it is healthy.
                a guard; whether its replacement is overdue, and blocked_by which servers
   mended       only if it has mended damaged files: snapshot_files, register_files, and at_ms
   counters     the server's counters, by name
+  service      only for the coordination service: level, capacity_bytes (0 at level 0),
+               footprint_bytes (with history) and data_bytes
   spaces       only for the coordination service: name, used_bytes, bytes (the limit),
                largest_share_bytes, per_client (its limit) and drop_oldest of each space";

@@ -7,6 +7,7 @@ use shared_registers::ids::ServerId;
 use super::Check;
 use crate::commands::status::tables::or_dash;
 use crate::health::attention::Item;
+use crate::health::level::Level;
 use crate::health::liars::Lie;
 use crate::health::{attention, liars, repairs};
 use crate::table::left_aligned;
@@ -38,6 +39,7 @@ pub(super) fn render(check: &Check, dir: &Path) -> String {
     let lies = liars::find(now);
     let items = attention::find(now, &lies, dir, &cluster.servers);
     let mut parts = vec![left_aligned(&rows), wrap("", "", &verdict)];
+    parts.extend(Level::of(&now.reports).and_then(Level::describe).map(|it| wrap("", "", &it)));
     parts.extend(items.iter().map(item));
     parts.extend(notes.iter().map(|note| item(&note.into())));
     parts.extend(lies.iter().filter(|lie| !lie.is_recent()).map(Lie::to_string));

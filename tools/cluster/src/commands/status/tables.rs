@@ -14,6 +14,7 @@ use shared_registers::layout::waits_in_words;
 use super::spaces;
 use crate::health;
 use crate::health::counters::Counters;
+use crate::health::level::Level;
 use crate::health::repairs::{Mended, Replacement};
 use crate::health::usage;
 use crate::health::walls::ServerWall;
@@ -77,6 +78,8 @@ pub(super) struct Up {
     #[serde(skip_serializing_if = "Option::is_none")]
     mended: Option<Mended>,
     counters: BTreeMap<String, u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    service: Option<Level>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     spaces: Vec<spaces::Space>,
     #[serde(skip)]
@@ -177,6 +180,7 @@ impl Up {
                 .then(|| reported.host_waits_for().unwrap_or(0)),
             guest: Replacement::reported_by(id, n, &reported),
             mended: Mended::reported_by(&reported),
+            service: Level::reported_by(&reported),
             term: reported.term.0,
             sequencer: reported.term.sequencer(n).0,
             committed: reported.committed,

@@ -49,16 +49,16 @@ pub struct PrepareArgs {
 pub struct ExpireArgs {
     /// The folder of a server, or that of the operator with --ssh.
     #[arg(long, env = environment::DIR)]
-    pub(super) dir: PathBuf,
+    pub(crate) dir: PathBuf,
     /// Also do this on every server's machine, over ssh.
     #[arg(long)]
-    pub(super) ssh: bool,
+    pub(crate) ssh: bool,
     /// Go on although clients still use fixed keys, or a server seems to run an older release.
     #[arg(long)]
-    pub(super) force: bool,
+    pub(crate) force: bool,
     /// Set `admin_key` in cluster.toml. `difato keys prepare` prints it in the operator's folder.
     #[arg(long, value_name = "KEY", value_parser = public_key)]
-    pub(super) admin_key: Option<PublicKey>,
+    pub(crate) admin_key: Option<PublicKey>,
 }
 
 /// `difato keys share`.

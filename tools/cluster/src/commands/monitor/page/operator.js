@@ -56,6 +56,7 @@ poll(["state.json"], POLL_MS, (state) => {
   followsService ||= state.has_client;
   showAttention(state);
   showServers(state);
+  setText("#capacity", state.capacity ? sentence(state.capacity) : "");
   showLies(state);
   showCharts(state);
   setText("#delivered", `${number(state.delivered)} in all.`);

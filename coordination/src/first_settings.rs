@@ -1,0 +1,161 @@
+//! The settings with which a cluster begins (U11). Its id and the text of its `cluster.toml` go in,
+//! and the service's first state comes out.
+//!
+//! Requests are replayed on that state, so it must never change: the id has a digest of the
+//! settings. They are one comment line of that file, because clients of earlier releases refuse an
+//! unknown key, and because the file reaches every guest, bundle, plan and backup.
+
+use std::fmt;
+
+use protocol::lanes::{shares_from_the_start, sharing_from_the_start};
+use shared_registers::crypto::ClusterId;
+
+use crate::large::ID_MARK;
+use crate::level::LEVEL;
+use crate::limits::MAX_CAPACITY;
+use crate::{Service, has_large_mark};
+
+/// The line begins with this. Words of the form `NAME=VALUE` follow.
+pub const PREFIX: &str = "# first-settings:";
+/// This and the digest take the place of the large mark, which every later generation keeps.
+const TAG: &[u8] = b"1st";
+
+/// The level and the capacity of a cluster's first state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FirstSettings {
+    /// From 1 to [`LEVEL`].
+    pub level: u32,
+    /// At most [`MAX_CAPACITY`].
+    pub capacity: u64,
+    /// Whether the operator has left the capacity open, so that the set-up may choose another.
+    pub automatic: bool,
+}
+
+/// Why a cluster's first state is unknown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum FirstSettingsError {
+    /// The id has a digest, and the file has no settings.
+    #[error("its line `{PREFIX} ...` is missing; take it from another copy of that file")]
+    Missing,
+    /// The id has another digest, or none.
+    #[error(
+        "its line `{PREFIX} ...` does not match cluster_id; take both from another copy of that \
+         file, and change the capacity only with `difato settings`"
+    )]
+    Altered,
+    /// They are intact, but this release does not know them.
+    #[error("its line `{PREFIX} ...` needs a newer release; upgrade this machine")]
+    Unknown,
+}
+
+impl FirstSettings {
+    /// Settings at the highest level.
+    pub fn new(capacity: u64, automatic: bool) -> FirstSettings {
+        FirstSettings { level: LEVEL, capacity, automatic }
+    }
+
+    /// The settings in the text of a `cluster.toml`, or `None` if the cluster began at level 0.
+    ///
+    /// # Errors
+    ///
+    /// See [`FirstSettingsError`].
+    pub fn read(id: &[u8; 32], text: &str) -> Result<Option<FirstSettings>, FirstSettingsError> {
+        match words(text) {
+            None if is_bound(id) => Err(FirstSettingsError::Missing),
+            None => Ok(None),
+            Some(words) if bind(*id, &words) != *id => Err(FirstSettingsError::Altered),
+            Some(words) => parse(&words).map(Some).ok_or(FirstSettingsError::Unknown),
+        }
+    }
+
+    /// Makes a random id into that of a cluster with these settings.
+    pub fn bind(&self, id: [u8; 32]) -> [u8; 32] {
+        bind(id, &words(&self.to_string()).unwrap_or_default())
+    }
+}
+
+/// The whole line.
+impl fmt::Display for FirstSettings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let FirstSettings { level, capacity, automatic } = self;
+        write!(f, "{PREFIX} level={level} capacity={capacity} automatic={automatic}")
+    }
+}
+
+/// Makes the first state of the cluster with this id and this `cluster.toml`.
+///
+/// # Errors
+///
+/// See [`FirstSettingsError`].
+pub fn first_state(
+    id: &[u8; 32],
+    text: &str,
+) -> Result<impl Fn() -> Service + use<>, FirstSettingsError> {
+    let (settings, is_large) = (FirstSettings::read(id, text)?, has_large_mark(id));
+    Ok(move || match &settings {
+        Some(it) => Service::at_level(it.level, it.capacity).expect("both are checked"),
+        None if is_large => Service::with_large_limits(),
+        None => Service::default(),
+    })
+}
+
+/// Makes a random id into that of a cluster with the same first state as the `old` one.
+pub fn inherit(mut id: [u8; 32], old: &[u8; 32]) -> [u8; 32] {
+    if has_large_mark(old) {
+        id[ID_MARK.0].copy_from_slice(&old[ID_MARK.0]);
+    }
+    id
+}
+
+/// The mark of the lanes keeps an earlier release's random id from passing for a bound one.
+pub(crate) fn is_bound(id: &[u8; 32]) -> bool {
+    id[ID_MARK.0].starts_with(TAG) && shares_from_the_start(&ClusterId(*id))
+}
+
+/// Spacing, line ends and a further comment do not count.
+fn words(text: &str) -> Option<Vec<&str>> {
+    let mut lines = text.trim_start_matches('\u{feff}').lines();
+    let line = lines.find_map(|line| line.trim_start().strip_prefix(PREFIX))?;
+    Some(line.split('#').next()?.split_whitespace().collect())
+}
+
+fn bind(mut id: [u8; 32], words: &[&str]) -> [u8; 32] {
+    let digest = blake3::derive_key("difato first settings 1", words.join(" ").as_bytes());
+    id[ID_MARK.0].copy_from_slice(&[TAG, &digest].concat()[..ID_MARK.0.len()]);
+    sharing_from_the_start(ClusterId(id)).0
+}
+
+fn parse(words: &[&str]) -> Option<FirstSettings> {
+    let [level, capacity, automatic] = words else { return None };
+    let settings = FirstSettings {
+        level: level.strip_prefix("level=")?.parse().ok()?,
+        capacity: capacity.strip_prefix("capacity=")?.parse().ok()?,
+        automatic: automatic.strip_prefix("automatic=")?.parse().ok()?,
+    };
+    ((1..=LEVEL).contains(&settings.level) && settings.capacity <= MAX_CAPACITY).then_some(settings)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::FirstSettingsError::{Altered, Missing, Unknown};
+    use super::*;
+
+    #[test]
+    fn only_the_bound_settings_give_a_first_state() {
+        let capacity = |id, text: &str| first_state(&id, text).map(|make| make().capacity());
+        let settings = FirstSettings::new(100_000_000, false);
+        let (id, line) = (settings.bind([7; 32]), settings.to_string());
+        for text in [line.clone(), format!("\u{feff} {line}\t# ours\r\nf = 1\r\n")] {
+            assert_eq!(capacity(id, &text), Ok(Some(100_000_000)));
+        }
+        assert_eq!(capacity(id, "f = 1"), Err(Missing));
+        assert_eq!(capacity(id, &line.replace("=100", "=200")), Err(Altered));
+        assert_eq!(capacity([7; 32], &line), Err(Altered));
+        assert_eq!(capacity([7; 32], "f = 1"), Ok(None));
+        for newer in [line.replace("level=1", "level=99"), line + " keys=1"] {
+            assert_eq!(capacity(bind(id, &words(&newer).unwrap()), &newer), Err(Unknown));
+        }
+    }
+}

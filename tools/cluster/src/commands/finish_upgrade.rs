@@ -1,0 +1,155 @@
+//! `difato cluster finish-upgrade`: a cluster whose servers are all upgraded goes in. It comes out
+//! at the highest level (U11), and with all that a new cluster has.
+//!
+//! The command keeps no record of its progress. Each run asks the servers what is left.
+
+pub mod args;
+pub(super) mod files;
+mod plan;
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, bail};
+use client::ClientConfig;
+use cluster_folder::Folder;
+use coordination::level::LEVEL;
+use coordination_client::Coordination;
+use protocol::messages::Status;
+use shared_registers::cluster::ServerAddresses;
+use shared_registers::ids::ServerId;
+use tokio::time::{sleep, timeout};
+
+use self::args::FinishUpgradeArgs;
+use self::plan::Plan;
+use crate::commands::members::keys::args::ExpireArgs;
+use crate::commands::members::{keys, sharing};
+use crate::health::counters::Counters;
+use crate::health::{
+    STATUS_TIMEOUT, fixed_keys, large_limits, level, operator_folder, readiness, restarts,
+};
+use crate::question::confirm;
+use crate::remote::ssh;
+use crate::session::Operator;
+use crate::units::mebibytes;
+use crate::{health, output, remote, session};
+
+/// How long servers may take to notice that a client has left its fixed keys.
+const NOTICE_PATIENCE: Duration = Duration::from_secs(5);
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// Runs `difato cluster finish-upgrade`.
+pub fn run(args: &FinishUpgradeArgs) -> Result<()> {
+    let (dir, runtime) = (&args.dir, session::runtime()?);
+    let (folder, operator) = (Folder::open(dir)?, Operator::load(dir)?);
+    ClientConfig::load(dir, 0)?;
+    runtime.block_on(readiness::all_have_switched(&operator, dir, is_upgraded))?;
+    let plan = Plan::new(args, &folder, &runtime.block_on(operator.query_status(STATUS_TIMEOUT)))?;
+    if !plan.restarts.is_empty() {
+        folder.check_owner()?;
+    }
+    if let Some(text) = plan.describe() {
+        output::print(&text)?;
+        if !args.yes {
+            confirm()?;
+        }
+    }
+    if !plan.settings.is_empty() {
+        files::complete(dir)?;
+    }
+    if files::has_low_payload(&folder.cluster) {
+        say("Clients need the new cluster.toml only for replies of over 2 MiB.");
+    }
+    restart(args, &plan.restarts)?;
+    if plan.share_keys {
+        sharing::run(dir)?;
+    }
+    if let Some(capacity) = plan.capacity {
+        runtime.block_on(raise_level(&operator, dir, capacity))?;
+    }
+    if plan.expire_keys {
+        expire_keys(args, &folder)?;
+    }
+    if !plan.is_blocked {
+        say("The upgrade is finished.");
+    }
+    plan.left.iter().for_each(|text| say(text));
+    if plan.is_blocked {
+        bail!("the upgrade is unfinished; after the restart, run this command again");
+    }
+    Ok(())
+}
+
+/// A closed stdout must not end the command halfway.
+fn say(line: &str) {
+    let _ = output::print(line);
+}
+
+/// See [`readiness::all_have_switched`].
+fn is_upgraded(status: &Status) -> Result<bool, String> {
+    let is_older = status.shares_keys().is_none()
+        || status.host_max_payload_bytes() == Some(0)
+        || level::known_by(status).is_some_and(|known| known < LEVEL.into());
+    match is_older {
+        _ if !status.host_up => Err("has no host agent; start".to_owned()),
+        _ if status.catching_up.is_some() => Err("is catching up; wait for".to_owned()),
+        true => Err("runs an earlier release; upgrade".to_owned()),
+        false => Ok(true),
+    }
+}
+
+/// Completes the settings of one server at a time, and restarts it while all others serve.
+fn restart(args: &FinishUpgradeArgs, servers: &[ServerAddresses]) -> Result<()> {
+    let (operator, runtime) = (Operator::load(&args.dir)?, session::runtime()?);
+    for server in servers {
+        let name = ssh::name(server);
+        let stopped =
+            |why: String| anyhow!("stopped at {name}: {why}; correct that, and run this again");
+        let (before, _) = runtime.block_on(health::check(&operator, STATUS_TIMEOUT));
+        restarts::trouble(operator.cluster.f, &before).map_or(Ok(()), Err).map_err(stopped)?;
+        remote::server::complete_settings(server).map_err(|why| stopped(format!("{why:#}")))?;
+        let serving =
+            restarts::await_serving(&operator, ServerId(server.id), &before, args.timeout);
+        runtime.block_on(serving).map_err(stopped)?;
+        say(&format!("Restarted {name}. All servers serve."));
+    }
+    Ok(())
+}
+
+async fn raise_level(operator: &Operator, dir: &Path, capacity: u64) -> Result<()> {
+    // The question and the restarts may have taken long.
+    let is_ready = |status: &Status| is_upgraded(status).and(large_limits::has_switched(status));
+    readiness::all_have_switched(operator, dir, is_ready).await?;
+    let service = Coordination::connect(dir, Some(0))?;
+    let raised = service.raise_level(LEVEL, capacity).await;
+    let now = raised.context("the level may not be raised; run this again")?;
+    service.close().await;
+    say(&format!("The level is {}, and the capacity {}.", now.level, mebibytes(now.capacity)));
+    Ok(())
+}
+
+/// Refuses while a server names a client that uses fixed keys.
+fn expire_keys(args: &FinishUpgradeArgs, folder: &Folder) -> Result<()> {
+    let dir = &args.dir;
+    keys::prepare(dir, None)?;
+    let operator = Operator::load(dir)?;
+    session::runtime()?.block_on(async {
+        // The steps before have used the fixed keys of client 0. Its last connection counts.
+        let _client = session::connect(dir, 0)?;
+        let noticed = async {
+            while fixed_keys::clients(&operator.query_status(STATUS_TIMEOUT).await).is_some() {
+                sleep(LOOK_EVERY).await;
+            }
+        };
+        let _ = timeout(NOTICE_PATIENCE, noticed).await;
+        anyhow::Ok(())
+    })?;
+    let ssh = !ServerId::all(folder.cluster.n()).all(|id| Folder::host_runs(&folder.paths, id));
+    keys::expire(&ExpireArgs { dir: dir.clone(), ssh, force: false, admin_key: None })?;
+    // Guests read the admin key at their start, and `cluster change` needs that.
+    if ssh {
+        restart(args, &folder.cluster.servers)?;
+    }
+    operator_folder::remind(dir);
+    Ok(())
+}

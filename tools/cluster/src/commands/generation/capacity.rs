@@ -1,0 +1,66 @@
+//! Compares the capacity with the machines of a plan (U11). Their offers go in. The first settings
+//! of a cluster that has never run come out, and warnings.
+
+use anyhow::Result;
+use cluster_folder::admin::Admin;
+use cluster_folder::cluster_text::ClusterText;
+use cluster_folder::plan_file::PlanFile;
+use cluster_folder::state::backup::Backup;
+
+use super::offer::Offer;
+use super::sealing;
+use crate::health::level::Level;
+use crate::output;
+use crate::remote::ssh;
+use crate::session::Operator;
+
+/// Fits the `settings` of a cluster that has never run to its machines.
+pub(super) fn choose(settings: &mut ClusterText, offers: &[Offer], is_vm: bool) -> Result<()> {
+    let Some(mut first) = settings.first_settings()? else { return Ok(()) };
+    let mut cluster = settings.cluster()?;
+    cluster.f = offers.len() / 2;
+    let each = offers.iter().map(|offer| Some(offer.room?.choose(&cluster, is_vm)));
+    let Some(smallest) = each.min().flatten() else {
+        output::eprint(
+            "a host runs an earlier release, so the cluster begins without a capacity; run \
+             `difato server upgrade` after the set-up",
+        );
+        return settings.replace_first_settings(None);
+    };
+    if first.automatic {
+        first.capacity = smallest;
+    }
+    settings.replace_first_settings(Some(&first))
+}
+
+/// Warns of each new machine that is too small or too old for the cluster.
+pub(super) fn warn(
+    admin: &Admin,
+    file: &PlanFile,
+    offers: &[Offer],
+    backup: Option<&Backup>,
+) -> Result<()> {
+    let new = Vec::from_iter(file.new.servers.iter().zip(offers).filter(|it| !file.stays(it.0)));
+    let capacity = match backup {
+        _ if new.is_empty() => None,
+        Some(backup) => backup.capacity(),
+        None if file.needs_seal() => {
+            let reports = sealing::query(&Operator::of_client_0(&file.old, &admin.client_0)?)?;
+            Level::of(&reports).and_then(Level::capacity)
+        }
+        None => file.first_settings().map(|first| first.capacity),
+    };
+    let Some(capacity) = capacity else { return Ok(()) };
+    for (server, offer) in new {
+        let (name, is_vm) = (ssh::name(server), file.attachment.server_settings.is_some());
+        let warning = match offer.room {
+            Some(room) => room.warning(&name, capacity, (&file.new, is_vm)),
+            None => Some(format!(
+                "{name} has an earlier release, which cannot load this cluster's state; install \
+                 this one there first"
+            )),
+        };
+        warning.inspect(|warning| output::eprint(warning));
+    }
+    Ok(())
+}

@@ -1,0 +1,107 @@
+//! Which capacity the running guests can hold (U15). The limits that they report go in.
+//!
+//! Only `f + 1` guests can refuse a capacity. So `f` liars neither block one that all correct
+//! guests can hold, nor permit one that none of them can.
+
+use coordination::limits::{MAX_CAPACITY, MIN_CAPACITY};
+use guest_replica::sizing::{Needs, guest_needs};
+use protocol::messages::Status;
+use shared_registers::cluster::Cluster;
+use shared_registers::crypto::ClusterId;
+
+use crate::health::StatusReport;
+use crate::health::counters::Counters;
+use crate::health::warnings::Warning;
+use crate::units::mebibytes;
+
+/// A capacity that a command chooses is a multiple of this.
+pub(crate) const STEP: u64 = 16 << 20;
+
+/// Rounds down to a valid capacity.
+pub(crate) fn rounded(bytes: u64) -> u64 {
+    (bytes / STEP * STEP).clamp(MIN_CAPACITY, MAX_CAPACITY)
+}
+
+/// The command that sets a capacity.
+pub(crate) fn command(size: &str) -> String {
+    format!("`difato settings --client 0 --capacity {size}`")
+}
+
+/// The end of the advice for a server that `holds` less than the capacity.
+pub(crate) fn or_lower(holds: u64, capacity: u64) -> String {
+    match rounded(holds) {
+        lower if lower < capacity => {
+            format!(", or run {} on the operator's machine", command(&mebibytes(lower)))
+        }
+        _ => String::new(),
+    }
+}
+
+/// What a guest has too little of for this capacity, as the end of a sentence.
+fn lacks(status: &Status, capacity: u64) -> Option<String> {
+    // Of a cluster's settings, only the ring counts.
+    let mut cluster = Cluster::new(ClusterId([0; 32]), 0, 1, coordination::NAME, Vec::new());
+    cluster.limits.ring_bytes = status.rings.first().map_or(0, |ring| ring.1.min(MAX_CAPACITY));
+    let Needs { memory, disk } = guest_needs(capacity, &cluster);
+    let limits = [
+        ("memory", status.memory_capacity_bytes(), memory),
+        ("disk", status.disk_limit_bytes(), disk),
+    ];
+    limits.into_iter().find_map(|(name, has, needs)| {
+        let has = has.filter(|has| (1..needs).contains(has))?;
+        Some(format!("has {} of {name}, but needs {}", mebibytes(has), mebibytes(needs)))
+    })
+}
+
+/// The largest capacity that a guest can hold, in whole MiB, if it reports its memory.
+pub(crate) fn held_by(status: &Status) -> Option<u64> {
+    status.memory_capacity_bytes().filter(|bytes| *bytes > 0)?;
+    let add =
+        |held: u64, bit: u32| held | u64::from(lacks(status, held | 1 << bit).is_none()) << bit;
+    Some((20..=MAX_CAPACITY.ilog2()).rev().fold(0, add))
+}
+
+/// A warning for each guest that cannot hold the capacity.
+pub(crate) fn warnings(reports: &[StatusReport], capacity: u64) -> Vec<Warning> {
+    let of = |(id, report): (usize, &StatusReport)| {
+        let status = report.as_ref().ok()?;
+        Some(Warning {
+            what: format!("server {id} is too small for a capacity of {}", mebibytes(capacity)),
+            advice: format!(
+                "its guest {}; enlarge its machine or that limit in server.toml, and restart it{}",
+                lacks(status, capacity)?,
+                or_lower(held_by(status)?, capacity)
+            ),
+        })
+    };
+    reports.iter().enumerate().filter_map(of).collect()
+}
+
+/// The warnings about a new capacity, or its refusal.
+pub(crate) fn judge(reports: &[StatusReport], capacity: u64) -> Result<Vec<String>, String> {
+    let small = Vec::from_iter(warnings(reports, capacity).iter().map(Warning::to_string));
+    let f = reports.len() / 2;
+    if small.len() > f {
+        return Err(format!("nothing was changed, because {}", small[0]));
+    }
+    let unchecked = (reports.iter().flatten().filter_map(held_by).count() <= f)
+        .then(|| "too few servers say whether they can hold this capacity".to_owned());
+    Ok(small.into_iter().chain(unchecked).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::health::walls::tests::reporting;
+
+    #[test]
+    fn one_liar_neither_blocks_nor_permits_a_capacity() {
+        let guest = |memory| reporting(&[("memory_capacity_bytes", memory)]);
+        let held = held_by(&guest(2 << 30)).unwrap();
+        for lie in [0, 1, u64::MAX] {
+            let reports = [2 << 30, lie, 2 << 30].map(|memory| Ok(guest(memory)));
+            assert_eq!(judge(&reports, held).unwrap().len(), usize::from(lie == 1));
+            assert!(judge(&reports, held + STEP).unwrap_err().contains("has 2048MiB of memory"));
+        }
+    }
+}

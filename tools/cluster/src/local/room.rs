@@ -1,0 +1,82 @@
+//! The memory and the free disk space of a machine, and the capacity that fits them (U11).
+
+use std::fmt;
+use std::path::Path;
+
+use coordination::limits::DEFAULT_CAPACITY;
+use guard::sandbox::machine_memory;
+use guest_replica::sizing::{self, Needs};
+use nix::sys::statvfs::statvfs;
+use shared_registers::cluster::Cluster;
+
+use crate::health::fit;
+use crate::remote::unit;
+use crate::units::mebibytes;
+
+/// A comment in a host's offer begins with this. Earlier releases would refuse a further key.
+const PREFIX: &str = "# Memory and free disk space in MiB:";
+
+/// What one server can have of its machine, in bytes.
+#[derive(Clone, Copy)]
+pub(crate) struct Room {
+    memory: u64,
+    disk: u64,
+}
+
+impl Room {
+    /// The room of each of so many servers in `dir`, which need not exist yet. What cannot be
+    /// measured is no limit.
+    pub(crate) fn here(dir: &Path, servers: usize) -> Room {
+        let of_unit = (dir == Path::new(unit::DIR)).then(unit::memory_max).flatten();
+        // The formula leaves a tenth of the machine outside the unit.
+        let of_unit = of_unit.map(|bytes| bytes.saturating_add(bytes / 9));
+        let memory = of_unit.into_iter().chain([machine_memory()]).filter(|it| *it > 0).min();
+        let disk = Path::new(".").join(dir).ancestors().find_map(|it| statvfs(it).ok());
+        let disk = disk.map(|it| it.blocks_available().saturating_mul(it.fragment_size()));
+        let [memory, disk] = [memory, disk].map(|it| it.unwrap_or(u64::MAX) / servers as u64);
+        Room { memory, disk }
+    }
+
+    /// The line that [`Room::find_in`] reads.
+    pub(crate) fn to_comment(self) -> String {
+        format!("{PREFIX} {} {}", self.memory >> 20, self.disk >> 20)
+    }
+
+    pub(crate) fn find_in(text: &str) -> Option<Room> {
+        let mut words = text.split_once(PREFIX)?.1.split_whitespace();
+        let mut next = || words.next()?.parse::<u64>().ok()?.checked_mul(1 << 20);
+        Some(Room { memory: next()?, disk: next()? })
+    }
+
+    fn holds(self, cluster: &Cluster, is_vm: bool) -> u64 {
+        sizing::capacity_for(Needs { memory: self.memory, disk: self.disk }, cluster, is_vm)
+    }
+
+    /// The default capacity, or less if that does not fit.
+    pub(crate) fn choose(self, cluster: &Cluster, is_vm: bool) -> u64 {
+        fit::rounded(self.holds(cluster, is_vm)).min(DEFAULT_CAPACITY)
+    }
+
+    /// The warning if `who`, which has this room, is too small for the capacity.
+    pub(crate) fn warning(
+        self,
+        who: &str,
+        capacity: u64,
+        (cluster, is_vm): (&Cluster, bool),
+    ) -> Option<String> {
+        let holds = Some(self.holds(cluster, is_vm)).filter(|holds| *holds < capacity)?;
+        let Needs { memory, disk } = sizing::needs(capacity, cluster, is_vm);
+        Some(format!(
+            "{who} has {self}, but a capacity of {} needs {}; enlarge the machine{}",
+            mebibytes(capacity),
+            Room { memory, disk },
+            fit::or_lower(holds, capacity)
+        ))
+    }
+}
+
+impl fmt::Display for Room {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of memory and {} on disk", mebibytes(self.memory), mebibytes(self.disk))
+    }
+}
