@@ -92,6 +92,23 @@ tests:
           - {labels: '{alertname="DifatoGuestMemoryNearlyFull", server="0"}', value: 1}
           - {labels: '{alertname="DifatoGuestDiskNearlyFull", server="1"}', value: 1}
 
+  - name: a capacity, which one server cannot hold
+    interval: 1m
+    input_series:
+      - {series: 'up{job="difato"}', values: 1x20}
+      - {series: 'difato_service_capacity_bytes', values: 60x20}
+      - {series: 'difato_cluster_small_servers', values: 1x20}
+      - {series: 'difato_guest_memory_bytes{server="0"}', values: 90x20}
+      - {series: 'difato_guest_memory_limit_bytes{server="0"}', values: 100x20}
+      - {series: 'difato_guest_memory_bytes{server="1"}', values: 90x20}
+      - {series: 'difato_guest_memory_limit_bytes{server="1"}', values: 92x20}
+    promql_expr_test:
+      - expr: count by (alertname, server) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="DifatoServerTooSmall"}', value: 1}
+          - {labels: '{alertname="DifatoGuestMemoryNearlyFull", server="1"}', value: 1}
+
   - name: no exporter
     interval: 1m
     input_series:

@@ -96,7 +96,10 @@ groups:
           description: Requests may time out. Check the disk, and what else writes to it.
 
       - alert: DifatoGuestMemoryNearlyFull
-        expr: difato_guest_memory_bytes / (difato_guest_memory_limit_bytes > 0) >= 0.8
+        expr: >-
+          difato_guest_memory_bytes / (difato_guest_memory_limit_bytes > 0) >= 0.95
+          or (difato_guest_memory_bytes / (difato_guest_memory_limit_bytes > 0) >= 0.8
+          unless ignoring (server) difato_service_capacity_bytes)
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -106,7 +109,10 @@ groups:
             Raise `memory` in server.toml, and restart one server at a time.
 
       - alert: DifatoGuestDiskNearlyFull
-        expr: difato_guest_disk_bytes / (difato_guest_disk_limit_bytes > 0) >= 0.8
+        expr: >-
+          difato_guest_disk_bytes / (difato_guest_disk_limit_bytes > 0) >= 0.95
+          or (difato_guest_disk_bytes / (difato_guest_disk_limit_bytes > 0) >= 0.8
+          unless ignoring (server) difato_service_capacity_bytes)
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -145,7 +151,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The coordination service is {{ $value | humanizePercentage }} full.
-          description: Its limit is fixed. Delete entries or spaces.
+          description: Delete entries, or run `difato settings --client 0 --capacity SIZE`.
+
+      - alert: DifatoServerTooSmall
+        expr: difato_cluster_small_servers > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A server cannot hold the capacity of the coordination service.
+          description: Clients can exhaust its memory or disk. `difato status` names the remedy.
 
       - alert: DifatoStateDiffers
         expr: >-

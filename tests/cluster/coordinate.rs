@@ -4,6 +4,7 @@
 //! in a space of its own.
 
 mod bad_days;
+mod capacity;
 mod entries;
 mod errors;
 mod hidden;

@@ -2,6 +2,7 @@
 //! scripts stand in for `ssh`, `sudo`, `systemctl` and `dpkg`.
 
 mod bundles;
+mod finish_upgrade;
 mod generations;
 mod operating;
 

@@ -159,6 +159,26 @@ fn a_cluster_of_937869b_has_the_same_entries_with_large_limits() {
     assert!(expected.ends_with(&read), "{read}");
 }
 
+#[test]
+fn a_trial_of_937869b_finishes_its_upgrade_by_the_printed_steps() {
+    let _permit = Permit::wait();
+    let folder = stored_cluster("data-937869b.tar.zst");
+    let finish = || {
+        let running = up(&folder);
+        let said = members::run(&folder.dir, "cluster finish-upgrade --yes");
+        interrupt(running);
+        said
+    };
+    members::fails(finish(), "--ring-bytes 64MiB");
+    restore(&folder, &[&back_up(&folder, "backup").0, "--ring-bytes", "64MiB"]);
+    let said = finish();
+    assert!(said.code == Some(1) && said.stdout.contains("difato cluster up"), "{said}");
+    assert!(finish().done().contains("The level is 1"));
+    let expected = std::fs::read_to_string(released("expected-937869b.txt")).unwrap();
+    let read = read_coordination_state(&folder, "restored");
+    assert!(expected.ends_with(&read), "{read}");
+}
+
 /// That release may have restored its backup before, and the cluster may have run on since.
 #[test]
 fn tokens_after_a_backup_of_format_1_follow_the_microseconds_since_1970() {
@@ -224,11 +244,18 @@ fn the_servers_of_b4d88ef_and_their_backup_open_whole() {
     run("difato client install --dir app client.bundle");
     let mut servers = start("s");
     servers.iter_mut().for_each(|server| await_line(server, "is ready"));
-    let mut read = run(&format!(
+    let read_all = format!(
         r#"echo == servers {READ_B4D88EF}
         echo "history: $(etcd_get bytes:/changed --revision 33)"
         echo "client of the first generation: $(difato get --dir app greeting)""#
-    ));
+    );
+    let mut read = run(&read_all);
+    let finished = until_ok("all servers have caught up", || {
+        let said = script(&folder, "difato cluster finish-upgrade --dir c --yes").run();
+        if said.code == Some(0) { Ok(said.stdout) } else { Err(said.to_string()) }
+    });
+    assert!(finished.contains("The level is 1") && !finished.contains("ssh"), "{finished}");
+    assert_eq!(run(&read_all), read);
     drop(servers.map(stop));
 
     run("for id in 0 1 2; do

@@ -125,6 +125,12 @@ released() {
     run_printed save-keys
     expect 'all that a restore needs' operator 'difato backup --check monday.backup --keys cluster.keys'
     expect '' operator 'difato client export --dir c --id 1 --to app'
+
+    say "its upgrade is finished"
+    expect 'difato cluster finish-upgrade' operator 'difato status --dir c'
+    expect 'The level is 1' page 'Finish the upgrade'
+    expect 'The upgrade is finished' operator 'difato cluster finish-upgrade --dir c'
+    has_released_data
     lose_a_machine
 
     say "five servers"

@@ -37,9 +37,9 @@ fn assert_has_large(shell: &Shell, byte: u8) {
 }
 
 #[test]
-fn a_new_cluster_has_large_limits_and_so_has_its_restored_backup() {
+fn a_cluster_at_level_0_has_large_limits_and_so_has_its_restored_backup() {
     let _permit = Permit::wait();
-    let folder = builder().init();
+    let folder = builder().level_0().init();
     fs::write(folder.paths().server_toml(), "wall = \"sandbox\"\nmemory = \"2GiB\"\n").unwrap();
     let (running, etcd) = (up(&folder), shell(&folder, "etcd"));
     let shown = etcd.json("space show etcd");

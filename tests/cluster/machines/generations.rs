@@ -4,6 +4,7 @@ mod bad_days;
 mod disasters;
 mod lagging;
 mod serving;
+mod small_machines;
 mod steps;
 mod watchers;
 

@@ -117,7 +117,17 @@ fn upgrade(site: &Site, servers: &mut [Option<Running>], broken: Option<usize>) 
     let timeout = if broken.is_some() { "1s" } else { "1m" };
     let command =
         format!("exec difato server upgrade --dir c 'new $(one).deb' --timeout {timeout}");
-    let mut upgrade = site.script(&command).spawn();
+    with_restarts(site, &command, servers, broken)
+}
+
+/// The same for any command that restarts each server at most once.
+pub(super) fn with_restarts(
+    site: &Site,
+    command: &str,
+    servers: &mut [Option<Running>],
+    broken: Option<usize>,
+) -> CommandOutput {
+    let mut upgrade = site.script(command).spawn();
     for (id, server) in servers.iter_mut().enumerate() {
         let request = site.file(&format!("{}.restart", site.machines[id]));
         until("a restart or the end", || request.exists() || upgrade.has_ended());

@@ -20,11 +20,14 @@ fn old() -> String {
     std::env::var("DIFATO_B4D88EF").expect("DIFATO_B4D88EF names the command of that release")
 }
 
-/// A cluster with the defaults of this program.
+/// A cluster with the defaults of this program, at level 0.
 fn made_by(program: &str) -> Folder {
     let folder = Folder::existing(DIFATO, tempfile::tempdir().unwrap(), "c");
     let init = ["cluster", "init", path(&folder.dir), "--application", "coordination"];
-    CommandLine::new(program, init).run().done();
+    CommandLine::new(program, init)
+        .args((program == DIFATO).then_some("--older-servers"))
+        .run()
+        .done();
     folder.move_to_own_addresses();
     folder
 }
@@ -69,6 +72,9 @@ fn assert_they_work_together(folder: &Folder, programs: [&str; 3]) {
     let _permit = Permit::wait();
     let servers = start(folder, programs, "--rejuvenate 1m");
     write_and_read(folder, "first");
+    await_healthy(folder);
+    let refused = command(DIFATO, folder, "cluster finish-upgrade --yes").run();
+    assert!(refused.code == Some(2) && refused.stderr.contains("an earlier release"), "{refused}");
     // So each release takes over from the other.
     let mut was_deposed = [false; 3];
     eventually("each server has led, and has lost the lead", || {

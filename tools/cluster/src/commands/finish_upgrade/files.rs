@@ -30,6 +30,8 @@ pub(super) fn has_low_payload(cluster: &Cluster) -> bool {
 fn can_get_sandbox(folder: &Folder) -> bool {
     folder.cluster.application == coordination::NAME
         && folder.servers().any(|id| running_wall(&folder.paths, id) == Some(Wall::None))
+        // Only a virtual machine has a disk without a wall in `server.toml`.
+        && !folder.servers().any(|id| folder.paths.snapshot_disk(id).exists())
         && check_kernel().is_ok()
 }
 
