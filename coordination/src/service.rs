@@ -45,11 +45,13 @@ mod waits;
 mod watches;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use protocol::application::{
     Application, ClientId, Delivered, Footprint, Malformed, Micros, OrderNumber, Query,
 };
+use protocol::snapshot::Part;
 use serde::{Deserialize, Serialize};
 
 use self::budget::Budget;
@@ -384,6 +386,14 @@ impl Application for Service {
 
     fn footprint(&self) -> Option<Footprint> {
         Some(Footprint::new(self.measure().all(), self.capacity()))
+    }
+
+    fn keep_parts(&mut self, parts: Vec<Arc<Part>>) -> Vec<Arc<Part>> {
+        self.store.keep_parts(parts)
+    }
+
+    fn replaced_bytes(&self) -> u64 {
+        self.store.replaced
     }
 
     fn waits_for_lease_clock(&self) -> bool {

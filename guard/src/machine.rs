@@ -24,7 +24,8 @@ use shared_registers::ids::ServerId;
 
 /// Names the image for the processes of a machine on its host.
 pub const IMAGE_VARIABLE: &str = "DIFATO_MACHINE_IMAGE";
-/// Tells the guest in a machine its memory, its tick in milliseconds, and 1 if it is emulated.
+/// Tells the guest in a machine its memory, its tick in milliseconds, 1 if it is emulated, and the
+/// ceiling of its memory.
 pub const INIT_VARIABLE: &str = "DIFATO_MACHINE";
 /// As [`HELLO`](crate::sandbox::HELLO), of a program that prepares a machine.
 pub const HELLO: u8 = 2;

@@ -46,13 +46,27 @@ pub enum Request {
     Link(ServerId),
     /// A relay's end of its machine's port (X2).
     Port,
+    /// No descriptor. The answer's size is the most memory that any later guest gets (U15).
+    Ceiling,
 }
 
 /// Requests other than links are numbered in this order. A guard may start the guest of a later
 /// release, so the numbers stay.
-const NUMBERED: [Request; 10] = {
+const NUMBERED: [Request; 11] = {
     use Request::*;
-    [Configuration, Keys, ReadFile, WriteFile, Disk, Listener, Doorbell, Memory, Tick, Port]
+    [
+        Configuration,
+        Keys,
+        ReadFile,
+        WriteFile,
+        Disk,
+        Listener,
+        Doorbell,
+        Memory,
+        Tick,
+        Port,
+        Ceiling,
+    ]
 };
 /// A link's byte is this plus the server's id.
 const LINKS: u8 = 128;

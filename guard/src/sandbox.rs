@@ -34,7 +34,7 @@ use crate::process::Process;
 use crate::{Level, Log};
 pub use broker::ANSWER_WORDS;
 use broker::{Broker, Grants};
-pub use lock::{check_kernel, drop_rights, lock};
+pub use lock::{check_kernel, drop_rights, lock, lock_with_holes};
 pub(crate) use sizes::Limits;
 pub use sizes::machine_memory;
 
@@ -124,13 +124,14 @@ impl Sandbox {
         };
         drop(process);
         self.trim_write_file();
-        let mut limits = Limits::choose(&self, state, &mut |line| log(Level::Warn, line));
+        let mut limits =
+            Limits::choose(&self, (state, machine.is_some()), &mut |line| log(Level::Warn, line));
         let ((output, input), mut port) = (pipe()?, None);
         if let Some(machine) = machine {
-            let run = Run::new((machine, &self), launch, (limits.for_machine(&self), tick), &input);
+            let run = Run::new((machine, &self), launch, (limits, tick), &input);
             let (run, relays) = run.map_err(GuardError::system("prepare the machine"))?;
             (walled.machine, port) = (Some(run), Some(relays));
-            limits = Limits { memory: RELAY_MEMORY, disk: 0 };
+            limits = Limits { memory: RELAY_MEMORY, ..Limits::default() };
         } else if self.disk_bytes() < limits.disk {
             walled.disk_full = limits.disk;
         }
@@ -150,12 +151,13 @@ impl Sandbox {
     ) -> Result<(Process, UnixStream), GuardError> {
         let geometry = self.cluster.geometry(self.me);
         let registers = geometry.read_file_bytes() + geometry.write_file_bytes();
-        let Limits { memory, disk } = limits.unwrap_or(Limits { memory: u64::MAX, disk: u64::MAX });
+        let (memory, disk) = limits.map_or((u64::MAX, u64::MAX), |it| (it.memory, it.disk));
         let tie = Tie::Sandboxed { address_space: memory.saturating_add(registers), file: disk };
         let spawn = || -> io::Result<_> {
             let (control, theirs) = UnixStream::pair()?;
             let mut command = tied(&launch.command, tie);
-            command.args(["--sandbox", step]).env_clear();
+            // Each further arena would take 64 MiB of the address space.
+            command.args(["--sandbox", step]).env_clear().env("MALLOC_ARENA_MAX", "1");
             command.envs(std::env::var_os("DIFATO_LOG").map(|level| ("DIFATO_LOG", level)));
             command.envs(machine.map(|machine| (IMAGE_VARIABLE, &machine.image)));
             command.stdin(OwnedFd::from(theirs)).stdout(log.try_clone()?).stderr(log.try_clone()?);

@@ -7,10 +7,12 @@
 use std::fmt;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::compiler_fence;
 
 use protocol::application::{Application, Bytes, Delivered, Footprint, Malformed, Query};
+use protocol::snapshot::Part;
 use shared_registers::ids::{ClientId, Micros, OrderNumber};
 use shared_registers::limits::MAX_CLIENTS;
 use shared_registers::words::WordsMut;
@@ -160,6 +162,14 @@ impl<W: WordsMut + Send> Application for Noting<W> {
 
     fn footprint(&self) -> Option<Footprint> {
         self.inner.footprint()
+    }
+
+    fn keep_parts(&mut self, parts: Vec<Arc<Part>>) -> Vec<Arc<Part>> {
+        self.inner.keep_parts(parts)
+    }
+
+    fn replaced_bytes(&self) -> u64 {
+        self.inner.replaced_bytes()
     }
 
     fn take_clients_with_news(&mut self) -> Vec<ClientId> {

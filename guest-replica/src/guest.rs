@@ -204,6 +204,9 @@ fn run_once(
         move || Box::new(Noting { inner: application(), header: header.clone() }) as _;
     let mut core = port::start(setup.config(), Box::new(application), &registers.files);
     core.tick_every(setup.tick);
+    if observed.crash.is_some() {
+        core.replay_cautiously();
+    }
     let mut connections = Connections::new(setup.endpoint(), setup.keys(), Bounds::default());
     connections.succession = setup.succession();
     connections.has_news_by_lane = core.has_news_by_lane();
@@ -497,6 +500,7 @@ impl Guest<'_> {
         if due {
             self.log_transfer(now);
             let fetched = self.core.transfer().map_or(0, |(progress, _)| progress.bytes.1);
+            self.observed.wall.on_footprint(now, self.core.replica().and_then(Replica::footprint));
             self.is_outgrown = self.observed.wall.is_outgrown(now, &self.store, fetched);
             self.registers.drain_bell(now, &mut self.counters);
         }

@@ -166,6 +166,14 @@ pub(crate) const OUTGROWN_TURN: Micros = Micros::from_ms(2_000);
 pub(crate) const BYTES_LOADED_PER_US: u64 = 50;
 /// How often a sandboxed guest reads its use of memory.
 pub(crate) const MEMORY_LOOK_EVERY: Micros = Micros::from_ms(1_000);
+/// U16: how often freed memory goes back to the system, after the state has shrunk.
+pub(crate) const RELEASE_EVERY: Micros = Micros::from_ms(3_000);
+/// U16: for how long. Snapshots let go of their memory later than the application.
+pub(crate) const RELEASE_FOR: Micros = Micros::from_ms(60_000);
+/// U16: the time from the deletion of a snapshot until its blocks go back to the file system.
+pub(crate) const TRIM_AFTER_MS: u64 = 5_000;
+/// U16: they stay if they are less than one of so many parts of the disk's blocks.
+pub(crate) const TRIMMED_PART: u64 = 8;
 /// After this time without its reply, a timed request makes room for another.
 pub(crate) const LONGEST_TIMED: Micros = Micros::from_ms(5_000);
 /// Q7: the share of its time that a guest gives to executing queries.

@@ -12,9 +12,10 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 
 use guard::machine::IMAGE_VARIABLE;
 pub use guard::sandbox::Step;
-use guard::sandbox::{HELLO, REPLACE_ME, drop_rights, lock};
+use guard::sandbox::{HELLO, REPLACE_ME, drop_rights, lock, lock_with_holes};
 use protocol::application::Application;
-use shared_registers::cluster::names;
+use shared_registers::cluster::{Cluster, Paths, names};
+use shared_registers::ids::ServerId;
 use shared_registers::words::explain_bus_errors;
 
 use crate::error::GuestError;
@@ -78,9 +79,11 @@ fn run_step(options: &Options, step: Step, own: Option<Factory>) -> Result<(), G
     }
     let stop = signals()?;
     allow_connections();
+    let geometry = Cluster::load(&Paths::new(&options.dir))?.geometry(ServerId(options.id));
     drop_rights().map_err(GuestError::system("give up this process's rights"))?;
     let resources = Resources::new()?;
-    lock().map_err(GuestError::system("lock this process into the sandbox"))?;
+    lock_with_holes(geometry.write_file_bytes())
+        .map_err(GuestError::system("lock this process into the sandbox"))?;
     let setup = Setup::from_supply(options, Supply::Guard(control))?;
     if guest::run_locked(&setup, application(&setup)?, stop, resources)? {
         std::process::exit(REPLACE_ME.into());

@@ -183,7 +183,8 @@ impl Setup {
         let disk = self.supply.file(Request::Disk);
         let (file, opened) =
             disk.map_err(|source| GuestError::Store { path: path.clone(), source })?;
-        Store::on_disk(path, (file, opened.size), n, writer)
+        let holes_from = self.cluster.geometry(self.me).write_file_bytes();
+        Store::on_disk(path, (file, opened.size), holes_from, n, writer)
     }
 
     /// The core's configuration.

@@ -4,6 +4,7 @@
 use guard::limits::{
     BASE_DISK, BASE_MEMORY, GUEST_PERCENT, HOST_MEMORY, MACHINE_MEMORY, STATE_FACTOR,
 };
+use protocol::limits::pinned_bytes;
 use shared_registers::cluster::Cluster;
 use shared_registers::ids::ServerId;
 
@@ -29,7 +30,7 @@ pub fn guest_needs(capacity: u64, cluster: &Cluster) -> Needs {
     // A snapshot also holds replies and messages.
     let snapshot = capacity + cluster.limits.ring_bytes / 4;
     Needs {
-        memory: capacity + capacity / 4 + (capacity / 4).min(256 << 20) + BASE_MEMORY,
+        memory: capacity + capacity / 4 + pinned_bytes(capacity) + BASE_MEMORY,
         disk: STATE_FACTOR * snapshot + BASE_DISK,
     }
 }

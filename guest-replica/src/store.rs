@@ -112,7 +112,7 @@ impl Store {
             (Arc::new(Folder::new(path)), true)
         } else {
             let file = File::options().read(true).write(true).open(path).map_err(failed)?;
-            (Arc::new(Disk::on(file, u64::MAX)), true)
+            (Arc::new(Disk::on(file, u64::MAX).with_holes(0)), true)
         };
         Store::with(path, files, has_owner.then(|| Owner::of(Folder::new(folder))), n, writer)
     }
@@ -121,10 +121,17 @@ impl Store {
     pub(crate) fn on_disk(
         path: &Path,
         (file, bytes): (File, u64),
+        holes_from: u64,
         n: usize,
         writer: Writer,
     ) -> Result<Store, GuestError> {
-        let store = Store::with(path, Arc::new(Disk::on(file, bytes)), None, n, writer)?;
+        let store = Store::with(
+            path,
+            Arc::new(Disk::on(file, bytes).with_holes(holes_from)),
+            None,
+            n,
+            writer,
+        )?;
         Ok(Store { can_outgrow: true, ..store })
     }
 
@@ -177,6 +184,13 @@ impl Store {
         self.newest_bytes = snapshot.bytes();
         self.writer.shared.wanted().snapshot = Some(snapshot);
         self.writer.shared.work_ready.notify_one();
+    }
+
+    /// Gives up the snapshots that are not written yet, so that they pin no outdated state (U14).
+    pub(crate) fn abandon(&self) {
+        let mut wanted = self.writer.shared.wanted();
+        wanted.snapshot = None;
+        self.writer.shared.abandoned.store(true, Ordering::Relaxed);
     }
 
     /// Records that the application `name` owns the state. If requests were delivered before an

@@ -5,10 +5,13 @@
 
 mod kv;
 
+use std::sync::Arc;
+
 pub use bytes::Bytes;
 pub use shared_registers::codec::Malformed;
 pub use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber};
 
+use crate::snapshot::Part;
 pub use kv::KeyValue;
 
 /// A delivered message.
@@ -135,6 +138,19 @@ pub trait Application: Send {
     /// The size of the state, if the application measures it. It must be quick.
     fn footprint(&self) -> Option<Footprint> {
         None
+    }
+
+    /// Offers the hashed chunks of the last snapshot or restore, in their order. An application
+    /// with a capacity keeps each as long as the chunk is in its state (U14). It returns the others,
+    /// which stay in memory until the next snapshot.
+    fn keep_parts(&mut self, parts: Vec<Arc<Part>>) -> Vec<Arc<Part>> {
+        parts
+    }
+
+    /// The bytes of all [kept parts](Self::keep_parts) that it has dropped. This is no part of the
+    /// state. It must be quick.
+    fn replaced_bytes(&self) -> u64 {
+        0
     }
 
     /// Returns the clients whose [number](Self::news) has changed since the last call. Called after

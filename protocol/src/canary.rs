@@ -378,6 +378,14 @@ canaries! {
     U13PerRequest,
     /// U13: a batch that only deletes is refused while the service is full.
     U13RefusesDelete,
+    /// U14: a stored snapshot stays in memory.
+    U14Pins,
+    /// U14: requests never wait for the store.
+    U14NoPause,
+    /// U16: a state that has shrunk gets no checkpoint.
+    U16Never,
+    /// U16: it gets one however young the term is.
+    U16AtOnce,
 }
 
 #[cfg(not(feature = "canaries"))]

@@ -45,6 +45,7 @@
 //! | U1-U3 | end a useless term | `replica/rejoining`, `replica/suspicion` |
 //! | U4, U5 | show that the guest lives | `replica/beats`, `guest/acting` |
 //! | U7, U8 | check the state | `replica/digests`, `replica/scrubbing` |
+//! | U14, U16 | spare memory and disk | `replica/checkpoints/pins`, `replica/shrinking` |
 //! | N1 | send news | `replica/news`, `guest/answers` |
 //! | N3 | keep the order private | `guest/answers` |
 //! | Q2, Q4 | answer queries | `guest/queries`, `replica/answers` |
@@ -174,6 +175,7 @@ pub struct Guest<'a> {
     ticks: TickSettings,
     /// U5: when the guest last decided whether to raise its wait word.
     wait_checked: Option<Micros>,
+    replays_cautiously: bool,
     counters: Counters,
     /// The checkpoint of the last [`Action::Settle`].
     settled: Option<(Term, Batch)>,
@@ -214,6 +216,7 @@ impl<'a> Guest<'a> {
             pulse: Pulse::default(),
             ticks: TickSettings::default(),
             wait_checked: None,
+            replays_cautiously: false,
             counters: Counters::default(),
             settled: None,
             settling: None,
@@ -223,6 +226,15 @@ impl<'a> Guest<'a> {
     /// L3: lets an idle cluster write records this often, so that guards see which guests work.
     pub fn tick_every(&mut self, period: Option<Micros>) {
         self.ticks.for_guard = period;
+    }
+
+    /// U14: lets no snapshot pin memory while old records are replayed. Call this if earlier guests
+    /// have ended in a request, since a single one may replace much of the state.
+    pub fn replay_cautiously(&mut self) {
+        self.replays_cautiously = true;
+        if let Core::Replica { replica, .. } = &mut self.core {
+            replica.replay_cautiously();
+        }
     }
 
     /// Flips a bit of the state, for the simulator to test U8.
@@ -266,7 +278,7 @@ impl<'a> Guest<'a> {
                     catch_up.on_lost(now, source);
                 }
             }
-            Event::Stored(checkpoint) => self.claims.on_stored(checkpoint),
+            Event::Stored(checkpoint) => self.on_stored(checkpoint),
             Event::Loaded(digest, bytes) => {
                 if let Core::CatchingUp(catch_up) = &mut self.core {
                     catch_up.on_loaded(digest, bytes, out);
@@ -361,6 +373,7 @@ impl<'a> Guest<'a> {
     /// all.
     pub fn wanted(&self) -> News {
         match &self.core {
+            Core::Replica { replica, .. } if replica.is_paused() => News::ELSE,
             Core::Replica { replica, active: true } if self.frames.is_empty() => replica.wanted(),
             Core::Replica { .. } | Core::CatchingUp(_) => News::ALL,
         }
@@ -369,6 +382,7 @@ impl<'a> Guest<'a> {
     /// When the next [`Event::Idle`] is due. A replica that may not act yet has no deadline.
     pub fn next_deadline(&self) -> Option<Micros> {
         match &self.core {
+            Core::Replica { replica, .. } if replica.is_paused() => None,
             Core::Replica { replica, active: true } => {
                 let (news, sync) = (replica.news_deadline(), self.held.next_deadline());
                 // R6: a replica that may not act would leave its deadline in the past.

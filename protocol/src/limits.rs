@@ -345,6 +345,20 @@ pub(crate) const SCRUB_EVERY: Micros = Micros::from_ms(60_000);
 pub(crate) const SCRUB_BYTES_PER_US: u64 = 50;
 /// U8: the bytes that are hashed between two requests. The bodies of one part may exceed it.
 pub(crate) const SCRUB_STEP_BYTES: usize = 512 << 10;
+/// U14: the replaced bytes that snapshots may pin, give or take one request.
+pub fn pinned_bytes(capacity: u64) -> u64 {
+    (capacity / 4).min(256 << 20)
+}
+/// U14: a larger snapshot of a restored cluster is dropped before its backlog runs.
+pub(crate) const PINNED_BY_BACKLOG: u64 = 8 << 20;
+/// U16: a state has shrunk if it has lost one of so many parts.
+pub const SHRUNK_PART: u64 = 4;
+/// U16: it must also have lost this much.
+pub const SHRUNK_BYTES: u64 = 4 << 20;
+/// U16: how long a replica then waits for a checkpoint that comes anyway.
+pub(crate) const SHRUNK_FOR: Micros = Micros::from_ms(3_000);
+/// U16: no younger term ends for this reason, except the first.
+pub(crate) const SHRUNK_AGE: Micros = Micros::from_ms(30_000);
 
 /// Q1: the longest payload of a query. A longer read is ordered.
 pub const MAX_QUERY_BYTES: usize = 64 << 10;

@@ -16,7 +16,7 @@
 //! | `sealing` | ends the generation | G3 |
 //! | `probation` | decides which clients must sign | section 7 |
 //! | `reading` | reads records and executes deliveries | V0, C2, P5, L2 |
-//! | `checkpoints` | takes snapshots, claims and prunes | section 6 |
+//! | `checkpoints` | takes snapshots, claims and prunes | section 6, U14 |
 //! | `frames` | tracks frames in flight and handles drops | R1, P8 |
 //! | `sequencing` | builds batches and openings | P1, P4 |
 //! | `room` | reserves space in the own ring | R7 |
@@ -28,6 +28,7 @@
 //! | `beats` | shows guards that this guest works | U4 |
 //! | `digests` | compares the state with the others' | U7 |
 //! | `scrubbing` | finds damage in memory | U8 |
+//! | `shrinking` | ends a term for a smaller checkpoint | U16 |
 //! | `queues` | reports the sizes of collections | |
 
 mod answers;
@@ -48,6 +49,7 @@ mod room;
 mod scrubbing;
 mod sealing;
 mod sequencing;
+mod shrinking;
 mod suspicion;
 mod ticks;
 mod window_excuse;
@@ -59,7 +61,7 @@ use shared_registers::ids::{Batch, Micros, OrderId, OrderNumber, ServerId, Term}
 use shared_registers::record::{Accept, Body, Change, Reason, Record, Stamp, Vote};
 use shared_registers::words::News;
 
-use crate::application::Application;
+use crate::application::{Application, Footprint};
 use crate::canary::{Canary, broken};
 use crate::guest::Action;
 use crate::guest::registers::{DropNotice, HostHint};
@@ -209,6 +211,9 @@ pub struct Replica {
     rejoining: rejoining::Rejoining,
     digests: digests::Digests,
     scrubbing: scrubbing::Scrubbing,
+    shrinking: shrinking::Shrinking,
+    /// U14: the batch whose next request waits for the store.
+    paused: Option<reading::Running>,
     /// When the last beat was written, or the replica first acted.
     beat_at: Option<Micros>,
     state_fault: Option<StateFault>,
@@ -262,6 +267,8 @@ impl Replica {
             rejoining: rejoining::Rejoining::default(),
             digests: digests::Digests::new(config.n),
             scrubbing: scrubbing::Scrubbing::default(),
+            shrinking: shrinking::Shrinking::default(),
+            paused: None,
             beat_at: None,
             state_fault: None,
             has_started: false,
@@ -303,11 +310,11 @@ impl Replica {
 
     /// Whether a record may be passed in now (V0). If not, other streams must be read first.
     pub fn can_read(&self, stamp: &Stamp) -> bool {
-        self.reader.can_read(stamp)
+        !self.is_paused() && self.reader.can_read(stamp)
     }
 
     fn act(&mut self, now: Micros, out: &mut Vec<Action>) {
-        if self.frames.on_hold(now) {
+        if self.is_paused() || self.frames.on_hold(now) {
             return;
         }
         let window_full = self.window_full();
@@ -330,7 +337,9 @@ impl Replica {
             }
             return;
         }
-        let follows = self.deserted == Some(self.term) || self.is_rejoin_due(now);
+        let follows = self.deserted == Some(self.term)
+            || self.is_rejoin_due(now)
+            || self.wants_smaller_checkpoint(now);
         if let Some(reason) = self.suspects(now).or(follows.then_some(Reason::Follow)) {
             self.write_change(self.term, reason, out);
             return self.ask_to_sign(out);
@@ -501,6 +510,11 @@ impl Replica {
     /// The total number of requests added to the pool.
     pub fn orders_taken(&self) -> u64 {
         self.counters.orders_taken
+    }
+
+    /// See [`Application::footprint`].
+    pub fn footprint(&self) -> Option<Footprint> {
+        self.application.footprint()
     }
 
     /// See [`Application::gauges`].

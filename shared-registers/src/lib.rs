@@ -26,6 +26,7 @@
 //! | [`cluster`] | `cluster.toml`, key files, and their paths |
 //! | [`advice`] | what logs and `difato status` both tell the operator |
 //! | [`lines`] | non-blocking log output |
+//! | [`memory`] | gives memory back to the system |
 //! | [`canary`] | rules broken on purpose, in the simulator alone |
 
 pub mod advice;
@@ -42,6 +43,7 @@ pub mod layout;
 pub mod limits;
 pub mod lines;
 pub mod link;
+pub mod memory;
 pub mod order;
 pub mod record;
 pub mod ticket;

@@ -11,9 +11,11 @@
 //! ```
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use protocol::canary::{Canary, broken};
+use protocol::snapshot::Part;
 use serde::{Deserialize, Serialize};
 
 use crate::codec;
@@ -45,6 +47,8 @@ struct Segment<Data> {
     removed: Vec<u8>,
     /// Bytes of the items that are not removed, with their headers.
     live: usize,
+    /// `data` with its digest, once it was in a snapshot.
+    part: Option<Arc<Part>>,
 }
 
 /// The item at the start of `data`.
@@ -66,7 +70,8 @@ impl<Data: AsRef<[u8]>> Segment<Data> {
         }
         let first = parse(data.as_ref()).map_or(0, |(id, _)| id);
         let removed = removed.to_vec();
-        let segment = Segment { data, first, has_gaps: true, offsets, removed, live: 0 };
+        let segment =
+            Segment { data, first, has_gaps: true, offsets, removed, live: 0, part: None };
         let has_gaps = segment.ids().zip(0..).any(|(id, index)| id.wrapping_sub(first) != index);
         let live = segment.items().map(|(_, item)| HEADER_BYTES + item.len()).sum();
         Some(Segment { has_gaps, live, ..segment })
@@ -134,9 +139,17 @@ impl Segment<Vec<u8>> {
     }
 
     fn sealed(self) -> Segment<Bytes> {
-        let Segment { data, first, has_gaps, mut offsets, removed, live } = self;
+        let Segment { data, first, has_gaps, mut offsets, removed, live, part } = self;
         offsets.shrink_to_fit();
-        Segment { data: data.into_boxed_slice().into(), first, has_gaps, offsets, removed, live }
+        Segment {
+            data: data.into_boxed_slice().into(),
+            first,
+            has_gaps,
+            offsets,
+            removed,
+            live,
+            part,
+        }
     }
 }
 
@@ -153,6 +166,8 @@ pub(super) struct Store {
     /// The part of `live` that only histories need. Their spaces keep it up to date.
     pub(super) history: u64,
     is_large: bool,
+    /// The bytes of rewritten segments that were in a snapshot. It differs by server.
+    pub(super) replaced: u64,
 }
 
 impl Store {
@@ -166,6 +181,7 @@ impl Store {
             segment_bytes,
             history: 0,
             is_large: false,
+            replaced: 0,
         }
     }
 
@@ -272,6 +288,7 @@ impl Store {
         let mut merged = Segment { data: Vec::with_capacity(bytes), ..Segment::default() };
         for source in sources.iter().filter_map(|id| self.sealed.remove(id)) {
             self.all -= (source.data.len() - source.live) as u64;
+            self.replaced += source.part.as_ref().map_or(0, |part| part.entry().size);
             for (id, item) in source.items() {
                 merged.push(id, |out| out.extend_from_slice(item));
             }
@@ -293,6 +310,14 @@ impl Store {
         let removed = removed.chain([&self.open.removed]).map(|bits| bits.clone().into()).collect();
         let sealed = self.sealed.values().map(|segment| segment.data.clone());
         (Layout { next: self.next, removed }, &self.open.data, sealed)
+    }
+
+    /// Takes the last parts of a snapshot, which are the sealed segments.
+    pub(super) fn keep_parts(&mut self, mut parts: Vec<Arc<Part>>) -> Vec<Arc<Part>> {
+        for segment in self.sealed.values_mut().rev() {
+            segment.part = parts.pop_if(|part| part.head().as_ptr() == segment.data.as_ptr());
+        }
+        parts
     }
 
     pub(super) fn restore(

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use nix::libc::*;
 use seccompiler::SeccompCmpArgLen::{Dword, Qword};
-use seccompiler::SeccompCmpOp::{Eq, MaskedEq};
+use seccompiler::SeccompCmpOp::{Eq, Ge, MaskedEq};
 use seccompiler::{
     BackendError, BpfProgram, SeccompAction, SeccompCondition, SeccompFilter, SeccompRule,
     TargetArch,
@@ -30,7 +30,8 @@ const CALLS: &[c_long] = &[];
 /// The type of KVM's requests, in the second byte of an `ioctl`.
 const KVMIO: c_int = 0xAE00;
 
-pub(super) fn for_this_process() -> Result<BpfProgram, BackendError> {
+/// See [`lock_with_holes`](crate::sandbox::lock_with_holes) for the offset.
+pub(super) fn for_this_process(holes_from: u64) -> Result<BpfProgram, BackendError> {
     if CALLS.is_empty() {
         return Err(BackendError::InvalidTargetArch(std::env::consts::ARCH.into()));
     }
@@ -39,11 +40,13 @@ pub(super) fn for_this_process() -> Result<BpfProgram, BackendError> {
         vec![vec![SeccompCondition::new(at, Dword, MaskedEq(mask as u64), value as u64)]]
     };
     let one_of = |at, values: &[c_int]| values.iter().map(|value| vec![is(at, *value)]).collect();
+    let punches = is(1, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE);
     let mut allowed = BTreeMap::from_iter(CALLS.iter().map(|call| (*call, Vec::new())));
     for (call, forms) in [
         (SYS_ioctl, masked(1, 0xFF00, KVMIO)),
         // Landlock does not check an open for neither reading nor writing, nor did it truncation.
         (SYS_openat, masked(2, O_TRUNC | O_CREAT | O_PATH | O_WRONLY, 0)),
+        (SYS_fallocate, vec![vec![punches, SeccompCondition::new(2, Qword, Ge, holes_from)]]),
         (SYS_clone, masked(0, CLONE_THREAD, CLONE_THREAD)),
         (SYS_tgkill, one_of(0, &[std::process::id() as c_int])),
         (SYS_prlimit64, vec![vec![is(0, 0), SeccompCondition::new(2, Qword, Eq, 0)]]),

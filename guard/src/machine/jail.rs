@@ -36,7 +36,7 @@ fn ruleset() -> Result<RulesetCreated, RulesetError> {
 
 /// The error is what the jail needs.
 pub(super) fn check(paths: &Paths) -> Result<(), &'static str> {
-    filter::for_this_process().map_err(|_| "an x86-64 processor; use the sandbox here")?;
+    filter::for_this_process(0).map_err(|_| "an x86-64 processor; use the sandbox here")?;
     ruleset().map_err(|_| "Landlock; boot Linux 5.13 or newer with `landlock` in `lsm=`")?;
     let keys = paths.keys().read_dir().into_iter().flatten().flatten().map(|file| file.path());
     let mut private = keys.chain([paths.dir().into()]).filter_map(|path| path.canonicalize().ok());
@@ -57,6 +57,7 @@ pub(crate) fn enter(program: &Path) -> Result<(), Box<dyn Error + Send + Sync>> 
     let kernel = PathBuf::from(env::var_os(IMAGE_VARIABLE).unwrap_or_default()).join("vmlinuz");
     let programs = SYSTEM.map(Path::new).into_iter().chain([program]);
     let read = [kernel, archive(&here, me), here.read_file(me)];
+    let holes_from = here.write_file(me).metadata().map_or(u64::MAX, |file| file.len());
     let written = [KVM.into(), here.write_file(me), here.snapshot_disk(me)];
     ruleset()?
         .add_rules(path_beneath_rules(programs, AccessFs::from_read(ABI::V1)))?
@@ -65,5 +66,5 @@ pub(crate) fn enter(program: &Path) -> Result<(), Box<dyn Error + Send + Sync>> 
         .restrict_self()?;
     // Landlock has set `no_new_privs`, so even root does not get them back.
     caps::clear(None, CapSet::Permitted)?;
-    Ok(seccompiler::apply_filter(&filter::for_this_process()?)?)
+    Ok(seccompiler::apply_filter(&filter::for_this_process(holes_from)?)?)
 }

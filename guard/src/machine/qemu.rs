@@ -6,7 +6,7 @@ use std::time::Duration;
 use shared_registers::cluster::Paths;
 
 use super::{FOLDER, INIT_VARIABLE, Machine, archive};
-use crate::sandbox::Sandbox;
+use crate::sandbox::{Limits, Sandbox};
 
 impl Machine {
     /// The command for a machine with only a console and so many bytes of memory.
@@ -28,13 +28,20 @@ impl Machine {
     }
 
     /// The kernel's options that make the `guest`'s command the init, with the machine's folder.
-    pub(super) fn init(&self, guest: &[OsString], memory: u64, tick: Option<Duration>) -> String {
+    pub(super) fn init(
+        &self,
+        guest: &[OsString],
+        limits: Limits,
+        tick: Option<Duration>,
+    ) -> String {
+        let Limits { memory, ceiling, .. } = limits;
         let mut words = Vec::from_iter(guest[1..].iter().map(|word| word.to_string_lossy()));
         let dir = words.iter().position(|word| word == "--dir").map_or(0, |flag| flag + 1);
         words[dir] = FOLDER.into();
         let (tick, emulated) = (tick.unwrap_or_default().as_millis(), u8::from(self.is_emulated));
         let level = std::env::var("DIFATO_LOG").unwrap_or("info".into());
-        let variables = format!("{INIT_VARIABLE}={memory},{tick},{emulated} DIFATO_LOG={level}");
+        let variables =
+            format!("{INIT_VARIABLE}={memory},{tick},{emulated},{ceiling} DIFATO_LOG={level}");
         format!("{variables} -- {} --sandbox serve", words.join(" "))
     }
 }
@@ -50,8 +57,10 @@ pub(super) fn devices(Sandbox { cluster, me, .. }: &Sandbox) -> Vec<OsString> {
          -device virtio-serial-pci,max_ports=3 \
          -chardev socket,id=bell,fd=3 -device virtserialport,chardev=bell,name=difato.bell \
          -chardev socket,id=relay,fd=4 -device virtserialport,chardev=relay,name=difato.relay \
-         -drive if=none,id=disk,file={},file.locking=off,format=raw,werror=report,rerror=report \
-         -device virtio-blk-pci,drive=disk,serial=difato.snapshots",
+         -drive if=none,id=disk,file={},file.locking=off,format=raw,discard=unmap,\
+         werror=report,rerror=report \
+         -device virtio-blk-pci,drive=disk,serial=difato.snapshots \
+         -device virtio-balloon-pci,free-page-reporting=on",
         archive(&here, *me).display(),
         here.write_file(*me).display(),
         geometry.write_file_bytes(),

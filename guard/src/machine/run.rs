@@ -48,7 +48,7 @@ impl Run {
         prepare_disk(&paths.snapshot_disk(me), limits.disk)?;
         let files = archive(paths, me).metadata()?.len();
         let memory = limits.memory.saturating_add(limits.memory / 20 + KERNEL_MEMORY + files);
-        let init = machine.init(&guest.command, limits.memory, tick);
+        let init = machine.init(&guest.command, limits, tick);
         let words = [machine.bare_command(memory, &init), qemu::devices(sandbox)].concat();
         let mapped = geometry.read_file_bytes() + geometry.write_file_bytes() + files;
         let address_space = memory.saturating_add(mapped + QEMU_MEMORY);

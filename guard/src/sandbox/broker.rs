@@ -247,6 +247,7 @@ impl Desk {
                 with_size(OpenOptions::new().read(true).write(true).open(path)?, limits.disk)
             }
             Request::Memory => with_size(File::open(format!("/proc/{pid}/status"))?, limits.memory),
+            Request::Ceiling => Ok(Opened { size: limits.ceiling, ..Opened::default() }),
             Request::Tick => {
                 let size = tick.map_or(0, |tick| tick.as_millis() as u64);
                 Ok(Opened { size, ..Opened::default() })

@@ -9,7 +9,7 @@ use std::io;
 
 use nix::libc;
 use seccompiler::SeccompCmpArgLen::{Dword, Qword};
-use seccompiler::SeccompCmpOp::{Eq, MaskedEq};
+use seccompiler::SeccompCmpOp::{Eq, Ge, MaskedEq};
 use seccompiler::{
     BackendError, BpfProgram, SeccompAction, SeccompCondition, SeccompFilter, SeccompRule,
     TargetArch,
@@ -18,7 +18,7 @@ use seccompiler::{
 const ABSENT: i64 = -1;
 
 /// Each call with its numbers on x86-64 and on arm64. Their constants below are the same.
-const CALLS: [(&str, i64, i64); 39] = [
+const CALLS: [(&str, i64, i64); 40] = [
     ("accept4", 288, 242),
     ("brk", 12, 214),
     ("clock_gettime", 228, 113),
@@ -29,6 +29,7 @@ const CALLS: [(&str, i64, i64); 39] = [
     ("epoll_wait", 232, ABSENT),
     ("exit", 60, 93),
     ("exit_group", 231, 94),
+    ("fallocate", 285, 47),
     ("fcntl", 72, 25),
     ("fdatasync", 75, 83),
     ("futex", 202, 98),
@@ -61,21 +62,21 @@ const CALLS: [(&str, i64, i64); 39] = [
 ];
 
 /// The filter for this processor and this process.
-pub(super) fn for_this_process() -> io::Result<BpfProgram> {
+pub(super) fn for_this_process(holes_from: u64) -> io::Result<BpfProgram> {
     let arch = match std::env::consts::ARCH {
         "x86_64" => TargetArch::x86_64,
         "aarch64" => TargetArch::aarch64,
         other => return Err(io::Error::other(format!("there is no filter for {other}"))),
     };
-    build(arch, std::process::id()).map_err(io::Error::other)
+    build(arch, std::process::id(), holes_from).map_err(io::Error::other)
 }
 
-fn build(arch: TargetArch, pid: u32) -> Result<BpfProgram, BackendError> {
+fn build(arch: TargetArch, pid: u32, holes_from: u64) -> Result<BpfProgram, BackendError> {
     let mut allowed = BTreeMap::new();
     for (name, x86_64, arm64) in CALLS {
         let number = if arch == TargetArch::x86_64 { x86_64 } else { arm64 };
         if number != ABSENT {
-            allowed.insert(number, forms(name, pid)?);
+            allowed.insert(number, forms(name, pid, holes_from)?);
         }
     }
     let refuse = SeccompAction::Errno(libc::EPERM as u32);
@@ -83,7 +84,7 @@ fn build(arch: TargetArch, pid: u32) -> Result<BpfProgram, BackendError> {
 }
 
 /// The allowed forms of a call. A call without any may have all arguments.
-fn forms(name: &str, pid: u32) -> Result<Vec<SeccompRule>, BackendError> {
+fn forms(name: &str, pid: u32, holes_from: u64) -> Result<Vec<SeccompRule>, BackendError> {
     use libc::*;
     let is = |at, value: c_int| SeccompCondition::new(at, Dword, Eq, value as u64);
     let masked = |at, mask: c_int, value: c_int| {
@@ -91,6 +92,10 @@ fn forms(name: &str, pid: u32) -> Result<Vec<SeccompRule>, BackendError> {
     };
     let one_of = |at, values: &[c_int]| values.iter().map(|value| vec![is(at, *value)]).collect();
     let forms: Vec<Vec<_>> = match name {
+        "fallocate" => vec![vec![
+            is(1, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE),
+            SeccompCondition::new(2, Qword, Ge, holes_from),
+        ]],
         "fcntl" => one_of(1, &[F_GETFD, F_DUPFD_CLOEXEC]),
         "ioctl" => one_of(1, &[FIONBIO as c_int]),
         "futex" => [FUTEX_WAIT, FUTEX_WAIT_BITSET, FUTEX_WAKE]
@@ -136,6 +141,8 @@ mod tests {
                 0x54 => value &= step.k,
                 0x05 => at += step.k as usize,
                 0x15 => at += usize::from(if value == step.k { step.jt } else { step.jf }),
+                0x25 => at += usize::from(if value > step.k { step.jt } else { step.jf }),
+                0x35 => at += usize::from(if value >= step.k { step.jt } else { step.jf }),
                 0x06 => return step.k,
                 other => panic!("unknown instruction {other:#x}"),
             }
@@ -149,6 +156,7 @@ mod tests {
         let refused = libc::SECCOMP_RET_ERRNO | libc::EPERM as u32;
         let plain_forms = |name| match name {
             "fcntl" => [0, libc::F_GETFD as u64, 0, 0, 0, 0],
+            "fallocate" => [0, 3, 4096, 0, 0, 0],
             "ioctl" => [0, 0x5421, 0, 0, 0, 0],
             "tgkill" => [7, 0, 0, 0, 0, 0],
             "madvise" => [0, 0, libc::MADV_DONTNEED as u64, 0, 0, 0],
@@ -159,7 +167,11 @@ mod tests {
         for (target, arch, other) in
             [(TargetArch::x86_64, X86_64, ARM64), (TargetArch::aarch64, ARM64, X86_64)]
         {
-            let program = build(target, 7).unwrap();
+            let program = build(target, 7, 4096).unwrap();
+            let fallocate = if arch == ARM64 { 47 } else { 285 };
+            for (mode, offset) in [(3, 4095), (0, 4096), (1, 4096)] {
+                assert_eq!(verdict(&program, arch, fallocate, [0, mode, offset, 0, 0, 0]), refused);
+            }
             // The second range has the calls of the x32 interface.
             for number in (0..600).chain(1 << 30..(1 << 30) + 600) {
                 let call = CALLS.iter().find(|c| number == if arch == ARM64 { c.2 } else { c.1 });

@@ -34,7 +34,14 @@ pub fn drop_rights() -> io::Result<()> {
 
 /// Puts the filter on all threads of this process, for good.
 pub fn lock() -> io::Result<()> {
-    seccompiler::apply_filter_all_threads(&filter::for_this_process()?).map_err(io::Error::other)
+    lock_with_holes(u64::MAX)
+}
+
+/// As [`lock`], but the process may punch holes into files `from` this offset on. That must be past
+/// the end of the write file, whose blocks the host agent has reserved.
+pub fn lock_with_holes(from: u64) -> io::Result<()> {
+    seccompiler::apply_filter_all_threads(&filter::for_this_process(from)?)
+        .map_err(io::Error::other)
 }
 
 /// Whether a child has locked itself. `Seccomp: 2` would prove nothing, because systemd and
@@ -61,7 +68,8 @@ pub fn check_kernel() -> Result<(), String> {
             filters(&String::from_utf8_lossy(&text[..len]))
         };
         let before = count();
-        seccompiler::apply_filter(&filter::for_this_process()?).map_err(io::Error::other)?;
+        seccompiler::apply_filter(&filter::for_this_process(u64::MAX)?)
+            .map_err(io::Error::other)?;
         (count() > before).then_some(()).ok_or(io::Error::other("it needs Linux 5.9 or newer"))
     };
     let tried = thread::spawn(attempt).join().expect("the attempt does not panic");

@@ -2,61 +2,101 @@
 //! stored state go in.
 //!
 //! All guests hold the same state, so a limit that is too low would stop all of them at once. A
-//! limit is therefore never below what the state needs. The state's size is that of a snapshot
-//! which `f + 1` servers have claimed, so a guest cannot raise its own limits.
+//! limit therefore grows with the state, but memory never passes the setting or the machine. The
+//! state's size is that of a snapshot which `f + 1` servers have claimed, so a guest cannot raise
+//! its own limits.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 
 use nix::sys::statvfs::statvfs;
+use nix::sys::sysinfo::sysinfo;
 
 use super::Sandbox;
-use crate::limits::{BASE_DISK, BASE_MEMORY, STATE_FACTOR};
+use crate::limits::{
+    BASE_DISK, BASE_MEMORY, GUEST_PERCENT, HOST_MEMORY, MACHINE_MEMORY, STATE_FACTOR,
+};
 
 /// The limits of one guest, in bytes.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct Limits {
     pub(crate) memory: u64,
+    /// No later guest gets more memory than this, whatever its state.
+    pub(crate) ceiling: u64,
     pub(crate) disk: u64,
 }
 
 impl Limits {
-    /// The guests of a machine share half of its memory, and half of the free space.
-    pub(super) fn choose(sandbox: &Sandbox, state: u64, warn: &mut dyn FnMut(&str)) -> Limits {
+    pub(super) fn choose(
+        sandbox: &Sandbox,
+        (stored, is_vm): (u64, bool),
+        warn: &mut dyn FnMut(&str),
+    ) -> Limits {
         // The requests after the stable snapshot fit into a ring.
-        let state = state.saturating_add(sandbox.cluster.limits.ring_bytes);
-        let mut limit = |name: &str, set: Option<u64>, machine: u64, base: u64, least| {
-            let needed = state.saturating_mul(STATE_FACTOR).saturating_add(base).max(least);
-            if let Some(set) = set.filter(|set| *set < needed) {
-                let (me, set, needed) = (sandbox.me, set >> 20, needed >> 20);
-                warn(&format!(
-                    "`{name}` is {set} MiB, but guest {me} gets {needed} MiB: the least for its \
-                     stored state"
-                ));
-            }
-            set.unwrap_or(machine / 2 / sandbox.servers).max(needed)
-        };
-        let memory = limit("memory", sandbox.memory, machine_memory(), BASE_MEMORY, 0);
+        let state = stored.saturating_add(sandbox.cluster.limits.ring_bytes);
+        let needed = |base| state.saturating_mul(STATE_FACTOR).saturating_add(base);
+        let (me, machine) = (sandbox.me, machine_memory() / sandbox.servers);
+        let (memory, ceiling) = memory(sandbox.memory, needed(BASE_MEMORY), machine, is_vm);
+        let room = share(room_for_disk(sandbox) / sandbox.servers);
+        // X11: a machine's disk has its whole length from the start, so its default is smaller.
+        let default = if is_vm { room.min(memory.saturating_mul(STATE_FACTOR)) } else { room };
         // A shorter disk would lose the blocks at its end.
-        let (room, length) = (room_for_disk(sandbox), sandbox.disk_bytes());
-        Limits { memory, disk: limit("disk", sandbox.disk, room, BASE_DISK, length) }
-    }
-
-    /// X11: a machine's disk has its whole length from the start, so its default is smaller.
-    pub(super) fn for_machine(self, sandbox: &Sandbox) -> Limits {
-        let default = self.memory.saturating_mul(2).max(sandbox.disk_bytes());
-        let disk = sandbox.disk.map_or(default, |_| self.disk);
-        Limits { disk: disk.div_ceil(1 << 20).saturating_mul(1 << 20), ..self }
+        let disk = sandbox.disk.unwrap_or(default).max(needed(BASE_DISK)).max(sandbox.disk_bytes());
+        for (name, set, got) in [("memory", sandbox.memory, memory), ("disk", sandbox.disk, disk)] {
+            let Some(set) = set.filter(|set| *set != got) else { continue };
+            let why = if set < got { "least for its stored state" } else { "most on this machine" };
+            let (set, got) = (set >> 20, got >> 20);
+            warn(&format!("`{name}` is {set} MiB, but guest {me} gets {got} MiB: the {why}"));
+        }
+        if stored > share(memory) {
+            let (stored, memory) = (stored >> 20, memory >> 20);
+            warn(&format!(
+                "guest {me} has {memory} MiB for a state of {stored} MiB, and may run out; raise \
+                 `memory` in server.toml, or give the machine more"
+            ));
+        }
+        let disk = if is_vm { disk.div_ceil(1 << 20).saturating_mul(1 << 20) } else { disk };
+        Limits { memory, ceiling, disk }
     }
 }
 
-/// The memory of the machine, or of the container if that has less.
+fn share(all: u64) -> u64 {
+    all / 100 * GUEST_PERCENT
+}
+
+/// A guest's limit and its ceiling (U15). A setting with which no guest could run is no ceiling.
+fn memory(set: Option<u64>, needed: u64, machine: u64, is_vm: bool) -> (u64, u64) {
+    let left = machine.saturating_sub(HOST_MEMORY);
+    let left = if is_vm { left.saturating_sub(MACHINE_MEMORY) / 21 * 20 } else { left };
+    let most = left.max(BASE_MEMORY.min(machine));
+    let ceiling = set.filter(|set| *set >= BASE_MEMORY).map_or(most, |set| set.min(most));
+    (set.unwrap_or(share(machine)).max(needed).min(ceiling), ceiling)
+}
+
+/// The memory of the machine, or the lowest limit of this process's control groups.
 pub fn machine_memory() -> u64 {
     let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let kib = text.lines().find_map(|line| line.strip_prefix("MemTotal:")?.strip_suffix("kB"));
-    let machine = kib.and_then(|kib| kib.trim().parse::<u64>().ok()).unwrap_or(0) << 10;
-    let container = fs::read_to_string("/sys/fs/cgroup/memory.max").unwrap_or_default();
-    machine.min(container.trim().parse().unwrap_or(u64::MAX))
+    let machine = kib.and_then(|kib| kib.trim().parse::<u64>().ok()).map(|kib| kib << 10);
+    // A unit may hide that file.
+    let machine = machine.unwrap_or_else(|| sysinfo().map_or(0, |it| it.ram_total()));
+    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or("0::/".into());
+    machine.min(group_memory(&groups, Path::new("/sys/fs/cgroup")))
+}
+
+/// The lowest limit on the way from each of these groups to the root, in either version.
+fn group_memory(groups: &str, root: &Path) -> u64 {
+    let lowest = |line: &str| {
+        let (root, file, group) = match line.split_once(':')?.1.split_once(":/")? {
+            ("", group) => (root.into(), "memory.max", group),
+            ("memory", group) => (root.join("memory"), "memory.limit_in_bytes", group),
+            _ => return None,
+        };
+        let limit = |at| fs::read_to_string(root.join(at).join(file)).ok()?.trim().parse().ok();
+        Path::new(group).ancestors().filter_map(limit).min()
+    };
+    groups.lines().filter_map(lowest).min().unwrap_or(u64::MAX)
 }
 
 /// The free space, with what the guest's disk takes already.
@@ -65,4 +105,39 @@ fn room_for_disk(sandbox: &Sandbox) -> u64 {
     let free = statvfs(disk.parent().unwrap_or(&disk));
     let free = free.map_or(0, |free| free.blocks_available().saturating_mul(free.fragment_size()));
     free.saturating_add(fs::metadata(disk).map_or(0, |disk| disk.blocks() * 512))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn u15_memory_grows_with_the_state_up_to_the_setting_and_the_machine() {
+        let mib = |set: Option<u64>, needed: u64, is_vm| {
+            memory(set.map(|it| it << 20), needed << 20, 1000 << 20, is_vm).0 >> 20
+        };
+        assert_eq!([300, 800, 3000].map(|needed| mib(None, needed, false)), [750, 800, 936]);
+        assert_eq!([1, 400, 3000].map(|set| mib(Some(set), 500, false)), [500, 400, 936]);
+        assert_eq!(mib(None, 3000, true), 586);
+        assert_eq!(memory(None, 1 << 30, 200 << 20, false).0, 200 << 20);
+    }
+
+    #[test]
+    fn u15_the_lowest_limit_on_the_way_to_the_root_counts() {
+        let root = tempfile::tempdir().unwrap();
+        for (file, limit) in [
+            ("memory.max", "900\n"),
+            ("a.slice/memory.max", "500\n"),
+            ("a.slice/b:c/memory.max", "max\n"),
+            ("a.slice/b:c/unit/memory.max", "700\n"),
+            ("a.slice/other/memory.max", "100\n"),
+            ("memory/old/memory.limit_in_bytes", "300\n"),
+        ] {
+            let file = root.path().join(file);
+            fs::create_dir_all(file.parent().unwrap()).unwrap();
+            fs::write(file, limit).unwrap();
+        }
+        let groups = ["0::/a.slice/b:c/unit", "0::/", "4:memory:/old/unit\n0::/", "1:cpu:/old"];
+        assert_eq!(groups.map(|it| group_memory(it, root.path())), [500, 900, 300, u64::MAX]);
+    }
 }

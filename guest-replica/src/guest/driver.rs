@@ -99,6 +99,8 @@ impl Driver for Io<'_> {
             Action::Note(note) => {
                 if let Note::Active { fresh, .. } = note {
                     self.store.set_owner(self.application, fresh);
+                } else if let Note::FellBehind { .. } = note {
+                    self.store.abandon();
                 }
                 self.observed.on_note(&note, *self.now);
                 log_note(*self.now, &note, self.servers, self.transfer);

@@ -1,6 +1,7 @@
 //! A guest's wall and its limits. Its use of memory and disk goes in. Counters for its status come
 //! out, and the decision to ask for higher limits (W5).
 
+mod freed;
 mod turn;
 
 use std::fs::File;
@@ -10,13 +11,18 @@ use std::path::Path;
 use guard::limits::{BASE_DISK, BASE_MEMORY, STATE_FACTOR};
 use guard::opener::Request;
 use guard::sandbox::machine_memory;
+use protocol::application::Footprint;
+use shared_registers::cluster::Cluster;
 use shared_registers::ids::Micros;
+use shared_registers::memory::release_freed;
 
 use crate::limits::MEMORY_LOOK_EVERY;
 use crate::setup::Setup;
+use crate::sizing::{Needs, guest_needs};
 use crate::store::Store;
 use crate::supply::Supply;
 use crate::vm;
+use freed::Freed;
 use turn::{Turn, Usage};
 
 /// The values of the counter `wall`.
@@ -39,6 +45,12 @@ pub(super) struct Wall {
     used: u64,
     look_at: Micros,
     turn: Turn,
+    /// The most memory that a later guest gets.
+    ceiling: u64,
+    cluster: Cluster,
+    /// What the application's capacity needs, as last seen.
+    needs: Option<Needs>,
+    freed: Freed,
 }
 
 impl Wall {
@@ -62,6 +74,19 @@ impl Wall {
             used: 0,
             look_at: Micros(0),
             turn: Turn::new(setup.me.0.into(), setup.cluster.n() as u64),
+            // A guard of an earlier release has none.
+            ceiling: setup.supply.open(Request::Ceiling).map_or(u64::MAX, |it| it.size),
+            cluster: setup.cluster.clone(),
+            needs: None,
+            freed: Freed::default(),
+        }
+    }
+
+    pub(super) fn on_footprint(&mut self, now: Micros, footprint: Option<Footprint>) {
+        let Some(Footprint { bytes, capacity, .. }) = footprint else { return };
+        self.needs = capacity.map(|capacity| guest_needs(capacity, &self.cluster));
+        if self.freed.is_release_due(now, bytes) {
+            release_freed();
         }
     }
 
@@ -83,8 +108,12 @@ impl Wall {
     /// snapshot that it needs, or 0.
     pub(super) fn is_outgrown(&mut self, now: Micros, store: &Store, fetched: u64) -> bool {
         let (Some((_, memory)), Some(disk)) = (&self.memory, store.usage()) else { return false };
-        let memory = Usage { used: self.used, limit: *memory, base: BASE_MEMORY };
-        let disk = Usage { used: disk.0, limit: disk.1, base: BASE_DISK };
+        // U15: a limit that suits the capacity, or cannot rise, is no reason for a turn.
+        let needs = self.needs.unwrap_or(Needs { memory: u64::MAX, disk: u64::MAX });
+        let below = |limit, enough| if limit < enough { limit } else { u64::MAX };
+        let limit = below(*memory, needs.memory.min(self.ceiling));
+        let memory = Usage { used: self.used, limit, base: BASE_MEMORY };
+        let disk = Usage { used: disk.0, limit: below(disk.1, needs.disk), base: BASE_DISK };
         [memory, disk].iter().any(|usage| usage.is_below(fetched, STATE_FACTOR / 2))
             || self.turn.has_come(now, store.newest_bytes(), [memory, disk])
     }

@@ -37,6 +37,7 @@ pub(crate) struct Devices {
     pub(crate) is_emulated: bool,
     me: ServerId,
     memory: u64,
+    ceiling: u64,
     tick_ms: u64,
 }
 
@@ -49,7 +50,14 @@ impl Devices {
         let relay = Rc::new(relay.map_err(GuestError::system("reach the relay"))?);
         let given = env::var(INIT_VARIABLE).unwrap_or_default();
         let number = |at| given.split(',').nth(at).and_then(|it| it.parse().ok()).unwrap_or(0);
-        Ok(Devices { relay, me, memory: number(0), tick_ms: number(1), is_emulated: number(2) > 0 })
+        Ok(Devices {
+            relay,
+            me,
+            memory: number(0),
+            ceiling: number(3),
+            tick_ms: number(1),
+            is_emulated: number(2) > 0,
+        })
     }
 
     /// Answers as a guard would.
@@ -72,6 +80,7 @@ impl Devices {
             Request::Disk => file(paths.snapshots(me), true),
             Request::Memory => file("/proc/self/status".into(), false),
             Request::Tick => Ok(Opened { size: self.tick_ms, ..Opened::default() }),
+            Request::Ceiling => Ok(Opened { size: self.ceiling, ..Opened::default() }),
             Request::Link(to) => {
                 Ok(Opened { fd: Some(self.relay.dial(to.0)?), ..Opened::default() })
             }

@@ -24,11 +24,12 @@ use std::os::unix::fs::{FileExt, FileTypeExt};
 use std::path::Path;
 use std::sync::Mutex;
 
+use nix::fcntl::{FallocateFlags, fallocate};
 use shared_registers::codec::Malformed;
 
 use super::files::{Files, Name};
 use super::lock;
-use crate::limits::{DISK_INDEX_BYTES, STORE_BUFFER_BYTES};
+use crate::limits::{DISK_INDEX_BYTES, STORE_BUFFER_BYTES, TRIMMED_PART};
 use index::{Allocation, HEAD_BYTES, Head, Index, Run, gaps};
 
 /// Bytes of a block.
@@ -53,6 +54,10 @@ pub(super) trait Device: Send + Sync {
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()>;
     /// Makes all earlier writes survive a power failure.
     fn sync(&self) -> io::Result<()>;
+    /// Frees the storage of these bytes, if it can. Their content is lost.
+    fn discard(&self, _at: u64, _bytes: u64) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 impl Device for File {
@@ -66,6 +71,11 @@ impl Device for File {
 
     fn sync(&self) -> io::Result<()> {
         self.sync_data()
+    }
+
+    fn discard(&self, at: u64, bytes: u64) -> io::Result<()> {
+        let hole = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
+        Ok(fallocate(self, hole, at as i64, bytes as i64)?)
     }
 }
 
@@ -85,6 +95,10 @@ struct State {
     side: usize,
     /// Which slots are damaged.
     damaged: [bool; 2],
+    /// The most blocks in use since the last trim. An earlier process may have used all.
+    most_used: u64,
+    /// From this block on, none was written since then.
+    untouched: u32,
 }
 
 /// A disk with files.
@@ -92,6 +106,8 @@ pub(super) struct Disk<D = File> {
     device: D,
     /// The number of blocks.
     end: u32,
+    /// The offset from which free blocks are discarded.
+    holes_from: u64,
     /// The writer thread changes this. It does not hold the lock during I/O.
     state: Mutex<State>,
 }
@@ -120,9 +136,24 @@ impl<D: Device> Disk<D> {
         let Index { generation, files } = index;
         let indexed = runs(&files);
         let fresh = BTreeSet::new();
-        let state =
-            State { files, fresh, changed: false, indexed, free, generation, side, damaged };
-        Disk { device, end, state: Mutex::new(state) }
+        let state = State {
+            files,
+            fresh,
+            changed: false,
+            indexed,
+            free,
+            generation,
+            side,
+            damaged,
+            most_used: end.into(),
+            untouched: end,
+        };
+        Disk { device, end, holes_from: u64::MAX, state: Mutex::new(state) }
+    }
+
+    /// Lets [`Files::trim`] discard free blocks, `from` this offset on.
+    pub(super) fn with_holes(self, from: u64) -> Disk<D> {
+        Disk { holes_from: from, ..self }
     }
 
     /// Writes an index of all files, if there is anything new.
@@ -150,6 +181,7 @@ impl<D: Device> Disk<D> {
         state.damaged = [false; 2];
         state.changed = false;
         state.fresh.clear();
+        state.most_used = state.most_used.max(state.used(self.end));
         state.indexed = runs(&state.files);
         state.count_free(self.end);
         Ok(())
@@ -182,6 +214,12 @@ impl<D: Device> Disk<D> {
 }
 
 impl State {
+    /// The blocks that files take.
+    fn used(&self, end: u32) -> u64 {
+        let free: u64 = self.free.iter().map(|run| u64::from(run.blocks)).sum();
+        u64::from(end.saturating_sub(FIRST_BLOCK)) - free
+    }
+
     /// Forgets the files written since the last index, because they may be incomplete on the disk.
     fn forget_fresh(&mut self, end: u32) {
         for name in std::mem::take(&mut self.fresh) {
@@ -208,6 +246,7 @@ impl State {
             let part = run.split_off(missing);
             missing -= part.blocks;
             next += usize::from(run.blocks == 0);
+            self.untouched = self.untouched.max(part.first + part.blocks);
             taken.push(part);
         }
         self.free.drain(start..next);
@@ -306,6 +345,28 @@ impl<D: Device> Files for Disk<D> {
     fn sync(&self) -> io::Result<()> {
         let written = self.write_index();
         written.inspect_err(|_| lock(&self.state).forget_fresh(self.end))
+    }
+
+    fn trim(&self) -> io::Result<()> {
+        // No block of the last index may go.
+        self.sync()?;
+        let mut state = lock(&self.state);
+        let used = state.used(self.end);
+        if state.most_used.saturating_sub(used) <= state.most_used / TRIMMED_PART {
+            return Ok(());
+        }
+        let (free, untouched) = (state.free.clone(), state.untouched);
+        state.most_used = used;
+        state.untouched = state.indexed.iter().map(|run| run.first + run.blocks).max().unwrap_or(0);
+        drop(state);
+        for run in free {
+            let from = self.holes_from.max(u64::from(run.first) * BLOCK);
+            let until = u64::from(untouched.min(run.first + run.blocks)) * BLOCK;
+            if from < until {
+                self.device.discard(from, until - from)?;
+            }
+        }
+        Ok(())
     }
 
     fn usage(&self) -> Option<(u64, u64)> {

@@ -34,6 +34,11 @@ pub(super) trait Files: Send + Sync {
     /// Makes all files survive a crash of the machine.
     fn sync(&self) -> io::Result<()>;
 
+    /// Gives the space of deleted files back, if that does not happen by itself (U16).
+    fn trim(&self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// The bytes in use and the size, if the backend has a fixed one.
     fn usage(&self) -> Option<(u64, u64)> {
         None

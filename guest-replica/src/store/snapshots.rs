@@ -250,6 +250,11 @@ impl Snapshots {
         self.delete_unnamed(&[], verified_parts)
     }
 
+    /// See [`Files::trim`].
+    pub(super) fn trim(&self) -> io::Result<()> {
+        self.files.trim()
+    }
+
     /// Deletes all other snapshots, and the parts that only they use.
     pub(super) fn keep_only(
         &mut self,

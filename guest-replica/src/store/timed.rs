@@ -52,6 +52,10 @@ impl Files for TimedFiles {
         self.1.run(|| self.0.sync())
     }
 
+    fn trim(&self) -> io::Result<()> {
+        self.1.run(|| self.0.trim())
+    }
+
     fn remedy(&self) -> &'static str {
         self.0.remedy()
     }

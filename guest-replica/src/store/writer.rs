@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use protocol::snapshot::Snapshot;
@@ -19,7 +19,7 @@ use super::lock;
 use super::snapshots::{Snapshots, VerifiedParts};
 use super::timed::Operations;
 use crate::error::GuestError;
-use crate::limits::{STORE_LOG_EVERY, STORE_RETRY_MS};
+use crate::limits::{STORE_LOG_EVERY, STORE_RETRY_MS, TRIM_AFTER_MS};
 
 /// Work for the writer thread. In each field, a newer value replaces the older one.
 #[derive(Default)]
@@ -44,6 +44,8 @@ pub(super) struct Shared {
     /// The loop sleeps on this.
     pub(super) wake: EventFd,
     pub(super) stop: AtomicBool,
+    /// The snapshot that is being written is of no use any more.
+    pub(super) abandoned: AtomicBool,
     pub(super) bytes: AtomicU64,
     pub(super) failures: AtomicU64,
     /// How many tries in a row have found the disk too small.
@@ -85,6 +87,7 @@ impl Writer {
             stored: Mutex::default(),
             wake,
             stop: AtomicBool::new(false),
+            abandoned: AtomicBool::new(false),
             bytes: AtomicU64::new(0),
             failures: AtomicU64::new(0),
             too_small: AtomicU64::new(0),
@@ -133,9 +136,16 @@ impl Drop for Writer {
 
 /// The writer thread's loop. `path` and `remedy` appear in the warning about a failed write.
 fn run_writer(mut snapshots: Snapshots, (path, remedy): (&Path, &str), shared: &Shared) {
-    let mut failed = 0;
-    while let Some(wanted) = wait_for_work(shared) {
-        let done = write_pending(&mut snapshots, &wanted, shared);
+    let (mut failed, mut trim_at) = (0, None);
+    while let Some(mut wanted) = wait_for_work(shared, trim_at) {
+        let done = write_pending(&mut snapshots, &mut wanted, shared);
+        if trim_at.take_if(|at| Instant::now() >= *at).is_some()
+            && let Err(error) = snapshots.trim()
+        {
+            tracing::debug!(%error, "cannot give free blocks back");
+        } else if wanted.settled.is_some() {
+            trim_at.get_or_insert(Instant::now() + Duration::from_millis(TRIM_AFTER_MS));
+        }
         shared.fails.store(done.is_err(), Ordering::Relaxed);
         match done.as_ref().is_err_and(is_too_small) {
             true => _ = shared.too_small.fetch_add(1, Ordering::Relaxed),
@@ -160,38 +170,41 @@ fn run_writer(mut snapshots: Snapshots, (path, remedy): (&Path, &str), shared: &
     }
 }
 
-/// Waits for something to do; `None` if the store is to be closed.
-fn wait_for_work(shared: &Shared) -> Option<PendingWork> {
+/// Waits for something to do, at most `until` then; `None` if the store is to be closed.
+fn wait_for_work(shared: &Shared, until: Option<Instant>) -> Option<PendingWork> {
     let mut wanted = shared.wanted();
     loop {
         if shared.stopped() {
             return None;
         }
-        if wanted.has_work() {
+        let left = until.map_or(Duration::MAX, |at| at.saturating_duration_since(Instant::now()));
+        if wanted.has_work() || left.is_zero() {
+            shared.abandoned.store(false, Ordering::Relaxed);
             return Some(std::mem::take(&mut *wanted));
         }
-        wanted = shared.work_ready.wait(wanted).unwrap_or_else(PoisonError::into_inner);
+        wanted =
+            shared.work_ready.wait_timeout(wanted, left).unwrap_or_else(PoisonError::into_inner).0;
     }
 }
 
 fn write_pending(
     snapshots: &mut Snapshots,
-    wanted: &PendingWork,
+    wanted: &mut PendingWork,
     shared: &Shared,
 ) -> io::Result<()> {
     let own = |(name, at_once): &(String, bool)| snapshots.set_owner(name, *at_once);
     let owned = shared.operations.run(|| wanted.owner.as_ref().map_or(Ok(()), own));
-    let put = |snapshot: &Arc<Snapshot>| {
-        let bytes = snapshots.put(snapshot, &shared.verified_parts, || shared.stopped())?;
-        if let Some(bytes) = bytes {
-            shared.bytes.fetch_add(bytes, Ordering::Relaxed);
-            let checkpoint = snapshot.checkpoint().clone();
-            lock(&shared.stored).push(checkpoint);
-            let _ = shared.wake.write(1);
-        }
-        Ok(())
-    };
-    let put = wanted.snapshot.as_ref().map_or(Ok(()), put);
+    let stopped = || shared.stopped() || shared.abandoned.load(Ordering::Relaxed);
+    let put = |snapshot: &Arc<Snapshot>| snapshots.put(snapshot, &shared.verified_parts, stopped);
+    let put = wanted.snapshot.as_ref().map_or(Ok(None), put);
+    if let (Ok(Some(bytes)), Some(snapshot)) = (&put, &wanted.snapshot) {
+        shared.bytes.fetch_add(*bytes, Ordering::Relaxed);
+        let checkpoint = snapshot.checkpoint().clone();
+        // U14: the replica counts its memory as free from now on.
+        wanted.snapshot = None;
+        lock(&shared.stored).push(checkpoint);
+        let _ = shared.wake.write(1);
+    }
     // Delete old snapshots after writing the new one, even if there was no space for it.
     let settled = wanted.settled.map_or(Ok(()), |at| snapshots.settle(at, &shared.verified_parts));
     owned.and(put).and(settled)
@@ -205,6 +218,7 @@ fn retry(failed: PendingWork, shared: &Shared) {
         shared.work_ready.wait_timeout_while(shared.wanted(), pause, |_| !shared.stopped());
     let (mut wanted, _) = waiting.unwrap_or_else(PoisonError::into_inner);
     let PendingWork { snapshot, settled, owner } = failed;
+    let snapshot = snapshot.filter(|_| !shared.abandoned.load(Ordering::Relaxed));
     wanted.snapshot = wanted.snapshot.take().or(snapshot);
     wanted.settled = wanted.settled.max(settled);
     wanted.owner = wanted.owner.take().or(owner);

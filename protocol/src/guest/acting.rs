@@ -26,7 +26,7 @@ impl Guest<'_> {
         let is_first = self.wait_checked.replace(now).is_none();
         let loads = !self.is_active() && !broken(Canary::U5NotLoading);
         let waits = self.reads_only || self.replica().is_some_and(Replica::cannot_beat);
-        is_first || loads || waits && !broken(Canary::U5NotForHost)
+        is_first || loads || self.waits_for_store() || waits && !broken(Canary::U5NotForHost)
     }
 
     pub(super) fn on_hints(&mut self, now: Micros, hints: &[HostHint], out: &mut Vec<Action>) {
@@ -65,7 +65,9 @@ impl Guest<'_> {
         for client in self.held.take_lost_news() {
             replica.repeat_news(client);
         }
-        replica.send_news(now, out);
+        if !replica.is_paused() {
+            replica.send_news(now, out);
+        }
         if let Some((term, reason)) = replica.take_left() {
             out.push(Action::Note(Note::Left(term, reason)));
         }

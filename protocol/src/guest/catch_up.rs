@@ -194,6 +194,11 @@ impl CatchUp {
         Some((self.wanted.fetch()?.progress(), self.source))
     }
 
+    /// Whether no other guest had to send anything.
+    pub(super) fn is_from_store(&self) -> bool {
+        self.loading.is_some() && self.source.is_none()
+    }
+
     pub(super) fn manifest(&self) -> Option<&[u8]> {
         self.wanted.fetch()?.manifest()
     }

@@ -33,7 +33,8 @@ pub trait Watch {
         now
     }
 
-    /// Called when the guest's own votes have committed a batch (P8). [`Self::after`] follows.
+    /// Called when the guest's own votes have committed a batch (P8), or it tries to go on after a
+    /// pause (U14). [`Self::after`] follows.
     fn on_own_votes(&mut self) {}
 
     /// Lets the driver carry out pending actions early, except for frame writes. A
@@ -93,6 +94,12 @@ impl<'p, 'a, R: Words, W: WordsMut> Port<'p, 'a, R, W> {
         }
         if self.guest.raises_wait_word(self.now) {
             self.registers.raise_wait_word(false);
+        }
+        if self.guest.waits_for_store() {
+            let from = self.out.len();
+            self.guest.resume(self.now, self.out);
+            watch.on_own_votes();
+            self.show(from, watch);
         }
         let drained = !self.guest.is_active() && self.registers.drained();
         let scans = self.guest.replica().is_none();

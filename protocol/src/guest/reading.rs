@@ -6,11 +6,12 @@
 //! guest then discards its replica and [catches up](super::catch_up). Subscriptions continue.
 
 use shared_registers::ids::{Micros, OrderNumber, Seq, ServerId};
-use shared_registers::record::{Record, Stamp};
+use shared_registers::record::{Checkpoint, Record, Stamp};
 
 use super::catch_up::CatchUp;
 use super::{Action, Command, Core, Guest, Note};
 use crate::canary::{Canary, broken};
+use crate::limits::PINNED_BY_BACKLOG;
 use crate::replica::{Input, Replica};
 use crate::snapshot::{Kind, Snapshot};
 
@@ -65,11 +66,33 @@ impl Guest<'_> {
         }
     }
 
+    pub(super) fn waits_for_store(&self) -> bool {
+        self.replica().is_some_and(Replica::is_paused)
+    }
+
+    pub(super) fn on_stored(&mut self, checkpoint: Checkpoint) {
+        if let Core::Replica { replica, .. } = &mut self.core {
+            replica.on_written(&checkpoint);
+        }
+        self.claims.on_stored(checkpoint);
+    }
+
+    /// U14: executes what has waited for the store, if it may.
+    pub(super) fn resume(&mut self, now: Micros, out: &mut Vec<Action>) {
+        let (Core::Replica { replica, active }, len) = (&mut self.core, out.len()) else { return };
+        replica.resume(now, out);
+        if !*active {
+            out.truncate(len);
+        }
+        self.held.hold_unsynced(replica, out, len);
+    }
+
     pub(super) fn on_read(&mut self, read: Read, drained: bool, out: &mut Vec<Action>) {
         self.unread = read.more;
         // P6: whatever an earlier guest wrote is in the own stream, and has been read.
         let drained = drained || broken(Canary::P8Undrained);
-        if !read.more && read.damaged.is_none() && (drained || self.reads_only) {
+        let has_read_all = !read.more && read.damaged.is_none() && !self.waits_for_store();
+        if has_read_all && (drained || self.reads_only) {
             self.activate(out);
         }
     }
@@ -102,18 +125,31 @@ impl Guest<'_> {
         let Some(snapshot) = catch_up.snapshot(reclaimed) else { return };
         let got = catch_up.progress().map(|(progress, source)| Note::Got(progress, source));
         out.extend(got.map(Action::Note));
-        if let Err(why) = self.start_from(snapshot, out) {
+        let is_stored = catch_up.is_from_store();
+        // It holds the snapshot's parts too.
+        **catch_up = CatchUp::new(&self.config, Vec::new(), None, &mut Vec::new());
+        if let Err(why) = self.start_from(snapshot, is_stored, out) {
             out.push(Action::Port(Command::Stop(why)));
         }
     }
 
     /// Restores a replica from a snapshot, and continues the streams at its cut.
-    fn start_from(&mut self, snapshot: Snapshot, out: &mut Vec<Action>) -> Result<(), NotRestored> {
+    fn start_from(
+        &mut self,
+        snapshot: Snapshot,
+        is_stored: bool,
+        out: &mut Vec<Action>,
+    ) -> Result<(), NotRestored> {
         let checkpoint = Box::new(snapshot.checkpoint().clone());
         let parts = snapshot.parts().iter().filter(|part| part.entry().kind == Kind::Application);
-        let chunks: Vec<_> = parts.map(|part| part.head().clone()).collect();
         let application = (self.application)();
-        let replica = Replica::from_snapshot(self.config.replica.clone(), application, snapshot);
+        // U14: a backlog may replace the whole state, and cannot pause.
+        let drops = is_stored
+            && application.footprint().is_some()
+            && snapshot.bytes() > PINNED_BY_BACKLOG
+            && snapshot.parts().last().is_some_and(|part| part.entry().kind == Kind::Backlog);
+        let chunks: Vec<_> = parts.filter(|_| !drops).map(|part| part.head().clone()).collect();
+        let replica = Replica::restored(self.config.replica.clone(), application, snapshot, !drops);
         let replica = replica.map_err(|_| match (self.application)().restore(&chunks) {
             Ok(()) => NotRestored::Snapshot,
             Err(_) => NotRestored::Application,
@@ -123,8 +159,14 @@ impl Guest<'_> {
         let cuts = ServerId::all(self.config.replica.n).zip(&checkpoint.cut);
         out.extend(cuts.map(|(writer, cut)| Action::Port(Command::Seek(writer, Seq(*cut)))));
         self.unread = true;
-        out.push(Action::Note(Note::Restored { checkpoint, delivered }));
         self.core = Core::reading(replica, &self.config);
+        if drops {
+            self.on_stored((*checkpoint).clone());
+        }
+        if self.replays_cautiously {
+            self.replay_cautiously();
+        }
+        out.push(Action::Note(Note::Restored { checkpoint, delivered }));
         self.set_clients(Micros(0), self.config.verifier.standings.clone());
         Ok(())
     }

@@ -96,7 +96,7 @@ impl Replica {
         let is_known = self.verdict(OrderId { client, session: 0, count: 1 }) != Verdict::Unknown;
         // G3: the next generation may have left this state.
         let is_sealed = self.successor().is_some() && !broken(Canary::G3AnswersAfter);
-        if !is_known || is_sealed || payload.len() > MAX_QUERY_BYTES {
+        if !is_known || is_sealed || self.is_paused() || payload.len() > MAX_QUERY_BYTES {
             return None;
         }
         let result =

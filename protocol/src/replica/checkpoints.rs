@@ -8,8 +8,10 @@
 //! is added later, when the term's own votes commit the batch. Terms that begin at the same batch
 //! share the content.
 
+mod pins;
+
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use shared_registers::codec::Malformed;
 use shared_registers::crypto::Digest;
@@ -26,7 +28,12 @@ use crate::ledger::Ledger;
 use crate::limits::{PENDING_SNAPSHOTS, PIECE_BYTES, WINDOW_CHECKPOINTS};
 use crate::messages::StableAt;
 use crate::reader::{CommittedBatch, Reader};
-use crate::snapshot::{Content, Kind, Manifest, Part, Snapshot, restore_application};
+use crate::snapshot::{Content, Kind, Manifest, Part, Snapshot, restore_from};
+use pins::{Outline, Pins};
+
+fn place_of(checkpoint: &Checkpoint) -> (Term, Batch) {
+    (checkpoint.term, checkpoint.batch)
+}
 
 /// What was delivered up to a batch at which a checkpoint is due.
 struct Pending {
@@ -64,9 +71,14 @@ pub(super) struct Checkpoints {
     settled: Option<(Term, Batch)>,
     /// The snapshot of the stable checkpoint.
     stable: Option<Arc<Snapshot>>,
-    /// The application parts of the last snapshot, by address and length. This map keeps the chunks
-    /// alive, so an equal key means the same chunk.
-    chunks: BTreeMap<(usize, usize), Arc<Part>>,
+    /// What is known of it even after U14 has dropped it.
+    stable_outline: Option<Outline>,
+    /// The application parts of the last snapshot, by address and length. A part keeps its chunk
+    /// alive, so while it exists, an equal key means the same chunk.
+    chunks: BTreeMap<(usize, usize), Weak<Part>>,
+    /// Those of them that the application does not keep itself.
+    unkept: Vec<Arc<Part>>,
+    pins: Pins,
     /// Own snapshots that differed from the stable checkpoint. Nonzero means a local fault.
     differing: u64,
     /// `None` if this replica has no store: then it claims at once.
@@ -85,7 +97,7 @@ impl Checkpoints {
 
     /// The application's parts whose digests are cached.
     pub(super) fn cached_parts(&self) -> impl Iterator<Item = Arc<Part>> {
-        self.chunks.values().cloned()
+        self.chunks.values().filter_map(Weak::upgrade)
     }
 
     pub(super) fn on_taken(&mut self, batch: &CommittedBatch) {
@@ -105,11 +117,12 @@ impl Checkpoints {
         let mut parts = Vec::new();
         for chunk in application.snapshot() {
             let place = (chunk.as_ptr() as usize, chunk.len());
-            let part = self.chunks.get(&place).cloned();
+            let part = self.chunks.get(&place).and_then(Weak::upgrade);
             let new = || Arc::new(Part::new(Kind::Application, chunk.clone(), Vec::new()));
             parts.push(part.unwrap_or_else(new));
         }
-        self.hold(&parts);
+        self.index(&parts);
+        self.unkept = application.keep_parts(parts.clone());
         parts
     }
 
@@ -136,16 +149,16 @@ impl Checkpoints {
         self.made.push_back(snapshot.clone());
     }
 
-    fn hold(&mut self, parts: &[Arc<Part>]) {
+    fn index(&mut self, parts: &[Arc<Part>]) {
         let place = |part: &Arc<Part>| (part.head().as_ptr() as usize, part.head().len());
-        self.chunks = parts.iter().map(|part| (place(part), part.clone())).collect();
+        self.chunks = parts.iter().map(|part| (place(part), Arc::downgrade(part))).collect();
     }
 }
 
 impl Replica {
     /// Whether a snapshot at the last batch taken would be useful.
     fn is_wanted(&self, batch: Batch, chain: Digest, crossed: Option<Term>) -> bool {
-        let Checkpoints { pending, stable, .. } = &self.checkpoints;
+        let Checkpoints { pending, stable_outline: stable, .. } = &self.checkpoints;
         if pending.iter().any(|held| held.batch == batch) {
             return false;
         }
@@ -169,6 +182,13 @@ impl Replica {
         self.checkpoints.evict_oldest();
         let is_replayed = !self.has_started;
         self.checkpoints.pending.push_back(Pending { batch, chain, crossed, content, is_replayed });
+        self.checkpoints.on_captured(batch, self.application.replaced_bytes());
+    }
+
+    /// Whether a checkpoint is due at the last batch taken, in any term.
+    pub(super) fn is_at_checkpoint(&self) -> bool {
+        let (batch, chain) = self.reader.taken();
+        self.checkpoints.crossed.is_some() || self.reader.based_on(batch, chain).next().is_some()
     }
 
     /// The parts of the client table and of the application.
@@ -190,15 +210,16 @@ impl Replica {
     /// The highest checkpoint that this replica can claim: it holds the content, the term's own
     /// votes commit the batch, and the cut lies after the last stable one.
     fn claimable(&self) -> Option<(Term, Batch)> {
-        let of = |held: &Pending| {
-            let based = self.reader.based_on(held.batch, held.chain);
-            let ready = based.chain(held.crossed).filter(|term| {
-                let cut = self.reader.cut_of(*term, held.batch);
-                cut.is_some_and(|cut| self.reader.is_news(cut))
-            });
-            ready.max().map(|term| (term, held.batch))
-        };
-        self.checkpoints.pending.iter().filter_map(of).max()
+        self.checkpoints.pending.iter().filter_map(|held| self.claimable_of(held)).max()
+    }
+
+    fn claimable_of(&self, held: &Pending) -> Option<(Term, Batch)> {
+        let based = self.reader.based_on(held.batch, held.chain);
+        let ready = based.chain(held.crossed).filter(|term| {
+            let cut = self.reader.cut_of(*term, held.batch);
+            cut.is_some_and(|cut| self.reader.is_news(cut))
+        });
+        ready.max().map(|term| (term, held.batch))
     }
 
     /// The snapshot at `(term, batch)`, if its content is held.
@@ -232,16 +253,19 @@ impl Replica {
     pub fn to_store(&mut self) -> Option<Arc<Snapshot>> {
         self.checkpoints.stored.as_ref()?;
         let claimable = self.claimable_snapshot();
-        let Checkpoints { stored, stable, .. } = &mut self.checkpoints;
+        let Checkpoints { stored, stable, pins, .. } = &mut self.checkpoints;
         let stored = stored.as_mut()?;
         let mut candidates = claimable.iter().chain(stable.as_ref());
         let missing = candidates.find(|made| !stored.there.contains(made.checkpoint()))?;
         let at = (missing.checkpoint().term, missing.checkpoint().batch);
-        (stored.handed.replace(at) != Some(at)).then(|| missing.clone())
+        (stored.handed.replace(at) != Some(at))
+            .then(|| missing.clone())
+            .inspect(|it| pins.on_handed(it))
     }
 
     /// The snapshot of this checkpoint is in the store.
     pub fn on_stored(&mut self, checkpoint: &Checkpoint) {
+        self.on_written(checkpoint);
         let Some(Stored { there, .. }) = &mut self.checkpoints.stored else { return };
         if there.contains(checkpoint) {
             return;
@@ -281,8 +305,8 @@ impl Replica {
         if let Some(claim) = self.ready_claim() {
             return (!self.is_claimed(&claim)).then_some(claim);
         }
-        let Checkpoints { stable, stored, .. } = &self.checkpoints;
-        let stable = stable.as_ref()?.checkpoint();
+        let Checkpoints { stable_outline, stored, .. } = &self.checkpoints;
+        let stable = &stable_outline.as_ref()?.checkpoint;
         let there = stored.as_ref().is_none_or(|stored| stored.there.contains(stable));
         (there && !self.is_claimed(stable)).then(|| stable.clone())
     }
@@ -307,27 +331,33 @@ impl Replica {
         self.checkpoints.settled = Some(at);
         self.suspicion.window.on_stable(now);
         let own = self.snapshot_at(at);
-        if own.as_ref().is_some_and(|own| own.checkpoint() != stable) {
+        let outline = own.as_ref().map(|own| self.checkpoints.outline(own));
+        let outline = outline.or_else(|| self.checkpoints.pins.outline_at(at));
+        if let Some(outline) = outline.as_ref().filter(|own| own.checkpoint != *stable) {
             self.checkpoints.differing += 1;
             // U7. A successor would replay the same records, and exit for the same old checkpoint.
-            let is_new = |held: &Pending| held.batch == at.1 && !held.is_replayed;
-            if self.checkpoints.pending.iter().any(is_new) && !broken(Canary::U7IgnoresCheckpoint) {
+            if outline.is_new && !broken(Canary::U7IgnoresCheckpoint) {
                 self.state_fault.get_or_insert(StateFault::Differs(at.1));
             }
         }
         let own = own.filter(|own| own.checkpoint() == stable);
         // An older snapshot is useless, because the records after it may be reclaimed.
         self.checkpoints.stable = own;
+        self.checkpoints.stable_outline = outline.filter(|own| own.checkpoint == *stable);
         self.reader.prune();
         let Checkpoints { pending, made, .. } = &mut self.checkpoints;
         // Terms to come may begin at the same batch.
         pending.retain(|held| held.batch >= at.1);
-        let of = |snapshot: &Snapshot| (snapshot.checkpoint().term, snapshot.checkpoint().batch);
-        made.retain(|snapshot| of(snapshot) > at);
+        made.retain(|snapshot| place_of(snapshot.checkpoint()) > at);
+    }
+
+    /// The size of the stable snapshot, in memory or in the store.
+    pub(super) fn stable_bytes(&self) -> u64 {
+        self.checkpoints.stable_outline.as_ref().map_or(0, |own| own.bytes)
     }
 
     /// The snapshot of the last stable checkpoint, for others to start from; `None` if there is
-    /// none yet, or this replica passed by it without taking one.
+    /// none yet, this replica passed by it without taking one, or only the store has it (U14).
     pub fn snapshot(&self) -> Option<&Arc<Snapshot>> {
         self.checkpoints.stable.as_ref()
     }
@@ -354,8 +384,8 @@ impl Replica {
     /// The last stable checkpoint, for the status.
     pub(super) fn stable_at(&self) -> Option<StableAt> {
         let stable = self.reader.stable()?;
-        let own = self.checkpoints.stable.as_ref().filter(|own| own.checkpoint() == stable);
-        let order = own.map(|own| own.delivered());
+        let own = self.checkpoints.stable_outline.as_ref().filter(|own| own.checkpoint == *stable);
+        let order = own.map(|own| own.delivered);
         Some(StableAt { term: stable.term, batch: stable.batch.0, order })
     }
 
@@ -377,8 +407,18 @@ impl Replica {
     /// its cut. `application` is one that has executed nothing.
     pub fn from_snapshot(
         config: Config,
+        application: Box<dyn Application>,
+        snapshot: Snapshot,
+    ) -> Result<Replica, Malformed> {
+        Replica::restored(config, application, snapshot, true)
+    }
+
+    /// As [`Self::from_snapshot`]. Unless it `keeps` the snapshot, the store must have it.
+    pub(crate) fn restored(
+        config: Config,
         mut application: Box<dyn Application>,
         snapshot: Snapshot,
+        keeps: bool,
     ) -> Result<Replica, Malformed> {
         let checkpoint = snapshot.checkpoint().clone();
         let manifest = Manifest::decode(snapshot.manifest(), &checkpoint)?;
@@ -394,18 +434,22 @@ impl Replica {
             History::restore(retain, manifest.first, manifest.delivered, &of(Kind::History))?;
         let counters = (manifest.delivered, manifest.time, manifest.skipped);
         let ledger = Ledger::restore(config.clients, counters, &of(Kind::Clients))?;
-        let chunks = of(Kind::Application);
-        restore_application(&mut *application, snapshot.parts())?;
+        let mut checkpoints = Checkpoints::default();
+        checkpoints.index(&of(Kind::Application));
+        // U16: a backlog may delete what the snapshot holds.
+        let peak = of(Kind::Application).iter().map(|part| part.entry().size).sum();
+        let parts = snapshot.parts().to_vec();
+        checkpoints.stable_outline = Some(checkpoints.outline(&snapshot));
+        checkpoints.stable = keeps.then_some(snapshot).map(Arc::new);
+        checkpoints.unkept = restore_from(&mut *application, parts)?;
         let (window, weight) = (config.window, config.checkpoint_weight);
         let (start, cluster) = (&manifest.start, config.cluster);
         let reader = Reader::from_start(cluster, window, weight, start, checkpoint.clone());
-        let mut checkpoints = Checkpoints::default();
-        checkpoints.hold(&chunks);
         checkpoints.settled = Some((checkpoint.term, checkpoint.batch));
-        checkpoints.stable = Some(Arc::new(snapshot));
         let term = reader.entered();
         let mut replica = Replica::with_ledger(config, application, ledger);
         replica.sequencing.reset();
+        replica.shrinking.peak = peak;
         Ok(Replica { reader, history, checkpoints, term, ..replica })
     }
 }

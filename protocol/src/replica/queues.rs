@@ -25,7 +25,7 @@ impl Replica {
     pub(super) fn held(&self) -> Held {
         Held {
             history: self.history.bytes() as u64,
-            snapshot: self.snapshot().map_or(0, |snapshot| snapshot.bytes()),
+            snapshot: self.stable_bytes(),
             orders: self.pool.bytes() as u64,
         }
     }

@@ -2,10 +2,11 @@
 //! news, and deliveries in the history (C1, C2, P5, L2).
 
 use shared_registers::crypto::Digest;
-use shared_registers::ids::Micros;
+use shared_registers::ids::{Micros, OrderNumber};
 use shared_registers::order::TICK;
 use shared_registers::record::{Body, Change, Reason, Record};
 
+use super::pace::WorkTotals;
 use super::{Action, Replica};
 use crate::application::Delivered;
 use crate::canary::{Canary, broken};
@@ -13,6 +14,17 @@ use crate::history::Kept;
 use crate::ledger::Verdict;
 use crate::limits::LEASE_TICK;
 use crate::reader::{CommittedBatch, ReadOrder, RecordEffect};
+
+/// A batch that is being executed.
+pub(super) struct Running {
+    batch: CommittedBatch,
+    /// How many of its requests are done.
+    executed: usize,
+    /// The last delivery before it.
+    before: OrderNumber,
+    /// P7: the work before it.
+    work: WorkTotals,
+}
 
 impl Replica {
     pub(super) fn on_record(&mut self, now: Micros, record: &Record<'_>, out: &mut Vec<Action>) {
@@ -52,37 +64,59 @@ impl Replica {
     }
 
     pub(super) fn deliver_committed(&mut self, now: Micros, out: &mut Vec<Action>) {
-        loop {
-            // A snapshot holds what was delivered up to exactly one batch.
-            self.capture();
-            let Some(batch) = self.reader.take_committed() else { break };
-            self.digest_before(now, batch.batch, batch.time);
-            let before = self.pace.done();
-            self.deliver(now, &batch, out);
-            self.pace.on_batch(batch.batch, before);
-            self.checkpoints.on_taken(&batch);
+        while let Some(mut running) = self.paused.take().or_else(|| self.begin_batch(now)) {
+            while let Some(order) = running.batch.orders.get(running.executed) {
+                if self.must_wait_for_store() {
+                    self.paused = Some(running);
+                    return;
+                }
+                self.deliver_order(now, order, &running.batch, out);
+                running.executed += 1;
+            }
+            self.end_batch(now, &running, out);
         }
         self.time_votes(now);
         self.prune_to_stable(now);
         self.suspicion.on_committed(self.reader.committed());
     }
 
-    fn deliver(&mut self, now: Micros, batch: &CommittedBatch, out: &mut Vec<Action>) {
+    /// U14: whether it waits for its store, within a batch. It neither reads nor acts meanwhile.
+    pub fn is_paused(&self) -> bool {
+        self.paused.is_some()
+    }
+
+    /// Goes on after a pause, if it may. The pause is not the sequencer's fault.
+    pub(crate) fn resume(&mut self, now: Micros, out: &mut Vec<Action>) {
+        self.suspicion.window.on_window(now, true);
+        self.pace.on_act(now, true);
+        self.deliver_committed(now, out);
+    }
+
+    fn begin_batch(&mut self, now: Micros) -> Option<Running> {
+        // A snapshot holds what was delivered up to exactly one batch.
+        self.capture();
+        self.note_footprint(now);
+        let batch = self.reader.take_committed()?;
+        self.drop_stored_snapshots();
+        self.digest_before(now, batch.batch, batch.time);
         let assumed = broken(Canary::L3Period) && batch.orders.iter().any(|o| o.id == TICK);
         if self.successor().is_none() || broken(Canary::G3ClockAfter) {
             self.application.advance(if assumed { LEASE_TICK.0 } else { batch.elapsed.into() }); // L2
         }
         self.executed_at = now;
-        let before = self.last_delivered();
-        for order in batch.orders.iter() {
-            self.deliver_order(now, order, batch, out);
-        }
+        Some(Running { batch, executed: 0, before: self.last_delivered(), work: self.pace.done() })
+    }
+
+    fn end_batch(&mut self, now: Micros, running: &Running, out: &mut Vec<Action>) {
+        let Running { batch, before, work, .. } = running;
         let delivered = (self.last_delivered().0 - before.0) as usize;
         if delivered < batch.orders.len() {
             // The batch's buffer also holds skipped requests, which the history does not count.
             self.history.copy_newest(delivered);
         }
         self.announce_batch(now, out);
+        self.pace.on_batch(batch.batch, *work);
+        self.checkpoints.on_taken(batch);
     }
 
     // C2, P5

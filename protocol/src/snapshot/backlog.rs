@@ -99,19 +99,29 @@ pub fn restore_application(
     application: &mut dyn Application,
     parts: &[Arc<Part>],
 ) -> Result<(), Malformed> {
-    let heads = |kind| -> Vec<Bytes> {
-        let parts = parts.iter().filter(|part| part.entry().kind == kind);
-        parts.map(|part| part.head().clone()).collect()
+    restore_from(application, parts.to_vec()).map(drop)
+}
+
+/// As [`restore_application`], but holds no part that the application keeps while the backlog
+/// runs. Returns the application's other parts.
+pub(crate) fn restore_from(
+    application: &mut dyn Application,
+    mut parts: Vec<Arc<Part>>,
+) -> Result<Vec<Arc<Part>>, Malformed> {
+    let backlog = Vec::from_iter(parts.extract_if(.., |part| part.entry().kind == Kind::Backlog));
+    parts.retain(|part| part.entry().kind == Kind::Application);
+    let restore = |application: &mut dyn Application, parts: Vec<Arc<Part>>| {
+        application.restore(&Vec::from_iter(parts.iter().map(|part| part.head().clone())))?;
+        Ok(application.keep_parts(parts))
     };
-    let (chunks, backlog) = (heads(Kind::Application), heads(Kind::Backlog));
     if backlog.is_empty() {
-        return application.restore(&chunks);
+        return restore(application, parts);
     }
-    for calls in &backlog {
-        let mut from = Reader::new(calls);
+    for calls in backlog {
+        let mut from = Reader::new(calls.head());
         while from.left() > 0 {
             match from.u8()? {
-                RESTORE => application.restore(&chunks)?,
+                RESTORE => parts = restore(application, parts)?,
                 ADVANCE => application.advance(from.u64()?),
                 EXECUTE => drop(application.execute(&decode_message(&mut from)?)),
                 CLUSTER_RESTORED => application.on_cluster_restored(Micros(from.u64()?)),
@@ -124,7 +134,7 @@ pub fn restore_application(
         }
         application.take_clients_with_news();
     }
-    Ok(())
+    Ok(parts)
 }
 
 fn encode_message(message: &Delivered<'_>, out: &mut Vec<u8>) {

@@ -167,6 +167,10 @@ impl<D: Driver> Watch for ReplyingEarly<'_, D> {
         self.0.after(now, replica, results)
     }
 
+    fn on_own_votes(&mut self) {
+        self.0.on_own_votes();
+    }
+
     fn flush_actions(&mut self, out: &mut Vec<Action>) {
         if out.len() >= ACTIONS_HELD {
             let is_reply =

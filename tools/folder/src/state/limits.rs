@@ -16,3 +16,9 @@ pub(super) const QUIET: Duration = Duration::from_secs(1);
 pub(super) const QUIET_HEARTBEATS: u64 = 8;
 /// How far the clocks of two machines may differ.
 pub(super) const CLOCK_SKEW: Micros = Micros::from_ms(5000);
+/// So much of a snapshot is kept in memory. The rest goes to a file, if the disk has room.
+pub(super) const UNSPOOLED_BYTES: u64 = 16 << 20;
+/// The most parts in that file. Each takes one of the process's 65,530 mappings.
+pub(super) const SPOOLED_PARTS: usize = 50_000;
+/// The free space that this needs, in snapshots: for the file, the backup and the guest's next one.
+pub(super) const SPOOL_ROOM: u64 = 3;

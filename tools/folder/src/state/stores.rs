@@ -7,16 +7,21 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use guest_replica::offline::StoreReader;
+use nix::sys::statvfs::statvfs;
+use protocol::application::Bytes;
 use protocol::snapshot::{Manifest, Part, Snapshot};
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::crypto::{ClusterId, Digest};
 use shared_registers::ids::ServerId;
+use shared_registers::memory::Spool;
 use shared_registers::record::Checkpoint;
 
+use super::limits::{SPOOL_ROOM, SPOOLED_PARTS, UNSPOOLED_BYTES};
 use crate::state::archive::GuestKind;
 
 pub(super) struct Stores {
     cluster: ClusterId,
+    dir: PathBuf,
     folders: Vec<PathBuf>,
     disks: Vec<PathBuf>,
     /// Verified parts of the last manifest. A busy guest may delete a large snapshot before it is
@@ -28,6 +33,7 @@ impl Stores {
     pub(super) fn new(paths: &Paths, cluster: &Cluster) -> Stores {
         Stores {
             cluster: cluster.id(),
+            dir: paths.dir().into(),
             folders: ServerId::all(cluster.n()).map(|server| paths.snapshots(server)).collect(),
             disks: ServerId::all(cluster.n()).map(|server| paths.snapshot_disk(server)).collect(),
             parts: BTreeMap::new(),
@@ -48,10 +54,17 @@ impl Stores {
         let (manifest, encoded) = manifest(&stores, stable)?;
         let named = BTreeSet::from_iter(manifest.parts.iter().map(|entry| entry.digest));
         self.parts.retain(|digest, _| named.contains(digest));
-        let mut parts = Vec::new();
+        let mut spool = self.spool(manifest.parts.iter().map(|entry| entry.size).sum());
+        let (mut parts, mut loaded) = (Vec::new(), 0);
         for entry in &manifest.parts {
+            loaded += entry.size;
+            let is_spooled = loaded > UNSPOOLED_BYTES && parts.len() < SPOOLED_PARTS;
             let read = |store: &StoreReader| {
-                Part::verified(*entry, store.part(entry)?.into(), &self.cluster).ok().map(Arc::new)
+                let bytes = store.part(entry)?;
+                let kept =
+                    spool.as_mut().filter(|_| is_spooled).and_then(|it| it.keep(&bytes).ok());
+                let bytes = kept.map_or_else(|| bytes.into(), Bytes::from_owner);
+                Part::verified(*entry, bytes, &self.cluster).ok().map(Arc::new)
             };
             let known = self.parts.get(&entry.digest).cloned();
             if let Some(part) = known.or_else(|| stores.iter().find_map(read)) {
@@ -60,6 +73,13 @@ impl Stores {
             }
         }
         Snapshot::assemble(stable.clone(), encoded.into(), parts).ok()
+    }
+
+    /// The machine may have no memory for a second copy of its guest's state (U15).
+    fn spool(&self, bytes: u64) -> Option<Spool> {
+        let disk = statvfs(&self.dir).ok().filter(|_| bytes > UNSPOOLED_BYTES)?;
+        let free = disk.blocks_available().saturating_mul(disk.fragment_size());
+        (free / SPOOL_ROOM >= bytes).then(|| Spool::new(&self.dir).ok())?
     }
 
     /// A sandboxed guest has a disk too. Beside it is a folder that has no snapshot.

@@ -1,0 +1,132 @@
+//! Bounds the memory that snapshots *pin*: chunks that the application has replaced since (U14).
+//! Confirmations of the store go in. Snapshots are dropped, or the execution pauses.
+//!
+//! This has an effect only with a store, and for an application with a capacity.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Weak};
+
+use shared_registers::ids::{Batch, OrderNumber, Term};
+use shared_registers::limits::CLAIMS_HELD;
+use shared_registers::record::Checkpoint;
+
+use super::{Checkpoints, Replica, place_of};
+use crate::canary::{Canary, broken};
+use crate::limits::pinned_bytes;
+use crate::snapshot::Snapshot;
+
+/// What stays in memory of a snapshot.
+#[derive(Clone)]
+pub(super) struct Outline {
+    pub(super) checkpoint: Checkpoint,
+    pub(super) delivered: OrderNumber,
+    pub(super) bytes: u64,
+    /// Whether it was captured after the old records were replayed.
+    pub(super) is_new: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Pins {
+    /// The highest checkpoint whose snapshot the store has written.
+    written: Option<(Term, Batch)>,
+    /// Higher ones that the store may still hold in memory.
+    handed: Vec<((Term, Batch), Weak<Snapshot>)>,
+    /// The application's replaced bytes at each batch of which a snapshot is held.
+    replaced_at: BTreeMap<Batch, u64>,
+    /// The last [`CLAIMS_HELD`] snapshots that were dropped before they were stable.
+    dropped: VecDeque<Outline>,
+    /// The most pinned bytes in the present batch.
+    limit: Option<u64>,
+    is_cautious: bool,
+}
+
+impl Pins {
+    pub(super) fn on_handed(&mut self, snapshot: &Arc<Snapshot>) {
+        self.handed.retain(|(_, held)| held.strong_count() > 0);
+        self.handed.push((place_of(snapshot.checkpoint()), Arc::downgrade(snapshot)));
+    }
+
+    pub(super) fn outline_at(&self, at: (Term, Batch)) -> Option<Outline> {
+        self.dropped.iter().find(|it| place_of(&it.checkpoint) == at).cloned()
+    }
+
+    fn in_store(&self) -> impl Iterator<Item = Batch> {
+        self.handed.iter().filter(|(_, held)| held.strong_count() > 0).map(|(at, _)| at.1)
+    }
+}
+
+impl Checkpoints {
+    pub(super) fn outline(&self, snapshot: &Snapshot) -> Outline {
+        let checkpoint = snapshot.checkpoint().clone();
+        let is_new = self.pending.iter().any(|it| it.batch == checkpoint.batch && !it.is_replayed);
+        Outline { checkpoint, delivered: snapshot.delivered(), bytes: snapshot.bytes(), is_new }
+    }
+
+    fn held_batches(&self) -> impl Iterator<Item = Batch> {
+        let whole = self.made.iter().chain(&self.stable).map(|it| it.checkpoint().batch);
+        whole.chain(self.pending.iter().map(|it| it.batch)).chain(self.pins.in_store())
+    }
+
+    pub(super) fn on_captured(&mut self, batch: Batch, replaced: u64) {
+        let held = Vec::from_iter(self.held_batches());
+        self.pins.replaced_at.retain(|batch, _| held.contains(batch));
+        self.pins.replaced_at.insert(batch, replaced);
+    }
+}
+
+impl Replica {
+    /// Lets no snapshot pin anything while old records are replayed.
+    pub(crate) fn replay_cautiously(&mut self) {
+        self.checkpoints.pins.is_cautious = true;
+    }
+
+    /// The store has written this snapshot, and can serve it.
+    pub(crate) fn on_written(&mut self, checkpoint: &Checkpoint) {
+        let Pins { written, handed, .. } = &mut self.checkpoints.pins;
+        *written = Some(place_of(checkpoint)).max(*written);
+        handed.retain(|(at, _)| Some(*at) > *written);
+        self.drop_stored_snapshots();
+    }
+
+    /// Keeps those of the last batch. They pin nothing, and a new term may begin there.
+    pub(in crate::replica) fn drop_stored_snapshots(&mut self) {
+        let footprint = self.checkpoints.stored.as_ref().and_then(|_| self.application.footprint());
+        self.checkpoints.pins.limit = footprint.and_then(|it| it.capacity).map(pinned_bytes);
+        if self.checkpoints.pins.limit.is_none() || broken(Canary::U14Pins) {
+            return;
+        }
+        let (taken, written) = (self.reader.taken().0, self.checkpoints.pins.written);
+        let is_stored = |snapshot: &Arc<Snapshot>| {
+            let at = place_of(snapshot.checkpoint());
+            at.1 < taken && Some(at) <= written
+        };
+        let all = &mut self.checkpoints;
+        all.stable.take_if(|stable| is_stored(stable));
+        while let Some(made) =
+            all.made.iter().position(is_stored).and_then(|at| all.made.remove(at))
+        {
+            all.pins.dropped.push_front(all.outline(&made));
+            all.pins.dropped.truncate(CLAIMS_HELD);
+        }
+        let unsettled = self.reader.stable().map(place_of).filter(|at| Some(*at) != all.settled);
+        let mut pending = std::mem::take(&mut all.pending);
+        pending.retain(|held| {
+            let stable = unsettled.filter(|at| at.1 == held.batch);
+            held.batch == taken || self.claimable_of(held).max(stable) > written
+        });
+        self.checkpoints.pending = pending;
+    }
+
+    /// Whether the next request must wait. It does so only for a snapshot that the store has, or is
+    /// about to get.
+    pub(in crate::replica) fn must_wait_for_store(&self) -> bool {
+        let Checkpoints { pins, stable, .. } = &self.checkpoints;
+        let Some(limit) = pins.limit.filter(|_| !broken(Canary::U14NoPause)) else { return false };
+        let Some(oldest) = self.checkpoints.held_batches().min() else { return false };
+        let then = pins.replaced_at.get(&oldest).copied().unwrap_or(0);
+        let is_much = self.application.replaced_bytes().saturating_sub(then) > limit;
+        let stable = stable.as_ref().map(|stable| place_of(stable.checkpoint()));
+        (is_much || pins.is_cautious && !self.has_started)
+            && (pins.in_store().next().is_some() || self.claimable().max(stable) > pins.written)
+    }
+}
