@@ -25,6 +25,7 @@
 //! | [`generations`] | seals, switches and clients that follow, in a world of their own |
 //! | `guard`, `unattended` | guards, and the checks that a cluster repairs itself |
 //! | [`capacity`] | clients that fill the service, in a world of their own |
+//! | [`slow_stores`] | the memory and the disk that snapshots take |
 //! | [`self_repair`] | mishaps that take minutes, in a world of their own |
 //! | [`history`], [`checkers`] | the events of a run and their verification |
 //! | [`recorded`] | histories of real processes, for the same checkers |
@@ -66,6 +67,7 @@ pub mod self_repair;
 mod servers;
 pub mod service;
 pub mod sharing;
+pub mod slow_stores;
 mod sync_first;
 mod tampering;
 mod tickets;

@@ -21,7 +21,7 @@ use simulator::plan::{self, Overrides};
 use simulator::rivals::{self, Rival};
 use simulator::{
     DEFAULT_STEPS, Options, Report, Section6, break_ins, capacity, generations, run, self_repair,
-    sharing,
+    sharing, slow_stores,
 };
 
 /// Multiples of this seed number run twice.
@@ -90,6 +90,9 @@ struct Args {
     #[arg(long, conflicts_with_all = ["calm", "defaults", "large_rings", "blackouts", "coordination",
         "queries", "key_changes", "break_ins", "sharing", "generations", "rival", "verbose"])]
     self_repair: bool,
+    /// Let small requests replace the state while snapshots are stored slowly.
+    #[arg(long, conflicts_with_all = ["self_repair", "capacity", "rival", "verbose"])]
+    slow_stores: bool,
     /// Write ten times the capacity into the coordination service, without a cluster
     #[arg(long, conflicts_with_all = ["f", "calm", "defaults", "large_rings", "blackouts",
         "coordination", "queries", "key_changes", "break_ins", "sharing", "generations",
@@ -141,6 +144,7 @@ impl Args {
             None if self.break_ins => break_ins::run(seed, options),
             None if self.sharing => sharing::run(seed, options),
             None if self.generations => generations::run(seed, options),
+            None if self.slow_stores => slow_stores::run(seed, options),
             None if self.self_repair => self_repair::run(seed, options),
             None if self.capacity => capacity::run(seed, options),
             None => run(seed, options),
@@ -154,6 +158,7 @@ impl Args {
             None if self.break_ins => self.options().command(seed) + " --break-ins",
             None if self.sharing => self.options().command(seed) + " --sharing",
             None if self.generations => self.options().command(seed) + " --generations",
+            None if self.slow_stores => self.options().command(seed) + " --slow-stores",
             None if self.self_repair => self.options().command(seed) + " --self-repair",
             None if self.capacity => self.options().command(seed) + " --capacity",
             None => self.options().command(seed),

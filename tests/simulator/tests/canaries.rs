@@ -24,7 +24,9 @@ use simulator::canary::{self, Canary};
 use simulator::guest::strategies::{Attack, ClaimLie, Strategy, When};
 use simulator::plan::{Durability, Overrides, Plan};
 use simulator::queries::{AnswerLie, Scene};
-use simulator::{Options, break_ins, capacity, generations, run, self_repair, sharing};
+use simulator::{
+    Options, break_ins, capacity, generations, run, self_repair, sharing, slow_stores,
+};
 
 /// Seeds that a canary may survive.
 const SEEDS: usize = 2500;
@@ -138,6 +140,7 @@ fn find_failing_seed(canary: Canary, first: Option<u64>) -> Outcome {
         Some('G') => generations::run,
         Some('M') => sharing::run,
         _ if matches!(rule(canary).as_str(), "U12" | "U13") => capacity::run,
+        _ if matches!(rule(canary).as_str(), "U14" | "U16") => slow_stores::run,
         Some('U') => self_repair::run,
         // U1 ends the wait that this causes, so only a short bound shows it.
         _ if canary == Canary::P3Self => self_repair::run,
