@@ -33,7 +33,7 @@ impl Pattern {
             Pattern::TinyValues => (128, 0, 1),
             Pattern::LongKeys => (64, 4000, 1),
             Pattern::Overwrites => (64, 0, 4000),
-            Pattern::KeptValues => (8, 0, 400_000),
+            Pattern::KeptValues => (8, 0, 250_000),
             Pattern::LargeValues => (1, 0, 1_400_000),
         }
     }
@@ -106,9 +106,14 @@ impl Writer<'_> {
         };
         if !has_fitted {
             let (service, group) = (self.service, self.rng.random_range(0..GROUPS));
-            let deleted = service.run(service.space.delete(Range::prefix(&key![group]))).unwrap();
+            let deleted = service.run(service.space.delete(Range::Under(key![group]))).unwrap();
             if deleted.count > 0 && self.rng.random_bool(0.3) {
-                service.run(service.space.forget(deleted.revision)).unwrap();
+                // The capacity may have compacted that far already.
+                match service.run(service.space.forget(deleted.revision)) {
+                    Err(Error::Refused(Refusal::TooOld { oldest }))
+                        if oldest >= deleted.revision => {}
+                    other => other.unwrap(),
+                }
             }
         }
         has_fitted

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use coordination::limits::{DEFAULT_CAPACITY, LEASES_PER_CLIENT, WATCHES_PER_KEY};
-use coordination::{Request, SpaceRequest, Ticket};
-use coordination_client::{Batch, Bytes, ETCD_SPACE, Error, Put, Range, key};
+use coordination::{Capacity, Error, Request, SpaceRequest, Ticket};
+use coordination_client::{Batch, Bytes, ETCD_SPACE, Put, Range, key};
 use futures_util::future::join_all;
 use shared_registers::ids::ServerId;
 use testing::processes::{path, poll};
@@ -38,7 +38,7 @@ async fn take_leases_and_watches(service: &Service) -> usize {
         let watch = |at| SpaceRequest::Watch {
             ticket: Ticket { run: at as u64 / 128, number: at as u64 },
             lease: first + at,
-            range: Range::prefix(&key!["watched", first + at]),
+            range: Range::Under(key!["watched", first + at]),
             after: None,
             old: false,
         };
@@ -46,9 +46,9 @@ async fn take_leases_and_watches(service: &Service) -> usize {
         for some in Vec::from_iter(all.chain((0..WATCHES_PER_KEY as i64).map(watch))).chunks(250) {
             let requests = some.iter().map(|it| Request::Space(ETCD_SPACE.into(), it.clone()));
             for result in join_all(requests.map(|it| space.coordination().request(it))).await {
-                match result {
+                match result.unwrap().answer {
                     Ok(_) => taken += 1,
-                    Err(Error::Refused(coordination::Error::Full(..))) => return taken,
+                    Err(Error::Full(Capacity::Service, _)) => return taken,
                     Err(error) => panic!("{error}"),
                 }
             }

@@ -5,7 +5,6 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
-use coordination::level::LEVEL;
 use coordination_client::{
     Batch, Config, Coordination, ETCD_SPACE, LevelInfo, Lock, Space, SpaceOptions, persist,
 };
@@ -51,12 +50,10 @@ pub(super) struct Service {
 impl Service {
     pub(super) fn new(f: usize, capacity: u64) -> Service {
         let builder = Builder::new(DIFATO).application("coordination").f(f).clients(CLIENTS);
+        let builder = builder.capacity(&format!("{}MiB", capacity / MIB));
         let folder = builder.set("ring_bytes", Limits::default().ring_bytes).init();
         let limits = guest_needs(capacity, &folder.description());
         let this = Service::start(folder, limits);
-        let admin = this.space.coordination();
-        this.run(admin.raise_level(LEVEL, capacity)).unwrap();
-        this.run(admin.set_capacity(capacity)).unwrap();
         // Only the capacity is to refuse writes.
         let options = this.run(this.space.info()).unwrap().options;
         let options = SpaceOptions { bytes: 8 << 30, per_client: Some(8 << 30), ..options };

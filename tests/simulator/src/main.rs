@@ -90,7 +90,7 @@ struct Args {
     #[arg(long, conflicts_with_all = ["calm", "defaults", "large_rings", "blackouts", "coordination",
         "queries", "key_changes", "break_ins", "sharing", "generations", "rival", "verbose"])]
     self_repair: bool,
-    /// Let small requests replace the state while snapshots are stored slowly.
+    /// Let small requests replace the state while snapshots are stored slowly
     #[arg(long, conflicts_with_all = ["self_repair", "capacity", "rival", "verbose"])]
     slow_stores: bool,
     /// Write ten times the capacity into the coordination service, without a cluster

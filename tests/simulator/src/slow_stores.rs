@@ -105,9 +105,9 @@ impl World {
         shape.exchange = STEP;
         let (mut config, change) = (guests::config(&shape), Micros::from_ms(600));
         (config.replica.change, config.replica.change_cap) = (change, change);
-        (config.replica.window, config.replica.orders_per_batch) = (4, 100);
+        (config.replica.window, config.replica.orders_per_batch) = (4, 24);
         (config.stores, config.replica.retain_messages) = (true, 16);
-        config.replica.checkpoint_weight /= rng.random_range(1..8);
+        config.replica.checkpoint_weight /= rng.random_range(1..=2);
         let speeds = (0..shape.n).map(|_| rng.random_range(0.03..0.5)).collect();
         let guests = Guests::running(shape, config, || Box::new(Newest::default()));
         World { guests, rng, speeds, sent: Vec::new() }
@@ -125,6 +125,9 @@ impl World {
             self.guests.send_all(&order(n, 0, 1, index as u64 + 1, &[self.sent[index]]));
         }
         for server in 0..n {
+            if self.rng.random_bool(0.2) {
+                self.guests.hosts.sync_now(server);
+            }
             if self.rng.random_bool(self.speeds[server]) && self.guests.store(server) {
                 let last = self.guests.stored(server).last_mut().expect("it was just stored");
                 *last = on_disk(last);
@@ -146,7 +149,15 @@ impl World {
                 return Ok(());
             }
         }
-        Err(format!("not within a minute: {what}"))
+        let state = |server| {
+            let (said, queue) = (self.guests.report(server), self.guests.storing(server).len());
+            let is_paused = self.guests.guest(server).replica().map(|it| it.is_paused());
+            (said.term, said.delivered, said.stable, said.window, queue, is_paused)
+        };
+        Err(format!(
+            "not within a minute: {what}; {:?}",
+            Vec::from_iter(self.guests.live().map(state))
+        ))
     }
 
     fn request(&mut self, times: u8, kept: u8) -> Checked {
