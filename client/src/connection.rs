@@ -23,7 +23,9 @@ use shared_registers::ids::{Micros, ServerId};
 use tokio::time::Instant;
 
 use crate::error::ServerAccount;
-use crate::limits::{FLOOD_PAUSE, FLOOD_WINDOW, USELESS_BYTES, USELESS_MESSAGE_BYTES};
+use crate::limits::{
+    BEGUN_FRAME_BYTES, FLOOD_PAUSE, FLOOD_WINDOW, USELESS_BYTES, USELESS_MESSAGE_BYTES,
+};
 use attempt::{Dialer, Failure};
 use wire::{Wire, WireError};
 
@@ -146,6 +148,11 @@ impl Connection {
 
     pub(crate) fn is_open(&self) -> bool {
         self.wire.is_some()
+    }
+
+    /// Whether a part of a long frame has arrived.
+    pub(crate) fn is_receiving(&self) -> bool {
+        self.wire.as_ref().is_some_and(|wire| wire.channel.buffered() >= BEGUN_FRAME_BYTES)
     }
 
     /// Whether the server holds a different key. This is false once the server has authenticated: a

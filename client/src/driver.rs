@@ -39,7 +39,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 use crate::config::ClientConfig;
 use crate::connection::{Connection, Incoming, Peer};
 use crate::error::ClientError;
-use crate::limits::{BYTES_PER_PASS, DROPPED_CALLS, MESSAGES_PER_PASS};
+use crate::limits::{ANSWER_GAP, BYTES_PER_PASS, DROPPED_CALLS, MESSAGES_PER_PASS};
 use crate::{Delivered, Reply};
 use following::Probe;
 use listening::Listening;
@@ -109,6 +109,8 @@ pub(crate) struct Driver {
     /// It wanted a lane, the cluster has none, and another process has taken its session over.
     is_contested: bool,
     reading: Reading,
+    /// [`ANSWER_GAP`] after the last long answer to a query.
+    receives_until: Instant,
     listening: Option<Listening>,
     pub(crate) news: NewsFeed,
     /// The queue: all unanswered requests, in call order. At most the first `max_in_flight` have a
@@ -176,6 +178,7 @@ impl Driver {
             may_be_resumed: false,
             is_contested: false,
             reading: Reading::new(config.servers.len(), micros(config.resend)),
+            receives_until: now,
             listening: None,
             news: NewsFeed::new(config.servers.len()),
             requests: BTreeMap::new(),
@@ -314,6 +317,9 @@ impl Driver {
             Incoming::Lost => self.on_lost(server, now),
             Incoming::Answer(answer, bytes) => {
                 count = bytes;
+                if bytes >= READ_BYTES {
+                    self.receives_until = now + ANSWER_GAP;
+                }
                 let input = queries::Input::Answer(server, answer);
                 if self.is_useless(server, |it| it.step_asker(input, now)) {
                     self.connections[server.index()].count_useless(now, bytes);
@@ -434,6 +440,8 @@ impl Driver {
                 }
                 session::Output::Done { ticket, id, order, reply } => {
                     self.reading.asker.on_reply(order);
+                    let now = || micros(self.started.elapsed());
+                    self.reading.asker.on_reply_bytes(now, reply.as_ref().map_or(0, Vec::len));
                     let gone = || ClientError::Gone(Delivered { order, id });
                     let reply = reply.map(|bytes| Reply { order, id, bytes });
                     self.answer(ticket, reply.ok_or_else(gone));
@@ -524,6 +532,9 @@ impl Driver {
         let core = self.micros_at(now);
         if self.session.next_deadline().is_some_and(|at| at <= core) {
             self.remove_dropped(now);
+            let all = ServerId::all(self.connections.len());
+            self.session
+                .set_receiving(all.filter(|it| self.connections[it.index()].is_receiving()));
             self.step_session(session::Input::Tick, now);
         }
         if self.listener_deadline().is_some_and(|at| at <= core) {
@@ -570,6 +581,15 @@ impl Driver {
             self.timer.as_mut().reset(next);
         }
         self.timer.as_mut().poll(cx).is_ready()
+    }
+
+    /// A short gap between two long answers counts too.
+    fn is_receiving(&self, now: Instant) -> bool {
+        now < self.receives_until || self.connections.iter().any(Connection::is_receiving)
+    }
+
+    pub(crate) fn is_transferring(&mut self, now: Instant) -> bool {
+        self.session.is_sending(self.micros_at(now)) || self.is_receiving(now)
     }
 
     fn is_finished(&self) -> bool {

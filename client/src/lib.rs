@@ -324,6 +324,18 @@ impl Client {
         self.run_in_driver(|driver, _| driver.reach()).await
     }
 
+    /// Whether long messages may still be on their way, if the link is slow. A faulty server can
+    /// make this true, so bound any wait that depends on it.
+    pub async fn is_transferring(&self) -> bool {
+        self.run_in_driver(Driver::is_transferring).await.unwrap_or(false)
+    }
+
+    /// Connects a client with the same key, but with its own lane and connections. Its requests do
+    /// not wait for this client's. `None` unless this client has a [lane](ClientConfig::in_lane).
+    pub async fn second_lane(&self) -> Option<Client> {
+        self.run_in_driver(Driver::second_lane).await.ok()?.map(Client::connect)
+    }
+
     /// Fails all requests in flight as if their deadlines had passed. Each error includes the
     /// outcome of its request. Call this before [`Self::close`], which discards that information.
     ///

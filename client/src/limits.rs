@@ -6,6 +6,10 @@ use std::time::Duration;
 /// The bytes that may queue for a server that does not read. Further frames are dropped, because
 /// their content is resent later. Dropping a frame that is not resent closes the connection.
 pub(crate) const MAX_QUEUED_BYTES: usize = 64 << 20;
+/// An unfinished frame counts as long once so many bytes of it have arrived. One packet has more.
+pub(crate) const BEGUN_FRAME_BYTES: usize = 256;
+/// How long a busy link may pause between two long answers.
+pub(crate) const ANSWER_GAP: Duration = Duration::from_millis(100);
 /// The idle time before the first TCP keepalive probe.
 pub(crate) const KEEPALIVE_IDLE: Duration = Duration::from_secs(5);
 /// The time between keepalive probes.

@@ -42,6 +42,8 @@ pub fn shortest_lease(f: usize, change_cap_ms: u64) -> Micros {
 enum Purpose {
     /// Creates or renews a lease. Holds the time before it was handed over.
     Renew(Handle, Micros),
+    /// A renewal whose copy has been answered in another lane.
+    Overtaken(Handle),
     End(Handle),
     Start(Handle),
     Cancel(Handle),
@@ -63,7 +65,8 @@ pub struct Session {
     timers: BTreeSet<(Micros, Handle)>,
     tickets: BTreeMap<Handle, tickets::Open>,
     collector: collect::Collector,
-    /// At most two for each lease and ticket, one collect, and one tick.
+    /// At most two for each lease and ticket, one collect, and one tick. Overtaken renewals stay
+    /// until their deadline.
     calls: BTreeMap<Call, Purpose>,
     last_call: Call,
     /// The latest request that was answered.
@@ -72,7 +75,7 @@ pub struct Session {
     next_expiry: Micros,
     /// The earliest time for the next tick. `None` while one is in flight.
     tick_allowed: Option<Micros>,
-    /// Empty between steps.
+    /// Empty after each step.
     outputs: Vec<Output>,
 }
 
@@ -129,6 +132,20 @@ impl Session {
         outputs.append(&mut self.outputs);
     }
 
+    /// X6: takes the reply to a copy of a renewal that went through another lane. That reply has no
+    /// place among this session's, so it only extends the lease. `call` still needs its own result.
+    /// The next [step](Self::step) returns the outputs.
+    pub fn on_renewed_elsewhere(&mut self, now: Micros, call: Call, reply: &Reply) {
+        self.now = self.now.max(now);
+        self.run_lease_timers();
+        if let Some(&Purpose::Renew(lease, sent)) = self.calls.get(&call)
+            && self.confirms(lease, reply)
+        {
+            self.calls.insert(call, Purpose::Overtaken(lease));
+            self.extend_lease(lease, sent);
+        }
+    }
+
     /// When the session needs [`Input::Timer`]. This is later than the last step.
     pub fn next_deadline(&self) -> Option<Micros> {
         let collecting = self.collector.in_flight;
@@ -167,6 +184,10 @@ impl Session {
         self.collector.hear(reply.news);
         match purpose {
             Purpose::Renew(lease, sent) => self.on_renewal(lease, call, sent, reply),
+            Purpose::Overtaken(lease) if self.confirms(lease, &reply) => {
+                self.on_lease_alive(lease, call, reply.news, reply.revision);
+            }
+            Purpose::Overtaken(_) => {}
             Purpose::End(lease) => self.on_end(lease, true),
             Purpose::Start(id) => self.on_started(id, reply),
             Purpose::Cancel(id) => self.on_cancelled(id, reply),
@@ -182,6 +203,7 @@ impl Session {
         let Some(purpose) = self.calls.remove(&call) else { return };
         match purpose {
             Purpose::Renew(lease, _) => self.on_renewal_failed(lease),
+            Purpose::Overtaken(_) => {}
             Purpose::End(lease) => self.on_end(lease, false),
             Purpose::Start(id) => self.on_start_failed(id, maybe_ordered),
             Purpose::Cancel(id) => self.on_cancel_failed(id),

@@ -4,7 +4,8 @@
 //! event or a tick. It produces [`Output`]s: messages to send and the outcomes of requests.
 //!
 //! **Routing** (section 3). A request goes only to the presumed sequencer. It goes to all servers
-//! after `T_resend`, or when the connection to that sequencer is lost.
+//! after `T_resend`, or when the connection to that sequencer is lost. Long messages get more time
+//! (X1 to X3).
 //!
 //! **Answers** (P5). A request is answered when `f + 1` servers have sent the same order number and
 //! reply digest, and the matching bytes have arrived. At least one of these servers is correct, so
@@ -39,6 +40,7 @@ mod renewal;
 mod room;
 mod route;
 mod sampling;
+pub(crate) mod slow_link;
 mod together;
 
 use std::collections::BTreeMap;
@@ -61,6 +63,8 @@ use outcomes::Resumed;
 use own_end::{Load, LocalDelay};
 use room::Replies;
 use sampling::Sampling;
+pub use slow_link::TRANSFER_CAP;
+use slow_link::{Link, transfer_time};
 
 /// The settings of a [`ClientSession`].
 pub struct SessionConfig {
@@ -272,6 +276,7 @@ pub struct ClientSession {
     /// Until then, no requests share a signature.
     signs_alone_until: Micros,
     own_end: LocalDelay,
+    link: Link,
     sampling: Sampling,
     replies: Replies,
     counters: Counters,
@@ -324,6 +329,7 @@ impl ClientSession {
             signs_later: false,
             signs_alone_until: Micros(0),
             own_end: LocalDelay::default(),
+            link: Link::default(),
             sampling: Sampling::new(config.note_every, config.session),
             replies: Replies::new(),
             counters: Counters::default(),
@@ -475,14 +481,16 @@ impl ClientSession {
         payload: Vec<u8>,
         out: &mut Vec<Output>,
     ) {
-        let SessionConfig { client, cluster, order_keys, signing, n, resend, .. } = &self.config;
         let load =
             |orders, bytes| Load { signatures: orders * usize::from(self.config.signs), bytes };
         let ahead = load(self.entries.len(), self.under_way);
         let left = self.own_end.estimate_departure(now, load(1, payload.len()), ahead);
+        let may_wait = self.may_wait_for_link(now, payload.len());
         // P7 finds a request by its order number.
-        let left = left.filter(|_| ticket != CONTROL);
+        let left = left.filter(|_| ticket != CONTROL && !may_wait);
         self.under_way += payload.len();
+        let resend_at = self.first_resend(now, payload.len());
+        let SessionConfig { client, cluster, order_keys, signing, n, resend, .. } = &self.config;
         self.last_count += 1;
         let id = OrderId { client: *client, session: self.session, count: self.last_count };
         let message = if self.config.signs {
@@ -497,7 +505,8 @@ impl ClientSession {
             message,
             responses: vec![ResponseState::default(); *n],
             agreed: None,
-            resend_at: now.plus(*resend),
+            resend_at,
+            patient_until: now.plus(*resend).plus(TRANSFER_CAP),
             resends: 0,
             sent: None,
             outrun: 0,
@@ -605,6 +614,8 @@ impl ClientSession {
         let reply = bytes.find_map(|a| a.bytes.take()).or(empty.then(Vec::new));
         let len = reply.as_ref().map_or(0, Vec::len);
         self.note_reply(key, len);
+        self.link.on_reply(len);
+        self.hasten_oldest(now);
         self.lost.on_answer(key);
         self.record_answer(key, (value, len), &entry);
         self.on_lane_answer(now, (ticket, reply.as_deref()), out);
@@ -645,8 +656,11 @@ impl ClientSession {
         }
         self.ask_for_last(now, out);
         let SessionConfig { resend, fetch, .. } = self.config;
+        // X3: a long reply gets the time to begin, before its server is asked a second time.
+        let again = transfer_time(self.config.max_payload_bytes).min(resend);
         let mut quiet_until = Micros(u64::MAX);
         for entry in self.entries.values_mut().filter(|e| !e.failed) {
+            self.link.put_off_resend(now, entry);
             if entry.resend_at <= now {
                 if self.asked && entry.agreed.is_none() {
                     if !entry.message.path().is_empty() {
@@ -654,13 +668,22 @@ impl ClientSession {
                     }
                     self.counters.signed += entry.sign(&self.config.signing);
                 }
-                self.counters.resends += entry.send_to_all(&self.connections, out);
+                let busy = self.link.busy_with(now, entry);
+                let copies = entry.send_to_all_but(busy, &self.connections, out);
+                let bytes = copies as usize * entry.message.payload.len();
+                self.link.on_copies(now, bytes);
+                self.counters.resends += copies;
                 entry.resends += 1;
-                entry.resend_at = now.plus(backoff(resend, entry.resends));
+                entry.resend_at =
+                    now.plus(backoff(resend, entry.resends)).plus(transfer_time(bytes));
             }
             if entry.agreed.as_ref().is_some_and(|a| a.fetch_at <= now) {
-                let first = self.sequencer;
-                self.counters.fetches += entry.fetch((now, fetch), first, &self.connections, out);
+                if self.link.puts_off_fetch(now, fetch, entry) {
+                    entry.agreed.iter_mut().for_each(|agreed| agreed.fetch_at = now.plus(fetch));
+                } else {
+                    let (times, first) = ((now, fetch, again), self.sequencer);
+                    self.counters.fetches += entry.fetch(times, first, &self.connections, out);
+                }
             }
             quiet_until = quiet_until.min(entry.resend_at);
             quiet_until =

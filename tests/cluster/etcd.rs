@@ -3,10 +3,12 @@
 //! Requests are written as JSON in which `'` stands for `"`, and `<text>` for that text in base64.
 
 mod bad_days;
+mod full_service;
 pub(crate) mod http;
 mod keys;
 mod old_limits;
 mod ports;
+mod slow_link;
 mod waiting;
 
 use std::path::PathBuf;

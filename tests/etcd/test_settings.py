@@ -146,6 +146,10 @@ class Settings(Single):
             "--max-entry-bytes 1572864 --auto-compaction 1h`"
         )
         run(os.environ["DIFATO"], *self.log().split("`")[1].split()[1:])
+        self.serve("--listen=0", "--quota-backend-bytes=33554432", "--auto-compaction-retention=2")
+        self.until_logged("`difato space change settings --client 0 --auto-compaction 2h`")
+        self.serve("--listen=0", "--quota-backend-bytes=9000000", "--auto-compaction-retention=60m")
+        self.until_logged("`difato space change settings --client 0 --bytes 9000000`")
 
     def test_empty_security_flags_and_longer_transactions_are_named(self):
         self.serve("--listen=0", *tls_flags(FRONT), "--trusted-ca-file=", "--max-txn-ops=1024")

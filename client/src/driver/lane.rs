@@ -2,11 +2,13 @@
 
 use std::ops::Bound::{Excluded, Included};
 
-use protocol::client_session::{Failure, NoLane};
+use protocol::client_session::{Failure, Fallback, NoLane};
 use protocol::lanes::{Token, is_lane};
+use shared_registers::ids::Micros;
 use tokio::time::Instant;
 
 use super::Driver;
+use crate::ClientConfig;
 
 pub(super) fn token() -> Token {
     let mut token = Token::default();
@@ -26,6 +28,18 @@ impl Driver {
             self.fail_unsent(why);
         }
         self.apply_outputs();
+    }
+
+    /// The settings for a further lane in the present generation, if this client has a lane.
+    pub(crate) fn second_lane(&mut self, _: Instant) -> Option<ClientConfig> {
+        is_lane(self.session.session()).then(|| ClientConfig {
+            lane: Some(Fallback::Refuse),
+            resume: None,
+            dir: None,
+            // X5: it cannot know how much of the link this client takes.
+            note_every: Micros(u64::MAX),
+            ..ClientConfig::clone(&self.config)
+        })
     }
 
     pub(super) fn note_takeover(&mut self, why: &Failure) {

@@ -72,6 +72,7 @@ impl Driver {
             self.step_asker(Input::Drained, now);
         }
         if self.reading.asker.next_deadline().is_some_and(|at| at <= self.micros_at(now)) {
+            self.reading.asker.set_receiving(self.is_receiving(now));
             self.step_asker(Input::Tick, now);
         }
     }

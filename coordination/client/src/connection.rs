@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use client::{News, OrderNumber};
 use coordination::session::{Input, shortest_lease};
+use protocol::client_session::TRANSFER_CAP;
 use protocol::lanes::is_lane;
 use tokio::sync::Semaphore;
 
 use crate::driver::Driver;
-use crate::limits::LOCK_WATCHES;
+use crate::limits::{LOCK_WATCHES, RETRY_PAUSE};
 use crate::secrets::Keyring;
 use crate::transport::{self, Payload, Replied, Transport};
 use crate::{
@@ -204,6 +205,20 @@ impl Coordination {
     /// Which servers are connected, and why the others are not.
     pub async fn reach(&self) -> Result<Reach> {
         Ok(self.0.driver.transport.client()?.reach().await?)
+    }
+
+    /// Waits while long messages may be on their way over a slow link, and 5 s at most. A caller
+    /// with a time-out of its own can add this to it.
+    pub async fn await_transfers(&self) {
+        let transfers = async {
+            while let Ok(client) = self.0.driver.transport.client()
+                && client.is_transferring().await
+            {
+                drop(client);
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        };
+        let _ = tokio::time::timeout(Duration::from_micros(TRANSFER_CAP.0), transfers).await;
     }
 
     /// Counts of the ignored messages, by server. [`client::name_liars`] formats them.

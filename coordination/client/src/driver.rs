@@ -16,7 +16,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::clock::{Alarm, boot_time, micros};
 use crate::inbox::Inbox;
-use crate::transport::Transport;
+use crate::transport::{Transport, renews};
 use crate::{Error, LeaseId, Loss, Reply, Result, locked};
 
 /// What the handles of a lease know.
@@ -140,14 +140,26 @@ impl Driver {
 
     /// Submits a request now. Returns its result if that is known at once.
     fn submit(self: &Arc<Self>, call: Call, request: crate::Request) -> Option<Step> {
-        let driver = self.clone();
+        let (driver, renewal) = (self.clone(), renews(&request).then(|| request.encode()));
         let mut reply = Box::pin(async move { driver.transport.urgent(request).await });
         if let Poll::Ready(result) = reply.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             return Some(step_for(call, result));
         }
         let driver = self.clone();
         self.runtime.spawn(async move {
-            let step = step_for(call, reply.await);
+            let overtake = async {
+                let (_, reply) = Box::pin(driver.transport.overtake(renewal?)).await?;
+                let state = &mut *locked(&driver.state);
+                state.session.on_renewed_elsewhere(micros(boot_time()), call, &reply);
+                driver.run(state, (Input::Timer, None));
+                Some(())
+            };
+            let result = tokio::select! {
+                biased;
+                result = &mut reply => result,
+                _ = overtake => reply.await,
+            };
+            let step = step_for(call, result);
             driver.run(&mut locked(&driver.state), step);
         });
         None

@@ -115,6 +115,10 @@ impl Error {
         )
     }
 
+    pub(crate) fn is_service_full(&self) -> bool {
+        matches!(self, Error::Refused(Refusal::Full(crate::Capacity::Service, _)))
+    }
+
     /// Whether the servers have lost requests that they had answered.
     pub(crate) fn reports_lost_requests(&self) -> bool {
         matches!(self, Error::Unanswered(ClientError::Deadline(why)) if why.lost)

@@ -37,7 +37,7 @@ impl Coordination {
         request: LargeRequest,
     ) -> Result<(Answer, Option<LimitsInfo>)> {
         let only_reads = matches!(request, LargeRequest::Limits(_, None));
-        let payload = Payload { bytes: request.encode(), only_reads };
+        let payload = Payload { bytes: request.encode(), only_reads, renews: false };
         let Replied { reply, limits, .. } = self.exchange(payload).await?;
         Ok((reply.answer?, limits))
     }

@@ -32,7 +32,9 @@ impl Coordination {
     }
 
     async fn ask_level(&self, request: LargeRequest) -> Result<Option<LevelInfo>> {
-        let replied = self.exchange(Payload { bytes: request.encode(), only_reads: false }).await?;
+        let replied = self
+            .exchange(Payload { bytes: request.encode(), only_reads: false, renews: false })
+            .await?;
         match replied.reply.answer {
             Ok(_) | Err(UNKNOWN) => Ok(replied.level),
             Err(refusal) => Err(refusal.into()),

@@ -73,6 +73,7 @@ mod lock;
 mod pages;
 mod querying;
 mod reading;
+mod renewal_lane;
 mod secrets;
 mod space;
 mod transport;
@@ -85,6 +86,7 @@ use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use client::{ClientConfig, ClientError, Ignored, Reach};
+pub use coordination::level::{capacity_for_data, data_limit};
 pub use coordination::session::{Executed, Loss};
 pub use coordination::{
     Action, Answer, Batch, BatchOutcome, Bytes, Capacity, Changes, Compaction, Compare, Content,

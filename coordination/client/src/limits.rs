@@ -36,3 +36,15 @@ pub(crate) const PAGES_AHEAD: u64 = 3;
 pub(crate) const PART_ENTRIES: usize = EXAMINED_PER_READ / 2;
 /// A page with this many bytes has ended because it was full.
 pub(crate) const FULL_PAGE_BYTES: usize = READ_BYTES / 4;
+/// A connection that has had a longer message than this may open a second lane for renewals.
+pub(crate) const RENEWAL_LANE_BYTES: usize = 4 << 10;
+/// A renewal goes into that lane too if it has no answer after this time.
+pub(crate) const RENEWAL_LANE_DELAY: Duration = Duration::from_millis(100);
+/// That lane is closed if no renewal has needed it for this time.
+pub(crate) const RENEWAL_LANE_IDLE: Duration = Duration::from_secs(15);
+/// How often a watch reads the history while the service is too full to register it.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long it does so before it tries to register again.
+pub(crate) const POLL_TIME: Duration = Duration::from_secs(5);
+/// After a page that took this long, none travels ahead. It would time out behind the others.
+pub(crate) const SLOW_PAGE: Duration = Duration::from_millis(500);

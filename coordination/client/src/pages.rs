@@ -2,10 +2,11 @@
 //! page goes in. The page comes out, or nothing if it must be ordered.
 
 use std::collections::VecDeque;
+use std::time::Instant;
 
 use coordination::{QueryReply, SpaceIdentity, StaleRead};
 
-use crate::limits::{FULL_PAGE_BYTES, PAGES_AHEAD, PART_ENTRIES};
+use crate::limits::{FULL_PAGE_BYTES, PAGES_AHEAD, PART_ENTRIES, SLOW_PAGE};
 use crate::{Answer, Batch, Entry, Found, Get, Key, Outcome, Space, SpaceRequest};
 
 type Queried = std::pin::Pin<Box<dyn Future<Output = Option<QueryReply>> + Send + Sync>>;
@@ -22,6 +23,8 @@ pub struct Pages {
     part_entries: usize,
     /// The first keys of the parts to come. The first [`PAGES_AHEAD`] have been asked for.
     parts: VecDeque<(Key, Option<Queried>)>,
+    /// The last page took [`SLOW_PAGE`].
+    is_slow: bool,
 }
 
 impl Pages {
@@ -32,7 +35,7 @@ impl Pages {
         // A page with few bytes has ended because it had examined many entries.
         let part_entries = if is_full { first.len() } else { PART_ENTRIES };
         let part_entries = part_entries.min(PART_ENTRIES);
-        Pages { space, identity, part_entries, parts: VecDeque::new() }
+        Pages { space, identity, part_entries, parts: VecDeque::new(), is_slow: false }
     }
 
     /// Reads the page that `get` resumes at its revision. Its count is valid only with a limit of
@@ -57,9 +60,13 @@ impl Pages {
         let limit = if divides { Some(self.part_entries as u64) } else { get.limit };
         let page =
             asked.unwrap_or_else(|| self.ask(of, Get { limit, ..get.clone() }, until.clone()));
-        self.ask_ahead(of, get);
+        if !self.is_slow {
+            self.ask_ahead(of, get);
+        }
         let boundaries = divides.then(|| self.ask_for_boundaries(get));
-        let mut page = into_page(page.await?)?;
+        let (began, page) = (Instant::now(), page.await);
+        self.is_slow = began.elapsed() >= SLOW_PAGE;
+        let mut page = into_page(page?)?;
         if let Some((boundaries, next)) = boundaries.zip(page.next.as_ref()) {
             self.divide(boundaries.await, (next, get.backwards));
         }

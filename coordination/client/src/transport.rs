@@ -13,9 +13,10 @@ use tokio::time::timeout;
 use crate::identity::Claim;
 use crate::large::UNKNOWN;
 use crate::limits::{BYTES_PER_PLACE, LARGE_MESSAGE_BYTES, MAX_MESSAGE_BYTES, REPEATED_BYTES};
+use crate::renewal_lane::RenewalLane;
 use crate::{
     Answer, Error, LevelInfo, LimitsInfo, Measure, QueryReply, Refusal, Reply, Request, Result,
-    SpaceIdentity, locked,
+    SpaceIdentity, SpaceRequest, locked,
 };
 
 /// A request's bytes.
@@ -23,6 +24,8 @@ pub(crate) struct Payload {
     pub(crate) bytes: Vec<u8>,
     /// It needs no ordering.
     pub(crate) only_reads: bool,
+    /// It renews a lease.
+    pub(crate) renews: bool,
 }
 
 /// A reply, and what came with it.
@@ -47,6 +50,7 @@ pub(crate) struct Transport {
     takes_large: bool,
     /// Whether requests are marked for them. Set once the cluster has shown that it knows marks.
     marks: AtomicBool,
+    renewals: Arc<RenewalLane>,
     pub(crate) deadline: Duration,
 }
 
@@ -66,7 +70,11 @@ impl Transport {
         let news = client.news();
         let open = Mutex::new(Some((Arc::new(client), claim)));
         let (places, session) = (Semaphore::new(all_places), AtomicU64::new(0));
-        (Transport { open, places, all_places, session, takes_large, marks, deadline }, news)
+        let renewals = Arc::default();
+        (
+            Transport { open, places, all_places, session, takes_large, marks, renewals, deadline },
+            news,
+        )
     }
 
     pub(crate) fn client(&self) -> Result<Arc<Client>> {
@@ -80,6 +88,27 @@ impl Transport {
 
     /// Sends an [encoded](encode) request of the program, after those that wait already.
     pub(crate) async fn request(&self, payload: Payload) -> Result<Replied> {
+        if payload.renews { Box::pin(self.renew(payload)).await } else { self.queue(payload).await }
+    }
+
+    async fn renew(&self, payload: Payload) -> Result<Replied> {
+        let copy = self.overtake(payload.bytes.clone());
+        tokio::select! {
+            biased;
+            replied = self.queue(payload) => replied,
+            Some((order, reply)) = copy => {
+                Ok(Replied { order, reply, limits: None, level: None, space: None })
+            }
+        }
+    }
+
+    /// X6: sends a copy of a renewal through a second lane, unless the future is dropped soon.
+    pub(crate) async fn overtake(&self, renewal: Vec<u8>) -> Option<(OrderNumber, Reply)> {
+        self.renewals.due().await;
+        self.renewals.renew(self.client().ok()?, renewal).await
+    }
+
+    async fn queue(&self, payload: Payload) -> Result<Replied> {
         let wanted = (1 + payload.bytes.len() / BYTES_PER_PLACE).min(self.all_places) as u32;
         let _places = match self.places.try_acquire_many(wanted) {
             Ok(places) => places,
@@ -105,7 +134,12 @@ impl Transport {
         freshness: Freshness,
     ) -> impl Future<Output = Option<QueryReply>> + Send + Sync + use<> {
         let result = self.client().ok().map(|client| client.query(payload, freshness));
-        async { QueryReply::decode(&result?.await?) }
+        let renewals = self.renewals.clone();
+        async move {
+            let bytes = result?.await?;
+            renewals.note_message(bytes.len());
+            QueryReply::decode(&bytes)
+        }
     }
 
     /// Whether the request may succeed with a mark, which this connection does not set yet.
@@ -143,12 +177,14 @@ impl Transport {
         Ok(second)
     }
 
-    async fn invoke_once(&self, Payload { bytes, only_reads }: Payload) -> Result<Replied> {
+    async fn invoke_once(&self, Payload { bytes, only_reads, .. }: Payload) -> Result<Replied> {
+        self.renewals.note_message(bytes.len());
         let read = match only_reads {
             true => self.client()?.read(bytes).await,
             false => self.client()?.invoke(bytes).await.map(Read::from),
         };
         let Read { order, id, bytes, .. } = read.map_err(|error| self.explain(error))?;
+        self.renewals.note_message(bytes.len());
         let Some(id) = id else {
             let QueryReply { reply, limits, space } =
                 QueryReply::decode(&bytes).ok_or(Error::WrongApplication)?;
@@ -186,6 +222,7 @@ impl Transport {
         let Some((client, _claim)) = locked(&self.open).take() else { return };
         // An error means that the client has stopped already.
         let _ = client.give_up().await;
+        self.renewals.close().await;
         if let Some(client) = Arc::into_inner(client) {
             client.close().await;
         }
@@ -199,7 +236,11 @@ pub(crate) fn encode(request: &Request) -> Result<Payload> {
     if payload.len() > MAX_MESSAGE_BYTES {
         Err(Refusal::TooLarge(Measure::Request, MAX_MESSAGE_BYTES as u64))?;
     }
-    Ok(Payload { bytes: payload, only_reads: request.only_reads() })
+    Ok(Payload { bytes: payload, only_reads: request.only_reads(), renews: renews(request) })
+}
+
+pub(crate) fn renews(request: &Request) -> bool {
+    matches!(request, Request::Space(_, SpaceRequest::Keep(_)))
 }
 
 fn lacks_room(reply: &Reply) -> bool {

@@ -73,6 +73,24 @@ impl<T> WaitBuilder<T> {
         self
     }
 
+    /// A full service gives no lease to wait under. A batch that need not wait still runs, or nobody
+    /// could take entries to make room.
+    async fn run_once(self, full: Error) -> Result<T> {
+        let (space, batch, (sender, end)) = (self.space.clone(), self.batch, oneshot::channel());
+        self.space.driver().clean_up(async move {
+            let _ = sender.send(match space.batch(batch).await {
+                Ok(done) if done.outcome.passed => WaitEnd::Ran(done),
+                result => WaitEnd::Failed(result.err().unwrap_or(full)),
+            });
+        });
+        let undo: Undo = Box::new(|space, end| Box::pin(restore(space, end)));
+        match (Waiting { space: self.space, id: None, open: Some((end, undo)) }).end().await {
+            WaitEnd::Ran(done) => (self.convert)(done),
+            WaitEnd::Failed(error) => Err(error),
+            WaitEnd::Cancelled | WaitEnd::GivenBack => Err(Error::Closed),
+        }
+    }
+
     async fn run(mut self) -> Result<T> {
         if !self.batch.otherwise.is_empty() {
             return Err(Error::Usage("a batch that waits has no `otherwise`; leave it out"));
@@ -87,7 +105,10 @@ impl<T> WaitBuilder<T> {
                 None => tokio::select! {
                     biased;
                     () = &mut self.cancel => return Err(Error::Cancelled),
-                    lease = persist(|| self.space.shared_lease()) => lease?,
+                    lease = persist(|| self.space.shared_lease()) => match lease {
+                        Err(full) if full.is_service_full() => return self.run_once(full).await,
+                        lease => lease?,
+                    },
                     () = sleep(left(for_lease)) => return Err(Error::Unavailable(for_lease)),
                 },
             };
@@ -158,10 +179,11 @@ fn puts(batch: &Batch) -> bool {
 /// Deals with the end of a wait that nobody awaits any more.
 pub(crate) type Undo = Box<dyn FnOnce(Space, WaitEnd) -> BoxFuture<()> + Send>;
 
-/// A wait that the session has.
+/// A wait that is under way.
 pub(crate) struct Waiting {
     space: Space,
-    id: Handle,
+    /// The session's name for it, unless it runs without a lease.
+    id: Option<Handle>,
     /// `None` once the caller has the result.
     open: Option<(oneshot::Receiver<WaitEnd>, Undo)>,
 }
@@ -171,7 +193,7 @@ impl Waiting {
         let (lease, (sender, receiver)) = (lease.handle_in(space)?, oneshot::channel());
         let wait = |id| Input::Wait { id, lease, tests: batch.tests, then: batch.then };
         let id = space.driver().begin(Receiver::Wait(lease, sender), wait)?;
-        Ok(Waiting { space: space.clone(), id, open: Some((receiver, undo)) })
+        Ok(Waiting { space: space.clone(), id: Some(id), open: Some((receiver, undo)) })
     }
 
     /// Waits for its end. Dropping the future loses nothing.
@@ -182,9 +204,15 @@ impl Waiting {
         end.unwrap_or(WaitEnd::Failed(Error::Unknown))
     }
 
+    fn begin_cancel(&self, give_back: bool) {
+        if let Some(id) = self.id {
+            self.space.driver().step(Input::Cancel { id, give_back });
+        }
+    }
+
     /// Cancels it, but keeps what it has deleted. Without an answer in time, it is dropped.
     async fn cancel(mut self, patience: Duration) -> WaitEnd {
-        self.space.driver().step(Input::Cancel { id: self.id, give_back: false });
+        self.begin_cancel(false);
         timeout(patience, self.end()).await.unwrap_or(WaitEnd::Failed(Error::Unknown))
     }
 }
@@ -193,7 +221,7 @@ impl Drop for Waiting {
     fn drop(&mut self) {
         let Some((receiver, undo)) = self.open.take() else { return };
         let (driver, space) = (self.space.driver(), self.space.clone());
-        driver.step(Input::Cancel { id: self.id, give_back: true });
+        self.begin_cancel(true);
         driver.clean_up(async move {
             if let Ok(end) = receiver.await {
                 undo(space, end).await;

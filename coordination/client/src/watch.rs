@@ -1,19 +1,22 @@
 //! Watches: the current entries of a range, then every change.
 //!
 //! A [`Watch`] knows how far it has come. When its lease is lost or its inbox is full, it registers
-//! again from there.
+//! again from there. While the service is too full for that, it reads the history at intervals.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use coordination::session::{Handle, Input};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::driver::Receiver;
 use crate::inbox::Inbox;
-use crate::limits::RETRY_PAUSE;
-use crate::{Entry, Error, Event, Lease, Loss, Position, Range, Refusal, Result, Revision, Space};
+use crate::limits::{POLL_INTERVAL, POLL_TIME, RETRY_PAUSE};
+use crate::{
+    Changes, Entry, Error, Event, Lease, Loss, Position, Range, Refusal, Result, Revision, Space,
+};
 
 impl Space {
     /// Watches a range: first its current entries, then every change.
@@ -65,9 +68,12 @@ impl WatchBuilder {
     }
 
     async fn run(self) -> Result<Watch> {
-        let lease = match &self.lease {
-            Some(lease) => lease.clone(),
-            None => self.space.shared_lease().await?,
+        let link = match &self.lease {
+            Some(lease) => Link::Leased(lease.clone()),
+            None => match self.space.shared_lease().await {
+                Err(error) if error.is_service_full() => Link::Paused(Instant::now()),
+                lease => Link::Leased(lease?),
+            },
         };
         let info = self.space.info().await?;
         let (after, current) = match self.start {
@@ -85,11 +91,12 @@ impl WatchBuilder {
             events: VecDeque::new(),
             next: Position::after(after),
             complete: after,
-            link: Link::Leased(lease),
+            link,
         };
         loop {
             match watch.receive().await {
                 Ok(false) => {}
+                Err(error) if error.is_service_full() && !watch.has_failed() => {}
                 Err(error) if watch.events.is_empty() => return Err(error),
                 _ => return Ok(watch),
             }
@@ -123,6 +130,8 @@ enum Link {
     Leased(Lease),
     /// Holds the place at which this registration began.
     Registered(Handle, Arc<Inbox>, Position),
+    /// Reads the next page of the history. Holds the time to try registering again.
+    Polling(JoinHandle<Result<Changes>>, Instant),
     Failed(Error),
 }
 
@@ -194,12 +203,30 @@ impl Watch {
                 && matches!(self.link, Link::Registered(_, _, began) if began < self.next);
             self.link = if resumes && (ahead || error.is_transient()) {
                 Link::Paused(Instant::now() + RETRY_PAUSE)
+            } else if resumes && error.is_service_full() {
+                self.poll(Duration::ZERO, Instant::now() + POLL_TIME)
             } else if let Error::LeaseLost(Loss::Refused(refusal)) = error {
                 Link::Failed(refusal.clone().into())
             } else {
                 Link::Failed(error.clone())
             };
         })
+    }
+
+    fn has_failed(&self) -> bool {
+        matches!(self.link, Link::Failed(_))
+    }
+
+    fn poll(&self, pause: Duration, until: Instant) -> Link {
+        let WatchBuilder { space, range, old, .. } = &self.options;
+        let (read, range, old) = (space.clone(), range.clone(), *old);
+        let (id, from) = (self.space_id, self.next);
+        let page = async move {
+            sleep(pause).await;
+            let page = read.changes(range, from, old).await;
+            check_same_space(&read, id).await.and(page)
+        };
+        Link::Polling(space.driver().runtime.spawn(page), until)
     }
 
     async fn step(&mut self) -> Result<bool> {
@@ -221,6 +248,18 @@ impl Watch {
                 let id = space.driver().begin(Receiver::Watch(lease, inbox.clone()), watch)?;
                 self.link = Link::Registered(id, inbox, self.next);
             }
+            Link::Polling(task, until) => {
+                let (page, until) = (task.await.map_err(|_| Error::Closed)??, *until);
+                own.as_ref().and_then(Lease::loss).map_or(Ok(()), Err)?;
+                self.events.extend(page.events);
+                self.next = self.next.max(page.next);
+                self.link = match page.more {
+                    true => self.poll(Duration::ZERO, until),
+                    false if Instant::now() < until => self.poll(POLL_INTERVAL, until),
+                    false => Link::Paused(until),
+                };
+                return Ok(true);
+            }
             Link::Registered(_, inbox, _) => {
                 let arrived = inbox.take().await;
                 self.events.extend(arrived.events);
@@ -239,8 +278,12 @@ impl Watch {
 async fn lease_in_same_space(space: Space, id: u64, own: Option<Lease>) -> Result<Lease> {
     let lease = own.map_or_else(|| space.coordination.shared_lease(&space.name), Ok)?;
     lease.created().await?;
+    check_same_space(&space, id).await.map(|()| lease)
+}
+
+async fn check_same_space(space: &Space, id: u64) -> Result<()> {
     let same = space.info().await?.id == id;
-    same.then_some(lease).ok_or_else(|| Error::SpaceReplaced(space.name().into()))
+    same.then_some(()).ok_or_else(|| Error::SpaceReplaced(space.name().into()))
 }
 
 impl Drop for Watch {

@@ -1,4 +1,5 @@
-//! The alarm `NOSPACE`. The use of the space goes in, and whether it is full comes out.
+//! The alarm `NOSPACE`. The use of the space and of the service goes in, and whether one of them is
+//! full comes out.
 //!
 //! A space refuses large writes before its last byte is used. So it counts as full once the largest
 //! request may not fit. That follows from its use alone, and is the same at every front end.
@@ -8,11 +9,12 @@
 
 use std::sync::Mutex;
 
-use coordination_client::SpaceInfo;
 use coordination_client::limits::{ENTRY_COST_BYTES, MAX_STEPS};
+use coordination_client::{Capacity, LevelInfo, SpaceInfo, data_limit};
 
 use crate::limits::{FULL_PART, MAX_REQUEST_BYTES};
 use crate::locked;
+use crate::refusals::Limit;
 
 #[derive(Default)]
 pub(crate) struct Alarms {
@@ -31,16 +33,28 @@ fn room(info: &SpaceInfo, limit: u64) -> i128 {
     i128::from(limit) - i128::from(info.used_bytes)
 }
 
-pub(crate) fn is_space_full(info: &SpaceInfo) -> bool {
+/// The bytes of data that the service still takes.
+pub(crate) fn service_room(level: &LevelInfo) -> u64 {
+    data_limit(level.capacity).saturating_sub(level.data_bytes)
+}
+
+/// The limit of the space or of the service, if one is reached.
+pub(crate) fn reached_limit(info: &SpaceInfo, level: Option<LevelInfo>) -> Option<Limit> {
+    let full = level.filter(|it| i128::from(service_room(it)) < margin(it.capacity));
+    let of_space = is_space_full(info).then_some(Limit::Full(Capacity::Space, info.options.bytes));
+    of_space.or(full.map(|level| Limit::Full(Capacity::Service, level.capacity)))
+}
+
+fn is_space_full(info: &SpaceInfo) -> bool {
     !info.options.drop_oldest && room(info, info.options.bytes) < margin(info.options.bytes)
 }
 
 impl Alarms {
     /// Whether the alarm is on.
-    pub(crate) fn no_space(&self, info: &SpaceInfo) -> bool {
+    pub(crate) fn no_space(&self, info: &SpaceInfo, level: Option<LevelInfo>) -> bool {
         let share = &mut *locked(&self.share);
         share.take_if(|enough| room(info, info.options.share()) >= *enough);
-        share.is_some() || is_space_full(info)
+        share.is_some() || reached_limit(info, level).is_some()
     }
 
     /// Takes note that the share has just refused a write.

@@ -4,24 +4,24 @@ use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use coordination_client::limits::CHANGE_COST_BYTES;
+use coordination_client::limits::{CHANGE_COST_BYTES, QUERY_IDLE_US};
 use coordination_client::{
-    Answer, Batch, BatchOutcome, Capacity, Compaction, Coordination, Error, Found, Get, LimitsInfo,
-    Measure, Operation, Outcome, Pages, Refusal, Reply, Request, Revision, Space, SpaceIdentity,
-    SpaceInfo, SpaceRequest,
+    Answer, Batch, BatchOutcome, Capacity, Compaction, Coordination, Error, Found, Get, LevelInfo,
+    LimitsInfo, Measure, Operation, Outcome, Pages, Range, Refusal, Reply, Request, Revision,
+    Space, SpaceIdentity, SpaceInfo, SpaceRequest,
 };
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tonic::Status;
 
-use crate::alarms::Alarms;
+use crate::alarms::{Alarms, service_room};
 use crate::deadline::Deadline;
 use crate::errors::{
     NO_QUORUM, OVERTAKEN, Result, STOPPED, TIMED_OUT, UNEXPECTED, failed, refused, require,
 };
 use crate::limits::{
     LIMITS_INTERVAL, PROBE_INTERVAL, QUERY_TIMEOUT, REQUEST_TIMEOUT, RETRY_PAUSE,
-    UNSEEN_BYTES_PER_WRITE, USAGE_TIMEOUT,
+    UNSEEN_BYTES_PER_WRITE, USAGE_TIMEOUT, WAKE_PAUSES,
 };
 use crate::messages::{Header, HeaderResponse};
 use crate::metrics::Metrics;
@@ -37,9 +37,16 @@ pub(crate) const RAFT_TERM: u64 = 1;
 pub(crate) struct Usage {
     pub(crate) info: SpaceInfo,
     pub(crate) limits: Option<LimitsInfo>,
+    pub(crate) level: Option<LevelInfo>,
 }
 
 impl Usage {
+    /// What the entries can take, until the space or the service is full.
+    pub(crate) fn quota(&self) -> u64 {
+        let in_service = self.level.map_or(u64::MAX, |it| self.info.used_bytes + service_room(&it));
+        self.info.options.bytes.min(in_service).max(1)
+    }
+
     /// The entries with their history.
     pub(crate) fn db_size(&self) -> u64 {
         (self.info.used_bytes + self.limits.map_or(0, |it| it.history_used_bytes)).max(1)
@@ -110,7 +117,7 @@ impl Front {
     pub(crate) async fn request(&self, request: SpaceRequest) -> Result<Reply> {
         let sent = Instant::now();
         if request.only_reads()
-            && let Some(result) = in_time(sent, self.space.query(&request)).await
+            && let Some(result) = self.in_time(sent, self.space.query(&request)).await
         {
             return Ok(result.reply);
         }
@@ -123,22 +130,46 @@ impl Front {
         batch: Batch,
         is_serializable: bool,
     ) -> Result<(Reply, Option<SpaceIdentity>)> {
+        let is_list =
+            matches!(&batch.then[..], [Operation::Get(get)] if !matches!(get.range, Range::Key(_)));
         let (request, sent) = (SpaceRequest::Batch(batch), Instant::now());
-        let result = match &request {
+        let is_idle = locked(&self.last_reply).elapsed().as_micros() > (QUERY_IDLE_US / 2).into();
+        let mut result = match &request {
             SpaceRequest::Batch(it) if is_serializable => {
-                in_time(sent, self.space.query_any_age(it.clone())).await
+                self.in_time(sent, self.space.query_any_age(it.clone())).await
             }
-            request => in_time(sent, self.space.query(request)).await,
+            request => self.in_time(sent, self.space.query(request)).await,
         };
+        // A query tells the length of its result, so only one server sends that. The first long
+        // reply to an ordered read comes from several (X3).
+        if result.is_none() && is_idle && is_list && Box::pin(self.wake_servers(sent)).await? {
+            result = self.in_time(sent, self.space.query(&request)).await;
+        }
         match result {
             Some(result) => Ok((result.reply, result.space)),
             None => Ok((self.order(request, sent).await?, None)),
         }
     }
 
+    /// Q5: idle servers decline queries until a request is ordered. Returns whether all answer now.
+    async fn wake_servers(&self, sent: Instant) -> Result<bool> {
+        let reach = self.space.coordination().reach().await.map_err(failed)?;
+        if reach.servers.iter().any(Option::is_some) || sent.elapsed() >= QUERY_TIMEOUT {
+            return Ok(false);
+        }
+        self.order(SpaceRequest::Show, sent).await?;
+        for pause in WAKE_PAUSES {
+            sleep(pause).await;
+            if self.in_time(sent, self.space.query(&SpaceRequest::Show)).await.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Reads a further page of a long read. Fails as overtaken if the space was replaced.
     pub(crate) async fn page(&self, pages: &mut Pages, get: &Get) -> Result<Found> {
-        if let Some(page) = in_time(Instant::now(), pages.query(get)).await {
+        if let Some(page) = self.in_time(Instant::now(), pages.query(get)).await {
             return Ok(page);
         }
         let (reply, space) = self.read(Batch::default().then(get.clone()), false).await?;
@@ -180,6 +211,23 @@ impl Front {
         })
     }
 
+    /// Gives up a query after [`QUERY_TIMEOUT`].
+    async fn in_time<T>(&self, sent: Instant, query: impl Future<Output = Option<T>>) -> Option<T> {
+        self.before(sent + QUERY_TIMEOUT, pin!(query)).await?
+    }
+
+    /// Waits until `end`, and beyond it while a slow link is busy with long messages.
+    async fn before<F: Future>(&self, end: Instant, mut answer: Pin<&mut F>) -> Option<F::Output> {
+        if let Ok(answer) = timeout_at(end, &mut answer).await {
+            return Some(answer);
+        }
+        tokio::select! {
+            biased;
+            answer = answer => Some(answer),
+            () = Box::pin(self.space.coordination().await_transfers()) => None,
+        }
+    }
+
     /// Waits for [`REQUEST_TIMEOUT`], or until the caller's deadline if that is later. The deadline
     /// does not delay finding out that the quorum is lost.
     async fn await_answer<T>(
@@ -187,7 +235,7 @@ impl Front {
         sent: Instant,
         mut answer: Pin<&mut impl Future<Output = Result<T, Error>>>,
     ) -> Result<T, Error> {
-        if let Ok(answer) = timeout_at(sent + REQUEST_TIMEOUT, &mut answer).await {
+        if let Some(answer) = self.before(sent + REQUEST_TIMEOUT, answer.as_mut()).await {
             return answer;
         }
         if *locked(&self.last_reply) <= sent {
@@ -242,8 +290,14 @@ impl Front {
     }
 
     pub(crate) async fn usage(&self) -> Result<Usage> {
-        let (info, limits) = tokio::try_join!(self.info(), self.limits())?;
-        Ok(Usage { info, limits })
+        let (info, limits, level) = tokio::try_join!(self.info(), self.limits(), self.level())?;
+        Ok(Usage { info, limits, level })
+    }
+
+    /// How full the whole service is, if it has a capacity.
+    pub(crate) async fn level(&self) -> Result<Option<LevelInfo>> {
+        let level = pin!(self.space.coordination().level());
+        self.await_answer(Instant::now(), level).await.map_err(failed)
     }
 
     /// Like [`Self::usage`], but waits only briefly. `None` while there is no quorum.
@@ -385,11 +439,6 @@ pub(crate) fn batch_outcome(reply: Reply) -> Result<(Revision, BatchOutcome)> {
 pub(crate) fn single_outcome(reply: Reply) -> Result<(Revision, Outcome)> {
     let (revision, mut outcome) = batch_outcome(reply)?;
     Ok((revision, outcome.outcomes.pop().ok_or(UNEXPECTED)?))
-}
-
-/// Gives up a query after [`QUERY_TIMEOUT`].
-async fn in_time<T>(sent: Instant, query: impl Future<Output = Option<T>>) -> Option<T> {
-    timeout_at(sent + QUERY_TIMEOUT, query).await.ok()?
 }
 
 fn space_info(reply: Reply) -> Result<SpaceInfo> {

@@ -35,11 +35,13 @@ pub(crate) async fn health(front: &Arc<Front>, query: &str) -> Verdict {
     let excluded = has(query, "exclude", "NOSPACE");
     let info = match has(query, "serializable", "true") {
         true if excluded => Ok(None),
-        true => Ok(front.recent_usage().await.map(|usage| usage.info)),
-        false => front.check_quorum().await.map(Some),
+        true => Ok(front.recent_usage().await.map(|usage| (usage.info, usage.level))),
+        false => tokio::try_join!(front.check_quorum(), front.level()).map(Some),
     };
     let reason = match info {
-        Ok(Some(info)) if !excluded && front.alarms.no_space(&info) => "ALARM NOSPACE".into(),
+        Ok(Some((info, level))) if !excluded && front.alarms.no_space(&info, level) => {
+            "ALARM NOSPACE".into()
+        }
         Ok(_) => String::new(),
         Err(error) if TIMED_OUT.is(&error) && !front.has_quorum() => "RAFT NO LEADER".into(),
         Err(error) => format!("RANGE ERROR:{}", error.message()),

@@ -108,7 +108,7 @@ pub(crate) async fn compact(front: &Front, request: CompactionRequest) -> Result
     let before = Revision::try_from(request.revision).map_err(|_| COMPACTED)?;
     // In etcd, a compaction never ends a watch that is up to date.
     let info = front.info().await?;
-    if info.oldest < before && before <= info.revision {
+    if info.oldest <= before && before <= info.revision {
         sleep(COMPACTION_DELAY).await;
         let _ = timeout(REQUEST_TIMEOUT / 2, front.hub.reached(before)).await;
     }

@@ -123,3 +123,6 @@ pub(crate) const COMPACTION_DELAY: Duration = Duration::from_millis(500);
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The shortest time between two warnings.
 pub(crate) const WARNING_INTERVAL: Duration = Duration::from_secs(5);
+/// The pauses in which the last server can execute a request that `f + 1` have answered.
+pub(crate) const WAKE_PAUSES: [Duration; 3] =
+    [Duration::ZERO, Duration::from_millis(5), Duration::from_millis(40)];

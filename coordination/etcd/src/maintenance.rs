@@ -1,9 +1,8 @@
 //! The services `Cluster` and `Maintenance`. A front end appears as the only member and the leader.
 
-use coordination_client::Capacity;
 use tonic::Status;
 
-use crate::alarms::is_space_full;
+use crate::alarms::reached_limit;
 use crate::errors::{Result, SPACE_EXCEEDED};
 use crate::front::{Front, RAFT_TERM};
 use crate::messages::alarm_action::{ACTIVATE, DEACTIVATE, GET};
@@ -11,7 +10,6 @@ use crate::messages::alarm_type::{NONE, NOSPACE};
 use crate::messages::{
     AlarmMember, AlarmRequest, AlarmResponse, Empty, Member, MemberListResponse, StatusResponse,
 };
-use crate::refusals::Limit;
 
 /// The release of etcd whose behaviour clients may expect. kubeadm refuses older ones.
 pub(crate) const SERVER_VERSION: &str = "3.5.24";
@@ -39,7 +37,7 @@ pub(crate) async fn status(front: &Front, _: Empty) -> Result<StatusResponse> {
         raft_index: info.revision,
         raft_applied_index: info.revision,
         term: RAFT_TERM,
-        errors: front.alarms.no_space(info).then(alarm).into_iter().collect(),
+        errors: front.alarms.no_space(info, usage.level).then(alarm).into_iter().collect(),
     })
 }
 
@@ -50,12 +48,11 @@ pub(crate) async fn alarm(front: &Front, request: AlarmRequest) -> Result<AlarmR
         ACTIVATE => Err(Status::unimplemented("difato etcd raises its alarm only by itself"))?,
         _ => Err(Status::invalid_argument("the alarm request has an unknown action"))?,
     }
-    let info = front.info().await?;
-    let mut listed = matches!(request.alarm, NONE | NOSPACE) && front.alarms.no_space(&info);
+    let (info, level) = tokio::try_join!(front.info(), front.level())?;
+    let mut listed = matches!(request.alarm, NONE | NOSPACE) && front.alarms.no_space(&info, level);
     if listed && request.action == DEACTIVATE {
         front.alarms.disarm();
-        if is_space_full(&info) {
-            let full = Limit::Full(Capacity::Space, info.options.bytes);
+        if let Some(full) = reached_limit(&info, level) {
             front.log_refusal(&full.causes(SPACE_EXCEEDED), "to disarm NOSPACE", || None);
             listed = false;
         }

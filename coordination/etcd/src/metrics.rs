@@ -151,7 +151,7 @@ fn write_server(page: &mut Page, front: &Front) -> fmt::Result {
 
 fn write_space(page: &mut Page, usage: &Usage) -> fmt::Result {
     let (info, size) = (&usage.info, usage.db_size());
-    page.gauge("etcd_server_quota_backend_bytes", info.options.bytes, "What the space holds")?;
+    page.gauge("etcd_server_quota_backend_bytes", usage.quota(), "What the space holds")?;
     page.gauge("etcd_mvcc_db_total_size_in_bytes", info.used_bytes, "What its entries take")?;
     page.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", info.used_bytes, "The same")?;
     page.gauge("difato_etcd_db_size_bytes", size, "The entries with their history, as in Status")?;

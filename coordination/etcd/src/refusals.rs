@@ -91,6 +91,7 @@ impl Limit {
                 "this client's share of the space is full at {most} bytes; delete keys, or {}",
                 change("--per-client")
             ),
+            Limit::Full(what @ Capacity::Service, most) => Refusal::Full(what, most).to_string(),
             Limit::Size(what, most) => fixed(Refusal::TooLarge(what, most).to_string()),
             Limit::Full(what, most) => fixed(Refusal::Full(what, most).to_string()),
             Limit::Json => {

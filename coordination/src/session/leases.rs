@@ -125,18 +125,33 @@ impl Session {
         if is_new && lease.ending {
             return self.schedule(handle, Some(self.now));
         }
-        let until = sent.plus(Micros(lease.ttl.0 / 10 * 9));
         if lease.ending || (lease.lost && !broken(Canary::OldLeaseReply)) {
             return;
         }
+        self.extend_lease(handle, sent);
+        if self.is_valid(handle) {
+            self.on_lease_alive(handle, call, reply.news, reply.revision);
+        }
+    }
+
+    /// Whether the lease is valid, and the reply is about this very lease.
+    pub(super) fn confirms(&self, handle: Handle, reply: &Reply) -> bool {
+        let Ok(Answer::Lease(info)) = &reply.answer else { return false };
+        self.is_valid(handle) && self.leases[&handle].identity == Some((info.number, info.created))
+    }
+
+    /// A renewal that was handed over at `sent` has succeeded.
+    pub(super) fn extend_lease(&mut self, handle: Handle, sent: Micros) {
+        let Some(lease) = self.leases.get_mut(&handle) else { return };
+        let Some((number, _)) = lease.identity else { return };
+        let until = sent.plus(Micros(lease.ttl.0 / 10 * 9));
         if until <= self.now {
             return self.lose_lease(handle, Loss::NotRenewed);
         }
         (lease.until, lease.lost) = (until, false);
         let due = sent.plus(Micros(lease.ttl.0 / 3));
         self.schedule(handle, Some(due));
-        self.outputs.push(Output::Valid { lease: handle, number: identity.0, until });
-        self.on_lease_alive(handle, call, reply.news, reply.revision);
+        self.outputs.push(Output::Valid { lease: handle, number, until });
     }
 
     fn not_renewed(&mut self, handle: Handle, why: Loss) {

@@ -251,3 +251,22 @@ fn no_entry_and_no_change_is_lost_or_repeated() {
         assert_eq!(world.session.next_deadline(), None);
     }
 }
+
+#[test]
+fn x6_renewals_in_another_lane_keep_a_lease_but_revive_none() {
+    let mut world = World::new(9000);
+    let overtake = |world: &mut World, after_ms| {
+        world.pass(3000);
+        let own = world.order_next();
+        let Input::Replied { call, reply, .. } = &own else { panic!("no reply") };
+        world.now = world.now.plus(Micros::from_ms(after_ms));
+        world.session.on_renewed_elsewhere(world.now, *call, reply);
+        world.step(Input::Timer);
+        own
+    };
+    let late = Vec::from_iter((0..5).map(|_| overtake(&mut world, 0)));
+    late.into_iter().for_each(|reply| world.step(reply));
+    assert_eq!((told!(world, Output::Valid { .. }), world.told.len()), (5, 5));
+    overtake(&mut world, 5100);
+    assert_eq!(world.told[5..], [Output::Lost { lease: LEASE, why: Loss::NotRenewed }]);
+}

@@ -17,6 +17,8 @@ pub(super) struct ResponseState {
     pub(super) vote: Option<(OrderNumber, Digest)>,
     pub(super) bytes: Option<Vec<u8>>,
     pub(super) gone: bool,
+    /// It is not asked for the bytes again before this.
+    pub(super) fetch_after: Micros,
     pub(super) refused: Option<Refusal>,
 }
 
@@ -34,6 +36,8 @@ pub(super) struct Entry {
     pub(super) responses: Vec<ResponseState>,
     pub(super) agreed: Option<Agreed>,
     pub(super) resend_at: Micros,
+    /// From then on, no transfer puts off a resend or a fetch.
+    pub(super) patient_until: Micros,
     pub(super) resends: u32,
     /// When the request first left the client, and the presumed sequencer at that time. `None` if
     /// the request must not be reported in `SENT` (P7).
@@ -75,9 +79,18 @@ impl Entry {
 
     /// Sends the request to every server that may still act on it; returns to how many.
     pub(super) fn send_to_all(&mut self, connections: &[Connection], out: &mut Vec<Output>) -> u64 {
+        self.send_to_all_but(&[], connections, out)
+    }
+
+    pub(super) fn send_to_all_but(
+        &mut self,
+        busy: &[ServerId],
+        connections: &[Connection],
+        out: &mut Vec<Output>,
+    ) -> u64 {
         self.spread = true;
         let mut copies = 0;
-        for server in ServerId::all(connections.len()) {
+        for server in ServerId::all(connections.len()).filter(|it| !busy.contains(it)) {
             if connections[server.index()] == Connection::Up && self.open_to(server) {
                 out.push(Output::Send(server, ToServer::Order(self.message.clone())));
                 copies += 1;
@@ -91,7 +104,7 @@ impl Entry {
     /// which is last in line to send them unasked. Returns the number of servers asked.
     pub(super) fn fetch(
         &mut self,
-        (now, interval): (Micros, Micros),
+        (now, interval, again): (Micros, Micros, Micros),
         first: ServerId,
         connections: &[Connection],
         out: &mut Vec<Output>,
@@ -104,6 +117,7 @@ impl Entry {
             connections[*i] == Connection::Up
                 && response.vote == Some(agreed.value)
                 && !response.gone
+                && response.fetch_after <= now
         };
         let next = (first..first + n).map(|i| i % n).find(able);
         // The first round goes at full speed; it passes at least one correct server.
@@ -112,6 +126,7 @@ impl Entry {
             agreed.fetches = agreed.fetches.saturating_add(1);
             return 0;
         };
+        self.responses[next].fetch_after = now.plus(again);
         let skipped = (next + n - first % n) % n;
         agreed.fetches = agreed.fetches.saturating_add(1 + skipped as u32);
         let OrderId { session, count, .. } = self.message.id;

@@ -4,7 +4,7 @@
 use shared_registers::crypto::{ClusterId, MacKey};
 use shared_registers::ids::{Micros, Term};
 
-use super::{ClientSession, Connection, ResponseState};
+use super::{ClientSession, Connection, ResponseState, TRANSFER_CAP, transfer_time};
 use crate::ignored::Ignored;
 use crate::messages::OrderMessage;
 
@@ -28,6 +28,7 @@ impl ClientSession {
         self.lost.follow(n);
         self.resumed.iter_mut().for_each(|resumed| resumed.follow(n));
         self.lane.iter_mut().for_each(|lane| lane.follow(n));
+        let mut queued = 0;
         for entry in self.entries.values_mut() {
             let (id, payload) = (entry.message.id, std::mem::take(&mut entry.message.payload));
             entry.message = match config.signs {
@@ -35,7 +36,10 @@ impl ClientSession {
                 false => OrderMessage::new(&cluster, id, payload, &config.order_keys),
             };
             entry.responses = vec![ResponseState::default(); n];
-            (entry.resend_at, entry.resends) = (now.plus(config.resend), 0);
+            queued += n * entry.message.payload.len();
+            let due = now.plus(config.resend);
+            (entry.resend_at, entry.resends) = (due.plus(transfer_time(queued)), 0);
+            entry.patient_until = due.plus(TRANSFER_CAP);
             // Every server may have its reply. The pause is no sequencer's fault (P7).
             (entry.spread, entry.sent) = (true, None);
         }

@@ -64,6 +64,11 @@ impl LocalDelay {
         ((free == now || few) && self.read_by <= now).then_some(self.busy_until)
     }
 
+    /// Whether the estimate rests on a measured speed, not on that of the slowest client.
+    pub(super) fn is_known_fast(&self) -> bool {
+        self.best[0].max(self.best[1]) >= 2
+    }
+
     /// Records requests, including resends, that went to a sequencer with the `client_rate`
     /// `per_second`. The backlog is capped, so that reading faster for a while does not excuse a
     /// sequencer for long.

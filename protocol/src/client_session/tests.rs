@@ -10,6 +10,7 @@ mod once;
 mod outcomes;
 mod renewal;
 mod room;
+mod slow_link;
 mod telling;
 mod together;
 

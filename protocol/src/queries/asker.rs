@@ -11,8 +11,11 @@ use super::pauses::Pauses;
 use super::verdict::{self, Said, Verdict};
 use super::{AnswerFrame, QUERIES_ANSWERED, QueryFrame};
 use crate::canary::{Canary, broken};
+use crate::client_session::slow_link::{LONG_BYTES, LinkCanary, is_broken, transfer_time};
 use crate::ignored::Ignored;
-use crate::limits::{MAX_IN_FLIGHT, MAX_QUERY_BYTES, QUERY_BYTES_PER_US, QUERY_GRACE};
+use crate::limits::{
+    MAX_IN_FLIGHT, MAX_QUERY_BYTES, QUERY_BYTES_PER_US, QUERY_GRACE, SHORT_RESULT_BYTES,
+};
 use crate::messages::Status;
 
 /// How recent the result of a read must be.
@@ -124,6 +127,8 @@ struct Read {
     /// result.
     due: Option<(Micros, u64)>,
     deadline: Micros,
+    /// The asker's `long_bytes` without those that can be ahead of this read's answers.
+    long_before: u64,
 }
 
 /// Decides reads from the answers to their queries. Each read comes out of [`Self::step`] once:
@@ -140,6 +145,12 @@ pub struct Asker {
     last: Option<u64>,
     /// The sum of the shortest results in `reads`.
     expected_bytes: u64,
+    /// The sum of all long results so far.
+    long_bytes: u64,
+    /// A part of a long frame has arrived.
+    is_receiving: bool,
+    /// Until then, further copies of an ordered reply may be ahead of answers.
+    copies_until: Micros,
     believed: OrderNumber,
     pauses: Pauses,
     /// No read's deadline is before this.
@@ -161,6 +172,9 @@ impl Asker {
             in_order: VecDeque::new(),
             last: None,
             expected_bytes: 0,
+            long_bytes: 0,
+            is_receiving: false,
+            copies_until: Micros(0),
             believed: OrderNumber(0),
             pauses: Pauses::default(),
             quiet_until: Micros(u64::MAX),
@@ -219,6 +233,19 @@ impl Asker {
         self.believed = order;
     }
 
+    /// Notes the size of a reply to the caller. Other servers may still be sending it.
+    pub fn on_reply_bytes(&mut self, now: impl FnOnce() -> Micros, bytes: usize) {
+        if bytes >= LONG_BYTES {
+            let time = transfer_time((self.servers.len() - 1) * bytes);
+            self.copies_until = self.copies_until.max(now().plus(time));
+        }
+    }
+
+    /// Says whether a part of a long frame has arrived. Call it before a tick.
+    pub fn set_receiving(&mut self, is_receiving: bool) {
+        self.is_receiving = is_receiving;
+    }
+
     /// When the next [`Input::Tick`] is due. The deadline may be early, but is never late.
     pub fn next_deadline(&self) -> Option<Micros> {
         (!self.reads.is_empty()).then_some(self.quiet_until)
@@ -272,6 +299,7 @@ impl Asker {
             sent: None,
             due: None,
             deadline: now.plus(self.patience),
+            long_before: self.long_bytes.saturating_sub(self.expected_bytes),
         };
         self.quiet_until = self.quiet_until.min(read.deadline);
         let joined = self.reads.values().find(|open| {
@@ -355,6 +383,7 @@ impl Asker {
         if read.due.is_none() && lengths().count() > self.servers.len() / 2 {
             let shortest = lengths().min().unwrap_or(0);
             self.expected_bytes += shortest;
+            self.long_bytes += if shortest > SHORT_RESULT_BYTES as u64 { shortest } else { 0 };
             let taken = now.since(read.sent.unwrap_or(now));
             let due = now.plus(Micros(2 * taken.0 + self.expected_bytes / QUERY_BYTES_PER_US));
             (read.due, read.deadline) = (Some((due, shortest)), due.plus(QUERY_GRACE));
@@ -386,6 +415,9 @@ impl Asker {
     fn conclude(&mut self, now: Micros, number: u64, out: &mut Vec<Output>) -> Option<bool> {
         let read = self.reads.get(&number)?;
         let (sent, lag) = (read.sent?, read.due.map_or(Micros(0), |(due, _)| now.since(due)));
+        // X4: the link may have caused the lag.
+        let is_behind_long = self.long_bytes - read.long_before >= LONG_BYTES as u64;
+        let lag = if is_behind_long { Micros(0) } else { lag };
         let verdict = match read.freshness {
             Freshness::Any => verdict::any(&read.said),
             Freshness::InOrder | Freshness::Current => verdict::current(&read.said, read.believed),
@@ -406,7 +438,31 @@ impl Asker {
         Some(false)
     }
 
+    /// X4: an overdue read waits on while a slow link may be busy with long results.
+    fn allow_for_transfers(&mut self, now: Micros) {
+        let n = self.servers.len();
+        // The backups send side by side, and a later result may not be known yet.
+        let senders = self.reads.len().min(n - 1).max(1);
+        for read in self.reads.values_mut().filter(|read| read.deadline <= now) {
+            let Some(sent) = read.sent else { continue };
+            // With only `f + 1` servers, a length is not confirmed until the bytes have arrived.
+            let lacks = read.said.iter().filter(|it| matches!(it, Said::No)).count();
+            let is_unknown = lacks >= n / 2 || is_broken(LinkCanary::X4TrustsOne);
+            let bytes = senders.saturating_mul((self.long_bytes - read.long_before) as usize);
+            let time = transfer_time(if is_unknown { usize::MAX } else { bytes });
+            let time = time.plus(self.copies_until.since(sent)).min(transfer_time(usize::MAX));
+            let lacks_long = read.due.is_some_and(|(_, bytes)| bytes >= LONG_BYTES as u64)
+                && matches!(read.said[read.sender.index()], Said::Nothing);
+            let is_in_time = time > Micros(0) && now < sent.plus(self.patience).plus(time);
+            if is_in_time && (lacks_long || self.is_receiving) && !is_broken(LinkCanary::X4Unscaled)
+            {
+                read.deadline = now.plus(QUERY_GRACE);
+            }
+        }
+    }
+
     fn on_tick(&mut self, now: Micros, out: &mut Vec<Output>) {
+        self.allow_for_transfers(now);
         let late = self.reads.iter().filter(|(_, read)| read.deadline <= now);
         for (number, freshness) in Vec::from_iter(late.map(|(at, read)| (*at, read.freshness))) {
             self.pauses.pause(now);

@@ -1,6 +1,7 @@
 use shared_registers::ids::{Micros, ServerId};
 
 use super::*;
+use crate::client_session::slow_link::{LinkCanary, catches};
 use crate::limits::{MAX_IN_FLIGHT, QUERY_GRACE, QUERY_PAUSE};
 use crate::messages::Status;
 
@@ -227,4 +228,34 @@ fn open_queries_are_bounded() {
     let mut read = || ends(bench.read_with(Freshness::Current, InFlight::Nothing));
     assert_eq!((0..MAX_IN_FLIGHT + 5).flat_map(|_| read()).count(), 5);
     assert_eq!(bench.pass(PATIENCE).len(), MAX_IN_FLIGHT);
+}
+
+#[test]
+fn x4_a_read_waits_as_long_as_its_confirmed_length_takes() {
+    catches(&[LinkCanary::X4Unscaled, LinkCanary::X4TrustsOne, LinkCanary::X1NoCap], || {
+        let cases = [([1_000_000; 2], 1300), ([1_000_000, 2000], 30), ([9_000_000; 2], 5300)];
+        for (lengths, ms) in cases {
+            let mut bench = Bench::new();
+            bench.read();
+            // Server 2 is the sender, and never finishes.
+            bench.asker.set_receiving(true);
+            for (server, len) in ServerId::all(2).zip(lengths) {
+                let result = Some(QueryResult::new(OrderNumber(5), vec![1; len], false));
+                bench.step(Input::Answer(server, AnswerFrame { number: 1, result }));
+            }
+            let steps = (1..1000).find(|_| !bench.pass(Micros::from_ms(10)).is_empty());
+            assert!((ms..=ms + 20).contains(&(10 * steps.unwrap())), "{lengths:?}: {steps:?}");
+        }
+    });
+}
+
+#[test]
+fn x4_a_read_waits_for_the_copies_of_a_long_reply_only_while_a_frame_arrives() {
+    for (is_receiving, ms) in [(true, 2300), (false, 300)] {
+        let mut bench = Bench::new();
+        bench.asker.on_reply_bytes(|| bench.now, 1_000_000);
+        bench.asker.set_receiving(is_receiving);
+        bench.read();
+        assert_eq!((1..1000).find(|_| !bench.pass(Micros::from_ms(10)).is_empty()), Some(ms / 10));
+    }
 }

@@ -6,6 +6,7 @@
 //! | [`args`], `command_line`, `yaml` | read the command line and etcd's configuration file |
 //! | `sources` | picks one value from flags, file and variables |
 //! | `settings` | checks the values |
+//! | `wanted_space` | compares them with the space |
 //! | [`import`] | `difato etcd import` |
 
 pub mod args;
@@ -15,6 +16,7 @@ pub mod import;
 mod limits;
 mod settings;
 mod sources;
+mod wanted_space;
 mod yaml;
 
 use std::env;
@@ -60,7 +62,7 @@ pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
         return import::run(&args.target, &args.space, import).await;
     }
     let mut hangup = signal(SignalKind::hangup()).context("cannot listen for signals")?;
-    let mut settings = Settings::new(&Sources::read(&args.flags.0, env::vars_os())?, &args.space)?;
+    let mut settings = Settings::new(&Sources::read(&args.flags.0, env::vars_os())?)?;
     let dir = args.target.dir()?;
     let config = Config::load(&dir, args.target.client)?;
     let ports = open_ports(&mut settings)?;
@@ -89,7 +91,13 @@ pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
     if let Err(why) = guard::notify_systemd(&line) {
         output::eprint_nonblocking(&format!("cannot tell systemd that it is ready: {why}"));
     }
+    let advise = async {
+        let advice = settings.space.advice(&server.coordination().space_unchecked(space)).await;
+        advice.iter().for_each(|line| output::eprint_nonblocking(line));
+        pending().await
+    };
     tokio::select! {
+        () = advise => {}
         () = reload_certificates(tls, &mut hangup) => {}
         () = outages::report_with(async || server.coordination().reach().await.ok(), &dir) => {}
         () = report_liars(server.coordination()) => {}

@@ -11,6 +11,7 @@ use coordination_etcd::{Address, PortSettings, TlsFiles, TlsPolicy, TlsVersion};
 
 use super::limits::PROGRESS_INTERVALS;
 use super::sources::{Given, Source, Sources};
+use super::wanted_space::WantedSpace;
 
 const DEFAULT_ADDRESS: &str = "127.0.0.1:2379";
 const DEFAULT_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
@@ -20,21 +21,22 @@ pub(super) struct Settings {
     pub(super) ports: PortSettings,
     pub(super) tls: Option<TlsFiles>,
     pub(super) progress_interval: Duration,
+    pub(super) space: WantedSpace,
     /// Lines for the log about what is not applied.
     pub(super) notes: Vec<String>,
 }
 
 impl Settings {
-    pub(super) fn new(sources: &Sources, space: &str) -> Result<Settings> {
+    pub(super) fn new(sources: &Sources) -> Result<Settings> {
         refuse_what_is_missing(sources)?;
         let mut notes = sources.unused();
-        notes.extend(space_command(sources, space));
         notes.extend(fixed_limits(sources));
         let interval = sources.get("watch-progress-notify-interval");
         Ok(Settings {
             tls: tls_files(sources)?,
             ports: ports(sources)?,
             progress_interval: interval.map_or(Ok(DEFAULT_PROGRESS_INTERVAL), progress_interval)?,
+            space: WantedSpace::new(sources),
             notes,
         })
     }
@@ -168,26 +170,4 @@ fn fixed_limits(sources: &Sources) -> impl Iterator<Item = String> {
         let is_above = given.text().parse::<u64>().ok()? > most;
         is_above.then(|| format!("{} cannot be more than {most} here", given.label))
     })
-}
-
-/// The command that gives the space what these settings ask for.
-fn space_command(sources: &Sources, space: &str) -> Option<String> {
-    let text = |name| sources.get(name).map(Given::text);
-    let number = |name| text(name)?.parse::<u64>().ok().filter(|number| *number > 0);
-    let by_revision = text("auto-compaction-mode").is_some_and(|mode| mode == "revision");
-    let compaction = match number("auto-compaction-retention") {
-        Some(revisions) if by_revision => Some(revisions.to_string()),
-        Some(hours) => Some(format!("{hours}h")),
-        None => text("auto-compaction-retention").filter(|it| time(it).is_ok_and(|t| !t.is_zero())),
-    };
-    let (bytes, entry) = (number("quota-backend-bytes"), number("max-request-bytes"));
-    let options = [
-        bytes.map(|bytes| format!(" --bytes {}", bytes.min(MAX_SPACE_BYTES))),
-        entry.map(|bytes| format!(" --max-entry-bytes {}", bytes.min(LARGE_ENTRY_BYTES))),
-        compaction.map(|retention| format!(" --auto-compaction {retention}")),
-    ];
-    let options = String::from_iter(options.into_iter().flatten());
-    let command = format!("difato space change {space} --client 0{options}");
-    (!options.is_empty())
-        .then(|| format!("sizes and compaction belong to the space; set them with `{command}`"))
 }

@@ -7,11 +7,12 @@ use anyhow::Result;
 use cluster_tools::error::bad_input;
 use cluster_tools::output;
 use coordination_client::limits::{
-    ENTRY_COST_BYTES, LARGE_ENTRY_BYTES, LEASES_PER_CLIENT, MAX_IMPORTED_NUMBER, MAX_KEY_BYTES,
-    MAX_SPACE_BYTES,
+    ENTRY_COST_BYTES, INDEX_CHARGE, LARGE_ENTRY_BYTES, LEASES_PER_CLIENT, MAX_IMPORTED_NUMBER,
+    MAX_KEY_BYTES, MAX_SPACE_BYTES, TABLE_CHARGE,
 };
 use coordination_client::{
-    Action, Capacity, Error, Refusal, Space, SpaceInfo, SpaceOptions, Taken, Who, key,
+    Action, Capacity, Error, LevelInfo, Refusal, Space, SpaceInfo, SpaceOptions, Taken, Who,
+    capacity_for_data, data_limit, key,
 };
 use etcd_snapshot::{Change, Lease, Sizes, Summary};
 use indicatif::HumanBytes;
@@ -21,6 +22,8 @@ use super::{Input, counted};
 
 /// Bytes of a key that a message shows.
 const SHOWN_KEY_BYTES: usize = 200;
+/// About the bytes of the numbers that the service stores with an entry or a lease.
+const NUMBERS_BYTES: u64 = 32;
 const SHRINK: &str = "drop the history with `etcdctl compact --physical REVISION`, and save again";
 
 /// What a snapshot has, once it is known to be intact.
@@ -67,6 +70,7 @@ pub(super) struct Room {
     space: String,
     options: SpaceOptions,
     max_entry_bytes: u64,
+    level: Option<LevelInfo>,
 }
 
 impl Room {
@@ -90,6 +94,7 @@ impl Room {
             space: info.name,
             options: info.options,
             max_entry_bytes: limits.max_entry_bytes,
+            level: space.coordination().level().await?,
         })
     }
 
@@ -110,7 +115,7 @@ impl Room {
     fn check_keys(&self, input: &Input) -> Result<Contents> {
         let (snapshot, bad) = (&input.snapshot, |why: etcd_snapshot::Error| input.refuse(why));
         let mut changes = snapshot.changes().map_err(bad)?;
-        let (mut count, mut all_costs, mut highest) = (0, 0, 0);
+        let (mut count, mut all_costs, mut all_data, mut highest) = (0, 0, 0, 0);
         // The size and the key of the largest entry. One refusal then names a limit that is enough.
         let mut largest = (0, Vec::new());
         while let Some(change) = changes.next_change().map_err(bad)? {
@@ -120,6 +125,7 @@ impl Room {
             }
             highest = highest.max(change.new.as_ref().map_or(0, |new| new.version));
             (count, all_costs) = (count + 1, all_costs + cost(&change));
+            all_data += data_bytes(&change);
         }
         if changes.revision().max(highest) > MAX_IMPORTED_NUMBER {
             let why = format!("has a revision or a version above {MAX_IMPORTED_NUMBER}");
@@ -130,12 +136,32 @@ impl Room {
             self.check_sizes(input, snapshot.sizes(count, cost).map_err(bad)?)?;
         }
         let leases = snapshot.leases(LEASES_PER_CLIENT).map_err(bad)?;
+        let besides = TABLE_CHARGE + leases.len() as u64 * (2 * INDEX_CHARGE + NUMBERS_BYTES);
+        if self.check_capacity(input, besides + all_data).is_err() {
+            let Sizes { peak, .. } = snapshot.sizes(count, data_bytes).map_err(bad)?;
+            self.check_capacity(input, besides + peak)?;
+        }
         Ok(Contents { changes: count, revision: changes.revision(), leases })
     }
 
     /// All entries belong to the importing client, so its share counts too.
     fn bytes(&self) -> u64 {
         self.options.bytes.min(self.options.share())
+    }
+
+    fn check_capacity(&self, input: &Input, bytes: u64) -> Result<()> {
+        let Some(LevelInfo { capacity, data_bytes, .. }) = self.level else { return Ok(()) };
+        let room = data_limit(capacity).saturating_sub(data_bytes);
+        if bytes <= room {
+            return Ok(());
+        }
+        Err(input.refuse(format!(
+            "needs {} for its keys and their indexes, and the service has room for {}; raise its \
+             capacity with `difato settings --client 0 --capacity {}MiB`",
+            HumanBytes(bytes),
+            HumanBytes(room),
+            capacity_for_data(data_bytes + bytes + bytes / 8).div_ceil(1 << 20),
+        )))
     }
 
     fn check_entry(&self, input: &Input, bytes: u64, key: &[u8]) -> Result<()> {
@@ -215,6 +241,13 @@ fn entry_bytes(change: &Change) -> u64 {
 /// What it takes of a space.
 fn cost(change: &Change) -> u64 {
     ENTRY_COST_BYTES + key![&change.key[..]].as_bytes().len() as u64 + value_bytes(change)
+}
+
+/// What it takes of the service's capacity. The key is in the entry and in an index.
+fn data_bytes(change: &Change) -> u64 {
+    let indexes = 1 + u64::from(change.new.as_ref().is_some_and(|new| new.lease.is_some()));
+    let key_bytes = key![&change.key[..]].as_bytes().len() as u64;
+    NUMBERS_BYTES + indexes * INDEX_CHARGE + 2 * key_bytes + value_bytes(change)
 }
 
 /// Names a client that may delete the entries. Client 0 need not be one.
