@@ -38,6 +38,7 @@ const SUDO: &str = r#"
 /// The test restarts a server when it sees the file `MACHINE.restart`, and then removes that. The
 /// tests of `generations` run one while there is a file `MACHINE.enabled`.
 const SYSTEMCTL: &str = r#"
+    [ "$1" != show ] || exec cat memory-max
     echo "$*" >>systemctl.log
     [ ! -e unit-fails ] || { echo "Job for the unit failed." >&2; exit 1; }
     case $1 in

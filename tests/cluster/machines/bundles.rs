@@ -163,7 +163,9 @@ fn root_gives_the_folder_to_the_units_user_and_starts_the_unit() {
     assert_refused(&install(), 1, "Job for the unit failed; read `journalctl");
     assert_refused(&install(), 2, "installed already");
     site.run("rm -r unit-fails systemctl.log lib/difato-server/*").done();
-    install().done();
+    site.run("echo $((270 << 20)) >memory-max").done();
+    let said = install();
+    assert!(said.code == Some(0) && said.stderr.contains("has 300MiB of memory"), "{said}");
     assert!(site.read("systemctl.log").starts_with("enable --now difato-server\n"));
 
     fs::remove_file(site.file("c/keys/operator.key")).unwrap();

@@ -9,7 +9,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use testing::processes::command::{CommandLine, Running};
 use testing::processes::permit::Permit;
-use testing::processes::{Folder, counter, path, poll};
+use testing::processes::{Builder, Folder, counter, path, poll};
 
 use crate::DIFATO;
 use crate::server_run::{await_line, await_status, child, stop};
@@ -112,6 +112,17 @@ fn one_new_server_works_in_an_old_cluster() {
 #[ignore = "needs the command of b4d88ef: see .ci/released"]
 fn one_old_server_works_in_a_new_cluster() {
     assert_they_work_together(&made_by(DIFATO), [DIFATO, &old(), DIFATO]);
+
+    // At level 1, only the clients may be old.
+    let _permit = Permit::wait();
+    for programs in [[DIFATO, &old(), DIFATO], [&old(), &old(), &old()]] {
+        let folder = Builder::new(DIFATO).application("coordination").init();
+        let _servers = start(&folder, programs, "");
+        write_and_read(&folder, "first");
+        eventually("the old servers are named", || {
+            folder.command("status", &[]).stdout.contains("too old for this cluster")
+        });
+    }
 }
 
 #[test]

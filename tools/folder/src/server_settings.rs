@@ -18,8 +18,8 @@ const NEW: &str = "\
 # What keeps the guest from its host: \"sandbox\", \"vm\" (QEMU and KVM), or \"none\".
 wall = \"sandbox\"
 
-# The guest's limits. By default it gets half of the memory, and half of the free space or, in a
-# virtual machine, twice its memory. It never gets less than the stored state needs.
+# The guest's limits. By default it gets 3/4 of the memory and of the free space. `difato status`
+# warns if they are too low for the capacity of the coordination service.
 # memory = \"4GiB\"
 # disk = \"20GiB\"
 

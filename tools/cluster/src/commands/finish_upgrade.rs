@@ -71,7 +71,8 @@ pub fn run(args: &FinishUpgradeArgs) -> Result<()> {
         expire_keys(args, &folder)?;
     }
     if !plan.is_blocked {
-        say("The upgrade is finished.");
+        let end = if plan.left.is_empty() { "." } else { ", except for the following." };
+        say(&format!("The upgrade is finished{end}"));
     }
     plan.left.iter().for_each(|text| say(text));
     if plan.is_blocked {

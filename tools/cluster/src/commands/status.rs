@@ -97,6 +97,7 @@ impl Check {
         let now = ask_all(dir, operator).await;
         let outdated = Outdated::find(&operator.cluster, &now.reports).await;
         let mut notes = operator_folder::warnings(dir, outdated.as_ref());
+        notes.extend(level::ignored_first_settings(dir, &now.reports));
         notes.extend(level::unfinished(dir, &now.reports));
         if let Some(Outdated::Generation(signed)) = &outdated
             && let Ok(newer) = Operator::of_plan(dir, signed)

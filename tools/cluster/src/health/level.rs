@@ -4,6 +4,7 @@
 use std::cmp::Reverse;
 use std::path::Path;
 
+use cluster_folder::cluster_text::ClusterText;
 use cluster_folder::shell::quote_path;
 use coordination::LevelInfo;
 use coordination::level::{LEVEL, capacity_for_data, data_limit, history_limit};
@@ -11,6 +12,7 @@ use coordination::usage::{self, Fill};
 use protocol::application::GAUGE_PREFIX;
 use protocol::messages::Status;
 use serde::Serialize;
+use shared_registers::cluster::Paths;
 
 use crate::health::StatusReport;
 use crate::health::counters::by_name;
@@ -83,7 +85,7 @@ impl Level {
         let [all, used, data] =
             [self.capacity()?, self.footprint_bytes, self.data_bytes].map(mebibytes);
         let percent = self.data()?.percent();
-        Some(format!("capacity {all}: {used} used with history; {data} of data, {percent}% full"))
+        Some(format!("capacity {all}: {used} used; data takes {data}, {percent}% of its limit"))
     }
 
     /// Fails if the data does not fit this capacity. Otherwise says how much history would go.
@@ -115,6 +117,17 @@ pub(crate) fn unfinished(dir: &Path, reports: &[StatusReport]) -> Option<Warning
             "clients can fill the servers' memory until you run `{}`",
             finish_command(dir)
         ),
+    })
+}
+
+/// Such guests have not begun with the cluster's first state, even if they agree with each other.
+pub(crate) fn ignored_first_settings(dir: &Path, reports: &[StatusReport]) -> Option<Warning> {
+    ClusterText::load(&Paths::new(dir)).ok()?.first_settings().ok()??;
+    let older = current(reports).filter(|status| known_by(status) == Some(0));
+    (older.count() > reports.len() / 2).then(|| Warning {
+        what: "the servers run a release that is too old for this cluster".to_owned(),
+        advice: "upgrade them before you store data, or see `cluster init --older-servers`"
+            .to_owned(),
     })
 }
 

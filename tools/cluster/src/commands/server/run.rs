@@ -32,10 +32,10 @@ pub struct RunArgs {
     /// Run your own application as the guest (see docs/clients.md).
     #[arg(long, value_name = "PROGRAM")]
     guest: Option<PathBuf>,
-    /// The guest's memory, such as 4GiB [default: half of the machine's].
+    /// The guest's memory, such as 4GiB [default: 3/4 of the machine's].
     #[arg(long, value_name = "SIZE", value_parser = units::size)]
     memory: Option<u64>,
-    /// The guest's disk, such as 20GiB [default: half of the free space].
+    /// The guest's disk, such as 20GiB [default: 3/4 of the free space].
     #[arg(long, value_name = "SIZE", value_parser = units::size)]
     disk: Option<u64>,
     /// Replace the guest once per PERIOD, or `off` (see `difato guard --help`) [default: 12h].
