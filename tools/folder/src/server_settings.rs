@@ -18,8 +18,8 @@ const NEW: &str = "\
 # What keeps the guest from its host: \"sandbox\", \"vm\" (QEMU and KVM), or \"none\".
 wall = \"sandbox\"
 
-# The guest's limits. By default it gets 3/4 of the memory and of the free space. `difato status`
-# warns if they are too low for the capacity of the coordination service.
+# The guest's limits. By default it gets 3/4 of the memory and of the free space; in a virtual
+# machine, a disk of at most four times its memory. `difato status` warns if they are too low.
 # memory = \"4GiB\"
 # disk = \"20GiB\"
 
