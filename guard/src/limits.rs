@@ -57,6 +57,13 @@ pub(crate) const OPEN_FILES: u64 = 16 << 10;
 
 /// A guest's address space without any state: program, stacks, the allocator's arenas, buffers.
 pub const BASE_MEMORY: u64 = 256 << 20;
+/// U15: how a guest's C library allocates. Each further arena would take 64 MiB of address space.
+/// Large chunks get their own mappings, because gaps between them can waste a third of the heap.
+pub(crate) const ALLOCATOR: [(&str, &str); 3] = [
+    ("MALLOC_ARENA_MAX", "1"),
+    ("MALLOC_MMAP_THRESHOLD_", "524288"),
+    ("MALLOC_TRIM_THRESHOLD_", "16777216"),
+];
 /// A disk without any snapshot: its two indexes, and room for the manifests.
 pub const BASE_DISK: u64 = 64 << 20;
 /// A guest needs this multiple of its state: in memory for the application's own form and the

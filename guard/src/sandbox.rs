@@ -27,7 +27,7 @@ use shared_registers::ids::ServerId;
 
 use crate::error::GuardError;
 use crate::launch::{Launch, Tie, tied};
-use crate::limits::{PREPARE_TIMEOUT, RELAY_MEMORY};
+use crate::limits::{ALLOCATOR, PREPARE_TIMEOUT, RELAY_MEMORY};
 use crate::machine::run::Run;
 use crate::machine::{self, IMAGE_VARIABLE, Machine};
 use crate::process::Process;
@@ -156,8 +156,7 @@ impl Sandbox {
         let spawn = || -> io::Result<_> {
             let (control, theirs) = UnixStream::pair()?;
             let mut command = tied(&launch.command, tie);
-            // Each further arena would take 64 MiB of the address space.
-            command.args(["--sandbox", step]).env_clear().env("MALLOC_ARENA_MAX", "1");
+            command.args(["--sandbox", step]).env_clear().envs(ALLOCATOR);
             command.envs(std::env::var_os("DIFATO_LOG").map(|level| ("DIFATO_LOG", level)));
             command.envs(machine.map(|machine| (IMAGE_VARIABLE, &machine.image)));
             command.stdin(OwnedFd::from(theirs)).stdout(log.try_clone()?).stderr(log.try_clone()?);

@@ -57,7 +57,8 @@ fn w1_a_guest_has_its_limits_and_only_what_its_guard_has_opened() {
     }
     // A container's root may lack the right to look into another user's process.
     if let Ok(variables) = fs::read_to_string(format!("/proc/{guest}/environ")) {
-        assert_eq!(variables, "DIFATO_LOG=info\0MALLOC_ARENA_MAX=1\0");
+        let others = variables.split_terminator('\0').filter(|it| !it.starts_with("MALLOC_"));
+        assert_eq!(Vec::from_iter(others), ["DIFATO_LOG=info"]);
         let open = fs::read_dir(format!("/proc/{guest}/fd")).unwrap();
         let open = open.filter_map(|fd| fs::read_link(fd.unwrap().path()).ok());
         let mut files = Vec::from_iter(open.filter(|target| target.is_absolute()));

@@ -6,6 +6,7 @@ use std::time::Duration;
 use shared_registers::cluster::Paths;
 
 use super::{FOLDER, INIT_VARIABLE, Machine, archive};
+use crate::limits::ALLOCATOR;
 use crate::sandbox::{Limits, Sandbox};
 
 impl Machine {
@@ -42,7 +43,8 @@ impl Machine {
         let level = std::env::var("DIFATO_LOG").unwrap_or("info".into());
         let variables =
             format!("{INIT_VARIABLE}={memory},{tick},{emulated},{ceiling} DIFATO_LOG={level}");
-        format!("{variables} -- {} --sandbox serve", words.join(" "))
+        let allocator = ALLOCATOR.map(|(name, value)| format!("{name}={value}")).join(" ");
+        format!("{variables} {allocator} -- {} --sandbox serve", words.join(" "))
     }
 }
 

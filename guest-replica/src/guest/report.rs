@@ -238,7 +238,7 @@ fn log_left(term: Term, sequencer: ServerId, reason: Reason) {
         Reason::Slow => "it kept requests waiting".to_owned(),
         Reason::HostDown => "its host or its guest is down".to_owned(),
         Reason::Follow => {
-            "the sequencer or other servers have left its term, or a ring is full".to_owned()
+            "some server has left its term, a ring is full, or the state has shrunk".to_owned()
         }
     };
     tracing::warn!(%term, "voting to replace sequencer {sequencer}: {why}");
