@@ -73,8 +73,8 @@ impl<T> WaitBuilder<T> {
         self
     }
 
-    /// A full service gives no lease to wait under. A batch that need not wait still runs, or nobody
-    /// could take entries to make room.
+    /// A full service gives no lease to wait under. A batch that need not wait still runs, or
+    /// nobody could take entries to make room.
     async fn run_once(self, full: Error) -> Result<T> {
         let (space, batch, (sender, end)) = (self.space.clone(), self.batch, oneshot::channel());
         self.space.driver().clean_up(async move {

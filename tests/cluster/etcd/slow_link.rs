@@ -86,7 +86,7 @@ fn renewals_pass_a_value_that_is_stuck_and_take_a_lane_only_then() -> anyhow::Re
         };
         tokio::select! {
             biased;
-            put = space.put(key![1], vec![1; VALUE_BYTES]) => panic!("it has ended: {:?}", put.err()),
+            put = space.put(key![1], vec![1; VALUE_BYTES]) => panic!("it ended: {:?}", put.err()),
             renewed = renewals => renewed?,
         };
         await_lanes(2);
