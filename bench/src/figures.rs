@@ -62,6 +62,11 @@ pub(crate) async fn measure(
         panels.extend(scale_panels(&scale));
         rows.extend(scale.into_rows());
     }
+    // A picture travels without its table, and no emulator's figure may pass for one of KVM.
+    if let Some((_, wall)) = rows.first().and_then(|row| row.scenario.split_once(", ")) {
+        let all = panels.iter_mut().flat_map(|panel| &mut panel.series);
+        all.for_each(|series| series.name += &format!(", {wall}"));
+    }
     if let Some(file) = drawing {
         result_file::replace(file, &plot::render(&panels)?).context("cannot write the figures")?;
         output::print(&format!("{} figures drawn", panels.len()))?;

@@ -62,8 +62,13 @@ impl Machine {
         }
         let image = named.as_deref().unwrap_or(default_image);
         let found = File::open(image.join("vmlinuz")).and_then(|_| image.canonicalize());
-        let advice = "run `sudo apt install ./difato-guest-image*.deb`, or in a checkout \
-                      `vm/build-image --kernel-only`";
+        let advice = match image == Path::new(INSTALLED_IMAGE) {
+            true => {
+                "run `sudo apt install ./difato-guest-image*.deb`, or in a checkout \
+                     `vm/build-image --kernel-only`"
+            }
+            false => "name a folder with the file vmlinuz, such as /opt/difato-guest-image",
+        };
         let missing = |why| refused(&format!("an image in {} ({why}); {advice}", image.display()));
         Ok(Machine { qemu, image: found.map_err(missing)?, is_emulated: false })
     }

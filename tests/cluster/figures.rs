@@ -145,6 +145,7 @@ fn a_faulty_sequencer_costs_terms_and_no_requests() {
         assert!(servers == "all" || terms == 1, "a correct sequencer stays: {said}");
         let title = "Figure 3b: one proposal in ten of the sequencer is wrong";
         assert!(texts(&file).iter().any(|text| text == title), "{said}");
+        assert_eq!(texts(&file).contains(&"median, under KVM".into()), wall::is_vm());
     }
 }
 

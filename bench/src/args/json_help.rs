@@ -43,7 +43,7 @@ pub(super) const FAULTY: &str =
 
 pub(super) const PLOT: &str = "\
 The scenario is `cluster`, or one of `bench faulty` or `bench scale`. Loads with many outstanding
-requests send more than --requests.";
+requests send more than --requests. With --wall vm, `, under KVM` or `, emulated` follows.";
 
 pub(super) const STEADY: &str = "The scenario is `steady`.";
 

@@ -38,7 +38,8 @@ impl Values {
     pub(super) async fn exchanges(&self, shapes: &[Shape], count: u64) -> Result<Vec<Exchange>> {
         let (name, mut all) = (self.space.name(), Vec::new());
         let mut text = format!(
-            "Sending ordered batches that change nothing to the space {name}, {count} of each:"
+            "Sending ordered batches that change nothing to the space {name}, {count} of each \
+             with the warm-up:"
         );
         for &shape in shapes {
             let exchange = self.exchange(shape).await;
@@ -49,6 +50,9 @@ impl Values {
             }
             all.push(exchange);
         }
+        let seconds = self.lease.ttl().as_secs();
+        text +=
+            &format!("\nIf this is interrupted, the values go by themselves after {seconds} s.");
         output::print(&text).map(|()| all)
     }
 

@@ -116,7 +116,7 @@ pub fn unless_interrupted<T>(work: impl Future<Output = Result<T>>) -> Result<T>
         let mut interrupt = Interrupt::new()?;
         tokio::select! {
             done = work => done,
-            () = interrupt.wait() => bail!("interrupted; all processes are stopped"),
+            () = interrupt.wait() => bail!("interrupted; all that this command had started is stopped"),
         }
     })
 }

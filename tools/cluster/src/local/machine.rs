@@ -90,7 +90,7 @@ fn trial_image() -> PathBuf {
     let this = env::current_exe().unwrap_or_default();
     let target = this.ancestors().nth(2).filter(|folder| folder.ends_with("target"));
     let mut built = target.iter().flat_map(|it| [it.join("vm-kernel"), it.join("vm-image")]);
-    let named = env::var_os("DIFATO_VM_IMAGE").map(PathBuf::from);
+    let named = crate::environment::value("DIFATO_VM_IMAGE").map(PathBuf::from);
     named.or(built.find(|it| it.join("image.txt").exists())).unwrap_or(INSTALLED_IMAGE.into())
 }
 

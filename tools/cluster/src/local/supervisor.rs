@@ -190,6 +190,13 @@ impl Supervisor {
                 is_given_up: false,
             });
         }
+        if settings.isolation.is_none() && paths.server_toml().exists() {
+            let file = paths.server_toml();
+            output::eprint_nonblocking(&format!(
+                "warning: {} names no wall, so the guests have none",
+                file.display()
+            ));
+        }
         for role in ROLES {
             // On an error, dropping `this` kills the processes that already run.
             ServerId::all(cluster.n()).try_for_each(|id| this.start_again(role, id))?;
