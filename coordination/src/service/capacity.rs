@@ -193,7 +193,7 @@ impl Service {
         let space = self.spaces.get_mut(id);
         let kept = space.history.cost().saturating_sub(bytes.clamp(segment / 16, segment).max(1));
         let has_dropped =
-            space.history.first_within(kept).is_some_and(|first| space.compact(first))
+            space.history.first_within(kept).is_some_and(|first| space.give_way(first))
                 || space.cut_oldest(spared);
         self.on_history_dropped(id);
         has_dropped
@@ -202,7 +202,7 @@ impl Service {
     fn drop_last_revision(&mut self) -> bool {
         let Some(id) = self.largest(|space| space.history.cost()) else { return false };
         let space = self.spaces.get_mut(id);
-        space.compact(space.head.revision);
+        space.give_way(space.head.revision);
         let has_dropped = space.cut_oldest(0);
         self.on_history_dropped(id);
         has_dropped

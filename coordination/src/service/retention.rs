@@ -35,6 +35,9 @@ pub(super) struct Retention {
     /// A snapshot has it apart.
     #[serde(skip)]
     pub(super) cut: Revision,
+    /// Likewise: the last compaction that anybody has asked for, if history has given way since.
+    #[serde(skip)]
+    pub(super) asked: Option<Revision>,
 }
 
 impl Space {
@@ -90,6 +93,13 @@ impl Space {
         self.head.oldest > oldest
     }
 
+    /// As [`Self::compact`], for lack of room. Nobody knows of it, so a later compaction that it has
+    /// overtaken still succeeds.
+    pub(super) fn give_way(&mut self, before: Revision) -> bool {
+        self.retention.iter_mut().for_each(|it| _ = it.asked.get_or_insert(self.head.oldest));
+        self.compact(before)
+    }
+
     fn compact_by_time(&mut self, now_us: u64, kept: u64) {
         let (revision, mut due) = (self.head.revision, 0);
         let Some(Retention { limits, marks, .. }) = &mut self.retention else { return };
@@ -137,9 +147,11 @@ impl Service {
         }
         // A periodic compaction must still reach the current revision, to free it if it is large.
         let is_periodic = matches!(space.limits().compaction, Compaction::Periodic { .. });
-        let last = space.head.revision - u64::from(is_periodic && self.level.is_some());
-        let is_cut =
-            space.history.first_within(budget).is_some_and(|first| space.compact(first.min(last)));
+        let last = space.head.revision - u64::from(is_periodic);
+        let is_cut = space.history.first_within(budget).is_some_and(|first| match self.level {
+            Some(_) => space.give_way(first.min(last)),
+            None => space.compact(first),
+        });
         space.sweep(&mut self.store, &mut (2 * added_changes).min(SWEPT_PER_BATCH));
         // Large revisions in a row must not add more than the steps free.
         for _ in 0..2 * added_changes {

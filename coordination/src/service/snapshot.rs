@@ -13,7 +13,7 @@ use super::space::{Space, SpaceHead, SpaceId, Stored};
 use super::store::{ItemId, Layout, Store};
 use super::{Head, Lanes, Level, Service, Sizes};
 use crate::level::LEVEL;
-use crate::{Key, Revision, codec};
+use crate::{Key, codec};
 
 /// A new layout gets a new number.
 const TAG: &[u8] = b"difato coordination 1\n";
@@ -24,7 +24,7 @@ const LANES_TAG: &[u8] = b"difato coordination 3\n";
 /// The layout with large limits: as the previous one, and then each space's retention.
 const LARGE_TAG: &[u8] = b"difato coordination 4\n";
 /// The layout from level 1 on: as the previous one, with the level (`u32`) and the capacity (`u64`)
-/// before the floor, and each space's cut at the end.
+/// before the floor, and each space's `cut` and `asked` at the end.
 const LEVEL_TAG: &[u8] = b"difato coordination 5\n";
 
 type Retentions = BTreeMap<SpaceId, Retention>;
@@ -77,7 +77,10 @@ impl Service {
             let all = BTreeMap::from_iter(all.flatten());
             codec::append(&all, &mut first);
             if self.level.is_some() {
-                codec::append(&Vec::from_iter(all.values().map(|it| it.cut)), &mut first);
+                codec::append(
+                    &Vec::from_iter(all.values().map(|it| (it.cut, it.asked))),
+                    &mut first,
+                );
             }
         }
         std::iter::once(first.into()).chain(sealed).collect()
@@ -93,9 +96,9 @@ impl Service {
             LANES_TAG => (codec::parse(rest)?, BTreeMap::new()),
             LARGE_TAG => codec::parse(rest)?,
             LEVEL_TAG if level.is_some() => {
-                let (first, mut all, cuts): (_, Retentions, Vec<Revision>) = codec::parse(rest)?;
+                let (first, mut all, cuts): (_, Retentions, Vec<_>) = codec::parse(rest)?;
                 (all.len() == cuts.len()).then_some(())?;
-                all.values_mut().zip(cuts).for_each(|(retention, cut)| retention.cut = cut);
+                all.values_mut().zip(cuts).for_each(|(it, both)| (it.cut, it.asked) = both);
                 (first, all)
             }
             _ => return None,

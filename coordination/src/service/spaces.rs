@@ -234,8 +234,11 @@ impl Service {
     pub(super) fn forget(&mut self, id: SpaceId, revision: Revision) -> Result<Answer, Error> {
         let (kept, space) = (self.kept_revision_bytes(), self.spaces.get_mut(id));
         space.check_exists(revision)?;
-        // A budget may have compacted up to a large deletion, and has kept that.
-        if !(revision == space.head.oldest && space.cut_oldest(kept)) {
+        let asked = space.retention.as_mut().and_then(|retention| retention.asked.as_mut());
+        let is_new =
+            asked.filter(|asked| **asked < revision).map(|asked| *asked = revision).is_some();
+        let has_cut = revision == space.head.oldest && space.cut_oldest(kept);
+        if revision > space.head.oldest || !(is_new || has_cut) {
             space.check_kept(revision.saturating_sub(1))?;
             space.forget(&mut self.store, revision);
             space.cut_oldest(kept);

@@ -82,6 +82,9 @@ fn u13_history_gives_way_to_a_program_that_never_compacts() {
     let now = s.revision();
     s.ok(1, changes(now - 200));
     assert!(matches!(s.refused(1, changes(now - 400)), Error::TooOld { .. }));
+    s.restart();
+    s.ok(1, SpaceRequest::Forget(now - 400));
+    assert!(matches!(s.refused(1, SpaceRequest::Forget(now - 400)), Error::TooOld { .. }));
     s.ok(1, to(ETCD_SPACE, changes(1)));
 }
 
