@@ -132,7 +132,7 @@ impl Session {
         outputs.append(&mut self.outputs);
     }
 
-    /// X6: takes the reply to a copy of a renewal that went through another lane. That reply has no
+    /// Z6: takes the reply to a copy of a renewal that went through another lane. That reply has no
     /// place among this session's, so it only extends the lease. `call` still needs its own result.
     /// The next [step](Self::step) returns the outputs.
     pub fn on_renewed_elsewhere(&mut self, now: Micros, call: Call, reply: &Reply) {

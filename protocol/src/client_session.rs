@@ -5,7 +5,7 @@
 //!
 //! **Routing** (section 3). A request goes only to the presumed sequencer. It goes to all servers
 //! after `T_resend`, or when the connection to that sequencer is lost. Long messages get more time
-//! (X1 to X3).
+//! (Z1 to Z3).
 //!
 //! **Answers** (P5). A request is answered when `f + 1` servers have sent the same order number and
 //! reply digest, and the matching bytes have arrived. At least one of these servers is correct, so
@@ -656,7 +656,7 @@ impl ClientSession {
         }
         self.ask_for_last(now, out);
         let SessionConfig { resend, fetch, .. } = self.config;
-        // X3: a long reply gets the time to begin, before its server is asked a second time.
+        // Z3: a long reply gets the time to begin, before its server is asked a second time.
         let again = transfer_time(self.config.max_payload_bytes).min(resend);
         let mut quiet_until = Micros(u64::MAX);
         for entry in self.entries.values_mut().filter(|e| !e.failed) {

@@ -36,7 +36,7 @@ impl Driver {
             lane: Some(Fallback::Refuse),
             resume: None,
             dir: None,
-            // X5: it cannot know how much of the link this client takes.
+            // Z5: it cannot know how much of the link this client takes.
             note_every: Micros(u64::MAX),
             ..ClientConfig::clone(&self.config)
         })

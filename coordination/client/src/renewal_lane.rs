@@ -1,4 +1,4 @@
-//! A second lane with its own connections, in which renewals pass long messages (X6). A renewal
+//! A second lane with its own connections, in which renewals pass long messages (Z6). A renewal
 //! that is late goes in, and the reply to its copy comes out.
 //!
 //! A key has only 256 lanes, so this one is open only while it is needed. The renewal also stays in

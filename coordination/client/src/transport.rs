@@ -102,7 +102,7 @@ impl Transport {
         }
     }
 
-    /// X6: sends a copy of a renewal through a second lane, unless the future is dropped soon.
+    /// Z6: sends a copy of a renewal through a second lane, unless the future is dropped soon.
     pub(crate) async fn overtake(&self, renewal: Vec<u8>) -> Option<(OrderNumber, Reply)> {
         self.renewals.due().await;
         self.renewals.renew(self.client().ok()?, renewal).await

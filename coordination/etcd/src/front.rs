@@ -141,7 +141,7 @@ impl Front {
             request => self.in_time(sent, self.space.query(request)).await,
         };
         // A query tells the length of its result, so only one server sends that. The first long
-        // reply to an ordered read comes from several (X3).
+        // reply to an ordered read comes from several (Z3).
         if result.is_none() && is_idle && is_list && Box::pin(self.wake_servers(sent)).await? {
             result = self.in_time(sent, self.space.query(&request)).await;
         }

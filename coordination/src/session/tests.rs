@@ -253,7 +253,7 @@ fn no_entry_and_no_change_is_lost_or_repeated() {
 }
 
 #[test]
-fn x6_renewals_in_another_lane_keep_a_lease_but_revive_none() {
+fn z6_renewals_in_another_lane_keep_a_lease_but_revive_none() {
     let mut world = World::new(9000);
     let overtake = |world: &mut World, after_ms| {
         world.pass(3000);

@@ -1,4 +1,4 @@
-//! Keeps a client from asking again for what is still on its way (X1 to X5). Sizes go in, and the
+//! Keeps a client from asking again for what is still on its way (Z1 to Z5). Sizes go in, and the
 //! times to wait come out.
 //!
 //! Each time follows from the client's own bytes, or from sizes that `f + 1` servers have
@@ -17,7 +17,7 @@ pub const TRANSFER_CAP: Micros = Micros::from_ms(5_000);
 /// The time that the slowest link needs for so many bytes. `T_resend` covers short messages.
 pub(crate) fn transfer_time(bytes: usize) -> Micros {
     let time = Micros(if bytes < LONG_BYTES { 0 } else { bytes as u64 / CLIENT_BYTES_PER_US });
-    if is_broken(LinkCanary::X1NoCap) { time } else { time.min(TRANSFER_CAP) }
+    if is_broken(LinkCanary::Z1NoCap) { time } else { time.min(TRANSFER_CAP) }
 }
 
 /// What a session knows of the bytes on its link.
@@ -39,7 +39,7 @@ pub(super) struct Link {
 
 impl Link {
     pub(super) fn on_reply(&mut self, bytes: usize) {
-        if bytes > SMALL_REPLY_BYTES && !is_broken(LinkCanary::X3NoCredit) {
+        if bytes > SMALL_REPLY_BYTES && !is_broken(LinkCanary::Z3NoCredit) {
             let earned = Micros(2 * bytes as u64 / CLIENT_BYTES_PER_US);
             self.credit = self.credit.plus(earned).min(TRANSFER_CAP);
         }
@@ -54,22 +54,22 @@ impl Link {
         self.copied_by.since(now).0 * CLIENT_BYTES_PER_US >= LONG_BYTES as u64
     }
 
-    /// X2: the copies of one request must not make the next one overdue.
+    /// Z2: the copies of one request must not make the next one overdue.
     pub(super) fn put_off_resend(&self, now: Micros, entry: &mut Entry) {
         let is_large = entry.message.payload.len() > SMALL_REPLY_BYTES;
-        if is_large && self.is_copying(now) && !is_broken(LinkCanary::X2IgnoresCopies) {
+        if is_large && self.is_copying(now) && !is_broken(LinkCanary::Z2IgnoresCopies) {
             entry.resend_at = entry.resend_at.max(self.copied_by.min(entry.patient_until));
         }
     }
 
-    /// X3: the servers whose reply may be on its way. Each would send it again if it were asked.
+    /// Z3: the servers whose reply may be on its way. Each would send it again if it were asked.
     pub(super) fn busy_with(&self, now: Micros, entry: &Entry) -> &[ServerId] {
         let has_reply = entry.responses.iter().any(|response| response.vote.is_some());
-        let waits = has_reply && now < entry.patient_until && !is_broken(LinkCanary::X3AsksBusy);
+        let waits = has_reply && now < entry.patient_until && !is_broken(LinkCanary::Z3AsksBusy);
         if waits { &self.receiving } else { &[] }
     }
 
-    /// X3: whether a fetch waits for one more `interval`.
+    /// Z3: whether a fetch waits for one more `interval`.
     pub(super) fn puts_off_fetch(&mut self, now: Micros, interval: Micros, entry: &Entry) -> bool {
         let busy = self.busy_with(now, entry);
         // A server that was just asked may be sending too, behind the queue of the link.
@@ -77,7 +77,7 @@ impl Link {
         let others = ServerId::all(entry.responses.len()).filter(|it| !busy.contains(it));
         let busy = if busy.is_empty() { 0 } else { busy.len() + others.filter(is_asked).count() };
         // Of `f + 1` servers, one is correct.
-        if busy == 0 || busy > entry.responses.len() / 2 || is_broken(LinkCanary::X3TrustsOne) {
+        if busy == 0 || busy > entry.responses.len() / 2 || is_broken(LinkCanary::Z3TrustsOne) {
             return busy > 0;
         }
         if now >= self.paid_until && self.credit >= interval {
@@ -99,32 +99,32 @@ impl ClientSession {
         self.under_way >= LONG_BYTES && now < self.link.sent_by
     }
 
-    /// X1: when the request that was just added goes to all servers.
+    /// Z1: when the request that was just added goes to all servers.
     pub(super) fn first_resend(&mut self, now: Micros, bytes: usize) -> Micros {
         let is_spread = self.connections[self.sequencer.index()] == Connection::Down;
         let copies = if is_spread { self.config.n - 1 } else { 1 };
-        let queued = if is_broken(LinkCanary::X1OwnBytes) { bytes } else { self.under_way };
+        let queued = if is_broken(LinkCanary::Z1OwnBytes) { bytes } else { self.under_way };
         let sent_by = now.plus(transfer_time(copies * queued));
         let own = Micros((copies * bytes) as u64 / CLIENT_BYTES_PER_US);
         self.link.sent_by = self.link.sent_by.max(now).plus(own).min(sent_by);
         sent_by.plus(self.config.resend)
     }
 
-    /// X1: the oldest request has only its own bytes ahead. So a long queue delays no failover.
+    /// Z1: the oldest request has only its own bytes ahead. So a long queue delays no failover.
     pub(super) fn hasten_oldest(&mut self, now: Micros) {
         let Some(oldest) = self.entries.values_mut().next() else { return };
         if !oldest.spread {
             // Needless copies of a long request are costly, so it gets twice its time.
             let time = transfer_time(oldest.message.payload.len());
             let at = now.plus(self.config.resend).plus(time).plus(time);
-            if at < oldest.resend_at || is_broken(LinkCanary::X1ByProgress) {
+            if at < oldest.resend_at || is_broken(LinkCanary::Z1ByProgress) {
                 oldest.resend_at = at;
                 self.quiet_until = self.quiet_until.min(at);
             }
         }
     }
 
-    /// X5: whether the link may delay the next request by more than P7's estimate.
+    /// Z5: whether the link may delay the next request by more than P7's estimate.
     pub(super) fn may_wait_for_link(&mut self, now: Micros, bytes: usize) -> bool {
         let is_long = transfer_time(bytes) >= self.config.resend;
         if is_long {
@@ -132,23 +132,23 @@ impl ClientSession {
         }
         let has_long = is_long || self.entries.contains_key(&self.link.last_long);
         let may_wait = self.link.is_copying(now) || has_long && !self.own_end.is_known_fast();
-        may_wait && !is_broken(LinkCanary::X5Reports)
+        may_wait && !is_broken(LinkCanary::Z5Reports)
     }
 }
 
 /// A way to break one of these rules. The simulator's links have no rate, so unit tests catch them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LinkCanary {
-    X1OwnBytes,
-    X1NoCap,
-    X1ByProgress,
-    X2IgnoresCopies,
-    X3AsksBusy,
-    X3NoCredit,
-    X3TrustsOne,
-    X4Unscaled,
-    X4TrustsOne,
-    X5Reports,
+    Z1OwnBytes,
+    Z1NoCap,
+    Z1ByProgress,
+    Z2IgnoresCopies,
+    Z3AsksBusy,
+    Z3NoCredit,
+    Z3TrustsOne,
+    Z4Unscaled,
+    Z4TrustsOne,
+    Z5Reports,
 }
 
 #[cfg(not(test))]

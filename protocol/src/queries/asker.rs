@@ -415,7 +415,7 @@ impl Asker {
     fn conclude(&mut self, now: Micros, number: u64, out: &mut Vec<Output>) -> Option<bool> {
         let read = self.reads.get(&number)?;
         let (sent, lag) = (read.sent?, read.due.map_or(Micros(0), |(due, _)| now.since(due)));
-        // X4: the link may have caused the lag.
+        // Z4: the link may have caused the lag.
         let is_behind_long = self.long_bytes - read.long_before >= LONG_BYTES as u64;
         let lag = if is_behind_long { Micros(0) } else { lag };
         let verdict = match read.freshness {
@@ -438,7 +438,7 @@ impl Asker {
         Some(false)
     }
 
-    /// X4: an overdue read waits on while a slow link may be busy with long results.
+    /// Z4: an overdue read waits on while a slow link may be busy with long results.
     fn allow_for_transfers(&mut self, now: Micros) {
         let n = self.servers.len();
         // The backups send side by side, and a later result may not be known yet.
@@ -447,14 +447,14 @@ impl Asker {
             let Some(sent) = read.sent else { continue };
             // With only `f + 1` servers, a length is not confirmed until the bytes have arrived.
             let lacks = read.said.iter().filter(|it| matches!(it, Said::No)).count();
-            let is_unknown = lacks >= n / 2 || is_broken(LinkCanary::X4TrustsOne);
+            let is_unknown = lacks >= n / 2 || is_broken(LinkCanary::Z4TrustsOne);
             let bytes = senders.saturating_mul((self.long_bytes - read.long_before) as usize);
             let time = transfer_time(if is_unknown { usize::MAX } else { bytes });
             let time = time.plus(self.copies_until.since(sent)).min(transfer_time(usize::MAX));
             let lacks_long = read.due.is_some_and(|(_, bytes)| bytes >= LONG_BYTES as u64)
                 && matches!(read.said[read.sender.index()], Said::Nothing);
             let is_in_time = time > Micros(0) && now < sent.plus(self.patience).plus(time);
-            if is_in_time && (lacks_long || self.is_receiving) && !is_broken(LinkCanary::X4Unscaled)
+            if is_in_time && (lacks_long || self.is_receiving) && !is_broken(LinkCanary::Z4Unscaled)
             {
                 read.deadline = now.plus(QUERY_GRACE);
             }

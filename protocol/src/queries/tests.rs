@@ -231,8 +231,8 @@ fn open_queries_are_bounded() {
 }
 
 #[test]
-fn x4_a_read_waits_as_long_as_its_confirmed_length_takes() {
-    catches(&[LinkCanary::X4Unscaled, LinkCanary::X4TrustsOne, LinkCanary::X1NoCap], || {
+fn z4_a_read_waits_as_long_as_its_confirmed_length_takes() {
+    catches(&[LinkCanary::Z4Unscaled, LinkCanary::Z4TrustsOne, LinkCanary::Z1NoCap], || {
         let cases = [([1_000_000; 2], 1300), ([1_000_000, 2000], 30), ([9_000_000; 2], 5300)];
         for (lengths, ms) in cases {
             let mut bench = Bench::new();
@@ -250,7 +250,7 @@ fn x4_a_read_waits_as_long_as_its_confirmed_length_takes() {
 }
 
 #[test]
-fn x4_a_read_waits_for_the_copies_of_a_long_reply_only_while_a_frame_arrives() {
+fn z4_a_read_waits_for_the_copies_of_a_long_reply_only_while_a_frame_arrives() {
     for (is_receiving, ms) in [(true, 2300), (false, 300)] {
         let mut bench = Bench::new();
         bench.asker.on_reply_bytes(|| bench.now, 1_000_000);

@@ -108,12 +108,7 @@ impl Writer<'_> {
             let (service, group) = (self.service, self.rng.random_range(0..GROUPS));
             let deleted = service.run(service.space.delete(Range::Under(key![group]))).unwrap();
             if deleted.count > 0 && self.rng.random_bool(0.3) {
-                // The capacity may have compacted that far already.
-                match service.run(service.space.forget(deleted.revision)) {
-                    Err(Error::Refused(Refusal::TooOld { oldest }))
-                        if oldest >= deleted.revision => {}
-                    other => other.unwrap(),
-                }
+                service.run(service.space.forget(deleted.revision)).unwrap();
             }
         }
         has_fitted

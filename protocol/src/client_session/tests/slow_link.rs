@@ -1,4 +1,4 @@
-//! Long requests and replies (X1 to X3, X5).
+//! Long requests and replies (Z1 to Z3, Z5).
 
 use super::*;
 use crate::client_session::slow_link::LinkCanary::*;
@@ -44,8 +44,8 @@ impl Story {
 }
 
 #[test]
-fn x1_a_resend_waits_for_the_queued_bytes_up_to_a_cap() {
-    catches(&[X1OwnBytes, X1NoCap], || {
+fn z1_a_resend_waits_for_the_queued_bytes_up_to_a_cap() {
+    catches(&[Z1OwnBytes, Z1NoCap], || {
         assert_eq!(sending(&[100, MB]).ms_until_resend_of(1), 300);
         assert_eq!(sending(&[MB]).ms_until_resend_of(1), 1300);
         assert_eq!(sending(&[MB, MB, 0]).ms_until_resend_of(3), 2300);
@@ -54,8 +54,8 @@ fn x1_a_resend_waits_for_the_queued_bytes_up_to_a_cap() {
 }
 
 #[test]
-fn x1_an_answer_can_hasten_a_resend_and_never_delays_one() {
-    catches(&[X1ByProgress], || {
+fn z1_an_answer_can_hasten_a_resend_and_never_delays_one() {
+    catches(&[Z1ByProgress], || {
         for (answered_ms, then_ms) in [(10, 300), (1290, 10)] {
             let mut story = sending(&[MB, 0]);
             story.wait(Micros::from_ms(answered_ms));
@@ -66,16 +66,16 @@ fn x1_an_answer_can_hasten_a_resend_and_never_delays_one() {
 }
 
 #[test]
-fn x2_a_large_request_waits_for_the_copies_of_another() {
-    catches(&[X2IgnoresCopies], || {
+fn z2_a_large_request_waits_for_the_copies_of_another() {
+    catches(&[Z2IgnoresCopies], || {
         assert_eq!(sending(&[MB, MB]).ms_until_resend_of(2), 1300 + 3000);
         assert_eq!(sending(&[MB, MB, MB]).ms_until_resend_of(3), 5300);
     });
 }
 
 #[test]
-fn x3_one_server_delays_fetches_only_by_what_long_replies_have_earned() {
-    catches(&[X3NoCredit, X3TrustsOne], || {
+fn z3_one_server_delays_fetches_only_by_what_long_replies_have_earned() {
+    catches(&[Z3NoCredit, Z3TrustsOne], || {
         let (mut story, long) = (sending(&[0, 0, 0]), vec![1; MB]);
         story.session.set_receiving([ServerId(1)]);
         for (count, bytes, ms) in [(1, &long[..], 20), (2, b"short", 2020), (3, b"short", 20)] {
@@ -87,8 +87,8 @@ fn x3_one_server_delays_fetches_only_by_what_long_replies_have_earned() {
 }
 
 #[test]
-fn x3_a_reply_that_two_servers_are_sending_is_not_asked_for_until_the_cap() {
-    catches(&[X3AsksBusy], || {
+fn z3_a_reply_that_two_servers_are_sending_is_not_asked_for_until_the_cap() {
+    catches(&[Z3AsksBusy], || {
         let mut story = sending(&[0]);
         story.agree_on(1, b"long");
         story.session.set_receiving([ServerId(1)]);
@@ -109,7 +109,7 @@ fn x3_a_reply_that_two_servers_are_sending_is_not_asked_for_until_the_cap() {
 }
 
 #[test]
-fn x3_long_frames_delay_no_resend_of_a_request_without_any_reply() {
+fn z3_long_frames_delay_no_resend_of_a_request_without_any_reply() {
     let mut story = sending(&[0]);
     story.session.set_receiving(ServerId::all(3));
     story.wait(RESEND);
@@ -117,8 +117,8 @@ fn x3_long_frames_delay_no_resend_of_a_request_without_any_reply() {
 }
 
 #[test]
-fn x5_a_slow_link_is_not_reported_but_a_slow_sequencer_is() {
-    catches(&[X5Reports], || {
+fn z5_a_slow_link_is_not_reported_but_a_slow_sequencer_is() {
+    catches(&[Z5Reports], || {
         let reports = |story: &mut Story, bytes, ms| {
             story.out.clear();
             for _ in 0..12 {
