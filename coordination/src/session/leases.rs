@@ -137,6 +137,10 @@ impl Session {
     /// Whether the lease is valid, and the reply is about this very lease.
     pub(super) fn confirms(&self, handle: Handle, reply: &Reply) -> bool {
         let Ok(Answer::Lease(info)) = &reply.answer else { return false };
+        #[cfg(test)]
+        if super::tests::Z6_ANY_LEASE.get() {
+            return true;
+        }
         self.is_valid(handle) && self.leases[&handle].identity == Some((info.number, info.created))
     }
 

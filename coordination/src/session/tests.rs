@@ -270,3 +270,15 @@ fn z6_renewals_in_another_lane_keep_a_lease_but_revive_none() {
     overtake(&mut world, 5100);
     assert_eq!(world.told[5..], [Output::Lost { lease: LEASE, why: Loss::NotRenewed }]);
 }
+
+thread_local! {
+    /// A canary: a copy's reply counts, even if its lease is lost or is another one.
+    pub(super) static Z6_ANY_LEASE: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
+
+#[test]
+#[should_panic(expected = "left == right")]
+fn z6_the_canary_is_caught() {
+    Z6_ANY_LEASE.set(true);
+    z6_renewals_in_another_lane_keep_a_lease_but_revive_none();
+}

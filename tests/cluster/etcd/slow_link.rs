@@ -33,6 +33,7 @@ fn assert_crosses_once<const N: usize>(run: impl Fn() -> [usize; N]) {
 }
 
 #[test]
+#[ignore = "servers that other tests stall cause resends: .ci/run slow-link"]
 fn a_front_end_carries_values_once_and_keeps_another_programs_lease() {
     assert_crosses_once(through_a_front_end);
 }
@@ -95,6 +96,7 @@ fn renewals_pass_a_value_that_is_stuck_and_take_a_lane_only_then() -> anyhow::Re
 }
 
 #[test]
+#[ignore = "servers that other tests stall cause resends: .ci/run slow-link"]
 fn the_library_carries_values_once_and_keeps_its_lease() {
     assert_crosses_once(|| through_the_library().unwrap());
 }
