@@ -384,6 +384,7 @@ impl Guest<'_> {
         self.trace.begin_turn(now);
         self.drop_fixed_keys_if_told();
         let mut rung = false;
+        self.core.set_store_fails(self.store.fails());
         for (token, flags) in ready {
             match *token {
                 LISTENER => self.accept(now)?,

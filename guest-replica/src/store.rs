@@ -253,7 +253,12 @@ impl Store {
         counters.snapshot_bytes_stored = self.writer.shared.bytes.load(Ordering::Relaxed);
         counters.snapshot_store_failures = self.writer.shared.failures.load(Ordering::Relaxed);
         counters.snapshot_files_damaged = self.damage.found();
-        counters.snapshots_fail = self.writer.shared.fails.load(Ordering::Relaxed).into();
+        counters.snapshots_fail = self.fails().into();
+    }
+
+    /// Whether the last write has failed.
+    pub(crate) fn fails(&self) -> bool {
+        self.writer.shared.fails.load(Ordering::Relaxed)
     }
 
     /// Loads a part (if `size` is given) or a manifest, without verifying it. Report the result of

@@ -77,6 +77,13 @@ impl Guest<'_> {
         self.claims.on_stored(checkpoint);
     }
 
+    /// Says whether the store's last write has failed (U14). Call it before each turn.
+    pub fn set_store_fails(&mut self, fails: bool) {
+        if let Core::Replica { replica, .. } = &mut self.core {
+            replica.set_store_fails(fails);
+        }
+    }
+
     /// U14: executes what has waited for the store, if it may.
     pub(super) fn resume(&mut self, now: Micros, out: &mut Vec<Action>) {
         let (Core::Replica { replica, active }, len) = (&mut self.core, out.len()) else { return };

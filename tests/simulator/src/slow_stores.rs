@@ -212,3 +212,14 @@ pub fn run(seed: u64, _: &Options) -> Report {
         Report { seed, time, delivered, failures, ..Report::default() }
     })
 }
+
+#[test]
+fn u14_a_store_that_fails_ends_the_pause() {
+    let mut world = World::new(ChaCha8Rng::seed_from_u64(1));
+    world.speeds.fill(0.0);
+    assert!((0..100).any(|_| world.request(CHUNKS, CHUNKS).is_err()));
+    assert!(world.guests.replica(0).is_paused());
+    world.guests.guest_mut(0).set_store_fails(true);
+    world.guests.pass(1000);
+    assert!(!world.guests.replica(0).is_paused());
+}

@@ -38,6 +38,7 @@ pub(super) struct Pins {
     /// The most pinned bytes in the present batch.
     limit: Option<u64>,
     is_cautious: bool,
+    store_fails: bool,
 }
 
 impl Pins {
@@ -80,6 +81,10 @@ impl Replica {
         self.checkpoints.pins.is_cautious = true;
     }
 
+    pub(crate) fn set_store_fails(&mut self, fails: bool) {
+        self.checkpoints.pins.store_fails = fails;
+    }
+
     /// The store has written this snapshot, and can serve it.
     pub(crate) fn on_written(&mut self, checkpoint: &Checkpoint) {
         let Pins { written, handed, .. } = &mut self.checkpoints.pins;
@@ -118,7 +123,7 @@ impl Replica {
     }
 
     /// Whether the next request must wait. It does so only for a snapshot that the store has, or is
-    /// about to get.
+    /// about to get. It does not wait for a store that fails: only a checkpoint frees a full disk.
     pub(in crate::replica) fn must_wait_for_store(&self) -> bool {
         let Checkpoints { pins, stable, .. } = &self.checkpoints;
         let Some(limit) = pins.limit.filter(|_| !broken(Canary::U14NoPause)) else { return false };
@@ -127,6 +132,7 @@ impl Replica {
         let is_much = self.application.replaced_bytes().saturating_sub(then) > limit;
         let stable = stable.as_ref().map(|stable| place_of(stable.checkpoint()));
         (is_much || pins.is_cautious && !self.has_started)
+            && !pins.store_fails
             && (pins.in_store().next().is_some() || self.claimable().max(stable) > pins.written)
     }
 }

@@ -64,7 +64,7 @@ pub fn run(args: &FinishUpgradeArgs) -> Result<()> {
     if plan.share_keys {
         sharing::run(dir)?;
     }
-    if let Some(capacity) = plan.capacity {
+    if let Some(capacity) = capacity_after_restarts(args, &plan)? {
         runtime.block_on(raise_level(&operator, dir, capacity))?;
     }
     if plan.expire_keys {
@@ -79,6 +79,24 @@ pub fn run(args: &FinishUpgradeArgs) -> Result<()> {
         bail!("the upgrade is unfinished; after the restart, run this command again");
     }
     Ok(())
+}
+
+/// A server that has restarted may have got a wall, and with it lower limits.
+fn capacity_after_restarts(args: &FinishUpgradeArgs, first: &Plan) -> Result<Option<u64>> {
+    if first.restarts.is_empty() || first.capacity.is_none() {
+        return Ok(first.capacity);
+    }
+    let reports =
+        session::runtime()?.block_on(Operator::load(&args.dir)?.query_status(STATUS_TIMEOUT));
+    let now = Plan::new(args, &Folder::open(&args.dir)?, &reports)?;
+    if now.capacity.is_none() || now.capacity >= first.capacity {
+        return Ok(first.capacity);
+    }
+    say(&format!("The servers now have lower limits. {}", now.describe().unwrap_or_default()));
+    if !args.yes {
+        confirm()?;
+    }
+    Ok(now.capacity)
 }
 
 /// A closed stdout must not end the command halfway.
@@ -149,7 +167,7 @@ fn expire_keys(args: &FinishUpgradeArgs, folder: &Folder) -> Result<()> {
     keys::expire(&ExpireArgs { dir: dir.clone(), ssh, force: false, admin_key: None })?;
     // Guests read the admin key at their start, and `cluster change` needs that.
     if ssh {
-        restart(args, &folder.cluster.servers)?;
+        restart(args, &folder.cluster.servers).context("the fixed keys have ended, but you must restart the remaining servers yourself, one at a time")?;
     }
     operator_folder::remind(dir);
     Ok(())

@@ -1,7 +1,7 @@
 //! Finds out what is left of an upgrade. The operator's folder and the servers' reports go in, and
 //! a [`Plan`] comes out. Nothing is changed.
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use cluster_folder::Folder;
 use cluster_folder::cluster_text::ClusterText;
 use cluster_folder::shell::quote_path;
@@ -15,7 +15,7 @@ use super::files;
 use crate::error::bad_input;
 use crate::health::counters::Counters;
 use crate::health::level::Level;
-use crate::health::{StatusReport, fit, fixed_keys, large_limits, usage};
+use crate::health::{StatusReport, fit, fixed_keys, large_limits, restarts, usage};
 use crate::remote::ssh;
 use crate::units::mebibytes;
 use crate::{addresses, remote};
@@ -54,6 +54,10 @@ impl Plan {
         };
         check_rings(folder)?;
         plan.add_servers(folder, reports);
+        if !plan.restarts.is_empty() && reports.iter().any(Result::is_err) {
+            let why = restarts::trouble(folder.cluster.f, reports).unwrap_or_default();
+            bail!("nothing was changed, because servers must restart, and not all serve: {why}");
+        }
         match Level::of(reports).filter(|_| folder.cluster.application == coordination::NAME) {
             Some(_) if plan.is_blocked => {}
             Some(now) if now.level < LEVEL.into() => plan.add_level(now, args.capacity, reports)?,
@@ -62,6 +66,9 @@ impl Plan {
                 let advice =
                     |size: String| format!("To change the capacity, run {}.", fit::command(&size));
                 plan.left.extend(other.map(advice));
+            }
+            None if reports.iter().flatten().count() <= folder.cluster.f => {
+                bail!("nothing was changed, because too few servers answer; run this again")
             }
             None if args.capacity.is_some() => {
                 return Err(bad_input("only the coordination service has a capacity"));

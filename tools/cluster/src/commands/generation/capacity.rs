@@ -9,6 +9,7 @@ use cluster_folder::state::backup::Backup;
 
 use super::offer::Offer;
 use super::sealing;
+use crate::error::bad_input;
 use crate::health::level::Level;
 use crate::output;
 use crate::remote::ssh;
@@ -21,6 +22,11 @@ pub(super) fn choose(settings: &mut ClusterText, offers: &[Offer], is_vm: bool) 
     cluster.f = offers.len() / 2;
     let each = offers.iter().map(|offer| Some(offer.room?.choose(&cluster, is_vm)));
     let Some(smallest) = each.min().flatten() else {
+        if !first.automatic {
+            return Err(bad_input(
+                "a host runs an earlier release, which knows no capacity; install this one there",
+            ));
+        }
         output::eprint(
             "a host runs an earlier release, so the cluster begins without a capacity; run \
              `difato server upgrade` after the set-up",
@@ -33,7 +39,7 @@ pub(super) fn choose(settings: &mut ClusterText, offers: &[Offer], is_vm: bool) 
     settings.replace_first_settings(Some(&first))
 }
 
-/// Warns of each new machine that is too small or too old for the cluster.
+/// Warns of each new machine that is too small for the cluster, and refuses one that is too old.
 pub(super) fn warn(
     admin: &Admin,
     file: &PlanFile,
@@ -53,14 +59,13 @@ pub(super) fn warn(
     let Some(capacity) = capacity else { return Ok(()) };
     for (server, offer) in new {
         let (name, is_vm) = (ssh::name(server), file.attachment.server_settings.is_some());
-        let warning = match offer.room {
-            Some(room) => room.warning(&name, capacity, (&file.new, is_vm)),
-            None => Some(format!(
+        let Some(room) = offer.room else {
+            return Err(bad_input(format!(
                 "{name} has an earlier release, which cannot load this cluster's state; install \
                  this one there first"
-            )),
+            )));
         };
-        warning.inspect(|warning| output::eprint(warning));
+        room.warning(&name, capacity, (&file.new, is_vm)).inspect(|it| output::eprint(it));
     }
     Ok(())
 }
