@@ -34,13 +34,17 @@ fn the_set_up_fits_the_smallest_machine_and_a_later_change_warns() {
 }
 
 #[test]
-fn the_set_up_keeps_a_given_capacity_unless_a_host_knows_none() {
+fn the_set_up_keeps_a_given_capacity_and_chooses_none_if_a_host_knows_none() {
     let fleet = Fleet::new();
     fleet.init("--machines $M0,$M1,$M2 --capacity 1GiB");
     edit_offer(&fleet, 1, "s/:.*/: 1900 2048/");
     let said = fleet.try_run("difato cluster change --dir c");
     assert!(said.stdout.contains("is 1024MiB.") && said.stderr.contains("has 1900MiB"), "{said}");
     edit_offer(&fleet, 1, "d");
+    let said = fleet.try_run("difato cluster change --dir c --yes");
+    assert!(said.code == Some(2) && said.stderr.contains("knows no capacity"), "{said}");
+    fleet.run("rm -r c");
+    fleet.init("--machines $M0,$M1,$M2");
     let said = fleet.try_run("difato cluster change --dir c --yes");
     assert!(said.code == Some(0) && said.stderr.contains("without a capacity"), "{said}");
     assert_eq!(settings(&fleet)["level"], 0);
