@@ -184,8 +184,8 @@ fn full(what: &Capacity, most: &u64, f: &mut fmt::Formatter<'_>) -> fmt::Result 
         ),
         Capacity::Service => (
             "the service is full at",
-            "bytes; delete entries or spaces, or raise that with `difato settings --client 0 \
-             --capacity SIZE`",
+            "bytes (data may take 3/4 of a capacity); delete entries or spaces, or run `difato \
+             settings --client 0 --capacity SIZE`",
         ),
         Capacity::Spaces => ("the cluster already has", "spaces; delete one first"),
         Capacity::Leases => ("this client already has", "leases; end some, or share them"),

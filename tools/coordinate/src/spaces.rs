@@ -115,7 +115,8 @@ async fn change(
     let (before, after) = (history(&old, old_limits), history(&new, new_limits));
     let level = match new.bytes.saturating_add(after) > old.bytes.saturating_add(before) {
         true => check_growth(space.coordination(), dir, new.bytes, Some(after)).await?,
-        false if new.bytes > old.bytes => space.coordination().level().await?,
+        // Even a smaller size may be more than the capacity holds.
+        false if flags.bytes.is_some() => space.coordination().level().await?,
         false => None,
     };
     Ok((set(space, old, new, new_limits.filter(|new| Some(*new) != old_limits)).await?, level))

@@ -84,8 +84,8 @@ impl Level {
     pub(crate) fn describe(self) -> Option<String> {
         let [all, used, data] =
             [self.capacity()?, self.footprint_bytes, self.data_bytes].map(mebibytes);
-        let percent = self.data()?.percent();
-        Some(format!("capacity {all}: {used} used; data takes {data}, {percent}% of its limit"))
+        let most = mebibytes(self.data()?.limit);
+        Some(format!("capacity {all}: data takes {data} of at most {most}; with history, {used}"))
     }
 
     /// Fails if the data does not fit this capacity. Otherwise says how much history would go.

@@ -76,7 +76,10 @@ pub(crate) fn find(
     if let Some(fill) = usage::service(reports).filter(|fill| fill.percent() >= NEARLY_FULL) {
         let what = format!("the coordination service is {}% full", fill.percent());
         let advice = match level.and_then(Level::data) == Some(fill) {
-            true => format!("delete entries, or run {}", fit::command("SIZE")),
+            true => format!(
+                "a full one refuses writes and new locks; delete entries, or run {}",
+                fit::command("SIZE")
+            ),
             false => "its limit is fixed; delete entries or spaces".to_owned(),
         };
         all.push(Warning { what, advice });
