@@ -38,7 +38,7 @@ fn the_capacity_follows_the_operator_and_the_spaces_within_the_guests_limits() {
     shell.fails("settings --client 0 --capacity 32MiB", 2, "of data need a capacity");
     says("settings --client 0 --capacity 40MiB", "history will go");
     shell.fails("settings --client 0 --capacity 1GiB", 2, "has 1024MiB of memory");
-    await_status(&shell, "% full: delete entries, or run `difato settings");
+    await_status(&shell, "new locks; delete entries, or run `difato settings");
     assert!(!shell.ok("status").contains("too small"));
     until("server 0 shows it", || {
         let all: serde_json::Value =
