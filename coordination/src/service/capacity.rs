@@ -143,8 +143,10 @@ impl Service {
             let now = self.measure();
             let Some(excess @ 1..) = now.all().checked_sub(target) else { return };
             // A segment that is nearly full is costly to rewrite, so the larger part gives way.
+            // While there is little room, removed items get most of it.
+            let is_worth = now.dead > now.history && now.dead > (target / 6).min(6 * now.history);
             let has_freed = self.free_garbage()
-                || (now.dead > now.history && self.store.rewrite_sparsest())
+                || (is_worth && self.store.rewrite_sparsest())
                 || self.drop_history(excess);
             if !has_freed {
                 return;

@@ -38,9 +38,9 @@ struct Segment<Data> {
     data: Data,
     /// The id of the first item, if there is one.
     first: ItemId,
-    /// Whether ids are missing between the items, as after a rewrite. Otherwise an item is found
+    /// The ids of all items if some are missing between them, as after a rewrite. So an item is found
     /// and removed without a look at `data`, which is seldom in the processor's cache.
-    has_gaps: bool,
+    gapped_ids: Vec<ItemId>,
     /// Where each item begins.
     offsets: Vec<u32>,
     /// One bit per item.
@@ -71,10 +71,11 @@ impl<Data: AsRef<[u8]>> Segment<Data> {
         let first = parse(data.as_ref()).map_or(0, |(id, _)| id);
         let removed = removed.to_vec();
         let segment =
-            Segment { data, first, has_gaps: true, offsets, removed, live: 0, part: None };
+            Segment { data, first, gapped_ids: Vec::new(), offsets, removed, live: 0, part: None };
         let has_gaps = segment.ids().zip(0..).any(|(id, index)| id.wrapping_sub(first) != index);
         let live = segment.items().map(|(_, item)| HEADER_BYTES + item.len()).sum();
-        Some(Segment { has_gaps, live, ..segment })
+        let gapped_ids = if has_gaps { segment.ids().collect() } else { Vec::new() };
+        Some(Segment { gapped_ids, live, ..segment })
     }
 
     fn at(&self, offset: u32) -> (ItemId, &[u8]) {
@@ -96,9 +97,9 @@ impl<Data: AsRef<[u8]>> Segment<Data> {
     }
 
     fn index_of(&self, id: ItemId) -> usize {
-        let index = match self.has_gaps {
-            true => self.offsets.binary_search_by_key(&id, |&offset| self.at(offset).0).ok(),
-            false => Some((id - self.first) as usize).filter(|&index| index < self.offsets.len()),
+        let index = match self.gapped_ids.is_empty() {
+            false => self.gapped_ids.binary_search(&id).ok(),
+            true => Some((id - self.first) as usize).filter(|&index| index < self.offsets.len()),
         };
         index.filter(|&index| !self.is_removed(index)).expect("the item exists")
     }
@@ -125,7 +126,11 @@ impl Segment<Vec<u8>> {
         if start == 0 {
             self.first = id;
         }
-        self.has_gaps |= id - self.first != self.offsets.len() as u64;
+        let count = self.offsets.len() as u64;
+        if id - self.first != count {
+            self.gapped_ids.extend(self.first + self.gapped_ids.len() as u64..self.first + count);
+            self.gapped_ids.push(id);
+        }
         self.data.extend(id.to_le_bytes());
         self.data.extend([0; 4]);
         write(&mut self.data);
@@ -139,12 +144,13 @@ impl Segment<Vec<u8>> {
     }
 
     fn sealed(self) -> Segment<Bytes> {
-        let Segment { data, first, has_gaps, mut offsets, removed, live, part } = self;
+        let Segment { data, first, mut gapped_ids, mut offsets, removed, live, part } = self;
         offsets.shrink_to_fit();
+        gapped_ids.shrink_to_fit();
         Segment {
             data: data.into_boxed_slice().into(),
             first,
-            has_gaps,
+            gapped_ids,
             offsets,
             removed,
             live,

@@ -101,17 +101,18 @@ impl Clients {
         let (ticket, lease) = (Ticket { run: 1, number: self.count }, self.lease);
         let (size, is_even) = (self.rng.random_range(0..4000), self.count.is_multiple_of(2));
         let ttl_ms = 1 + size as u64 / 8;
+        let kept = self.count % super::PHASE as u64 / 2;
         match self.pattern {
             Pattern::Tiny => self.puts("tiny", (1 + size as i64 % 20, 5000), 1),
             Pattern::LongKeys => self.puts(&"k".repeat(size / 1000 * 500), (1, 100), 0),
             Pattern::Overwrites => self.puts("over", (1, 60), size),
+            // Each key is written three times, so that hardly any is missing.
             Pattern::KeptValues if is_even => {
-                let put =
-                    Put::new(key!["kept", (self.count % 120 / 2) as i64], vec![7; KEPT_BYTES]);
-                self.step(batch([put]), KEPT_BYTES as u64 + OVERHEAD)
+                let put = |back| Put::new(key!["kept", kept as i64 - back], vec![7; KEPT_BYTES]);
+                self.step(batch((0..3).map(put)), 3 * (KEPT_BYTES as u64 + OVERHEAD))
             }
             Pattern::KeptValues => {
-                let count = 1 + size as u64 % 64;
+                let count = 1 + size as u64 % (1 + kept);
                 let put = |number| Put { content: None, ..Put::new(key!["kept", number], "") };
                 let (request, copies) =
                     (batch((0..count as i64).map(put)), count * KEPT_BYTES as u64);
