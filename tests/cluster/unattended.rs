@@ -159,7 +159,9 @@ impl Site {
 /// Makes a cluster with the commands of the manual. Its machines are off.
 fn install(rejuvenate: Option<Duration>) -> [Machine; 3] {
     let addresses = [0, 1, 2].map(machine::address).join(",");
-    shell(&format!("./difato cluster init c --machines {addresses} {}", wall::flag()));
+    // The default would not fit their disks.
+    let flags = format!("--capacity 512MiB {}", wall::flag());
+    shell(&format!("./difato cluster init c --machines {addresses} {flags}"));
     machine::make_switch();
     [0, 1, 2].map(|id| Machine::install(id, rejuvenate))
 }
