@@ -142,8 +142,8 @@ impl World {
         fault.map_or(Ok(()), |fault| Err(fault.to_string()))
     }
 
-    fn within_a_minute(&mut self, what: &str, done: impl Fn(&mut World) -> bool) -> Checked {
-        for _ in 0..MINUTE {
+    fn within(&mut self, minutes: u64, what: &str, done: impl Fn(&mut World) -> bool) -> Checked {
+        for _ in 0..minutes * MINUTE {
             self.step()?;
             if done(self) {
                 return Ok(());
@@ -155,16 +155,18 @@ impl World {
             (said.term, said.delivered, said.stable, said.window, queue, is_paused)
         };
         Err(format!(
-            "not within a minute: {what}; {:?}",
+            "not within {minutes} min: {what}; {:?}",
             Vec::from_iter(self.guests.live().map(state))
         ))
     }
 
     fn request(&mut self, times: u8, kept: u8) -> Checked {
         self.sent.extend((0..times).map(|_| kept));
-        self.within_a_minute("f + 1 guests execute the requests", |it| {
+        let is_done = |it: &mut World| {
             it.delivered().filter(|count| *count == it.sent.len()).count() > it.guests.n() / 2
-        })
+        };
+        // A guest that replays its whole ring waits for its store at each old checkpoint.
+        self.within(5, "f + 1 guests execute the requests", is_done)
     }
 
     /// U14. Guests also restart, from their own stores or the others'.
@@ -177,7 +179,7 @@ impl World {
             }
         }
         self.speeds.fill(1.0);
-        self.within_a_minute("all catch up", |it| it.delivered().min() == Some(it.sent.len()))
+        self.within(1, "all catch up", |it| it.delivered().min() == Some(it.sent.len()))
     }
 
     /// U16. A client first tries to end as many terms as it can.
@@ -193,7 +195,7 @@ impl World {
         if terms > 3 {
             return Err(format!("a client has ended {terms} terms in a minute"));
         }
-        self.within_a_minute("the stores hold only the small state", |it| {
+        self.within(1, "the stores hold only the small state", |it| {
             (0..it.guests.n()).all(|server| {
                 let parts = it.guests.stored(server).iter().flat_map(|it| it.parts());
                 parts.filter(|part| part.entry().kind == Kind::Application).count() == 1
